@@ -184,7 +184,7 @@ func (b *Broker) APIAddrs() (rest, registry string) {
 		}
 		return a.String()
 	}
-	restAddr, registryAddr := b.node.APIAddrs()
+	restAddr, registryAddr := b.node.RESTAndRegistryAddrs()
 	return text(restAddr), text(registryAddr)
 }
 

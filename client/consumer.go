@@ -196,7 +196,7 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 			c.unassign(lost)
 		}),
 	}
-	opts = append(opts, startoffsets.Hook(c.onStartOffsets)...)
+	opts = append(opts, startoffsets.ResolveOnAssignment(c.onStartOffsets)...)
 	if o.Member != "" {
 		opts = append(opts, kgo.InstanceID(o.Member))
 	}
@@ -302,7 +302,7 @@ func (c *Consumer) poll(ctx context.Context, limit int) (records []*Record, errs
 	if c.group != "" && c.delivery == AtMostOnce && len(records) > 0 {
 		c.held = records // not delivered yet: the next Poll retries if the commit fails
 		if err := c.cl.CommitRecords(ctx, records...); err != nil {
-			if retriable.CommitError(err) { // another member may handle them before the partition returns
+			if retriable.IsCommitError(err) { // another member may handle them before the partition returns
 				c.held = nil
 				c.redeliver(records)
 			}
@@ -332,7 +332,7 @@ func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, err
 		}
 		c.mu.Unlock()
 		for _, e := range fetches.Errors() {
-			if retriable.MetadataError(e) {
+			if retriable.IsMetadataError(e) {
 				c.report(e.Err)
 			} else if interrupted == nil || !errors.Is(e.Err, interrupted) {
 				errs = append(errs, fmt.Errorf("%s-%d: %w", e.Topic, e.Partition, e.Err))
@@ -412,7 +412,7 @@ func (c *Consumer) fatalErrors(ctx context.Context, errs []error) (lasting error
 		return nil
 	}
 	for _, err := range errs {
-		if retriable.PollError(err) || retriable.CommitError(err) {
+		if retriable.IsPollError(err) || retriable.IsCommitError(err) {
 			c.report(err)
 		} else {
 			lasting = errors.Join(lasting, err)

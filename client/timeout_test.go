@@ -57,7 +57,7 @@ func TestTimeoutErrorReportsClosedConnections(t *testing.T) {
 	pair := certstest.NewCA("ca").Issue("broker")
 	b := certstest.Must(karst.New(karst.Config{
 		InMemory: true, Listen: "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
-		Settings: map[string]string{"ssl.keystore.location": certstest.File(t, pair.KeyPEM+pair.CertPEM)},
+		Settings: map[string]string{"ssl.keystore.location": certstest.WriteTempFile(t, pair.KeyPEM+pair.CertPEM)},
 	}))
 	if err := b.Start(contextWithTimeout(t)); err != nil {
 		t.Fatal(err)

@@ -13,12 +13,12 @@ import (
 
 // Admin implements administrative operations on topics, settings, reassignments, elections, brokers
 // and security. It works on any broker, not only the controller, because each command carries its
-// own precondition. AutoCreate and CreateLater require Cluster.Run.
+// own precondition. AutoCreateTopics and CreateTopicAsync require Cluster.Run.
 type Admin struct {
 	log     *metadataLog
 	member  *Member
 	loop    *controllerLoop
-	peers   Peers // nil on a standalone broker
+	peers   PeerCaller // nil on a standalone broker
 	auto    *autoCreator
 	random  io.Reader
 	logger  *slog.Logger
@@ -33,14 +33,14 @@ func newAdmin(o Options, loop *controllerLoop, counts *metrics) *Admin {
 }
 
 // randomPlacement generates the random inputs for placing a new topic: its id and the first broker.
-func (a *Admin) randomPlacement() (controller.RandomInputs, error) {
+func (a *Admin) randomPlacement() (controller.TopicRandomness, error) {
 	id, err := uuid.New(a.random)
 	if err != nil {
-		return controller.RandomInputs{}, err
+		return controller.TopicRandomness{}, err
 	}
 	var b [8]byte
 	_, err = io.ReadFull(a.random, b[:])
-	return controller.RandomInputs{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
+	return controller.TopicRandomness{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
 }
 
 // AssignBrokerID assigns a broker id to a node that wants to join: want, or the next free id if
@@ -54,7 +54,7 @@ func (a *Admin) AssignBrokerID(ctx context.Context, request uuid.UUID, want meta
 	return id, nil
 }
 
-// Drain moves the leaderships off a broker; see controller.View.Drain. If on is false, it cancels
+// Drain moves the leaderships off a broker; see controller.View.DrainBroker. If on is false, it cancels
 // the draining. The result stuck lists the partitions that the broker still leads. Errors:
 // *metadata.UnknownBrokerError and those of package quorum.
 func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.TopicPartition, err error) {
@@ -73,16 +73,16 @@ func (a *Admin) ContinueDrain(ctx context.Context, id metadata.BrokerID) (draini
 		if draining = ok && b.Draining; !draining {
 			return nil
 		}
-		cmd, _, _ := v.Drain(id, true) // fails only for an unknown broker
+		cmd, _, _ := v.DrainBroker(id, true) // fails only for an unknown broker
 		return alterCommands(cmd.Changes)
 	})
 	return draining, err
 }
 
-// Decide lets other packages propose their own commands. It calls decision with an image that has
+// ProposeDecision lets other packages propose their own commands. It calls decision with an image that has
 // every acknowledged change, and proposes the resulting command. After a conflict it calls decision
 // again. A nil command means that there is nothing to do.
-func (a *Admin) Decide(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
+func (a *Admin) ProposeDecision(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}

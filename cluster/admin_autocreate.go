@@ -34,10 +34,10 @@ func newAutoCreator() *autoCreator {
 	return a
 }
 
-// AutoCreate creates topics in the background, with the default numbers of partitions and replicas.
+// AutoCreateTopics creates topics in the background, with the default numbers of partitions and replicas.
 // It reports no failure: clients poll the metadata until the topic exists. The caller checks
 // auto.create.topics.enable and the client's permissions. created may be nil.
-func (a *Admin) AutoCreate(names []string, created func(name string)) {
+func (a *Admin) AutoCreateTopics(names []string, created func(name string)) {
 	im := a.log.quorum.Image()
 	for _, name := range names {
 		if _, exists := im.CollidingTopic(name); exists || metadata.CheckTopicName(name) != nil {
@@ -47,8 +47,8 @@ func (a *Admin) AutoCreate(names []string, created func(name string)) {
 	}
 }
 
-// CreateLater creates one topic in the background. Internal topics are created this way on first use.
-func (a *Admin) CreateLater(t controller.NewTopic) { a.createLater(t, nil) }
+// CreateTopicAsync creates one topic in the background. Internal topics are created this way on first use.
+func (a *Admin) CreateTopicAsync(t controller.NewTopic) { a.createLater(t, nil) }
 
 func (a *Admin) createLater(t controller.NewTopic, created func(name string)) {
 	if !a.auto.add(t, created) {
@@ -112,7 +112,7 @@ func (a *Admin) runAutoCreate(ctx context.Context) {
 func (a *Admin) autoCreate(ctx context.Context, topics []controller.NewTopic) {
 	ctx, cancel := context.WithTimeout(ctx, autoCreateTimeout)
 	defer cancel()
-	for i, r := range a.CreateTopics(ctx, topics, CreateOptions{}) {
+	for i, r := range a.CreateTopics(ctx, topics, CreateTopicsOptions{}) {
 		switch {
 		case r.Err == nil:
 			a.auto.notifyCreated(topics[i].Name)

@@ -18,12 +18,12 @@ type QuorumInfo struct {
 	Leader      metadata.BrokerID
 	Term        uint64
 	CommitIndex uint64
-	Servers     []ServerInfo
+	Servers     []QuorumMemberInfo
 }
 
-// ServerInfo is a member of the quorum. LogEnd is the index up to which it has applied all metadata
+// QuorumMemberInfo is a member of the quorum. LogEnd is the index up to which it has applied all metadata
 // changes, according to its last heartbeat.
-type ServerInfo struct {
+type QuorumMemberInfo struct {
 	quorum.Server
 	LogEnd  uint64
 	Contact time.Duration // time since the server's last heartbeat; negative: never
@@ -41,7 +41,7 @@ func (a *Admin) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
 	case a.log.alone:
 		return QuorumInfo{}, &quorum.NotLeaderError{Leader: leader}
 	}
-	resp, err := wire.DescribeQuorum.Call(ctx, a.peers, leader, &wire.PbDescribeQuorum{})
+	resp, err := wire.DescribeQuorumRPC.Call(ctx, a.peers, leader, &wire.PbDescribeQuorum{})
 	if err != nil {
 		return QuorumInfo{}, err
 	}
@@ -54,7 +54,7 @@ func (a *Admin) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
 		if s.GetVoter() {
 			server.Suffrage = quorum.Voter
 		}
-		info.Servers = append(info.Servers, ServerInfo{
+		info.Servers = append(info.Servers, QuorumMemberInfo{
 			server, uint64(s.GetLogEnd()), time.Duration(s.GetContactMillis()) * time.Millisecond,
 		})
 	}
@@ -68,7 +68,7 @@ func (a *Admin) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
 // The leader does not do this for other brokers, because a restarting broker compares its reported
 // index with its own log to detect a restored disk.
 func (info QuorumInfo) withoutIdleLag() QuorumInfo {
-	leader := slices.IndexFunc(info.Servers, func(s ServerInfo) bool { return s.Broker == info.Leader })
+	leader := slices.IndexFunc(info.Servers, func(s QuorumMemberInfo) bool { return s.Broker == info.Leader })
 	if leader < 0 {
 		return info
 	}
@@ -88,7 +88,7 @@ func (c *controllerLoop) quorumInfo() QuorumInfo {
 	servers, _ := c.quorum.Servers()
 	for _, s := range servers {
 		p := c.liveness.progress(s.Broker)
-		i := ServerInfo{s, p.index, -time.Millisecond} // Contact must stay negative when it is sent in milliseconds
+		i := QuorumMemberInfo{s, p.index, -time.Millisecond} // Contact must stay negative when it is sent in milliseconds
 		switch {
 		case s.Broker == c.log.self:
 			i.LogEnd, i.Contact = c.quorum.Image().Index(), 0
@@ -113,7 +113,7 @@ func (c *controllerLoop) serveQuorum(call *protocol.Call, _ *wire.PbDescribeQuor
 			})
 		}
 	}
-	wire.DescribeQuorum.Reply(call, a)
+	wire.DescribeQuorumRPC.Reply(call, a)
 }
 
 // QuorumRemovalError reports why a broker could not be removed from the metadata quorum.
@@ -139,7 +139,7 @@ func (a *Admin) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 		case ok && leader == a.log.self:
 			a.loop.quorumRemovals.add(id)
 		case ok && !a.log.alone:
-			resp, err := wire.RemoveFromQuorum.Call(ctx, a.peers, leader, &wire.PbExpel{Broker: int32(id)})
+			resp, err := wire.RemoveFromQuorumRPC.Call(ctx, a.peers, leader, &wire.PbExpel{Broker: int32(id)})
 			if err == nil && resp.GetFailure() != "" {
 				return &QuorumRemovalError{resp.GetFailure()}
 			}
@@ -155,7 +155,7 @@ func (c *controllerLoop) serveQuorumRemoval(call *protocol.Call, q *wire.PbExpel
 	if a.GetLeads() && !c.quorumRemovals.add(metadata.BrokerID(q.GetBroker())) {
 		a.Failure = "too many quorum members are already being removed"
 	}
-	wire.RemoveFromQuorum.Reply(call, a)
+	wire.RemoveFromQuorumRPC.Reply(call, a)
 }
 
 // quorumRemovalQueue queues the brokers whose Raft servers this controller was asked to remove from

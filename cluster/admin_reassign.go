@@ -102,7 +102,7 @@ func (a *Admin) prepareUnclean(ctx context.Context, of []controller.TopicPartiti
 	v := a.log.view()
 	ends, leaders := a.member.collectLogEnds(ctx, v.Image, of), map[controller.TopicPartition]metadata.BrokerID{}
 	for p, logs := range ends {
-		if c, err := v.ElectLongestLog(p, logs); err == nil && c.Kind == metadata.ChangeUnclean {
+		if c, err := v.ElectLongestLog(p, logs); err == nil && c.Kind == metadata.ElectionUnclean {
 			leaders[p] = c.Leader
 		}
 	}
@@ -124,16 +124,16 @@ func (e *BrokerNotEmptyError) Error() string {
 // maxEvacuating is how many partitions are reassigned away from a broker at a time.
 const maxEvacuating = 500
 
-// Evacuation holds the parameters for moving all replicas off a broker that is decommissioned.
-type Evacuation struct {
+// DecommissionRequest holds the parameters for moving all replicas off a broker that is decommissioned.
+type DecommissionRequest struct {
 	Broker   metadata.BrokerID
-	Throttle int64                         // bytes per second; 0: none
-	Measure  func() controller.Usage       // called only to plan; nil: sizes are unknown
-	Since    *kctlmsg.DecommissionProgress // see kctlmsg.DecommissionRequest; nil: begin or resume
+	Throttle int64                          // bytes per second; 0: none
+	Measure  func() controller.StorageUsage // called only to plan; nil: sizes are unknown
+	Since    *kctlmsg.DecommissionProgress  // see kctlmsg.DecommissionRequest; nil: begin or resume
 }
 
-func (e Evacuation) plan(l *metadataLog) (controller.View, placement.Plan, error) {
-	var m controller.Usage
+func (e DecommissionRequest) plan(l *metadataLog) (controller.View, placement.Plan, error) {
+	var m controller.StorageUsage
 	if e.Measure != nil {
 		m = e.Measure()
 	}
@@ -147,7 +147,7 @@ func (e Evacuation) plan(l *metadataLog) (controller.View, placement.Plan, error
 // until only replicas that cannot be moved remain (controller.StrandedReplica), then call AbandonReplicas
 // and RemoveBroker. If CheckDecommission fails, or the decommission was cancelled after e.Since,
 // nothing is changed.
-func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
+func (a *Admin) Decommission(ctx context.Context, e DecommissionRequest) (left int, err error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return 0, err
 	}
@@ -199,7 +199,7 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 // cancelled while they were being planned. It checks for a cancellation after its own write, and
 // CancelDecommission lists the reassignments after its own write, so at least one of the two sees
 // the other's change.
-func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected kctlmsg.DecommissionProgress,
+func (a *Admin) continueEvacuation(ctx context.Context, e DecommissionRequest, expected kctlmsg.DecommissionProgress,
 	rs []controller.Reassignment,
 ) error {
 	if len(rs) == 0 {
@@ -291,13 +291,13 @@ func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) er
 
 // CheckDecommission returns the plan for the replicas that are not being reassigned yet, or the
 // reason why a decommission could not be completed.
-func (a *Admin) CheckDecommission(e Evacuation) (placement.Plan, error) {
+func (a *Admin) CheckDecommission(e DecommissionRequest) (placement.Plan, error) {
 	v, plan, err := e.plan(a.log)
 	return plan, cmp.Or(err, controller.CheckReassignments(v, plan.Reassignments), a.checkOtherVoter(e.Broker))
 }
 
-// CheckRemove returns the reason why a broker cannot be removed, if there is one.
-func (a *Admin) CheckRemove(id metadata.BrokerID) error {
+// CheckBrokerRemoval returns the reason why a broker cannot be removed, if there is one.
+func (a *Admin) CheckBrokerRemoval(id metadata.BrokerID) error {
 	v := a.log.view()
 	b, ok := v.Image.Broker(id)
 	if !ok {
@@ -318,9 +318,9 @@ func (a *Admin) checkOtherVoter(id metadata.BrokerID) error {
 		"brokers first", id)}
 }
 
-// Unregister removes a fenced broker from the image. Partitions keep it in their replica lists.
+// UnregisterBroker removes a fenced broker from the image. Partitions keep it in their replica lists.
 // Errors: *metadata.UnknownBrokerError, and *metadata.BrokerInUseError while the broker is alive.
-func (a *Admin) Unregister(ctx context.Context, id metadata.BrokerID) error {
+func (a *Admin) UnregisterBroker(ctx context.Context, id metadata.BrokerID) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
@@ -337,16 +337,16 @@ func (a *Admin) RemoveBroker(ctx context.Context, id metadata.BrokerID) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
-	if err := a.CheckRemove(id); err != nil {
+	if err := a.CheckBrokerRemoval(id); err != nil {
 		return err
 	}
 	if err := a.leaveQuorum(ctx, id); err != nil {
 		return err
 	}
-	if fence, ok := a.log.view().Fence(id); ok {
+	if fence, ok := a.log.view().FenceBroker(id); ok {
 		if err := a.log.propose(ctx, []metadata.Command{fence})[0]; err != nil {
 			return err
 		}
 	}
-	return a.Unregister(ctx, id)
+	return a.UnregisterBroker(ctx, id)
 }

@@ -30,7 +30,7 @@ func (r RegistryTopic) Create(ctx context.Context) error {
 		if _, exists := v.Image.Topic(r.config.RegistryTopic); exists {
 			return nil, nil
 		}
-		factor := r.config.Groups.Replicas(len(v.Image.Brokers()))
+		factor := r.config.Groups.OffsetsTopicReplicationFactor(len(v.Image.Brokers()))
 		return controller.CreateRegistryTopic(v, r.config.RegistryTopic, factor, inputs)
 	})
 }
@@ -78,5 +78,5 @@ func (t *controllerTerm) addRegistryTopicReplicas(ctx context.Context, now time.
 		t.raisedAt = 0
 		return
 	}
-	t.addTopicReplicas(ctx, name, int(t.config.Groups.Replicas(len(v.Image.Brokers()))))
+	t.addTopicReplicas(ctx, name, int(t.config.Groups.OffsetsTopicReplicationFactor(len(v.Image.Brokers()))))
 }

@@ -25,25 +25,25 @@ import (
 const revocationTimeout = 2 * time.Second
 
 // Revocations returns the revocations that this broker has applied.
-func (s Security) Revocations() metadata.AuthState {
+func (s SecurityAdmin) Revocations() metadata.AuthState {
 	return metadata.AuthStateOf(s.admin.member.Image())
 }
 
-// Revoke revokes a principal's current sessions and delegation tokens.
-func (s Security) Revoke(ctx context.Context, principal string, now time.Time) error {
+// RevokeSessions revokes a principal's current sessions and delegation tokens.
+func (s SecurityAdmin) RevokeSessions(ctx context.Context, principal string, now time.Time) error {
 	return s.revoke(ctx, []string{principal}, now, false)
 }
 
 // RevokeDeletedUsers is Revoke for users whose last credential has just been deleted.
-func (s Security) RevokeDeletedUsers(ctx context.Context, now time.Time, principals ...string) error {
+func (s SecurityAdmin) RevokeDeletedUsers(ctx context.Context, now time.Time, principals ...string) error {
 	return s.revoke(ctx, principals, now, true)
 }
 
 // revoke revokes the principals' sessions, and then their delegation tokens. It lists the tokens
 // only after the revocation is committed. A broker that commits a token later sees the revocation,
 // and deletes that token itself.
-func (s Security) revoke(ctx context.Context, principals []string, now time.Time, deleted bool) error {
-	if err := s.Sync(ctx); err != nil {
+func (s SecurityAdmin) revoke(ctx context.Context, principals []string, now time.Time, deleted bool) error {
+	if err := s.WaitForLatest(ctx); err != nil {
 		return err
 	}
 	var marks []metadata.Command
@@ -60,7 +60,7 @@ func (s Security) revoke(ctx context.Context, principals []string, now time.Time
 
 // RemoveRevocation removes a principal's revocation. The principal's older bearer tokens are then
 // accepted again, and it can be created again as an initial user.
-func (s Security) RemoveRevocation(ctx context.Context, principal string) error {
+func (s SecurityAdmin) RemoveRevocation(ctx context.Context, principal string) error {
 	return s.admin.log.propose(ctx, []metadata.Command{metadata.DeleteRevocation(principal)})[0]
 }
 
@@ -74,22 +74,22 @@ const (
 	RevocationUnconfirmed                               // the broker did not respond, and may still serve the principal
 )
 
-// RevocationAPI returns the cluster port's handler for wire.CloseRevoked, which calls closeRevoked
+// RevocationAPI returns the cluster port's handler for wire.CloseRevokedSessionsRPC, which calls closeRevoked
 // to close the connections of revoked sessions.
-func (s Security) RevocationAPI(closeRevoked func()) protocol.API {
-	return wire.CloseRevoked.Route(func(call *protocol.Call, index *wrapperspb.UInt64Value) {
+func (s SecurityAdmin) RevocationAPI(closeRevoked func()) protocol.API {
+	return wire.CloseRevokedSessionsRPC.Handler(func(call *protocol.Call, index *wrapperspb.UInt64Value) {
 		applied := s.admin.member.Image().Index() >= index.GetValue()
 		if applied {
 			closeRevoked()
 		}
-		wire.CloseRevoked.Reply(call, wrapperspb.Bool(applied))
+		wire.CloseRevokedSessionsRPC.Reply(call, wrapperspb.Bool(applied))
 	})
 }
 
 // ConfirmRevocations makes the other brokers close the client connections whose sessions are
 // revoked in this broker's metadata. It includes fenced brokers, because a broker that is cut off
 // from the controller may still have clients.
-func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]RevocationStatus {
+func (s SecurityAdmin) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]RevocationStatus {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revocationTimeout)
 	defer cancel()
 	im := s.admin.member.Image()
@@ -113,9 +113,9 @@ func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]
 
 // confirmRevocationsOn asks one broker to close the revoked connections. It polls until that broker
 // has applied index, because a call that waited would delay the other calls on the same connection.
-func (s Security) confirmRevocationsOn(ctx context.Context, id metadata.BrokerID, index uint64) RevocationStatus {
+func (s SecurityAdmin) confirmRevocationsOn(ctx context.Context, id metadata.BrokerID, index uint64) RevocationStatus {
 	for {
-		applied, err := wire.CloseRevoked.Call(ctx, s.admin.peers, id, wrapperspb.UInt64(index))
+		applied, err := wire.CloseRevokedSessionsRPC.Call(ctx, s.admin.peers, id, wrapperspb.UInt64(index))
 		if applied.GetValue() {
 			return RevocationConfirmed
 		}

@@ -16,23 +16,25 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Security changes the cluster's users, ACLs, quotas and delegation tokens. A change returns when this broker and
+// SecurityAdmin changes the cluster's users, ACLs, quotas and delegation tokens. A change returns when this broker and
 // every responsive peer have applied it.
-type Security struct{ admin *Admin }
+type SecurityAdmin struct{ admin *Admin }
 
 // Security returns the operations on users, ACLs, quotas and delegation tokens.
-func (a *Admin) Security() Security { return Security{a} }
+func (a *Admin) Security() SecurityAdmin { return SecurityAdmin{a} }
 
 // State returns the users, ACLs, quotas and tokens that this broker has applied.
-func (s Security) State() *metadata.Security { return s.admin.member.Image().Security() }
+func (s SecurityAdmin) State() *metadata.Security { return s.admin.member.Image().Security() }
 
-// Sync waits until this broker has applied every change that any broker has acknowledged.
-func (s Security) Sync(ctx context.Context) error { return s.admin.log.awaitLatestImage(ctx) }
+// WaitForLatest waits until this broker has applied every change that any broker has acknowledged.
+func (s SecurityAdmin) WaitForLatest(ctx context.Context) error {
+	return s.admin.log.awaitLatestImage(ctx)
+}
 
 // Alter proposes the change that decide derives from the current state. It calls decide again if a precondition fails. An
 // empty change writes nothing.
-func (s Security) Alter(ctx context.Context, decide func(*metadata.Security) (metadata.AlterSecurity, error)) error {
-	if err := s.Sync(ctx); err != nil {
+func (s SecurityAdmin) Alter(ctx context.Context, decide func(*metadata.Security) (metadata.AlterSecurity, error)) error {
+	if err := s.WaitForLatest(ctx); err != nil {
 		return err
 	}
 	proposed := false
@@ -41,7 +43,7 @@ func (s Security) Alter(ctx context.Context, decide func(*metadata.Security) (me
 		if err != nil || len(cmd.Put)+len(cmd.Delete) == 0 {
 			return nil, err
 		}
-		if len(metadata.Encode([]metadata.Command{cmd})) > maxSecurityChangeBytes {
+		if len(metadata.EncodeCommands([]metadata.Command{cmd})) > maxSecurityChangeBytes {
 			return nil, &controller.RequestError{Reason: "The change is larger than 4 MiB; split it into several requests."}
 		}
 		proposed = true
@@ -57,7 +59,7 @@ func (s Security) Alter(ctx context.Context, decide func(*metadata.Security) (me
 const maxSecurityChangeBytes = 4 << 20
 
 // CreateACLs adds the ACLs that do not exist yet, all or none.
-func (s Security) CreateACLs(ctx context.Context, acls []acl.Binding) error {
+func (s SecurityAdmin) CreateACLs(ctx context.Context, acls []acl.Binding) error {
 	return s.Alter(ctx, func(state *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
 		for _, a := range acls {
 			if !state.ACLs.Has(a) {
@@ -73,17 +75,17 @@ const (
 	propagationPollInterval = 3 * time.Millisecond
 )
 
-// API returns the cluster port's handler for wire.AppliedIndex, which reports the index of this
+// AppliedIndexAPI returns the cluster port's handler for wire.AppliedIndexRPC, which reports the index of this
 // broker's image.
-func (s Security) API() protocol.API {
-	return wire.AppliedIndex.Route(func(call *protocol.Call, _ *emptypb.Empty) {
-		wire.AppliedIndex.Reply(call, wrapperspb.UInt64(s.admin.member.Image().Index()))
+func (s SecurityAdmin) AppliedIndexAPI() protocol.API {
+	return wire.AppliedIndexRPC.Handler(func(call *protocol.Call, _ *emptypb.Empty) {
+		wire.AppliedIndexRPC.Reply(call, wrapperspb.UInt64(s.admin.member.Image().Index()))
 	})
 }
 
 // awaitPeers waits until the other live brokers have applied this broker's image, because the
 // client's next request may reach any of them.
-func (s Security) awaitPeers(ctx context.Context) {
+func (s SecurityAdmin) awaitPeers(ctx context.Context) {
 	if s.admin.peers == nil {
 		return
 	}
@@ -101,9 +103,9 @@ func (s Security) awaitPeers(ctx context.Context) {
 
 // awaitPeer waits until one broker has applied index. It polls, because a call that waited would
 // delay the other calls on the same connection.
-func (s Security) awaitPeer(ctx context.Context, id metadata.BrokerID, index uint64) {
+func (s SecurityAdmin) awaitPeer(ctx context.Context, id metadata.BrokerID, index uint64) {
 	for {
-		applied, err := wire.AppliedIndex.Call(ctx, s.admin.peers, id, &emptypb.Empty{})
+		applied, err := wire.AppliedIndexRPC.Call(ctx, s.admin.peers, id, &emptypb.Empty{})
 		if err != nil || applied.GetValue() >= index || !timeutil.Sleep(ctx.Done(), propagationPollInterval) {
 			return
 		}

@@ -11,13 +11,13 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// CreateOptions are the options of one CreateTopics request.
-type CreateOptions struct {
+// CreateTopicsOptions are the options of one CreateTopics request.
+type CreateTopicsOptions struct {
 	ValidateOnly bool // validate the topics without creating them
 }
 
-// CreateResult is one topic as it was created, or would be with ValidateOnly.
-type CreateResult struct {
+// CreateTopicResult is one topic as it was created, or would be with ValidateOnly.
+type CreateTopicResult struct {
 	Topic   *metadata.Topic
 	Configs map[string]string // the settings that the topic was created with
 	Err     error             // an error of package controller, metadata or quorum
@@ -25,8 +25,8 @@ type CreateResult struct {
 
 // CreateTopics creates topics, each of which succeeds or fails independently. When it returns, this
 // node's image has the topics.
-func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, o CreateOptions) []CreateResult {
-	results := make([]CreateResult, len(topics))
+func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, o CreateTopicsOptions) []CreateTopicResult {
+	results := make([]CreateTopicResult, len(topics))
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		for i := range results {
 			results[i].Err = err
@@ -60,7 +60,7 @@ func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, 
 			}
 		}
 	}
-	if slices.ContainsFunc(results, func(r CreateResult) bool { return controller.BackupsEnabled(r.Configs) }) {
+	if slices.ContainsFunc(results, func(r CreateTopicResult) bool { return controller.BackupsEnabled(r.Configs) }) {
 		a.backUpRegistryTopic(ctx)
 	}
 	return results
@@ -81,7 +81,7 @@ func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *in
 	if err != nil {
 		return metadata.CreateTopic{}, err
 	}
-	if t, err = v.AdmitTopic(t); err != nil {
+	if t, err = v.ApplyTopicPolicy(t); err != nil {
 		return metadata.CreateTopic{}, err
 	}
 	var unplaced int64
@@ -105,7 +105,7 @@ func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *in
 
 // fillDryRunResults fills in the results of a dry run, by applying the commands to a throwaway
 // image.
-func (a *Admin) fillDryRunResults(im *metadata.Image, cmds []metadata.Command, at []int, results []CreateResult) {
+func (a *Admin) fillDryRunResults(im *metadata.Image, cmds []metadata.Command, at []int, results []CreateTopicResult) {
 	for n, cmd := range cmds {
 		r := &results[at[n]]
 		var d metadata.Delta
@@ -124,7 +124,7 @@ func (a *Admin) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	var cmds []metadata.Command
 	var at []int
 	view := a.log.view()
-	im, protection := view.Image, controller.ProtectionOf(view.Layers())
+	im, protection := view.Image, controller.TopicProtectionOf(view.ConfigLayers())
 	for i, id := range ids {
 		if t, ok := im.TopicByID(id); !ok {
 			errs[i] = &metadata.UnknownTopicIDError{ID: id}
@@ -207,7 +207,7 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 	// The protection from before the request applies to all of it, so that one request cannot both
 	// remove a topic's protection and shorten its retention.
 	view, backups := a.log.view(), false
-	protection := controller.ProtectionOf(view.Layers())
+	protection := controller.TopicProtectionOf(view.ConfigLayers())
 	alter := func(ch controller.ConfigChange) error {
 		if validateOnly { // later resources are validated as if this one had changed
 			cmd, err := alterConfigs(view, ch, protection)

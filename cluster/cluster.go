@@ -83,10 +83,10 @@ type Options struct {
 
 	// Peers connects this broker to the others. If it is nil, the broker is standalone and is its
 	// own controller.
-	Peers Peers
+	Peers PeerCaller
 	// Startup holds the ids of this startup and of earlier ones, as recorded in the log
 	// directories. With the zero value, the broker has no evidence that its logs are complete.
-	Startup Startup
+	Startup StartupInfo
 	// Completeness returns the log directories' evidence that their logs have lost no records since
 	// the last run. Register calls it after log recovery. If it is nil, Startup.Completeness is
 	// used.
@@ -95,20 +95,20 @@ type Options struct {
 	// the directories always count as writable.
 	CannotWrite func() bool
 	// MetadataProblem returns why this broker cannot write the metadata log. If it is nil,
-	// Quorum.WriteProblem is used.
+	// Quorum.LogWriteError is used.
 	MetadataProblem func() error
 	// MeasureSync returns how long a small write takes to reach the slowest disk. Load returns the
 	// bytes of records that this broker has handled. Either may be nil.
 	MeasureSync func() time.Duration
-	Load        func() impairment.Load
+	Load        func() impairment.BrokerLoad
 	// SyncOverdue reports whether a disk is behind with the syncs of its logs. It may be nil.
 	SyncOverdue func() bool
 	// PeerDefaults returns the other brokers' default settings, and WrongClocks is
 	// expiry.State.WrongClocks. Both may be nil.
-	PeerDefaults expiry.DefaultsSource
+	PeerDefaults expiry.PeerDefaultsFunc
 	WrongClocks  func() map[metadata.BrokerID]time.Duration
 	// MissingRecords reports, after log recovery, whether a log is missing records that another
-	// replica may have. MarkBehind is replica.Set.MarkBehind. Either may be nil.
+	// replica may have. MarkBehind is replica.Set.MarkElectedOutOfSync. Either may be nil.
 	MissingRecords func() bool
 	MarkBehind     func(topic uuid.UUID, partition int32) error
 	// ConfirmStartup records in the log directories that this startup is registered in the metadata
@@ -116,7 +116,7 @@ type Options struct {
 	ConfirmStartup func() error
 	// LogEnd returns where a local replica's log ends, for elections by the longest log. If it is
 	// nil, this broker reports no logs.
-	LogEnd LogEnd
+	LogEnd LogEndFunc
 	// HandOver runs before each planned leader change. If it is nil, those changes do not wait for
 	// the successor to catch up.
 	HandOver HandOverFunc
@@ -154,7 +154,7 @@ func New(o Options) (*Cluster, error) {
 		o.Mono = time.Now
 	}
 	if o.MetadataProblem == nil {
-		o.MetadataProblem = o.Quorum.WriteProblem
+		o.MetadataProblem = o.Quorum.LogWriteError
 	}
 	lease := newLease(o.Mono)
 	counts := newMetrics(lease)
@@ -201,7 +201,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 // APIs returns this package's handlers for the cluster port.
 func (c *Cluster) APIs() []protocol.API {
 	return []protocol.API{
-		wire.Heartbeat.Route(c.serveHeartbeat), wire.LogEnds.Route(c.serveLogEnds), wire.Probe.Route(c.serveProbe),
-		wire.DescribeQuorum.Route(c.loop.serveQuorum), wire.RemoveFromQuorum.Route(c.loop.serveQuorumRemoval),
+		wire.HeartbeatRPC.Handler(c.serveHeartbeat), wire.LogEndOffsetsRPC.Handler(c.serveLogEnds), wire.ProbeRPC.Handler(c.serveProbe),
+		wire.DescribeQuorumRPC.Handler(c.loop.serveQuorum), wire.RemoveFromQuorumRPC.Handler(c.loop.serveQuorumRemoval),
 	}
 }

@@ -86,7 +86,7 @@ func (r *singleBroker) create(t testing.TB, names ...string) []*metadata.Topic {
 		topics[i] = newTopic(name)
 	}
 	out := make([]*metadata.Topic, len(names))
-	for i, res := range r.CreateTopics(context.Background(), topics, CreateOptions{}) {
+	for i, res := range r.CreateTopics(context.Background(), topics, CreateTopicsOptions{}) {
 		if res.Err != nil {
 			t.Fatal(res.Err)
 		}
@@ -152,7 +152,7 @@ func TestCreateTopicsReturnsResultPerTopic(t *testing.T) {
 		"", "*metadata.TopicExistsError", "*metadata.TopicCollisionError", "", "*metadata.TopicExistsError", "",
 		"*metadata.TopicCollisionError", "*metadata.TopicNameError", "", "*controller.TooManyPartitionsError",
 	}
-	for _, o := range []CreateOptions{{ValidateOnly: true}, {}} {
+	for _, o := range []CreateTopicsOptions{{ValidateOnly: true}, {}} {
 		before := r.Image().TopicCount()
 		for i, res := range r.CreateTopics(context.Background(), topics, o) {
 			got := ""
@@ -249,7 +249,7 @@ func TestConcurrentConfigAppendsAreAllApplied(t *testing.T) {
 		return controller.ConfigChange{
 			Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "t"},
 			Ops: []controller.ConfigOp{{
-				Name: "leader.replication.throttled.replicas", Op: controller.OpAppend, Value: new(fmt.Sprintf("%d:1", i)),
+				Name: "leader.replication.throttled.replicas", Op: controller.ConfigOpAppend, Value: new(fmt.Sprintf("%d:1", i)),
 			}},
 		}
 	}
@@ -275,7 +275,7 @@ func TestAutoCreate(t *testing.T) {
 	defer s.Close()
 	var wg sync.WaitGroup
 	for range 10 {
-		wg.Go(func() { r.AutoCreate([]string{"first", "second", "a_b", "..", "", "first"}, nil) })
+		wg.Go(func() { r.AutoCreateTopics([]string{"first", "second", "a_b", "..", "", "first"}, nil) })
 	}
 	wg.Wait()
 	created := map[string]int{}
@@ -304,7 +304,7 @@ func TestAutoCreateQueueIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 3000 {
-		c.AutoCreate([]string{fmt.Sprintf("t%d", i)}, nil)
+		c.AutoCreateTopics([]string{fmt.Sprintf("t%d", i)}, nil)
 	}
 	if n := len(c.auto.takeQueued()); n != maxAutoCreate {
 		t.Errorf("%d names wait", n)
@@ -330,7 +330,7 @@ func TestProducerIDsAreUnique(t *testing.T) {
 		for range 8 {
 			wg.Go(func() {
 				for range 500 {
-					id, err := r.ProducerID(context.Background())
+					id, err := r.NextProducerID(context.Background())
 					mu.Lock()
 					if err != nil || seen[id] || id < 0 {
 						t.Errorf("id %d (seen %v): %v", id, seen[id], err)
@@ -364,11 +364,11 @@ func TestProducerIDBlocksArePrefetched(t *testing.T) {
 
 func TestProducerIDNeedsARegisteredBroker(t *testing.T) {
 	r := start(t, "", Options{})
-	if id, err := r.ProducerID(context.Background()); !errors.As(err, new(*metadata.StaleIncarnationError)) {
+	if id, err := r.NextProducerID(context.Background()); !errors.As(err, new(*metadata.StaleIncarnationError)) {
 		t.Errorf("got %d, %v", id, err)
 	}
 	r.stop()
-	if _, err := r.ProducerID(context.Background()); !errors.As(err, new(*quorum.StoppedError)) {
+	if _, err := r.NextProducerID(context.Background()); !errors.As(err, new(*quorum.StoppedError)) {
 		t.Errorf("stopped: %v", err)
 	}
 }
@@ -406,14 +406,14 @@ func TestRetryAfterLostResponseSucceeds(t *testing.T) {
 func TestStoppedQuorumFailsImmediately(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.stop()
-	res := r.CreateTopics(context.Background(), []controller.NewTopic{newTopic("t")}, CreateOptions{})[0]
+	res := r.CreateTopics(context.Background(), []controller.NewTopic{newTopic("t")}, CreateTopicsOptions{})[0]
 	if !errors.As(res.Err, new(*quorum.StoppedError)) {
 		t.Errorf("got %v", res.Err)
 	}
 }
 
 func TestFarthestBehindFindsLargestMetadataLag(t *testing.T) {
-	im := metadata.Empty()
+	im := metadata.EmptyImage()
 	for id := metadata.BrokerID(1); id <= 5; id++ {
 		var err error
 		im, _, err = im.Apply(100_000, metadata.RegisterBroker{Broker: metadata.Broker{

@@ -23,7 +23,7 @@ func (c *Cluster) SetBalancer(b Balancer) { c.loop.balancer = b }
 func (t *controllerTerm) runBalancer(ctx context.Context) {
 	v := t.log.view()
 	t.proposeInTerm(ctx, controller.DeleteEndedThrottles(v))
-	if t.balancer == nil || !autobalance.Enabled(v.Layers()) {
+	if t.balancer == nil || !autobalance.Enabled(v.ConfigLayers()) {
 		t.balanced = false
 		return
 	}

@@ -29,7 +29,7 @@ func TestCommandThatKeepsFailingIsReported(t *testing.T) {
 			t.Error("a lasting failure is not reported")
 		}
 		topics := []controller.NewTopic{newTopic("t")}
-		if err := r.CreateTopics(t.Context(), topics, CreateOptions{})[0].Err; err != nil {
+		if err := r.CreateTopics(t.Context(), topics, CreateTopicsOptions{})[0].Err; err != nil {
 			t.Fatal(err)
 		}
 		topic, _ := r.Image().Topic("t")

@@ -55,7 +55,7 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (suspect bool) {
 		t.work.Go(func() {
 			defer close(done)
 			defer t.fencing.Store(nil)
-			for _, group := range t.log.view().FenceGroups(dead) {
+			for _, group := range t.log.view().GroupFenceDecisions(dead) {
 				t.fence(ctx, group)
 			}
 		})
@@ -66,7 +66,7 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (suspect bool) {
 // fence fences brokers that have failed together, and moves their partitions to other brokers. If a
 // change fails or conflicts with a concurrent one, repairPartitions corrects the partition later.
 func (t *controllerTerm) fence(ctx context.Context, dead []controller.FenceDecision) {
-	fences, rest := t.log.view().FenceAll(dead)
+	fences, rest := t.log.view().FenceBrokers(dead)
 	var cmds []metadata.Command
 	var details [][]any // for the log, as of the time of the decision
 	for _, c := range fences {

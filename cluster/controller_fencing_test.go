@@ -36,12 +36,14 @@ func (hungPeers) Probe(context.Context, metadata.BrokerID, kmsg.Request) (kmsg.R
 	return nil, false, errHung
 }
 
-func (hungPeers) IsListening(context.Context, metadata.BrokerID) bool       { return true }
-func (hungPeers) KeepConnected([]metadata.BrokerID)                         {}
-func (hungPeers) OnProcessExit(func(metadata.BrokerID, uuid.UUID))          {}
-func (hungPeers) Disconnect(metadata.Member)                                {}
-func (hungPeers) LevelOf(metadata.Member) metadata.Level                    { return metadata.UnknownLevel }
-func (hungPeers) SetLevelCheck(func(metadata.Member, metadata.Level) error) {}
+func (hungPeers) IsListening(context.Context, metadata.BrokerID) bool { return true }
+func (hungPeers) KeepConnected([]metadata.BrokerID)                   {}
+func (hungPeers) OnProcessExit(func(metadata.BrokerID, uuid.UUID))    {}
+func (hungPeers) DisconnectIncarnation(metadata.Member)               {}
+func (hungPeers) SupportedClusterLevel(metadata.Member) metadata.ClusterLevel {
+	return metadata.UnknownLevel
+}
+func (hungPeers) SetClusterLevelCheck(func(metadata.Member, metadata.ClusterLevel) error) {}
 
 // withFollowers registers a broker for each letter of racks, from id 2 on, and creates the topic t.
 func (r *singleBroker) withFollowers(t *testing.T, racks string, partitions ...[]metadata.BrokerID) *singleBroker {

@@ -35,7 +35,7 @@ type controllerLoop struct {
 	quorum         *quorum.Quorum
 	member         *Member
 	liveness       *liveness // updated by Member from heartbeats and gossip
-	peers          Peers
+	peers          PeerCaller
 	quorumRemovals quorumRemovalQueue
 	config         *config.Broker
 	mono           func() time.Time
@@ -240,12 +240,12 @@ func (t *controllerTerm) proposeAndReport(ctx context.Context, cmds []metadata.C
 // the failure tracker. A failed change is not necessarily tried again.
 func (t *controllerTerm) reportOutcome(change string, err error) {
 	t.failures.Report(taskhealth.Task{
-		Kind: taskhealth.Controller, Name: change, Owner: t, Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
+		Kind: taskhealth.KindController, Name: change, Owner: t, Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
 	}, err)
 }
 
-// Ended reports whether the term is over.
-func (t *controllerTerm) Ended() bool { return !t.leadsInTerm(t.term) }
+// MirroringEnded reports whether the term is over.
+func (t *controllerTerm) MirroringEnded() bool { return !t.leadsInTerm(t.term) }
 
 // alterCommands packs partition changes into commands of at most maxChanges each.
 func alterCommands(changes []metadata.PartitionChange) []metadata.Command {

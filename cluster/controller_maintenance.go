@@ -41,7 +41,7 @@ func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	t.removeQueuedServers(ctx)
 	t.adjustVoters(ctx, now)
 	t.reportMetadataLag(now)
-	if rebalanceEvery, _ := leaderRebalanceSettings(t.log.view().Layers()); now.Sub(t.lastRebalance) >= rebalanceEvery {
+	if rebalanceEvery, _ := leaderRebalanceSettings(t.log.view().ConfigLayers()); now.Sub(t.lastRebalance) >= rebalanceEvery {
 		t.rebalanceLeaders(now)
 	}
 }
@@ -49,7 +49,7 @@ func (t *controllerTerm) runMaintenance(ctx context.Context) {
 // rebalanceLeaders starts a round of preferred elections, if they are enabled.
 func (t *controllerTerm) rebalanceLeaders(now time.Time) {
 	v := t.log.view()
-	layers := v.Layers()
+	layers := v.ConfigLayers()
 	if _, on := leaderRebalanceSettings(layers); !on {
 		return
 	}
@@ -102,7 +102,7 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 		delete(out, b.ID)
 	}
 	// An impaired broker must be healthy for a while before it leads again or replaces a voter.
-	maps.DeleteFunc(t.activeSince, func(id metadata.BrokerID, _ time.Time) bool { return t.member.Impaired().Avoids(id) })
+	maps.DeleteFunc(t.activeSince, func(id metadata.BrokerID, _ time.Time) bool { return t.member.ImpairmentState().AvoidsBroker(id) })
 	for _, times := range []map[metadata.BrokerID]time.Time{t.activeSince, t.fencedSince} {
 		maps.DeleteFunc(times, func(id metadata.BrokerID, _ time.Time) bool { return !seen[id] })
 	}
@@ -122,7 +122,7 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 		return
 	}
 	brokers := len(im.Brokers())
-	t.addTopicReplicas(ctx, metadata.OffsetsTopic, int(t.config.Groups.Replicas(brokers)))
+	t.addTopicReplicas(ctx, metadata.OffsetsTopic, int(t.config.Groups.OffsetsTopicReplicationFactor(brokers)))
 	t.addTopicReplicas(ctx, metadata.ShareStateTopic, min(int(t.config.Share.ReplicationFactor), brokers))
 }
 

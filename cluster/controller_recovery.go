@@ -30,7 +30,7 @@ func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 		for i := range topic.Partitions {
 			p, name := &topic.Partitions[i], controller.TopicPartition{Topic: topic.Name, Partition: int32(i)}
 			t.leaderless = t.leaderless || p.Leader == metadata.NoBroker
-			if v.NeedsRecovery(topic, p) {
+			if v.NeedsRecoveryElection(topic, p) {
 				lost, since[name] = append(lost, name), cmp.Or(t.recoverableSince[name], now)
 			}
 		}
@@ -47,7 +47,7 @@ func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 }
 
 // electLongestLogs collects the log ends of the given partitions, and elects a leader for each one
-// for which controller.View.Recover finds a candidate.
+// for which controller.View.HoldRecoveryElection finds a candidate.
 func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View, lost []controller.TopicPartition,
 	since map[controller.TopicPartition]time.Time,
 ) {
@@ -55,7 +55,7 @@ func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View
 	decided, behind := map[controller.TopicPartition]controller.RecoveryElection{}, map[controller.TopicPartition]metadata.BrokerID{}
 	for _, l := range lost {
 		topic, _ := v.Image.Topic(l.Topic)
-		if r, ok := v.Recover(topic, l.Partition, ends[l], t.mono().Sub(since[l])); ok {
+		if r, ok := v.HoldRecoveryElection(topic, l.Partition, ends[l], t.mono().Sub(since[l])); ok {
 			decided[l] = r
 			if r.Behind {
 				behind[l] = r.Leader
@@ -98,7 +98,7 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 	})
 }
 
-// markBehind sets incomplete.ElectedOutOfSync on the logs that are about to be elected. It returns the log ends of
+// markBehind sets incomplete.CauseElectedOutOfSync on the logs that are about to be elected. It returns the log ends of
 // those that were marked.
 func (m *Member) markBehind(ctx context.Context, im *metadata.Image, leaders map[controller.TopicPartition]metadata.BrokerID,
 ) map[controller.TopicPartition][]controller.LogEnd {
@@ -161,7 +161,7 @@ func (m *Member) queryLogEnds(ctx context.Context, of metadata.BrokerID,
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*callTimeout)
 	defer cancel()
-	a, err := wire.LogEnds.Call(ctx, m.o.Peers, of, q)
+	a, err := wire.LogEndOffsetsRPC.Call(ctx, m.o.Peers, of, q)
 	if err != nil {
 		return metadata.Member{}, nil, err
 	}
@@ -175,7 +175,7 @@ func (m *Member) queryLogEnds(ctx context.Context, of metadata.BrokerID,
 // serveLogEnds handles another broker's request for the log ends of this broker's replicas.
 func (m *Member) serveLogEnds(call *protocol.Call, q *wire.PbLogEnds) {
 	self := m.Incarnation()
-	wire.LogEnds.Reply(call, &wire.PbLogEndsAnswer{
+	wire.LogEndOffsetsRPC.Reply(call, &wire.PbLogEndsAnswer{
 		Broker: int32(m.o.BrokerID), Incarnation: self[:], Ends: m.ownLogEnds(q),
 	})
 }

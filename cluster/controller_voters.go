@@ -53,7 +53,7 @@ func (t *controllerTerm) removeQueuedServers(ctx context.Context) {
 			if s.Broker != id || s.ID == t.quorum.ServerID() {
 				continue
 			}
-			if err := t.quorum.Remove(ctx, s.ID, index); err != nil {
+			if err := t.quorum.RemoveServer(ctx, s.ID, index); err != nil {
 				t.logger.Warn("failed to remove a server from the metadata quorum", "server", s.ID, "err", err)
 			} else {
 				t.logger.Info("removed a server from the metadata quorum", "server", s.ID)
@@ -91,7 +91,7 @@ func (t *controllerTerm) changeOneVoter(ctx context.Context, now time.Time) (don
 			list[i].Impaired = true
 		}
 	}
-	step, ok := t.log.view().NextVoterStep(list, t.quorum.ServerID())
+	step, ok := t.log.view().NextVoterChange(list, t.quorum.ServerID())
 	if !ok {
 		return false
 	}
@@ -99,12 +99,12 @@ func (t *controllerTerm) changeOneVoter(ctx context.Context, now time.Time) (don
 	defer cancel()
 	var err error
 	switch step.Action {
-	case controller.Promote:
+	case controller.VoterActionPromote:
 		err = t.quorum.AddVoter(ctx, step.Server, index)
-	case controller.Demote:
-		err = t.quorum.Demote(ctx, step.Server, index)
-	case controller.Expel:
-		err = t.quorum.Remove(ctx, step.Server, index)
+	case controller.VoterActionDemote:
+		err = t.quorum.DemoteVoter(ctx, step.Server, index)
+	case controller.VoterActionRemove:
+		err = t.quorum.RemoveServer(ctx, step.Server, index)
 	}
 	t.reportOutcome("the voters of the metadata log", err)
 	if err != nil {

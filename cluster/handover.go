@@ -91,7 +91,7 @@ func (p *changeProposer) handOver(ctx context.Context, byLeader map[metadata.Bro
 	defer cancel()
 	leaders := slices.Sorted(maps.Keys(byLeader))
 	behind, errs := make([][]int, len(leaders)), make([]error, len(leaders))
-	tasks.Each(len(leaders), len(leaders), func(i int) {
+	tasks.RunParallel(len(leaders), len(leaders), func(i int) {
 		behind[i], errs[i] = p.log.handOver(ctx, leaders[i], byLeader[leaders[i]], p.kind == optional)
 	})
 	failed = map[controller.Handover]error{}

@@ -69,10 +69,10 @@ func TestAutomaticChangeIsNotRetriedDuringItsBackoff(t *testing.T) {
 		return []int{1}, nil
 	})
 	elections := func() []metadata.PartitionChange {
-		return m.View().ElectPreferredLeaders(10, func(metadata.BrokerID) bool { return true })
+		return m.ControllerView().ElectPreferredLeaders(10, func(metadata.BrokerID) bool { return true })
 	}
 	failed := map[controller.Handover]error{controller.HandoverOf(elections()[1]): nil}
-	if _, err := m.ProposeOptional(s.within(), alterCommands(elections())[0]); err != nil {
+	if _, err := m.ProposeBalancingChange(s.within(), alterCommands(elections())[0]); err != nil {
 		t.Fatal(err)
 	}
 	if got := leadersOf(m); !slices.Equal(got, []metadata.BrokerID{2, 1, 2}) || m.postponed.count() != 1 {
@@ -81,7 +81,7 @@ func TestAutomaticChangeIsNotRetriedDuringItsBackoff(t *testing.T) {
 
 	now := m.Member.o.Mono().Add(time.Hour)
 	m.postponed.add(failed, now) // the second failure
-	applied, err := m.ProposeOptional(s.within(), alterCommands(elections())[0])
+	applied, err := m.ProposeBalancingChange(s.within(), alterCommands(elections())[0])
 	if applied || err != nil || attempts.Load() != 1 {
 		t.Errorf("during the backoff: applied %t, error %v, %d attempts", applied, err, attempts.Load())
 	}

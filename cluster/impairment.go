@@ -40,13 +40,13 @@ func newImpairments() *impairments {
 	return s
 }
 
-// Impaired returns the impaired brokers and network links, as the controller last determined them.
+// ImpairmentState returns the impaired brokers and network links, as the controller last determined them.
 // It takes no lock.
-func (m *Member) Impaired() *impairment.State { return m.log.impairments.state.Load() }
+func (m *Member) ImpairmentState() *impairment.State { return m.log.impairments.state.Load() }
 
-// Impairments is like Impaired, but for status reports. fresh is false if this broker has not heard
+// ImpairmentStatus is like Impaired, but for status reports. fresh is false if this broker has not heard
 // from a controller for impairmentStateTTL, in which case the current state is unknown.
-func (m *Member) Impairments() (s impairment.State, fresh bool) {
+func (m *Member) ImpairmentStatus() (s impairment.State, fresh bool) {
 	x := m.log.impairments
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -62,20 +62,20 @@ func (m *Member) observe(f func(o *impairment.Observer, now time.Time)) {
 }
 
 // ownReport returns what this broker has measured.
-func (m *Member) ownReport() (r impairment.Report) {
+func (m *Member) ownReport() (r impairment.HealthReport) {
 	m.observe(func(o *impairment.Observer, _ time.Time) { r = o.Report() })
 	switch {
 	case m.o.MetadataProblem() != nil:
-		r.DiskFault = impairment.MetadataUnwritable
+		r.DiskFault = impairment.CauseMetadataUnwritable
 	case m.o.CannotWrite != nil && m.o.CannotWrite():
-		r.DiskFault = impairment.LogDirUnwritable
+		r.DiskFault = impairment.CauseLogDirUnwritable
 	}
 	return r
 }
 
 // recordReport passes a broker's measurements to the impairment detector, if they come from its
 // registered incarnation.
-func (m *Member) recordReport(from metadata.Member, r impairment.Report) {
+func (m *Member) recordReport(from metadata.Member, r impairment.HealthReport) {
 	x := m.log.impairments
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -91,7 +91,7 @@ func (m *Member) adoptImpairments(s impairment.State) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.mu.updatedAt = m.o.Mono()
-	x.mu.detector.Adopt(s, m.Image().Brokers(), x.mu.updatedAt)
+	x.mu.detector.SetControllerState(s, m.Image().Brokers(), x.mu.updatedAt)
 	x.state.Store(&s)
 }
 
@@ -113,8 +113,8 @@ func (t *controllerTerm) runImpairmentDetector(ctx context.Context) {
 func (t *controllerTerm) evaluateImpairments() (successor metadata.BrokerID) {
 	m, x, v := t.member, t.log.impairments, t.log.view()
 	m.recordReport(metadata.Member{Broker: v.Self, Incarnation: m.Incarnation()}, m.ownReport())
-	layers := v.Layers()
-	c := impairment.Cluster{
+	layers := v.ConfigLayers()
+	c := impairment.ClusterMetadata{
 		Self: v.Self, Brokers: v.Image.Brokers(),
 		ReportOnly: !layers.BrokerBool(metadata.AvoidImpairedSetting),
 	}
@@ -164,7 +164,7 @@ func logImpairmentChanges(log *slog.Logger, before, now *impairment.State) {
 
 func (t *controllerTerm) transferLeadership(ctx context.Context, successor metadata.BrokerID) {
 	why := "that voter can reach more brokers than the current controller can"
-	if own, impaired := t.member.Impaired().Broker(t.log.self); impaired {
+	if own, impaired := t.member.ImpairmentState().Broker(t.log.self); impaired {
 		why = "this broker is impaired: " + own.Evidence
 	}
 	t.logger.Warn("transferring the controller role to another voter", "broker", successor, "reason", why)
@@ -177,7 +177,7 @@ func (t *controllerTerm) transferLeadership(ctx context.Context, successor metad
 // avoidImpaired moves leaderships and ISRs away from impaired brokers and links.
 func (t *controllerTerm) avoidImpaired(ctx context.Context) {
 	v := t.log.view()
-	changes := v.AvoidImpairedSince(t.avoided)
+	changes := v.AvoidImpairedBrokersSince(t.avoided)
 	if len(changes) == 0 {
 		t.avoided = v
 		return

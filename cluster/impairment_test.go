@@ -20,10 +20,10 @@ func TestLeadershipMovesOffUnwritableBrokers(t *testing.T) {
 	s.until(writer, "all leaderships on the broker with room", func(im *metadata.Image) bool {
 		return partition(im, 0).Leader == writer.id && partition(im, 1).Leader == writer.id && partition(im, 2).Leader == writer.id
 	})
-	s.until(writer, "both reported", func(*metadata.Image) bool { return len(writer.Impaired().Brokers) == 2 })
+	s.until(writer, "both reported", func(*metadata.Image) bool { return len(writer.ImpairmentState().Brokers) == 2 })
 	lead.full.Store(false)
 	follower.full.Store(false)
-	s.until(writer, "both able to write again", func(*metadata.Image) bool { return writer.Impaired().AllHealthy() })
+	s.until(writer, "both able to write again", func(*metadata.Image) bool { return writer.ImpairmentState().AllHealthy() })
 }
 
 func TestControllerRemovesStuckBrokerFromISRs(t *testing.T) {
@@ -39,9 +39,9 @@ func TestControllerRemovesStuckBrokerFromISRs(t *testing.T) {
 			return len(p.ISR) != 2 || slices.Contains(p.ISR, stuck.id) || len(p.ELR) > 0
 		})
 	})
-	s.until(other, "that it is stuck", func(*metadata.Image) bool { return !other.Impaired().CanAppend(stuck.id) })
+	s.until(other, "that it is stuck", func(*metadata.Image) bool { return !other.ImpairmentState().CanAppend(stuck.id) })
 	stuck.stuck.Store(false)
-	s.until(other, "that it is free", func(*metadata.Image) bool { return other.Impaired().AllHealthy() })
+	s.until(other, "that it is free", func(*metadata.Image) bool { return other.ImpairmentState().AllHealthy() })
 }
 
 func TestSlowControllerIsOnlyReportedUntilAvoidanceIsEnabled(t *testing.T) {
@@ -68,7 +68,7 @@ func TestSlowControllerIsOnlyReportedUntilAvoidanceIsEnabled(t *testing.T) {
 	steps("false")
 	slow.syncTime.Store(int64(time.Second))
 	s.until(other, "a verdict that has stood for a while", func(*metadata.Image) bool {
-		b, named := other.Impaired().Broker(slow.id)
+		b, named := other.ImpairmentState().Broker(slow.id)
 		return named && time.Since(b.Since) > 2*maintenanceInterval
 	})
 	if avoided(other.Image()) {

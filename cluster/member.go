@@ -20,12 +20,12 @@ import (
 
 // Member manages this broker's membership of the cluster. It registers the broker, sends and
 // responds to heartbeats, holds the Lease, assigns producer ids and proposes the ISRs of the
-// partitions that this broker leads. ProducerID requires Cluster.Run.
+// partitions that this broker leads. NextProducerID requires Cluster.Run.
 type Member struct {
 	o        Options
 	log      *metadataLog
 	ids      *producerIDs
-	lease    *Lease
+	lease    *LeadershipLease
 	liveness *liveness
 	diverged chan error    // capacity 1: this broker's image differs from the majority's
 	joined   chan struct{} // capacity 1: Register has succeeded
@@ -45,21 +45,21 @@ type Member struct {
 	}
 }
 
-func newMember(o Options, lease *Lease, counts *metrics) *Member {
+func newMember(o Options, lease *LeadershipLease, counts *metrics) *Member {
 	m := &Member{
 		o: o, log: newMetadataLog(o), ids: newProducerIDs(), lease: lease, liveness: newLiveness(o.Mono()),
 		diverged: make(chan error, 1), joined: make(chan struct{}, 1), metrics: counts,
 	}
 	if o.Peers != nil {
 		o.Peers.OnProcessExit(m.recordProcessExit)
-		o.Peers.SetLevelCheck(m.checkPeerLevel)
+		o.Peers.SetClusterLevelCheck(m.checkPeerLevel)
 	}
 	o.Quorum.SetSupportedLevels(m.SupportedLevels)
 	return m
 }
 
-// Peers calls the other brokers' cluster ports. *transport.Transport implements it.
-type Peers interface {
+// PeerCaller calls the other brokers' cluster ports. *transport.Transport implements it.
+type PeerCaller interface {
 	wire.Caller
 	// CallUrgent is Call on a separate connection. IsListening reports whether a broker's port
 	// accepts connections, even if its process is stalled.
@@ -71,27 +71,27 @@ type Peers interface {
 	// processes that have exited.
 	KeepConnected(ids []metadata.BrokerID)
 	OnProcessExit(f func(id metadata.BrokerID, incarnation uuid.UUID))
-	// Disconnect closes all connections with a process that a newer incarnation has replaced.
-	Disconnect(old metadata.Member)
-	// LevelOf returns the cluster level that a process reported in its handshake. SetLevelCheck
+	// DisconnectIncarnation closes all connections with a process that a newer incarnation has replaced.
+	DisconnectIncarnation(old metadata.Member)
+	// SupportedClusterLevel returns the cluster level that a process reported in its handshake. SetClusterLevelCheck
 	// sets the function that rejects peers by their level.
-	LevelOf(m metadata.Member) metadata.Level
-	SetLevelCheck(admit func(peer metadata.Member, supports metadata.Level) error)
+	SupportedClusterLevel(m metadata.Member) metadata.ClusterLevel
+	SetClusterLevelCheck(admit func(peer metadata.Member, supports metadata.ClusterLevel) error)
 }
 
-// Startup describes this startup of the process and earlier ones, as recorded in the log
+// StartupInfo describes this startup of the process and earlier ones, as recorded in the log
 // directories.
-type Startup struct {
+type StartupInfo struct {
 	Incarnation  uuid.UUID   // the id of this startup, as written to the directories
 	StartupIDs   []uuid.UUID // the last registered startup and all later ones, including this one
 	Completeness metadata.LogCompleteness
-	IntactSince  uint64            // Member.IntactSince of the previous run
-	Synced       durability.Topics // the topics that the last registered run stored as synced
+	IntactSince  uint64                  // Member.LogsIntactSince of the previous run
+	Synced       durability.SyncedTopics // the topics that the last registered run stored as synced
 }
 
-// LogEnd returns where the log of a local replica ends, or false if nothing is known about that log
+// LogEndFunc returns where the log of a local replica ends, or false if nothing is known about that log
 // yet.
-type LogEnd func(topic uuid.UUID, partition int32) (controller.LogEnd, bool)
+type LogEndFunc func(topic uuid.UUID, partition int32) (controller.LogEnd, bool)
 
 // isSingleBroker reports whether the broker has no cluster port. Such a broker is its own
 // controller and cannot be replaced.
@@ -100,8 +100,8 @@ func (m *Member) isSingleBroker() bool { return m.o.Peers == nil }
 // Image returns the newest metadata image that this node has applied.
 func (m *Member) Image() *metadata.Image { return m.o.Quorum.Image() }
 
-// View returns the current input for the decisions of package controller.
-func (m *Member) View() controller.View { return m.log.view() }
+// ControllerView returns the current input for the decisions of package controller.
+func (m *Member) ControllerView() controller.View { return m.log.view() }
 
 // Leader returns the broker that leads the metadata log, and false if none is known.
 func (m *Member) Leader() (metadata.BrokerID, bool) { return m.o.Quorum.Leader() }
@@ -128,7 +128,7 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	}
 	var complete bool
 	for begin := m.o.Mono(); ; {
-		cmd, complete = durability.RestrictRegistration(m.Image(), cmd, m.o.Startup.Synced)
+		cmd, complete = durability.LimitRegistrationToSyncedTopics(m.Image(), cmd, m.o.Startup.Synced)
 		err := m.register(ctx, cmd)
 		if err == nil {
 			break
@@ -138,7 +138,7 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 		}
 		// This process leads the metadata log under this id, so the old registration is stale.
 		if old, ok := m.Image().Broker(cmd.Broker.ID); ok && m.o.Quorum.IsLeader() {
-			if fence, ok := m.View().Fence(old.ID); ok {
+			if fence, ok := m.ControllerView().FenceBroker(old.ID); ok {
 				m.log.propose(ctx, []metadata.Command{fence})
 				continue
 			}
@@ -187,7 +187,7 @@ func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error
 	}
 	return metadata.RegisterBroker{
 		Broker: b, Completeness: completeness,
-		KnownIncarnations: m.View().IncarnationsToRegister(m.o.Startup.StartupIDs, m.o.MissingRecords != nil && m.o.MissingRecords()),
+		KnownIncarnations: m.ControllerView().IncarnationsToRegister(m.o.Startup.StartupIDs, m.o.MissingRecords != nil && m.o.MissingRecords()),
 	}, nil
 }
 
@@ -207,7 +207,7 @@ func (m *Member) register(ctx context.Context, cmd metadata.RegisterBroker) erro
 		metadata.AllocateProducerIDs{Broker: cmd.Broker.ID, Incarnation: cmd.Broker.Incarnation, Count: producerIDBlock},
 	}
 	if m.isSingleBroker() { // a single broker has no controller loop to store the level
-		cmds = append(cmds, m.Image().StoreMinLevel()...)
+		cmds = append(cmds, m.Image().RaiseToMinLevel()...)
 	}
 	errs := m.log.propose(ctx, cmds)
 	if err := errors.Join(errs[1:]...); err != nil {
@@ -226,10 +226,10 @@ func (m *Member) Incarnation() uuid.UUID {
 	return m.mu.incarnation
 }
 
-// IntactSince returns the index of the metadata log at which this broker last registered without
+// LogsIntactSince returns the index of the metadata log at which this broker last registered without
 // evidence that its logs are complete, as happens after a power loss with karst.durability=cache.
 // It is 0 if that has never happened.
-func (m *Member) IntactSince() (index uint64, registered bool) {
+func (m *Member) LogsIntactSince() (index uint64, registered bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.intactSince, m.mu.registered != nil

@@ -89,7 +89,7 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 func (m *Member) recordControllerContact(index uint64) {
 	_, known := m.Leader()
 	m.observe(func(o *impairment.Observer, now time.Time) {
-		if o.RecordApplied(m.Image().Index(), index, now) && known {
+		if o.RecordMetadataProgress(m.Image().Index(), index, now) && known {
 			m.lease.recordPeerContact()
 		}
 	})
@@ -104,17 +104,17 @@ func (m *Member) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire
 		Broker: int32(m.o.BrokerID), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum(),
 		Level: int32(metadata.SupportedLevel()),
 	}
-	q.SetReport(m.ownReport())
+	q.SetImpairmentReport(m.ownReport())
 	if m.o.Quorum.IsLeader() {
-		q.Verdict = wire.EncodeImpairments(m.Impaired(), m.o.Mono())
+		q.Verdict = wire.EncodeImpairments(m.ImpairmentState(), m.o.Mono())
 	}
-	return wire.Heartbeat.Call(ctx, heartbeatCaller{m.o.Peers}, to, q)
+	return wire.HeartbeatRPC.Call(ctx, heartbeatCaller{m.o.Peers}, to, q)
 }
 
 // heartbeatCaller is a wire.Caller that sends heartbeats on a connection of their own. Other calls
 // can wait for a disk or a follower, and a broker whose heartbeats queued behind them would be
 // fenced for being busy.
-type heartbeatCaller struct{ peers Peers }
+type heartbeatCaller struct{ peers PeerCaller }
 
 // Call implements wire.Caller.
 func (u heartbeatCaller) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
@@ -129,9 +129,9 @@ func (m *Member) serveHeartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	if peer, ok := memberOf(q.GetBroker(), q.GetIncarnation()); ok {
 		m.liveness.recordHeartbeat(peer, m.o.Mono())
 		if b, registered := m.Image().Broker(peer.Broker); registered && b.Incarnation == peer.Incarnation {
-			level := metadata.Level(q.GetLevel())
+			level := metadata.ClusterLevel(q.GetLevel())
 			m.liveness.recordProgress(brokerProgress{from: peer, level: level, index: q.GetIndex(), at: m.o.Mono()})
-			m.recordReport(peer, q.Report())
+			m.recordReport(peer, q.ImpairmentReport())
 		}
 		if sum, known := m.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
 			a.Diverged = m.compareChecksum(peer.Broker, q, sum)
@@ -140,13 +140,13 @@ func (m *Member) serveHeartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	switch {
 	case a.GetLeads():
 		a.Index = m.Image().Index()
-		a.Verdict = wire.EncodeImpairments(m.Impaired(), m.o.Mono())
+		a.Verdict = wire.EncodeImpairments(m.ImpairmentState(), m.o.Mono())
 	case q.GetVerdict() != nil: // the controller's ping substitutes for heartbeats that do not reach it
 		m.recordControllerContact(q.GetIndex())
 		m.adoptImpairments(q.GetVerdict().Decode(metadata.BrokerID(q.GetBroker()), m.o.Mono()))
-		a.Measured = wire.EncodeReport(m.ownReport())
+		a.Measured = wire.EncodeImpairmentReport(m.ownReport())
 	}
-	wire.Heartbeat.Reply(call, a)
+	wire.HeartbeatRPC.Reply(call, a)
 }
 
 func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {

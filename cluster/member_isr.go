@@ -15,7 +15,7 @@ import (
 // those of package quorum. After a *quorum.UnknownOutcomeError the change may still be applied.
 func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) []error {
 	self := metadata.Member{Broker: m.o.BrokerID, Incarnation: m.Incarnation()}
-	view := m.View()
+	view := m.ControllerView()
 	errs := make([]error, len(changes))
 	all := metadata.AlterPartitions{Broker: self.Broker, Incarnation: self.Incarnation}
 	var at []int
@@ -46,7 +46,7 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	return errs
 }
 
-// markSuccessors sets incomplete.ElectedOutOfSync on the logs of successors that were not in sync. It returns the
+// markSuccessors sets incomplete.CauseElectedOutOfSync on the logs of successors that were not in sync. It returns the
 // indexes of the changes for which that has failed.
 func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes []controller.ISRChange) map[int]bool {
 	self := metadata.Member{Broker: m.o.BrokerID}
@@ -55,7 +55,7 @@ func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes 
 		if ch.Successor == nil || ch.LossReported {
 			continue
 		}
-		if cmd, err := v.ChangeISR(self, ch); err == nil && cmd.Changes[0].Kind == metadata.ChangeUnclean {
+		if cmd, err := v.ChangeISR(self, ch); err == nil && cmd.Changes[0].Kind == metadata.ElectionUnclean {
 			t, _ := v.Image.TopicByID(ch.TopicID)
 			name := controller.TopicPartition{Topic: t.Name, Partition: ch.Partition}
 			behind[name], index[name] = ch.Successor.Broker, i
@@ -87,7 +87,7 @@ func (m *Member) Resign(ctx context.Context, partitions []controller.TopicPartit
 	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for _, p := range partitions {
-			if ch, ok := v.Resign(m.o.BrokerID, p); ok {
+			if ch, ok := v.ResignReplica(m.o.BrokerID, p); ok {
 				changes = append(changes, ch)
 			}
 		}
@@ -109,7 +109,7 @@ func (m *Member) TakeOver(ctx context.Context, epochs map[controller.TopicPartit
 	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for p, epoch := range epochs {
-			if c, ok := v.TakeOver(m.o.BrokerID, p, epoch); ok {
+			if c, ok := v.TakeOverLeadership(m.o.BrokerID, p, epoch); ok {
 				changes = append(changes, c)
 			}
 		}

@@ -21,11 +21,11 @@ const (
 	pauseLogInterval = 10 * time.Second
 )
 
-// Lease is the evidence that this process still leads the partitions that its metadata image
+// LeadershipLease is the evidence that this process still leads the partitions that its metadata image
 // assigns to it. A pause of the process revokes the lease, and the first goroutine that reads the
 // clock afterwards detects the pause. A barrier through the metadata log renews the lease. Leaders
 // whose followers are silent ask for a renewal too. No method blocks.
-type Lease struct {
+type LeadershipLease struct {
 	mono  func() time.Time
 	begin time.Time
 	// These times are in nanoseconds since begin, and 0 before their first event.
@@ -41,16 +41,16 @@ type Lease struct {
 	revoking  sync.Mutex    // held while a pause is counted
 }
 
-func newLease(mono func() time.Time) *Lease {
-	return &Lease{mono: mono, begin: mono(), wake: make(chan struct{}, 1)}
+func newLease(mono func() time.Time) *LeadershipLease {
+	return &LeadershipLease{mono: mono, begin: mono(), wake: make(chan struct{}, 1)}
 }
 
 // Lease returns this process's lease.
-func (m *Member) Lease() *Lease { return m.lease }
+func (m *Member) Lease() *LeadershipLease { return m.lease }
 
 // Resumed returns when the last process pause ended, or zero if the controller has confirmed this
 // process since. It costs one clock read, so it can be called at each append.
-func (l *Lease) Resumed() time.Time {
+func (l *LeadershipLease) Resumed() time.Time {
 	l.detectPause()
 	if resumed := l.resumed.Load(); resumed > l.confirmed.Load() {
 		return l.timeOf(resumed)
@@ -60,16 +60,16 @@ func (l *Lease) Resumed() time.Time {
 
 // Confirmed returns when the last successful renewal began. This broker's partitions have applied
 // everything that the controller decided before that time. It is zero before the first renewal.
-func (l *Lease) Confirmed() time.Time { return l.timeOf(l.confirmed.Load()) }
+func (l *LeadershipLease) Confirmed() time.Time { return l.timeOf(l.confirmed.Load()) }
 
 // LastControllerContact returns when this broker was last in touch with a controller, and followed its log.
-func (l *Lease) LastControllerContact() time.Time { return l.timeOf(l.heard.Load()) }
+func (l *LeadershipLease) LastControllerContact() time.Time { return l.timeOf(l.heard.Load()) }
 
 // Renew asks the controller to confirm this broker's leaderships, unless the last confirmation
 // began at the given time or later.
-func (l *Lease) Renew(since time.Time) { l.requestRenewal(max(1, int64(since.Sub(l.begin)))) }
+func (l *LeadershipLease) Renew(since time.Time) { l.requestRenewal(max(1, int64(since.Sub(l.begin)))) }
 
-func (l *Lease) requestRenewal(at int64) {
+func (l *LeadershipLease) requestRenewal(at int64) {
 	for old := l.wanted.Load(); at > max(old, l.confirmed.Load()); old = l.wanted.Load() {
 		if l.wanted.CompareAndSwap(old, at) {
 			timeutil.Wake(l.wake)
@@ -77,9 +77,9 @@ func (l *Lease) requestRenewal(at int64) {
 	}
 }
 
-func (l *Lease) now() int64 { return max(1, int64(l.mono().Sub(l.begin))) }
+func (l *LeadershipLease) now() int64 { return max(1, int64(l.mono().Sub(l.begin))) }
 
-func (l *Lease) timeOf(at int64) time.Time {
+func (l *LeadershipLease) timeOf(at int64) time.Time {
 	if at == 0 {
 		return time.Time{}
 	}
@@ -87,11 +87,11 @@ func (l *Lease) timeOf(at int64) time.Time {
 }
 
 // recordPeerContact records that this broker is in contact with a controller now.
-func (l *Lease) recordPeerContact() { l.heard.Store(l.now()) }
+func (l *LeadershipLease) recordPeerContact() { l.heard.Store(l.now()) }
 
 // detectPause revokes the lease if the process was paused, and returns the time that it read. Only
 // one caller counts each pause.
-func (l *Lease) detectPause() (now int64) {
+func (l *LeadershipLease) detectPause() (now int64) {
 	if now = l.now(); l.pauseBefore(now) == 0 {
 		return now
 	}
@@ -108,7 +108,7 @@ func (l *Lease) detectPause() (now int64) {
 }
 
 // pauseBefore returns the length of the pause that ended at now, or 0.
-func (l *Lease) pauseBefore(now int64) int64 {
+func (l *LeadershipLease) pauseBefore(now int64) int64 {
 	if last := l.lastTick.Load(); last != 0 && now-last > int64(maxProcessPause) {
 		return now - last
 	}
@@ -116,7 +116,7 @@ func (l *Lease) pauseBefore(now int64) int64 {
 }
 
 // run records the time every tickInterval, so that a longer gap shows a pause, until ctx ends.
-func (l *Lease) run(ctx context.Context) {
+func (l *LeadershipLease) run(ctx context.Context) {
 	l.lastTick.CompareAndSwap(0, l.now())
 	timer := time.NewTimer(timeutil.UntilTick(time.Now(), tickInterval))
 	defer timer.Stop()
@@ -134,7 +134,7 @@ func (l *Lease) run(ctx context.Context) {
 
 // recordTick records that the process is running. It stores the time that detectPause has read,
 // because reading the clock again could hide a pause between the two reads.
-func (l *Lease) recordTick() { l.lastTick.Store(l.detectPause()) }
+func (l *LeadershipLease) recordTick() { l.lastTick.Store(l.detectPause()) }
 
 // runLease renews the lease on demand. After a barrier, the image has all that the controller
 // decided before it. It also logs pauses: that is done here because logging can block, and the
@@ -171,7 +171,7 @@ type pauseStats struct {
 	total  time.Duration
 }
 
-func (l *Lease) pauseTotals() pauseStats {
+func (l *LeadershipLease) pauseTotals() pauseStats {
 	return pauseStats{at: l.mono(), pauses: l.pauses.Load(), total: time.Duration(l.pausedFor.Load())}
 }
 

@@ -17,7 +17,7 @@ type fakeClock struct{ now atomic.Int64 }
 
 func (h *fakeClock) mono() time.Time         { return time.Unix(0, h.now.Load()) }
 func (h *fakeClock) advance(d time.Duration) { h.now.Add(int64(d)) }
-func (h *fakeClock) lease(beat bool) *Lease {
+func (h *fakeClock) lease(beat bool) *LeadershipLease {
 	l := newLease(h.mono)
 	if beat {
 		h.advance(time.Millisecond)
@@ -26,7 +26,7 @@ func (h *fakeClock) lease(beat bool) *Lease {
 	return l
 }
 
-func valid(l *Lease) bool { return l.Resumed().IsZero() }
+func valid(l *LeadershipLease) bool { return l.Resumed().IsZero() }
 
 func TestProcessPauseRevokesLease(t *testing.T) {
 	var h fakeClock

@@ -16,7 +16,7 @@ type liveness struct {
 	wake chan struct{} // capacity 1: a process has exited
 	mu   struct {
 		sync.Mutex
-		live    *controller.Liveness
+		live    *controller.FailureDetector
 		applied map[metadata.BrokerID]brokerProgress
 		differ  map[metadata.BrokerID]uint64    // the log index since which a broker's metadata checksum differs
 		agreed  map[metadata.BrokerID]uint64    // the highest log index at which a broker's checksum matched
@@ -27,14 +27,14 @@ type liveness struct {
 // brokerProgress is what a broker's last heartbeat reported.
 type brokerProgress struct {
 	from  metadata.Member
-	level metadata.Level // the highest cluster level that the broker supports
-	index uint64         // the last metadata log index that the broker has applied
+	level metadata.ClusterLevel // the highest cluster level that the broker supports
+	index uint64                // the last metadata log index that the broker has applied
 	at    time.Time
 }
 
 func newLiveness(now time.Time) *liveness {
 	s := &liveness{wake: make(chan struct{}, 1)}
-	s.mu.live = controller.NewLiveness(now)
+	s.mu.live = controller.NewFailureDetector(now)
 	s.mu.applied = map[metadata.BrokerID]brokerProgress{}
 	s.mu.differ, s.mu.agreed = map[metadata.BrokerID]uint64{}, map[metadata.BrokerID]uint64{}
 	return s
@@ -56,19 +56,19 @@ func (s *liveness) recordHeartbeat(m metadata.Member, now time.Time) {
 func (s *liveness) recordHeartbeatResponse(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.RecordResponse(m, now)
+	s.mu.live.RecordHeartbeatResponse(m, now)
 }
 
 func (s *liveness) recordHeartbeatSent(id metadata.BrokerID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.RecordPoll(id, now)
+	s.mu.live.RecordHeartbeatSent(id, now)
 }
 
 func (s *liveness) recordOpenPort(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.live.RecordListening(m, now)
+	s.mu.live.RecordPortOpen(m, now)
 }
 
 // recordProgress records a broker's progress. It is called only for registered brokers, which
@@ -81,7 +81,7 @@ func (s *liveness) recordProgress(p brokerProgress) {
 
 // reportedLevel returns the cluster level that this incarnation of a broker has reported. An
 // earlier incarnation's report does not count, because it may have run another release.
-func (s *liveness) reportedLevel(m metadata.Member) metadata.Level {
+func (s *liveness) reportedLevel(m metadata.Member) metadata.ClusterLevel {
 	if p := s.progress(m.Broker); p.from == m {
 		return p.level
 	}
@@ -116,7 +116,7 @@ func (s *liveness) checkBrokers(now time.Time, brokers []*metadata.Broker, self 
 func (s *liveness) silentFor(m metadata.Member, now time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.live.Silence(m, now)
+	return s.mu.live.TimeSinceContact(m, now)
 }
 
 // recordChecksumMatch records whether the image of broker id has the same checksum as the local one

@@ -62,7 +62,7 @@ func (m *Member) probe(ctx context.Context, p impairment.Probe) {
 		q.Padding = make([]byte, impairment.LargeProbeBytes)
 	}
 	caller := probeCaller{peers: m.o.Peers}
-	a, err := wire.Probe.Call(ctx, &caller, p.To.Broker, q)
+	a, err := wire.ProbeRPC.Call(ctx, &caller, p.To.Broker, q)
 	m.observe(func(o *impairment.Observer, now time.Time) {
 		o.RecordProbeResult(p, impairment.ProbeResult{Responded: err == nil, Retransmitted: caller.resent, ReverseSilent: a.GetSilent()}, now)
 	})
@@ -73,7 +73,7 @@ func (m *Member) probe(ctx context.Context, p impairment.Probe) {
 
 // probeCaller is the wire.Caller of one probe.
 type probeCaller struct {
-	peers  Peers
+	peers  PeerCaller
 	resent bool
 }
 
@@ -88,7 +88,7 @@ func (m *Member) serveProbe(call *protocol.Call, q *wire.PbProbe) {
 	m.observe(func(o *impairment.Observer, now time.Time) {
 		a.Silent = o.RecordIncomingProbe(metadata.BrokerID(q.GetBroker()), q.GetLossy(), now)
 	})
-	wire.Probe.Reply(call, a)
+	wire.ProbeRPC.Reply(call, a)
 }
 
 // runDiskProbes periodically measures the latency of a small sync, until ctx ends. The syncs of the

@@ -42,12 +42,12 @@ func newProducerIDs() *producerIDs {
 	return &producerIDs{want: make(chan struct{}, 1)}
 }
 
-// ProducerID returns an id that no producer of this cluster has had. It waits only if a block of
+// NextProducerID returns an id that no producer of this cluster has had. It waits only if a block of
 // ids was used up before the next one arrived.
 //
 // Errors: those of quorum.Quorum.Propose, *metadata.StaleIncarnationError if this broker is not
 // registered, *quorum.StoppedError once Run has ended, and the error of ctx.
-func (m *Member) ProducerID(ctx context.Context) (int64, error) {
+func (m *Member) NextProducerID(ctx context.Context) (int64, error) {
 	for {
 		m.ids.dropBelow(m.Image().NextProducerID() - ProducerIDGap)
 		id, wait := m.ids.nextID()

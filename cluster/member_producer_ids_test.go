@@ -6,7 +6,7 @@ import "testing"
 func TestSkippedProducerIDsAreNotAssigned(t *testing.T) {
 	r := registered(t, "", Options{})
 	for range producerIDsLow + 1 { // the next block is loaded too
-		if _, err := r.ProducerID(t.Context()); err != nil {
+		if _, err := r.NextProducerID(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -14,7 +14,7 @@ func TestSkippedProducerIDsAreNotAssigned(t *testing.T) {
 	if err := SkipProducerIDs(t.Context(), r.Member, next); err != nil {
 		t.Fatal(err)
 	}
-	if id, err := r.ProducerID(t.Context()); err != nil || id < next || id > next+ProducerIDGap/100 {
+	if id, err := r.NextProducerID(t.Context()); err != nil || id < next || id > next+ProducerIDGap/100 {
 		t.Errorf("id %d, %v", id, err)
 	}
 }
@@ -27,7 +27,7 @@ func TestResumedProducerIDSkipDiscardsCurrentBlock(t *testing.T) {
 		if err := SkipProducerIDs(t.Context(), r.Member, next); err != nil {
 			t.Fatal(err)
 		}
-		if id, err := r.ProducerID(t.Context()); err != nil || id < next {
+		if id, err := r.NextProducerID(t.Context()); err != nil || id < next {
 			t.Errorf("after skipping to %d: id %d, %v", next, id, err)
 		}
 	}

@@ -27,7 +27,7 @@ func (m *Member) runPeers(ctx context.Context) error {
 	return m.watchBrokers(ctx, func(im *metadata.Image) error {
 		for _, old := range before {
 			if b, ok := im.Broker(old.ID); ok && b.Incarnation != old.Incarnation {
-				m.o.Peers.Disconnect(metadata.Member{Broker: old.ID, Incarnation: old.Incarnation})
+				m.o.Peers.DisconnectIncarnation(metadata.Member{Broker: old.ID, Incarnation: old.Incarnation})
 			}
 		}
 		before = im.Brokers()

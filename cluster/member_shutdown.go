@@ -17,10 +17,10 @@ const (
 	deregisterTimeout = time.Second
 )
 
-// Leave performs a controlled shutdown. Leaderships move to other ISR members, this broker leaves the ISRs that are large enough
+// ControlledShutdown performs a controlled shutdown. Leaderships move to other ISR members, this broker leaves the ISRs that are large enough
 // without it, and another node becomes the controller. It logs and keeps the partitions that no other broker can lead. Clients must
 // be served until it returns.
-func (m *Member) Leave(ctx context.Context) {
+func (m *Member) ControlledShutdown(ctx context.Context) {
 	m.mu.Lock()
 	m.mu.leaving = true
 	m.mu.Unlock()
@@ -47,7 +47,7 @@ func (m *Member) Leave(ctx context.Context) {
 
 // controlledShutdown returns controlled.shutdown.enable.
 func (m *Member) controlledShutdown() bool {
-	l := m.View().Layers()
+	l := m.ControllerView().ConfigLayers()
 	return l.BrokerBool("controlled.shutdown.enable")
 }
 
@@ -60,7 +60,7 @@ func (m *Member) Deregister(ctx context.Context) {
 	defer cancel()
 	err := m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		me, ok := v.Image.Broker(m.o.BrokerID)
-		fence, could := v.Fence(m.o.BrokerID)
+		fence, could := v.FenceBroker(m.o.BrokerID)
 		if !ok || !could || me.Incarnation != m.Incarnation() {
 			return nil
 		}
@@ -81,7 +81,7 @@ func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
 	var rejected error
 	err = l.proposeUntilDone(ctx, required, func(v controller.View) []metadata.Command {
 		var cmd metadata.DrainBroker
-		if cmd, stuck, rejected = v.Drain(id, on); rejected != nil {
+		if cmd, stuck, rejected = v.DrainBroker(id, on); rejected != nil {
 			return nil
 		}
 		b, _ := v.Image.Broker(id)

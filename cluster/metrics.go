@@ -13,7 +13,7 @@ type metrics struct {
 	pauses, pausedFor prometheus.CounterFunc
 }
 
-func newMetrics(l *Lease) *metrics {
+func newMetrics(l *LeadershipLease) *metrics {
 	return &metrics{
 		pauses: prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "karst_cluster_pauses_total", Help: "Number of times that the broker process was paused for more " +

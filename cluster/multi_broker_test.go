@@ -79,8 +79,8 @@ func (s *testCluster) start(id metadata.BrokerID, l net.Listener, n byte) *membe
 	s.t.Helper()
 	m := &member{id: id, result: make(chan error, 1), ends: map[int32]int64{}}
 	m.link = transport.New(transport.Options{
-		Listener: l, Identity: func() transport.Identity {
-			return transport.Identity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: incarnationOf(id, n)}
+		Listener: l, Identity: func() transport.BrokerIdentity {
+			return transport.BrokerIdentity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: incarnationOf(id, n)}
 		},
 		Addr: func(id metadata.BrokerID) (string, bool) { return s.addrs[id-1], true },
 	})
@@ -92,7 +92,7 @@ func (s *testCluster) start(id metadata.BrokerID, l net.Listener, n byte) *membe
 			Dial: func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
 				return m.link.Dial(ctx, to, transport.RaftStream)
 			},
-			Forward: wire.Forward(m.link, transport.NotSent),
+			Forward: wire.ProposalForwarder(m.link, transport.IsNotSent),
 		},
 	})
 	if err != nil {
@@ -100,7 +100,7 @@ func (s *testCluster) start(id metadata.BrokerID, l net.Listener, n byte) *membe
 	}
 	m.Cluster, err = New(Options{
 		Quorum: m.quorum, BrokerID: id, ClusterID: uuid.UUID{5}, Peers: m.link, Config: &config.Broker{Topics: config.Topics{NumPartitions: 3}}, Static: s.static,
-		Startup:     Startup{Incarnation: incarnationOf(id, n), StartupIDs: []uuid.UUID{incarnationOf(id, n-1), incarnationOf(id, n)}, Completeness: metadata.CompletenessFull},
+		Startup:     StartupInfo{Incarnation: incarnationOf(id, n), StartupIDs: []uuid.UUID{incarnationOf(id, n-1), incarnationOf(id, n)}, Completeness: metadata.LogCompletenessFull},
 		CannotWrite: m.full.Load,
 		MeasureSync: func() time.Duration { return time.Millisecond + time.Duration(m.syncTime.Load()) },
 		MetadataProblem: func() error {
@@ -126,7 +126,7 @@ func (s *testCluster) start(id metadata.BrokerID, l net.Listener, n byte) *membe
 		s.t.Fatal(err)
 	}
 	server, err := protocol.NewServer(protocol.ServerOptions{
-		Internal: true, NodeID: int32(id), APIs: append(m.APIs(), wire.ServePropose(m.quorum)),
+		Internal: true, NodeID: int32(id), APIs: append(m.APIs(), wire.ProposeHandler(m.quorum)),
 		Listeners: []protocol.ListenerOptions{{Name: "K", Listener: m.link.Listener(transport.KafkaStream), Unlimited: true}},
 	})
 	if err != nil {
@@ -206,7 +206,7 @@ func (s *testCluster) topic(by *member, replicas ...[]metadata.BrokerID) *metada
 	}
 	two := "2"
 	n.Configs = []controller.ConfigValue{{Name: "min.insync.replicas", Value: &two}}
-	r := by.CreateTopics(s.within(), []controller.NewTopic{n}, CreateOptions{})[0]
+	r := by.CreateTopics(s.within(), []controller.NewTopic{n}, CreateTopicsOptions{})[0]
 	if r.Err != nil {
 		s.t.Fatal(r.Err)
 	}
@@ -242,7 +242,7 @@ func TestControllerAwaitsLatestImageBeforeDeciding(t *testing.T) {
 		Name: "t", Partitions: controller.UseDefault, ReplicationFactor: controller.UseDefault,
 		Assignment: []controller.Assignment{{Partition: 0, Brokers: []metadata.BrokerID{9}}},
 	}
-	if r := leader.CreateTopics(s.within(), []controller.NewTopic{unknown}, CreateOptions{})[0]; r.Err == nil {
+	if r := leader.CreateTopics(s.within(), []controller.NewTopic{unknown}, CreateTopicsOptions{})[0]; r.Err == nil {
 		t.Error("a replica on a broker that there is not")
 	}
 	if after := leader.quorum.Stats().CommitIndex; after <= before {
@@ -323,7 +323,7 @@ func TestFencedBrokerRegistersAgain(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
 	victim := s.other(s.leader())
-	fence, ok := victim.View().Fence(victim.id)
+	fence, ok := victim.ControllerView().FenceBroker(victim.id)
 	if !ok || len(fence.Changes) != len(all) {
 		t.Fatalf("%v, %d changes", ok, len(fence.Changes))
 	}
@@ -341,9 +341,9 @@ func TestFencedBrokerRegistersAgain(t *testing.T) {
 func TestReplacedProcessStops(t *testing.T) {
 	s := startCluster(t, 3)
 	victim := s.other(s.leader())
-	fence, _ := victim.View().Fence(victim.id)
+	fence, _ := victim.ControllerView().FenceBroker(victim.id)
 	twin := metadata.RegisterBroker{
-		Broker: metadata.Broker{ID: victim.id, Incarnation: incarnationOf(victim.id, 99)}, KnownIncarnations: []uuid.UUID{incarnationOf(victim.id, 1)}, Completeness: metadata.CompletenessFull,
+		Broker: metadata.Broker{ID: victim.id, Incarnation: incarnationOf(victim.id, 99)}, KnownIncarnations: []uuid.UUID{incarnationOf(victim.id, 1)}, Completeness: metadata.LogCompletenessFull,
 	}
 	if err := s.leader().quorum.Propose(s.within(), fence, twin); err != nil {
 		t.Fatal(err)
@@ -353,14 +353,14 @@ func TestReplacedProcessStops(t *testing.T) {
 	}
 }
 
-// After Leave, the broker leads no partition, is in no ISR and is not the controller. It is finally
+// After ControlledShutdown, the broker leads no partition, is in no ISR and is not the controller. It is finally
 // fenced, and is not draining when it returns.
 func TestControlledShutdownTransfersLeadership(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)
 	leaver := s.leader()
 	rest := s.other(leaver)
-	leaver.Leave(s.within())
+	leaver.ControlledShutdown(s.within())
 	for i := range all {
 		if p := partition(leaver.Image(), i); p.Leader == leaver.id || p.Leader == metadata.NoBroker || slices.Contains(p.ISR, leaver.id) || len(p.ELR) > 0 {
 			t.Errorf("partition %d after it left: %s", i, cmpString(p))
@@ -383,7 +383,7 @@ func TestDisabledControlledShutdownTransfersNothing(t *testing.T) {
 	s.topic(s.members[0], all...)
 	leaver := s.leader()
 	mine := int(leaver.id) - 1
-	leaver.Leave(s.within())
+	leaver.ControlledShutdown(s.within())
 	if p := partition(leaver.Image(), mine); p.Leader != leaver.id {
 		t.Errorf("it handed over: %s", cmpString(p))
 	}
@@ -579,7 +579,7 @@ func TestDeadBrokerCanBeRemoved(t *testing.T) {
 func TestDecommissionMovesReplicasAway(t *testing.T) {
 	s := startCluster(t, 3)
 	topic := s.topic(s.members[0], []metadata.BrokerID{1, 2})
-	left, err := s.leader().Decommission(s.within(), Evacuation{Broker: 2})
+	left, err := s.leader().Decommission(s.within(), DecommissionRequest{Broker: 2})
 	if err != nil || left != 1 {
 		t.Fatalf("%d left, %v", left, err)
 	}
@@ -596,7 +596,7 @@ func TestDecommissionMovesReplicasAway(t *testing.T) {
 	s.until(lead, "the replica moved", func(im *metadata.Image) bool {
 		return slices.Equal(partition(im, 0).Replicas, []metadata.BrokerID{1, 3})
 	})
-	if left, err := s.leader().Decommission(s.within(), Evacuation{Broker: 2}); err != nil || left != 0 {
+	if left, err := s.leader().Decommission(s.within(), DecommissionRequest{Broker: 2}); err != nil || left != 0 {
 		t.Errorf("%d left, %v", left, err)
 	}
 }
@@ -606,22 +606,22 @@ func TestCancelStopsRunningDecommission(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], []metadata.BrokerID{1, 2})
 	by := s.leader()
-	cancel := func() controller.Usage {
+	cancel := func() controller.StorageUsage {
 		if err := by.CancelDecommission(s.within(), 2); err != nil {
 			t.Error(err)
 		}
-		return controller.Usage{}
+		return controller.StorageUsage{}
 	}
 	for _, whilePlanning := range []bool{false, true} {
 		if _, err := by.Drain(s.within(), 2, true); err != nil {
 			t.Fatal(err)
 		}
-		e := Evacuation{Broker: 2, Since: new(by.View().DecommissionProgress(2)), Measure: cancel}
+		e := DecommissionRequest{Broker: 2, Since: new(by.ControllerView().DecommissionProgress(2)), Measure: cancel}
 		if !whilePlanning {
 			cancel()
 		}
 		_, err := by.Decommission(s.within(), e)
-		if p := by.View().DecommissionProgress(2); err != nil || p.Draining || p.Reassigning > 0 || p.Left != 1 {
+		if p := by.ControllerView().DecommissionProgress(2); err != nil || p.Draining || p.Reassigning > 0 || p.Left != 1 {
 			t.Fatalf("cancelled while planning %t: %+v, %v", whilePlanning, p, err)
 		}
 	}
@@ -669,7 +669,7 @@ func TestBrokerWithDivergedMetadataStops(t *testing.T) {
 	beat := func(m *member, sum uint64) bool {
 		t.Helper()
 		self := incarnationOf(m.id, 1)
-		a, err := wire.Heartbeat.Call(s.within(), m.link, leader.id, &wire.PbHeartbeat{
+		a, err := wire.HeartbeatRPC.Call(s.within(), m.link, leader.id, &wire.PbHeartbeat{
 			Broker: int32(m.id), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum() ^ sum,
 		})
 		if err != nil {
@@ -706,7 +706,7 @@ func TestNonvoterIsPromotedWhenVoterIsNeeded(t *testing.T) {
 	servers, index := leader.quorum.Servers()
 	victim := s.other(leader)
 	i := slices.IndexFunc(servers, func(x quorum.Server) bool { return x.Broker == victim.id })
-	if err := leader.quorum.Demote(s.within(), servers[i].ID, index); err != nil {
+	if err := leader.quorum.DemoteVoter(s.within(), servers[i].ID, index); err != nil {
 		t.Fatal(err)
 	}
 	for begin := time.Now(); ; time.Sleep(10 * time.Millisecond) {

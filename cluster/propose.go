@@ -30,7 +30,7 @@ type metadataLog struct {
 	alone        bool // standalone: no other broker can be ahead
 	static       map[string]string
 	defaults     config.Topics
-	peerDefaults expiry.DefaultsSource
+	peerDefaults expiry.PeerDefaultsFunc
 	impairments  *impairments
 	handOver     HandOverFunc
 	logger       *slog.Logger

@@ -124,8 +124,8 @@ func rareStates(t *testing.T) *prometheus.Registry {
 			Restore: &kctlmsg.RestoreStatus{State: kctlmsg.RestoreRunning},
 		}
 	}), mirrormetrics.Collector(func(context.Context) []kctlmsg.Mirror {
-		return []kctlmsg.Mirror{{Name: "m", State: kctlmsg.StateMirroring, Topics: []kctlmsg.MirrorTopic{
-			{Name: "copying", State: kctlmsg.StateMirroring}, {Name: "moved", State: kctlmsg.StateStopped},
+		return []kctlmsg.Mirror{{Name: "m", State: kctlmsg.MirrorStateMirroring, Topics: []kctlmsg.MirrorTopic{
+			{Name: "copying", State: kctlmsg.MirrorStateMirroring}, {Name: "moved", State: kctlmsg.MirrorStateStopped},
 		}}}
 	}))
 	pair := certstest.NewCA("ca").Issue("broker")

@@ -45,7 +45,7 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 				s.log.Warn("cannot accept connections", "listener", l.Name, "err", err)
 			}
 			l.metrics.failed.Inc()
-			s.opts.ErrorStats.AddRejectedConn(errorstats.Caller{}, errorstats.NoFileDescriptors, err.Error())
+			s.opts.ErrorStats.AddRejectedConn(errorstats.Caller{}, errorstats.NameNoFileDescriptors, err.Error())
 			timeutil.Sleep(ctx.Done(), backoff.Delay(failures))
 			failures++
 		}

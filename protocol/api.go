@@ -43,12 +43,12 @@ func (a API) Sequential() API {
 	return a
 }
 
-// Route returns the API for a request type whose body kmsg decodes. The decoded request does not
+// NewAPI returns the API for a request type whose body kmsg decodes. The decoded request does not
 // reference the frame and may be kept.
-func Route[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R)) API {
+func NewAPI[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R)) API {
 	var zero R
 	key := zero.Key()
-	return RouteNew(key, minVersion, maxVersion, func() R {
+	return NewCustomAPI(key, minVersion, maxVersion, func() R {
 		req, ok := kmsg.RequestForKey(key).(R)
 		if !ok {
 			panic(fmt.Sprintf("protocol: kmsg has no request for key %d", key))
@@ -57,12 +57,12 @@ func Route[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R)) A
 	}, serve)
 }
 
-// RouteNew is Route for requests that kmsg does not know: newRequest makes an empty one.
-func RouteNew[R kmsg.Request](key, minVersion, maxVersion int16, newRequest func() R, serve func(*Call, R)) API {
+// NewCustomAPI is NewAPI for requests that kmsg does not know: newRequest makes an empty one.
+func NewCustomAPI[R kmsg.Request](key, minVersion, maxVersion int16, newRequest func() R, serve func(*Call, R)) API {
 	return API{Key: key, Min: minVersion, Max: maxVersion, Serve: func(c *Call) {
 		req := newRequest()
 		if err := c.decode(req); err != nil {
-			c.Fail(err)
+			c.CloseWithError(err)
 			return
 		}
 		c.request = req
@@ -90,8 +90,8 @@ type apiTable struct {
 var kafkaSpelling = strings.NewReplacer(
 	"ID", "Id", "ACL", "Acl", "SASL", "Sasl", "SCRAM", "Scram", "PartitionAssignments", "PartitionReassignments")
 
-// KafkaName turns kmsg's name of an API, which Karst's own metrics use, into Apache Kafka's.
-func KafkaName(api string) string { return kafkaSpelling.Replace(api) }
+// KafkaAPIName turns kmsg's name of an API, which Karst's own metrics use, into Apache Kafka's.
+func KafkaAPIName(api string) string { return kafkaSpelling.Replace(api) }
 
 // firstKarstKey is the first of Karst's own API keys, which Apache Kafka will never use.
 // ApiVersions lists them only to kctl.

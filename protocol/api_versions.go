@@ -30,7 +30,7 @@ const kctlClientName = "kctl"
 // v4 features with a minimum of 0
 // v5 cluster and node that the client thinks it talks to (KIP-1242)
 func (s *Server) apiVersions() API {
-	a := Route(0, 5, s.serveAPIVersions)
+	a := NewAPI(0, 5, s.serveAPIVersions)
 	a.nonBlocking = true
 	return a
 }

@@ -44,7 +44,7 @@ func ranges(r *kmsg.ApiVersionsResponse) (out []keyRange) {
 func TestApiVersionsListsRegisteredAPIs(t *testing.T) {
 	isKctl := metadataRoute()
 	isKctl.Key, isKctl.Min, isKctl.Max = 10001, 0, 0
-	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), isKctl, RouteProduce(0, 13, nil)}})
+	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), isKctl, NewProduceAPI(0, 13, nil)}})
 	c := dial(t, addr)
 	public := []keyRange{{0, 0, 13}, {3, 0, 13}, {18, 0, 5}}
 	for v := int16(0); v <= 5; v++ {
@@ -80,7 +80,7 @@ func TestTooNewApiVersionsGetsVersionZeroResponse(t *testing.T) {
 
 func TestApiVersionsChecksTheClientSoftware(t *testing.T) {
 	infos := make(chan ConnInfo, 1)
-	route := Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
+	route := NewAPI(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		infos <- *c.Conn()
 		c.Reply(kmsg.NewPtrMetadataResponse())
 	})

@@ -161,7 +161,7 @@ func BenchmarkEncodeFetch(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		p := NewResponseBody()
-		EncodeFetch(12, r, p)
+		EncodeFetchResponse(12, r, p)
 		p.Discard()
 	}
 }

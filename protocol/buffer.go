@@ -65,7 +65,7 @@ func bufferCapacity(n int) int {
 
 // tryAllocate returns a buffer of n bytes or more, or nil when the pool has no room.
 func (p *buffers) tryAllocate(from *memory.Pool, n int) *buffer {
-	reservation, ok := from.Try(bufferCapacity(n))
+	reservation, ok := from.TryReserve(bufferCapacity(n))
 	if !ok {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (p *buffers) allocateHuge(n int) *buffer {
 		}
 	}
 	p.spares.Unlock()
-	return &buffer{owner: p, bytes: memory.Allocate(n)}
+	return &buffer{owner: p, bytes: memory.AllocateLarge(n)}
 }
 
 func (p *buffers) keepAsSpare(b *buffer) {

@@ -11,7 +11,7 @@ import (
 )
 
 // Call is a request in flight. A handler keeps it until it responds. Each call is completed exactly
-// once, from any goroutine, by Reply, ReplyProduce, ReplyFetch, ReplyShareFetch, NoReply or Fail. A
+// once, from any goroutine, by Reply, ReplyProduce, ReplyFetch, ReplyShareFetch, NoReply or CloseWithError. A
 // second response is a bug and panics. Responding to a call whose connection has closed is not an
 // error: the response's resources are released.
 type Call struct {
@@ -19,7 +19,7 @@ type Call struct {
 	api            *apiEntry
 	version        int16
 	hasBigBodySlot bool // this call holds the server's one slot for decoding a big body
-	timed          bool // see Timed
+	timed          bool // see IsTimedForQuota
 	corr           int32
 	clientID       string
 	received       time.Time
@@ -70,8 +70,8 @@ func (c *Call) ClientID() string { return c.clientID }
 // Conn describes the connection on which the call arrived.
 func (c *Call) Conn() *ConnInfo { return c.conn.info.Load() }
 
-// Received returns the time at which the whole frame had been read.
-func (c *Call) Received() time.Time { return c.received }
+// ReceivedAt returns the time at which the whole frame had been read.
+func (c *Call) ReceivedAt() time.Time { return c.received }
 
 // Reply responds with a kmsg message in the request's version. The message is encoded before Reply
 // returns, so the caller may reuse it.
@@ -99,7 +99,7 @@ func (c *Call) replyEncoded(r kmsg.Response) {
 	body, err := AppendResponse(p.buf, r)
 	if err != nil {
 		p.Discard()
-		c.Fail(err)
+		c.CloseWithError(err)
 		return
 	}
 	p.buf = body
@@ -127,7 +127,7 @@ func (c *Call) ReplyFetch(r *FetchResponse) {
 		throttled := *r // the caller reuses r
 		throttled.ThrottleTime, r = c.throttle, &throttled
 	}
-	EncodeFetch(c.version, r, p)
+	EncodeFetchResponse(c.version, r, p)
 	c.respond(r, p)
 }
 
@@ -141,26 +141,26 @@ func (c *Call) respond(resp any, p *ResponseBody) {
 	c.conn.finish(c, p)
 }
 
-// Fail closes the connection instead of responding. Earlier responses are still sent if they are
+// CloseWithError closes the connection instead of responding. Earlier responses are still sent if they are
 // complete.
-func (c *Call) Fail(reason error) {
-	c.reportErrors([]ResponseError{{Code: CodeClosed, Err: reason}})
+func (c *Call) CloseWithError(reason error) {
+	c.reportErrors([]ResponseError{{Code: CodeConnectionClosed, Err: reason}})
 	c.markResponded(nil)
 	c.conn.fail(c, reason)
 }
 
-// FailProduce is Fail for a Produce request with acks=0. r is the response that is not sent.
-func (c *Call) FailProduce(r *ProduceResponse, reason error) {
+// CloseWithProduceError is CloseWithError for a Produce request with acks=0. r is the response that is not sent.
+func (c *Call) CloseWithProduceError(r *ProduceResponse, reason error) {
 	c.reportErrors(r.responseErrors())
 	c.markResponded(nil)
 	c.conn.fail(c, reason)
 }
 
-// Schedule runs f soon on the connection's second goroutine, with no locks held. It never blocks,
+// RunAsync runs f soon on the connection's second goroutine, with no locks held. It never blocks,
 // so it may be called under any lock. f does not run if the connection closes first: use Ctx for
 // cleanup. The functions of one connection run one at a time, but concurrently with the handler of
 // a newer request.
-func (c *Call) Schedule(f func()) { c.conn.schedule(f) }
+func (c *Call) RunAsync(f func()) { c.conn.schedule(f) }
 
 // ReleaseBody releases the request's frame, which invalidates every byte slice of the request.
 // Completing a call releases its body automatically.

@@ -53,7 +53,7 @@ type conn struct {
 	hasLate bool
 
 	stopped func() bool // reports whether the server is shutting down
-	relayed bool        // see Server.ServeAs
+	relayed bool        // see Server.ServeRelayedConn
 
 	ending sync.Once
 	reason error // why the connection ended; set once, before cancel
@@ -63,7 +63,7 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 	c := &conn{srv: s, l: l, nc: nc, stopped: func() bool { return ctx.Err() != nil }}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.info.Store(&ConnInfo{ID: s.nextID.Add(1), Listener: l.Name, Remote: addrPort(nc.RemoteAddr()), Local: addrPort(nc.LocalAddr())})
-	c.identity.Store(&Identity{Principal: Anonymous, Host: c.info.Load().Remote.Addr(), Listener: l.Name})
+	c.identity.Store(&Identity{Principal: AnonymousPrincipal, Host: c.info.Load().Remote.Addr(), Listener: l.Name})
 	c.frames = frameReader{
 		ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.flushBeforeBlocking,
 		busy: c.activity.recordReaderResumed,
@@ -111,7 +111,7 @@ func (c *conn) run() {
 func (c *conn) serve() (reason error) {
 	if q := c.srv.opts.Quotas; q != nil && !c.l.exempt && !q.Admit(c.ctx, c.l.Name, c.identity.Load().Host) {
 		c.srv.metrics.rejected.WithLabelValues("connection_rate").Inc()
-		c.srv.opts.ErrorStats.AddRejectedConn(c.identity.Load().Caller(""), errorstats.ConnectionLimit,
+		c.srv.opts.ErrorStats.AddRejectedConn(c.identity.Load().Caller(""), errorstats.NameConnectionLimit,
 			"the client address exceeds its connection_creation_rate quota")
 		c.reset()
 		return errNotAdmitted
@@ -348,7 +348,7 @@ func (c *conn) closeIfTimedOutOrGone(now time.Duration, allow timeouts) {
 		end = errors.New("peer hung up")
 	}
 	if by := c.authDeadline.Load(); by != 0 && now > time.Duration(by) {
-		end = ErrStalled
+		end = ErrPeerStalled
 	}
 	if end != nil {
 		c.end(end)

@@ -22,7 +22,7 @@ import (
 
 func TestResponsesAreSentInRequestOrder(t *testing.T) {
 	p := newParked()
-	heartbeat := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	heartbeat := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	_, addr := serve(t, ServerOptions{APIs: []API{heartbeat, metadataRoute()}})
 	c := dial(t, addr)
 	const n = 40
@@ -49,7 +49,7 @@ func TestResponsesAreSentInRequestOrder(t *testing.T) {
 
 func TestSecondResponsePanics(t *testing.T) {
 	got := make(chan any, 1)
-	meta := Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
+	meta := NewAPI(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		c.Reply(kmsg.NewPtrMetadataResponse())
 		defer func() { got <- recover() }()
 		c.NoReply()
@@ -66,10 +66,10 @@ func TestSecondResponsePanics(t *testing.T) {
 // Nothing is sent for acks=0, and later responses are not delayed. A failed request with acks=0
 // closes the connection.
 func TestProduceWithAcksZeroGetsNoResponse(t *testing.T) {
-	route := RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
+	route := NewProduceAPI(0, 13, func(c *Call, r *ProduceRequest) {
 		switch {
 		case r.Topics[0].Name == "bad":
-			c.Fail(errors.New("unknown topic"))
+			c.CloseWithError(errors.New("unknown topic"))
 		case r.Acks == 0:
 			c.NoReply()
 		default:
@@ -97,7 +97,7 @@ func TestParkedRequestKeepsItsBytes(t *testing.T) {
 		sum  uint32
 	}
 	arrived := make(chan held, 100)
-	route := RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
+	route := NewProduceAPI(0, 13, func(c *Call, r *ProduceRequest) {
 		if r.Acks != -1 {
 			c.ReplyProduce(&ProduceResponse{})
 			return
@@ -133,7 +133,7 @@ func TestParkedRequestKeepsItsBytes(t *testing.T) {
 
 func TestReleasedBodyIsPoisoned(t *testing.T) {
 	got := make(chan []byte, 1)
-	route := RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
+	route := NewProduceAPI(0, 13, func(c *Call, r *ProduceRequest) {
 		records := r.Topics[0].Partitions[0].Records
 		c.ReleaseBody()
 		got <- bytes.Clone(records)
@@ -150,7 +150,7 @@ func TestReleasedBodyIsPoisoned(t *testing.T) {
 
 func TestScheduleRunsOnTheConnectionAndMayBeCalledUnderLocks(t *testing.T) {
 	p := newParked()
-	route := RouteFetch(0, 18, func(c *Call, _ *FetchRequest) { p.park(c) })
+	route := NewFetchAPI(0, 18, func(c *Call, _ *FetchRequest) { p.park(c) })
 	_, addr := serve(t, ServerOptions{APIs: []API{route}})
 	c := dial(t, addr)
 	f := kmsg.NewPtrFetchRequest()
@@ -159,7 +159,7 @@ func TestScheduleRunsOnTheConnectionAndMayBeCalledUnderLocks(t *testing.T) {
 	call := p.wait(t, 1)[0]
 	var mu sync.Mutex
 	mu.Lock()
-	call.Schedule(func() {
+	call.RunAsync(func() {
 		mu.Lock()
 		defer mu.Unlock()
 		call.ReplyFetch(&FetchResponse{SessionID: 5})
@@ -176,7 +176,7 @@ func TestContextEndsWithTheConnection(t *testing.T) {
 	for _, sent := range []int{1, 8} {
 		t.Run(fmt.Sprintf("%d in flight of 4", min(sent, 4)), func(t *testing.T) {
 			p := newParked()
-			route := RouteFetch(0, 18, func(c *Call, _ *FetchRequest) { p.park(c) })
+			route := NewFetchAPI(0, 18, func(c *Call, _ *FetchRequest) { p.park(c) })
 			_, addr := serve(t, ServerOptions{APIs: []API{route}, MaxInFlight: 4, StallTimeout: time.Second})
 			c := dial(t, addr)
 			for range sent {
@@ -198,7 +198,7 @@ func TestContextEndsWithTheConnection(t *testing.T) {
 
 func TestInFlightLimitStopsReading(t *testing.T) {
 	p := newParked()
-	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	route := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	s, addr := serve(t, ServerOptions{APIs: []API{route}, MaxInFlight: 3})
 	c := dial(t, addr)
 	for i := range int32(10) {
@@ -228,7 +228,7 @@ func TestInFlightLimitStopsReading(t *testing.T) {
 // Client ids: null, empty and normal; the tag section follows in every case. Trailing bytes are ignored.
 func TestHeaderVariants(t *testing.T) {
 	ids := make(chan string, 10)
-	route := Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
+	route := NewAPI(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		ids <- c.ClientID()
 		c.Reply(kmsg.NewPtrMetadataResponse())
 	})
@@ -255,7 +255,7 @@ func TestHeaderVariants(t *testing.T) {
 
 // Each of these requests closes its own connection and no other.
 func TestInvalidRequestClosesTheConnection(t *testing.T) {
-	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), RouteProduce(3, 13, nil), RouteFetch(4, 18, nil)}})
+	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), NewProduceAPI(3, 13, nil), NewFetchAPI(4, 18, nil)}})
 	meta := func(version int, rest ...[]byte) []byte {
 		return rawFrame(append([][]byte{be16(3), be16(version), be32(1), be16(1), []byte("x")}, rest...)...)
 	}
@@ -306,7 +306,7 @@ func TestValidRequestsBeforeAnInvalidOneGetResponses(t *testing.T) {
 }
 
 func TestRequestSentByteByByteIsServed(t *testing.T) {
-	route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {
+	route := NewProduceAPI(3, 13, func(c *Call, r *ProduceRequest) {
 		c.ReplyProduce(&ProduceResponse{Topics: []ProduceTopicResult{{Name: string(r.Topics[0].Partitions[0].Records)}}})
 	})
 	_, addr := serve(t, ServerOptions{APIs: []API{route}})
@@ -328,7 +328,7 @@ func TestFramesOfAllSizes(t *testing.T) {
 	for _, budget := range []int64{1, 100 << 10, 64 << 20} {
 		t.Run(fmt.Sprint("budget ", budget), func(t *testing.T) {
 			sums := make(chan uint32, 10000)
-			route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {
+			route := NewProduceAPI(3, 13, func(c *Call, r *ProduceRequest) {
 				sums <- crc32.ChecksumIEEE(r.Topics[0].Partitions[0].Records)
 				c.ReplyProduce(&ProduceResponse{})
 			})
@@ -377,7 +377,7 @@ func TestFramesOfAllSizes(t *testing.T) {
 // third request is being handled while the client reads the first response.
 func TestLargeResponsesAreSentBeforeAllPipelinedRequestsAreServed(t *testing.T) {
 	read := make(chan struct{})
-	route := RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
+	route := NewProduceAPI(0, 13, func(c *Call, r *ProduceRequest) {
 		if r.Topics[0].Name == "last" {
 			select {
 			case <-read:
@@ -386,7 +386,7 @@ func TestLargeResponsesAreSentBeforeAllPipelinedRequestsAreServed(t *testing.T) 
 			}
 		}
 		p := NewResponseBody()
-		p.File(newRange(700_000))
+		p.AppendFileRange(newRange(700_000))
 		c.respond(nil, p)
 	})
 	_, addr := serve(t, ServerOptions{APIs: []API{route}})
@@ -411,7 +411,7 @@ func TestBufferedRequestsOfDisconnectedClientAreSkipped(t *testing.T) {
 		}
 	})
 	entered, leave := make(chan *Call, 1), make(chan struct{})
-	meta := Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
+	meta := NewAPI(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		if served.Add(1) == 1 {
 			entered <- c
 			<-leave

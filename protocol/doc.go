@@ -6,7 +6,7 @@
 // A connection has up to two goroutines. The first reads frames, queues them in order and runs
 // their handlers inline. Before it blocks on the socket, it writes all completed responses with one
 // system call. The second goroutine starts when a handler returns without having responded. It runs
-// the functions passed to Call.Schedule, and writes the responses that complete later. Nothing else
+// the functions passed to Call.RunAsync, and writes the responses that complete later. Nothing else
 // touches the socket, so a call may be completed from any goroutine, under any lock.
 //
 // Responses are sent in request order. When a handler returns, the connection's next request may

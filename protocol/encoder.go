@@ -60,7 +60,7 @@ func appendName(dst []byte, name string, id uuid.UUID, ids, flexible bool) []byt
 }
 
 // appendLeaderTag writes a tagged field with a leader.
-func appendLeaderTag(dst []byte, tag byte, l *Leader) []byte {
+func appendLeaderTag(dst []byte, tag byte, l *LeaderHint) []byte {
 	dst = append(dst, tag, 4+4+1)
 	dst = appendInt32(dst, l.ID)
 	dst = appendInt32(dst, l.Epoch)

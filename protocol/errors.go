@@ -9,14 +9,14 @@ import (
 // than any real request needs. The connection that sent it is closed, as Apache Kafka does.
 var ErrMalformed = errors.New("malformed request")
 
-// ErrStalled reports a peer that is too slow to complete a frame or to read its responses.
-var ErrStalled = errors.New("peer stalled")
+// ErrPeerStalled reports a peer that is too slow to complete a frame or to read its responses.
+var ErrPeerStalled = errors.New("peer stalled")
 
 // errUnread reports a peer that leaves responses unread while memory for them is short.
-var errUnread = fmt.Errorf("%w: its unread responses are holding memory that other connections need", ErrStalled)
+var errUnread = fmt.Errorf("%w: its unread responses are holding memory that other connections need", ErrPeerStalled)
 
-// ErrIdle reports a connection that has sent no request for longer than connections.max.idle.ms.
-var ErrIdle = errors.New("connection idle")
+// ErrConnIdle reports a connection that has sent no request for longer than connections.max.idle.ms.
+var ErrConnIdle = errors.New("connection idle")
 
 // FrameSizeError reports a frame with an invalid length: negative, too short for a header, or above
 // socket.request.max.bytes. A web browser's "GET " also reads as such a length.

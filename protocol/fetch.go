@@ -43,12 +43,12 @@ type FetchPartition struct {
 	Offset           int64
 	LastFetchedEpoch int32 // v12+; -1: none
 	MaxBytes         int32
-	LogStart         int64       // v5+; a follower's log start, -1 for clients
-	DirectoryID      uuid.UUID   // v17+, tag
-	HighWatermark    int64       // v18+, tag; the follower's (KIP-1166); MaxInt64: absent
-	AgreedStart      AgreedStart // Karst's own tag
-	SyncedEnd        int64       // Karst's own tag; the follower's synced offset; -1: absent
-	Grant            FetchGrant  // Karst's own tag
+	LogStart         int64           // v5+; a follower's log start, -1 for clients
+	DirectoryID      uuid.UUID       // v17+, tag
+	HighWatermark    int64           // v18+, tag; the follower's (KIP-1166); MaxInt64: absent
+	AgreedStart      AgreedLogStart  // Karst's own tag
+	SyncedEnd        int64           // Karst's own tag; the follower's synced offset; -1: absent
+	Grant            FetchFlowCredit // Karst's own tag
 }
 
 // ForgottenTopic lists partitions that leave a fetch session.
@@ -58,13 +58,13 @@ type ForgottenTopic struct {
 	Partitions []int32
 }
 
-// RouteFetch returns the API for Fetch, which uses the hand-written decoder.
-func RouteFetch(minVersion, maxVersion int16, serve func(*Call, *FetchRequest)) API {
+// NewFetchAPI returns the API for Fetch, which uses the hand-written decoder.
+func NewFetchAPI(minVersion, maxVersion int16, serve func(*Call, *FetchRequest)) API {
 	return API{Key: keyFetch, Min: minVersion, Max: maxVersion, nonBlocking: true, Serve: func(c *Call) {
 		req := fetchRequests.Get().(*FetchRequest)
 		c.request = req
 		if err := c.decodeProduceOrFetch(req); err != nil {
-			c.Fail(err)
+			c.CloseWithError(err)
 			return
 		}
 		c.ReleaseBody()
@@ -90,12 +90,12 @@ type FetchTopicResult struct {
 	Name       string
 	ID         uuid.UUID
 	Partitions []FetchPartitionResult
-	Idle       []IdlePartition // ordered by After
+	Idle       []IdlePartitionResult // ordered by After
 }
 
-// IdlePartition is the short form of a FetchPartitionResult that has nothing but offsets. A client
+// IdlePartitionResult is the short form of a FetchPartitionResult that has nothing but offsets. A client
 // without a session gets one for nearly every partition in every response.
-type IdlePartition struct {
+type IdlePartitionResult struct {
 	Index int32
 	After int32 // how many of the topic's Partitions precede this entry
 
@@ -113,10 +113,10 @@ type FetchPartitionResult struct {
 	Aborted       []AbortedTransaction // v4+; nil is sent as null, which is right for read uncommitted
 	Preferred     int32                // v11+; replica to read from, if HasPreferred; sent as -1 otherwise
 	HasPreferred  bool
-	Records       FileRange // EncodeFetch takes ownership
-	Bytes         []byte    // copied by EncodeFetch
-	Diverging     *EpochEnd // v12+
-	Leader        *Leader   // v12+ on the wire; Kafka sends it from v16 on
+	Records       FileRange   // EncodeFetchResponse takes ownership
+	Bytes         []byte      // copied by EncodeFetchResponse
+	Diverging     *EpochEnd   // v12+
+	Leader        *LeaderHint // v12+ on the wire; Kafka sends it from v16 on
 
 	// RemovedBelow and RemovalVersion report to a follower what compaction has removed. They are
 	// sent unless the version is 0.
@@ -133,10 +133,10 @@ type FetchPartitionResult struct {
 	LossPoint *LeaderLossPoint
 	// AgreedStart and MustRebuild are sent to a follower if AgreedStart.Reported is set.
 	// MustRebuild asks the follower to rebuild its log, which is missing old records.
-	AgreedStart AgreedStart
+	AgreedStart AgreedLogStart
 	MustRebuild bool
 	// Position is sent to a follower unless its run is 0.
-	Position FetchPosition
+	Position FetchStreamPosition
 }
 
 // LeaderLossPoint notifies a follower that its leader may be missing committed records. The numbers

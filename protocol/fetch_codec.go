@@ -121,9 +121,9 @@ func (d *decoder) fetchPartitionTags(version int16, p *FetchPartition) {
 		case tag == syncedEndTag:
 			p.SyncedEnd = f.int64()
 		case tag == agreedStartTag:
-			p.AgreedStart = AgreedStart{f.int64(), true}
+			p.AgreedStart = AgreedLogStart{f.int64(), true}
 		case tag == runTag:
-			p.Grant = FetchGrant{f.int64(), f.int64(), f.int32()}
+			p.Grant = FetchFlowCredit{f.int64(), f.int64(), f.int32()}
 		case tag == 0: // a tag of a later version is ignored, if it is well formed
 			f.uuid()
 		case tag == 1:
@@ -187,7 +187,7 @@ func (r *FetchRequest) recycle() {
 	}
 }
 
-// EncodeFetch writes the body in versions 0 to 18. The response's file ranges belong to p from here on.
+// EncodeFetchResponse writes the body in versions 0 to 18. The response's file ranges belong to p from here on.
 // v1 throttle time
 // v4 stable offset, aborted transactions
 // v5 log start
@@ -196,7 +196,7 @@ func (r *FetchRequest) recycle() {
 // v12 flexible, diverging epoch, leader hint
 // v13 topic ids
 // v16 endpoints (KIP-951)
-func EncodeFetch(version int16, r *FetchResponse, p *ResponseBody) {
+func EncodeFetchResponse(version int16, r *FetchResponse, p *ResponseBody) {
 	flexible := version >= 12
 	if version >= 1 {
 		p.buf = appendInt32(p.buf, millis(r.ThrottleTime))
@@ -230,7 +230,7 @@ func EncodeFetch(version int16, r *FetchResponse, p *ResponseBody) {
 
 // encodeIdle writes the idle partitions whose After equals after, and returns the rest. They differ
 // only in their leading numbers, so it encodes one result and fills in copies of it.
-func encodeIdle(version int16, committed bool, idle []IdlePartition, after int, p *ResponseBody) []IdlePartition {
+func encodeIdle(version int16, committed bool, idle []IdlePartitionResult, after int, p *ResponseBody) []IdlePartitionResult {
 	n := 0
 	for n < len(idle) && int(idle[n].After) == after {
 		n++
@@ -320,11 +320,11 @@ func encodeRecords(r *FetchPartitionResult, p *ResponseBody, flexible bool) {
 		p.buf = appendInt32(p.buf, int32(n))
 	}
 	if r.Records != nil {
-		p.File(r.Records)
+		p.AppendFileRange(r.Records)
 		r.Records = nil
 		return
 	}
-	p.Bytes(r.Bytes)
+	p.AppendBytes(r.Bytes)
 }
 
 // Karst's own tagged fields in the response to a follower.

@@ -23,15 +23,15 @@ const highWatermarkTag = 10001
 // follower has acknowledged the earlier ones.
 const (
 	pipeliningTag = 10005 // RequestPipelining in a request, ResponsePipelining in its response
-	runTag        = 10006 // FetchGrant for a fetched partition, FetchPosition in its result
+	runTag        = 10006 // FetchFlowCredit for a fetched partition, FetchStreamPosition in its result
 )
 
 // agreedStartTag holds an AgreedStart. In a response it is followed by a flag that asks the
 // follower to rebuild its log.
 const agreedStartTag = 10007
 
-// AgreedStart is a log's agreed start offset; see package replication. It is sent only if Reported.
-type AgreedStart struct {
+// AgreedLogStart is a log's agreed start offset; see package replication. It is sent only if Reported.
+type AgreedLogStart struct {
 	Offset   int64
 	Reported bool
 }
@@ -53,16 +53,16 @@ type ResponsePipelining struct {
 	After int64 // responses on the session's first connection that must be handled before this one
 }
 
-// FetchGrant is the wire form of a replication.SendGrant: the flow-control credit with which a follower
+// FetchFlowCredit is the wire form of a replication.SendAheadWindow: the flow-control credit with which a follower
 // lets its leader send records ahead of their acknowledgement.
-type FetchGrant struct {
+type FetchFlowCredit struct {
 	Run, Received int64
 	Ahead         int32
 }
 
-// FetchPosition is the wire form of a replication.RunPosition: the place of a response in the stream of
-// records that a FetchGrant allows.
-type FetchPosition struct{ Run, From int64 }
+// FetchStreamPosition is the wire form of a replication.SendAheadPosition: the place of a response in the stream of
+// records that a FetchFlowCredit allows.
+type FetchStreamPosition struct{ Run, From int64 }
 
 // AppendFollowerFetch appends the whole frame of a follower's fetch, with its size in front. Topics may be named more
 // than once.
@@ -167,9 +167,9 @@ type FollowerFetchResult struct {
 	RemovedBelow, RemovalVersion        int64
 	ProducersDroppedBelow               int64
 	SyncNow, MustRebuild, LeaderHasTail bool
-	AgreedStart                         AgreedStart
+	AgreedStart                         AgreedLogStart
 	LossPoint                           LeaderLossPoint
-	Position                            FetchPosition
+	Position                            FetchStreamPosition
 }
 
 // Decode reads a frame without its size: correlation id, tags and body in FollowerFetchVersion.
@@ -222,9 +222,9 @@ func (d *decoder) followerFetchResult() FollowerFetchResult {
 		case lossPointTag:
 			p.LossPoint = LeaderLossPoint{f.int32(), f.int64(), f.int64(), f.int64(), f.int8() != 0}
 		case agreedStartTag:
-			p.AgreedStart, p.MustRebuild = AgreedStart{f.int64(), true}, f.int8() != 0
+			p.AgreedStart, p.MustRebuild = AgreedLogStart{f.int64(), true}, f.int8() != 0
 		case runTag:
-			p.Position = FetchPosition{f.int64(), f.int64()}
+			p.Position = FetchStreamPosition{f.int64(), f.int64()}
 		}
 		d.bad = d.bad || f.bad
 	})

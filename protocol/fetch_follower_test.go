@@ -22,7 +22,7 @@ func followerFetch() *FetchRequest {
 				{Index: 0, CurrentEpoch: 5, Offset: 100, LastFetchedEpoch: 4, LogStart: 7, MaxBytes: 1 << 20, SyncedEnd: 90, HighWatermark: 80},
 				{Index: 6, CurrentEpoch: 5, Offset: 101, LastFetchedEpoch: -1, LogStart: 0, MaxBytes: 1 << 20, SyncedEnd: -1, HighWatermark: 81},
 			}},
-			{ID: uuid.UUID{2}, Partitions: []FetchPartition{{Index: 1, SyncedEnd: -1, Grant: FetchGrant{4, 5, 6}}}},
+			{ID: uuid.UUID{2}, Partitions: []FetchPartition{{Index: 1, SyncedEnd: -1, Grant: FetchFlowCredit{4, 5, 6}}}},
 		},
 		Forgotten: []ForgottenTopic{{ID: uuid.UUID{3}, Partitions: []int32{8, 9}}},
 	}
@@ -57,7 +57,7 @@ func TestFollowerFetchRequestRoundTrip(t *testing.T) {
 	for _, topic := range tagged.Topics {
 		for i := range topic.Partitions {
 			p := &topic.Partitions[i]
-			p.AgreedStart, p.Grant, p.SyncedEnd = AgreedStart{3, true}, FetchGrant{1, 2, 3}, 5
+			p.AgreedStart, p.Grant, p.SyncedEnd = AgreedLogStart{3, true}, FetchFlowCredit{1, 2, 3}, 5
 		}
 	}
 	var got FetchRequest
@@ -75,7 +75,7 @@ func TestFollowerFetchRequestRoundTrip(t *testing.T) {
 func followerResponse() *FetchResponse {
 	return &FetchResponse{SessionID: 9, Pipelining: ResponsePipelining{true, 8}, Topics: []FetchTopicResult{
 		{ID: uuid.UUID{1}, Partitions: []FetchPartitionResult{
-			{Index: 0, HighWatermark: 100, StableOffset: 99, LogStart: 3, Bytes: realBatch, Position: FetchPosition{4, 97}},
+			{Index: 0, HighWatermark: 100, StableOffset: 99, LogStart: 3, Bytes: realBatch, Position: FetchStreamPosition{4, 97}},
 			{Index: 2, ErrorCode: 74, HighWatermark: -1, StableOffset: -1, LogStart: -1},
 		}},
 		{ID: uuid.UUID{2}, Partitions: []FetchPartitionResult{
@@ -87,7 +87,7 @@ func followerResponse() *FetchResponse {
 // encodedFollowerResponse returns a frame without its size prefix.
 func encodedFollowerResponse(r *FetchResponse) []byte {
 	p := NewResponseBody()
-	EncodeFetch(FollowerFetchVersion, r, p)
+	EncodeFetchResponse(FollowerFetchVersion, r, p)
 	return p.buf[p.writeFrameHeader(42, true)+4:]
 }
 
@@ -99,7 +99,7 @@ func TestFollowerFetchResponseRoundTrip(t *testing.T) {
 			t.Fatal(corr, err)
 		}
 		want := FollowerFetchResponse{SessionID: 9, Pipelining: ResponsePipelining{true, 8}, Partitions: []FollowerFetchResult{
-			{TopicID: uuid.UUID{1}, HighWatermark: 100, StableOffset: 99, LogStart: 3, Records: realBatch, Position: FetchPosition{4, 97}},
+			{TopicID: uuid.UUID{1}, HighWatermark: 100, StableOffset: 99, LogStart: 3, Records: realBatch, Position: FetchStreamPosition{4, 97}},
 			{TopicID: uuid.UUID{1}, Index: 2, ErrorCode: 74, HighWatermark: -1, StableOffset: -1, LogStart: -1},
 			{
 				TopicID: uuid.UUID{2}, Index: 1, HighWatermark: 7, StableOffset: 7,

@@ -189,7 +189,7 @@ func TestFetchResponseEncodingMatchesKmsg(t *testing.T) {
 			for range rapid.IntRange(0, 8).Draw(t, "partitions") {
 				p, records := genFetchResult(t)
 				if rapid.Bool().Draw(t, "idle") {
-					idle := IdlePartition{p.Index, int32(len(rt.Partitions)), p.HighWatermark, p.StableOffset, p.LogStart}
+					idle := IdlePartitionResult{p.Index, int32(len(rt.Partitions)), p.HighWatermark, p.StableOffset, p.LogStart}
 					rt.Idle, records = append(rt.Idle, idle), []byte{}
 					p = FetchPartitionResult{
 						Index: p.Index, HighWatermark: p.HighWatermark, StableOffset: p.StableOffset, LogStart: p.LogStart,
@@ -213,7 +213,7 @@ func TestFetchResponseEncodingMatchesKmsg(t *testing.T) {
 			}
 		}
 		p := NewResponseBody()
-		EncodeFetch(version, r, p)
+		EncodeFetchResponse(version, r, p)
 		want := msg.AppendTo(nil)
 		if p.Len() != len(want) {
 			t.Errorf("version %d: size %d, want %d", version, p.Len(), len(want))

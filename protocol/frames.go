@@ -167,15 +167,15 @@ func (f *frameReader) replaceBuffer(n int) error {
 		return nil
 	}
 	pool := f.buffers.Small
-	reservation, ok := pool.Try(bufferCapacity(n))
+	reservation, ok := pool.TryReserve(bufferCapacity(n))
 	switch {
 	case ok:
 	case f.buf != nil && f.buf.small == nil: // the old buffer must be released before waiting for a new one
-		reservation = pool.Force(bufferCapacity(n))
+		reservation = pool.ForceReserve(bufferCapacity(n))
 	default:
 		err := f.idle(waitingForMemory, 0)
 		if err == nil {
-			reservation, err = pool.Wait(f.ctx, bufferCapacity(n))
+			reservation, err = pool.Reserve(f.ctx, bufferCapacity(n))
 		}
 		if err != nil {
 			return err

@@ -117,7 +117,7 @@ func (f *frameReader) awaitLargeFrameMemory(total, got int) (memory.Reservation,
 		return memory.Reservation{}, err
 	}
 	if f.raw == nil || total > mediumBytes {
-		return f.buffers.Large.Wait(f.ctx, bufferCapacity(total))
+		return f.buffers.Large.Reserve(f.ctx, bufferCapacity(total))
 	}
 	missing := total - got - f.tlsBuffered
 	if !f.hasArrived(missing) {
@@ -132,7 +132,7 @@ func (f *frameReader) awaitLargeFrameMemory(total, got int) (memory.Reservation,
 // awaitMemoryOrArrival waits for the frame's memory. It returns without a reservation if the
 // frame's missing bytes arrive in the kernel first.
 func (f *frameReader) awaitMemoryOrArrival(total, missing int) (reservation memory.Reservation, ok bool, err error) {
-	ticket := f.buffers.Large.Queue(bufferCapacity(total))
+	ticket := f.buffers.Large.QueueReservation(bufferCapacity(total))
 	backoff := timeutil.Backoff{First: minArrivalBackoff, Max: maxArrivalBackoff}
 	timer := time.NewTimer(backoff.First)
 	defer timer.Stop()
@@ -154,10 +154,10 @@ func (f *frameReader) awaitMemoryOrArrival(total, missing int) (reservation memo
 // awaitMemoryForArrivedFrame reserves memory for a frame that the kernel has received completely.
 // It uses whichever of the two pools for large frames has room first.
 func (f *frameReader) awaitMemoryForArrivedFrame(total int) (memory.Reservation, error) {
-	if reservation, ok := f.buffers.Arrived.Try(bufferCapacity(total)); ok {
+	if reservation, ok := f.buffers.Arrived.TryReserve(bufferCapacity(total)); ok {
 		return reservation, nil
 	}
-	arrived, large := f.buffers.Arrived.Queue(bufferCapacity(total)), f.buffers.Large.Queue(bufferCapacity(total))
+	arrived, large := f.buffers.Arrived.QueueReservation(bufferCapacity(total)), f.buffers.Large.QueueReservation(bufferCapacity(total))
 	select {
 	case <-arrived.Granted():
 		large.Cancel()

@@ -16,7 +16,7 @@ import (
 func TestLargeFrameIsReadDespiteZeroTCPWindow(t *testing.T) {
 	testkit.Slow(t)
 	paused := make(chan struct{})
-	route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {
+	route := NewProduceAPI(3, 13, func(c *Call, r *ProduceRequest) {
 		if r.Topics[0].Name == "first" {
 			paused <- struct{}{}
 			<-paused

@@ -27,7 +27,7 @@ func FuzzHeader(f *testing.F) {
 	for _, seed := range headerSeeds {
 		f.Add(seed)
 	}
-	s, err := NewServer(ServerOptions{APIs: []API{metadataRoute(), RouteProduce(0, 13, nil), RouteFetch(0, 18, nil)}})
+	s, err := NewServer(ServerOptions{APIs: []API{metadataRoute(), NewProduceAPI(0, 13, nil), NewFetchAPI(0, 18, nil)}})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -140,7 +140,7 @@ func metadata() *kmsg.MetadataRequest {
 
 // metadataRoute returns a Metadata handler that responds immediately.
 func metadataRoute() API {
-	return Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) { c.Reply(kmsg.NewPtrMetadataResponse()) })
+	return NewAPI(0, 13, func(c *Call, _ *kmsg.MetadataRequest) { c.Reply(kmsg.NewPtrMetadataResponse()) })
 }
 
 // parked collects the calls that a handler leaves pending.

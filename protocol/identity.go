@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/protocol/errorstats"
 )
 
-// Anonymous is the principal of a connection that has not authenticated.
-const Anonymous = "User:ANONYMOUS"
+// AnonymousPrincipal is the principal of a connection that has not authenticated.
+const AnonymousPrincipal = "User:ANONYMOUS"
 
 // HealthCheckPrincipal is the principal with which brokers run health checks on their own cluster.
 const HealthCheckPrincipal = "karst-findings"
@@ -30,7 +30,7 @@ func (c *Call) Identity() *Identity { return c.conn.identity.Load() }
 
 // Caller returns the client, with the given client id, in the form that errorstats.Counters uses.
 func (i *Identity) Caller(clientID string) errorstats.Caller {
-	if i.Principal == Anonymous {
+	if i.Principal == AnonymousPrincipal {
 		return errorstats.Caller{Host: i.Host, ClientID: clientID}
 	}
 	return errorstats.Caller{Principal: i.Principal, Host: i.Host, ClientID: clientID}

@@ -35,7 +35,7 @@ func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 // describeLimitLocked returns the error name and the reason under which errorstats.Counters counts
 // a connection that exceeds a limit.
 func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip netip.Addr) (name, reason string) {
-	name, reason = errorstats.ConnectionLimit, fmt.Sprintf("max.connections allows %d connections", s.opts.MaxConnections)
+	name, reason = errorstats.NameConnectionLimit, fmt.Sprintf("max.connections allows %d connections", s.opts.MaxConnections)
 	switch limit, own := s.opts.ConnectionsPerIP[ip]; {
 	case reached == addressLimit && own:
 		return name, fmt.Sprintf("max.connections.per.ip.overrides allows %d connections from %s", limit, ip)
@@ -46,7 +46,7 @@ func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip ne
 		reason = fmt.Sprintf("listener.name.%s.max.connections allows %d connections",
 			strings.ToLower(l.Name), s.mu.perListener[l.Name])
 	case s.opts.OpenFileLimit != 0:
-		name, reason = errorstats.NoFileDescriptors, fmt.Sprintf(
+		name, reason = errorstats.NameNoFileDescriptors, fmt.Sprintf(
 			"the limit of %d open files lowers max.connections to %d", s.opts.OpenFileLimit, s.opts.MaxConnections)
 	}
 	if most := s.busiestLocked(); s.mu.perIP[most] > 0 {

@@ -30,7 +30,7 @@ func TestPartialFrameTimesOut(t *testing.T) {
 
 func TestIdleConnectionIsClosedBusyOneIsNot(t *testing.T) {
 	p := newParked()
-	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	route := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	_, addr := serve(t, ServerOptions{APIs: []API{route}, IdleTimeout: 100 * time.Millisecond})
 	busy, idle := dial(t, addr), dial(t, addr)
 	busy.send(request(1, kmsg.NewPtrHeartbeatRequest()))
@@ -46,7 +46,7 @@ func TestIdleConnectionIsClosedBusyOneIsNot(t *testing.T) {
 // The timeout check can run after a response has left the queue and before its write has begun.
 func TestConnectionIsNotIdleJustBeforeItsResponseIsWritten(t *testing.T) {
 	p := newParked()
-	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	route := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	s, addr := serve(t, ServerOptions{APIs: []API{route}})
 	client := dial(t, addr)
 	client.send(request(1, kmsg.NewPtrHeartbeatRequest()))
@@ -75,7 +75,7 @@ func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
 	name := string(bytes.Repeat([]byte("x"), 30_000))
 	big.ClusterID = &name
 	var served atomic.Int64
-	route := Route(0, 13, func(c *Call, r *kmsg.MetadataRequest) {
+	route := NewAPI(0, 13, func(c *Call, r *kmsg.MetadataRequest) {
 		served.Add(1)
 		resp := *big
 		c.Reply(&resp)
@@ -179,11 +179,11 @@ func TestConnectionOverTheLimitIsReset(t *testing.T) {
 
 func TestStopEndsParkedAndWaitingCalls(t *testing.T) {
 	p := newParked()
-	park := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
-	wait := Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
+	park := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	wait := NewAPI(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		p.park(c)
 		<-c.Ctx().Done()
-		c.Fail(c.Ctx().Err())
+		c.CloseWithError(c.Ctx().Err())
 	})
 	s, err := NewServer(ServerOptions{APIs: []API{park, wait}, Listeners: []ListenerOptions{{Name: "A", Addr: "127.0.0.1:0"}}})
 	if err != nil {
@@ -219,7 +219,7 @@ func TestStopEndsParkedAndWaitingCalls(t *testing.T) {
 // an EOF.
 func TestShutdownResetsConnectionsThatGotNoResponse(t *testing.T) {
 	p := newParked()
-	park := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	park := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	s, err := NewServer(ServerOptions{APIs: []API{park, metadataRoute()}, Listeners: []ListenerOptions{{Name: "A", Addr: "127.0.0.1:0"}}})
 	if err != nil {
 		t.Fatal(err)
@@ -274,7 +274,7 @@ func TestPipelinedResponsesShareOneWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := &countingListener{Listener: nl}
-	route := RouteProduce(0, 13, func(c *Call, _ *ProduceRequest) { c.ReplyProduce(&ProduceResponse{}) })
+	route := NewProduceAPI(0, 13, func(c *Call, _ *ProduceRequest) { c.ReplyProduce(&ProduceResponse{}) })
 	_, addr := serve(t, ServerOptions{APIs: []API{route}, Listeners: []ListenerOptions{{Name: "X", Listener: l}}})
 	c := dial(t, addr)
 	var burst []byte
@@ -360,7 +360,7 @@ func TestPausedReaderKeepsItsConnection(t *testing.T) {
 		after     time.Duration
 		lowMemory bool
 		want      error
-	}{{9 * time.Minute, false, nil}, {11 * time.Minute, false, ErrStalled}, {time.Minute, true, ErrStalled}} {
+	}{{9 * time.Minute, false, nil}, {11 * time.Minute, false, ErrPeerStalled}, {time.Minute, true, ErrPeerStalled}} {
 		if got, _ := p.check(c.after, true, o.timeouts(c.lowMemory)); !errors.Is(got, c.want) {
 			t.Errorf("%+v: %v", c, got)
 		}

@@ -23,7 +23,7 @@ func TestReplyTruncatesOnlyStringsThatAreTooLong(t *testing.T) {
 			{Topic: tooLong, ErrorCode: 17, ErrorMessage: new(tooLong)},
 			{Topic: "t", ErrorCode: 40, ErrorMessage: &longest},
 		}
-		_, addr := serve(t, ServerOptions{APIs: []API{Route(0, 7, func(c *Call, _ *kmsg.CreateTopicsRequest) {
+		_, addr := serve(t, ServerOptions{APIs: []API{NewAPI(0, 7, func(c *Call, _ *kmsg.CreateTopicsRequest) {
 			c.Reply(&kmsg.CreateTopicsResponse{Topics: shared})
 		})}})
 		p := dial(t, addr)

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 // runNoopServer prints its address and serves until its input ends.
 func runNoopServer() {
 	response := &ProduceResponse{Topics: []ProduceTopicResult{{Name: "topic", Partitions: []ProducePartitionResult{{LogAppendTime: -1}}}}}
-	route := RouteProduce(0, 13, func(c *Call, _ *ProduceRequest) { c.ReplyProduce(response) })
+	route := NewProduceAPI(0, 13, func(c *Call, _ *ProduceRequest) { c.ReplyProduce(response) })
 	s, err := NewServer(ServerOptions{APIs: []API{route}, Listeners: []ListenerOptions{{Name: "X", Addr: "127.0.0.1:0"}}})
 	if err != nil {
 		panic(err)

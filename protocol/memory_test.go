@@ -18,7 +18,7 @@ import (
 )
 
 func produceRoute() API {
-	return RouteProduce(3, 13, func(c *Call, _ *ProduceRequest) { c.ReplyProduce(&ProduceResponse{}) })
+	return NewProduceAPI(3, 13, func(c *Call, _ *ProduceRequest) { c.ReplyProduce(&ProduceResponse{}) })
 }
 
 // smallBudget has 12 MiB for large requests, 4 MiB for calls and 6.4 MiB for responses.
@@ -26,7 +26,7 @@ func smallBudget() *memory.Budget { return memory.New(memory.Options{Limit: 128 
 
 // exhaust reserves all of a pool until the test ends. Call it after serve.
 func exhaust(t *testing.T, p *memory.Pool) *memory.Reservation {
-	reservation := p.Force(int(p.Size()))
+	reservation := p.ForceReserve(int(p.Size()))
 	t.Cleanup(reservation.Release)
 	return &reservation
 }
@@ -54,7 +54,7 @@ func TestCompleteRequestsOvertakeSlowlyArrivingOnes(t *testing.T) {
 		c.readResponse()
 	}
 	for _, c := range s.connections() {
-		c.end(ErrStalled)
+		c.end(ErrPeerStalled)
 	}
 	slow.Release()
 	c := dial(t, addr)
@@ -86,7 +86,7 @@ func TestArrivedRequestDoesNotWait(t *testing.T) {
 
 func TestCompleteLargeRequestSurvivesACloseWhileItWaits(t *testing.T) {
 	p := newParked()
-	route := RouteProduce(3, 13, func(c *Call, _ *ProduceRequest) { c.NoReply(); p.park(c) })
+	route := NewProduceAPI(3, 13, func(c *Call, _ *ProduceRequest) { c.NoReply(); p.park(c) })
 	s, addr := serve(t, ServerOptions{APIs: []API{route}, Memory: smallBudget()})
 	exhaust(t, s.buffers.Large)
 	arrived := exhaust(t, s.buffers.Arrived)
@@ -100,9 +100,9 @@ func TestCompleteLargeRequestSurvivesACloseWhileItWaits(t *testing.T) {
 
 func TestUnreadResponsesAreBounded(t *testing.T) {
 	const bodyBytes = 8 << 20 // more than the pool, and than a socket takes
-	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
+	route := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
 		p := NewResponseBody()
-		p.Bytes(make([]byte, bodyBytes))
+		p.AppendBytes(make([]byte, bodyBytes))
 		c.respond(nil, p)
 	})
 	s, addr := serve(t, ServerOptions{APIs: []API{route, metadataRoute()}, Memory: smallBudget(), SendBufferBytes: 64 << 10})
@@ -127,7 +127,7 @@ func TestUnreadResponsesAreBounded(t *testing.T) {
 
 func TestParkedRequestsStopAConnectionWhileMemoryIsShort(t *testing.T) {
 	p := newParked()
-	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	route := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	s, addr := serve(t, ServerOptions{APIs: []API{route}, Memory: smallBudget()})
 	others := exhaust(t, s.memory.Calls)
 	c := dial(t, addr)
@@ -166,11 +166,11 @@ func TestResponsesAreCompleteWithoutWriteBuffers(t *testing.T) {
 	for i, n := range []int{1, 5000, 5000, smallWriteBytes - 1, smallWriteBytes, 3 * smallWriteBytes, 20_000, 100_001} {
 		chunks = append(chunks, bytes.Repeat([]byte{byte(i), 1, 2}, n)[:n])
 	}
-	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
+	route := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
 		p := NewResponseBody()
 		for _, b := range chunks {
-			p.File(rangeOf(b))
-			p.Bytes(b)
+			p.AppendFileRange(rangeOf(b))
+			p.AppendBytes(b)
 		}
 		c.respond(nil, p)
 	})
@@ -206,7 +206,7 @@ func TestInternedNamesAreChargedToMemoryBudget(t *testing.T) {
 
 func TestRequestWithManyPartitionsWaitsForBigBodySlot(t *testing.T) {
 	got := make(chan int, 1)
-	route := RouteProduce(3, 13, func(c *Call, r *ProduceRequest) {
+	route := NewProduceAPI(3, 13, func(c *Call, r *ProduceRequest) {
 		if c.hasBigBodySlot {
 			got <- len(r.Topics[0].Partitions)
 		}
@@ -241,7 +241,7 @@ func TestShareFetchIsEncodedLikeKmsg(t *testing.T) {
 		},
 		NodeEndpoints: []kmsg.ShareFetchResponseNodeEndpoint{{NodeID: 12, Host: "h", Port: 13, Rack: new("r")}, {}},
 	}
-	_, addr := serve(t, ServerOptions{APIs: []API{Route(1, 2, func(c *Call, _ *kmsg.ShareFetchRequest) {
+	_, addr := serve(t, ServerOptions{APIs: []API{NewAPI(1, 2, func(c *Call, _ *kmsg.ShareFetchRequest) {
 		c.ReplyShareFetch(resp, [][]FileRange{nil, {rangeOf([]byte("first ")), rangeOf([]byte("second"))}, nil})
 	})}})
 	c := dial(t, addr)

@@ -20,7 +20,7 @@ func serveWithOpenSASL(t *testing.T, o ServerOptions) (*Server, string) {
 	accept := func(context.Context, []byte) SASLStep { return SASLStep{Principal: "User:a", Done: true} }
 	o.Listeners = secured(Security{SASL: map[string]SASLMechanism{"": {Start: func() SASLExchange { return accept }}}})
 	o.StallTimeout = time.Hour
-	o.APIs = []API{Route(0, 1, func(c *Call, req *kmsg.SASLHandshakeRequest) {
+	o.APIs = []API{NewAPI(0, 1, func(c *Call, req *kmsg.SASLHandshakeRequest) {
 		_, _ = c.SASLHandshake("") // the mechanism exists
 		c.Reply(req.ResponseKind())
 	})}
@@ -64,7 +64,7 @@ func TestConnectionMemoryIsChargedUntilAuthentication(t *testing.T) {
 	s, addr := serveWithOpenSASL(t, ServerOptions{})
 	p, name := dial(t, addr), strings.Repeat("x", 100<<10)
 	hello := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: longstring.Placeholder, ClientSoftwareVersion: "1"}
-	p.send(longstring.Insert(request(1, hello), name))
+	p.send(longstring.ReplacePlaceholder(request(1, hello), name))
 	if _, err := p.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}

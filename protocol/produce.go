@@ -32,13 +32,13 @@ type ProducePartition struct {
 	Records []byte
 }
 
-// RouteProduce returns the API for Produce, which uses the hand-written decoder.
-func RouteProduce(minVersion, maxVersion int16, serve func(*Call, *ProduceRequest)) API {
+// NewProduceAPI returns the API for Produce, which uses the hand-written decoder.
+func NewProduceAPI(minVersion, maxVersion int16, serve func(*Call, *ProduceRequest)) API {
 	return API{Key: keyProduce, Min: minVersion, Max: maxVersion, nonBlocking: true, Serve: func(c *Call) {
 		req := produceRequests.Get().(*ProduceRequest)
 		c.request = req
 		if err := c.decodeProduceOrFetch(req); err != nil {
-			c.Fail(err)
+			c.CloseWithError(err)
 			return
 		}
 		serve(c, req)
@@ -70,8 +70,8 @@ type ProducePartitionResult struct {
 	LogAppendTime int64 // ms; -1 with create time
 	LogStart      int64 // v5+
 	RecordErrors  []RecordError
-	ErrorMessage  string  // v8+; "" is sent as null
-	Leader        *Leader // v10+; nil: no leader hint
+	ErrorMessage  string      // v8+; "" is sent as null
+	Leader        *LeaderHint // v10+; nil: no leader hint
 }
 
 // RecordError identifies a rejected record by its index in the batch (v8+, KIP-467).
@@ -80,8 +80,8 @@ type RecordError struct {
 	Message string // "" is sent as null
 }
 
-// Leader is the current leader of a partition, which a response gives as a hint (KIP-951).
-type Leader struct{ ID, Epoch int32 }
+// LeaderHint is the current leader of a partition, which a response gives as a hint (KIP-951).
+type LeaderHint struct{ ID, Epoch int32 }
 
 // Endpoint is where a broker listens, for clients that learn a leader from a hint (KIP-951).
 type Endpoint struct {

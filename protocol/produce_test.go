@@ -136,11 +136,11 @@ func rackOf(e Endpoint) *string {
 	return &e.Rack
 }
 
-func genLeader(t *rapid.T) *Leader {
+func genLeader(t *rapid.T) *LeaderHint {
 	if rapid.Bool().Draw(t, "no leader") {
 		return nil
 	}
-	return &Leader{ID: rapid.Int32Range(0, 1000).Draw(t, "leader"), Epoch: rapid.Int32().Draw(t, "epoch")}
+	return &LeaderHint{ID: rapid.Int32Range(0, 1000).Draw(t, "leader"), Epoch: rapid.Int32().Draw(t, "epoch")}
 }
 
 func nullable(s string) *string {

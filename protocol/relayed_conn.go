@@ -5,10 +5,10 @@ import (
 	"net"
 )
 
-// ServeAs serves a connection whose client has authenticated elsewhere, until the connection or ctx
+// ServeRelayedConn serves a connection whose client has authenticated elsewhere, until the connection or ctx
 // ends, and then closes it. The client gets the addresses of the named listener, whose TLS and SASL
 // settings do not apply. The connection is closed when its credentials are revoked.
-func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, who Identity, checkRevoked RevocationCheck) {
+func (s *Server) ServeRelayedConn(ctx context.Context, nc net.Conn, listenerName string, who Identity, checkRevoked RevocationCheck) {
 	defer nc.Close()
 	l := &listener{Name: listenerName, metrics: s.metrics.listener(who.Listener)}
 	if who.Principal == HealthCheckPrincipal { // it must be able to report that a limit is reached
@@ -18,11 +18,11 @@ func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, 
 		c.identity.Store(&who)
 		c.relayed = true
 		c.checkRevoked.Store(&checkRevoked)
-		c.closeIfRevoked() // CloseRevoked may have run while the connection was being set up
+		c.closeIfRevoked() // CloseRevokedConns may have run while the connection was being set up
 		defer context.AfterFunc(ctx, func() { c.stop(stopGrace) })()
 		c.run()
 	}
 }
 
-// Relayed reports whether the call's connection is served by ServeAs.
-func (c *Call) Relayed() bool { return c.conn.relayed }
+// IsRelayed reports whether the call's connection is served by ServeRelayedConn.
+func (c *Call) IsRelayed() bool { return c.conn.relayed }

@@ -80,9 +80,9 @@ func TestEntriesOfARequestAreBounded(t *testing.T) {
 }
 
 func TestRequestWithTooManyEntriesIsNotHandled(t *testing.T) {
-	_, addr := serve(t, ServerOptions{APIs: []API{Route(0, 5, func(c *Call, req *kmsg.DescribeGroupsRequest) {
+	_, addr := serve(t, ServerOptions{APIs: []API{NewAPI(0, 5, func(c *Call, req *kmsg.DescribeGroupsRequest) {
 		t.Errorf("%d groups reached the handler", len(req.Groups))
-		c.Fail(ErrMalformed)
+		c.CloseWithError(ErrMalformed)
 	})}})
 	p := dial(t, addr)
 	p.send(request(1, &kmsg.DescribeGroupsRequest{Version: 5, Groups: make([]string, maxWeight+1)}))

@@ -53,11 +53,11 @@ func NewResponseBody() *ResponseBody {
 	return p
 }
 
-// Bytes adds a copy of b.
-func (p *ResponseBody) Bytes(b []byte) { p.buf = append(p.buf, b...) }
+// AppendBytes adds a copy of b.
+func (p *ResponseBody) AppendBytes(b []byte) { p.buf = append(p.buf, b...) }
 
-// File adds a range, which the body owns from here on.
-func (p *ResponseBody) File(f FileRange) {
+// AppendFileRange adds a range, which the body owns from here on.
+func (p *ResponseBody) AppendFileRange(f FileRange) {
 	p.files = append(p.files, filePart{at: len(p.buf), file: f})
 	p.fileBytes += f.Len()
 	if m, ok := f.(heldRange); ok {

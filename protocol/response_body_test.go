@@ -62,7 +62,7 @@ func (r *osRange) Append(dst []byte) ([]byte, error) {
 // responseBodyRoute responds to Metadata v0 with the body that make returns.
 func responseBodyRoute(make func(n int) *ResponseBody) API {
 	n := 0
-	return Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
+	return NewAPI(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		n++
 		c.respond(nil, make(n))
 	})
@@ -96,11 +96,11 @@ func TestResponseBodyMixesBytesAndFileRanges(t *testing.T) {
 	_, addr := serve(t, ServerOptions{APIs: []API{responseBodyRoute(func(n int) *ResponseBody {
 		p := NewResponseBody()
 		for i := range []int{1, 1, 1, 1, 5, 0, 3}[n-1] {
-			p.Bytes([]byte(fmt.Sprint("head", i)))
-			p.File(ranges[next])
+			p.AppendBytes([]byte(fmt.Sprint("head", i)))
+			p.AppendFileRange(ranges[next])
 			next++
 		}
-		p.Bytes(bytes.Repeat([]byte("tail"), 5000))
+		p.AppendBytes(bytes.Repeat([]byte("tail"), 5000))
 		return p
 	})}})
 	c := dial(t, addr)
@@ -122,7 +122,7 @@ func TestLargeFileRangesAreWrittenToTheRawTCPConn(t *testing.T) {
 	r := newRange(sendfileBytes)
 	_, addr := serve(t, ServerOptions{APIs: []API{responseBodyRoute(func(int) *ResponseBody {
 		p := NewResponseBody()
-		p.File(r)
+		p.AppendFileRange(r)
 		return p
 	})}})
 	c := dial(t, addr)
@@ -139,9 +139,9 @@ func TestShortFileClosesTheConnection(t *testing.T) {
 		short.missing = 100
 		_, addr := serve(t, ServerOptions{APIs: []API{responseBodyRoute(func(n int) *ResponseBody {
 			p := NewResponseBody()
-			p.Bytes([]byte("whole"))
+			p.AppendBytes([]byte("whole"))
 			if n == 2 {
-				p.File(short)
+				p.AppendFileRange(short)
 			}
 			return p
 		})}})
@@ -162,9 +162,9 @@ func TestShortFileClosesTheConnection(t *testing.T) {
 
 func TestResponseBodyLengthAndFrameHeader(t *testing.T) {
 	p := NewResponseBody()
-	p.Bytes([]byte("abc"))
-	p.File(newRange(7))
-	p.Bytes([]byte("d"))
+	p.AppendBytes([]byte("abc"))
+	p.AppendFileRange(newRange(7))
+	p.AppendBytes([]byte("d"))
 	if p.Len() != 11 {
 		t.Errorf("Len %d, want 11", p.Len())
 	}

@@ -13,7 +13,7 @@ import (
 
 // The server scans each response for error codes itself, so that no handler can forget to report
 // one. Many responses have only a code, so handlers add the broker's own reason with
-// Call.ExplainError.
+// Call.RecordErrorReason.
 
 // ResponseError is an error in a response. Adjacent partitions of a topic with the same error are
 // reported as one ResponseError. Where all entries of a response are listed, as for a CallObserver,
@@ -21,7 +21,7 @@ import (
 type ResponseError struct {
 	Code   int16
 	Reason string // the response's message, or else that of Err; may be empty
-	Err    error  // what the handler passed to ExplainError for this code; may be nil
+	Err    error  // what the handler passed to RecordErrorReason for this code; may be nil
 
 	// The names come from the response or the request. Name is that of any other resource, such as
 	// a user.
@@ -51,9 +51,9 @@ func (c *Call) lockedAnnotations() *callAnnotations {
 	return n
 }
 
-// ExplainError records why the response will have an error code, for one topic or, if topic is "",
+// RecordErrorReason records why the response will have an error code, for one topic or, if topic is "",
 // for any. It returns the code, and does nothing if the code is 0.
-func (c *Call) ExplainError(topic string, code int16, reason error) int16 {
+func (c *Call) RecordErrorReason(topic string, code int16, reason error) int16 {
 	if code == 0 {
 		return 0
 	}
@@ -69,9 +69,9 @@ func (c *Call) ExplainError(topic string, code int16, reason error) int16 {
 func (c *Call) Caller() errorstats.Caller { return c.Identity().Caller(c.clientID) }
 
 // CountWrite counts a successful write in the producer statistics.
-func (c *Call) CountWrite(w errorstats.Write) {
+func (c *Call) CountWrite(w errorstats.ProducedBatch) {
 	w.Throttled = c.throttle > 0
-	c.conn.srv.opts.ErrorStats.AddWrite(&c.conn.producerCache, c.Caller(), w)
+	c.conn.srv.opts.ErrorStats.AddProducedBatch(&c.conn.producerCache, c.Caller(), w)
 }
 
 // reportErrors adds details to the errors of a response, and passes them to ServerOptions.OnErrors.
@@ -108,18 +108,18 @@ func (n *callAnnotations) reasonFor(r *ResponseError) error {
 	return n.reasons[reasonKey{code: r.Code}]
 }
 
-// CodeClosed is the code of a ResponseError for which the connection is closed instead of a
+// CodeConnectionClosed is the code of a ResponseError for which the connection is closed instead of a
 // response being sent. It is the error that clients report in that case.
-var CodeClosed = kerr.NetworkException.Code
+var CodeConnectionClosed = kerr.NetworkException.Code
 
 // countClose counts a connection that the server closes outside any handler. A peer that has sent
 // no Kafka request is taken for a port check, and is not counted.
 func (c *conn) countClose(reason error) {
-	r := errorstats.ClientError{Request: "Kafka", Error: errorstats.BadRequest}
+	r := errorstats.ClientError{Request: "Kafka", Error: errorstats.NameBadRequest}
 	unsupported, isUnsupported := errors.AsType[*UnsupportedError](reason)
 	switch {
 	case isUnsupported && c.srv.table.find(unsupported.Key) != nil:
-		r.Request = KafkaName(c.srv.table.find(unsupported.Key).name)
+		r.Request = KafkaAPIName(c.srv.table.find(unsupported.Key).name)
 	case c.usage.requests.Load() == 0:
 		return
 	case errors.As(reason, new(*FrameSizeError)):
@@ -133,7 +133,7 @@ func (c *conn) countClose(reason error) {
 	r.Caller = c.identity.Load().Caller(c.usage.clientID)
 	c.usage.mu.Unlock()
 	if c.authDeadline.Load() != 0 {
-		r.Request = errorstats.Connect
+		r.Request = errorstats.ConnectRequestName
 	}
 	r.Class, r.Reason = errorstats.ClassOf(r.Request, r.Error), reason.Error()
 	c.srv.opts.ErrorStats.Add(r)

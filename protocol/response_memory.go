@@ -69,8 +69,8 @@ func (b *backlog) memoryIsLow() bool {
 	return b.calls.Charged() > 0 && b.calls.Pool.Full() || b.responses.Charged() > 0 && !b.responses.Pool.UnderHalfFull()
 }
 
-// Memory is the budget from which a handler reserves memory for its own buffers.
-func (c *Call) Memory() *memory.Budget { return c.conn.srv.opts.Memory }
+// MemoryBudget is the budget from which a handler reserves memory for its own buffers.
+func (c *Call) MemoryBudget() *memory.Budget { return c.conn.srv.opts.Memory }
 
 // ChargeMemory declares that the handler retains about n bytes until it responds. Call it within
 // API.Serve.

@@ -92,7 +92,7 @@ func (w *responseWriter) reserveBuffers(direct bool, p *ResponseBody) (memory.Re
 	if w.tls != nil {
 		n += corkBytes
 	}
-	return w.buffers.Try(n)
+	return w.buffers.TryReserve(n)
 }
 
 func (w *responseWriter) collect(batch *Call, from *sync.Pool) error {

@@ -18,9 +18,9 @@ const (
 
 // mappedRange is a FileRange that may have its bytes in a mapping, until it is released.
 type mappedRange interface {
-	// Mapped returns the range's bytes in the mapping, or nil if it has no mapping. Only a system
+	// MappedBytes returns the range's bytes in the mapping, or nil if it has no mapping. Only a system
 	// call may read the bytes, because reading them can fault.
-	Mapped() []byte
+	MappedBytes() []byte
 }
 
 // mappedPart is a file range that is sent from its mapping, just before writeBuffer.out[at:].
@@ -36,7 +36,7 @@ func (o *writeBuffer) addMapped(f FileRange) bool {
 	if !ok || o.raw == nil || f.Len() < minMappedBytes || f.Len() >= maxMappedBytes {
 		return false
 	}
-	bytes := m.Mapped()
+	bytes := m.MappedBytes()
 	if bytes == nil {
 		return false
 	}

@@ -42,7 +42,7 @@ func newMmapRange(t *testing.T, content []byte, sound int) *mmapRange {
 	return r
 }
 
-func (r *mmapRange) Mapped() []byte { return r.mapped }
+func (r *mmapRange) MappedBytes() []byte { return r.mapped }
 
 func (r *mmapRange) Append(dst []byte) ([]byte, error) {
 	r.reads.Add(1)
@@ -59,15 +59,15 @@ func noise(n int) []byte {
 func respondWith(t *testing.T, lean bool, responses ...[]FileRange) *peer {
 	t.Helper()
 	var calls []*Call
-	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
+	route := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
 		if calls = append(calls, c); len(calls) < len(responses) {
 			return
 		}
 		for i, c := range slices.Backward(calls) {
 			p := NewResponseBody()
 			for j, r := range responses[i] {
-				p.Bytes([]byte("head")[:j%3]) // also none between two ranges
-				p.File(r)
+				p.AppendBytes([]byte("head")[:j%3]) // also none between two ranges
+				p.AppendFileRange(r)
 			}
 			c.respond(nil, p)
 		}

@@ -29,7 +29,7 @@ func decodingInto(r bodyDecoder) func(encodedBody) (bodyDecoder, error) {
 }
 
 func TestReusedProduceRequestHasNoStaleState(t *testing.T) {
-	reuse.Check(t, func(t *rapid.T) encodedBody {
+	reuse.CheckDecoder(t, func(t *rapid.T) encodedBody {
 		version := rapid.Int16Range(0, 13).Draw(t, "version")
 		return genBody(t, version, genProduceRequest(t, version).AppendTo(nil))
 	}, func() func(encodedBody) (bodyDecoder, error) {
@@ -38,7 +38,7 @@ func TestReusedProduceRequestHasNoStaleState(t *testing.T) {
 }
 
 func TestReusedFetchRequestHasNoStaleState(t *testing.T) {
-	reuse.Check(t, func(t *rapid.T) encodedBody {
+	reuse.CheckDecoder(t, func(t *rapid.T) encodedBody {
 		if rapid.Bool().Draw(t, "from a client") {
 			version := rapid.Int16Range(0, 18).Draw(t, "version")
 			return genBody(t, version, genFetchRequest(t, version).AppendTo(nil))
@@ -67,7 +67,7 @@ func genFollowerResult(t *rapid.T) FetchPartitionResult {
 }
 
 func TestReusedFollowerFetchResponseHasNoStaleState(t *testing.T) {
-	reuse.Check(t, func(t *rapid.T) []byte {
+	reuse.CheckDecoder(t, func(t *rapid.T) []byte {
 		r := FetchResponse{
 			ErrorCode: rapid.Int16().Draw(t, "error"), SessionID: rapid.Int32().Draw(t, "session"),
 			Pipelining: rapid.Make[ResponsePipelining]().Draw(t, "ahead"),

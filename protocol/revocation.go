@@ -8,7 +8,7 @@ import (
 
 // Credentials can be revoked while their connection is open. Requests do not check for that.
 // Instead, the timer that enforces timeouts also checks each connection's credentials, and
-// CloseRevoked checks all of them immediately. Both also check the sessions passed to WatchSession,
+// CloseRevokedConns checks all of them immediately. Both also check the sessions passed to WatchForRevocation,
 // so a confirmed revocation applies on every port.
 
 var errRevoked = errors.New("the connection's credentials were revoked")
@@ -17,9 +17,9 @@ var errRevoked = errors.New("the connection's credentials were revoked")
 // they are valid. It takes no lock and does not block.
 type RevocationCheck func() error
 
-// CloseRevoked closes the connections whose credentials have been revoked, and abandons their
+// CloseRevokedConns closes the connections whose credentials have been revoked, and abandons their
 // waiting requests.
-func (s *Server) CloseRevoked() {
+func (s *Server) CloseRevokedConns() {
 	for _, c := range s.connections() {
 		c.closeIfRevoked()
 	}
@@ -32,16 +32,16 @@ type watchedSession struct {
 	end          func(cause error)
 }
 
-// WatchSession checks a session of another protocol, such as that of an HTTP request, for
+// WatchForRevocation checks a session of another protocol, such as that of an HTTP request, for
 // revocation along with the server's connections, until stop is called. Once the session is
 // revoked, each check calls end, which must not block. A check that is in progress may call end
 // after stop.
-func (s *Server) WatchSession(checkRevoked RevocationCheck, end func(cause error)) (stop func()) {
+func (s *Server) WatchForRevocation(checkRevoked RevocationCheck, end func(cause error)) (stop func()) {
 	w := &watchedSession{checkRevoked, end}
 	s.mu.Lock()
 	s.mu.watched[w] = struct{}{}
 	s.mu.Unlock()
-	w.check() // CloseRevoked may have run since the authentication
+	w.check() // CloseRevokedConns may have run since the authentication
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -64,11 +64,11 @@ func (w *watchedSession) check() {
 	}
 }
 
-// CloseRevoked calls Server.CloseRevoked on the call's server.
-func (c *Call) CloseRevoked() { c.conn.srv.CloseRevoked() }
+// CloseRevokedConns calls Server.CloseRevokedConns on the call's server.
+func (c *Call) CloseRevokedConns() { c.conn.srv.CloseRevokedConns() }
 
-// Revoked returns an error if the caller's credentials have been revoked.
-func (c *Call) Revoked() error { return c.conn.revoked() }
+// RevocationError returns an error if the caller's credentials have been revoked.
+func (c *Call) RevocationError() error { return c.conn.revoked() }
 
 // CloseAfterResponse keeps the connection open until API.Serve returns, and closes it once the
 // response is written. It is for a request that revokes its own sender.

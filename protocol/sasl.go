@@ -148,7 +148,7 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 		c.activity.recordWait(c.srv.now(), waitingOffSocket, 0)
 		c.preauthSlot().MarkProcessing()
 		step := s.exchange(c.ctx, message)
-		c.preauthSlot().MarkWaiting()
+		c.preauthSlot().MarkWaitingForPeer()
 		c.activity.recordReaderResumed()
 		switch before := c.identity.Load().Principal; {
 		case c.ctx.Err() != nil:

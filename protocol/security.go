@@ -78,7 +78,7 @@ func (c *conn) setUpTLSAndSASL() error {
 	}
 	security := c.l.Security()
 	c.authDeadline.Store(int64(c.srv.now() + c.srv.opts.StallTimeout))
-	c.preauthSlot().MarkWaiting()
+	c.preauthSlot().MarkWaitingForPeer()
 	if security.TLS != nil {
 		if err := c.startTLS(security); err != nil {
 			return err
@@ -100,7 +100,7 @@ func (c *conn) markAuthenticated(who Identity, clientID string) {
 	}
 	c.identity.Store(&who)
 	security.Report(who, clientID, nil)
-	c.closeIfRevoked() // CloseRevoked may have checked this connection during the authentication
+	c.closeIfRevoked() // CloseRevokedConns may have checked this connection during the authentication
 }
 
 var errHandshake = errors.New("TLS handshake")
@@ -115,7 +115,7 @@ func (c *conn) authFailed(who Identity, clientID string, cause error) error {
 	case errors.Is(cause, errHandshake):
 		c.srv.opts.ErrorStats.AddFailedHandshake(who.Caller(clientID), reason)
 	case !errors.Is(cause, errNoKafkaClient):
-		c.srv.opts.ErrorStats.AddRejectedConn(who.Caller(clientID), errorstats.AuthFailed, reason)
+		c.srv.opts.ErrorStats.AddRejectedConn(who.Caller(clientID), errorstats.NameAuthFailed, reason)
 	}
 	if c.srv.failureLines.allow(c.srv.now(), 20) {
 		c.srv.log.Info("failed authentication", "listener", who.Listener, "host", who.Host, "mechanism", who.Mechanism,

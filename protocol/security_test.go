@@ -35,7 +35,7 @@ func TestFramesBeforeAuthenticationUseASeparateBudget(t *testing.T) {
 	accept := func(context.Context, []byte) SASLStep { return SASLStep{Principal: "User:a", Done: true} }
 	s, addr := serve(t, ServerOptions{
 		Listeners: secured(Security{SASL: map[string]SASLMechanism{"": {Start: func() SASLExchange { return accept }}}}),
-		APIs: []API{metadataRoute(), Route(0, 1, func(c *Call, req *kmsg.SASLHandshakeRequest) {
+		APIs: []API{metadataRoute(), NewAPI(0, 1, func(c *Call, req *kmsg.SASLHandshakeRequest) {
 			_, _ = c.SASLHandshake("")
 			c.Reply(req.ResponseKind())
 		})},
@@ -57,7 +57,7 @@ func TestTLSConnectionIdlesWithoutABufferAndEndsWhileBlocked(t *testing.T) {
 	security, client := testTLS()
 	calls := newParked()
 	s, addr := serve(t, ServerOptions{Listeners: secured(security), APIs: []API{
-		Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) { calls.park(c) }),
+		NewAPI(0, 13, func(c *Call, _ *kmsg.MetadataRequest) { calls.park(c) }),
 	}})
 	p := &peer{t, tls.Client(dial(t, addr), client)}
 	p.send(request(1, metadata()))
@@ -65,10 +65,10 @@ func TestTLSConnectionIdlesWithoutABufferAndEndsWhileBlocked(t *testing.T) {
 	testkit.Eventually(t, "the buffer is returned", func() bool { return s.buffers.Used() == 0 })
 
 	large := NewResponseBody()
-	large.Bytes(make([]byte, 32<<20))
+	large.AppendBytes(make([]byte, 32<<20))
 	call.respond(nil, large)
 	certstest.Must(p.Read(make([]byte, 1)))
-	call.conn.end(ErrStalled) // must not wait for the peer to read
+	call.conn.end(ErrPeerStalled) // must not wait for the peer to read
 	if n := len(s.connections()); n != 0 {
 		t.Errorf("%d connections", n)
 	}

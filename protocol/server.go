@@ -218,7 +218,7 @@ func (s *Server) listen() error {
 		l := &listener{ListenerOptions: lo, metrics: s.metrics.listener(lo.Name)}
 		if l.Listener == nil {
 			var err error
-			if l.Listener, err = vnet.ListenAll(s.opts.Net, lo.Addr, lo.ExtraHosts); err != nil {
+			if l.Listener, err = vnet.ListenOnHosts(s.opts.Net, lo.Addr, lo.ExtraHosts); err != nil {
 				return fmt.Errorf("listener %s: %w", lo.Name, err)
 			}
 		}
@@ -227,8 +227,8 @@ func (s *Server) listen() error {
 	return nil
 }
 
-// Memory returns the server's memory budget.
-func (s *Server) Memory() *memory.Budget { return s.opts.Memory }
+// MemoryBudget returns the server's memory budget.
+func (s *Server) MemoryBudget() *memory.Budget { return s.opts.Memory }
 
 // Addr is the address of the listener of that name, with the port that was chosen; nil for an unknown name.
 func (s *Server) Addr(name string) net.Addr {

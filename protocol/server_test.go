@@ -78,7 +78,7 @@ func TestAddressInUseIsAnError(t *testing.T) {
 func TestMetricsCountRequestsAndConnections(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	p := newParked()
-	park := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
+	park := NewAPI(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) { p.park(c) })
 	_, addr := serve(t, ServerOptions{APIs: []API{metadataRoute(), park}, Registry: reg, MaxConnectionsPerIP: 1})
 	c := dial(t, addr)
 	c.send(request(1, metadata()), request(2, metadata()))
@@ -148,7 +148,7 @@ func TestIdleAndStallTimeouts(t *testing.T) {
 		},
 		{
 			"idle", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, waitingForRequest, 0) },
-			102 * s, false, allow, ErrIdle, false,
+			102 * s, false, allow, ErrConnIdle, false,
 		},
 		{
 			"a request is parked", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, waitingForRequest, 0) },
@@ -170,7 +170,7 @@ func TestIdleAndStallTimeouts(t *testing.T) {
 		{"half a frame", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, 100) }, 12 * s, false, allow, nil, false},
 		{
 			"half a frame for too long", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, 100) }, 13 * s, false, allow,
-			ErrStalled, false,
+			ErrPeerStalled, false,
 		},
 		{
 			"half a frame drop by drop", func(p *activity) {
@@ -178,7 +178,7 @@ func TestIdleAndStallTimeouts(t *testing.T) {
 				p.recordReaderResumed()
 				p.recordWait(11*s, waitingForRestOfFrame, 101)
 			},
-			13 * s, false, allow, ErrStalled, false,
+			13 * s, false, allow, ErrPeerStalled, false,
 		},
 		{"much of a frame", func(p *activity) {
 			p.recordWait(2*s, waitingForRestOfFrame, 100)
@@ -186,7 +186,7 @@ func TestIdleAndStallTimeouts(t *testing.T) {
 		}, 16 * s, false, allow, nil, false},
 		{
 			"much of a frame for too long", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, 5*minRate) }, 18 * s, false,
-			allow, ErrStalled, false,
+			allow, ErrPeerStalled, false,
 		},
 		{
 			"a new frame", func(p *activity) {
@@ -198,13 +198,13 @@ func TestIdleAndStallTimeouts(t *testing.T) {
 		},
 		{
 			"holds memory that others want", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, smallBytes+1) },
-			5 * s, false, lowMemory, ErrStalled, false,
+			5 * s, false, lowMemory, ErrPeerStalled, false,
 		},
 		{
 			"holds next to nothing", func(p *activity) { p.recordWait(2*s, waitingForRestOfFrame, 100) }, 5 * s, false, lowMemory, nil,
 			false,
 		},
-		{"an answer is not taken", func(p *activity) { p.recordWrite(2*s, 100) }, 13 * s, true, allow, ErrStalled, false},
+		{"an answer is not taken", func(p *activity) { p.recordWrite(2*s, 100) }, 13 * s, true, allow, ErrPeerStalled, false},
 		{
 			"a large answer is taken slowly", func(p *activity) { p.recordWrite(2*s, 10*minRate) }, 21 * s, true, allow, nil,
 			false,

@@ -49,7 +49,7 @@ func encodeShareResult(r *kmsg.ShareFetchResponseTopicPartition, records []FileR
 	}
 	p.buf = appendUvarint(p.buf, n+1)
 	for _, f := range records {
-		p.File(f)
+		p.AppendFileRange(f)
 	}
 	p.buf = appendArrayLen(p.buf, len(r.AcquiredRecords), true)
 	for _, a := range r.AcquiredRecords {

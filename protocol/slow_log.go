@@ -44,7 +44,7 @@ func (c *Call) logIfSlow(resp any) {
 		return
 	}
 	args := []any{
-		"api", KafkaName(c.api.name), "took", took.Round(time.Millisecond).String(),
+		"api", KafkaAPIName(c.api.name), "took", took.Round(time.Millisecond).String(),
 		"intended_wait", wait.Round(time.Millisecond).String(), "user", clipName(c.Identity().Principal),
 		"client_id", clipName(c.clientID), "address", c.Conn().Remote.String(),
 	}

@@ -29,7 +29,7 @@ func slowLog(t *testing.T, readDelay time.Duration, requests ...kmsg.Request) (l
 			Logger: slog.New(slog.NewTextHandler(&log, nil)), TopicName: func(uuid.UUID) string { return "by-id" },
 			APIs: []API{
 				metadataRoute(),
-				RouteProduce(0, 13, func(c *Call, r *ProduceRequest) {
+				NewProduceAPI(0, 13, func(c *Call, r *ProduceRequest) {
 					if r.Acks == 0 {
 						time.Sleep(slow)
 						c.NoReply()
@@ -42,8 +42,8 @@ func slowLog(t *testing.T, readDelay time.Duration, requests ...kmsg.Request) (l
 					c.ReleaseRequest()
 					time.AfterFunc(slow, func() { c.ReplyProduce(resp) })
 				}),
-				RouteFetch(0, 18, func(c *Call, r *FetchRequest) {
-					c.MayWaitUntil(c.Received().Add(r.MaxWait))
+				NewFetchAPI(0, 18, func(c *Call, r *FetchRequest) {
+					c.MayWaitUntil(c.ReceivedAt().Add(r.MaxWait))
 					resp, late := &FetchResponse{}, time.Second
 					for _, topic := range r.Topics {
 						late, resp.Topics = slow, []FetchTopicResult{
@@ -52,20 +52,20 @@ func slowLog(t *testing.T, readDelay time.Duration, requests ...kmsg.Request) (l
 					}
 					time.AfterFunc(r.MaxWait+late, func() { c.ReplyFetch(resp) })
 				}),
-				Route(0, 9, func(c *Call, r *kmsg.OffsetCommitRequest) {
+				NewAPI(0, 9, func(c *Call, r *kmsg.OffsetCommitRequest) {
 					time.Sleep(slow)
 					c.Reply(&kmsg.OffsetCommitResponse{Topics: []kmsg.OffsetCommitResponseTopic{
 						{Topic: "t", Partitions: make([]kmsg.OffsetCommitResponseTopicPartition, 2)},
 					}})
 				}),
-				Route(0, 9, func(c *Call, r *kmsg.ListOffsetsRequest) { c.Reply(r.ResponseKind()) }).Sequential(),
+				NewAPI(0, 9, func(c *Call, r *kmsg.ListOffsetsRequest) { c.Reply(r.ResponseKind()) }).Sequential(),
 			},
 		}))
 		near, far := net.Pipe()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		var running sync.WaitGroup
-		running.Go(func() { s.ServeAs(ctx, far, "", Identity{Principal: "User:app"}, func() error { return nil }) })
+		running.Go(func() { s.ServeRelayedConn(ctx, far, "", Identity{Principal: "User:app"}, func() error { return nil }) })
 		running.Go(func() {
 			time.Sleep(readDelay)
 			_, _ = io.Copy(io.Discard, near)

@@ -42,11 +42,11 @@ func (c *Call) Throttle(d time.Duration) {
 	}
 }
 
-// Size is the request's size in bytes, with its header and length prefix.
-func (c *Call) Size() int { return c.size }
+// RequestSize is the request's size in bytes, with its header and length prefix.
+func (c *Call) RequestSize() int { return c.size }
 
-// Timed reports whether a quota counts the time of API.Serve, but not that of other goroutines.
-func (c *Call) Timed() bool { return c.timed }
+// IsTimedForQuota reports whether a quota counts the time of API.Serve, but not that of other goroutines.
+func (c *Call) IsTimedForQuota() bool { return c.timed }
 
 // handle runs the call's handler.
 func (c *conn) handle(call *Call) {

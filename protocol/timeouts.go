@@ -103,7 +103,7 @@ func (p *activity) check(now time.Duration, inFlight bool, allow timeouts) (end 
 	defer p.mu.Unlock()
 	m := &p.mu
 	if m.writingSince > 0 && now-m.writingSince > transferTimeLimit(allow.unread, m.writing, minRate) {
-		return ErrStalled, false
+		return ErrPeerStalled, false
 	}
 	if m.writingSince > 0 && allow.holdsUnread &&
 		now-m.writingSince > transferTimeLimit(lowMemoryStall, m.writing, lowMemoryRate) {
@@ -116,11 +116,11 @@ func (p *activity) check(now time.Duration, inFlight bool, allow timeouts) (end 
 			limit = min(limit, transferTimeLimit(lowMemoryStall, m.got, lowMemoryRate))
 		}
 		if now-m.frameSince > limit {
-			return ErrStalled, false
+			return ErrPeerStalled, false
 		}
 	case waitingForRequest:
 		if !inFlight && m.writingSince == 0 && now-m.active > allow.idle {
-			return ErrIdle, false
+			return ErrConnIdle, false
 		}
 	case waitingOffSocket:
 		return nil, true

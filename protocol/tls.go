@@ -124,7 +124,7 @@ func (s *tlsSocket) Read(dst []byte) (int, error) {
 func (s *tlsSocket) readHandshake(ctx context.Context, dst []byte) (int, error) {
 	s.releaseSlot()
 	preauthSlot := s.owner.preauthSlot()
-	preauthSlot.MarkWaiting()
+	preauthSlot.MarkWaitingForPeer()
 	n, err := s.Conn.Read(dst)
 	if err != nil {
 		return n, err

@@ -61,7 +61,7 @@ func TestUserLabelsAreValidShortAndDistinct(t *testing.T) {
 }
 
 func TestUserBytesCoverOpenAndClosedConnections(t *testing.T) {
-	s, addr := serve(t, ServerOptions{APIs: []API{RouteProduce(0, 13, func(c *Call, _ *ProduceRequest) {
+	s, addr := serve(t, ServerOptions{APIs: []API{NewProduceAPI(0, 13, func(c *Call, _ *ProduceRequest) {
 		c.CountProduced(100)
 		c.CountConsumed(1)
 		c.ReplyProduce(&ProduceResponse{})

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-func openLogs(b *testing.B, o DirsOptions, rs []OpenRequest) *Dirs {
+func openLogs(b *testing.B, o DirsOptions, rs []OpenLogRequest) *Dirs {
 	d, err := OpenDirs(o)
 	if err != nil {
 		b.Fatal(err)
@@ -31,9 +31,9 @@ func openLogs(b *testing.B, o DirsOptions, rs []OpenRequest) *Dirs {
 // Measures creating a thousand partitions on a real disk, starting with them after a clean
 // shutdown, and shutting down.
 func BenchmarkThousandPartitions(b *testing.B) {
-	var rs []OpenRequest
+	var rs []OpenLogRequest
 	for i := range int32(1000) {
-		rs = append(rs, OpenRequest{
+		rs = append(rs, OpenLogRequest{
 			Topic: "t", Partition: i, TopicID: uuid.UUID{1},
 			Config: commitlog.DefaultConfig(), New: true,
 		})
@@ -64,9 +64,9 @@ func BenchmarkThousandPartitions(b *testing.B) {
 // one sync per log.
 func BenchmarkRecoverManyLogs(b *testing.B) {
 	const n = 2000
-	rs := make([]OpenRequest, n)
+	rs := make([]OpenLogRequest, n)
 	for i := range rs {
-		rs[i] = OpenRequest{Topic: "t", Partition: int32(i), TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig()}
+		rs[i] = OpenLogRequest{Topic: "t", Partition: int32(i), TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig()}
 	}
 	for name, many := range map[string]int{"together": 200, "each": math.MaxInt} {
 		b.Run(name, func(b *testing.B) {

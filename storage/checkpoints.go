@@ -48,7 +48,7 @@ type checkpointer struct {
 type checkpointSet uint8
 
 // checkpointsWith returns the checkpoints that have one of the offsets.
-func checkpointsWith(offsets dirstate.Offsets) (set checkpointSet) {
+func checkpointsWith(offsets dirstate.CheckpointOffsets) (set checkpointSet) {
 	for kind, offset := range offsets {
 		if offset >= 0 {
 			set |= 1 << kind
@@ -96,10 +96,10 @@ func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	if l == nil {
 		return s.hint.Offsets[kind] // not opened in this run: keep the recorded offset
 	}
-	p := l.Checkpoint()
-	return dirstate.Offsets{
-		dirstate.RecoveryPoint: p.RecoveryPoint, dirstate.HighWatermark: p.HighWatermark, dirstate.LogStart: cmp.Or(p.Start, -1),
-		dirstate.CleanerOffset: cmp.Or(p.Cleaned, -1),
+	p := l.CheckpointOffsets()
+	return dirstate.CheckpointOffsets{
+		dirstate.CheckpointRecoveryPoint: p.RecoveryPoint, dirstate.CheckpointHighWatermark: p.HighWatermark, dirstate.CheckpointLogStart: cmp.Or(p.Start, -1),
+		dirstate.CheckpointCleanerOffset: cmp.Or(p.Cleaned, -1),
 	}[kind]
 }
 
@@ -173,7 +173,7 @@ func (dir *directory) writeRootFile(name string, b []byte) error {
 func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, kind := range []int{dirstate.CleanerOffset, dirstate.RecoveryPoint, dirstate.HighWatermark, dirstate.LogStart} {
+	for _, kind := range []int{dirstate.CheckpointCleanerOffset, dirstate.CheckpointRecoveryPoint, dirstate.CheckpointHighWatermark, dirstate.CheckpointLogStart} {
 		if s.checkpointed[kind] <= to {
 			continue
 		}
@@ -217,7 +217,7 @@ func (c *checkpointer) purgeLocked(set checkpointSet) (err error) {
 	if set == 0 {
 		err = c.dir.fs.SyncDir(c.dir.path)
 	}
-	for kind := range dirstate.CheckpointKinds {
+	for kind := range dirstate.NumCheckpointKinds {
 		if err == nil && set&(1<<kind) != 0 {
 			err = c.writeLocked(kind, true)
 		}
@@ -255,18 +255,18 @@ func (c *checkpointer) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-watermarks.C:
-			err = errors.Join(c.write(dirstate.HighWatermark), c.write(dirstate.LogStart), c.writeManifest())
+			err = errors.Join(c.write(dirstate.CheckpointHighWatermark), c.write(dirstate.CheckpointLogStart), c.writeManifest())
 			if c.progress.resetIfAtLeast(recoveryPointBytes / 16) {
-				err = errors.Join(err, c.write(dirstate.RecoveryPoint))
+				err = errors.Join(err, c.write(dirstate.CheckpointRecoveryPoint))
 			}
 		case <-recoveryPoints.C:
 			c.progress.resetIfAtLeast(0)
 			// The log cleaner writes its checkpoint after each compaction, but does not retry a failed
 			// write. Retry that write here.
-			err = errors.Join(c.purgeAllStale(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerOffset))
+			err = errors.Join(c.purgeAllStale(), c.write(dirstate.CheckpointRecoveryPoint), c.write(dirstate.CheckpointCleanerOffset))
 		case <-c.progress.wake:
 			if c.progress.resetIfAtLeast(recoveryPointBytes) {
-				err = c.write(dirstate.RecoveryPoint)
+				err = c.write(dirstate.CheckpointRecoveryPoint)
 			}
 		case <-space.C:
 			c.dir.measureSpace()
@@ -296,7 +296,7 @@ func (d *Dirs) SaveLogStartOffsets(logs []*commitlog.Log) error {
 		}
 	}
 	for dir := range dirs {
-		err = errors.Join(err, dir.checkpoints.write(dirstate.LogStart))
+		err = errors.Join(err, dir.checkpoints.write(dirstate.CheckpointLogStart))
 	}
 	return err
 }

@@ -35,9 +35,9 @@ func (o CleanerOptions) withDefaults() *CleanerOptions {
 	return &o
 }
 
-// SetCleaner replaces the cleaner's options. The rate limit applies immediately, and the other
+// SetCleanerOptions replaces the cleaner's options. The rate limit applies immediately, and the other
 // options from the next pass.
-func (d *Dirs) SetCleaner(o CleanerOptions) {
+func (d *Dirs) SetCleanerOptions(o CleanerOptions) {
 	d.cleaner.configure(o.withDefaults())
 	timeutil.Wake(d.cleaner.wake)
 }
@@ -142,7 +142,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	})
 	c.metrics.observeCompaction(stats, c.o.Mono().Sub(began), err)
 	freed, s := stats.Before-stats.After, c.table.slotOf(l)
-	if s != nil && l.Trash().Pending() {
+	if s != nil && l.Trash().HasFiles() {
 		s.dir.compacted.add(l)
 	}
 	if errors.As(err, new(*files.FullError)) && freed > 0 {
@@ -163,7 +163,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.KeyMapFull)
 	if s != nil {
 		dir := s.dir
-		if err := dir.checkpoints.write(dirstate.CleanerOffset); err != nil && dir.offline() == nil {
+		if err := dir.checkpoints.write(dirstate.CheckpointCleanerOffset); err != nil && dir.offline() == nil {
 			c.o.Logger.Warn("failed to write a checkpoint file", "dir", dir.path, "err", err)
 		}
 	}
@@ -187,7 +187,7 @@ func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
 
 func (c *cleaner) setFailure(l *commitlog.Log, err error) {
 	l.Compactor().SetFailure(err)
-	c.report(taskhealth.Compaction, l, err)
+	c.report(taskhealth.KindCompaction, l, err)
 }
 
 func (c *cleaner) postpone(l *commitlog.Log, r backoff) {

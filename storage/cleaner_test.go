@@ -87,7 +87,7 @@ func TestCleanerCompactsDirtyLogsAndSkipsCorruptOnes(t *testing.T) {
 		r.close(d)
 		d = r.start()
 		l := r.compactedLog(d, files.TopicPartition{Topic: "t", Partition: 1}, 0)
-		if got := l.Checkpoint().Cleaned; got != 50 {
+		if got := l.CheckpointOffsets().Cleaned; got != 50 {
 			t.Errorf("compacted up to %d after a restart", got)
 		}
 		if err := l.TruncateTo(fixture.AnyEpoch, 10); err != nil {
@@ -96,7 +96,7 @@ func TestCleanerCompactsDirtyLogsAndSkipsCorruptOnes(t *testing.T) {
 		r.kill()
 		d = r.start()
 		l = r.compactedLog(d, files.TopicPartition{Topic: "t", Partition: 1}, 0)
-		if got := l.Checkpoint().Cleaned; got > 10 {
+		if got := l.CheckpointOffsets().Cleaned; got > 10 {
 			t.Errorf("compacted up to %d after a cut to 10 and a crash", got)
 		}
 		r.close(d)
@@ -112,11 +112,11 @@ func TestCompactedSegmentsAreUnlinkedAfterTheirDelay(t *testing.T) {
 		after(time.Minute) // the first round of retention
 		l := r.compactedLog(d, orders, 50)
 		after(16 * time.Second)
-		if !l.Trash().Pending() {
+		if !l.Trash().HasFiles() {
 			t.Error("no replaced segment waits for its delay")
 		}
 		after(l.Config().FileDeleteDelay + unlinkInterval)
-		if l.Trash().Pending() {
+		if l.Trash().HasFiles() {
 			t.Error("the replaced segments wait for the next round of retention")
 		}
 		stop()
@@ -131,14 +131,14 @@ func TestCleanerIsThrottled(t *testing.T) {
 		d := r.start()
 		l := r.compactedLog(d, orders, 100)
 		size := l.Size()
-		d.SetCleaner(CleanerOptions{Threads: 1, BytesPerSecond: float64(size) / 50, Backoff: time.Second})
+		d.SetCleanerOptions(CleanerOptions{Threads: 1, BytesPerSecond: float64(size) / 50, Backoff: time.Second})
 		stop := r.run(d)
 		after(90 * time.Second)
-		if l.Checkpoint().Cleaned != 0 {
+		if l.CheckpointOffsets().Cleaned != 0 {
 			t.Error("done in less than the time for reading it twice")
 		}
 		after(20 * time.Second)
-		if l.Checkpoint().Cleaned == 0 {
+		if l.CheckpointOffsets().Cleaned == 0 {
 			t.Error("not done in time")
 		}
 		stop()

@@ -22,10 +22,10 @@ func TestRetentionWithoutFreeInodesIsNotCorruption(t *testing.T) {
 		for n, crashed := 1, true; crashed; n++ {
 			r := newTestHost(t, uint64(n))
 			d, l := r.startWithRecords()
-			r.must(d.checkpointAll(), l.AdvanceStart(46))
-			r.f.SetHook(failingAll(vfs.Create, syscall.ENOSPC))
-			r.f.CrashAt(n, vfs.MutatingKinds()...)
-			_ = l.ApplyRetention(fixture.T0)
+			r.must(d.checkpointAll(), l.AdvanceStartOffset(46))
+			r.f.SetHook(failingAll(vfs.OpCreate, syscall.ENOSPC))
+			r.f.CrashAt(n, vfs.MutatingOpKinds()...)
+			_ = l.ApplyRetention(fixture.BaseTime)
 			if crashed = r.f.Crashed(); !crashed && (r.exists(segmentPath(23)) || r.exists(segmentPath(23)+files.SuffixDeleted)) {
 				t.Fatal("no room was freed")
 			}
@@ -39,8 +39,8 @@ func TestRetentionWithoutFreeInodesIsNotCorruption(t *testing.T) {
 func TestTruncationLowersACheckpointWhoseSyncFailed(t *testing.T) {
 	r := newTestHost(t, 1)
 	d, l := r.startWithRecords()
-	r.f.FailNth(1, syscall.EMFILE, vfs.SyncDir)
-	if d.dirs[0].checkpoints.write(dirstate.RecoveryPoint) == nil {
+	r.f.FailNth(1, syscall.EMFILE, vfs.OpSyncDir)
+	if d.dirs[0].checkpoints.write(dirstate.CheckpointRecoveryPoint) == nil {
 		t.Fatal("no error")
 	}
 	r.must(l.TruncateTo(fixture.AnyEpoch, 30))
@@ -56,14 +56,14 @@ func TestInterruptedMoveIsNotCorruption(t *testing.T) {
 			for n, crashed := 1, true; crashed; n++ {
 				r := newTestHost(t, uint64(n), "/d", "/e")
 				d, l := r.startWithRecords()
-				r.must(l.AdvanceStart(23), l.ApplyRetention(fixture.T0), d.checkpointAll())
+				r.must(l.AdvanceStartOffset(23), l.ApplyRetention(fixture.BaseTime), d.checkpointAll())
 				r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 					if overlay && op.Path == ordersDir {
 						return vfs.FailDirRenames(r.disk)(op)
 					}
 					return nil
 				})
-				r.f.CrashAt(n, vfs.MutatingKinds()...)
+				r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 				for _, to := range []*directory{d.dirs[1], d.dirs[0]} {
 					err := d.mover.moveOne(t.Context(), moveJob{orders, to})
 					if !r.f.Crashed() {
@@ -91,7 +91,7 @@ func TestPartitionDirectoryMayBeASymbolicLink(t *testing.T) {
 	l := r.log(d, orders, 1)
 	r.fill(l, 3)
 	r.must(d.Close(), os.Rename(l.Dir(), elsewhere), os.Symlink(elsewhere, l.Dir()))
-	if found, err := inspect.ScanForImport(vfs.OS(), []string{root}); err != nil || len(found.Topics) != 1 {
+	if found, err := inspect.ScanKafkaLogDirs(vfs.OS(), []string{root}); err != nil || len(found.Topics) != 1 {
 		t.Errorf("an import finds %+v, %v", found, err)
 	}
 	d = r.startOn(vfs.OS())
@@ -109,7 +109,7 @@ func TestLostSectorMayOverlapTheNextIntactBatch(t *testing.T) {
 	const sectorSize = 512
 	r := newTestHost(t, 1)
 	l := r.log(r.start(), orders, 1)
-	mustAppend(t, l, fixture.Spec{Size: 2*sectorSize - 4 - (batchBytes - 100)})
+	mustAppend(t, l, fixture.BatchSpec{Size: 2*sectorSize - 4 - (batchBytes - 100)})
 	r.fill(l, 1)
 	r.edit(segmentPath(0), func(p []byte) []byte { clear(p[sectorSize : 2*sectorSize]); return p })
 	r.powerLoss()
@@ -120,24 +120,24 @@ func TestManifestIsNotRewrittenForEachOfManyLogs(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
 	var all []files.TopicPartition
-	var requests []OpenRequest
+	var requests []OpenLogRequest
 	for i := range largeManifest + 10 {
 		all = append(all, files.TopicPartition{Topic: fmt.Sprint("t", i), Partition: 0})
-		requests = append(requests, OpenRequest{TopicPartition: all[i], TopicID: r.id(1), Config: small()})
+		requests = append(requests, OpenLogRequest{TopicPartition: all[i], TopicID: r.id(1), Config: small()})
 	}
 	r.must(d.OpenAll(t.Context(), requests[10:], func(_ files.TopicPartition, _ *commitlog.Log, err error) { r.must(err) }))
-	r.f.Record(vfs.Rename)
+	r.f.RecordOps(vfs.OpRename)
 	for _, tp := range all[:10] {
 		r.log(d, tp, 1)
 	}
-	r.must(d.Quarantine(all[5:25]...))
-	if n := strings.Count(fmt.Sprint(r.f.Ops()), dirstate.ManifestFile+files.SuffixTmp); n != 1 {
+	r.must(d.QuarantineLogs(all[5:25]...))
+	if n := strings.Count(fmt.Sprint(r.f.RecordedOps()), dirstate.ManifestFile+files.SuffixTmp); n != 1 {
 		t.Errorf("written %d times", n)
 	}
 	r.powerLoss()
 	state, err := dirstate.Read(r.disk, "/d")
 	r.must(err)
-	if len(state.MissingDirs()) > 0 || len(state.ManifestEntries) != len(all)-20 {
-		t.Errorf("%d listed, missing %v", len(state.ManifestEntries), state.MissingDirs())
+	if len(state.MissingPartitionDirs()) > 0 || len(state.ManifestEntries) != len(all)-20 {
+		t.Errorf("%d listed, missing %v", len(state.ManifestEntries), state.MissingPartitionDirs())
 	}
 }

@@ -58,7 +58,7 @@ func (r *testHost) removeSegments(bases ...int64) {
 }
 
 func (r *testHost) removeAllButSnapshot(base int64) {
-	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime, files.SuffixLog, files.SuffixTxn} {
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTimeIndex, files.SuffixLog, files.SuffixTxnIndex} {
 		r.must(r.disk.RemoveAll(files.SegmentPath(ordersDir, base, suffix)))
 	}
 }
@@ -76,9 +76,9 @@ func (r *testHost) startWithRecords() (*Dirs, *commitlog.Log) {
 // rejoin performs the steps that follow a broker's registration, once its open logs have their
 // roles.
 func rejoin(d *Dirs) error {
-	err := d.ConfirmRun()
+	err := d.ClearSuspectedLosses()
 	for _, l := range d.table.logsOf(d.dirs[0]) {
-		err = errors.Join(err, l.ChangeMark(func(incomplete.Mark) incomplete.Mark { return incomplete.Mark{} }))
+		err = errors.Join(err, l.UpdateIncompleteMark(func(incomplete.Mark) incomplete.Mark { return incomplete.Mark{} }))
 	}
 	return err
 }
@@ -92,7 +92,7 @@ func (r *testHost) restartIntact() (*Dirs, *commitlog.Log) {
 	d := r.start()
 	l := r.log(d, orders, 1)
 	r.must(l.Load())
-	if suspected := d.RunHistory().SuspectedLosses; len(suspected) > 0 {
+	if suspected := d.BrokerRunHistory().SuspectedLosses; len(suspected) > 0 {
 		r.t.Fatalf("doubts: %q", suspected)
 	}
 	return d, l
@@ -104,7 +104,7 @@ func (r *testHost) expectCorrupt(d *Dirs) {
 	if _, err := d.Open(orders, r.id(1), small()); !errors.As(err, &bad) || !strings.HasPrefix(bad.Path, ordersDir) {
 		r.t.Fatalf("open of a damaged log: %v", err)
 	}
-	if len(d.RunHistory().SuspectedLosses) == 0 {
+	if len(d.BrokerRunHistory().SuspectedLosses) == 0 {
 		r.t.Fatal("no doubt")
 	}
 }
@@ -119,7 +119,7 @@ func (r *testHost) repaired() (l *commitlog.Log, records int) {
 	_, err := inspect.Repair(r.disk, ordersDir, false)
 	r.must(err)
 	d := r.start()
-	if len(d.RunHistory().SuspectedLosses) == 0 {
+	if len(d.BrokerRunHistory().SuspectedLosses) == 0 {
 		r.t.Fatal("a repaired log counts as complete")
 	}
 	r.log(d, orders, 1)
@@ -150,9 +150,12 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 	}
 	stops := map[string]func(*testHost, *Dirs){
 		"clean stop": (*testHost).close,
-		"kill":       func(r *testHost, d *Dirs) { r.must(d.dirs[0].checkpoints.write(dirstate.HighWatermark)); r.kill() },
-		"late kill":  func(r *testHost, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
-		"power cut":  func(r *testHost, d *Dirs) { r.must(d.checkpointAll()); r.powerLoss() },
+		"kill": func(r *testHost, d *Dirs) {
+			r.must(d.dirs[0].checkpoints.write(dirstate.CheckpointHighWatermark))
+			r.kill()
+		},
+		"late kill": func(r *testHost, d *Dirs) { r.must(d.checkpointAll()); r.kill() },
+		"power cut": func(r *testHost, d *Dirs) { r.must(d.checkpointAll()); r.powerLoss() },
 	}
 	for name, loss := range losses {
 		for how, stop := range stops {
@@ -180,7 +183,7 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 			loss.do(r)
 			d = r.start()
 			r.expectCorrupt(d)
-			r.must(rejoin(d), d.Quarantine(orders))
+			r.must(rejoin(d), d.QuarantineLogs(orders))
 			r.fill(r.log(d, orders, 1), 3)
 			r.kill()
 			_, l := r.restartIntact()
@@ -225,7 +228,7 @@ func TestCorruptLeaderEpochInABatchIsRepaired(t *testing.T) {
 		l := r.log(r.start(), orders, 1)
 		var err error
 		if l.SetEpoch(1) != nil {
-			err = l.ReportEpochAhead(1)
+			err = l.ReportUnassignedEpoch(1)
 		} else {
 			err = fill(l, 1)
 		}
@@ -253,16 +256,16 @@ func TestSuspectedLossPersistsAfterRegistration(t *testing.T) {
 			r.kill()
 			lose(r)
 			d := r.start()
-			r.f.CrashAt(n, vfs.MutatingKinds()...)
+			r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 			_, _ = d.Open(orders, r.id(1), small())
 			crashed = r.f.Crashed()
 			r.kill()
 			d = r.start()
 			r.log(d, orders, 1)
-			r.must(d.ConfirmRun())
+			r.must(d.ClearSuspectedLosses())
 			r.close(d)
 			d = r.start()
-			if r.log(d, orders, 1).Mark().Causes != incomplete.Suspect || len(d.RunHistory().SuspectedLosses) == 0 {
+			if r.log(d, orders, 1).IncompleteMark().Causes != incomplete.CauseSuspectedLoss || len(d.BrokerRunHistory().SuspectedLosses) == 0 {
 				t.Fatalf("%s, killed at %d: no doubt", name, n)
 			}
 			r.must(rejoin(d))
@@ -279,19 +282,19 @@ func TestIntentionalRemovalIsNotCorruption(t *testing.T) {
 		"begin later":   func(_ *Dirs, l *commitlog.Log) error { return l.TruncateFully(fixture.AnyEpoch, 500) },
 		"begin earlier": func(_ *Dirs, l *commitlog.Log) error { return l.TruncateFully(fixture.AnyEpoch, 10) },
 		"trim": func(_ *Dirs, l *commitlog.Log) error {
-			return errors.Join(l.AdvanceStart(80), l.ApplyRetention(fixture.T0))
+			return errors.Join(l.AdvanceStartOffset(80), l.ApplyRetention(fixture.BaseTime))
 		},
 		"roll": func(_ *Dirs, l *commitlog.Log) error { return fill(l, 14) },
 		"copy gaps": func(_ *Dirs, l *commitlog.Log) error {
-			_, err := l.AppendAsFollower(fixture.AnyEpoch, append(fixture.Spec{At: 90}.Build(), fixture.Spec{At: 1 << 33}.Build()...))
+			_, err := l.AppendAsFollower(fixture.AnyEpoch, append(fixture.BatchSpec{At: 90}.Build(), fixture.BatchSpec{At: 1 << 33}.Build()...))
 			return err
 		},
 		"compact": func(_ *Dirs, l *commitlog.Log) error { // it is opened again as a log that is not compacted
-			_, err := l.Compactor().Run(t.Context(), commitlog.CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
+			_, err := l.Compactor().Run(t.Context(), commitlog.CompactOptions{Now: fixture.BaseTime, MaxBytes: 1 << 20, LoadFactor: 0.9})
 			return err
 		},
-		"delete":    func(d *Dirs, _ *commitlog.Log) error { return d.Delete(orders) },
-		"set aside": func(d *Dirs, _ *commitlog.Log) error { return d.Quarantine(orders) },
+		"delete":    func(d *Dirs, _ *commitlog.Log) error { return d.DeleteLog(orders) },
+		"set aside": func(d *Dirs, _ *commitlog.Log) error { return d.QuarantineLogs(orders) },
 	} {
 		for how, end := range map[string]func(*testHost){"kill": (*testHost).kill, "power cut": (*testHost).powerLoss} {
 			t.Run(name+"/"+how, func(t *testing.T) {
@@ -299,15 +302,15 @@ func TestIntentionalRemovalIsNotCorruption(t *testing.T) {
 					r := newTestHost(t, uint64(n))
 					d, l := r.startWithRecords()
 					r.must(d.checkpointAll())
-					r.f.CrashAt(n, vfs.MutatingKinds()...)
+					r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 					err := remove(d, l)
 					if crashed = r.f.Crashed(); !crashed {
 						r.must(err)
 					}
 					end(r)
 					d = r.start()
-					if _, err := d.Open(orders, r.id(1), small()); err != nil || !crashed && len(d.RunHistory().SuspectedLosses) > 0 {
-						t.Fatalf("crash at %d: %v, doubts %q", n, err, d.RunHistory().SuspectedLosses)
+					if _, err := d.Open(orders, r.id(1), small()); err != nil || !crashed && len(d.BrokerRunHistory().SuspectedLosses) > 0 {
+						t.Fatalf("crash at %d: %v, doubts %q", n, err, d.BrokerRunHistory().SuspectedLosses)
 					}
 					r.must(rejoin(d), d.checkpointAll())
 					r.kill()
@@ -326,12 +329,12 @@ func TestPowerLossIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 	r.fill(l, 5)
 	l.SetHighWatermark(85)
 	r.must(d.checkpointAll())
-	r.disk.LoseUnsynced()
-	r.must(r.start().ConfirmRun())
+	r.disk.LoseUnsyncedData()
+	r.must(r.start().ClearSuspectedLosses())
 	r.kill()
 	d = r.start()
 	r.expectOffsets(r.log(d, orders, 1), 0, 80)
-	if len(d.RunHistory().SuspectedLosses) == 0 {
+	if len(d.BrokerRunHistory().SuspectedLosses) == 0 {
 		t.Error("the same boot counts as proof")
 	}
 	r.must(rejoin(d))
@@ -342,12 +345,12 @@ func TestPowerLossIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 // Kafka and earlier releases delete and truncate without recording gaps and without lowering the
 // high watermark.
 func TestChangesByKafkaOrOlderVersionsAreNotCorruption(t *testing.T) {
-	for name, run := range map[string]func(*testHost, dirstate.StartRecord){
-		"earlier version": func(r *testHost, s dirstate.StartRecord) {
+	for name, run := range map[string]func(*testHost, dirstate.StartupRecord){
+		"earlier version": func(r *testHost, s dirstate.StartupRecord) {
 			s.Incarnation = r.id(9)
 			r.must(s.Write(r.disk, "/d"))
 		},
-		"Kafka": func(r *testHost, _ dirstate.StartRecord) {
+		"Kafka": func(r *testHost, _ dirstate.StartupRecord) {
 			r.must(vfs.WriteAtomic(r.disk, "/d/"+files.HighWatermarkFile, []byte("0\n1\norders 0 80\n")))
 		},
 	} {
@@ -362,8 +365,8 @@ func TestChangesByKafkaOrOlderVersionsAreNotCorruption(t *testing.T) {
 			r.start()
 			r.kill()
 			d = r.start()
-			if l := r.log(d, orders, 1); l.Start() != 23 || l.End() != 69 || len(d.RunHistory().SuspectedLosses) == 0 {
-				t.Fatalf("log is %d-%d, doubts %q", l.Start(), l.End(), d.RunHistory().SuspectedLosses)
+			if l := r.log(d, orders, 1); l.Start() != 23 || l.End() != 69 || len(d.BrokerRunHistory().SuspectedLosses) == 0 {
+				t.Fatalf("log is %d-%d, doubts %q", l.Start(), l.End(), d.BrokerRunHistory().SuspectedLosses)
 			}
 			r.must(rejoin(d))
 			r.kill()
@@ -387,7 +390,7 @@ func TestMissingSegmentOfACompactedLogIsReported(t *testing.T) {
 	r := newTestHost(t, 1)
 	d, l := r.startWithRecords()
 	r.must(makeCompactable(l))
-	_, err := l.Compactor().Run(t.Context(), commitlog.CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20})
+	_, err := l.Compactor().Run(t.Context(), commitlog.CompactOptions{Now: fixture.BaseTime, MaxBytes: 1 << 20})
 	r.must(err)
 	r.log(d, clicks, 2)
 	r.close(d)
@@ -412,19 +415,19 @@ func TestRestartAfterAFailedSyncReadsTheDisk(t *testing.T) {
 			l.SetHighWatermark(85)
 			r.must(d.checkpointAll())
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-				if strings.HasPrefix(op.Path, "/d/") && (op.Kind == vfs.Sync || op.Kind == vfs.Create) {
+				if strings.HasPrefix(op.Path, "/d/") && (op.Kind == vfs.OpSync || op.Kind == vfs.OpCreate) {
 					return &vfs.Fault{Err: cause}
 				}
 				return nil
 			})
-			if err := l.Sync(); err == nil || d.Problems()[0].Kind != DirOffline {
+			if err := l.Sync(); err == nil || d.Problems()[0].Kind != DirProblemOffline {
 				t.Fatalf("%v: %v, %v", cause, err, d.Problems())
 			}
 			r.kill()
 			d = r.start()
 			l = r.log(d, orders, 1)
 			r.expectOffsets(l, 0, 80)
-			if len(d.RunHistory().SuspectedLosses) == 0 {
+			if len(d.BrokerRunHistory().SuspectedLosses) == 0 {
 				t.Error("no doubt after an I/O error")
 			}
 			r.fill(l, 30)
@@ -443,11 +446,11 @@ func TestRepairKeepsTransactionsAndEpochs(t *testing.T) {
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 3)
-		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Leader: 1}))
-		_, err := l.Append(fixture.EndTxn(1, 0, false, 1), commitlog.AppendOptions{Epoch: 1, Now: fixture.T0, Marker: true})
+		mustAppend(t, l, fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: 1, Leader: 1}))
+		_, err := l.Append(fixture.EndTxnMarker(1, 0, false, 1), commitlog.AppendOptions{Epoch: 1, Now: fixture.BaseTime, Marker: true})
 		r.must(err, d.Close())
 		r.xor(segmentPath(0), batchBytes+100, 0x55)
-		r.f.CrashAt(n, vfs.MutatingKinds()...)
+		r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 		_, _ = inspect.Repair(r.f, ordersDir, false)
 		crashed = r.f.Crashed()
 		_, err = inspect.Repair(r.disk, ordersDir, false)

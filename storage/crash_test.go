@@ -49,7 +49,7 @@ func (v *crashScenario) runIn(d *Dirs) error {
 		return err
 	}
 	l.SetHighWatermark(20)
-	if err := l.AdvanceStart(5); err != nil {
+	if err := l.AdvanceStartOffset(5); err != nil {
 		return err
 	}
 	if !v.gone {
@@ -89,19 +89,19 @@ func (v *crashScenario) replace(d *Dirs) error {
 		return err
 	}
 	c.SetHighWatermark(50)
-	if err := c.AdvanceStart(45); err != nil {
+	if err := c.AdvanceStartOffset(45); err != nil {
 		return err
 	}
 	if err := d.checkpointAll(); err != nil {
 		return err
 	}
 	v.gone = true
-	return d.Delete(clicks)
+	return d.DeleteLog(clicks)
 }
 
 func (d *Dirs) checkpointAll() error {
 	var errs []error
-	for kind := range dirstate.CheckpointKinds {
+	for kind := range dirstate.NumCheckpointKinds {
 		errs = append(errs, d.dirs[0].checkpoints.write(kind))
 	}
 	return errors.Join(errs...)
@@ -197,7 +197,7 @@ func crashDirs(t *testing.T, n int, seed uint64, power bool) (done bool) {
 		v.gone = true
 	}
 	r.f = vfs.NewFaulty(r.disk)
-	r.f.CrashAt(n, vfs.MutatingKinds()...)
+	r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 	if seed == overlaySeed {
 		r.disk.IgnoreCase()
 		r.f.SetHook(vfs.FailDirRenames(r.disk))
@@ -231,9 +231,9 @@ func TestEveryDirectoryOperationFailsOnce(t *testing.T) {
 			r.f = vfs.NewFaulty(r.disk)
 			r.f.FailNth(n, cause)
 			r.o.FS = r.f
-			before := r.f.Count()
+			before := r.f.OpCount()
 			err := v.run()
-			hit := r.f.Count()-before >= n
+			hit := r.f.OpCount()-before >= n
 			r.powerLoss()
 			r.f = vfs.NewFaulty(r.disk)
 			r.o.FS = r.f
@@ -267,7 +267,7 @@ func TestRecordsReportedAsSyncedSurvivePowerLoss(t *testing.T) {
 			}
 		}
 		r.f.Crash()
-		r.disk.LoseUnsynced()
+		r.disk.LoseUnsyncedData()
 		d = r.start()
 		for i, tp := range []files.TopicPartition{orders, clicks} {
 			l := r.log(d, tp, byte(i+1))
@@ -283,13 +283,13 @@ func TestRecordsReportedAsSyncedSurvivePowerLoss(t *testing.T) {
 // without a reboot and continues. A later power loss destroys no synced record.
 func TestSyncedRecordsSurviveKernelFaultsAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
-	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.ReadOnly} {
+	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.FailAsReadOnly} {
 		for n, hit := 1, true; hit; n++ {
 			r := newTestHost(t, uint64(n))
 			v := &crashScenario{r: r, ends: map[byte]int64{}}
 			r.f = vfs.NewFaulty(r.disk)
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-				if r.f.Count(vfs.MutatingKinds()...) < n || strings.HasPrefix(op.Path, "/karst.") { // DataDir is on a healthy disk
+				if r.f.OpCount(vfs.MutatingOpKinds()...) < n || strings.HasPrefix(op.Path, "/karst.") { // DataDir is on a healthy disk
 					return nil
 				}
 				return fault(op)
@@ -326,16 +326,16 @@ func stallDirs(t *testing.T, n int, end func(*testHost)) (hit bool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go d.watchDisks(ctx)
-	unstalled, finished, from := make(chan struct{}), make(chan error, 1), r.f.Count(vfs.MutatingKinds()...)+n
+	unstalled, finished, from := make(chan struct{}), make(chan error, 1), r.f.OpCount(vfs.MutatingOpKinds()...)+n
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if r.f.Count(vfs.MutatingKinds()...) < from {
+		if r.f.OpCount(vfs.MutatingOpKinds()...) < from {
 			return nil
 		}
 		return vfs.StallUntil(unstalled)(op)
 	})
 	go func() { finished <- v.runIn(d) }()
 	after(2 * time.Second)
-	hit = r.f.Count(vfs.MutatingKinds()...) >= from
+	hit = r.f.OpCount(vfs.MutatingOpKinds()...) >= from
 	during := d.Problems()
 	close(unstalled)
 	if err := <-finished; err != nil && !errors.As(err, new(*files.StallError)) || hit && len(during) == 0 {

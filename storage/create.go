@@ -40,20 +40,20 @@ func (d *Dirs) create(j *openJob, many bool) (err error) {
 		return err
 	}
 	j.sharesSync = sharesSync
-	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Tracked: true, SameBoot: true}
+	s.hint = dirstate.RecoveryHints{Offsets: dirstate.NoCheckpointOffsets(), Clean: true, Created: true, Tracked: true, SameBoot: true}
 	return nil
 }
 
 // writeTopicID writes partition.metadata into a new directory. If a crash loses or tears the file
 // before the log is used, the next open writes it again.
-func (dir *directory) writeTopicID(r OpenRequest, sharesSync bool) error {
+func (dir *directory) writeTopicID(r OpenLogRequest, sharesSync bool) error {
 	if r.TopicID.IsZero() {
 		return nil
 	}
 	path := filepath.Join(dir.path, r.TopicPartition.String(), files.PartitionMetadataFile)
 	content := files.PartitionMetadata{TopicID: r.TopicID}.Encode()
 	if !sharesSync {
-		return vfs.Replace(dir.fs, path, content) // creating the first segment syncs the directory
+		return vfs.ReplaceWithoutDirSync(dir.fs, path, content) // creating the first segment syncs the directory
 	}
 	err := files.WriteUnsynced(dir.fs, path, content)
 	if err != nil {
@@ -65,7 +65,7 @@ func (dir *directory) writeTopicID(r OpenRequest, sharesSync bool) error {
 // chooseDir chooses the directory for a new log: the one with the fewest logs among the writable
 // directories, or among all online ones if none is writable. Logs are created in parallel, so the
 // new one counts from now on. The caller must call slotTable.endCreation.
-func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
+func (d *Dirs) chooseDir(r OpenLogRequest) (*directory, error) {
 	d.table.mu.Lock()
 	defer d.table.mu.Unlock()
 	var best *directory
@@ -135,7 +135,7 @@ func (d *Dirs) syncNewDirEntries(jobs []openJob) {
 
 // makePartitionDir makes the directory of a new partition. It accepts an existing directory only if
 // an interrupted creation of the same partition has left it, and never empties one.
-func (dir *directory) makePartitionDir(r OpenRequest) error {
+func (dir *directory) makePartitionDir(r OpenLogRequest) error {
 	dir.createMu.Lock()
 	defer dir.createMu.Unlock()
 	name := r.TopicPartition.String()

@@ -16,20 +16,20 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Delete removes a partition. Its log fails all further calls, and its directory is renamed
+// DeleteLog removes a partition. Its log fails all further calls, and its directory is renamed
 // immediately and unlinked after file.delete.delay.ms. Reads in flight complete. Deleting an
-// unknown partition is not an error. While the disk is stalled, Delete and Quarantine return
+// unknown partition is not an error. While the disk is stalled, Delete and QuarantineLogs return
 // immediately and take effect when the stall ends.
-func (d *Dirs) Delete(tp files.TopicPartition) error { return d.remove(tp, files.SuffixDelete) }
+func (d *Dirs) DeleteLog(tp files.TopicPartition) error { return d.remove(tp, files.DirSuffixDelete) }
 
-// Quarantine turns the logs of the given partitions into stray logs, for example because the
+// QuarantineLogs turns the logs of the given partitions into stray logs, for example because the
 // cluster does not know the partitions. Their directories are renamed, kept for StrayTTL, and then
 // deleted. A partition without a local log is ignored.
-func (d *Dirs) Quarantine(tps ...files.TopicPartition) error {
+func (d *Dirs) QuarantineLogs(tps ...files.TopicPartition) error {
 	d.removeFromManifests(tps)
 	errs := make([]error, len(tps))
 	for i, tp := range tps {
-		errs[i] = d.remove(tp, files.SuffixStray)
+		errs[i] = d.remove(tp, files.DirSuffixStray)
 	}
 	return errors.Join(errs...)
 }
@@ -84,16 +84,16 @@ func (d *Dirs) takeOutOfService(s *slot, suffix string) (*slot, error) {
 	log := s.log
 	n := d.table.replaceSlot(s)
 	delay := commitlog.DefaultConfig().FileDeleteDelay
-	s.lastWatermark = s.hint.Offsets[dirstate.HighWatermark]
+	s.lastWatermark = s.hint.Offsets[dirstate.CheckpointHighWatermark]
 	if log != nil {
 		s.lastWatermark = log.HighWatermark()
 		delay = log.Config().FileDeleteDelay
-		if suffix != files.SuffixStray && log.Size() > 0 {
+		if suffix != files.DirSuffixStray && log.Size() > 0 {
 			d.logger(log).Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
 				"reason", "the topic was deleted or the replica was reassigned", "retained", suffix == suffixRetained)
 		}
-		if suffix != files.SuffixStray || log.Close() != nil {
-			log.Abandon()
+		if suffix != files.DirSuffixStray || log.Close() != nil {
+			log.CloseWithoutSync()
 		}
 	}
 	s.dir.checkpoints.markStale(s)
@@ -101,7 +101,7 @@ func (d *Dirs) takeOutOfService(s *slot, suffix string) (*slot, error) {
 		return n, nil
 	}
 	// A deleted partition may stay in the manifest until it is unlinked: its new name shows the deletion.
-	if (suffix == files.SuffixStray || s.hint.Missing) && !s.unlisted.Load() {
+	if (suffix == files.DirSuffixStray || s.hint.Missing) && !s.unlisted.Load() {
 		if err := files.IgnoreDiskFull(s.dir.checkpoints.writeManifest()); err != nil {
 			return n, err
 		}
@@ -120,7 +120,7 @@ func (d *Dirs) renameRemovedDir(s *slot, suffix string, delay time.Duration) err
 	}
 	newPath := filepath.Join(dir.path, files.SuffixedDirName(s.tp, unique, suffix))
 	if suffix == suffixRetained {
-		newPath = filepath.Join(dir.path, files.RetainedName(s.tp, unique))
+		newPath = filepath.Join(dir.path, files.RetainedDirName(s.tp, unique))
 	}
 	if err := dir.fs.Rename(s.path(), newPath); err != nil {
 		// Remove the log from the manifest first, so that a partially moved log is not mistaken for
@@ -133,7 +133,7 @@ func (d *Dirs) renameRemovedDir(s *slot, suffix string, delay time.Duration) err
 			return d.removeInPlace(s, suffix, err)
 		}
 	}
-	if suffix == files.SuffixStray {
+	if suffix == files.DirSuffixStray {
 		dir.addStray(newPath, s)
 		return dir.fs.SyncDir(dir.path)
 	}
@@ -154,7 +154,7 @@ func (d *Dirs) renameRemovedDir(s *slot, suffix string, delay time.Duration) err
 // removeInPlace deletes the files of a partition whose directory cannot be renamed. A stray log,
 // whose partition the cluster does not know, is left alone, because it may be the only copy.
 func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
-	if suffix == files.SuffixStray {
+	if suffix == files.DirSuffixStray {
 		d.o.Logger.Warn("cannot rename the directory of an unknown partition to mark it as a stray log; "+
 			"leaving it in place", "dir", s.path(), "err", cause)
 		return nil

@@ -20,14 +20,14 @@ func TestShortLivedLogsShareManifestWritesInALargeDirectory(t *testing.T) {
 		d := r.start()
 		c := small()
 		c.FileDeleteDelay = 0
-		var others []OpenRequest
+		var others []OpenLogRequest
 		for i := range largeManifest + 1 {
 			tp := files.TopicPartition{Topic: fmt.Sprintf("%c%d", 'a'+i%26, i)}
-			others = append(others, OpenRequest{TopicPartition: tp, TopicID: r.id(200), Config: c})
+			others = append(others, OpenLogRequest{TopicPartition: tp, TopicID: r.id(200), Config: c})
 		}
 		r.must(d.OpenAll(t.Context(), others, func(_ files.TopicPartition, _ *commitlog.Log, err error) { r.must(err) }))
 		defer r.run(d)()
-		r.f.Record(vfs.Rename)
+		r.f.RecordOps(vfs.OpRename)
 		for i := range byte(40) {
 			l, err := d.Open(orders, r.id(1+i), c)
 			r.must(err)
@@ -37,10 +37,10 @@ func TestShortLivedLogsShareManifestWritesInALargeDirectory(t *testing.T) {
 			if len(found) != len(others)+1 || !slices.IsSortedFunc(found, func(a, b LogInfo) int { return a.Compare(b.TopicPartition) }) {
 				t.Fatalf("the list of %d logs is wrong", len(found))
 			}
-			r.must(d.Delete(orders))
+			r.must(d.DeleteLog(orders))
 		}
 		after(largeUnlinkDelay)
-		ops := fmt.Sprint(r.f.Ops())
+		ops := fmt.Sprint(r.f.RecordedOps())
 		n := strings.Count(ops, dirstate.ManifestFile+files.SuffixTmp) + strings.Count(ops, "offset-checkpoint"+files.SuffixTmp)
 		if left := len(r.names("/d")) - len(others); n > 6 || left > 0 {
 			t.Errorf("%d files with all logs were written, and %d deleted logs are left", n, left)
@@ -58,15 +58,15 @@ func TestUnlinkedLogIsNotReportedMissingAfterPowerLoss(t *testing.T) {
 			_, err := d.Open(orders, r.id(1), c)
 			r.must(err)
 			stop := r.run(d)
-			r.must(d.Delete(orders))
+			r.must(d.DeleteLog(orders))
 			after(delay)
 			stop()
 			r.must(r.disk.SyncDir("/d"))
 			r.powerLoss()
 			state, err := dirstate.Read(r.disk, "/d")
 			r.must(err)
-			if len(state.MissingDirs())+len(r.names("/d")) > 0 {
-				t.Errorf("delay %v: missing %v, left %v", delay, state.MissingDirs(), r.names("/d"))
+			if len(state.MissingPartitionDirs())+len(r.names("/d")) > 0 {
+				t.Errorf("delay %v: missing %v, left %v", delay, state.MissingPartitionDirs(), r.names("/d"))
 			}
 		})
 	}
@@ -80,16 +80,16 @@ func TestReusedNameHasNoStaleCheckpointAfterPowerLoss(t *testing.T) {
 		advance := func(l *commitlog.Log, kinds int) {
 			r.fill(l, 5)
 			l.SetHighWatermark(5)
-			r.must(l.AdvanceStart(4))
+			r.must(l.AdvanceStartOffset(4))
 			r.must(l.Sync())
-			for kind := range dirstate.CheckpointKinds {
+			for kind := range dirstate.NumCheckpointKinds {
 				if kinds&(1<<kind) != 0 {
 					r.must(d.dirs[0].checkpoints.write(kind))
 				}
 			}
 		}
 		advance(r.log(d, orders, 1), n&7)
-		r.must(d.Delete(orders))
+		r.must(d.DeleteLog(orders))
 		if n>>6 == 1 {
 			r.kill()
 			d = r.start()
@@ -101,7 +101,7 @@ func TestReusedNameHasNoStaleCheckpointAfterPowerLoss(t *testing.T) {
 		r.powerLoss()
 		state, err := dirstate.Read(r.disk, "/d")
 		r.must(err)
-		if got := state.Offsets(orders); got != dirstate.NoOffsets() {
+		if got := state.CheckpointOffsets(orders); got != dirstate.NoCheckpointOffsets() {
 			t.Fatalf("case %07b: the new log inherits %v", n, got)
 		}
 		r.expectOffsets(r.log(r.start(), orders, 2), 0, 2)

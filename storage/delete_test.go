@@ -23,7 +23,7 @@ func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
 			t.Fatal(err)
 		}
 		stop := r.run(d)
-		if err := d.Delete(orders); err != nil {
+		if err := d.DeleteLog(orders); err != nil {
 			t.Fatal(err)
 		}
 		names := r.names("/d")
@@ -49,7 +49,7 @@ func TestDeletedLogIsUnlinkedAfterItsDelay(t *testing.T) {
 		if names := r.names("/d"); len(names) != 0 {
 			t.Errorf("left: %v", names)
 		}
-		if err := d.Delete(orders); err != nil {
+		if err := d.DeleteLog(orders); err != nil {
 			t.Errorf("deleting what is not there: %v", err)
 		}
 		stop()
@@ -62,12 +62,12 @@ func TestDeletionResumesAfterARestart(t *testing.T) {
 		r := newTestHost(t, 1)
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
-		if err := d.Delete(orders); err != nil {
+		if err := d.DeleteLog(orders); err != nil {
 			t.Fatal(err)
 		}
 		r.kill()
 		d = r.start()
-		if f := d.FoundLogs(); len(f) != 0 {
+		if f := d.LogsFoundAtStartup(); len(f) != 0 {
 			t.Errorf("found %v", f)
 		}
 		stop := r.run(d)
@@ -88,7 +88,7 @@ func TestRecreatedLogInheritsNothing(t *testing.T) {
 	l := r.log(d, orders, 1)
 	r.fill(l, 50)
 	l.SetHighWatermark(50)
-	if err := l.AdvanceStart(40); err != nil {
+	if err := l.AdvanceStartOffset(40); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Sync(); err != nil {
@@ -97,7 +97,7 @@ func TestRecreatedLogInheritsNothing(t *testing.T) {
 	if err := d.checkpointAll(); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.Delete(orders); err != nil {
+	if err := d.DeleteLog(orders); err != nil {
 		t.Fatal(err)
 	}
 	r.fill(r.log(d, orders, 2), 45)
@@ -112,7 +112,7 @@ func TestStrayLogIsKeptForDays(t *testing.T) {
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
 		stop := r.run(d)
-		if err := d.Quarantine(orders); err != nil {
+		if err := d.QuarantineLogs(orders); err != nil {
 			t.Fatal(err)
 		}
 		names := r.names("/d")
@@ -198,7 +198,7 @@ func TestDeletedPartitionsLeaveNothingInMemory(t *testing.T) {
 		r.fill(r.log(d, orders, 1), 10)
 		stop := r.run(d)
 		after(2 * time.Minute)
-		if err := d.Delete(orders); err != nil {
+		if err := d.DeleteLog(orders); err != nil {
 			t.Fatal(err)
 		}
 		after(2 * time.Minute)

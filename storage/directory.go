@@ -37,9 +37,9 @@ type directory struct {
 	scanned           bool // the directory was readable at startup, so its partitions are known
 	clean             bool // the last run ended with a clean shutdown
 	suspectedLosses   dirstate.SuspectedLosses
-	registered        registrations        // as loaded at startup
-	failureMarkerOnce sync.Once            // ensures that the failure markers are written only once
-	start             dirstate.StartRecord // the content of karst.start for this run of the process
+	registered        registrations          // as loaded at startup
+	failureMarkerOnce sync.Once              // ensures that the failure markers are written only once
+	start             dirstate.StartupRecord // the content of karst.start for this run of the process
 
 	count       int          // partitions here, or being created here; guarded by slotTable.mu
 	slots       slotOrder    // guarded by slotTable.mu
@@ -65,7 +65,7 @@ type directory struct {
 	losses       lossReportList
 	trims        logQueue // logs that need retention; see commitlog.Options.OnRetentionDue
 	compacted    logQueue // logs with replaced segments to unlink
-	scrubs       logQueue // see Dirs.ScrubSoon
+	scrubs       logQueue // see Dirs.ScheduleScrub
 	hooks        logHooks
 	createMu     sync.Mutex // held from checking that a name is unused until its directory is created
 }
@@ -128,7 +128,7 @@ func (dir *directory) reuseName(tp files.TopicPartition) error {
 
 func (dir *directory) unlock() {
 	if dir.journal.Journal != nil {
-		dir.journal.Abandon()
+		dir.journal.CloseKeepingFiles()
 	}
 	if dir.disk != nil {
 		_ = dir.disk.Close()

@@ -32,7 +32,7 @@ type Dirs struct {
 	mover        mover
 	pendingMarks pendingMarks
 
-	confirmed     atomic.Bool                   // ConfirmRun was called
+	confirmed     atomic.Bool                   // ClearSuspectedLosses was called
 	unaccounted   map[files.TopicPartition]bool // partitions that a checkpoint lists but that have no directory
 	limitsChanged chan struct{}                 // wakes watchDisks after SetLimits
 	failures      chan *directory               // failed directories, for watchDisks to take offline
@@ -49,8 +49,8 @@ type env struct {
 	pageCache   *pageCacheLimiter
 }
 
-// FoundLog is a partition's directory that existed at startup.
-type FoundLog struct {
+// StartupLog is a partition's directory that existed at startup.
+type StartupLog struct {
 	files.TopicPartition
 	TopicID    uuid.UUID // zero if partition.metadata is missing or corrupt
 	Dir        string    // path of the log directory that holds the partition
@@ -124,23 +124,23 @@ func newDirs(o DirsOptions) *Dirs {
 	return d
 }
 
-// FoundLogs returns a sorted list of the partitions that were on disk at startup and have not been
+// LogsFoundAtStartup returns a sorted list of the partitions that were on disk at startup and have not been
 // deleted or quarantined since.
-func (d *Dirs) FoundLogs() []FoundLog {
+func (d *Dirs) LogsFoundAtStartup() []StartupLog {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
-	var out []FoundLog
+	var out []StartupLog
 	for tp, s := range d.table.mu.slots {
 		if s.dir == nil {
 			continue
 		}
-		f := FoundLog{TopicPartition: tp, TopicID: s.id, Dir: s.dir.path, Start: max(0, s.hint.Offsets[dirstate.LogStart]), End: -1}
+		f := StartupLog{TopicPartition: tp, TopicID: s.id, Dir: s.dir.path, Start: max(0, s.hint.Offsets[dirstate.CheckpointLogStart]), End: -1}
 		if e := s.hint.Ends; e != nil {
 			f.Start, f.End = e.Start, e.End
 		}
 		out = append(out, f)
 	}
-	slices.SortFunc(out, func(a, b FoundLog) int { return a.TopicPartition.Compare(b.TopicPartition) })
+	slices.SortFunc(out, func(a, b StartupLog) int { return a.TopicPartition.Compare(b.TopicPartition) })
 	return out
 }
 
@@ -158,8 +158,8 @@ func (d *Dirs) DirOf(tp files.TopicPartition) string {
 	return ""
 }
 
-// SetConfig replaces the settings of a log, if it is open.
-func (d *Dirs) SetConfig(tp files.TopicPartition, c commitlog.Config) {
+// SetLogConfig replaces the settings of a log, if it is open.
+func (d *Dirs) SetLogConfig(tp files.TopicPartition, c commitlog.Config) {
 	if l, ok := d.Get(tp); ok {
 		l.SetConfig(c)
 	}
@@ -194,7 +194,7 @@ func (d *Dirs) DescribeSpace() []DirInfo {
 		strays := max(dir.strayBytes.Load(), dir.strays.bytes())
 		out[i] = DirInfo{
 			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.usable(),
-			StrayBytes: strays, Device: dir.device, BytesToFree: max(0, -dir.watch.space.ProducerBudget()),
+			StrayBytes: strays, Device: dir.device, BytesToFree: max(0, -dir.watch.space.BytesLeftForProducers()),
 			Reserve: dir.limits.Load().Reserve.bytesFor(max(0, dir.total.Load())),
 		}
 	}
@@ -231,7 +231,7 @@ func (d *Dirs) takeOffline(dir *directory, err error) {
 		f(dir.path, err, lost)
 	}
 	for _, l := range logs {
-		l.Abandon()
+		l.CloseWithoutSync()
 	}
 }
 
@@ -261,9 +261,9 @@ func (e *env) logger(l *commitlog.Log) *slog.Logger {
 
 // Kinds of DirProblem.
 const (
-	DirOffline = "offline" // after an I/O error, until a restart
-	DirStalled = "stalled" // until the disk responds
-	DirFull    = "full"    // until space is freed
+	DirProblemOffline = "offline" // after an I/O error, until a restart
+	DirProblemStalled = "stalled" // until the disk responds
+	DirProblemFull    = "full"    // until space is freed
 )
 
 // DirProblem describes why a log directory accepts no writes.
@@ -278,11 +278,11 @@ func (d *Dirs) Problems() []DirProblem {
 	var out []DirProblem
 	for _, dir := range d.dirs {
 		if err := dir.offline(); err != nil {
-			out = append(out, DirProblem{dir.path, DirOffline, err})
+			out = append(out, DirProblem{dir.path, DirProblemOffline, err})
 		} else if stall := dir.watch.stalled.Load(); stall != nil {
-			out = append(out, DirProblem{dir.path, DirStalled, stall})
+			out = append(out, DirProblem{dir.path, DirProblemStalled, stall})
 		} else if dir.watch.space.Full() {
-			out = append(out, DirProblem{dir.path, DirFull, &files.FullError{Dir: dir.path}})
+			out = append(out, DirProblem{dir.path, DirProblemFull, &files.FullError{Dir: dir.path}})
 		}
 	}
 	return out

@@ -25,7 +25,7 @@ func TestNewLogsGoToTheDirectoryWithTheFewestLogs(t *testing.T) {
 	for i := range int32(6) {
 		r.log(d, files.TopicPartition{Topic: "t", Partition: i}, 1)
 	}
-	if err := d.Delete(files.TopicPartition{Topic: "t", Partition: 1}); err != nil { // in /b
+	if err := d.DeleteLog(files.TopicPartition{Topic: "t", Partition: 1}); err != nil { // in /b
 		t.Fatal(err)
 	}
 	r.log(d, files.TopicPartition{Topic: "t", Partition: 9}, 1)
@@ -56,8 +56,8 @@ func TestFirstStartupSyncsEachStepInOrder(t *testing.T) {
 		"remove /d/karst.cleanshutdown", "remove /d/.kafka_cleanshutdown", "syncdir /d",
 	}
 	var got []string
-	for _, op := range r.f.Ops() {
-		if op.Kind == vfs.Write {
+	for _, op := range r.f.RecordedOps() {
+		if op.Kind == vfs.OpWrite {
 			got = append(got, "write")
 		} else {
 			got = append(got, op.String())
@@ -79,13 +79,13 @@ func TestLogsAreNotRecoveredOrReadAfterCleanShutdown(t *testing.T) {
 	r.close(d)
 	for range 2 { // a run that does not open the log preserves its recorded state
 		d = r.start()
-		want := []FoundLog{{orders, r.id(1), "/d", 0, 100}}
-		if d := cmp.Diff(want, d.FoundLogs()); d != "" {
+		want := []StartupLog{{orders, r.id(1), "/d", 0, 100}}
+		if d := cmp.Diff(want, d.LogsFoundAtStartup()); d != "" {
 			t.Error(d)
 		}
-		r.f.Record(vfs.Open, vfs.Read)
+		r.f.RecordOps(vfs.OpOpen, vfs.OpRead)
 		l = r.log(d, orders, 1)
-		if ops := r.f.Ops(); len(ops) != 0 {
+		if ops := r.f.RecordedOps(); len(ops) != 0 {
 			t.Errorf("opening did %v", ops)
 		}
 		if l.End() != 100 || l.HighWatermark() != 70 || l.Size() == 0 {
@@ -105,7 +105,7 @@ func TestLogsAreRecoveredAfterAKill(t *testing.T) {
 	r.fill(r.log(d, orders, 1), 100)
 	r.kill()
 	d = r.start()
-	if f := d.FoundLogs(); len(f) != 1 || f[0].End != -1 || f[0].TopicID != r.id(1) {
+	if f := d.LogsFoundAtStartup(); len(f) != 1 || f[0].End != -1 || f[0].TopicID != r.id(1) {
 		t.Errorf("%+v", f)
 	}
 	r.expectOffsets(r.log(d, orders, 1), 0, 100)
@@ -125,7 +125,7 @@ func TestStaleShutdownMarkerIsIgnoredAfterPowerLoss(t *testing.T) {
 			r.close(d)
 
 			r.f = vfs.NewFaulty(r.disk)
-			r.f.CrashAt(n, vfs.MutatingKinds()...)
+			r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 			r.o.FS = r.f
 			d, err := OpenDirs(r.o)
 			if err == nil {
@@ -163,7 +163,7 @@ func TestShutdownMarkerOfAnotherRunIsIgnored(t *testing.T) {
 	r.fill(r.log(d, orders, 1), 10)
 	r.close(d)
 	old := map[string]string{}
-	for _, name := range []string{dirstate.ShutdownFile, dirstate.KafkaShutdownFile} {
+	for _, name := range []string{dirstate.CleanShutdownFile, dirstate.KafkaCleanShutdownFile} {
 		old[name] = fixture.ReadFile(t, r.disk, "/d/"+name)
 	}
 	d = r.start()
@@ -182,9 +182,9 @@ func TestShutdownMarkerOfAnotherRunIsIgnored(t *testing.T) {
 // reveal that it has run.
 func TestShutdownMarkerIsIgnoredAfterKafkaRan(t *testing.T) {
 	for _, change := range []func(r *testHost) error{
-		func(r *testHost) error { return r.disk.Remove("/d/" + dirstate.KafkaShutdownFile) },
+		func(r *testHost) error { return r.disk.Remove("/d/" + dirstate.KafkaCleanShutdownFile) },
 		func(r *testHost) error {
-			return vfs.WriteAtomic(r.disk, "/d/"+dirstate.KafkaShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
+			return vfs.WriteAtomic(r.disk, "/d/"+dirstate.KafkaCleanShutdownFile, []byte(`{"version":0,"brokerEpoch":7}`))
 		},
 		func(r *testHost) error {
 			return vfs.WriteAtomic(r.disk, "/d/"+files.RecoveryPointFile, []byte("0\n1\norders 0 11\n"))
@@ -198,7 +198,7 @@ func TestShutdownMarkerIsIgnoredAfterKafkaRan(t *testing.T) {
 			t.Fatal(err)
 		}
 		d = r.start()
-		if f := d.FoundLogs(); f[0].End != -1 {
+		if f := d.LogsFoundAtStartup(); f[0].End != -1 {
 			t.Errorf("end %d is taken from the marker", f[0].End)
 		}
 		r.expectOffsets(r.log(d, orders, 1), 0, 10)
@@ -211,7 +211,7 @@ func TestShutdownMarkerIsIgnoredAfterKafkaRan(t *testing.T) {
 func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 	testkit.Slow(t)
 	names := []string{
-		dirstate.StartFile, dirstate.ShutdownFile, dirstate.KafkaShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile,
+		dirstate.StartupRecordFile, dirstate.CleanShutdownFile, dirstate.KafkaCleanShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile,
 		files.MetaPropertiesFile,
 		"orders-0/" + files.PartitionMetadataFile,
 	}
@@ -231,13 +231,13 @@ func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 				}
 				r.fill(l, 60)
 				l.SetHighWatermark(50)
-				if err := errors.Join(l.AdvanceStart(5), l.Sync()); err != nil {
+				if err := errors.Join(l.AdvanceStartOffset(5), l.Sync()); err != nil {
 					t.Fatal(err)
 				}
 				if clean {
 					r.close(d)
 				} else {
-					for kind := range dirstate.CheckpointKinds {
+					for kind := range dirstate.NumCheckpointKinds {
 						if err := d.dirs[0].checkpoints.write(kind); err != nil {
 							t.Fatal(err)
 						}
@@ -314,7 +314,7 @@ func TestEmptyDirectoryOfAnExistingNodeIsOffline(t *testing.T) {
 	if _, err := d.Open(clicks, r.id(2), small()); !errors.As(err, &offline) {
 		t.Errorf("a log that may lie in the missing directory was made anew: %v", err)
 	}
-	err := d.OpenAll(context.Background(), []OpenRequest{{
+	err := d.OpenAll(context.Background(), []OpenLogRequest{{
 		Topic: "fresh", Partition: 0, TopicID: r.id(3),
 		Config: small(), New: true,
 	}},

@@ -36,7 +36,7 @@ func (r *testHost) startOn(fsys vfs.FS) *Dirs {
 	return d
 }
 
-func failingAll(kind vfs.Kind, err error) func(vfs.Op) *vfs.Fault {
+func failingAll(kind vfs.OpKind, err error) func(vfs.Op) *vfs.Fault {
 	return func(op vfs.Op) *vfs.Fault {
 		if op.Kind == kind {
 			return &vfs.Fault{Err: err}
@@ -57,7 +57,7 @@ func TestStallEndsWhenTheDiskResponds(t *testing.T) {
 		r.f.SetHook(vfs.StallUntil(end))
 		go func() { written <- fill(l, 1) }()
 		after(20 * time.Second)
-		r.must(d.Delete(clicks))
+		r.must(d.DeleteLog(clicks))
 		_, created := d.Open(files.TopicPartition{Topic: "new", Partition: 0}, r.id(3), small())
 		_, reopened := d.Open(clicks, r.id(2), small())
 		guard, guarded := l.TxnGuard(1)
@@ -109,22 +109,22 @@ func TestProcessPauseIsNotADiskStall(t *testing.T) {
 
 func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 	for _, names := range []bool{true, false} { // whether its files can be renamed
-		for _, suffix := range []string{files.SuffixDelete, files.SuffixStray} {
+		for _, suffix := range []string{files.DirSuffixDelete, files.DirSuffixStray} {
 			r := newTestHost(t, 1)
 			d, _ := r.startWithRecords()
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-				if !names && op.Kind == vfs.Rename && op.Path == segmentPath(23) {
+				if !names && op.Kind == vfs.OpRename && op.Path == segmentPath(23) {
 					return &vfs.Fault{Err: syscall.EXDEV}
 				}
 				return vfs.FailDirRenames(r.disk)(op)
 			})
 			r.must(d.remove(orders, suffix))
-			if suffix == files.SuffixStray {
+			if suffix == files.DirSuffixStray {
 				if report, err := inspect.Verify(r.disk, join("/d", r.names("/d")[0]), inspect.VerifyOptions{}); err != nil || report.Records != 80 {
 					t.Errorf("files %v: the stray has %d records, %v", names, report.Records, err)
 				}
 			}
-			if names || suffix == files.SuffixDelete {
+			if names || suffix == files.DirSuffixDelete {
 				r.expectOffsets(r.log(d, orders, 2), 0, 0)
 			} else if _, err := d.Open(orders, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "from an earlier log") {
 				t.Errorf("a new topic in the place of a stray: %v", err)
@@ -141,7 +141,7 @@ func TestNamesThatDifferInCaseShareNoDirectory(t *testing.T) {
 	if _, err := d.Open(upper, r.id(2), small()); err == nil || !strings.Contains(err.Error(), "Orders-0 and orders-0 would share a directory") {
 		t.Fatalf("open: %v", err)
 	}
-	r.must(d.Delete(upper), d.Close())
+	r.must(d.DeleteLog(upper), d.Close())
 	_, l := r.restartIntact()
 	r.expectOffsets(l, 0, 80)
 }
@@ -150,7 +150,7 @@ func TestFailedCreationCanBeRetried(t *testing.T) {
 	for n := 1; ; n++ {
 		r := newTestHost(t, 1)
 		d := r.start()
-		r.f.FailNth(n, syscall.ENOSPC, vfs.Mkdir, vfs.Create, vfs.Write, vfs.Rename)
+		r.f.FailNth(n, syscall.ENOSPC, vfs.OpMkdir, vfs.OpCreate, vfs.OpWrite, vfs.OpRename)
 		if _, err := d.Open(orders, r.id(1), small()); err == nil {
 			return
 		}
@@ -163,10 +163,10 @@ func TestSyncOfAReadOnlyDiskAcknowledgesNothing(t *testing.T) {
 	d, l := r.startWithRecords()
 	r.fill(l, 1)
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Write { // index writes succeed
+		if op.Kind == vfs.OpWrite { // index writes succeed
 			return nil
 		}
-		return vfs.ReadOnly(op)
+		return vfs.FailAsReadOnly(op)
 	})
 	d.dirs[0].syncs.syncShared(d.table.slotsOf(d.dirs[0]))
 	if l.SyncedEnd() != 80 || len(d.Offline()) != 1 {
@@ -189,11 +189,11 @@ func TestDiskThatReportsNoSizeIsNotFull(t *testing.T) {
 
 func TestUnsupportedCallsAreWorkedAround(t *testing.T) {
 	for _, c := range []struct {
-		kind     vfs.Kind
+		kind     vfs.OpKind
 		err      error
 		warnings int
 		ballast  bool
-	}{{vfs.Preallocate, syscall.EOPNOTSUPP, 0, true}, {vfs.Preallocate, syscall.EDQUOT, 1, false}, {vfs.SyncDir, syscall.EINVAL, 1, true}} {
+	}{{vfs.OpPreallocate, syscall.EOPNOTSUPP, 0, true}, {vfs.OpPreallocate, syscall.EDQUOT, 1, false}, {vfs.OpSyncDir, syscall.EINVAL, 1, true}} {
 		r := newTestHost(t, 1)
 		r.o.BallastBytes = 1 << 16
 		lines, f := r.captureLogs(), vfs.NewFaulty(r.disk)
@@ -212,7 +212,7 @@ func TestErrorsOfABrokenFileSystemTakeTheDirectoryOffline(t *testing.T) {
 	for _, cause := range []error{syscall.EBADMSG, syscall.ENOTCONN} {
 		r := newTestHost(t, 1)
 		d, l := r.startWithRecords()
-		r.f.SetHook(failingAll(vfs.Write, cause))
+		r.f.SetHook(failingAll(vfs.OpWrite, cause))
 		if fill(l, 1) == nil || len(d.Offline()) != 1 {
 			t.Errorf("%v: %v", cause, d.Problems())
 		}
@@ -224,7 +224,7 @@ func TestRepeatedReadsDetectCorruption(t *testing.T) {
 	for name, c := range map[string]struct{ pos, reads int }{"record": {100, recheckAfter}, "base offset": {5, 1}} {
 		r := newTestHost(t, 1)
 		var found []commitlog.Corruption
-		now := fixture.T0
+		now := fixture.BaseTime
 		r.o.Wall, r.o.OnCorruption = func() time.Time { return now }, func(_ *commitlog.Log, d commitlog.Corruption) { found = append(found, d) }
 		_, l := r.startWithRecords()
 		read := func(times int) {
@@ -252,7 +252,7 @@ func TestRepeatedReadsDetectCorruption(t *testing.T) {
 func TestMovedLogKeepsItsGapMarkers(t *testing.T) {
 	r := newTestHost(t, 1, "/e", "/d")
 	d, l := r.startWithRecords()
-	_, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 90}.Build())
+	_, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.BatchSpec{At: 90}.Build())
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		if !strings.HasPrefix(op.Path, "/e/") {
 			return nil

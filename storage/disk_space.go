@@ -22,15 +22,15 @@ func (dir *directory) measureSpace() {
 		return
 	}
 	if total == 0 { // ramfs and some FUSE servers report no size: only a failed write shows that they are full
-		dir.watch.space.Set(0, 0, 0)
+		dir.watch.space.SetMeasurement(0, 0, 0)
 		return
 	}
 	dir.total.Store(total)
 	dir.free.Store(free)
 	dir.strayBytes.Store(strays)
 	reserve := dir.limits.Load().Reserve.bytesFor(total)
-	dir.watch.space.Set(total, free, reserve)
-	dir.updateBallast(free, dir.watch.space.ProducerBudget())
+	dir.watch.space.SetMeasurement(total, free, reserve)
+	dir.updateBallast(free, dir.watch.space.BytesLeftForProducers())
 	if dir.watch.space.NearlyFull() {
 		dir.deletions.skipDelays()
 	}
@@ -56,7 +56,7 @@ func (dir *directory) measureSpace() {
 // that a fast disk would need to fill the free space above the reserve.
 func (dir *directory) nextSpaceCheck() time.Duration {
 	const fastest = 1 << 30 // bytes a second
-	left := time.Duration(float64(max(0, dir.watch.space.ProducerBudget())) / fastest * float64(time.Second) / 2)
+	left := time.Duration(float64(max(0, dir.watch.space.BytesLeftForProducers())) / fastest * float64(time.Second) / 2)
 	return min(max(left, 250*time.Millisecond), 2*time.Second)
 }
 

@@ -14,7 +14,7 @@ import (
 func writeSteadily(logs []*commitlog.Log, bytes int) error {
 	for i := range bytes / 5000 {
 		l := logs[i%len(logs)]
-		if _, err := l.Append(fixture.Spec{Size: 5000, Time: time.Now().UnixMilli()}.Build(), nowIn(0)); err != nil {
+		if _, err := l.Append(fixture.BatchSpec{Size: 5000, Time: time.Now().UnixMilli()}.Build(), nowIn(0)); err != nil {
 			return err
 		}
 		l.SetHighWatermark(l.End())
@@ -94,7 +94,7 @@ func TestOffsetsTopicStaysWritableOnAFullDisk(t *testing.T) {
 			r.t.Fatal("the disk is not full")
 		}
 		r.must(writeSteadily(logs[1:], 2<<20)) // ten times the reserve
-		r.must(d.Delete(logs[0].TopicPartition()))
+		r.must(d.DeleteLog(logs[0].TopicPartition()))
 		after(3 * time.Second)
 		r.must(logs[1].CheckWritable())
 	})

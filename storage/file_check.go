@@ -28,7 +28,7 @@ func (dir *directory) runFileChecks(ctx context.Context) {
 	for timeutil.Sleep(ctx.Done(), fileCheckInterval(len(dir.table.slotsOf(dir)))) && dir.checkRoot() == nil {
 		for _, l := range dir.table.logsOf(dir) {
 			if ctx.Err() == nil {
-				l.CheckFiles()
+				l.CheckSegmentFiles()
 			}
 		}
 	}

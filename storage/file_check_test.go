@@ -56,7 +56,7 @@ func testDeletedFiles(t *testing.T, harm func(r *testHost, active string), how s
 	r.fill(other, 1)
 	switch how {
 	case "set aside":
-		r.must(d.Quarantine(orders))
+		r.must(d.QuarantineLogs(orders))
 		r.expectOffsets(r.log(d, orders, 1), 0, 0)
 		return
 	case "kill":
@@ -94,13 +94,13 @@ func testFilesThatAreReplacedByCopies(t *testing.T, noSendfile bool) {
 	d := r.startOn(vfs.OS())
 	defer r.close(d)
 	l := r.log(d, orders, 1)
-	defer l.Abandon()
+	defer l.CloseWithoutSync()
 	r.fill(l, 3)
 	d.dirs[0].watch.noSendfile.Store(noSendfile)
-	l.CheckFiles()
+	l.CheckSegmentFiles()
 	r.must(l.Err(), d.dirs[0].checkRoot())
 	r.must(os.Rename(root, root+".old"), os.CopyFS(root, os.DirFS(root+".old")))
-	l.CheckFiles()
+	l.CheckSegmentFiles()
 	if !l.FilesMissing() || d.dirs[0].checkRoot() == nil {
 		t.Errorf("the log has the error %v, and offline are %v", l.Err(), d.Offline())
 	}
@@ -110,7 +110,7 @@ func testFilesThatAreReplacedByCopies(t *testing.T, noSendfile bool) {
 func TestFileCheckIgnoresTheBrokersOwnChanges(t *testing.T) {
 	for name, change := range map[string]func(*Dirs, *commitlog.Log) error{
 		"truncation": func(_ *Dirs, l *commitlog.Log) error { return l.TruncateTo(fixture.AnyEpoch, 3) },
-		"deletion":   func(d *Dirs, _ *commitlog.Log) error { return d.Delete(orders) },
+		"deletion":   func(d *Dirs, _ *commitlog.Log) error { return d.DeleteLog(orders) },
 		"retention": func(_ *Dirs, l *commitlog.Log) error {
 			c := l.Config()
 			c.RetentionBytes = 1
@@ -128,7 +128,7 @@ func TestFileCheckIgnoresTheBrokersOwnChanges(t *testing.T) {
 			r.must(change(d, l))
 			return nil
 		})
-		l.CheckFiles()
+		l.CheckSegmentFiles()
 		if l.FilesMissing() || len(l.Segments()) > 1 {
 			t.Errorf("%s: %d segments, %v", name, len(l.Segments()), l.Err())
 		}

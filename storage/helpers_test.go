@@ -111,7 +111,7 @@ func (r *testHost) powerLoss() {
 // fill appends n batches of one record.
 func fill(l *commitlog.Log, n int) error {
 	for range n {
-		if _, err := l.Append(fixture.Spec{Size: 100}.Build(), nowIn(0)); err != nil {
+		if _, err := l.Append(fixture.BatchSpec{Size: 100}.Build(), nowIn(0)); err != nil {
 			return err
 		}
 	}
@@ -210,9 +210,9 @@ func compacting(c *commitlog.Config) {
 	c.Delete, c.Compact, c.MinDirtyRatio, c.DeleteRetention = false, true, 0, time.Hour
 }
 
-func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.AppendResult {
+func mustAppend(t testing.TB, l *commitlog.Log, s fixture.BatchSpec) commitlog.AppendResult {
 	t.Helper()
-	a, err := l.Append(s.Build(), commitlog.AppendOptions{Epoch: max(s.Leader, l.LastEpoch(), 0), Now: fixture.T0})
+	a, err := l.Append(s.Build(), commitlog.AppendOptions{Epoch: max(s.Leader, l.LastEpoch(), 0), Now: fixture.BaseTime})
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -237,7 +237,7 @@ func (r *testHost) pauseTruncation(d *Dirs, l *commitlog.Log, to int64) (resume 
 	d.dirs[0].checkpoints.mu.Lock()
 	done := make(chan error)
 	go func() { done <- l.TruncateTo(fixture.AnyEpoch, to) }()
-	for l.Checkpoint().HighWatermark > to {
+	for l.CheckpointOffsets().HighWatermark > to {
 		runtime.Gosched()
 	}
 	return func() {

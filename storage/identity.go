@@ -44,7 +44,7 @@ const newDiskFile = "karst.new"
 // identifyDirs locks all directories and verifies their owner. A returned error aborts startup; an
 // unusable directory only goes offline.
 func (st *startup) identifyDirs() error {
-	records := make([]*dirstate.StartRecord, len(st.dirs))
+	records := make([]*dirstate.StartupRecord, len(st.dirs))
 	var empty []*directory
 	for i, dir := range st.dirs {
 		if slices.ContainsFunc(st.dirs[:i], func(o *directory) bool { return o.key == dir.key }) {
@@ -72,7 +72,7 @@ func (st *startup) identifyDirs() error {
 
 // lockAndIdentify locks one directory, reads its start record and verifies its owner. fresh means
 // that the directory is empty and has no owner yet.
-func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord) (fresh bool, err error) {
+func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartupRecord) (fresh bool, err error) {
 	if _, err := dir.fs.Stat(dir.path); errors.Is(err, fs.ErrNotExist) && st.o.HasRunBefore && len(st.dirs) == 1 {
 		return false, &EmptyDirError{dir.path}
 	}
@@ -82,7 +82,7 @@ func (st *startup) lockAndIdentify(dir *directory, record **dirstate.StartRecord
 	if dir.lock, err = dir.fs.Lock(filepath.Join(dir.path, lockFile)); err != nil {
 		return false, fmt.Errorf("cannot lock log directory %s: %w", dir.path, err)
 	}
-	if *record, err = dirstate.ReadStart(dir.fs, dir.path); err != nil {
+	if *record, err = dirstate.ReadStartupRecord(dir.fs, dir.path); err != nil {
 		return false, err
 	}
 	m, merr := files.ReadMetaProperties(dir.fs, dir.path)
@@ -145,7 +145,7 @@ func (dir *directory) isEmpty() (bool, error) {
 // initEmpty initializes an empty directory. It fails if the node may have used that path before,
 // because the disk is then probably not mounted. An operator can override this check with
 // newDiskFile.
-func (st *startup) initEmpty(dir *directory, records []*dirstate.StartRecord) error {
+func (st *startup) initEmpty(dir *directory, records []*dirstate.StartupRecord) error {
 	known, asked := false, false
 	for _, r := range records {
 		if r != nil {
@@ -211,7 +211,7 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 			siblings[other.key] = old.Siblings[other.key]
 		}
 	}
-	dir.start = dirstate.StartRecord{
+	dir.start = dirstate.StartupRecord{
 		Meta:        files.MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
 		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, KnownRuns: earlierRuns(old), Previous: old,
 	}
@@ -229,7 +229,7 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 // missingLogDir returns the path of a log directory that the broker used in its last run but that
 // is missing in this run, or "". An offline directory does not count, because opening its logs
 // fails.
-func (st *startup) missingLogDir(last *dirstate.StartRecord) string {
+func (st *startup) missingLogDir(last *dirstate.StartupRecord) string {
 	if last == nil {
 		return ""
 	}

@@ -16,16 +16,16 @@ import (
 // cluster registered, and the newest runs.
 const maxRecordedRuns = 32
 
-// RunHistory summarizes what the log directories record about this run of the broker and earlier
+// BrokerRunHistory summarizes what the log directories record about this run of the broker and earlier
 // runs.
 //
 // The broker needs it to report to the cluster whether its logs are complete. The logs alone cannot
 // show that: a directory that was restored from a disk snapshot, or that lost its unsynced records
 // in a power loss, looks intact. Each run of the process therefore has a random id, its
 // incarnation, which it writes into every directory before it opens a log. A run is confirmed once
-// the cluster has registered it (ConfirmRun). Until then, the information about earlier runs is
+// the cluster has registered it (ClearSuspectedLosses). Until then, the information about earlier runs is
 // carried over.
-type RunHistory struct {
+type BrokerRunHistory struct {
 	// Incarnation is the random id of this run. It was written into every directory before any log
 	// was opened.
 	Incarnation uuid.UUID
@@ -41,19 +41,19 @@ type RunHistory struct {
 	// SuspectedLosses lists the reasons why the logs may be incomplete despite Clean or SameBoot.
 	// It includes at most one marked log per directory, and is complete only after OpenAll.
 	SuspectedLosses []string
-	// IntactSince is the metadata index that SaveRegistration last stored.
+	// IntactSince is the metadata index that SaveBrokerRegistration last stored.
 	IntactSince uint64
 }
 
-// RunHistory returns what the log directories record about this run of the process and earlier runs.
-func (d *Dirs) RunHistory() RunHistory {
-	s := RunHistory{Incarnation: d.incarnation, Clean: true, SameBoot: true}
+// BrokerRunHistory returns what the log directories record about this run of the process and earlier runs.
+func (d *Dirs) BrokerRunHistory() BrokerRunHistory {
+	s := BrokerRunHistory{Incarnation: d.incarnation, Clean: true, SameBoot: true}
 	first := true
 	for _, dir := range d.dirs {
-		s.SuspectedLosses = append(s.SuspectedLosses, dir.suspectedLosses.List()...)
+		s.SuspectedLosses = append(s.SuspectedLosses, dir.suspectedLosses.Reasons()...)
 		s.IntactSince = max(s.IntactSince, dir.registered.IntactSince)
 		for _, l := range d.table.logsOf(dir) {
-			if causes := l.Mark().Causes; causes != 0 {
+			if causes := l.IncompleteMark().Causes; causes != 0 {
 				s.SuspectedLosses = append(s.SuspectedLosses, l.Dir()+": "+causes.String())
 				break
 			}
@@ -80,14 +80,14 @@ func (d *Dirs) RunHistory() RunHistory {
 	return s
 }
 
-// ConfirmRun clears the broker's earlier runs and the suspected losses, but leaves the logs' marks.
+// ClearSuspectedLosses clears the broker's earlier runs and the suspected losses, but leaves the logs' marks.
 // Call it once the cluster has registered this run.
-func (d *Dirs) ConfirmRun() error {
+func (d *Dirs) ClearSuspectedLosses() error {
 	d.confirmed.Store(true)
 	var errs []error
 	for _, dir := range d.dirs {
 		errs = append(errs, files.IgnoreDiskFull(dir.updateOfflineMarker()))
-		if dir.offline() != nil || len(dir.start.KnownRuns)+len(dir.suspectedLosses.List()) == 0 {
+		if dir.offline() != nil || len(dir.start.KnownRuns)+len(dir.suspectedLosses.Reasons()) == 0 {
 			continue
 		}
 		dir.start.KnownRuns = nil
@@ -108,10 +108,10 @@ type registrations struct {
 	Runs []string `json:"runs"`
 }
 
-// SaveRegistration records that the cluster has registered this run. intactSince is the metadata
-// log index since which the logs have lost no unsynced record. It must be called before ConfirmRun,
+// SaveBrokerRegistration records that the cluster has registered this run. intactSince is the metadata
+// log index since which the logs have lost no unsynced record. It must be called before ClearSuspectedLosses,
 // which erases the evidence of a power loss.
-func (d *Dirs) SaveRegistration(intactSince uint64) (err error) {
+func (d *Dirs) SaveBrokerRegistration(intactSince uint64) (err error) {
 	for _, dir := range d.dirs {
 		if dir.offline() == nil {
 			runs := slices.Concat(dir.registered.Runs, []string{d.incarnation.String()})
@@ -132,7 +132,7 @@ func (dir *directory) loadRegistrations() error {
 
 // earlierRuns returns the ids of the broker's earlier runs that the next karst.start must list.
 // last is the current content of that file.
-func earlierRuns(last *dirstate.StartRecord) []uuid.UUID {
+func earlierRuns(last *dirstate.StartupRecord) []uuid.UUID {
 	if last == nil {
 		return nil
 	}

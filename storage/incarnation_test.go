@@ -13,15 +13,15 @@ import (
 func TestEarlierRunsAreListedUntilOneIsConfirmed(t *testing.T) {
 	mem := vfs.NewMem(1)
 	boot := "one"
-	run := func(clean, confirm bool) RunHistory {
+	run := func(clean, confirm bool) BrokerRunHistory {
 		t.Helper()
 		d, err := OpenDirs(DirsOptions{FS: mem, Paths: []string{"/a", "/b"}, ClusterID: "c", NodeID: 1, BootID: func() string { return boot }})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := d.RunHistory()
+		s := d.BrokerRunHistory()
 		if confirm {
-			if err := d.ConfirmRun(); err != nil {
+			if err := d.ClearSuspectedLosses(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -65,9 +65,9 @@ func TestEarlierRunsAreListedUntilOneIsConfirmed(t *testing.T) {
 }
 
 func TestRunListIsBoundedAndKeepsTheRegisteredRun(t *testing.T) {
-	r := &dirstate.StartRecord{Incarnation: uuid.UUID{1}}
+	r := &dirstate.StartupRecord{Incarnation: uuid.UUID{1}}
 	for n := range byte(100) {
-		r = &dirstate.StartRecord{Incarnation: uuid.UUID{n + 2}, KnownRuns: earlierRuns(r)}
+		r = &dirstate.StartupRecord{Incarnation: uuid.UUID{n + 2}, KnownRuns: earlierRuns(r)}
 	}
 	if known := earlierRuns(r); len(known) != maxRecordedRuns || known[0] != (uuid.UUID{1}) ||
 		known[maxRecordedRuns-1] != (uuid.UUID{101}) {
@@ -102,8 +102,8 @@ func TestLostDirectoryClearsTheKnownRuns(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newTestHost(t, 1, "/a", "/b")
 			d := r.start()
-			first := d.RunHistory().Incarnation
-			if err := d.ConfirmRun(); err != nil {
+			first := d.BrokerRunHistory().Incarnation
+			if err := d.ClearSuspectedLosses(); err != nil {
 				t.Fatal(err)
 			}
 			r.close(d)
@@ -111,20 +111,20 @@ func TestLostDirectoryClearsTheKnownRuns(t *testing.T) {
 			r.o.Paths, r.o.HasRunBefore = c.paths, true
 			for n := range 2 { // the first of these runs is not confirmed
 				d = r.start()
-				if got := slices.Contains(d.RunHistory().KnownRuns, first); got == c.lost && (n == 0 || c.lost) {
+				if got := slices.Contains(d.BrokerRunHistory().KnownRuns, first); got == c.lost && (n == 0 || c.lost) {
 					t.Errorf("start %d: the run before is known: %v", n, got)
 				}
 				r.close(d)
 			}
 			d = r.start()
-			if err := d.ConfirmRun(); err != nil {
+			if err := d.ClearSuspectedLosses(); err != nil {
 				t.Fatal(err)
 			}
-			last := d.RunHistory().Incarnation
+			last := d.BrokerRunHistory().Incarnation
 			r.close(d)
 			d = r.start()
 			defer r.close(d)
-			if !slices.Contains(d.RunHistory().KnownRuns, last) {
+			if !slices.Contains(d.BrokerRunHistory().KnownRuns, last) {
 				t.Error("the run before, which was confirmed, is not known")
 			}
 		})

@@ -22,7 +22,7 @@ func TestStallTimeoutIsChangedAtRunTime(t *testing.T) {
 		stop := r.run(d)
 		open := make(chan struct{})
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Write && op.Path == join("/d", orders.String(), files.SegmentName(0)+files.SuffixLog) {
+			if op.Kind == vfs.OpWrite && op.Path == join("/d", orders.String(), files.SegmentName(0)+files.SuffixLog) {
 				<-open
 			}
 			return nil
@@ -158,9 +158,9 @@ func TestDedupeBufferLimitsKeysPerCompactionPass(t *testing.T) {
 		if err := makeCompactable(l); err != nil {
 			t.Fatal(err)
 		}
-		d.SetCleaner(c.o)
+		d.SetCleanerOptions(c.o)
 		d.cleaner.cleanOne(context.Background(), l, d.cleaner.options.Load())
-		if got := int(l.Checkpoint().Cleaned); got < c.least || got > c.maximum {
+		if got := int(l.CheckpointOffsets().Cleaned); got < c.least || got > c.maximum {
 			t.Errorf("%s: a pass comes to %d of %d", c.name, got, keys)
 		}
 		r.close(d)

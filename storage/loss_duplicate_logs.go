@@ -40,8 +40,8 @@ func (st *startup) quarantineDuplicateLogs() {
 
 func (s *slot) quarantineIfDivergedFrom(served *slot) (kept bool, err error) {
 	fsys := s.dir.fs
-	own, err := commitlog.ReadMarkOffline(fsys, s.path())
-	other, otherErr := commitlog.ReadMarkOffline(served.dir.fs, served.path())
+	own, err := commitlog.ReadIncompleteMarkOffline(fsys, s.path())
+	other, otherErr := commitlog.ReadIncompleteMarkOffline(served.dir.fs, served.path())
 	base, size := s.lastSegment()
 	if err = errors.Join(err, otherErr); err != nil || own.LossPoint == other.LossPoint || base <= 0 && size == 0 {
 		return false, err
@@ -50,13 +50,13 @@ func (s *slot) quarantineIfDivergedFrom(served *slot) (kept bool, err error) {
 		From: incomplete.UnknownOffset, To: incomplete.UnknownOffset, Certain: true,
 		Reason: "the broker found two conflicting copies of the partition in different log directories",
 	}
-	if last, err := commitlog.ReadEndOffline(fsys, s.path()); err == nil && last.End > 0 {
+	if last, err := commitlog.ReadEndOffsetOffline(fsys, s.path()); err == nil && last.End > 0 {
 		lost.To = last.End
 	}
 	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, own.LossPoint, base, size)) // a retry after a crash gets the same name
-	name := files.SuffixedDirName(s.tp, uuid.UUID(sum[:]), files.SuffixStray)
+	name := files.SuffixedDirName(s.tp, uuid.UUID(sum[:]), files.DirSuffixStray)
 	strayPath := filepath.Join(s.dir.path, name)
-	err = errors.Join(files.WriteUnsynced(fsys, filepath.Join(s.path(), dirstate.KeepFile), nil),
+	err = errors.Join(files.WriteUnsynced(fsys, filepath.Join(s.path(), dirstate.KeepStrayLogFile), nil),
 		fsys.SyncDir(s.path()), s.dir.reportLoss(name, s.tp, lost, LossDetails{StrayPath: strayPath}))
 	if err == nil {
 		err = fsys.Rename(s.path(), strayPath)

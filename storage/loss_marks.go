@@ -16,29 +16,29 @@ import (
 )
 
 // When startup finds evidence that a whole log directory may have lost records, it marks each of
-// the directory's logs before any of them is opened. The evidence is kept until ConfirmRun, so the
+// the directory's logs before any of them is opened. The evidence is kept until ClearSuspectedLosses, so the
 // logs are marked again if startup is interrupted.
 
 // markLogs marks the logs that were found in the directory.
 func (dir *directory) markLogs(placeholders map[string]LossReport) error {
 	var all incomplete.Causes
 	if dir.missedRegisteredRun() {
-		all = incomplete.OlderDisk
-	} else if len(dir.suspectedLosses.List()) == 0 {
+		all = incomplete.CauseOlderDisk
+	} else if len(dir.suspectedLosses.Reasons()) == 0 {
 		return nil
 	}
 	slots, disproved := dir.table.slotsOf(dir), dir.disprovedLosses(placeholders)
 	errs := make([]error, len(slots))
-	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
+	tasks.RunParallel(dir.o.SyncWorkers, len(slots), func(i int) {
 		s := slots[i]
 		m := incomplete.Mark{Causes: dir.suspectedLosses.CausesFor(s.tp)}
 		if _, whole := disproved[s.tp.String()]; !whole {
 			m.Causes |= all
 		}
 		if !s.hint.Missing {
-			errs[i] = commitlog.ChangeMarkOffline(dir.fs, s.path(), m.Merge)
+			errs[i] = commitlog.UpdateIncompleteMarkOffline(dir.fs, s.path(), m.Merge)
 		} else if !m.Causes.PreservesLogEnd() {
-			s.hint.Ends = nil // see EndAtCleanShutdown
+			s.hint.Ends = nil // see LogEndAtCleanShutdown
 		}
 	})
 	return errors.Join(errs...)
@@ -78,7 +78,7 @@ func (dir *directory) updateOfflineMarker() (err error) {
 	return errors.Join(err, dir.o.FS.SyncDir(dir.o.DataDir))
 }
 
-// pendingMarks remembers OpenRequest.MarkIfCreated until the log is open, which may take several
+// pendingMarks remembers OpenLogRequest.MarkIfCreated until the log is open, which may take several
 // attempts.
 type pendingMarks struct {
 	sync.Mutex
@@ -98,10 +98,10 @@ func (d *Dirs) markIfCreated(j *openJob) {
 	delete(pending.byReplica, id)
 	pending.Unlock()
 	if d.unaccounted[j.r.TopicPartition] && !j.r.New {
-		causes |= incomplete.Suspect
+		causes |= incomplete.CauseSuspectedLoss
 	}
 	if j.err == nil && j.slot.hint.Created {
-		j.err = j.log.ChangeMark(incomplete.Mark{Causes: causes}.Merge)
+		j.err = j.log.UpdateIncompleteMark(incomplete.Mark{Causes: causes}.Merge)
 	}
 	if j.err != nil && causes != 0 {
 		pending.Lock()
@@ -110,9 +110,9 @@ func (d *Dirs) markIfCreated(j *openJob) {
 	}
 }
 
-// EndAtCleanShutdown returns the end that a log had when it was last intact, for a log that cannot
+// LogEndAtCleanShutdown returns the end that a log had when it was last intact, for a log that cannot
 // be opened now. It returns false unless a clean shutdown recorded that end.
-func (d *Dirs) EndAtCleanShutdown(tp files.TopicPartition) (commitlog.EpochEnd, bool) {
+func (d *Dirs) LogEndAtCleanShutdown(tp files.TopicPartition) (commitlog.EpochEnd, bool) {
 	s, err := d.table.acquire(tp)
 	if err != nil {
 		return commitlog.EpochEnd{}, false
@@ -121,7 +121,7 @@ func (d *Dirs) EndAtCleanShutdown(tp files.TopicPartition) (commitlog.EpochEnd, 
 	if s.log != nil || s.hint.Ends == nil || s.stall() != nil {
 		return commitlog.EpochEnd{}, false
 	}
-	m, err := commitlog.ReadMarkOffline(s.dir.fs, s.path())
+	m, err := commitlog.ReadIncompleteMarkOffline(s.dir.fs, s.path())
 	return commitlog.EpochEnd{Epoch: s.hint.Ends.Epoch, End: s.hint.Ends.End},
 		s.hint.Missing || err == nil && m.Causes.PreservesLogEnd()
 }

@@ -20,28 +20,28 @@ func TestMarkSurvivesRegistrationAndPowerLoss(t *testing.T) {
 		want incomplete.Mark
 	}{
 		"nothing":            {func(*testHost) {}, incomplete.Mark{}},
-		"an old copy":        {func(r *testHost) { r.o.RegisteredRun = r.id(9) }, incomplete.Mark{Causes: incomplete.OlderDisk}},
-		"a stored suspicion": {storedReason("/d had an I/O error in the last run"), incomplete.Mark{Causes: incomplete.Suspect}},
-		"a stored repair":    {storedReason("log/orders-0/ was repaired"), incomplete.Mark{Causes: incomplete.Repaired}},
-		"a stored salvage":   {storedReason("the journal of /d was damaged"), incomplete.Mark{Causes: incomplete.JournalSalvaged}},
+		"an old copy":        {func(r *testHost) { r.o.RegisteredRun = r.id(9) }, incomplete.Mark{Causes: incomplete.CauseOlderDisk}},
+		"a stored suspicion": {storedReason("/d had an I/O error in the last run"), incomplete.Mark{Causes: incomplete.CauseSuspectedLoss}},
+		"a stored repair":    {storedReason("log/orders-0/ was repaired"), incomplete.Mark{Causes: incomplete.CauseRepaired}},
+		"a stored salvage":   {storedReason("the journal of /d was damaged"), incomplete.Mark{Causes: incomplete.CauseJournalSalvaged}},
 		"a repair": {func(r *testHost) {
 			r.xor(segmentPath(23), 2*batchBytes-1, 1)
 			_, err := inspect.Repair(r.disk, ordersDir, false)
 			r.must(err)
-		}, incomplete.Mark{Causes: incomplete.Repaired, Holes: incomplete.Range{From: 24, To: 25}}},
+		}, incomplete.Mark{Causes: incomplete.CauseRepaired, Holes: incomplete.Range{From: 24, To: 25}}},
 	} {
 		r := newTestHost(t, 1)
 		d, _ := r.startWithRecords()
-		r.o.RegisteredRun = d.RunHistory().Incarnation
+		r.o.RegisteredRun = d.BrokerRunHistory().Incarnation
 		r.close(d)
 		c.harm(r)
 		for range 2 {
 			d = r.start()
-			if got := r.log(d, orders, 1).Mark(); got != c.want {
+			if got := r.log(d, orders, 1).IncompleteMark(); got != c.want {
 				t.Errorf("after %s the mark is %+v", name, got)
 			}
-			r.o.RegisteredRun = d.RunHistory().Incarnation
-			r.must(d.ConfirmRun())
+			r.o.RegisteredRun = d.BrokerRunHistory().Incarnation
+			r.must(d.ClearSuspectedLosses())
 			r.powerLoss()
 		}
 	}
@@ -53,14 +53,14 @@ func TestDirectoryThatWasOfflineIsNotMarkedAsOutdated(t *testing.T) {
 	d, _ := r.startWithRecords()
 	r.o.HasRunBefore = true
 	for _, names := range [][2]string{{"/d", "/unmounted"}, {"/unmounted", "/d"}} {
-		r.o.RegisteredRun = d.RunHistory().Incarnation
-		r.must(d.ConfirmRun())
+		r.o.RegisteredRun = d.BrokerRunHistory().Incarnation
+		r.must(d.ClearSuspectedLosses())
 		r.close(d)
 		r.must(r.disk.RemoveAll(names[1]), r.disk.Rename(names[0], names[1]))
 		d = r.start()
 	}
-	if l := r.log(d, orders, 1); l.End() != 80 || l.Mark().Causes.IndicatesLoss() {
-		t.Errorf("the log ends at %d, with the mark %+v", l.End(), l.Mark())
+	if l := r.log(d, orders, 1); l.End() != 80 || l.IncompleteMark().Causes.IndicatesLoss() {
+		t.Errorf("the log ends at %d, with the mark %+v", l.End(), l.IncompleteMark())
 	}
 }
 
@@ -70,12 +70,12 @@ func TestQuarantineTailCanBeInterruptedAtAnyOperation(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return errors.Join(d.ProtectStrays(r.id(1), 0), d.ReportLoss(l, incomplete.Loss{From: 30, To: 80}, path))
+		return errors.Join(d.ProtectStrayLogs(r.id(1), 0), d.ReportLoss(l, incomplete.Loss{From: 30, To: 80}, path))
 	}
 	for n, crashed := 1, true; crashed; n++ {
 		r := newTestHost(t, uint64(n))
 		d, l := r.startWithRecords()
-		r.f.CrashAt(n, vfs.MutatingKinds()...)
+		r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 		_ = keep(r, d, l)
 		if crashed = r.f.Crashed(); crashed {
 			r.powerLoss()
@@ -84,27 +84,27 @@ func TestQuarantineTailCanBeInterruptedAtAnyOperation(t *testing.T) {
 		}
 		r.powerLoss()
 		d = r.start()
-		strays, losses := d.Strays(), d.LossReports()
+		strays, losses := d.StrayLogs(), d.LossReports()
 		if len(strays) != 1 || !strays[0].HasKeepFile || len(losses) != 1 {
 			t.Fatalf("cut at %d: %+v, %+v", n, strays, losses)
 		}
-		end, err := d.StrayEnd(strays[0])
+		end, err := d.StrayLogEnd(strays[0])
 		if first := files.SegmentPath(strays[0].Path, 30, files.SuffixLog); err != nil || end.End != 80 ||
 			!r.exists(first) || strays[0].Bytes/batchBytes != 50 {
 			t.Fatalf("cut at %d: %+v ends at %v, %v", n, strays[0], end, err)
 		}
 		r.must(d.DismissLosses([]string{losses[0].ID}))
 		r.powerLoss()
-		if d = r.start(); len(d.LossReports()) != 0 || len(d.Strays()) != 1 {
-			t.Fatalf("after the dismissal: %+v, %+v", d.LossReports(), d.Strays())
+		if d = r.start(); len(d.LossReports()) != 0 || len(d.StrayLogs()) != 1 {
+			t.Fatalf("after the dismissal: %+v, %+v", d.LossReports(), d.StrayLogs())
 		}
 	}
 }
 
 func TestQuarantineTailRequiresFreeSpace(t *testing.T) {
 	d, l := newTestHost(t, 1).startWithRecords()
-	d.dirs[0].watch.space.Set(1<<30, 49*batchBytes, 0)
-	if _, err := d.QuarantineTail(t.Context(), l, 30); !errors.As(err, new(*files.FullError)) || len(d.Strays()) > 0 {
-		t.Errorf("%v, %+v", err, d.Strays())
+	d.dirs[0].watch.space.SetMeasurement(1<<30, 49*batchBytes, 0)
+	if _, err := d.QuarantineTail(t.Context(), l, 30); !errors.As(err, new(*files.FullError)) || len(d.StrayLogs()) > 0 {
+		t.Errorf("%v, %+v", err, d.StrayLogs())
 	}
 }

@@ -43,7 +43,7 @@ func (d *Dirs) saveEmptyPlaceholders() {
 			if s == nil || log.End() > 0 {
 				continue
 			}
-			if l := reported[s.stableID(log, incomplete.Range{To: incomplete.UnknownOffset}).String()]; l.Reason == incomplete.NewDisk.String() {
+			if l := reported[s.stableID(log, incomplete.Range{To: incomplete.UnknownOffset}).String()]; l.Reason == incomplete.CauseNewDisk.String() {
 				note.Losses[s.tp.String()] = l
 			}
 		}
@@ -76,7 +76,7 @@ func (st *startup) findEmptyPlaceholders(states []*dirstate.State) map[string]Lo
 		}
 		for _, l := range dir.losses.list() {
 			s := slot{tp: files.TopicPartition{Topic: l.Topic, Partition: l.Partition}, dir: dir}
-			if l.Reason != incomplete.NewDisk.String() {
+			if l.Reason != incomplete.CauseNewDisk.String() {
 				continue
 			}
 			if base, size := s.lastSegment(); base <= 0 && size == 0 && dir.has(s.tp.String()) {

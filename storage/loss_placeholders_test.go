@@ -21,13 +21,13 @@ func TestReturningDiskClearsLossReportOfAnEmptyPlaceholder(t *testing.T) {
 		r.o.DataDir = "/"
 		d, _ := r.startWithRecords()
 		r.close(d)
-		r.o.Paths, r.o.RegisteredRun = []string{"/e"}, d.RunHistory().Incarnation
+		r.o.Paths, r.o.RegisteredRun = []string{"/e"}, d.BrokerRunHistory().Incarnation
 		if c.older {
 			r.o.RegisteredRun = r.id(9)
 		}
 		d = r.start()
 		l := r.log(d, orders, 1)
-		r.must(d.ReportLoss(l, incomplete.Loss{To: incomplete.UnknownOffset, Reason: incomplete.NewDisk.String()}, ""))
+		r.must(d.ReportLoss(l, incomplete.Loss{To: incomplete.UnknownOffset, Reason: incomplete.CauseNewDisk.String()}, ""))
 		r.fill(l, c.written)
 		if c.crash {
 			r.must(r.disk.SyncDir("/e"))
@@ -35,12 +35,12 @@ func TestReturningDiskClearsLossReportOfAnEmptyPlaceholder(t *testing.T) {
 		} else {
 			r.close(d)
 		}
-		r.o.Paths, r.o.RegisteredRun = []string{"/d", "/e"}, d.RunHistory().Incarnation
+		r.o.Paths, r.o.RegisteredRun = []string{"/d", "/e"}, d.BrokerRunHistory().Incarnation
 		if c.hidden {
 			r.o.Paths = r.o.Paths[:1]
 		}
 		d = r.start()
-		causes := r.log(d, orders, 1).Mark().Causes
+		causes := r.log(d, orders, 1).IncompleteMark().Causes
 		if causes.IndicatesLoss() != c.wantMarked || len(d.LossReports()) > 0 != (c.wantMarked && !c.hidden) {
 			t.Errorf("%s: marked %q, with the losses %+v", name, causes, d.LossReports())
 		}

@@ -29,11 +29,11 @@ const failureMarkerTimeout = time.Second
 
 // failureMarkerPaths returns the paths of this log directory's failure markers.
 func (dir *directory) failureMarkerPaths() []string {
-	own := filepath.Join(dir.path, dirstate.FailureMarkerName(dir.id))
+	own := filepath.Join(dir.path, dirstate.IOErrorMarkerName(dir.id))
 	if dir.o.DataDir == "" {
 		return []string{own}
 	}
-	return []string{filepath.Join(dir.o.DataDir, dirstate.FailureMarkerName(dir.id)), own}
+	return []string{filepath.Join(dir.o.DataDir, dirstate.IOErrorMarkerName(dir.id)), own}
 }
 
 // recordFailure writes the failure markers if the log directory has gone offline in this run,
@@ -67,7 +67,7 @@ func (dir *directory) hasFailureMarkerInDataDir() bool {
 	if dir.o.DataDir == "" {
 		return false
 	}
-	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, dirstate.FailureMarkerName(dir.id)))
+	_, err := dir.o.FS.Stat(filepath.Join(dir.o.DataDir, dirstate.IOErrorMarkerName(dir.id)))
 	return err == nil
 }
 
@@ -91,13 +91,13 @@ func (dir *directory) recordLastRun(last *dirstate.State) error {
 	return err
 }
 
-// recordLateRecovery marks a log that may have lost unsynced records even though RunHistory reports
+// recordLateRecovery marks a log that may have lost unsynced records even though BrokerRunHistory reports
 // a clean shutdown or the same boot. That happens if the last run did not recover this log.
 func (s *slot) recordLateRecovery() error {
 	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.MayHaveLostUnsynced {
 		return nil
 	}
-	return commitlog.ChangeMarkOffline(s.dir.fs, s.path(), incomplete.Mark{Causes: incomplete.Suspect}.Merge)
+	return commitlog.UpdateIncompleteMarkOffline(s.dir.fs, s.path(), incomplete.Mark{Causes: incomplete.CauseSuspectedLoss}.Merge)
 }
 
 // recordOpenFailure stores the failure to open a log as a suspected loss. If the reason cannot be

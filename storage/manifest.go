@@ -38,7 +38,7 @@ func (c *checkpointer) writeManifest() (err error) {
 	if c.manifestHash == c.eachManifestEntry(func(dirstate.ManifestEntry) {}) {
 		return nil
 	}
-	m := dirstate.Manifest{Runs: [2]uuid.UUID{c.incarnation}}
+	m := dirstate.PartitionManifest{Runs: [2]uuid.UUID{c.incarnation}}
 	if before := c.dir.start.Previous; before != nil {
 		m.Runs[1] = before.Incarnation
 	}
@@ -77,8 +77,8 @@ func (c *checkpointer) eachManifestEntry(visit func(dirstate.ManifestEntry)) uin
 			continue
 		case l == nil && s.hint.Created: // a new directory's name may not be durable yet
 			continue
-		case l != nil && max(s.checkpointed[dirstate.RecoveryPoint], s.checkpointed[dirstate.HighWatermark]) <= l.End():
-			e.RecoveryFlags = dirstate.RecoveryFlags{Tracked: l.Checkpoint().GapsTracked, SameBoot: true}
+		case l != nil && max(s.checkpointed[dirstate.CheckpointRecoveryPoint], s.checkpointed[dirstate.CheckpointHighWatermark]) <= l.End():
+			e.RecoveryFlags = dirstate.RecoveryFlags{Tracked: l.CheckpointOffsets().GapsTracked, SameBoot: true}
 		}
 		maphash.WriteComparable(&h, e)
 		visit(e)

@@ -35,7 +35,7 @@ func (e *NoSuchLogError) Error() string {
 
 // mover moves logs between log directories, one at a time.
 //
-// commitlog.Move copies the log into a directory with the suffix -future. The copy is then renamed
+// commitlog.LogDirMove copies the log into a directory with the suffix -future. The copy is then renamed
 // to the partition's name, and only after that is the original renamed with the suffix -delete. A
 // crash therefore never leaves the partition without a directory. The next startup deletes an
 // unfinished copy. If it finds the partition in two log directories, it uses the longer log.
@@ -75,11 +75,11 @@ type moveJob struct {
 	to *directory
 }
 
-// Move queues the move of a log to the log directory at path (KIP-113). The log stays in use, and Describe shows the
+// MoveLog queues the move of a log to the log directory at path (KIP-113). The log stays in use, and Describe shows the
 // progress. A move to the current directory cancels an earlier request. Moves do not survive a restart.
 //
 // Errors: *NoSuchDirError, *NoSuchLogError, *files.OfflineError, ErrCordoned, ErrClosed.
-func (d *Dirs) Move(tp files.TopicPartition, path string) error {
+func (d *Dirs) MoveLog(tp files.TopicPartition, path string) error {
 	var to *directory
 	for _, dir := range d.dirs {
 		if dir.isAt(path) {
@@ -208,7 +208,7 @@ func (mv *mover) run(ctx context.Context) {
 // request to move that log.
 func (mv *mover) reportMove(tp files.TopicPartition, err error) {
 	if l, ok := mv.table.get(tp); ok {
-		mv.env.report(taskhealth.ReplicaMoves, l, err)
+		mv.env.report(taskhealth.KindReplicaMoves, l, err)
 	}
 }
 
@@ -220,7 +220,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
-	if room := j.to.watch.space.ProducerBudget(); room < l.Size() {
+	if room := j.to.watch.space.BytesLeftForProducers(); room < l.Size() {
 		return &files.FullError{Dir: j.to.path, Err: fmt.Errorf(
 			"the log needs %d bytes, but only %d bytes are free, excluding karst.disk.reserve", l.Size(), room)}
 	}
@@ -228,13 +228,13 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	if err != nil {
 		return err
 	}
-	tmp := filepath.Join(j.to.path, files.SuffixedDirName(j.tp, unique, files.SuffixFuture))
+	tmp := filepath.Join(j.to.path, files.SuffixedDirName(j.tp, unique, files.DirSuffixFuture))
 	if err := j.to.fs.MkdirAll(tmp, 0o755); err != nil {
 		return err
 	}
-	m := l.StartMove(j.to.fs, tmp)
+	m := l.StartLogDirMove(j.to.fs, tmp)
 	defer m.Close()
-	err = m.Copy(ctx, commitlog.MoveHooks{
+	err = m.Copy(ctx, commitlog.LogDirMoveHooks{
 		Throttle:  func(n int64) error { return mv.throttle(ctx, n) },
 		Throttled: mv.limiter.IsLimited,
 		Progress:  mv.setProgress,
@@ -251,7 +251,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 
 // complete makes the copy the partition's log. It holds the partition's slot meanwhile, so that no
 // other goroutine opens or deletes the partition.
-func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *commitlog.Move, tmp string) error {
+func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *commitlog.LogDirMove, tmp string) error {
 	s, err := mv.table.acquire(j.tp)
 	if err != nil {
 		return err
@@ -275,7 +275,7 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 	mv.table.replaceMoved(s, n)
 	s.dir.checkpoints.markStale(s)
 	// Add the log to the new directory's checkpoints before the old directory's checkpoints drop it.
-	for kind := range dirstate.CheckpointKinds {
+	for kind := range dirstate.NumCheckpointKinds {
 		err = errors.Join(err, j.to.checkpoints.write(kind))
 	}
 	if err = errors.Join(err, j.to.checkpoints.writeManifest(), s.dir.checkpoints.writeManifest()); err != nil {
@@ -301,7 +301,7 @@ func (mv *mover) renameDirectories(s, n *slot, tmp string) error {
 	if err := n.dir.fs.SyncDir(n.dir.path); err != nil {
 		return errors.Join(err, n.dir.fs.Rename(n.path(), tmp))
 	}
-	old := filepath.Join(s.dir.path, files.SuffixedDirName(s.tp, unique, files.SuffixDelete))
+	old := filepath.Join(s.dir.path, files.SuffixedDirName(s.tp, unique, files.DirSuffixDelete))
 	err = s.dir.fs.Rename(s.path(), old)
 	if errors.Is(err, syscall.EXDEV) {
 		err = moveFiles(s.dir.fs, s.path(), old)

@@ -29,7 +29,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 		}
 		r.fill(l, 200)
 		l.SetHighWatermark(200)
-		if err := l.AdvanceStart(3); err != nil {
+		if err := l.AdvanceStartOffset(3); err != nil {
 			t.Fatal(err)
 		}
 		held, err := l.Read(commitlog.ReadOptions{From: 3, Before: math.MaxInt64, MaxBytes: 1000})
@@ -47,7 +47,7 @@ func TestMoveBetweenDirectories(t *testing.T) {
 			}
 			writes <- nil
 		}()
-		if err := d.Move(orders, "/b/"); err != nil {
+		if err := d.MoveLog(orders, "/b/"); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-writes; err != nil {
@@ -100,13 +100,13 @@ func TestMoveRespectsItsRateLimit(t *testing.T) {
 		large.SegmentBytes = 1 << 20
 		l.SetConfig(large)
 		for l.Size() < 3<<20 {
-			if _, err := l.Append(fixture.Spec{Size: 100_000}.Build(), nowIn(0)); err != nil {
+			if _, err := l.Append(fixture.BatchSpec{Size: 100_000}.Build(), nowIn(0)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		move := func(to string) {
 			t.Helper()
-			if err := d.Move(orders, to); err != nil {
+			if err := d.MoveLog(orders, to); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -161,19 +161,19 @@ func TestInvalidMovesAreRejected(t *testing.T) {
 		r.log(d, orders, 1)
 		var noDir *NoSuchDirError
 		var noLog *NoSuchLogError
-		if err := d.Move(orders, "/c"); !errors.As(err, &noDir) {
+		if err := d.MoveLog(orders, "/c"); !errors.As(err, &noDir) {
 			t.Error(err)
 		}
-		if err := d.Move(clicks, "/b"); !errors.As(err, &noLog) {
+		if err := d.MoveLog(clicks, "/b"); !errors.As(err, &noLog) {
 			t.Error(err)
 		}
-		if err := d.Move(orders, "/b"); err != nil {
+		if err := d.MoveLog(orders, "/b"); err != nil {
 			t.Error(err)
 		}
 		if i := d.Describe()[1]; len(i.Logs) != 1 || !i.Logs[0].Future {
 			t.Errorf("%+v", i)
 		}
-		if err := d.Move(orders, "/a"); err != nil { // cancels the move
+		if err := d.MoveLog(orders, "/a"); err != nil { // cancels the move
 			t.Error(err)
 		}
 		if i := d.Describe()[1]; len(i.Logs) != 0 {
@@ -205,7 +205,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 		t.Fatal(err)
 	}
 	l.SetHighWatermark(60)
-	r.f.CrashAt(n, vfs.MutatingKinds()...)
+	r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 	err := d.mover.moveOne(t.Context(), moveJob{orders, d.dirs[1]})
 	written := int64(60)
 	if err == nil && !r.f.Crashed() {
@@ -228,7 +228,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 		t.Fatalf("crash at %d: %v", n, rerr)
 	}
 	for _, name := range append(r.names("/a"), r.names("/b")...) {
-		if strings.HasSuffix(name, files.SuffixFuture) && d.dirs[1].deletions.pending() == 0 {
+		if strings.HasSuffix(name, files.DirSuffixFuture) && d.dirs[1].deletions.pending() == 0 {
 			t.Fatalf("crash at %d: %s stays", n, name)
 		}
 	}
@@ -250,7 +250,7 @@ func TestFailedMoveLeavesTheLogInService(t *testing.T) {
 		d := r.start()
 		l := r.log(d, orders, 1)
 		r.fill(l, 60)
-		r.f.FailNth(n, io.ErrNoProgress, vfs.Create, vfs.Write, vfs.Rename, vfs.Truncate, vfs.Mkdir)
+		r.f.FailNth(n, io.ErrNoProgress, vfs.OpCreate, vfs.OpWrite, vfs.OpRename, vfs.OpTruncate, vfs.OpMkdir)
 		err := d.mover.moveOne(t.Context(), moveJob{orders, d.dirs[1]})
 		if want := "/a/orders-0"; err != nil && l.Dir() != want {
 			t.Fatalf("operation %d: in %s after %v", n, l.Dir(), err)

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// OpenRequest asks for one partition's log.
-type OpenRequest struct {
+// OpenLogRequest asks for one partition's log.
+type OpenLogRequest struct {
 	files.TopicPartition
 	TopicID uuid.UUID
 	Config  commitlog.Config
@@ -32,14 +32,14 @@ type OpenRequest struct {
 func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (*commitlog.Log, error) {
 	var log *commitlog.Log
 	var err error
-	oerr := d.OpenAll(context.Background(), []OpenRequest{{TopicPartition: tp, TopicID: id, Config: c}},
+	oerr := d.OpenAll(context.Background(), []OpenLogRequest{{TopicPartition: tp, TopicID: id, Config: c}},
 		func(_ files.TopicPartition, l *commitlog.Log, e error) { log, err = l, e })
 	return log, errors.Join(oerr, err)
 }
 
 // openJob is one request in progress.
 type openJob struct {
-	r          *OpenRequest
+	r          *OpenLogRequest
 	slot       *slot // acquired by prepareLogDir, and released by finishOpen
 	created    bool
 	sharesSync bool           // the log was created without a sync, and relies on syncDisks
@@ -55,7 +55,7 @@ type openJob struct {
 // It works in phases, so that many logs can share their syncs: prepareLogDir makes the directories,
 // syncNewDirEntries and syncDisks make them durable, and finishOpen opens or recovers each log.
 // Recovery uses RecoveryThreads per directory and leaves one processor free.
-func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
+func (d *Dirs) OpenAll(ctx context.Context, rs []OpenLogRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
 	jobs := make([]openJob, len(rs))
 	seen := make(map[files.TopicPartition]bool, len(rs))
 	fresh := 0
@@ -75,14 +75,14 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 		}
 	}
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
-	tasks.Each(workers, len(jobs), func(i int) { d.prepareLogDir(ctx, &jobs[i], fresh >= d.o.SharedSyncThreshold) })
+	tasks.RunParallel(workers, len(jobs), func(i int) { d.prepareLogDir(ctx, &jobs[i], fresh >= d.o.SharedSyncThreshold) })
 	d.syncNewDirEntries(jobs)
 	limits := d.newRecoveryLimits()
 	d.syncDisks(ctx, jobs, limits)
 	done := make(chan int, len(jobs))
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		tasks.Each(workers, len(jobs), func(i int) {
+		tasks.RunParallel(workers, len(jobs), func(i int) {
 			d.finishOpen(ctx, &jobs[i], limits)
 			done <- i
 		})
@@ -112,13 +112,13 @@ func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 		return
 	}
 	if s.pendingSuffix != "" || s.hint.Missing && (j.r.New || s.id != j.r.TopicID) {
-		s, j.err = d.takeOutOfService(s, cmp.Or(s.pendingSuffix, files.SuffixStray))
+		s, j.err = d.takeOutOfService(s, cmp.Or(s.pendingSuffix, files.DirSuffixStray))
 		j.slot = s
 		if j.err != nil {
 			return
 		}
 	}
-	if s.dir != nil && s.log == nil && files.IsCorruptID(s.id, j.r.TopicID) {
+	if s.dir != nil && s.log == nil && files.IsCorruptTopicID(s.id, j.r.TopicID) {
 		d.o.Logger.Warn("rewriting a corrupt topic id",
 			"topic", s.tp.Topic, "partition", s.tp.Partition, "id", s.id, "want", j.r.TopicID)
 		d.table.assign(s, s.dir, uuid.UUID{})
@@ -158,7 +158,7 @@ func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 func (d *Dirs) quarantineOldTopic(s *slot, id uuid.UUID) (*slot, error) {
 	d.o.Logger.Warn("found a log of an earlier topic with the same name; keeping it as a stray log",
 		"topic", s.tp.Topic, "partition", s.tp.Partition, "dir", s.dir.path, "id", s.id, "want", id)
-	n, err := d.takeOutOfService(s, files.SuffixStray)
+	n, err := d.takeOutOfService(s, files.DirSuffixStray)
 	if err != nil {
 		return n, err
 	}
@@ -207,7 +207,7 @@ func (d *Dirs) finishOpen(ctx context.Context, j *openJob, limits recoveryLimits
 	d.markIfCreated(j)
 	if j.err != nil {
 		if j.log != nil {
-			j.log.Abandon()
+			j.log.CloseWithoutSync()
 			j.log = nil
 		}
 		return
@@ -261,7 +261,7 @@ func (g recoveryLimits) open(dir *directory, o commitlog.Options) (*commitlog.Lo
 // logOptions returns the options with which a partition's log is opened.
 func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 	dir := s.dir
-	return s.hint.Apply(commitlog.Options{
+	return s.hint.ApplyToLogOptions(commitlog.Options{
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
 		Cache: d.cache, Configs: &d.configs, Queue: dir.queue, Space: &dir.watch.space, Stalled: &dir.watch.stalled,

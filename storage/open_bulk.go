@@ -24,13 +24,13 @@ func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, limits recoveryLim
 			of[j.slot.dir] = append(of[j.slot.dir], j)
 		}
 	}
-	tasks.Each(len(d.dirs), len(d.dirs), func(i int) {
+	tasks.RunParallel(len(d.dirs), len(d.dirs), func(i int) {
 		dir, jobs := d.dirs[i], of[d.dirs[i]]
 		made := slices.ContainsFunc(jobs, func(j *openJob) bool { return j.sharesSync })
 		if !made && len(jobs) < dir.sharedSyncThreshold() {
 			return
 		}
-		tasks.Each(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverBeforeSync(ctx, jobs[i], limits) })
+		tasks.RunParallel(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverBeforeSync(ctx, jobs[i], limits) })
 		err := dir.disk.Sync()
 		if err != nil {
 			err = dir.offline()

@@ -26,10 +26,10 @@ func newBulkTestHost(t testing.TB, seed uint64) *testHost {
 
 // openThree opens three logs in one call. Those that fail to open are nil.
 func (r *testHost) openThree(d *Dirs, c commitlog.Config, fresh bool) (logs [3]*commitlog.Log, err error) {
-	var rs []OpenRequest
+	var rs []OpenLogRequest
 	for i := range int32(len(logs)) {
 		tp := files.TopicPartition{Topic: "many", Partition: i}
-		rs = append(rs, OpenRequest{TopicPartition: tp, TopicID: r.id(1), Config: c, New: fresh})
+		rs = append(rs, OpenLogRequest{TopicPartition: tp, TopicID: r.id(1), Config: c, New: fresh})
 	}
 	oerr := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, e error) {
 		logs[tp.Partition], err = l, errors.Join(err, e)
@@ -53,9 +53,9 @@ func (r *testHost) checkSurvivesPowerLoss(logs [3]*commitlog.Log) {
 		r.must(l.Sync())
 	}
 	r.f.Crash()
-	r.disk.LoseUnsynced()
+	r.disk.LoseUnsyncedData()
 	d := r.start()
-	for _, found := range d.FoundLogs() {
+	for _, found := range d.LogsFoundAtStartup() {
 		if found.TopicID != r.id(1) {
 			r.t.Fatalf("after a power cut: %+v", found)
 		}
@@ -70,9 +70,9 @@ func (r *testHost) checkSurvivesPowerLoss(logs [3]*commitlog.Log) {
 func TestManyNewLogsShareOneSync(t *testing.T) {
 	r := newBulkTestHost(t, 1)
 	d := r.start()
-	r.f.Record(vfs.MutatingKinds()...)
+	r.f.RecordOps(vfs.MutatingOpKinds()...)
 	logs := r.three(d, small(), true)
-	if disks, own := r.f.Count(vfs.SyncDisk), syncsOf(r.f); disks != 1 || own != 0 {
+	if disks, own := r.f.OpCount(vfs.OpSyncDisk), syncsOf(r.f); disks != 1 || own != 0 {
 		t.Errorf("%d syncs of the disk, %d of the logs", disks, own)
 	}
 	r.checkSurvivesPowerLoss(logs)
@@ -83,7 +83,7 @@ func TestCrashAtEveryOperationOfBulkCreation(t *testing.T) {
 		for n, crashed := 1, true; crashed; n++ {
 			r := newBulkTestHost(t, seed)
 			d := r.start()
-			r.f.CrashAt(n, vfs.MutatingKinds()...)
+			r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 			_, _ = r.openThree(d, small(), true)
 			crashed = r.f.Crashed()
 			if seed == 0 {
@@ -93,7 +93,7 @@ func TestCrashAtEveryOperationOfBulkCreation(t *testing.T) {
 			}
 			d = r.start()
 			logs := r.three(d, small(), false)
-			if suspected := d.RunHistory().SuspectedLosses; len(suspected) > 0 {
+			if suspected := d.BrokerRunHistory().SuspectedLosses; len(suspected) > 0 {
 				t.Fatalf("seed %d, crash at %d: %v", seed, n, suspected)
 			}
 			r.checkSurvivesPowerLoss(logs)
@@ -105,7 +105,7 @@ func TestFailedBulkCreationCanBeRetried(t *testing.T) {
 	for n, failed := 1, true; failed; n++ {
 		r := newBulkTestHost(t, 1)
 		d := r.start()
-		r.f.FailNth(n, syscall.ENOSPC, vfs.Mkdir, vfs.Create, vfs.Write)
+		r.f.FailNth(n, syscall.ENOSPC, vfs.OpMkdir, vfs.OpCreate, vfs.OpWrite)
 		_, err := r.openThree(d, small(), true)
 		if failed = err != nil; failed {
 			r.checkSurvivesPowerLoss(r.three(d, small(), true))
@@ -116,7 +116,7 @@ func TestFailedBulkCreationCanBeRetried(t *testing.T) {
 func TestNewLogsFailToOpenIfTheirSyncFails(t *testing.T) {
 	r := newBulkTestHost(t, 1)
 	d := r.start()
-	r.f.FailNth(1, eio, vfs.SyncDisk)
+	r.f.FailNth(1, eio, vfs.OpSyncDisk)
 	logs, err := r.openThree(d, small(), true)
 	if !errors.As(err, new(*files.OfflineError)) || logs != [3]*commitlog.Log{} || d.cache.OpenCount() != 0 {
 		t.Errorf("logs %v, %d open files, %v", logs, d.cache.OpenCount(), err)
@@ -130,7 +130,7 @@ func TestOverlappingFileSystemSyncsBothReportAFailure(t *testing.T) {
 		disk, errs := r.start().dirs[0].disk, make(chan error)
 		var calls atomic.Int32
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind != vfs.SyncDisk || calls.Add(1) > 1 {
+			if op.Kind != vfs.OpSyncDisk || calls.Add(1) > 1 {
 				return nil
 			}
 			time.Sleep(time.Second)
@@ -156,7 +156,7 @@ func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 			r.fill(l, int(c.records))
 			f, err := r.f.OpenFile(files.SegmentPath(l.Dir(), 0, files.SuffixLog), 2, 0)
 			r.must(err)
-			r.f.FailNth(1, eio, vfs.Sync)
+			r.f.FailNth(1, eio, vfs.OpSync)
 			if f.Sync() == nil {
 				t.Fatal("the sync has not failed")
 			}
@@ -164,7 +164,7 @@ func TestRecordsOfAFailedSyncAreOnTheDiskOrGoneAfterAKill(t *testing.T) {
 		r.kill()
 		served, _ := r.openThree(r.start(), config, false) // a log that fails to open serves nothing
 		r.f.Crash()
-		r.disk.LoseUnsynced()
+		r.disk.LoseUnsyncedData()
 		kept, _ := r.openThree(r.start(), config, false)
 		for i, l := range served {
 			if c.records == 3 && (l == nil || l.End() != 3) {
@@ -190,7 +190,7 @@ func TestPowerLossAtEveryOperationOfBulkRecovery(t *testing.T) {
 			}
 			r.kill()
 			d := r.start()
-			r.f.CrashAt(n, vfs.MutatingKinds()...)
+			r.f.CrashAt(n, vfs.MutatingOpKinds()...)
 			served, _ := r.openThree(d, small(), false)
 			crashed = r.f.Crashed()
 			r.powerLoss()
@@ -213,8 +213,8 @@ func TestCorruptionInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
 	r.flip(files.SegmentPath("/d/many-1", 0, files.SuffixLog), 8*100)
 	d := r.start()
 	logs, err := r.openThree(d, small(), false)
-	if !files.IsCorrupt(err) || logs[0] == nil || logs[1] != nil || len(d.RunHistory().SuspectedLosses) == 0 {
-		t.Errorf("logs %v, doubts %v, %v", logs, d.RunHistory().SuspectedLosses, err)
+	if !files.IsCorrupt(err) || logs[0] == nil || logs[1] != nil || len(d.BrokerRunHistory().SuspectedLosses) == 0 {
+		t.Errorf("logs %v, doubts %v, %v", logs, d.BrokerRunHistory().SuspectedLosses, err)
 	}
 }
 
@@ -222,9 +222,9 @@ func TestCorruptionInOneOfManyLogsIsFoundAfterAKill(t *testing.T) {
 func TestTransactionsOfManyLogsSurviveAKillAndPowerLoss(t *testing.T) {
 	r := newBulkTestHost(t, 1)
 	for i, l := range r.three(r.start(), small(), true) {
-		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1}))
+		mustAppend(t, l, fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: 1}))
 		if i > 0 {
-			_, err := l.Append(fixture.EndTxn(1, 0, i == 1, 1), commitlog.AppendOptions{Now: fixture.T0, Marker: true})
+			_, err := l.Append(fixture.EndTxnMarker(1, 0, i == 1, 1), commitlog.AppendOptions{Now: fixture.BaseTime, Marker: true})
 			r.must(err)
 		}
 	}
@@ -244,7 +244,7 @@ func TestTransactionsOfManyLogsSurviveAKillAndPowerLoss(t *testing.T) {
 func TestAbandonedRecoveryLeavesNoFileOpen(t *testing.T) {
 	r, c := newBulkTestHost(t, 1), commitlog.DefaultConfig()
 	for _, l := range r.three(r.start(), c, true) {
-		mustAppend(t, l, fixture.Spec{Size: 100 << 10}) // too much to be written again
+		mustAppend(t, l, fixture.BatchSpec{Size: 100 << 10}) // too much to be written again
 	}
 	r.kill()
 	d := r.start()
@@ -303,13 +303,13 @@ func TestOnlyLargeLogsAmongManyAreRecoveredOneByOne(t *testing.T) {
 			r, c := newBulkTestHost(t, 1), commitlog.DefaultConfig()
 			r.o.RecoveryThreads, r.o.SyncWorkers = 1, 3
 			for _, l := range r.three(r.start(), c, true) {
-				mustAppend(t, l, fixture.Spec{Size: size})
+				mustAppend(t, l, fixture.BatchSpec{Size: size})
 			}
 			r.kill()
 			d := r.start()
 			var reading atomic.Int32
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-				if op.Kind == vfs.Read && strings.HasSuffix(op.Path, files.SuffixLog) {
+				if op.Kind == vfs.OpRead && strings.HasSuffix(op.Path, files.SuffixLog) {
 					reading.Add(1)
 					time.Sleep(time.Second)
 				}
@@ -342,10 +342,10 @@ func TestIndexOfASmallLogIsWrittenAtShutdown(t *testing.T) {
 		r.powerLoss()
 		stale := r.size(index)
 		d := r.start()
-		r.f.Record(vfs.Read)
+		r.f.RecordOps(vfs.OpRead)
 		l = r.log(d, orders, 1)
 		r.expectOffsets(l, 0, kept)
-		if ops := fmt.Sprint(r.f.Ops()); strings.Contains(ops, ".index") {
+		if ops := fmt.Sprint(r.f.RecordedOps()); strings.Contains(ops, ".index") {
 			t.Errorf("the index files are used: %s", ops)
 		}
 		r.close(d)

@@ -30,18 +30,18 @@ func TestKafkaLogDirectoryIsOpened(t *testing.T) {
 		r := newTestHost(t, 1)
 		fixture.UnpackKafkaDir(t, r.disk, "/k")
 		if !clean {
-			if err := r.disk.Remove("/k/" + dirstate.KafkaShutdownFile); err != nil {
+			if err := r.disk.Remove("/k/" + dirstate.KafkaCleanShutdownFile); err != nil {
 				t.Fatal(err)
 			}
 		}
 		r.o.Paths, r.o.ClusterID = []string{"/k"}, fixture.KafkaClusterID
 		d := r.start()
-		if n := len(d.FoundLogs()); n != 59 {
+		if n := len(d.LogsFoundAtStartup()); n != 59 {
 			t.Errorf("%d partitions", n)
 		}
 		ends := map[string][2]int64{"plain": {0, 3000}, "trimmed": {60, 100}, "txn": {0, 36}, "stamped": {0, 50}, "zstd": {0, 200}}
 		found := map[string]uuid.UUID{}
-		for _, f := range d.FoundLogs() {
+		for _, f := range d.LogsFoundAtStartup() {
 			found[f.Topic] = f.TopicID
 		}
 		for topic, want := range ends {
@@ -52,7 +52,7 @@ func TestKafkaLogDirectoryIsOpened(t *testing.T) {
 			if l.Start() != want[0] || l.End() != want[1] || l.HighWatermark() != want[1] {
 				t.Errorf("clean %v: %s is %d-%d, high watermark %d", clean, topic, l.Start(), l.End(), l.HighWatermark())
 			}
-			if _, err := l.Append(fixture.Spec{N: 3}.Build(), commitlog.AppendOptions{Epoch: 5, Now: fixture.T0}); err != nil {
+			if _, err := l.Append(fixture.BatchSpec{N: 3}.Build(), commitlog.AppendOptions{Epoch: 5, Now: fixture.BaseTime}); err != nil {
 				t.Errorf("clean %v: %s: %v", clean, topic, err)
 			}
 		}
@@ -65,7 +65,7 @@ func TestKafkaLogDirectoryIsOpened(t *testing.T) {
 			}
 		}
 		r.close(d)
-		if fixture.ReadFile(t, r.disk, "/k/"+dirstate.KafkaShutdownFile) != kafkaMarker {
+		if fixture.ReadFile(t, r.disk, "/k/"+dirstate.KafkaCleanShutdownFile) != kafkaMarker {
 			t.Error("Kafka would recover what was closed")
 		}
 	}
@@ -74,13 +74,13 @@ func TestKafkaLogDirectoryIsOpened(t *testing.T) {
 func TestOpenAllReportsEachLog(t *testing.T) {
 	r := newTestHost(t, 1, "/a", "/b")
 	d := r.start()
-	rs := []OpenRequest{
+	rs := []OpenLogRequest{
 		{Topic: "../evil", Partition: 0, Config: small()},
 		{TopicPartition: orders, Config: small()},
 		{TopicPartition: orders, Config: small()},
 	}
 	for i := range int32(50) {
-		rs = append(rs, OpenRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenLogRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small()})
 	}
 	got, failed := map[files.TopicPartition]*commitlog.Log{}, 0
 	err := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, err error) {
@@ -118,17 +118,17 @@ func TestOpenAllReportsEachLog(t *testing.T) {
 func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
-	before := map[vfs.Kind]int{}
-	count := func(counts map[vfs.Kind]int) {
-		for _, op := range r.f.Ops() {
+	before := map[vfs.OpKind]int{}
+	count := func(counts map[vfs.OpKind]int) {
+		for _, op := range r.f.RecordedOps() {
 			counts[op.Kind]++
 		}
 	}
 	count(before)
 	const n = 20
-	var rs []OpenRequest
+	var rs []OpenLogRequest
 	for i := range int32(n) {
-		rs = append(rs, OpenRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small(), New: true})
+		rs = append(rs, OpenLogRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small(), New: true})
 	}
 	if err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, _ *commitlog.Log, err error) {
 		if err != nil {
@@ -137,9 +137,9 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	after := map[vfs.Kind]int{}
+	after := map[vfs.OpKind]int{}
 	count(after)
-	if names, dirs := after[vfs.Sync]-before[vfs.Sync], after[vfs.SyncDir]-before[vfs.SyncDir]; names != n+1 ||
+	if names, dirs := after[vfs.OpSync]-before[vfs.OpSync], after[vfs.OpSyncDir]-before[vfs.OpSyncDir]; names != n+1 ||
 		dirs != n+2 { // one of each is for the manifest
 		t.Errorf("%d files and %d directories synced for %d logs", names, dirs, n)
 	}
@@ -150,12 +150,12 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	}
 	r.powerLoss()
 	d = r.start()
-	for _, found := range d.FoundLogs() {
+	for _, found := range d.LogsFoundAtStartup() {
 		if found.TopicID != r.id(1) {
 			t.Errorf("%v after a power cut", found)
 		}
 	}
-	if got := len(d.FoundLogs()); got != n {
+	if got := len(d.LogsFoundAtStartup()); got != n {
 		t.Errorf("%d logs after a power cut", got)
 	}
 	r.close(d)
@@ -172,10 +172,10 @@ func TestConcurrentOpensAndDeletesAreSerialized(t *testing.T) {
 				tp := files.TopicPartition{Topic: "t", Partition: int32(i % 3)}
 				switch (g + i) % 4 {
 				case 0:
-					_ = d.Delete(tp)
+					_ = d.DeleteLog(tp)
 				case 1:
 					_ = d.Describe()
-					_ = d.FoundLogs()
+					_ = d.LogsFoundAtStartup()
 				default:
 					l, err := d.Open(tp, r.id(byte(1+i%2)), small())
 					if err != nil {
@@ -212,7 +212,7 @@ func TestRecoveryConcurrencyIsBounded(t *testing.T) {
 	var mu sync.Mutex
 	busy := map[string]int{}
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Read && strings.HasSuffix(op.Path, ".log") {
+		if op.Kind == vfs.OpRead && strings.HasSuffix(op.Path, ".log") {
 			dir := filepath.Dir(op.Path)
 			mu.Lock()
 			busy[dir]++
@@ -227,9 +227,9 @@ func TestRecoveryConcurrencyIsBounded(t *testing.T) {
 		}
 		return nil
 	})
-	var rs []OpenRequest
+	var rs []OpenLogRequest
 	for i := range int32(40) {
-		rs = append(rs, OpenRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenLogRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small()})
 	}
 	err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *commitlog.Log, err error) {
 		if err != nil || l.End() != 5 {
@@ -255,9 +255,9 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var rs []OpenRequest
+	var rs []OpenLogRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{
+		rs = append(rs, OpenLogRequest{
 			Topic: "t", Partition: i, TopicID: r.id(1), Config: commitlog.DefaultConfig(),
 			New: true,
 		})
@@ -283,12 +283,12 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	if d, err = OpenDirs(r.o); err != nil {
 		t.Fatal(err)
 	}
-	if f := d.FoundLogs(); len(f) != int(n) || f[n-1].End != 1 {
+	if f := d.LogsFoundAtStartup(); len(f) != int(n) || f[n-1].End != 1 {
 		t.Fatalf("%d found", len(f))
 	}
 	open()
 	for _, dir := range d.dirs {
-		for kind := range dirstate.CheckpointKinds {
+		for kind := range dirstate.NumCheckpointKinds {
 			if err := dir.checkpoints.write(kind); err != nil {
 				t.Fatal(err)
 			}
@@ -330,7 +330,7 @@ func TestDirsOnTheRealFileSystem(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if b, err := os.ReadFile(filepath.Join(root, "a", dirstate.KafkaShutdownFile)); err != nil || string(b) != kafkaMarker {
+	if b, err := os.ReadFile(filepath.Join(root, "a", dirstate.KafkaCleanShutdownFile)); err != nil || string(b) != kafkaMarker {
 		t.Error(string(b), err)
 	}
 }
@@ -347,9 +347,9 @@ func TestDescriptorLimitIsNotReached(t *testing.T) {
 	}
 	defer func() { _ = unix.Setrlimit(unix.RLIMIT_NOFILE, &old) }()
 	o := DirsOptions{Paths: []string{t.TempDir()}, ClusterID: "c", NodeID: 1}
-	var rs []OpenRequest
+	var rs []OpenLogRequest
 	for i := range int32(300) {
-		rs = append(rs, OpenRequest{
+		rs = append(rs, OpenLogRequest{
 			Topic: "t", Partition: i, TopicID: uuid.UUID{1},
 			Config: commitlog.DefaultConfig(), New: true,
 		})

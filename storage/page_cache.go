@@ -28,7 +28,7 @@ const (
 type pageCacheLimiter struct {
 	*env
 	wake    chan struct{}
-	windows map[*slot]*commitlog.CacheWindow // only the method run uses this map
+	windows map[*slot]*commitlog.PageCacheWindow // only the method run uses this map
 
 	mu struct {
 		sync.Mutex
@@ -39,7 +39,7 @@ type pageCacheLimiter struct {
 }
 
 func newPageCacheLimiter(e *env) *pageCacheLimiter {
-	p := &pageCacheLimiter{env: e, wake: make(chan struct{}, 1), windows: map[*slot]*commitlog.CacheWindow{}}
+	p := &pageCacheLimiter{env: e, wake: make(chan struct{}, 1), windows: map[*slot]*commitlog.PageCacheWindow{}}
 	p.mu.grown, p.mu.dueAt = map[*slot]struct{}{}, trimEvery
 	return p
 }
@@ -82,10 +82,10 @@ func (p *pageCacheLimiter) trimWindows(now time.Time) {
 	}
 	for s := range grown {
 		if l := p.table.logOf(s); l != nil && p.windows[s] == nil && l.Load() == nil {
-			p.windows[s] = commitlog.NewCacheWindow(l, now)
+			p.windows[s] = commitlog.NewPageCacheWindow(l, now)
 		}
 	}
-	var windows []*commitlog.CacheWindow
+	var windows []*commitlog.PageCacheWindow
 	var sizes []int64
 	for s, w := range p.windows {
 		if size, alive := w.Measure(now); alive && s.dir.offline() == nil && p.table.logOf(s) != nil {

@@ -45,7 +45,7 @@ func TestFastestLogIsEvictedFromThePageCacheFirst(t *testing.T) {
 		}
 		fast, slow := r.logOfSize(d, orders, 8<<20), r.logOfSize(d, clicks, 8<<20)
 		defer r.run(d)()
-		b := fixture.Spec{Size: 1 << 20}.Build()
+		b := fixture.BatchSpec{Size: 1 << 20}.Build()
 		write := func(mib int) {
 			for i := range mib {
 				l := map[bool]*commitlog.Log{true: slow, false: fast}[i%8 == 0]
@@ -82,9 +82,9 @@ func TestMovedLogHasOnePageCacheWindow(t *testing.T) {
 		stop := r.run(d)
 		l := r.logOfSize(d, orders, 64<<20)
 		for _, to := range []string{"/b", "/a"} {
-			mustAppend(t, l, fixture.Spec{Size: trimEvery})
+			mustAppend(t, l, fixture.BatchSpec{Size: trimEvery})
 			after(time.Second)
-			r.must(d.Move(orders, to))
+			r.must(d.MoveLog(orders, to))
 			after(time.Second)
 		}
 		stop()

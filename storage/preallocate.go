@@ -145,18 +145,18 @@ func (p *preallocator) adjustAll() bool {
 // adjustSpace reserves or releases space for one log, and reports whether the log must still be
 // watched.
 func (p *preallocator) adjustSpace(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
-	budget, idle := p.dir.watch.space.ProducerBudget(), rate.at.Sub(rate.busyAt)
+	budget, idle := p.dir.watch.space.BytesLeftForProducers(), rate.at.Sub(rate.busyAt)
 	if syncEvery > flushRecheck && p.diskQuiet() { // no sync will finish the log's rolls soon
-		_ = l.FinishRolls() // the next call retries
+		_ = l.FinishSegmentRolls() // the next call retries
 	}
 	if budget < minFreeBudget || idle >= idleAfter && p.diskQuiet() || idle >= releaseAfter {
-		return rate.hasSpace && !l.ReleaseSpace()
+		return rate.hasSpace && !l.ReleasePreallocatedSpace()
 	}
 	if rate.perSecond < busyRate || budget < 2*minFreeBudget {
 		return true
 	}
 	rate.hasSpace = true
-	l.SetPadding(rate.paddingBlock(syncEvery))
+	l.SetWritePadding(rate.paddingBlock(syncEvery))
 	for p.diskQuiet() && p.hasRoom(budget) && l.Preallocate(int64(rate.perSecond*secondsAhead)) {
 	}
 	return true

@@ -27,7 +27,7 @@ func (r *testHost) logOfSize(d *Dirs, tp files.TopicPartition, segmentBytes int3
 // advances only while all goroutines are blocked, so an append that takes no time has not waited.
 // An append that waits for a lock hangs the test.
 func TestNoAppendOrReadWaitsForASync(t *testing.T) {
-	slow := []vfs.Kind{vfs.Sync, vfs.SyncDir, vfs.SyncDisk, vfs.Truncate, vfs.Remove, vfs.Rename}
+	slow := []vfs.OpKind{vfs.OpSync, vfs.OpSyncDir, vfs.OpSyncDisk, vfs.OpTruncate, vfs.OpRemove, vfs.OpRename}
 	for _, manyLogs := range []int{2, 200} {
 		t.Run(fmt.Sprint("shared sync from ", manyLogs), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -68,11 +68,11 @@ func abortAndReplicate(t *testing.T, leader, follower *commitlog.Log, round int3
 			t.Fatal(err)
 		}
 	}
-	spec, epoch := fixture.Transactional(fixture.Idempotent(0, round, 1)), round/50
+	spec, epoch := fixture.TransactionalSpec(fixture.IdempotentSpec(0, round, 1)), round/50
 	spec.Size = 60 << 10
 	must(leader.Append(spec.Build(), nowIn(epoch)))
 	how := commitlog.AppendOptions{Epoch: epoch, Now: time.Now(), Marker: true}
-	must(leader.Append(fixture.EndTxn(1, 0, false, 1), how))
+	must(leader.Append(fixture.EndTxnMarker(1, 0, false, 1), how))
 	for _, b := range logtest.ReadAll(t, leader, follower.End()) {
 		must(follower.AppendAsFollower(epoch, b))
 	}
@@ -86,7 +86,7 @@ func abortAndReplicate(t *testing.T, leader, follower *commitlog.Log, round int3
 func stream(t *testing.T, l *commitlog.Log, size int, duration time.Duration) {
 	t.Helper()
 	for range duration / (10 * time.Millisecond) {
-		mustAppend(t, l, fixture.Spec{Size: size})
+		mustAppend(t, l, fixture.BatchSpec{Size: size})
 		after(10 * time.Millisecond)
 	}
 }
@@ -112,16 +112,16 @@ func TestOnlyBusyLogsGetPreallocatedSpace(t *testing.T) {
 				l := r.logOfSize(d, orders, 1<<30)
 				defer r.run(d)()
 				stream(t, l, 700, 20*time.Second)
-				if n := r.f.Count(vfs.Preallocate); n > 0 || r.zeros(l) > 0 {
+				if n := r.f.OpCount(vfs.OpPreallocate); n > 0 || r.zeros(l) > 0 {
 					t.Errorf("a slow log has %d reservations and %d zeros", n, r.zeros(l))
 				}
 				stream(t, l, 20_000, time.Second)
-				if n := r.f.Count(vfs.Preallocate); n == 0 || r.zeros(l) == 0 {
+				if n := r.f.OpCount(vfs.OpPreallocate); n == 0 || r.zeros(l) == 0 {
 					t.Errorf("a busy log has %d reservations and %d zeros", n, r.zeros(l))
 				}
-				r.f.Record(vfs.Preallocate, vfs.Truncate)
+				r.f.RecordOps(vfs.OpPreallocate, vfs.OpTruncate)
 				end(t, r, l)
-				if ops := r.f.Ops(); r.zeros(l) > 0 || len(ops) == 0 || ops[len(ops)-1].Kind != vfs.Truncate {
+				if ops := r.f.RecordedOps(); r.zeros(l) > 0 || len(ops) == 0 || ops[len(ops)-1].Kind != vfs.OpTruncate {
 					t.Errorf("%d zeros are left after %v", r.zeros(l), ops)
 				}
 			})
@@ -137,11 +137,11 @@ func TestNoSpaceIsReservedDuringALargeSync(t *testing.T) {
 		defer r.run(d)()
 		var syncing atomic.Bool
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Preallocate && syncing.Load() {
+			if op.Kind == vfs.OpPreallocate && syncing.Load() {
 				t.Errorf("%s during a sync", op)
 			}
 			whole := op.Len == 0 || int64(op.Len)+100_000 > l.Size() // not one of the steps before the sync
-			if op.Kind == vfs.Sync && whole && op.Path == files.SegmentPath(l.Dir(), 0, files.SuffixLog) {
+			if op.Kind == vfs.OpSync && whole && op.Path == files.SegmentPath(l.Dir(), 0, files.SuffixLog) {
 				time.Sleep(time.Millisecond) // lets a preallocator run at the same instant finish
 				syncing.Store(true)
 				time.Sleep(470 * time.Millisecond)
@@ -150,9 +150,9 @@ func TestNoSpaceIsReservedDuringALargeSync(t *testing.T) {
 			return nil
 		})
 		stream(t, l, 60_000, time.Second)
-		before := r.f.Count(vfs.Preallocate)
+		before := r.f.OpCount(vfs.OpPreallocate)
 		stream(t, l, 60_000, 4*time.Second)
-		if r.f.Count(vfs.Preallocate) == before {
+		if r.f.OpCount(vfs.OpPreallocate) == before {
 			t.Error("nothing was reserved between the syncs")
 		}
 	})

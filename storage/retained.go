@@ -26,7 +26,7 @@ import (
 // caller stores in the log's directory.
 
 // suffixRetained is a pseudo-suffix that makes a removal name the directory with
-// files.RetainedName.
+// files.RetainedDirName.
 const suffixRetained = "retained"
 
 // RetainedLog is the log of a deleted topic's partition. It has no open files.
@@ -119,7 +119,7 @@ func (d *Dirs) DeleteAndRetain(tp files.TopicPartition, name string, content []b
 		return files.MissingDirectoryError(tp.String())
 	}
 	if s.log == nil && s.dir.hasKeepFile(s.path()) {
-		return fmt.Errorf("it has the file %s, so it becomes a stray log that does not expire", dirstate.KeepFile)
+		return fmt.Errorf("it has the file %s, so it becomes a stray log that does not expire", dirstate.KeepStrayLogFile)
 	}
 	now := strconv.AppendInt(nil, d.o.Wall().UnixMilli(), 10)
 	if err := errors.Join(files.WriteUnsynced(s.dir.fs, filepath.Join(s.path(), name), content),
@@ -194,8 +194,8 @@ func (d *Dirs) RetainedLogs(ctx context.Context, topic uuid.UUID) (logs []*Retai
 	return logs, nil
 }
 
-// DeleteRetained unlinks the retained logs of a topic.
-func (d *Dirs) DeleteRetained(ctx context.Context, topic uuid.UUID, reason string) error {
+// DeleteRetainedLogs unlinks the retained logs of a topic.
+func (d *Dirs) DeleteRetainedLogs(ctx context.Context, topic uuid.UUID, reason string) error {
 	if _, err := d.RetainedLogs(ctx, topic); err != nil {
 		return err
 	}
@@ -214,11 +214,11 @@ func (d *Dirs) PurgeTopics(ctx context.Context, topics []uuid.UUID) error {
 	const reason = "the topic was purged"
 	var errs []error
 	for _, topic := range topics {
-		errs = append(errs, d.DeleteRetained(ctx, topic, reason))
+		errs = append(errs, d.DeleteRetainedLogs(ctx, topic, reason))
 	}
-	for _, s := range d.Strays() {
+	for _, s := range d.StrayLogs() {
 		if slices.Contains(topics, s.TopicID) {
-			errs = append(errs, d.DeleteStray(s, reason))
+			errs = append(errs, d.DeleteStrayLog(s, reason))
 		}
 	}
 	for _, dir := range d.dirs {

@@ -135,7 +135,7 @@ func (dir *directory) evictRetained(ctx context.Context) {
 		before := dir.retained.bytes.Load()
 		if dir.removeRetained(dir.unpinned(logs), "the disk is filling up") {
 			must, free = false, free+max(0, before-dir.retained.bytes.Load())
-			dir.watch.space.Set(total, free, dir.limits.Load().Reserve.bytesFor(total))
+			dir.watch.space.SetMeasurement(total, free, dir.limits.Load().Reserve.bytesFor(total))
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (dir *directory) isFilling(total, free int64) bool {
 		return false
 	}
 	var space commitlog.DiskSpace
-	space.Set(total, free, dir.limits.Load().Reserve.bytesFor(total))
+	space.SetMeasurement(total, free, dir.limits.Load().Reserve.bytesFor(total))
 	return space.NearlyFull() || free < total/5 && retained > total/100
 }
 
@@ -193,7 +193,7 @@ func (d *Dirs) SpaceForRestore() (bytes int64) {
 		bytes += dir.retained.bytes.Load()
 		if dir.device == "" || !slices.Contains(devices, dir.device) {
 			const plenty = 1 << 50 // the budget of a disk of unknown size would overflow the sum
-			bytes, devices = bytes+min(dir.watch.space.ProducerBudget(), plenty), append(devices, dir.device)
+			bytes, devices = bytes+min(dir.watch.space.BytesLeftForProducers(), plenty), append(devices, dir.device)
 		}
 	}
 	return max(0, bytes)

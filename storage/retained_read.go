@@ -79,7 +79,7 @@ func (r *RetainedLog) Read(ctx context.Context, from, before int64, maxBytes int
 	if err != nil {
 		return nil, err
 	}
-	defer log.Abandon()
+	defer log.CloseWithoutSync()
 	for whole := 0; from < before && len(batches) < maxBytes/2; batches = batches[:whole] {
 		s, err := log.Read(commitlog.ReadOptions{From: from, Before: before, MaxBytes: maxBytes, WholeFirst: true})
 		if err == nil {
@@ -93,7 +93,7 @@ func (r *RetainedLog) Read(ctx context.Context, from, before int64, maxBytes int
 		if len(batches) == whole { // compaction has removed the last records
 			break
 		}
-		for b, rest, cut := batch.Next(batches[whole:]); cut == nil; b, rest, cut = batch.Next(rest) {
+		for b, rest, cut := batch.SplitFirst(batches[whole:]); cut == nil; b, rest, cut = batch.SplitFirst(rest) {
 			from, whole = b.NextOffset(), whole+len(b)
 		}
 	}

@@ -53,7 +53,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
 	failed := map[*commitlog.Log]bool{}
 	finished := func(l *commitlog.Log, err error) {
-		dir.report(taskhealth.Retention, l, err)
+		dir.report(taskhealth.KindRetention, l, err)
 		delete(waiting, l)
 		delete(failed, l)
 		if err != nil && !errors.Is(err, commitlog.ErrClosed) {
@@ -63,7 +63,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 		case l.Err() != nil:
 		case err != nil:
 			failed[l] = true
-		case l.Trash().Pending():
+		case l.Trash().HasFiles():
 			waiting[l] = true
 		}
 	}
@@ -135,5 +135,5 @@ func (dir *directory) unlinkDueFiles(l *commitlog.Log) error {
 	if l.Err() != nil {
 		return nil // the files were removed with the log, or the next Open removes them
 	}
-	return l.Trash().Unlink(dir.o.Wall())
+	return l.Trash().UnlinkExpired(dir.o.Wall())
 }

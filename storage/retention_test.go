@@ -19,7 +19,7 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 			r.o.Reserve = DiskReserve{MaxBytes: -1}
 			lines := r.captureLogs()
 			d, l := r.startWithRecords()
-			mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 7})
+			mustAppend(t, l, fixture.BatchSpec{Idempotent: true, PID: 7})
 			l.SetHighWatermark(81)
 			stop := r.run(d)
 			after(40 * time.Second) // the first round of retention is over
@@ -34,7 +34,7 @@ func TestTrimToTheEndFreesTheNewestSegment(t *testing.T) {
 				}
 				wait = time.Second
 			}
-			r.must(l.AdvanceStart(81))
+			r.must(l.AdvanceStartOffset(81))
 			after(wait)
 			if l.Size() != 0 || used() > 1500 || l.CheckWritable() != nil {
 				t.Errorf("full %v: log of %d bytes, %d on disk, %v", full, l.Size(), used(), l.CheckWritable())

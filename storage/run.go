@@ -51,7 +51,7 @@ func (d *Dirs) Close() error {
 	d.table.mu.closed = true
 	d.table.mu.Unlock()
 	errs := make([]error, len(d.dirs))
-	tasks.Each(len(d.dirs), len(d.dirs), func(i int) {
+	tasks.RunParallel(len(d.dirs), len(d.dirs), func(i int) {
 		errs[i] = d.dirs[i].closeWithTimeout()
 		d.dirs[i].recordFailure()
 	})
@@ -85,7 +85,7 @@ func (dir *directory) close() error {
 	slots, logs := dir.table.slotsAndLogsOf(dir)
 	dir.syncs.syncAllOf(slots)
 	errs := make([]error, len(slots))
-	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
+	tasks.RunParallel(dir.o.SyncWorkers, len(slots), func(i int) {
 		if logs[i] != nil {
 			err := logs[i].Close()
 			if !logs[i].FilesMissing() {
@@ -94,7 +94,7 @@ func (dir *directory) close() error {
 		}
 	})
 	errs = append(errs, dir.journal.Close())
-	for kind := range dirstate.CheckpointKinds {
+	for kind := range dirstate.NumCheckpointKinds {
 		errs = append(errs, dir.checkpoints.write(kind))
 	}
 	if err := errors.Join(append(errs, dir.checkpoints.writeManifest())...); err != nil {

@@ -26,8 +26,8 @@ import (
 // syncs counts how often the files of a partition's log were synced.
 func (r *testHost) syncs(tp files.TopicPartition) int {
 	n := 0
-	for _, op := range r.f.Ops() {
-		if op.Kind == vfs.Sync && strings.Contains(op.Path, "/"+tp.String()+"/") && strings.HasSuffix(op.Path, ".log") {
+	for _, op := range r.f.RecordedOps() {
+		if op.Kind == vfs.OpSync && strings.Contains(op.Path, "/"+tp.String()+"/") && strings.HasSuffix(op.Path, ".log") {
 			n++
 		}
 	}
@@ -41,7 +41,7 @@ func TestFlusherBoundsTheAgeOfUnsyncedBytes(t *testing.T) {
 		l, slow := r.log(d, orders, 1), r.log(d, clicks, 2)
 		c := small()
 		c.FlushInterval = 20 * time.Second
-		d.SetConfig(clicks, c)
+		d.SetLogConfig(clicks, c)
 		stop := r.run(d)
 		after(time.Minute)
 		if got := r.syncs(orders); got != 0 {
@@ -84,7 +84,7 @@ func TestConcurrentSyncRequestsShareOneSync(t *testing.T) {
 		stop := r.run(d)
 		slow := 10 * time.Millisecond
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Sync && strings.HasSuffix(op.Path, ".log") {
+			if op.Kind == vfs.OpSync && strings.HasSuffix(op.Path, ".log") {
 				time.Sleep(slow)
 			}
 			return nil
@@ -117,7 +117,7 @@ func TestSlowSyncOfOnePartitionDelaysNoOther(t *testing.T) {
 		stop := r.run(d)
 		open := make(chan struct{})
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Sync && strings.Contains(op.Path, "orders") {
+			if op.Kind == vfs.OpSync && strings.Contains(op.Path, "orders") {
 				<-open
 			}
 			return nil
@@ -151,7 +151,7 @@ func TestFailedSyncTakesOnlyItsDirectoryOffline(t *testing.T) {
 		})
 		stop := r.run(d)
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Sync && strings.HasPrefix(op.Path, "/a/orders") {
+			if op.Kind == vfs.OpSync && strings.HasPrefix(op.Path, "/a/orders") {
 				return &vfs.Fault{Err: eio}
 			}
 			return nil
@@ -163,7 +163,7 @@ func TestFailedSyncTakesOnlyItsDirectoryOffline(t *testing.T) {
 			t.Error(d)
 		}
 		r.f.ClearFaults() // the next sync would falsely succeed
-		r.f.Record(vfs.MutatingKinds()...)
+		r.f.RecordOps(vfs.MutatingOpKinds()...)
 		var offline *files.OfflineError
 		if err := fill(l, 1); !errors.As(err, &offline) {
 			t.Errorf("append: %v", err)
@@ -175,7 +175,7 @@ func TestFailedSyncTakesOnlyItsDirectoryOffline(t *testing.T) {
 			t.Errorf("open: %v", err)
 		}
 		after(2 * time.Minute)
-		for _, op := range r.f.Ops() {
+		for _, op := range r.f.RecordedOps() {
 			if strings.HasPrefix(op.Path, "/a") {
 				t.Errorf("in the failed directory: %s", op)
 			}
@@ -213,7 +213,7 @@ func TestWriteErrorTakesTheDirectoryOffline(t *testing.T) {
 		l := r.log(d, orders, 1)
 		stop := r.run(d)
 		r.fill(l, 10)
-		r.f.FailNth(1, eio, vfs.Write)
+		r.f.FailNth(1, eio, vfs.OpWrite)
 		if err := fill(l, 1); err == nil {
 			t.Error("the append succeeded")
 		}
@@ -235,7 +235,7 @@ func TestStalledDiskDoesNotBlockOtherDirectories(t *testing.T) {
 		stop := r.run(d)
 		open := make(chan struct{})
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Write && strings.HasPrefix(op.Path, "/a/orders") {
+			if op.Kind == vfs.OpWrite && strings.HasPrefix(op.Path, "/a/orders") {
 				<-open
 			}
 			return nil
@@ -281,7 +281,7 @@ func TestFullDiskRejectsAppendsUntilSpaceIsFreed(t *testing.T) {
 		var full *files.FullError
 		var err error
 		for err == nil { // fills the disk between two measurements of the free space
-			_, err = l.Append(fixture.Spec{Size: 1000}.Build(), nowIn(0))
+			_, err = l.Append(fixture.BatchSpec{Size: 1000}.Build(), nowIn(0))
 		}
 		if !errors.As(err, &full) || full.Err != nil {
 			t.Fatalf("append: %v", err)
@@ -302,7 +302,7 @@ func TestFullDiskRejectsAppendsUntilSpaceIsFreed(t *testing.T) {
 			t.Errorf("append after a while: %v", err)
 		}
 		l.SetHighWatermark(end)
-		if err := errors.Join(l.AdvanceStart(end/2), l.ApplyRetention(time.Now()), l.ApplyRetention(time.Now().Add(2*time.Minute))); err != nil {
+		if err := errors.Join(l.AdvanceStartOffset(end/2), l.ApplyRetention(time.Now()), l.ApplyRetention(time.Now().Add(2*time.Minute))); err != nil {
 			t.Errorf("retention: %v", err)
 		}
 		after(3 * time.Second)
@@ -353,7 +353,7 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 		stop := r.run(d)
 		r.fill(l, 30)
 		l.SetHighWatermark(20)
-		if err := l.AdvanceStart(8); err != nil {
+		if err := l.AdvanceStartOffset(8); err != nil {
 			t.Fatal(err)
 		}
 		after(6 * time.Second)
@@ -364,16 +364,16 @@ func TestCheckpointsAreWrittenWhenTheyChanged(t *testing.T) {
 			}
 			return m[orders]
 		}
-		if hw, start := read(dirstate.HighWatermark), read(dirstate.LogStart); hw != 20 || start != 8 {
+		if hw, start := read(dirstate.CheckpointHighWatermark), read(dirstate.CheckpointLogStart); hw != 20 || start != 8 {
 			t.Errorf("after 6 s: high watermark %d, log start %d", hw, start)
 		}
 		after(time.Minute)
-		if p := read(dirstate.RecoveryPoint); p != 30 {
+		if p := read(dirstate.CheckpointRecoveryPoint); p != 30 {
 			t.Errorf("after a minute: recovery point %d", p)
 		}
-		r.f.Record(vfs.MutatingKinds()...)
+		r.f.RecordOps(vfs.MutatingOpKinds()...)
 		after(10 * time.Minute)
-		if ops := r.f.Ops(); len(ops) != 0 {
+		if ops := r.f.RecordedOps(); len(ops) != 0 {
 			t.Errorf("in ten idle minutes: %v", ops)
 		}
 		stop()
@@ -406,15 +406,15 @@ func TestCheckpointedRecoveryPointNeverExceedsATruncation(t *testing.T) {
 		t.Errorf("on record: %d", on())
 	}
 	resume := r.pauseTruncation(d, l, 10)
-	if err := dir.checkpoints.writeLocked(dirstate.RecoveryPoint, false); err != nil || on() != 10 { // the log's own recovery point is still 20
+	if err := dir.checkpoints.writeLocked(dirstate.CheckpointRecoveryPoint, false); err != nil || on() != 10 { // the log's own recovery point is still 20
 		t.Errorf("on record, written while the cut is under way: %d, %v", on(), err)
 	}
 	resume()
 	r.fill(l, 15)
-	if err := errors.Join(l.Sync(), dir.checkpoints.write(dirstate.RecoveryPoint)); err != nil {
+	if err := errors.Join(l.Sync(), dir.checkpoints.write(dirstate.CheckpointRecoveryPoint)); err != nil {
 		t.Fatal(err)
 	}
-	if err := dir.checkpoints.write(dirstate.RecoveryPoint); err != nil || on() != 25 {
+	if err := dir.checkpoints.write(dirstate.CheckpointRecoveryPoint); err != nil || on() != 25 {
 		t.Errorf("on record in the end: %d, %v", on(), err)
 	}
 	r.close(d)
@@ -429,7 +429,7 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 		c.RetentionAge = 10 * time.Minute
 		l.SetConfig(c)
 		for range 50 {
-			if _, err := l.Append(fixture.Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), nowIn(0)); err != nil {
+			if _, err := l.Append(fixture.BatchSpec{Size: 500, Time: time.Now().UnixMilli()}.Build(), nowIn(0)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -461,7 +461,7 @@ func TestRetentionUsesTheExpiryClock(t *testing.T) {
 		c.RetentionAge = 7 * 24 * time.Hour
 		l.SetConfig(c)
 		for range 50 {
-			if _, err := l.Append(fixture.Spec{Size: 500, Time: time.Now().UnixMilli()}.Build(), nowIn(0)); err != nil {
+			if _, err := l.Append(fixture.BatchSpec{Size: 500, Time: time.Now().UnixMilli()}.Build(), nowIn(0)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -53,9 +53,9 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	}
 }
 
-// ScrubSoon schedules the verification of a whole log in the background, without waiting for the
+// ScheduleScrub schedules the verification of a whole log in the background, without waiting for the
 // next pass.
-func (d *Dirs) ScrubSoon(l *commitlog.Log) {
+func (d *Dirs) ScheduleScrub(l *commitlog.Log) {
 	if s := d.table.slotOf(l); s != nil && d.o.Scrub.BytesPerSecond > 0 {
 		s.dir.scrubs.add(l)
 	}
@@ -92,7 +92,7 @@ func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *r
 			}
 		},
 	})
-	dir.report(taskhealth.Scrubber, l, err)
+	dir.report(taskhealth.KindScrubber, l, err)
 	if corruption != nil {
 		dir.reportCorruption(l, *corruption)
 	} else if err != nil {

@@ -88,7 +88,7 @@ func TestDeletingTheBallastFreesSpaceForCheckpoints(t *testing.T) {
 		l.SetHighWatermark(10)
 		after(time.Minute)
 		var full *files.FullError
-		if _, err := l.Append(fixture.Spec{}.Build(), nowIn(0)); !errors.As(err, &full) {
+		if _, err := l.Append(fixture.BatchSpec{}.Build(), nowIn(0)); !errors.As(err, &full) {
 			t.Errorf("append to a full disk: %v", err)
 		}
 		if r.exists("/d/"+ballastFile) || len(d.Offline()) > 0 {
@@ -144,7 +144,7 @@ func TestStartupSucceedsOnAFullDisk(t *testing.T) {
 			l = r.log(d, orders, 1)
 			r.expectOffsets(l, 0, 60)
 			var full *files.FullError
-			if _, err := l.Append(fixture.Spec{}.Build(), nowIn(0)); !errors.As(err, &full) {
+			if _, err := l.Append(fixture.BatchSpec{}.Build(), nowIn(0)); !errors.As(err, &full) {
 				t.Errorf("append to a full disk: %v", err)
 			}
 			after(10 * time.Minute)
@@ -224,7 +224,7 @@ func TestCorruptionIsClearedWhenItsSegmentIsDeleted(t *testing.T) {
 	l.MarkCorrupt(commitlog.Corruption{From: 0, To: end, Err: &files.CorruptError{}})
 	l.SetHighWatermark(l.End())
 	for _, start := range []int64{end - 1, end} {
-		if err := errors.Join(l.AdvanceStart(start), l.ApplyRetention(time.Now())); err != nil {
+		if err := errors.Join(l.AdvanceStartOffset(start), l.ApplyRetention(time.Now())); err != nil {
 			t.Fatal(err)
 		}
 		if corrupt := l.KnownCorruption() != nil; corrupt != (start < end) {

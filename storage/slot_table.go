@@ -20,10 +20,10 @@ import (
 // acquires the slot (slotTable.acquire), and is its only holder until it releases it.
 type slot struct {
 	tp         files.TopicPartition
-	dir        *directory     // guarded by slotTable.mu until set
-	id         uuid.UUID      // guarded by slotTable.mu; zero when unknown
-	hint       dirstate.Hints // the stored state of the log; used only while the slot is acquired
-	duplicates []*slot        // the same partition in other directories, found at startup
+	dir        *directory             // guarded by slotTable.mu until set
+	id         uuid.UUID              // guarded by slotTable.mu; zero when unknown
+	hint       dirstate.RecoveryHints // the stored state of the log; used only while the slot is acquired
+	duplicates []*slot                // the same partition in other directories, found at startup
 
 	busy       chan struct{}  // guarded by slotTable.mu; not nil while the slot is acquired
 	log        *commitlog.Log // guarded by slotTable.mu
@@ -42,12 +42,12 @@ type slot struct {
 	unsyncedSegmentBytes atomic.Int64 // bytes written to the log since the last sync of its segments began
 	totalWritten         atomic.Int64 // bytes written to the log in this run
 	// The offsets in the checkpoint files, or unknownOffset; guarded by checkpointer.mu.
-	checkpointed dirstate.Offsets
+	checkpointed dirstate.CheckpointOffsets
 }
 
 func newSlot(tp files.TopicPartition) *slot {
 	s := &slot{tp: tp}
-	s.hint.Offsets, s.checkpointed = dirstate.NoOffsets(), dirstate.NoOffsets()
+	s.hint.Offsets, s.checkpointed = dirstate.NoCheckpointOffsets(), dirstate.NoCheckpointOffsets()
 	return s
 }
 

@@ -69,7 +69,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(journal.RemoveRetired(dir.fs, dir.path, last.Entries), dir.loadLosses()); err != nil {
+	if err := errors.Join(journal.DeleteObsoleteFiles(dir.fs, dir.path, last.Entries), dir.loadLosses()); err != nil {
 		return nil, err
 	}
 	dir.clean = last.Shutdown.Clean
@@ -81,12 +81,12 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		path := filepath.Join(dir.path, e.Name())
 		tp, kind := files.ParseDirName(e.Name())
 		switch kind {
-		case files.SuffixDelete, files.SuffixFuture:
+		case files.DirSuffixDelete, files.DirSuffixFuture:
 			// The copy of an unfinished move can be deleted, because its original is in another
 			// directory.
 			dir.deletions.add(deletedDir{path: path, due: st.o.Mono()})
-		case files.SuffixStray:
-			if files.IsRetained(e.Name()) {
+		case files.DirSuffixStray:
+			if files.IsRetainedDirName(e.Name()) {
 				dir.retained.found = append(dir.retained.found, path)
 			} else {
 				dir.addStray(path, nil)
@@ -101,7 +101,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	if len(found) >= st.o.SharedSyncThreshold {
 		growing.Go(func() { vfs.GrowDescriptorTable(min(len(found), st.o.MaxOpenFiles)) })
 	}
-	tasks.Each(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].loadRecordedState(last) })
+	tasks.RunParallel(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].loadRecordedState(last) })
 	for i, s := range found {
 		if errs[i] != nil {
 			return nil, errs[i]
@@ -124,7 +124,7 @@ func (dir *directory) loadState() (*dirstate.State, error) {
 // loadRecordedState fills in the topic id of a partition that is on disk, and what the log
 // directory's files record about it.
 func (s *slot) loadRecordedState(last *dirstate.State) (err error) {
-	s.hint, s.checkpointed = last.Hints(s.tp), last.Offsets(s.tp)
+	s.hint, s.checkpointed = last.RecoveryHints(s.tp), last.CheckpointOffsets(s.tp)
 	if known, ok := last.Shutdown.Logs[s.tp]; ok {
 		s.id = known.ID
 		return nil
@@ -241,7 +241,7 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 func (st *startup) addMissingPartitions(dir *directory, last *dirstate.State) {
 	for tp, id := range last.MissingPartitions {
 		if st.table.mu.slots[tp] == nil {
-			st.table.addLocked(&slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), checkpointed: last.Offsets(tp)})
+			st.table.addLocked(&slot{tp: tp, dir: dir, id: id, hint: last.RecoveryHints(tp), checkpointed: last.CheckpointOffsets(tp)})
 		}
 	}
 	for tp, offsets := range last.Checkpoints {
@@ -249,7 +249,7 @@ func (st *startup) addMissingPartitions(dir *directory, last *dirstate.State) {
 		if s == nil || s.dir != dir {
 			dir.checkpoints.stale[tp] = checkpointsWith(offsets)
 		}
-		if s == nil && last.ManifestEntries == nil && !dir.clean && offsets[dirstate.HighWatermark] > 0 {
+		if s == nil && last.ManifestEntries == nil && !dir.clean && offsets[dirstate.CheckpointHighWatermark] > 0 {
 			st.unaccounted[tp] = true
 		}
 	}

@@ -36,7 +36,7 @@ type StrayLog struct {
 	Path                 string
 	Bytes                int64
 	ExpiresIn            time.Duration // time until the log expires
-	HasKeepFile          bool          // the directory holds dirstate.KeepFile, so the log does not expire
+	HasKeepFile          bool          // the directory holds dirstate.KeepStrayLogFile, so the log does not expire
 	ActiveThisRun        bool          // the log was in service, or had its partition's name, earlier in this run
 	HighWatermark        int64         // valid only with ActiveThisRun
 	RebuildIndex         uint64        // the index passed to QuarantineForRebuild, or 0; a pre-rebuild log does not expire
@@ -146,7 +146,7 @@ func (dir *directory) quarantineTime(s StrayLog) time.Time {
 	if s.RebuildIndex > 0 || dir.hasKeepFile(s.Path) {
 		return time.Time{}
 	}
-	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
+	b, err := files.Read(dir.fs, note, files.MaxIdentityFileBytes)
 	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil && ms <= now.UnixMilli() {
 		return time.UnixMilli(ms)
 	}
@@ -168,11 +168,11 @@ func (dir *directory) timeLeft(s StrayLog) time.Duration {
 	return timeutil.TimeUntilExpiry(s.quarantinedAt.Round(0), dir.o.StrayTTL, dir.o.Cutoff)
 }
 
-// hasKeepFile reports whether the stray at path holds dirstate.KeepFile. It checks the disk each time,
+// hasKeepFile reports whether the stray at path holds dirstate.KeepStrayLogFile. It checks the disk each time,
 // because an operator may add the file while the broker runs. If the check fails, the stray is
 // kept.
 func (dir *directory) hasKeepFile(path string) bool {
-	_, err := dir.fs.Stat(filepath.Join(path, dirstate.KeepFile))
+	_, err := dir.fs.Stat(filepath.Join(path, dirstate.KeepStrayLogFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
@@ -214,9 +214,9 @@ func (dir *directory) removeStrayFromList(s StrayLog) {
 	dir.reportUnlink(s.Path, nil)
 }
 
-// Strays lists the stray logs in the directories that are neither offline nor stalled. It reads the
+// StrayLogs lists the stray logs in the directories that are neither offline nor stalled. It reads the
 // disk, and drops the entries of stray logs that were deleted externally.
-func (d *Dirs) Strays() (all []StrayLog) {
+func (d *Dirs) StrayLogs() (all []StrayLog) {
 	for _, dir := range d.dirs {
 		if dir.offline() != nil || dir.watch.stalled.Load() != nil {
 			continue
@@ -233,8 +233,8 @@ func (d *Dirs) Strays() (all []StrayLog) {
 	return all
 }
 
-// HasStrayOf reports whether some stray belongs to a topic. It does not read the disk.
-func (d *Dirs) HasStrayOf(topic uuid.UUID) bool {
+// HasStrayLogOfTopic reports whether some stray belongs to a topic. It does not read the disk.
+func (d *Dirs) HasStrayLogOfTopic(topic uuid.UUID) bool {
 	return d.hasStray(func(s StrayLog) bool { return s.TopicID == topic })
 }
 
@@ -242,15 +242,15 @@ func (d *Dirs) hasStray(match func(StrayLog) bool) bool {
 	return slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.strays.has(match) })
 }
 
-// StrayEnd returns a stray's end offset and last leader epoch; see commitlog.ReadEndOffline.
-func (d *Dirs) StrayEnd(s StrayLog) (commitlog.EpochEnd, error) {
-	return commitlog.ReadEndOffline(d.o.FS, s.Path)
+// StrayLogEnd returns a stray's end offset and last leader epoch; see commitlog.ReadEndOffsetOffline.
+func (d *Dirs) StrayLogEnd(s StrayLog) (commitlog.EpochEnd, error) {
+	return commitlog.ReadEndOffsetOffline(d.o.FS, s.Path)
 }
 
-// StrayCommittedEnd is like StrayEnd, but considers only the records below the stray log's high
-// watermark. last is the result of StrayEnd. It returns false if there are no such records, or if
+// StrayLogCommittedEnd is like StrayLogEnd, but considers only the records below the stray log's high
+// watermark. last is the result of StrayLogEnd. It returns false if there are no such records, or if
 // their leader epoch is unknown.
-func (d *Dirs) StrayCommittedEnd(s StrayLog, last commitlog.EpochEnd) (commitlog.EpochEnd, bool) {
+func (d *Dirs) StrayLogCommittedEnd(s StrayLog, last commitlog.EpochEnd) (commitlog.EpochEnd, bool) {
 	if s.HighWatermark >= last.End {
 		return last, true
 	}
@@ -265,15 +265,15 @@ func (d *Dirs) StrayCommittedEnd(s StrayLog, last commitlog.EpochEnd) (commitlog
 	return commitlog.EpochEnd{Epoch: starts[i-1].Epoch, End: s.HighWatermark}, true
 }
 
-// DeleteStray unlinks a stray log that Strays has listed, and logs the reason. It fails if
-// dirstate.KeepFile has been added to the stray log since it was listed.
-func (d *Dirs) DeleteStray(s StrayLog, reason string) error {
+// DeleteStrayLog unlinks a stray log that StrayLogs has listed, and logs the reason. It fails if
+// dirstate.KeepStrayLogFile has been added to the stray log since it was listed.
+func (d *Dirs) DeleteStrayLog(s StrayLog, reason string) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil {
 		return err
 	}
 	if !s.HasKeepFile && dir.hasKeepFile(s.Path) {
-		return fmt.Errorf("stray log %s is protected from deletion by its %s file", s.Path, dirstate.KeepFile)
+		return fmt.Errorf("stray log %s is protected from deletion by its %s file", s.Path, dirstate.KeepStrayLogFile)
 	}
 	return dir.deleteStray(s, reason)
 }

@@ -16,7 +16,7 @@ import (
 
 // QuarantineTail durably copies a log's records from the given offset to the end into a stray log,
 // and returns the stray log's path. The stray log expires unless the caller then calls
-// ProtectStrays. The log must not change during the call.
+// ProtectStrayLogs. The log must not change during the call.
 //
 // The copy is written under the name of an unfinished move, so that the next startup deletes it if
 // it is incomplete.
@@ -29,7 +29,7 @@ func (d *Dirs) QuarantineTail(ctx context.Context, l *commitlog.Log, from int64)
 		return "", stall
 	}
 	dir, id := s.dir, s.stableID(l, incomplete.Range{From: from})
-	path := filepath.Join(dir.path, files.SuffixedDirName(s.tp, id, files.SuffixStray))
+	path := filepath.Join(dir.path, files.SuffixedDirName(s.tp, id, files.DirSuffixStray))
 	if _, err := dir.fs.Stat(path); err == nil {
 		return path, dir.fs.SyncDir(dir.path)
 	}
@@ -37,7 +37,7 @@ func (d *Dirs) QuarantineTail(ctx context.Context, l *commitlog.Log, from int64)
 	if err != nil {
 		return "", err
 	}
-	tmp := filepath.Join(dir.path, files.SuffixedDirName(s.tp, unique, files.SuffixFuture))
+	tmp := filepath.Join(dir.path, files.SuffixedDirName(s.tp, unique, files.DirSuffixFuture))
 	if err = s.writeTail(ctx, l, from, tmp); err == nil {
 		err = dir.fs.Rename(tmp, path)
 	}
@@ -53,7 +53,7 @@ func (s *slot) writeTail(ctx context.Context, l *commitlog.Log, from int64, to s
 	if err != nil {
 		return err
 	}
-	if room := s.dir.watch.space.ProducerBudget(); room < x.Bytes {
+	if room := s.dir.watch.space.BytesLeftForProducers(); room < x.Bytes {
 		return &files.FullError{Dir: s.dir.path, Err: fmt.Errorf(
 			"%s of disk space must be freed to copy the records", humanize.Size(x.Bytes-room))}
 	}
@@ -66,13 +66,13 @@ func (s *slot) writeTail(ctx context.Context, l *commitlog.Log, from int64, to s
 	return x.WriteToDir(ctx, s.dir.fs, to)
 }
 
-// ProtectStrays keeps all stray logs of a partition until an operator deletes them. Once the
+// ProtectStrayLogs keeps all stray logs of a partition until an operator deletes them. Once the
 // partition has lost records, any of its stray logs may be the last copy.
-func (d *Dirs) ProtectStrays(topic uuid.UUID, partition int32) (err error) {
+func (d *Dirs) ProtectStrayLogs(topic uuid.UUID, partition int32) (err error) {
 	for _, dir := range d.dirs {
 		for _, s := range dir.strays.of(topic, partition) {
 			if _, gone := dir.fs.Stat(s.Path); gone == nil {
-				err = errors.Join(err, files.WriteUnsynced(dir.fs, filepath.Join(s.Path, dirstate.KeepFile), nil),
+				err = errors.Join(err, files.WriteUnsynced(dir.fs, filepath.Join(s.Path, dirstate.KeepStrayLogFile), nil),
 					dir.fs.SyncDir(s.Path))
 			}
 		}

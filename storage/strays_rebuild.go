@@ -26,10 +26,10 @@ const preRebuildFile = "karst.replaced"
 // metadata log.
 func (d *Dirs) QuarantineForRebuild(tp files.TopicPartition, index uint64) error {
 	again := d.hasStray(func(s StrayLog) bool { return s.RebuildIndex > 0 && s.TopicPartition == tp })
-	if log, open := d.Get(tp); again && open && log.Mark().Causes&incomplete.Rebuilding != 0 {
-		return d.Delete(tp)
+	if log, open := d.Get(tp); again && open && log.IncompleteMark().Causes&incomplete.CauseRebuilding != 0 {
+		return d.DeleteLog(tp)
 	}
-	return d.removeAt(tp, files.SuffixStray, max(1, index))
+	return d.removeAt(tp, files.DirSuffixStray, max(1, index))
 }
 
 // HasPreRebuildLogs reports whether any stray log is a pre-rebuild log. It does not read the disk.
@@ -37,8 +37,8 @@ func (d *Dirs) HasPreRebuildLogs() bool {
 	return d.hasStray(func(s StrayLog) bool { return s.RebuildIndex > 0 })
 }
 
-// EndRebuild turns a pre-rebuild log into an ordinary stray log, whose StrayTTL begins now.
-func (d *Dirs) EndRebuild(s StrayLog) error {
+// ReleasePreRebuildLog turns a pre-rebuild log into an ordinary stray log, whose StrayTTL begins now.
+func (d *Dirs) ReleasePreRebuildLog(s StrayLog) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil || s.RebuildIndex == 0 {
 		return err
@@ -66,7 +66,7 @@ func (dir *directory) writePreRebuildFile(s StrayLog) {
 
 // readPreRebuildFile fills in a stray log's fields from its preRebuildFile, if it has one.
 func (dir *directory) readPreRebuildFile(s *StrayLog) {
-	note, err := files.Read(dir.fs, filepath.Join(s.Path, preRebuildFile), files.MaxMetaBytes)
+	note, err := files.Read(dir.fs, filepath.Join(s.Path, preRebuildFile), files.MaxIdentityFileBytes)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.RebuildIndex = math.MaxUint64 // no metadata image reaches this index, so the log is kept
 	}

@@ -19,17 +19,17 @@ func TestStrayIsListedAndProtectedByAKeepFile(t *testing.T) {
 		r.fill(l, 10)
 		size := l.Size()
 		stop := r.run(d)
-		r.must(d.Quarantine(orders))
-		s := d.Strays()[0]
+		r.must(d.QuarantineLogs(orders))
+		s := d.StrayLogs()[0]
 		if s.TopicPartition != orders || s.TopicID.IsZero() || s.Bytes < size || !s.ActiveThisRun ||
 			d.DescribeSpace()[0].StrayBytes != s.Bytes {
 			t.Errorf("the stray is %+v, of a log with %d bytes", s, size)
 		}
-		if last, err := d.StrayEnd(s); last.End != 10 || err != nil {
+		if last, err := d.StrayLogEnd(s); last.End != 10 || err != nil {
 			t.Errorf("it ends at %+v, %v", last, err)
 		}
-		r.must(vfs.WriteAtomic(r.disk, filepath.Join(s.Path, dirstate.KeepFile), nil))
-		if d.DeleteStray(s, "test") == nil {
+		r.must(vfs.WriteAtomic(r.disk, filepath.Join(s.Path, dirstate.KeepStrayLogFile), nil))
+		if d.DeleteStrayLog(s, "test") == nil {
 			t.Error("it was deleted although it is kept")
 		}
 		after(2 * time.Minute)
@@ -37,12 +37,12 @@ func TestStrayIsListedAndProtectedByAKeepFile(t *testing.T) {
 		r.close(d)
 
 		d = r.start()
-		s = d.Strays()[0]
+		s = d.StrayLogs()[0]
 		if !s.HasKeepFile || s.ActiveThisRun {
 			t.Errorf("after its time and a restart it is %+v", s)
 		}
-		r.must(d.DeleteStray(s, "test"))
-		if names := r.names("/d"); len(names)+len(d.Strays()) > 0 {
+		r.must(d.DeleteStrayLog(s, "test"))
+		if names := r.names("/d"); len(names)+len(d.StrayLogs()) > 0 {
 			t.Errorf("left: %v", names)
 		}
 		r.close(d)
@@ -56,7 +56,7 @@ func TestStrayDoesNotAgeWhileTheClusterIsDown(t *testing.T) {
 		r.o.StrayTTL = time.Hour
 		d := r.start()
 		r.fill(r.log(d, orders, 1), 10)
-		r.must(d.Quarantine(orders))
+		r.must(d.QuarantineLogs(orders))
 		after(40 * time.Minute)
 		r.close(d)
 		after(off)
@@ -65,7 +65,7 @@ func TestStrayDoesNotAgeWhileTheClusterIsDown(t *testing.T) {
 		stop := r.run(d)
 		for _, want := range []int{1, 0} {
 			after(15 * time.Minute)
-			if got := d.Strays(); len(got) != want {
+			if got := d.StrayLogs(); len(got) != want {
 				t.Errorf("the strays are %+v, want %d", got, want)
 			}
 		}

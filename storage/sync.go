@@ -107,7 +107,7 @@ func (sc *syncScheduler) flush(slots []*slot, many bool) {
 // replica continue.
 func (d *Dirs) ShouldThrottleCatchUp(l *commitlog.Log) bool {
 	s := d.table.slotOf(l)
-	if s == nil || s.unsyncedBytes() < catchUpBytes || !s.dir.queue.SyncsBehind() {
+	if s == nil || s.unsyncedBytes() < catchUpBytes || !s.dir.queue.SyncsSaturateDisk() {
 		return false
 	}
 	s.dir.syncs.queueSegments(s, false)

@@ -20,7 +20,7 @@ func TestSyncIsOverdueOnlyAfterTheTopicsFlushInterval(t *testing.T) {
 			d := r.start() // without background work, so nothing syncs
 			l, settings := r.log(d, orders, 1), small()
 			settings.FlushInterval = c.topic
-			d.SetConfig(orders, settings)
+			d.SetLogConfig(orders, settings)
 			r.fill(l, 1)
 			after(time.Minute)
 			if got := d.SyncsOverdue()[d.dirs[0].path]; got != c.want {

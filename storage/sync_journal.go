@@ -78,7 +78,7 @@ func (js *journalScheduler) offer(awaited bool, slots ...*slot) bool {
 // shortOfSpace reports whether the journal should release its disk space so that records can use
 // it.
 func (js *journalScheduler) shortOfSpace() bool {
-	return js.dir.watch.space.Full() || js.dir.watch.space.ProducerBudget() < js.size()
+	return js.dir.watch.space.Full() || js.dir.watch.space.BytesLeftForProducers() < js.size()
 }
 
 // runCommits commits the waiting logs until ctx ends.
@@ -97,7 +97,7 @@ func (js *journalScheduler) runCommits(ctx context.Context) {
 // journalCommit has the buffers of commitWaiting.
 type journalCommit struct {
 	slots    []*slot
-	requests []journal.Request // one for each slot
+	requests []journal.SyncRequest // one for each slot
 }
 
 // commitWaiting makes the waiting logs durable through the journal, or queues syncs of their
@@ -134,7 +134,7 @@ func (js *journalScheduler) takeWaiting(c *journalCommit) (awaited bool) {
 		s.syncing.inJournalQueue = false
 		if l := js.table.logOf(s); l != nil {
 			s.recordSyncStart()
-			c.slots, c.requests = append(c.slots, s), append(c.requests, journal.Request{Log: l})
+			c.slots, c.requests = append(c.slots, s), append(c.requests, journal.SyncRequest{Log: l})
 		}
 	}
 	clear(js.mu.waiting)
@@ -146,9 +146,9 @@ func (js *journalScheduler) takeWaiting(c *journalCommit) (awaited bool) {
 // ballast file and tries again.
 func (js *journalScheduler) release(tp files.TopicPartition) error {
 	name := tp.String()
-	err := js.Release(name)
+	err := js.InvalidateLog(name)
 	if files.IsDiskFull(err) && js.dir.dropBallast() {
-		err = js.Release(name)
+		err = js.InvalidateLog(name)
 	}
 	return err
 }

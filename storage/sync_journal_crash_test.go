@@ -86,10 +86,10 @@ func (v *journalScenario) all() []*trackedLog {
 }
 
 func (v *journalScenario) open(d *Dirs, all ...*trackedLog) (err error) {
-	var requests []OpenRequest
+	var requests []OpenLogRequest
 	of := map[files.TopicPartition]*trackedLog{}
 	for _, x := range all {
-		requests = append(requests, OpenRequest{TopicPartition: x.tp, TopicID: v.r.id(1), Config: x.config})
+		requests = append(requests, OpenLogRequest{TopicPartition: x.tp, TopicID: v.r.id(1), Config: x.config})
 		of[x.tp] = x
 	}
 	return cmp.Or(d.OpenAll(v.r.t.Context(), requests, func(tp files.TopicPartition, l *commitlog.Log, e error) {
@@ -116,7 +116,7 @@ func (v *journalScenario) write(n int, all ...*trackedLog) error {
 
 // commit writes, and syncs as the background work would.
 func (v *journalScenario) commit(n int, all ...*trackedLog) error {
-	if err := cmp.Or(v.d.dirs[0].journal.Prepare(), v.write(n, all...)); err != nil {
+	if err := cmp.Or(v.d.dirs[0].journal.PrepareNextFile(), v.write(n, all...)); err != nil {
 		return err
 	}
 	var logs []*commitlog.Log
@@ -149,7 +149,7 @@ func syncNow(d *Dirs, logs ...*commitlog.Log) {
 }
 
 // finish completes a retirement of the first directory's journal.
-func finish(d *Dirs, r *journal.Retirement) error {
+func finish(d *Dirs, r *journal.FileRemoval) error {
 	if r == nil {
 		return errors.New("the journal has no file to retire")
 	}
@@ -163,10 +163,10 @@ func finish(d *Dirs, r *journal.Retirement) error {
 
 // commitOnly is commit without the syncs of segments that would follow a roll.
 func (v *journalScenario) commitOnly(n int, x *trackedLog) error {
-	if err := cmp.Or(v.d.dirs[0].journal.Prepare(), v.write(n, x)); err != nil {
+	if err := cmp.Or(v.d.dirs[0].journal.PrepareNextFile(), v.write(n, x)); err != nil {
 		return err
 	}
-	err := v.d.dirs[0].journal.Sync([]journal.Request{{Log: x.log}})
+	err := v.d.dirs[0].journal.Sync([]journal.SyncRequest{{Log: x.log}})
 	x.synced = int(x.log.SyncedEnd())
 	return err
 }
@@ -181,9 +181,9 @@ func (v *journalScenario) run() error {
 	cut, emptied, again := v.topics["cut"], v.topics["emptied"], v.topics["again"]
 	moved, table, short, rolled := v.topics["moved"], v.topics["table"], v.topics["short"], v.topics["rolled"]
 	ctx, js := v.r.t.Context(), &v.d.dirs[0].journal
-	var retirement *journal.Retirement
+	var retirement *journal.FileRemoval
 	for _, step := range []func() error{
-		v.d.dirs[1].journal.Prepare,
+		v.d.dirs[1].journal.PrepareNextFile,
 		func() error { return v.commit(1, v.all()...) },
 		func() error { return v.commit(2, v.all()...) },
 		func() error { return cut.shorten(1, func() error { return cut.log.TruncateTo(0, 1) }) },
@@ -191,7 +191,7 @@ func (v *journalScenario) run() error {
 		func() error { return emptied.shorten(0, func() error { return emptied.log.TruncateFully(0, 0) }) },
 		func() error {
 			emptied.undone = nil
-			return again.shorten(0, func() error { return v.d.Delete(again.tp) })
+			return again.shorten(0, func() error { return v.d.DeleteLog(again.tp) })
 		},
 		func() error { return v.open(v.d, again) },
 		func() error { return v.commit(1, again) },
@@ -204,24 +204,26 @@ func (v *journalScenario) run() error {
 		func() error { return v.commit(4, table, short) }, // they roll
 		func() error { return v.commit(1, table, short) },
 		func() error {
-			_, err := table.log.Compactor().Run(ctx, commitlog.CompactOptions{Now: fixture.T0, MaxBytes: 1 << 12})
+			_, err := table.log.Compactor().Run(ctx, commitlog.CompactOptions{Now: fixture.BaseTime, MaxBytes: 1 << 12})
 			if err == nil {
 				table.kept, err = logtest.Consume(table.log, 0)
 			}
 			return err
 		},
-		func() error { return errors.Join(short.log.AdvanceStart(6), short.log.ApplyRetention(time.Now())) },
-		func() error { return finish(v.d, js.Retire(journal.RetireSealed)) }, // a later file overwrites one of these
-		js.Prepare,
+		func() error {
+			return errors.Join(short.log.AdvanceStartOffset(6), short.log.ApplyRetention(time.Now()))
+		},
+		func() error { return finish(v.d, js.BeginFileRemoval(journal.ScopeSealedFiles)) }, // a later file overwrites one of these
+		js.PrepareNextFile,
 		func() error { // the next commit goes to another file
-			retirement = js.Retire(journal.RetireUsed)
+			retirement = js.BeginFileRemoval(journal.ScopeUsedFiles)
 			return v.commit(1, v.all()...)
 		},
 		func() error { return cut.shorten(2, func() error { return cut.log.TruncateTo(0, 2) }) },
 		func() error { cut.undone = nil; return finish(v.d, retirement) },
 		func() error { return v.commit(1, v.all()...) },
 		func() error { // the release needs a new file
-			js.Retire(journal.RetireAll)
+			js.BeginFileRemoval(journal.ScopeAllFiles)
 			return cut.shorten(1, func() error { return cut.log.TruncateTo(0, 1) })
 		},
 		func() error { cut.undone = nil; return v.commit(1, v.slow...) },
@@ -278,7 +280,7 @@ func (v *journalScenario) failAt(n int, fail func() error) (reached func() bool)
 	v.r.f.SetHook(func(op vfs.Op) *vfs.Fault {
 		path := op.Path + "/"
 		alike := strings.Contains(path, "/slow-") && !strings.Contains(path, first) && !strings.Contains(path, last)
-		if alike || !slices.Contains(vfs.MutatingKinds(), op.Kind) || left.Add(-1) != 0 {
+		if alike || !slices.Contains(vfs.MutatingOpKinds(), op.Kind) || left.Add(-1) != 0 {
 			return nil
 		}
 		return &vfs.Fault{Err: fail()}
@@ -308,7 +310,7 @@ func TestJournalSurvivesACrashAtEveryOperation(t *testing.T) {
 				end(v.r)
 				v.r.f = vfs.NewFaulty(v.r.disk)
 				v.r.o.FS = v.r.f
-				v.r.f.CrashAt(1+n%24, vfs.MutatingKinds()...)
+				v.r.f.CrashAt(1+n%24, vfs.MutatingOpKinds()...)
 				_, _ = OpenDirs(v.r.o) // mostly interrupted in the replay
 				for range 2 {
 					end(v.r)
@@ -349,5 +351,5 @@ func TestJournalSurvivesAFailureOfEveryOperation(t *testing.T) {
 
 func (r *testHost) loseUnsynced() {
 	r.f.Crash()
-	r.disk.LoseUnsynced()
+	r.disk.LoseUnsyncedData()
 }

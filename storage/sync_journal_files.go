@@ -42,7 +42,7 @@ func (js *journalScheduler) runPreparer(ctx context.Context) {
 		case <-js.wakePreparer:
 		}
 		for wanted := js.wanted.Swap(false); js.needsFile(wanted) && ctx.Err() == nil; wanted = false {
-			err := js.Prepare()
+			err := js.PrepareNextFile()
 			timeutil.Wake(js.wakeRetirer)
 			js.dir.reportCheckpoint(journalFileWork, files.IgnoreDiskFull(err))
 			if err != nil {
@@ -59,7 +59,7 @@ func (js *journalScheduler) needsFile(wanted bool) bool {
 	f := js.FileStats()
 	length := f.TotalSize + js.NextFileSize()
 	return (f.HasCurrent || wanted) && !f.HasNext && length <= journalMaxBytes &&
-		2*length <= js.dir.watch.space.ProducerBudget() && !js.shortOfSpace()
+		2*length <= js.dir.watch.space.BytesLeftForProducers() && !js.shortOfSpace()
 }
 
 // runRetirer retires the journal's files until ctx ends. Without a journal it sleeps.
@@ -73,7 +73,7 @@ func (js *journalScheduler) runRetirer(ctx context.Context) {
 		case <-js.wakeRetirer:
 		case <-poll:
 		case done := <-js.erasures:
-			js.retire(ctx, journal.RetireAll, 0)
+			js.retire(ctx, journal.ScopeAllFiles, 0)
 			close(done)
 		}
 		now := js.o.Mono()
@@ -110,28 +110,28 @@ func (js *journalScheduler) erase(ctx context.Context) error {
 
 // retirementDue returns the files that should be retired now. age is the time since the last
 // retirement.
-func (js *journalScheduler) retirementDue(age time.Duration) (scope journal.RetireScope, due bool) {
+func (js *journalScheduler) retirementDue(age time.Duration) (scope journal.RemovalScope, due bool) {
 	switch {
 	case js.shortOfSpace(), age >= journalPeriod && js.Bytes() == 0:
-		return journal.RetireAll, true
+		return journal.ScopeAllFiles, true
 	case age >= journalPeriod:
-		return journal.RetireUsed, true
+		return journal.ScopeUsedFiles, true
 	}
-	return journal.RetireSealed, js.FileStats().SealedBytes >= journalRetireBytes
+	return journal.ScopeSealedFiles, js.FileStats().SealedBytes >= journalRetireBytes
 }
 
 // retire syncs the logs that have records in the files of scope, and then retires those files. It
 // spreads this work over about half the time that the files took to fill. It retries after errors
 // until ctx ends or the directory goes offline.
-func (js *journalScheduler) retire(ctx context.Context, scope journal.RetireScope, filledIn time.Duration) {
-	r, next := js.Retire(scope), js.o.Mono()
+func (js *journalScheduler) retire(ctx context.Context, scope journal.RemovalScope, filledIn time.Duration) {
+	r, next := js.BeginFileRemoval(scope), js.o.Mono()
 	if r == nil {
 		return
 	}
 	perRound := r.NumLogs()/retirementRounds + 1
 	for synced := 0; ctx.Err() == nil && js.dir.offline() == nil; {
 		n := min(perRound, r.NumLogs()-synced)
-		err := tasks.UntilError(js.o.SyncWorkers, n, func(i int) error { return r.SyncLog(synced+i, js.syncSegments) })
+		err := tasks.RunParallelUntilError(js.o.SyncWorkers, n, func(i int) error { return r.SyncLog(synced+i, js.syncSegments) })
 		if err == nil && synced+n == r.NumLogs() {
 			if err = r.Finish(); err == nil {
 				js.dir.reportCheckpoint(journalWork, nil)

@@ -34,7 +34,7 @@ func (r *testHost) runWithJournal(segmentBytes int32) (d *Dirs, l *commitlog.Log
 }
 
 func (r *testHost) appendAndRequest(d *Dirs, l *commitlog.Log, bytes int) {
-	mustAppend(r.t, l, fixture.Spec{Size: bytes})
+	mustAppend(r.t, l, fixture.BatchSpec{Size: bytes})
 	d.RequestSync(l)
 	synctest.Wait()
 }
@@ -43,7 +43,7 @@ func (r *testHost) appendAndRequest(d *Dirs, l *commitlog.Log, bytes int) {
 func (r *testHost) delayFirstCommit(fault *vfs.Fault) (commits *atomic.Int32) {
 	commits = new(atomic.Int32)
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Write && isCommit(op) && commits.Add(1) == 1 {
+		if op.Kind == vfs.OpWrite && isCommit(op) && commits.Add(1) == 1 {
 			time.Sleep(time.Millisecond)
 			return fault
 		}
@@ -88,7 +88,7 @@ func TestCommitsOverlapAndFinishInOrder(t *testing.T) {
 func (r *testHost) reopenIntact() *commitlog.Log {
 	r.t.Helper()
 	d := r.start()
-	if suspected := d.RunHistory().SuspectedLosses; len(suspected) > 0 {
+	if suspected := d.BrokerRunHistory().SuspectedLosses; len(suspected) > 0 {
 		r.t.Errorf("doubts %v", suspected)
 	}
 	return r.log(d, orders, 1)
@@ -102,7 +102,7 @@ func TestCommitToTheNextFileWaitsForEarlierOnes(t *testing.T) {
 		d, l, stop := r.runWithJournal(1 << 30)
 		r.delayFirstCommit(nil)
 		r.appendAndRequest(d, l, 100)
-		d.dirs[0].journal.Retire(journal.RetireUsed)
+		d.dirs[0].journal.BeginFileRemoval(journal.ScopeUsedFiles)
 		r.appendAndRequest(d, l, 100)
 		r.loseUnsynced()
 		stop()
@@ -115,11 +115,11 @@ func TestRequestsWaitOnlyForTheJournal(t *testing.T) {
 	for name, work := range map[string]func(*testHost, *Dirs, *commitlog.Log){
 		"background sync": func(_ *testHost, _ *Dirs, l *commitlog.Log) { _ = l.Sync() },
 		"roll": func(r *testHost, d *Dirs, l *commitlog.Log) {
-			mustAppend(r.t, l, fixture.Spec{Size: 8000})
+			mustAppend(r.t, l, fixture.BatchSpec{Size: 8000})
 			d.RequestSync(l)
 		},
 		"retirement": func(_ *testHost, d *Dirs, _ *commitlog.Log) {
-			_ = finish(d, d.dirs[0].journal.Retire(journal.RetireUsed))
+			_ = finish(d, d.dirs[0].journal.BeginFileRemoval(journal.ScopeUsedFiles))
 		},
 		"topic creation": func(r *testHost, d *Dirs, _ *commitlog.Log) { _, _ = d.Open(clicks, r.id(2), small()) },
 	} {
@@ -132,7 +132,7 @@ func TestRequestsWaitOnlyForTheJournal(t *testing.T) {
 			defer close(hung)
 			var hangs atomic.Bool
 			r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-				if op.Kind == vfs.SyncDir || op.Kind == vfs.Sync && !isCommit(op) {
+				if op.Kind == vfs.OpSyncDir || op.Kind == vfs.OpSync && !isCommit(op) {
 					hangs.Store(true)
 					<-hung
 				}
@@ -157,7 +157,7 @@ func TestBusyJournalReusesItsFiles(t *testing.T) {
 		d, l, stop := r.runWithJournal(1 << 30)
 		var reused atomic.Bool
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Rename && strings.HasSuffix(op.Path, ".retired") && strings.HasSuffix(op.To, ".retired") {
+			if op.Kind == vfs.OpRename && strings.HasSuffix(op.Path, ".retired") && strings.HasSuffix(op.To, ".retired") {
 				reused.Store(true)
 			}
 			return nil
@@ -201,7 +201,7 @@ func loseConcurrentSyncs(t *testing.T, seed uint64) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	draw := func(n int) int { mu.Lock(); defer mu.Unlock(); return random.IntN(n) }
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if isCommit(op) && (op.Kind == vfs.Write || op.Kind == vfs.Sync) {
+		if isCommit(op) && (op.Kind == vfs.OpWrite || op.Kind == vfs.OpSync) {
 			time.Sleep(time.Duration(draw(3000)) * time.Microsecond)
 		}
 		return nil
@@ -211,7 +211,7 @@ func loseConcurrentSyncs(t *testing.T, seed uint64) {
 	for i, l := range logs {
 		writers.Go(func() {
 			for {
-				b := fixture.Spec{Size: 100 + draw(900)}.Build()
+				b := fixture.BatchSpec{Size: 100 + draw(900)}.Build()
 				if _, err := l.Append(b, nowIn(0)); err != nil {
 					return
 				}
@@ -240,10 +240,10 @@ func TestJournalAcrossTwoRolls(t *testing.T) {
 		r := newTestHost(t, seed)
 		d := r.start()
 		l, js := r.log(d, orders, 1), &d.dirs[0].journal
-		r.must(js.Prepare())
+		r.must(js.PrepareNextFile())
 		for range 3 { // each record needs a segment of its own
-			mustAppend(t, l, fixture.Spec{Size: 3000})
-			r.must(js.Sync([]journal.Request{{Log: l}}))
+			mustAppend(t, l, fixture.BatchSpec{Size: 3000})
+			r.must(js.Sync([]journal.SyncRequest{{Log: l}}))
 		}
 		if l.SyncedEnd() != 2 || l.RecoveryPoint() != 0 {
 			t.Fatalf("synced up to %d, recovery point %d", l.SyncedEnd(), l.RecoveryPoint())

@@ -47,7 +47,7 @@ func (r *testHost) journaled(n int32, records int) (*Dirs, []*commitlog.Log) {
 	r.t.Helper()
 	d := r.start()
 	logs := r.many(d, n)
-	r.must(d.dirs[0].journal.Prepare())
+	r.must(d.dirs[0].journal.PrepareNextFile())
 	for range records {
 		for _, l := range logs {
 			r.fill(l, 1)
@@ -71,13 +71,13 @@ func TestSlowLogsShareTheJournal(t *testing.T) {
 		r.o.MaxOpenFiles = 10_000
 		d := r.start()
 		logs := r.many(d, n)
-		r.must(d.dirs[0].journal.Prepare(), d.dirs[0].journal.Prepare())
+		r.must(d.dirs[0].journal.PrepareNextFile(), d.dirs[0].journal.PrepareNextFile())
 		d.dirs[0].journal.wakeRetirer <- struct{}{}
 		stop := r.run(d)
 		defer stop()
-		r.f.Record(vfs.Sync, vfs.SyncDisk)
+		r.f.RecordOps(vfs.OpSync, vfs.OpSyncDisk)
 		syncs := func(of string) (count int) {
-			for _, op := range r.f.Ops() {
+			for _, op := range r.f.RecordedOps() {
 				if strings.Contains(op.String(), of) {
 					count++
 				}
@@ -154,9 +154,9 @@ func TestRequestsForManyLogsWaitForOneSync(t *testing.T) {
 	for _, l := range logs {
 		r.fill(l, 1)
 	}
-	before := r.f.Count(vfs.Sync, vfs.SyncDir, vfs.SyncDisk)
+	before := r.f.OpCount(vfs.OpSync, vfs.OpSyncDir, vfs.OpSyncDisk)
 	syncNow(d, logs...)
-	if got := r.f.Count(vfs.Sync, vfs.SyncDir, vfs.SyncDisk) - before; got != 1 {
+	if got := r.f.OpCount(vfs.OpSync, vfs.OpSyncDir, vfs.OpSyncDisk) - before; got != 1 {
 		t.Errorf("%d syncs", got)
 	}
 	for _, l := range logs {
@@ -172,7 +172,7 @@ func TestJournalLocksOutOtherProgramsUntilItIsReplayed(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.journaled(3, 2)
 	r.loseUnsynced()
-	if _, err := files.Read(r.disk, join("/d", dirstate.ShutdownFile), 1<<20); !errors.Is(err, syscall.EISDIR) {
+	if _, err := files.Read(r.disk, join("/d", dirstate.CleanShutdownFile), 1<<20); !errors.Is(err, syscall.EISDIR) {
 		t.Errorf("the marker reads with %v", err)
 	}
 	if _, err := inspect.Repair(r.disk, "/d/many-0", false); err == nil {
@@ -183,7 +183,7 @@ func TestJournalLocksOutOtherProgramsUntilItIsReplayed(t *testing.T) {
 		t.Errorf("%v is left after the start", r.journalFiles())
 	}
 	logs := r.many(d, 3)
-	r.must(d.dirs[0].journal.Prepare())
+	r.must(d.dirs[0].journal.PrepareNextFile())
 	r.fill(logs[0], 1)
 	syncNow(d, logs...)
 	r.close(d)
@@ -212,8 +212,8 @@ func TestCorruptJournalIsReportedAndRepaired(t *testing.T) {
 			r.must(inspect.ReplayJournal(disk, "/d"))
 		}
 		d := r.startOn(disk)
-		if !r.exists(path+files.SuffixCorrupt) || !slices.Contains(d.RunHistory().SuspectedLosses, corruptJournalReason) {
-			t.Errorf("%+v: kept %v, doubts %v", c, r.journalFiles(), d.RunHistory().SuspectedLosses)
+		if !r.exists(path+files.SuffixCorrupt) || !slices.Contains(d.BrokerRunHistory().SuspectedLosses, corruptJournalReason) {
+			t.Errorf("%+v: kept %v, doubts %v", c, r.journalFiles(), d.BrokerRunHistory().SuspectedLosses)
 		}
 		if _, err := r.manyOf(d, 2); !files.IsCorrupt(err) {
 			t.Errorf("%+v: a log with a gap opens with %v", c, err)
@@ -235,7 +235,7 @@ const corruptJournalReason = "the journal of /d was damaged"
 
 func unreadableAt(path string, pos int64) func(vfs.Op) *vfs.Fault {
 	return func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Read && op.Path == path && op.Off <= pos && pos < op.Off+int64(op.Len) {
+		if op.Kind == vfs.OpRead && op.Path == path && op.Off <= pos && pos < op.Off+int64(op.Len) {
 			return &vfs.Fault{Err: syscall.EIO}
 		}
 		return nil
@@ -255,12 +255,12 @@ func TestSalvageRecordsTheSuspectedLossFirst(t *testing.T) {
 				r.must(r.disk.Remove(path), r.disk.SyncDir("/d"))
 			}
 			disk.SetHook(unreadableAt(path, 4*wal.BlockSize))
-			disk.CrashAt(n, vfs.MutatingKinds()...)
+			disk.CrashAt(n, vfs.MutatingOpKinds()...)
 			crashed = inspect.ReplayJournal(disk, "/d") != nil
 			r.loseUnsynced()
 			disk = vfs.NewFaulty(r.disk)
 			disk.SetHook(unreadableAt(path, 4*wal.BlockSize))
-			if suspected := r.startOn(disk).RunHistory().SuspectedLosses; !slices.Contains(suspected, corruptJournalReason) {
+			if suspected := r.startOn(disk).BrokerRunHistory().SuspectedLosses; !slices.Contains(suspected, corruptJournalReason) {
 				t.Fatalf("after a power cut at operation %d the doubts are %v", n, suspected)
 			}
 		}
@@ -280,7 +280,7 @@ func TestCorruptJournalAfterAKillLosesNothing(t *testing.T) {
 			disk = fileByFile{r.disk}
 		}
 		r.o.BootID = func() string { return dirstate.BootID(r.disk) }
-		if suspected := r.startOn(disk).RunHistory().SuspectedLosses; len(suspected) > 0 {
+		if suspected := r.startOn(disk).BrokerRunHistory().SuspectedLosses; len(suspected) > 0 {
 			t.Errorf("doubts %v", suspected)
 		}
 		r.loseUnsynced()
@@ -316,7 +316,7 @@ func TestSingleRestartClearsOldWriteErrors(t *testing.T) {
 		var reported sync.Map
 		disk := vfs.NewFaulty(r.disk)
 		disk.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.SyncDisk || op.Kind == vfs.Sync && strings.HasSuffix(op.Path, files.SuffixLog) {
+			if op.Kind == vfs.OpSyncDisk || op.Kind == vfs.OpSync && strings.HasSuffix(op.Path, files.SuffixLog) {
 				if _, again := reported.LoadOrStore(op.Path, true); !again {
 					return &vfs.Fault{Err: syscall.EIO}
 				}
@@ -324,7 +324,7 @@ func TestSingleRestartClearsOldWriteErrors(t *testing.T) {
 			return nil
 		})
 		d = r.startOn(disk)
-		if len(d.RunHistory().SuspectedLosses) == 0 {
+		if len(d.BrokerRunHistory().SuspectedLosses) == 0 {
 			t.Errorf("%+v: the failed writes are forgotten", c)
 		}
 		logs = r.many(d, 5)
@@ -344,7 +344,7 @@ func TestSalvageOverwritesNoRecords(t *testing.T) {
 	r := newTestHost(t, 1)
 	_, logs := r.journaled(1, 3)
 	r.must(logs[0].TruncateTo(0, 1))
-	mustAppend(t, logs[0], fixture.Spec{Size: 300})
+	mustAppend(t, logs[0], fixture.BatchSpec{Size: 300})
 	r.must(logs[0].Sync())
 	r.loseUnsynced()
 	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
@@ -368,7 +368,7 @@ func TestSegmentThatLostSyncedBytesIsCorrupt(t *testing.T) {
 	} {
 		r := newTestHost(t, 1)
 		d, logs := r.journaled(2, 5)
-		r.must(d.dirs[0].journal.Close(), d.dirs[0].journal.Prepare())
+		r.must(d.dirs[0].journal.Close(), d.dirs[0].journal.PrepareNextFile())
 		r.fill(logs[0], 1)
 		syncNow(d, logs...)
 		r.loseUnsynced()
@@ -393,7 +393,7 @@ func TestDroppedPageIsNotCopiedIntoTheJournal(t *testing.T) {
 	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
 	r.edit(segment, func(p []byte) []byte { clear(p[len(p)/2:]); return p })
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Sync && op.Path == segment {
+		if op.Kind == vfs.OpSync && op.Path == segment {
 			return &vfs.Fault{Err: syscall.EIO}
 		}
 		return nil
@@ -412,7 +412,7 @@ func TestFullDiskRetiresTheJournal(t *testing.T) {
 		d, logs := r.journaled(3, 2)
 		defer r.run(d)()
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Write && strings.Contains(op.Path, "karst.journal") {
+			if op.Kind == vfs.OpWrite && strings.Contains(op.Path, "karst.journal") {
 				return &vfs.Fault{Err: syscall.EDQUOT}
 			}
 			return nil
@@ -444,7 +444,7 @@ func TestJournalDistinguishesNamesByCase(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.disk.IgnoreCase()
 	d, logs := r.journaled(1, 2)
-	r.must(d.Delete(logs[0].TopicPartition()))
+	r.must(d.DeleteLog(logs[0].TopicPartition()))
 	other := files.TopicPartition{Topic: "MANY"}
 	r.log(d, other, 2)
 	r.loseUnsynced()
@@ -456,7 +456,7 @@ func TestJournalHoldsNoMoreLogsThanTheFileCache(t *testing.T) {
 	r := newTestHost(t, 1)
 	r.o.MaxOpenFiles = 20
 	d := r.start()
-	r.must(d.dirs[0].journal.Prepare())
+	r.must(d.dirs[0].journal.PrepareNextFile())
 	logs := r.many(d, 15)
 	for _, l := range logs {
 		r.fill(l, 1)
@@ -492,10 +492,10 @@ func TestReplayIsDurableBeforeTheJournalIsDeleted(t *testing.T) {
 func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
 	r := newTestHost(t, 1)
 	d := r.start()
-	r.must(d.dirs[0].journal.Prepare())
+	r.must(d.dirs[0].journal.PrepareNextFile())
 	l := r.log(d, orders, 1)
 	r.fill(l, 3)
-	r.f.FailNth(1, syscall.ENOSPC, vfs.Write)
+	r.f.FailNth(1, syscall.ENOSPC, vfs.OpWrite)
 	syncNow(d, l)
 	r.must(l.TruncateTo(0, 1))
 	r.kill()
@@ -505,7 +505,7 @@ func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
 // An operator may delete the directory that an earlier release complains about, and then run that
 // release.
 func TestJournalWithoutItsListIsNotDiscarded(t *testing.T) {
-	list := join("/d", dirstate.ShutdownFile)
+	list := join("/d", dirstate.CleanShutdownFile)
 	for name, harm := range map[string]func(r *testHost, file string){
 		"list":  func(r *testHost, _ string) { r.must(r.disk.RemoveAll(list)) },
 		"entry": func(r *testHost, file string) { r.must(r.disk.Remove(join(list, filepath.Base(file)))) },
@@ -522,7 +522,7 @@ func TestJournalWithoutItsListIsNotDiscarded(t *testing.T) {
 		r.loseUnsynced()
 		harm(r, r.journalFiles()[0])
 		d := r.start()
-		if suspected := d.RunHistory().SuspectedLosses; !slices.Contains(suspected, corruptJournalReason) {
+		if suspected := d.BrokerRunHistory().SuspectedLosses; !slices.Contains(suspected, corruptJournalReason) {
 			t.Fatalf("%s: doubts %v", name, suspected)
 		}
 		for _, l := range r.many(d, 2) {

@@ -193,7 +193,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 // can go first.
 func (sc *syncScheduler) announceSync(bytes int64) (done func()) {
 	switch {
-	case bytes <= iopolicy.MinStep:
+	case bytes <= iopolicy.MinStepBytes:
 		return sc.dir.queue.BeginClientIO()
 	case bytes > backlogBytes/2:
 		return sc.dir.queue.BeginAwaitedSync()

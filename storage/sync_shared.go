@@ -28,17 +28,17 @@ func (sc *syncScheduler) syncShared(slots []*slot) {
 		log   *commitlog.Log
 		wrote int64 // an upper bound for the bytes that the sync covers
 	}
-	var shares []*commitlog.SharedSync
+	var shares []*commitlog.FileSystemSync
 	var members []member // one for each log that takes part in the sync
 	var alone []*slot
 	var total int64
 	urgent := false
 	for _, s := range slots {
 		urgent = s.beginSync() || urgent
-		var share *commitlog.SharedSync
+		var share *commitlog.FileSystemSync
 		l := sc.table.logOf(s)
 		if l != nil {
-			share = l.BeginSharedSync(s.path())
+			share = l.BeginFileSystemSync(s.path())
 		}
 		if share == nil {
 			alone = append(alone, s)
@@ -56,7 +56,7 @@ func (sc *syncScheduler) syncShared(slots []*slot) {
 			share.Finish(err)
 		}
 		for i, m := range members { // no log is locked now
-			err := shares[i].Notify()
+			err := shares[i].NotifySynced()
 			sc.reportSync(m.log, err)
 			if err == nil {
 				sc.dir.checkpoints.progress.add(max(m.wrote, minRecoveryRead))
@@ -71,9 +71,9 @@ func (sc *syncScheduler) syncShared(slots []*slot) {
 
 // syncTogether syncs the file system. If the disk is contended and no client waits for the sync, it
 // first writes the records back in small steps through the I/O scheduler.
-func (sc *syncScheduler) syncTogether(shares []*commitlog.SharedSync, urgent bool) error {
+func (sc *syncScheduler) syncTogether(shares []*commitlog.FileSystemSync, urgent bool) error {
 	if !urgent && sc.dir.queue.Contended() {
-		err := tasks.UntilError(sc.o.SyncWorkers, len(shares), func(i int) error { return shares[i].WriteBack() })
+		err := tasks.RunParallelUntilError(sc.o.SyncWorkers, len(shares), func(i int) error { return shares[i].WriteBack() })
 		if err != nil {
 			return err
 		}

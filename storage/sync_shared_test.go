@@ -15,9 +15,9 @@ import (
 
 // manyOf opens n logs in one call.
 func (r *testHost) manyOf(d *Dirs, n int32) ([]*commitlog.Log, error) {
-	var rs []OpenRequest
+	var rs []OpenLogRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{Topic: "many", Partition: i, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenLogRequest{Topic: "many", Partition: i, TopicID: r.id(1), Config: small()})
 	}
 	logs, err := make([]*commitlog.Log, n), error(nil)
 	oerr := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, e error) {
@@ -37,8 +37,8 @@ func (r *testHost) many(d *Dirs, n int32) []*commitlog.Log {
 
 // syncsOf counts the syncs of individual logs.
 func syncsOf(f *vfs.Faulty) (n int) {
-	for _, op := range f.Ops() {
-		if (op.Kind == vfs.Sync || op.Kind == vfs.SyncDir) && strings.Contains(op.Path, "/many-") {
+	for _, op := range f.RecordedOps() {
+		if (op.Kind == vfs.OpSync || op.Kind == vfs.OpSyncDir) && strings.Contains(op.Path, "/many-") {
 			n++
 		}
 	}
@@ -57,13 +57,13 @@ func TestBulkRecoverySyncsTheFileSystem(t *testing.T) {
 		}
 		r.kill()
 		d = r.start()
-		r.f.Record(vfs.MutatingKinds()...)
+		r.f.RecordOps(vfs.MutatingOpKinds()...)
 		r.many(d, 10)
-		if disks, logs := r.f.Count(vfs.SyncDisk), syncsOf(r.f); (disks == 1) != (many == 10) || (disks == 1) == (logs >= 20) {
-			t.Errorf("%d syncs of the disk, %d of the logs: %v", disks, logs, r.f.Ops())
+		if disks, logs := r.f.OpCount(vfs.OpSyncDisk), syncsOf(r.f); (disks == 1) != (many == 10) || (disks == 1) == (logs >= 20) {
+			t.Errorf("%d syncs of the disk, %d of the logs: %v", disks, logs, r.f.RecordedOps())
 		}
 		r.f.Crash()
-		r.disk.LoseUnsynced()
+		r.disk.LoseUnsyncedData()
 		d = r.start()
 		for _, l := range r.many(d, 10) {
 			r.expectOffsets(l, 0, 20)
@@ -80,13 +80,13 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 		d := r.start()
 		logs := r.many(d, 30)
 		stop := r.run(d)
-		r.f.Record(vfs.MutatingKinds()...)
+		r.f.RecordOps(vfs.MutatingOpKinds()...)
 		for i, l := range logs {
 			r.fill(l, 1+i%3)
 		}
 		after(600 * time.Millisecond)
-		if disks, syncs := r.f.Count(vfs.SyncDisk), syncsOf(r.f); disks == 0 || disks > 3 || syncs > 0 {
-			t.Errorf("%d syncs of the disk, %d of logs: %v", disks, syncs, r.f.Ops())
+		if disks, syncs := r.f.OpCount(vfs.OpSyncDisk), syncsOf(r.f); disks == 0 || disks > 3 || syncs > 0 {
+			t.Errorf("%d syncs of the disk, %d of logs: %v", disks, syncs, r.f.RecordedOps())
 		}
 		for i, l := range logs {
 			if end := int64(1 + i%3); l.SyncedEnd() != end || r.synced[l.TopicPartition()] != end {
@@ -95,7 +95,7 @@ func TestManyLogsAreFlushedTogether(t *testing.T) {
 		}
 		r.f.Crash()
 		stop()
-		r.disk.LoseUnsynced()
+		r.disk.LoseUnsyncedData()
 		d = r.start()
 		for i, l := range r.many(d, 30) {
 			r.expectOffsets(l, 0, int64(1+i%3))
@@ -118,7 +118,7 @@ func TestFailedFileSystemSyncIsFinal(t *testing.T) {
 		r.fill(l, 3)
 		slots = append(slots, d.table.slotOf(l))
 	}
-	r.f.FailNth(1, eio, vfs.SyncDisk)
+	r.f.FailNth(1, eio, vfs.OpSyncDisk)
 	d.dirs[0].syncs.syncShared(slots)
 	for _, l := range logs {
 		if l.SyncedEnd() != 0 || r.synced[l.TopicPartition()] != 0 {
@@ -131,7 +131,7 @@ func TestFailedFileSystemSyncIsFinal(t *testing.T) {
 	}
 	r.kill()
 	d = r.start()
-	r.f.FailNth(1, eio, vfs.SyncDisk)
+	r.f.FailNth(1, eio, vfs.OpSyncDisk)
 	var offline *files.OfflineError
 	if _, err := r.manyOf(d, 5); !errors.As(err, &offline) {
 		t.Errorf("logs are opened although it is not known what is on disk: %v", err)
@@ -201,7 +201,7 @@ func TestEachLogIsSyncedWithoutSyncfs(t *testing.T) {
 			r.expectOffsets(l, 0, 3)
 		}
 		r.f.Crash()
-		r.disk.LoseUnsynced()
+		r.disk.LoseUnsyncedData()
 		d = open()
 		for _, l := range r.many(d, 10) {
 			r.expectOffsets(l, 0, 3)
@@ -218,7 +218,7 @@ func TestHungFileSystemSyncDoesNotBlockShutdown(t *testing.T) {
 		d := r.start()
 		hang := make(chan struct{})
 		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.SyncDisk {
+			if op.Kind == vfs.OpSyncDisk {
 				<-hang
 			}
 			return nil

@@ -15,9 +15,9 @@ import (
 // slowSyncs sets the time that each sync or write-back takes.
 func (r *testHost) slowSyncs(segment, journal time.Duration) {
 	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Sync && strings.HasSuffix(op.Path, files.SuffixLog) {
+		if op.Kind == vfs.OpSync && strings.HasSuffix(op.Path, files.SuffixLog) {
 			time.Sleep(segment)
-		} else if op.Kind == vfs.Sync && strings.Contains(op.Path, "karst.journal") {
+		} else if op.Kind == vfs.OpSync && strings.Contains(op.Path, "karst.journal") {
 			time.Sleep(journal)
 		}
 		return nil
@@ -28,7 +28,7 @@ func appendToEach(t *testing.T, logs []*commitlog.Log, bytes int) {
 	t.Helper()
 	for _, l := range logs {
 		l.SetConfig(commitlog.DefaultConfig())
-		mustAppend(t, l, fixture.Spec{Size: bytes})
+		mustAppend(t, l, fixture.BatchSpec{Size: bytes})
 	}
 }
 

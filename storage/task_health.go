@@ -17,8 +17,8 @@ type logOwner struct {
 	part taskhealth.Kind
 }
 
-func (o logOwner) Ended() bool {
-	return o.l.Err() != nil || o.part == taskhealth.Compaction && !o.l.Config().Compact
+func (o logOwner) MirroringEnded() bool {
+	return o.l.Err() != nil || o.part == taskhealth.KindCompaction && !o.l.Config().Compact
 }
 
 func logWork(part taskhealth.Kind, l *commitlog.Log) taskhealth.Task {
@@ -34,21 +34,21 @@ func (e *env) report(part taskhealth.Kind, l *commitlog.Log, err error) {
 // reportSync records the outcome of a sync. The failure has a grace period, because a sync that
 // fails during a brief shortage of disk space or file descriptors is retried.
 func (e *env) reportSync(l *commitlog.Log, err error) {
-	work := logWork(taskhealth.Syncs, l)
+	work := logWork(taskhealth.KindSyncs, l)
 	work.Grace = taskhealth.FailoverGrace
 	e.o.Failures.Report(work, err)
 }
 
 // reportCheckpoint records the outcome of writing a checkpoint or the manifest.
 func (dir *directory) reportCheckpoint(name string, err error) {
-	dir.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Checkpoints, Name: name, Owner: dir}, err)
+	dir.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindCheckpoints, Name: name, Owner: dir}, err)
 }
 
 // reportUnlink records the outcome of deleting the files of a removed log.
 func (dir *directory) reportUnlink(path string, err error) {
 	topic := files.PartitionOfSuffixedDir(path).Topic // the topic is a separate field, so that ACLs can hide the failure
-	dir.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Retention, Topic: topic, Name: path, Owner: dir}, err)
+	dir.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindRetention, Topic: topic, Name: path, Owner: dir}, err)
 }
 
-// Ended implements taskhealth.Owner.
-func (dir *directory) Ended() bool { return dir.offline() != nil }
+// MirroringEnded implements taskhealth.Owner.
+func (dir *directory) MirroringEnded() bool { return dir.offline() != nil }

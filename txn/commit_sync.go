@@ -10,24 +10,24 @@ import (
 // the offsets in __consumer_offsets, a consume-transform-produce application would write the same
 // records again. So a commit waits until the transaction's other partitions are synced too.
 // Partitions join a transaction in any order, so only at its end is it known whether that is
-// necessary. Markers need no sync; see OutcomeReleaser.
+// necessary. Markers need no sync; see UnsyncedOutcomeReleaser.
 
 // Durability describes whether the records that a transaction has written to a topic are on disk.
 type Durability int8
 
 // The durabilities of a topic.
 const (
-	// Cached means that the topic has karst.durability=cache on all brokers.
-	Cached Durability = iota
-	// PartlySynced means that the topic has karst.durability=fsync, but not on all leaders, or not
+	// DurabilityCached means that the topic has karst.durability=cache on all brokers.
+	DurabilityCached Durability = iota
+	// DurabilityPartlySynced means that the topic has karst.durability=fsync, but not on all leaders, or not
 	// since the transaction began.
-	PartlySynced
-	// Synced means that every acknowledged record of the transaction is on disk.
-	Synced
+	DurabilityPartlySynced
+	// DurabilitySynced means that every acknowledged record of the transaction is on disk.
+	DurabilitySynced
 )
 
 // PartitionsToSync returns the partitions to sync before t is committed: those that are not Synced, unless
-// all are Cached.
+// all are DurabilityCached.
 func PartitionsToSync(t *metadata.Txn, durabilityOf func(topic uuid.UUID) Durability) []metadata.TxnPartition {
 	var unsynced []metadata.TxnPartition
 	var current, highest Durability
@@ -36,11 +36,11 @@ func PartitionsToSync(t *metadata.Txn, durabilityOf func(topic uuid.UUID) Durabi
 			current = durabilityOf(at.Topic)
 			highest = max(highest, current)
 		}
-		if current != Synced {
+		if current != DurabilitySynced {
 			unsynced = append(unsynced, at)
 		}
 	}
-	if highest == Cached {
+	if highest == DurabilityCached {
 		return nil
 	}
 	return unsynced

@@ -4,8 +4,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// EndRequest is an EndTxn request.
-type EndRequest struct {
+// EndTxnRequest is an EndTxn request.
+type EndTxnRequest struct {
 	Producer  Producer
 	Commit    bool
 	BumpEpoch bool  // the client continues with the next epoch (transaction version 2, KIP-890)
@@ -13,12 +13,12 @@ type EndRequest struct {
 	NowMillis int64
 }
 
-// End decides the outcome of a transaction. The outcome is final once the command is applied, and
+// EndTxn decides the outcome of a transaction. The outcome is final once the command is applied, and
 // the markers are written afterwards. A retry gets the same response, and a request for the
 // opposite outcome is rejected.
 //
-// Errors: ErrUnknownProducer, ErrFenced, ErrState.
-func (r Rules) End(t *metadata.Txn, q EndRequest) (Decision, error) {
+// Errors: ErrUnknownProducer, ErrFenced, ErrInvalidState.
+func (r StateMachine) EndTxn(t *metadata.Txn, q EndTxnRequest) (Decision, error) {
 	if q.BumpEpoch {
 		if d, _ := checkCurrentProducer(t, q.Producer); d.Wait { // the request is about the next transaction
 			return d, nil
@@ -40,15 +40,15 @@ func (r Rules) End(t *metadata.Txn, q EndRequest) (Decision, error) {
 	case q.BumpEpoch && !q.Commit && !t.State.Prepared():
 		return r.bumpEpochOnEmptyAbort(t, q), nil
 	case q.BumpEpoch || t.State == metadata.TxnEmpty:
-		return Decision{}, ErrState
+		return Decision{}, ErrInvalidState
 	}
 	return q.decideRetry(t)
 }
 
 // decideRetry handles a retry of an EndTxn request whose outcome is already decided.
-func (q EndRequest) decideRetry(t *metadata.Txn) (Decision, error) {
+func (q EndTxnRequest) decideRetry(t *metadata.Txn) (Decision, error) {
 	if committed := t.State == metadata.TxnPrepareCommit || t.State == metadata.TxnCompleteCommit; committed != q.Commit {
-		return Decision{}, ErrState
+		return Decision{}, ErrInvalidState
 	}
 	return Decision{Response: nextProducer(t.ProducerID, t.Epoch, t.NextProducerID)}, nil
 }
@@ -61,7 +61,7 @@ func nextProducer(id int64, epoch int16, next int64) Producer {
 	return Producer{id, epoch}
 }
 
-func (r Rules) prepare(t *metadata.Txn, q EndRequest) Decision {
+func (r StateMachine) prepare(t *metadata.Txn, q EndTxnRequest) Decision {
 	c := metadata.PrepareTxn{
 		ID: t.ID, Revision: t.Revision, Commit: q.Commit, Epoch: t.Epoch, LastEpoch: t.LastEpoch, NextProducerID: -1, NowMillis: q.NowMillis,
 	}
@@ -79,11 +79,11 @@ func (r Rules) prepare(t *metadata.Txn, q EndRequest) Decision {
 
 // bumpEpochOnEmptyAbort bumps the epoch of a producer that aborts an empty transaction. Otherwise a
 // write still in flight could begin one.
-func (r Rules) bumpEpochOnEmptyAbort(t *metadata.Txn, q EndRequest) Decision {
-	again := InitRequest{ID: t.ID, TimeoutMillis: t.TimeoutMillis, Producer: q.Producer, FreshID: q.FreshID, NowMillis: q.NowMillis}
+func (r StateMachine) bumpEpochOnEmptyAbort(t *metadata.Txn, q EndTxnRequest) Decision {
+	again := InitProducerIDRequest{ID: t.ID, TimeoutMillis: t.TimeoutMillis, Producer: q.Producer, FreshID: q.FreshID, NowMillis: q.NowMillis}
 	if t.Epoch >= r.maxEpoch() {
 		return again.withNewProducerID(t.Revision, t.ProducerID, t.Epoch)
 	}
-	d, _ := r.Init(t, again)
+	d, _ := r.InitProducerID(t, again)
 	return d
 }

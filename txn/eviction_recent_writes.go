@@ -10,23 +10,23 @@ import (
 )
 
 const (
-	// MinIdleTime is how long after a write its producer and its transactional id are protected
+	// MinIdleBeforeEviction is how long after a write its producer and its transactional id are protected
 	// from eviction. By default, clients stop retrying within that time.
-	MinIdleTime = 5 * time.Minute
-	// SampleInterval is the minimum time between two calls of RecentWrites.Sample.
-	SampleInterval = 5 * time.Second
+	MinIdleBeforeEviction = 5 * time.Minute
+	// AvailabilitySampleInterval is the minimum time between two calls of RecentWrites.RecordAvailability.
+	AvailabilitySampleInterval = 5 * time.Second
 
-	windowSamples = int(MinIdleTime / SampleInterval)
+	windowSamples = int(MinIdleBeforeEviction / AvailabilitySampleInterval)
 )
 
-// Moment is a point in time, both as a wall-clock time and as an index of the metadata log.
-type Moment struct {
+// TimeAndIndex is a point in time, both as a wall-clock time and as an index of the metadata log.
+type TimeAndIndex struct {
 	Millis   int64  // this broker's clock, for the producers of its logs
 	Revision uint64 // the index of the metadata log, for transactional ids
 }
 
 // RecentWrites determines which writes are too recent for their producer or transactional id to be
-// evicted. A write is recent until its partition has been available for MinIdleTime since the
+// evicted. A write is recent until its partition has been available for MinIdleBeforeEviction since the
 // write. A client cannot retry during an outage, so that time does not count.
 //
 // It counts samples instead of clock time, so neither a clock jump nor a suspended process shortens
@@ -35,20 +35,20 @@ type Moment struct {
 //
 // The zero value is ready to use. It is not safe for concurrent use.
 type RecentWrites struct {
-	samples []Moment // the last windowSamples+1, oldest first
+	samples []TimeAndIndex // the last windowSamples+1, oldest first
 	outages map[metadata.TxnPartition][]outage
 	spans   []outage // the outages of all partitions, without duplicates
 }
 
 // outage is the time range of the writes that were recent when a partition became unavailable.
 type outage struct {
-	from, to         Moment
+	from, to         TimeAndIndex
 	availableSamples int // samples since then in which the partition was available
 }
 
-// Sample records that the cluster is available to clients, except for the given partitions. Do not
+// RecordAvailability records that the cluster is available to clients, except for the given partitions. Do not
 // call it while this broker cannot know that.
-func (s *RecentWrites) Sample(now Moment, unavailable map[metadata.TxnPartition]bool) {
+func (s *RecentWrites) RecordAvailability(now TimeAndIndex, unavailable map[metadata.TxnPartition]bool) {
 	if s.outages == nil {
 		s.outages = map[metadata.TxnPartition][]outage{}
 	}
@@ -73,18 +73,18 @@ func (s *RecentWrites) Sample(now Moment, unavailable map[metadata.TxnPartition]
 }
 
 // since returns the start of the window in which all writes count as recent.
-func (s *RecentWrites) since() Moment {
+func (s *RecentWrites) since() TimeAndIndex {
 	if len(s.samples) <= windowSamples {
-		return Moment{}
+		return TimeAndIndex{}
 	}
 	// The clock may have been set back.
-	earliest := slices.MinFunc(s.samples, func(a, b Moment) int { return cmp.Compare(a.Millis, b.Millis) })
-	return Moment{Millis: earliest.Millis, Revision: s.samples[0].Revision}
+	earliest := slices.MinFunc(s.samples, func(a, b TimeAndIndex) int { return cmp.Compare(a.Millis, b.Millis) })
+	return TimeAndIndex{Millis: earliest.Millis, Revision: s.samples[0].Revision}
 }
 
-// RecentIn returns a predicate that reports whether a producer's last write to the partition, at
+// IsRecentFunc returns a predicate that reports whether a producer's last write to the partition, at
 // the given time, is recent.
-func (s *RecentWrites) RecentIn(at metadata.TxnPartition) func(wroteMs int64) bool {
+func (s *RecentWrites) IsRecentFunc(at metadata.TxnPartition) func(wroteMs int64) bool {
 	since := s.since().Millis
 	for _, o := range s.outages[at] {
 		since = min(since, o.from.Millis)

@@ -24,8 +24,8 @@ func (s *scenario) takeSamples(writes *RecentWrites, samples int, unavailable bo
 		down[s.at] = true
 	}
 	for range samples {
-		s.now += SampleInterval.Milliseconds()
-		writes.Sample(Moment{Millis: s.now, Revision: s.im.Index() + 1}, down)
+		s.now += AvailabilitySampleInterval.Milliseconds()
+		writes.RecordAvailability(TimeAndIndex{Millis: s.now, Revision: s.im.Index() + 1}, down)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestActiveIDsAreNotEvicted(t *testing.T) {
 		if dropped, _ := s.evictIDs(0, writes); slices.Contains(dropped, "x") != c.goes {
 			t.Errorf("%s: the ids %v go", c.name, dropped)
 		}
-		if stays := writes.RecentIn(s.at)(1) || UnevictableProducers(s.im)[7]; stays == c.goes {
+		if stays := writes.IsRecentFunc(s.at)(1) || UnevictableProducers(s.im)[7]; stays == c.goes {
 			t.Errorf("%s: the producer stays: %v", c.name, stays)
 		}
 	}

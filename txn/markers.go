@@ -31,21 +31,21 @@ type ProducerView struct {
 	Orphaned bool
 }
 
-// LostMarker returns the outcome of the transaction that is open in the log, if that transaction
+// DecisionOfLostMarker returns the outcome of the transaction that is open in the log, if that transaction
 // has already completed and its outcome is certain. The caller writes the marker, and then calls
-// LostMarker again.
-func (l ProducerView) LostMarker() (metadata.TxnDecision, bool) {
+// DecisionOfLostMarker again.
+func (l ProducerView) DecisionOfLostMarker() (metadata.TxnDecision, bool) {
 	if l.Guard.First < 0 || l.Orphaned {
 		return metadata.TxnDecision{}, false
 	}
 	var lost metadata.TxnDecision
-	known, found := l.Guard.LastDecision != producer.DecisionUnknown, false
+	known, found := l.Guard.LastDecision != producer.UnknownTxnDecisionID, false
 	for _, d := range l.unsyncedOutcomes() {
 		switch {
-		case !d.Covers(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.LastDecision || l.mayHaveExpiredProducer(d):
+		case !d.CoversProducer(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.LastDecision || l.mayHaveExpiredProducer(d):
 			continue
 		case known:
-			return d, d.Outcome != metadata.OutcomeMixed
+			return d, d.Outcome != metadata.TxnOutcomeMixed
 		case found && d.Outcome != lost.Outcome:
 			return metadata.TxnDecision{}, false
 		}
@@ -54,7 +54,7 @@ func (l ProducerView) LostMarker() (metadata.TxnDecision, bool) {
 	// The log's last marker has no revision, as with the markers of older releases. The open
 	// transaction is then assumed to be the current one if that is possible. Otherwise all
 	// candidate decisions must have the same outcome.
-	return lost, found && lost.Outcome != metadata.OutcomeMixed && !l.openTxnMayBeCurrent()
+	return lost, found && lost.Outcome != metadata.TxnOutcomeMixed && !l.openTxnMayBeCurrent()
 }
 
 func (l ProducerView) unsyncedOutcomes() []metadata.TxnDecision {
@@ -80,7 +80,7 @@ func (l ProducerView) mayHaveExpiredProducer(d metadata.TxnDecision) bool {
 func (l ProducerView) openTxnMayBeCurrent() bool {
 	t, ok := l.Image.Txn(l.ID)
 	if ok && t.State == metadata.TxnOngoing {
-		return t.Has(l.At) && isCurrentProducer(t, Producer{l.ProducerID, l.Guard.Epoch})
+		return t.HasPartition(l.At) && isCurrentProducer(t, Producer{l.ProducerID, l.Guard.Epoch})
 	}
 	return l.openTxnIsPrepared()
 }
@@ -89,8 +89,8 @@ func (l ProducerView) openTxnMayBeCurrent() bool {
 // the metadata shows as prepared.
 func (l ProducerView) openTxnIsPrepared() bool {
 	t, ok := l.Image.Txn(l.ID)
-	return ok && l.Guard.First >= 0 && t.State.Prepared() && t.Has(l.At) &&
-		metadata.UnsyncedTxnsOf(l.Image).Prepared(t).Covers(l.ProducerID, l.Guard.Epoch)
+	return ok && l.Guard.First >= 0 && t.State.Prepared() && t.HasPartition(l.At) &&
+		metadata.UnsyncedTxnsOf(l.Image).PreparedDecision(t).CoversProducer(l.ProducerID, l.Guard.Epoch)
 }
 
 // ContinuesOpenTxn reports whether a batch of the given producer epoch belongs to the transaction
@@ -103,7 +103,7 @@ func (l ProducerView) ContinuesOpenTxn(epoch int16) bool {
 	if l.Guard.First < 0 || l.Guard.Epoch != epoch || l.openTxnIsPrepared() {
 		return false
 	}
-	_, lost := l.LostMarker()
+	_, lost := l.DecisionOfLostMarker()
 	return !lost
 }
 
@@ -111,16 +111,16 @@ func (l ProducerView) ContinuesOpenTxn(epoch int16) bool {
 // the given epoch. After that write, verify again with a new guard.
 //
 // If the log has lost entire transactions of this epoch, the marker ends no open transaction. It
-// records that the batch comes after the lost ones, so that LostMarker does not mistake the batch
+// records that the batch comes after the lost ones, so that DecisionOfLostMarker does not mistake the batch
 // for part of them.
 //
-// Error: ErrBusy while the open transaction awaits its marker from the coordinator.
+// Error: ErrConcurrentTransactions while the open transaction awaits its marker from the coordinator.
 func (l ProducerView) MarkerBeforeBatch(epoch int16) (d metadata.TxnDecision, write bool, err error) {
-	if d, ok := l.LostMarker(); ok {
+	if d, ok := l.DecisionOfLostMarker(); ok {
 		return d, true, nil
 	}
 	if l.openTxnIsPrepared() || l.Orphaned {
-		return d, false, ErrBusy
+		return d, false, ErrConcurrentTransactions
 	}
 	unsynced := l.unsyncedOutcomes()
 	if l.Guard.First >= 0 || len(unsynced) == 0 {
@@ -128,17 +128,17 @@ func (l ProducerView) MarkerBeforeBatch(epoch int16) (d metadata.TxnDecision, wr
 	}
 	d = unsynced[len(unsynced)-1]
 	behind := l.Guard.Epoch < epoch || l.Guard.Epoch == epoch && l.Guard.LastDecision < d.Revision
-	return d, behind && d.Covers(l.ProducerID, epoch), nil
+	return d, behind && d.CoversProducer(l.ProducerID, epoch), nil
 }
 
 // PreparedTxnMarker returns the marker of the prepared transaction t. First write the markers that
-// LostMarker returns.
+// DecisionOfLostMarker returns.
 //
 // It returns false if a transaction of an older epoch is open. The outcome of that transaction is
 // unknown, so no marker may end it. The log has rejected all batches of t, which therefore needs no
 // marker.
 func (l ProducerView) PreparedTxnMarker(t *metadata.Txn) (metadata.TxnDecision, bool) {
-	d := metadata.UnsyncedTxnsOf(l.Image).Prepared(t)
+	d := metadata.UnsyncedTxnsOf(l.Image).PreparedDecision(t)
 	if l.Guard.First < 0 {
 		return d, true
 	}
@@ -158,8 +158,8 @@ func (l ProducerView) HasMarker(d metadata.TxnDecision) bool {
 
 // MarkerBatch returns the control batch for a decision.
 func MarkerBatch(d metadata.TxnDecision, coordinatorEpoch int32, nowMillis int64) batch.Batch {
-	m := batch.Marker{
-		ProducerID: d.ProducerID, ProducerEpoch: d.Epoch, Commit: d.Outcome == metadata.OutcomeCommit,
+	m := batch.TxnMarker{
+		ProducerID: d.ProducerID, ProducerEpoch: d.Epoch, Commit: d.Outcome == metadata.TxnOutcomeCommit,
 		CoordinatorEpoch: coordinatorEpoch, Timestamp: nowMillis,
 	}
 	if !d.EpochBumped {

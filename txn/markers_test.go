@@ -34,7 +34,7 @@ const (
 )
 
 func newScenario(t *testing.T) *scenario {
-	s := &scenario{t: t, im: metadata.Empty(), log: producer.NewState(10)}
+	s := &scenario{t: t, im: metadata.EmptyImage(), log: producer.NewState(10)}
 	s.at.Topic = uuid.UUID{1}
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{2}}})
 	s.apply(metadata.CreateTopic{ID: s.at.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
@@ -70,7 +70,7 @@ func (s *scenario) store(b batch.Batch) {
 	if m, ok := producer.ParseMarker(b); ok {
 		s.log.ApplyMarker(m, 0)
 	} else {
-		s.log.Apply(b, 0)
+		s.log.ApplyBatch(b, 0)
 	}
 }
 
@@ -86,7 +86,7 @@ func (s *scenario) prepare(commit bool, bump int16) metadata.TxnDecision {
 	if bump > 0 {
 		s.sequence = 0
 	}
-	return metadata.UnsyncedTxnsOf(s.im).Prepared(s.txn())
+	return metadata.UnsyncedTxnsOf(s.im).PreparedDecision(s.txn())
 }
 
 func (s *scenario) finish(commit bool, bump int16, marker int) *scenario {
@@ -106,7 +106,7 @@ func (s *scenario) abort(marker int) *scenario  { return s.finish(false, 0, mark
 
 // ViewProducer implements LeaderPartitions.
 func (s *scenario) ViewProducer(id string, at metadata.TxnPartition, producerID int64) (ProducerView, bool) {
-	return ProducerView{Image: s.im, ID: id, At: at, ProducerID: producerID, Guard: s.log.Guard(producerID)}, true
+	return ProducerView{Image: s.im, ID: id, At: at, ProducerID: producerID, Guard: s.log.TxnGuard(producerID)}, true
 }
 
 // Progress implements LeaderPartitions.
@@ -120,8 +120,8 @@ func (s *scenario) view() ProducerView {
 }
 
 func (s *scenario) lost() string {
-	d, ok := s.view().LostMarker()
-	return map[bool]string{true: map[bool]string{true: "commit", false: "abort"}[d.Outcome == metadata.OutcomeCommit]}[ok]
+	d, ok := s.view().DecisionOfLostMarker()
+	return map[bool]string{true: map[bool]string{true: "commit", false: "abort"}[d.Outcome == metadata.TxnOutcomeCommit]}[ok]
 }
 
 func TestLostMarkerHasTheOutcomeOfTheOpenTransaction(t *testing.T) {
@@ -196,7 +196,7 @@ func TestMarkerPrecedesTheFirstBatchAfterLostTransactions(t *testing.T) {
 func TestNoBatchJoinsAPreparedTransaction(t *testing.T) {
 	s := newScenario(t).write()
 	s.prepare(true, 0)
-	if _, _, err := s.view().MarkerBeforeBatch(0); s.view().ContinuesOpenTxn(0) || !errors.Is(err, ErrBusy) {
+	if _, _, err := s.view().MarkerBeforeBatch(0); s.view().ContinuesOpenTxn(0) || !errors.Is(err, ErrConcurrentTransactions) {
 		t.Errorf("continues %v, %v", s.view().ContinuesOpenTxn(0), err)
 	}
 }
@@ -205,7 +205,7 @@ func TestTransactionOfUnknownOutcomeStaysOpen(t *testing.T) {
 	s := newScenario(t).write().commit(withoutRevision).write().abort(lost)
 	s.apply(metadata.InitTxn{ID: "x", Revision: s.txn().Revision, ProducerID: 7, Epoch: 1, TimeoutMillis: 1})
 	s.sequence = 0
-	if _, _, err := s.begin().log.Check(s.batch()); !errors.As(err, new(*producer.OpenTxnError)) {
+	if _, _, err := s.begin().log.CheckBatch(s.batch()); !errors.As(err, new(*producer.OpenTxnError)) {
 		t.Errorf("a batch of the next epoch: %v", err)
 	}
 	s.prepare(false, 1)
@@ -216,7 +216,7 @@ func TestTransactionOfUnknownOutcomeStaysOpen(t *testing.T) {
 
 func TestOutcomeIsReleasedOnceItsMarkerIsSynced(t *testing.T) {
 	s := newScenario(t).write().commit(lost)
-	var k OutcomeReleaser
+	var k UnsyncedOutcomeReleaser
 	round := func(want string) []ProducerView {
 		t.Helper()
 		lost, releases := k.RunPass(metadata.UnsyncedTxnsOf(s.im), s)
@@ -229,7 +229,7 @@ func TestOutcomeIsReleasedOnceItsMarkerIsSynced(t *testing.T) {
 		return lost
 	}
 	s.synced = s.end
-	d, _ := round("1 lost, 1 kept")[0].LostMarker()
+	d, _ := round("1 lost, 1 kept")[0].DecisionOfLostMarker()
 	s.store(MarkerBatch(d, 0, 0))
 	round("0 lost, 1 kept")
 	s.write().abort(survives)

@@ -20,7 +20,7 @@ func AbortsForAdoptedTopics(im *metadata.Image, nowMillis int64) (aborts []metad
 	for t := range im.ActiveTxns() {
 		adoptedSince := func(p metadata.TxnPartition) bool { return adoptedMillis(im, p) > t.StartedMillis }
 		if t.State == metadata.TxnOngoing && slices.ContainsFunc(t.Partitions, adoptedSince) {
-			aborts = append(aborts, Abort(t, nowMillis))
+			aborts = append(aborts, AbortCommand(t, nowMillis))
 		}
 	}
 	return aborts
@@ -33,7 +33,7 @@ func adoptedMillis(im *metadata.Image, p metadata.TxnPartition) int64 {
 	if !exists {
 		return 0
 	}
-	if _, mt, ok := metadata.MirrorsOf(im).ForTopic(topic); ok && !mt.State.Ended() {
+	if _, mt, ok := metadata.MirrorsOf(im).ForTopic(topic); ok && !mt.State.MirroringEnded() {
 		return mt.Adopted.Millis
 	}
 	return 0

@@ -20,14 +20,14 @@ type LeaderPartitions interface {
 	Progress(at metadata.TxnPartition) (SyncProgress, bool)
 }
 
-// OutcomeReleaser decides when a leader may release unsynced outcomes. The outcome of a completed
+// UnsyncedOutcomeReleaser decides when a leader may release unsynced outcomes. The outcome of a completed
 // transaction stays in the metadata until its markers are on disk, so that a lost marker can be
 // written again. The releaser records the end offset of a log at a moment when the log has all
 // those markers. Once everything below that offset is synced, no power loss can reopen one of those
 // transactions. An outcome thus usually stays in the metadata for about two seconds.
 //
 // The zero value is ready to use. It is not safe for concurrent use.
-type OutcomeReleaser struct{ waits map[outcomeKey]pendingSync }
+type UnsyncedOutcomeReleaser struct{ waits map[outcomeKey]pendingSync }
 
 type outcomeKey struct {
 	id string
@@ -43,9 +43,9 @@ type pendingSync struct {
 }
 
 // RunPass makes one pass over the unsynced outcomes in the metadata. It returns the logs that have
-// lost a marker (see ProducerView.LostMarker), and the commands that release outcomes. The next
+// lost a marker (see ProducerView.DecisionOfLostMarker), and the commands that release outcomes. The next
 // call repeats whatever did not succeed.
-func (k *OutcomeReleaser) RunPass(unsyncedTxns metadata.UnsyncedTxns, l LeaderPartitions) (lost []ProducerView, releases []metadata.Command) {
+func (k *UnsyncedOutcomeReleaser) RunPass(unsyncedTxns metadata.UnsyncedTxns, l LeaderPartitions) (lost []ProducerView, releases []metadata.Command) {
 	r := releasePass{partitions: l, before: k.waits, waits: map[outcomeKey]pendingSync{}}
 	for unsynced := range unsyncedTxns.All() {
 		releases = append(releases, r.releaseCommands(unsynced)...)
@@ -62,7 +62,7 @@ type releasePass struct {
 
 // releaseCommands returns the commands that release a transactional id's outcomes whose markers are
 // synced, one command for each revision.
-func (r *releasePass) releaseCommands(k *metadata.UnsyncedOutcomes) (releases []metadata.Command) {
+func (r *releasePass) releaseCommands(k *metadata.UnsyncedTxnOutcomes) (releases []metadata.Command) {
 	var revisions []uint64
 	synced := map[uint64][]metadata.TxnPartition{}
 	for _, p := range k.Partitions {
@@ -76,13 +76,13 @@ func (r *releasePass) releaseCommands(k *metadata.UnsyncedOutcomes) (releases []
 		synced[revision] = append(synced[revision], p.At)
 	}
 	for _, revision := range revisions {
-		releases = append(releases, metadata.ReleaseDecisions(k.ID, revision, synced[revision]))
+		releases = append(releases, metadata.DropTxnDecisions(k.ID, revision, synced[revision]))
 	}
 	return releases
 }
 
 // syncedRevision returns the revision up to which the outcomes of a partition may be released.
-func (r *releasePass) syncedRevision(id string, unsynced metadata.PartitionOutcomes) (uint64, bool) {
+func (r *releasePass) syncedRevision(id string, unsynced metadata.PartitionTxnOutcomes) (uint64, bool) {
 	began, ok := r.partitions.Progress(unsynced.At)
 	if !ok || !r.hasAllMarkers(id, unsynced) {
 		return 0, false
@@ -105,7 +105,7 @@ func (r *releasePass) syncedRevision(id string, unsynced metadata.PartitionOutco
 
 // hasAllMarkers reports whether the log has the markers of all its unsynced outcomes. The outcomes
 // have more than one producer id if the transactional id has exhausted its epochs.
-func (r *releasePass) hasAllMarkers(id string, unsynced metadata.PartitionOutcomes) bool {
+func (r *releasePass) hasAllMarkers(id string, unsynced metadata.PartitionTxnOutcomes) bool {
 	var seen []int64
 	for _, d := range unsynced.Decisions {
 		if slices.Contains(seen, d.ProducerID) {
@@ -116,7 +116,7 @@ func (r *releasePass) hasAllMarkers(id string, unsynced metadata.PartitionOutcom
 		if !ok || l.Orphaned {
 			return false
 		}
-		if _, lost := l.LostMarker(); lost {
+		if _, lost := l.DecisionOfLostMarker(); lost {
 			r.lost = append(r.lost, l)
 			return false
 		}

@@ -12,19 +12,21 @@ import "github.com/karstlog/karst/cluster/metadata"
 // leader uses the revision of an open transaction to determine whether it began before a power
 // loss; see PartitionsToSync.
 
-// BeginNext returns the command that adds partitions to the producer's next transaction, in the
+// BeginNextTxn returns the command that adds partitions to the producer's next transaction, in the
 // same entry as complete. im is the image before that entry, and index is the entry's index. It
 // returns nil if the partitions must be added later. The command is rejected if the entry gets
 // another index.
-func (r Rules) BeginNext(im *metadata.Image, index uint64, complete metadata.CompleteTxn, q AddRequest) metadata.Command {
+func (r StateMachine) BeginNextTxn(im *metadata.Image, index uint64, complete metadata.CompleteTxn, q AddPartitionsRequest) metadata.Command {
 	t, err := im.TxnAfterComplete(index, complete)
 	if err != nil || t.Revision > index {
 		return nil
 	}
-	d, _ := r.Add(t, q) // an error leaves no command, and the request is decided again
+	d, _ := r.AddPartitions(t, q) // an error leaves no command, and the request is decided again
 	return d.Command
 }
 
-// RevisionIsAheadOfLog reports whether t's revision is ahead of the metadata log. Another entry
-// must then be appended before BeginNext can follow t.
-func RevisionIsAheadOfLog(im *metadata.Image, t *metadata.Txn) bool { return t.Revision > im.Index() }
+// RevisionIsAheadOfMetadataLog reports whether t's revision is ahead of the metadata log. Another entry
+// must then be appended before BeginNextTxn can follow t.
+func RevisionIsAheadOfMetadataLog(im *metadata.Image, t *metadata.Txn) bool {
+	return t.Revision > im.Index()
+}

@@ -28,7 +28,7 @@ func (l ProducerView) DetectOrphanedTxn(inSync bool, writtenMillis int64) bool {
 	t, ok := l.Image.Txn(l.ID)
 	g, unsynced := l.Guard, l.unsyncedOutcomes()
 	unmarked := func(d metadata.TxnDecision) bool {
-		return d.Covers(l.ProducerID, g.Epoch) && d.Revision > lastRevision(g)
+		return d.CoversProducer(l.ProducerID, g.Epoch) && d.Revision > lastRevision(g)
 	}
 	switch {
 	case g.First < 0:
@@ -41,26 +41,26 @@ func (l ProducerView) DetectOrphanedTxn(inSync bool, writtenMillis int64) bool {
 		return false
 	case l.openTxnMayBeCurrent():
 		return lastRevision(g) == t.Revision
-	case t.State == metadata.TxnEmpty || t.Version == 2 || t.Has(l.At):
+	case t.State == metadata.TxnEmpty || t.Version == 2 || t.HasPartition(l.At):
 		return true
 	case len(unsynced) > 0 && unsynced[len(unsynced)-1].Revision == g.LastDecision:
 		return true
 	}
-	return inSync && g.LastDecision != producer.DecisionUnknown && (len(t.Partitions) > 0 || writtenMillis > t.UpdatedMillis)
+	return inSync && g.LastDecision != producer.UnknownTxnDecisionID && (len(t.Partitions) > 0 || writtenMillis > t.UpdatedMillis)
 }
 
-// UsedEpoch returns the highest epoch that must not be given to a new producer. An epoch that has
+// HighestUsedEpoch returns the highest epoch that must not be given to a new producer. An epoch that has
 // only appeared in a marker which bumped it is still free.
-func (l ProducerView) UsedEpoch(lastSequence int32) int16 {
+func (l ProducerView) HighestUsedEpoch(lastSequence int32) int16 {
 	if lastSequence < 0 && l.Guard.First < 0 && lastRevision(l.Guard) == 0 {
 		return l.Guard.Epoch - 1
 	}
 	return l.Guard.Epoch
 }
 
-// OutcomeRecoveryOfOngoing starts the recovery of a transaction that is ongoing in the metadata,
+// NewOutcomeRecoveryForOngoingTxn starts the recovery of a transaction that is ongoing in the metadata,
 // but has ended in a log.
-func OutcomeRecoveryOfOngoing(t *metadata.Txn) OutcomeRecovery {
+func NewOutcomeRecoveryForOngoingTxn(t *metadata.Txn) OutcomeRecovery {
 	q := OutcomeRecovery{Producer: Producer{t.ProducerID, t.Epoch}}
 	if t.Version != 2 {
 		q.AfterRevision, q.KnownRevision, q.txnPartitions = t.Revision, t.Revision, t.Partitions
@@ -68,18 +68,18 @@ func OutcomeRecoveryOfOngoing(t *metadata.Txn) OutcomeRecovery {
 	return q
 }
 
-// RolledBackID is a transactional id whose state in partition logs is newer than its state in the
+// RolledBackTransactionalID is a transactional id whose state in partition logs is newer than its state in the
 // metadata.
-type RolledBackID struct {
+type RolledBackTransactionalID struct {
 	Txn           *metadata.Txn // the id's state when the rollback was detected
-	LastUsedEpoch int16         // see ProducerView.UsedEpoch
+	LastUsedEpoch int16         // see ProducerView.HighestUsedEpoch
 	Commit        bool          // Txn is ongoing, and a marker shows that it was committed
 }
 
 // SkipUsedEpochs decides on the next step that advances a rolled-back transactional id, whose
 // current state is t, beyond the epochs that the logs have used. It exhausts the remaining epochs
 // too, so the next producer gets a new producer id.
-func (r Rules) SkipUsedEpochs(t *metadata.Txn, o RolledBackID, nowMillis int64) Decision {
+func (r StateMachine) SkipUsedEpochs(t *metadata.Txn, o RolledBackTransactionalID, nowMillis int64) Decision {
 	switch {
 	case t == nil || t.ProducerID != o.Txn.ProducerID || t.Epoch > o.LastUsedEpoch:
 		return Decision{}

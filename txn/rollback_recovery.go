@@ -38,15 +38,15 @@ type OutcomeSet uint8
 
 // The members of an OutcomeSet.
 const (
-	Aborted OutcomeSet = 1 << iota
-	Committed
+	OutcomeAborted OutcomeSet = 1 << iota
+	OutcomeCommitted
 )
 
 func outcomeSetOf(commit bool) OutcomeSet {
 	if commit {
-		return Committed
+		return OutcomeCommitted
 	}
-	return Aborted
+	return OutcomeAborted
 }
 
 // MarkerEvidence is one partition's result for a MarkerQuery.
@@ -69,8 +69,8 @@ type MarkerSearch struct {
 	anchored bool // the next marker after KnownRevision is certain to be the first one
 }
 
-// Read processes the next batch of the query's producer id.
-func (s *MarkerSearch) Read(b batch.Batch) {
+// ObserveBatch processes the next batch of the query's producer id.
+func (s *MarkerSearch) ObserveBatch(b batch.Batch) {
 	m, isMarker := producer.ParseMarker(b)
 	switch ahead := int(b.ProducerEpoch()) - int(s.Producer.Epoch); {
 	case ahead < 0:
@@ -124,7 +124,7 @@ func NewOutcomeRecovery(l ProducerView, unsyncedTxns metadata.UnsyncedTxns, writ
 	}
 	for k := range unsyncedTxns.All() {
 		for _, d := range unsyncedTxns.Decisions(k.ID, l.At) {
-			if d.Covers(l.ProducerID, l.Guard.Epoch) && (d.EpochBumped || d.Revision > l.Guard.LastDecision) {
+			if d.CoversProducer(l.ProducerID, l.Guard.Epoch) && (d.EpochBumped || d.Revision > l.Guard.LastDecision) {
 				q.addMetadataEvidence(k, d)
 				return q
 			}
@@ -133,8 +133,8 @@ func NewOutcomeRecovery(l ProducerView, unsyncedTxns metadata.UnsyncedTxns, writ
 	return q
 }
 
-func (q *OutcomeRecovery) addMetadataEvidence(k *metadata.UnsyncedOutcomes, d metadata.TxnDecision) {
-	outcome := outcomeSetOf(d.Outcome == metadata.OutcomeCommit)
+func (q *OutcomeRecovery) addMetadataEvidence(k *metadata.UnsyncedTxnOutcomes, d metadata.TxnDecision) {
+	outcome := outcomeSetOf(d.Outcome == metadata.TxnOutcomeCommit)
 	switch {
 	case d.Undecided():
 		q.KnownRevision = d.Revision
@@ -143,7 +143,7 @@ func (q *OutcomeRecovery) addMetadataEvidence(k *metadata.UnsyncedOutcomes, d me
 				q.txnPartitions = append(q.txnPartitions, p.At)
 			}
 		}
-	case d.Outcome == metadata.OutcomeMixed:
+	case d.Outcome == metadata.TxnOutcomeMixed:
 	case d.EpochBumped:
 		q.fromMetadata.Bumped = outcome
 	default:
@@ -153,7 +153,7 @@ func (q *OutcomeRecovery) addMetadataEvidence(k *metadata.UnsyncedOutcomes, d me
 
 // lastRevision returns the revision in the producer's last marker, or 0 if it has none.
 func lastRevision(g producer.TxnGuard) uint64 {
-	if g.LastDecision == producer.DecisionUnknown || g.LastDecision == recoveredRevision {
+	if g.LastDecision == producer.UnknownTxnDecisionID || g.LastDecision == recoveredRevision {
 		return 0
 	}
 	return g.LastDecision
@@ -180,8 +180,8 @@ func (q OutcomeRecovery) Resolve(found []MarkerEvidence) (d metadata.TxnDecision
 		outcome = all.Next | all.Between
 	}
 	d = metadata.TxnDecision{ProducerID: q.Producer.ID, Epoch: min(q.Producer.Epoch, math.MaxInt16-1) + 1, Revision: recoveredRevision}
-	if outcome == Committed {
-		d.Outcome = metadata.OutcomeCommit
+	if outcome == OutcomeCommitted {
+		d.Outcome = metadata.TxnOutcomeCommit
 	}
-	return d, outcome == Committed || outcome == Aborted
+	return d, outcome == OutcomeCommitted || outcome == OutcomeAborted
 }

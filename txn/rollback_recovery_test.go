@@ -11,7 +11,7 @@ import (
 func TestOrphanedTransactionIsResolvedOnlyByItsOwnMarkers(t *testing.T) {
 	records := newScenario(t).batch()
 	marker := func(epoch int16, revision uint64, commit bool) batch.Batch {
-		return batch.EndTxnMarker(batch.Marker{ProducerID: 7, ProducerEpoch: epoch, Decision: revision, Commit: commit})
+		return batch.EndTxnMarker(batch.TxnMarker{ProducerID: 7, ProducerEpoch: epoch, Decision: revision, Commit: commit})
 	}
 	type log = []batch.Batch
 	for _, c := range []struct {
@@ -21,12 +21,12 @@ func TestOrphanedTransactionIsResolvedOnlyByItsOwnMarkers(t *testing.T) {
 		want   OutcomeSet
 	}{
 		{"no marker", true, log{records}, 0},
-		{"commit of the epoch", false, log{records, marker(1, 0, true), marker(2, 0, false)}, Committed},
-		{"abort of the epoch", false, log{records, marker(1, 0, false), marker(2, 0, true)}, Aborted},
+		{"commit of the epoch", false, log{records, marker(1, 0, true), marker(2, 0, false)}, OutcomeCommitted},
+		{"abort of the epoch", false, log{records, marker(1, 0, false), marker(2, 0, true)}, OutcomeAborted},
 		{"commit of a later epoch", false, log{marker(2, 0, true)}, 0},
 		{"abort by another leader", true, log{records, marker(1, recoveredRevision, false)}, 0},
-		{"old protocol, commit", true, log{records, marker(0, 50, true), marker(0, 60, false)}, Committed},
-		{"old protocol, abort", true, log{records, marker(0, 50, false), marker(0, 60, true)}, Aborted},
+		{"old protocol, commit", true, log{records, marker(0, 50, true), marker(0, 60, false)}, OutcomeCommitted},
+		{"old protocol, abort", true, log{records, marker(0, 50, false), marker(0, 60, true)}, OutcomeAborted},
 		{"old protocol, any transaction", false, log{records, marker(0, 50, true)}, 0},
 		{"old protocol, perhaps an earlier one", true, log{records, marker(0, 2, false), marker(0, 50, true)}, 0},
 		{"old protocol, start deleted", true, log{marker(0, 60, true)}, 0},
@@ -40,10 +40,10 @@ func TestOrphanedTransactionIsResolvedOnlyByItsOwnMarkers(t *testing.T) {
 		q := s.recover()
 		search := MarkerSearch{MarkerQuery: q.MarkerQuery, Found: MarkerEvidence{At: other}}
 		for _, b := range c.other {
-			search.Read(b)
+			search.ObserveBatch(b)
 		}
 		d, known := q.Resolve([]MarkerEvidence{search.Found})
-		if known != (c.want != 0) || (d.Outcome == metadata.OutcomeCommit) != (c.want == Committed) {
+		if known != (c.want != 0) || (d.Outcome == metadata.TxnOutcomeCommit) != (c.want == OutcomeCommitted) {
 			t.Errorf("%s: %+v, known %v", c.name, d, known)
 		}
 	}
@@ -51,7 +51,7 @@ func TestOrphanedTransactionIsResolvedOnlyByItsOwnMarkers(t *testing.T) {
 
 func (s *scenario) recover() OutcomeRecovery {
 	var err error
-	if s.im, err = s.im.Recovered(metadata.MinRecoveryEpochJump); err != nil {
+	if s.im, err = s.im.AfterRecovery(metadata.MinRecoveryEpochJump); err != nil {
 		s.t.Fatal(err)
 	}
 	return NewOutcomeRecovery(s.view(), metadata.UnsyncedTxnsOf(s.im), 0)
@@ -61,12 +61,12 @@ func TestRecoveredDecisionEndsOnlyItsTransaction(t *testing.T) {
 	for bump := range int16(2) {
 		s := newScenario(t).write()
 		marker, next := MarkerBatch(s.prepare(true, bump), 0, 0), s.batch()
-		if d, known := s.recover().Resolve(nil); !known || d.Outcome != metadata.OutcomeCommit {
+		if d, known := s.recover().Resolve(nil); !known || d.Outcome != metadata.TxnOutcomeCommit {
 			t.Errorf("bump %d: %+v, known %v", bump, d, known)
 		}
 		s.store(marker)
 		s.store(next)
-		if d, known := s.recover().Resolve(nil); known || d.Outcome != metadata.OutcomeAbort {
+		if d, known := s.recover().Resolve(nil); known || d.Outcome != metadata.TxnOutcomeAbort {
 			t.Errorf("bump %d, the next transaction: %+v, known %v", bump, d, known)
 		}
 	}
@@ -80,7 +80,7 @@ func TestOnlyOutcomeRecoveryEndsAnOrphanedTransaction(t *testing.T) {
 		l := s.view()
 		l.Orphaned = l.DetectOrphanedTxn(false, 0)
 		_, ends := l.PreparedTxnMarker(s.txn())
-		if _, _, err := l.MarkerBeforeBatch(bump); ends || l.ContinuesOpenTxn(bump) || !errors.Is(err, ErrBusy) {
+		if _, _, err := l.MarkerBeforeBatch(bump); ends || l.ContinuesOpenTxn(bump) || !errors.Is(err, ErrConcurrentTransactions) {
 			t.Errorf("bump %d: ends %v, continues %v, %v", bump, ends, l.ContinuesOpenTxn(bump), err)
 		}
 	}
@@ -109,17 +109,17 @@ func TestUsedEpochsAreSkippedAfterAMetadataRollback(t *testing.T) {
 	if !s.view().IsAheadOfMetadata() {
 		t.Fatal("the log is not found to be ahead")
 	}
-	var r Rules
-	o := RolledBackID{Txn: s.txn(), LastUsedEpoch: s.view().UsedEpoch(0), Commit: true}
+	var r StateMachine
+	o := RolledBackTransactionalID{Txn: s.txn(), LastUsedEpoch: s.view().HighestUsedEpoch(0), Commit: true}
 	s.apply(r.SkipUsedEpochs(s.txn(), o, 0).Command)
 	if s.txn().State != metadata.TxnPrepareCommit || !r.SkipUsedEpochs(s.txn(), o, 0).Wait {
 		t.Fatalf("%+v", s.txn())
 	}
 	s.apply(metadata.CompleteTxn{ID: "x", Revision: s.txn().Revision})
-	for d := r.SkipUsedEpochs(s.txn(), o, 0); !d.Done(); d = r.SkipUsedEpochs(s.txn(), o, 0) {
+	for d := r.SkipUsedEpochs(s.txn(), o, 0); !d.NeedsNoAction(); d = r.SkipUsedEpochs(s.txn(), o, 0) {
 		s.apply(d.Command)
 	}
-	if d, err := r.Init(s.txn(), InitRequest{ID: "x", Producer: Producer{-1, -1}, FreshID: 8}); err != nil || d.Response.ID != 8 {
+	if d, err := r.InitProducerID(s.txn(), InitProducerIDRequest{ID: "x", Producer: Producer{-1, -1}, FreshID: 8}); err != nil || d.Response.ID != 8 {
 		t.Fatalf("the next producer is %+v, %v", d.Response, err)
 	}
 }

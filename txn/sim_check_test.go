@@ -75,7 +75,7 @@ func (s *sim) committed(l *commitlog.Log) []string {
 	defer r.Close()
 	var out []string
 	for len(p) > 0 {
-		b, rest, err := batch.Next(p)
+		b, rest, err := batch.SplitFirst(p)
 		if err != nil {
 			s.t.Fatal(err)
 		}

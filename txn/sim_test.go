@@ -51,7 +51,7 @@ const (
 type sim struct {
 	t     *testing.T
 	rand  *rand.Rand
-	rules Rules
+	rules StateMachine
 	index uint64
 	log   []*metadata.Image // all images so far
 	at    [simBrokers]int   // the index in log of each broker's image
@@ -126,8 +126,8 @@ func topicID() uuid.UUID { return uuid.UUID{1} }
 
 func newSim(t *testing.T, seed uint64) *sim {
 	s := &sim{
-		t: t, rand: rand.New(rand.NewPCG(seed, 7)), rules: Rules{MaxEpoch: 6}, term: 1, ids: 100,
-		acked: map[string]map[metadata.TxnPartition]bool{}, txns: map[string]*simTxn{}, log: []*metadata.Image{metadata.Empty()},
+		t: t, rand: rand.New(rand.NewPCG(seed, 7)), rules: StateMachine{MaxEpoch: 6}, term: 1, ids: 100,
+		acked: map[string]map[metadata.TxnPartition]bool{}, txns: map[string]*simTxn{}, log: []*metadata.Image{metadata.EmptyImage()},
 	}
 	for i := range s.parts {
 		l, err := commitlog.Open(commitlog.Options{
@@ -203,7 +203,7 @@ func (s *sim) decideAndApply(broker int, id string, decide func(t *metadata.Txn,
 		case d.Wait:
 			s.at[broker] = len(s.log) - 1
 			if t, _ := s.latest().Txn(id); t != nil && t.State.Prepared() {
-				return Producer{}, ErrBusy
+				return Producer{}, ErrConcurrentTransactions
 			}
 		case d.Command == nil && !certain:
 			s.at[broker], certain = len(s.log)-1, true
@@ -215,7 +215,7 @@ func (s *sim) decideAndApply(broker int, id string, decide func(t *metadata.Txn,
 			}
 		}
 	}
-	return Producer{}, ErrBusy
+	return Producer{}, ErrConcurrentTransactions
 }
 
 func (s *sim) step() {
@@ -324,7 +324,7 @@ func (s *sim) stepMarker(i int) {
 		}
 		return
 	}
-	b := batch.EndTxnMarker(batch.Marker{
+	b := batch.EndTxnMarker(batch.TxnMarker{
 		ProducerID: m.txn.ProducerID, ProducerEpoch: m.txn.Epoch, Commit: m.txn.State == metadata.TxnPrepareCommit,
 		CoordinatorEpoch: m.term, Timestamp: s.nowMs,
 	})
@@ -389,10 +389,10 @@ func (s *sim) client(c *simClient) {
 
 func (s *sim) init(c *simClient, before Producer) {
 	p, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return s.rules.Init(t, InitRequest{ID: c.id, TimeoutMillis: 1000, Producer: before, FreshID: fresh, NowMillis: s.nowMs})
+		return s.rules.InitProducerID(t, InitProducerIDRequest{ID: c.id, TimeoutMillis: 1000, Producer: before, FreshID: fresh, NowMillis: s.nowMs})
 	})
 	switch {
-	case errors.Is(err, ErrBusy):
+	case errors.Is(err, ErrConcurrentTransactions):
 	case err != nil:
 		c.dead = true
 	default:
@@ -407,9 +407,9 @@ func (s *sim) send(c *simClient) {
 	at := metadata.TxnPartition{Topic: topicID(), Partition: int32(part)}
 	if c.old {
 		_, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, _ int64) (Decision, error) {
-			return s.rules.Add(t, AddRequest{Producer: c.producer, Partitions: []metadata.TxnPartition{at}, NowMillis: s.nowMs})
+			return s.rules.AddPartitions(t, AddPartitionsRequest{Producer: c.producer, Partitions: []metadata.TxnPartition{at}, NowMillis: s.nowMs})
 		})
-		if errors.Is(err, ErrBusy) {
+		if errors.Is(err, ErrConcurrentTransactions) {
 			return
 		}
 		if err != nil {
@@ -440,7 +440,7 @@ func (s *sim) send(c *simClient) {
 			}
 			return
 		case errors.Is(err, errLater):
-		case errors.Is(err, ErrBusy):
+		case errors.Is(err, ErrConcurrentTransactions):
 			return
 		default:
 			s.reinit(c)
@@ -476,7 +476,7 @@ func (s *sim) deliver(w *simWrite) error {
 			err = s.verify(broker, w, at)
 		} else {
 			_, err = s.decideAndApply(broker, w.client.id, func(t *metadata.Txn, _ int64) (Decision, error) {
-				return s.rules.Add(t, AddRequest{Producer: w.producer, Partitions: []metadata.TxnPartition{at}, Version: 2, NowMillis: s.nowMs})
+				return s.rules.AddPartitions(t, AddPartitionsRequest{Producer: w.producer, Partitions: []metadata.TxnPartition{at}, Version: 2, NowMillis: s.nowMs})
 			})
 		}
 		if err != nil {
@@ -500,12 +500,12 @@ func (s *sim) deliver(w *simWrite) error {
 
 func (s *sim) verify(broker int, w *simWrite, at metadata.TxnPartition) error {
 	t, _ := s.image(broker).Txn(w.client.id)
-	if s.rules.Verify(t, w.producer, at) == nil {
+	if s.rules.VerifyPartition(t, w.producer, at) == nil {
 		return nil
 	}
 	s.at[broker] = len(s.log) - 1
 	t, _ = s.latest().Txn(w.client.id)
-	return s.rules.Verify(t, w.producer, at)
+	return s.rules.VerifyPartition(t, w.producer, at)
 }
 
 func (s *sim) record(w *simWrite) batch.Batch {
@@ -535,12 +535,12 @@ func (s *sim) end(c *simClient) {
 	commit := s.rand.IntN(3) > 0 && len(c.txn.late) == 0
 	x := c.txn
 	p, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return s.rules.End(t, EndRequest{Producer: c.producer, Commit: commit, BumpEpoch: !c.old, FreshID: fresh, NowMillis: s.nowMs})
+		return s.rules.EndTxn(t, EndTxnRequest{Producer: c.producer, Commit: commit, BumpEpoch: !c.old, FreshID: fresh, NowMillis: s.nowMs})
 	})
 	switch {
-	case errors.Is(err, ErrBusy):
+	case errors.Is(err, ErrConcurrentTransactions):
 		return
-	case errors.Is(err, ErrState) && len(x.acked) == 0: // an empty one
+	case errors.Is(err, ErrInvalidState) && len(x.acked) == 0: // an empty one
 		c.txn = nil
 		return
 	case err != nil:
@@ -562,9 +562,9 @@ func (s *sim) abandon(c *simClient) {
 	}
 	for range 3 {
 		_, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, _ int64) (Decision, error) {
-			return s.rules.End(t, EndRequest{Producer: c.producer, NowMillis: s.nowMs, FreshID: -1})
+			return s.rules.EndTxn(t, EndTxnRequest{Producer: c.producer, NowMillis: s.nowMs, FreshID: -1})
 		})
-		if !errors.Is(err, ErrBusy) {
+		if !errors.Is(err, ErrConcurrentTransactions) {
 			break
 		}
 	}

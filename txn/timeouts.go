@@ -34,20 +34,20 @@ func (c *TimeoutTracker) Observe(im *metadata.Image, mono time.Duration) {
 	c.seen = next
 }
 
-// TimedOut returns the commands that abort timed-out transactions. The producer's next call fails, and it may then get a new epoch
+// AbortCommands returns the commands that abort timed-out transactions. The producer's next call fails, and it may then get a new epoch
 // by presenting its old one.
-func (c *TimeoutTracker) TimedOut(im *metadata.Image, mono time.Duration, nowMillis int64, r Rules) []metadata.Command {
+func (c *TimeoutTracker) AbortCommands(im *metadata.Image, mono time.Duration, nowMillis int64, r StateMachine) []metadata.Command {
 	c.Observe(im, mono)
 	var out []metadata.Command
 	for t := range im.ActiveTxns() {
 		if o, ok := c.seen[t.ID]; ok && o.revision == t.Revision && mono-o.since >= r.timeout(t) {
-			out = append(out, Abort(t, nowMillis))
+			out = append(out, AbortCommand(t, nowMillis))
 		}
 	}
 	return out
 }
 
-func (r Rules) timeout(t *metadata.Txn) time.Duration {
+func (r StateMachine) timeout(t *metadata.Txn) time.Duration {
 	d := time.Duration(t.TimeoutMillis) * time.Millisecond
 	if r.MaxTimeout > 0 {
 		d = min(d, r.MaxTimeout)
@@ -56,15 +56,15 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 }
 
 // unsyncedOutcomeGrace delays the expiration of a transactional id while the metadata still has
-// unsynced outcomes of its transactions (see OutcomeReleaser), because they would be removed with
+// unsynced outcomes of its transactions (see UnsyncedOutcomeReleaser), because they would be removed with
 // the id. The delay is limited, because a leader never releases an outcome that was missing from
 // its own metadata snapshot.
 const unsyncedOutcomeGrace = 7 * 24 * time.Hour
 
-// ExpiredIDs returns up to limit commands that remove the transactional ids which have been unused
+// ExpireIDCommands returns up to limit commands that remove the transactional ids which have been unused
 // for longer than Expiry. cutoff(d) returns the time since which the cluster has been running for
 // d, not counting downtime.
-func (r Rules) ExpiredIDs(im *metadata.Image, cutoff func(time.Duration) time.Time, limit int) (out []metadata.Command) {
+func (r StateMachine) ExpireIDCommands(im *metadata.Image, cutoff func(time.Duration) time.Time, limit int) (out []metadata.Command) {
 	if r.Expiry <= 0 {
 		return nil
 	}

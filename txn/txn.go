@@ -38,13 +38,13 @@
 //
 // The outcome of a completed transaction stays in the metadata, so that a marker which is destroyed
 // by a power loss can be written again. A leader releases this unsynced outcome once the ISR has
-// synced the log and the partition has no eligible leader replicas (ELR); see OutcomeReleaser. The
+// synced the log and the partition has no eligible leader replicas (ELR); see UnsyncedOutcomeReleaser. The
 // release is an AddToTxn command at the revision of the decision. Every version of Karst rejects
 // that command, so the image and its checksum stay the same on old and new brokers.
 //
 // # Related mechanisms
 //
-//   - TimeoutTracker aborts transactions that time out, and Rules.ExpiredIDs removes unused ids.
+//   - TimeoutTracker aborts transactions that time out, and StateMachine.ExpireIDCommands removes unused ids.
 //   - PlanIDEviction evicts idle ids early if they exceed their memory budget.
 //   - PartitionsToSync selects the partitions that must be synced before a commit.
 //   - OutcomeRecovery ends the transactions that were lost in a metadata rollback.
@@ -61,12 +61,12 @@ import (
 // The errors with which requests are rejected. Most are fatal for a client, so a coordinator
 // confirms that its metadata is current before it returns one of them.
 var (
-	ErrUnknownProducer = errors.New("the producer id does not match the transactional id")                // INVALID_PRODUCER_ID_MAPPING
-	ErrFenced          = errors.New("there is a newer producer with the same transactional id")           // PRODUCER_FENCED
-	ErrState           = errors.New("the operation is not allowed in the current transaction state")      // INVALID_TXN_STATE
-	ErrNotInTxn        = errors.New("the partition is not in the producer's transaction")                 // TRANSACTION_ABORTABLE
-	ErrBusy            = errors.New("the previous transaction is still being completed; try again later") // CONCURRENT_TRANSACTIONS
-	ErrNotFound        = errors.New("there is no such transactional id")                                  // TRANSACTIONAL_ID_NOT_FOUND
+	ErrUnknownProducer        = errors.New("the producer id does not match the transactional id")                // INVALID_PRODUCER_ID_MAPPING
+	ErrFenced                 = errors.New("there is a newer producer with the same transactional id")           // PRODUCER_FENCED
+	ErrInvalidState           = errors.New("the operation is not allowed in the current transaction state")      // INVALID_TXN_STATE
+	ErrNotInTxn               = errors.New("the partition is not in the producer's transaction")                 // TRANSACTION_ABORTABLE
+	ErrConcurrentTransactions = errors.New("the previous transaction is still being completed; try again later") // CONCURRENT_TRANSACTIONS
+	ErrNotFound               = errors.New("there is no such transactional id")                                  // TRANSACTIONAL_ID_NOT_FOUND
 )
 
 // ErrRecordsLost rejects a commit whose records may have been destroyed by a power loss; see
@@ -80,14 +80,14 @@ var ErrTooManyIDs = errors.New("the cluster has reached its limit of transaction
 // for the markers that end the producer's last transaction.
 const MaxEpoch = 32766
 
-// Rules holds the limits under which transactions are decided.
-type Rules struct {
+// StateMachine holds the limits under which transactions are decided.
+type StateMachine struct {
 	MaxEpoch   int16         // 0: MaxEpoch; smaller in tests
 	MaxTimeout time.Duration // transaction.max.timeout.ms; caps timeouts accepted under a larger value
 	Expiry     time.Duration // transactional.id.expiration.ms
 }
 
-func (r Rules) maxEpoch() int16 {
+func (r StateMachine) maxEpoch() int16 {
 	if r.MaxEpoch > 0 {
 		return r.MaxEpoch
 	}
@@ -110,13 +110,13 @@ type Decision struct {
 	Response    Producer         // the client's producer id and epoch from now on
 }
 
-// Done reports whether there is nothing to propose or wait for. Response is then final, provided
+// NeedsNoAction reports whether there is nothing to propose or wait for. Response is then final, provided
 // that the image was current.
-func (d Decision) Done() bool { return d.Command == nil && !d.NeedID && !d.Wait }
+func (d Decision) NeedsNoAction() bool { return d.Command == nil && !d.NeedID && !d.Wait }
 
-// InitRequest is an InitProducerId request with a transactional id. The previous producer with that
+// InitProducerIDRequest is an InitProducerId request with a transactional id. The previous producer with that
 // id is fenced, and its transaction is aborted.
-type InitRequest struct {
+type InitProducerIDRequest struct {
 	ID            string
 	TimeoutMillis int32
 	Producer      Producer // the client's previous id and epoch (KIP-360), or none
@@ -124,10 +124,10 @@ type InitRequest struct {
 	NowMillis     int64    // wall clock
 }
 
-// Init decides on an InitProducerId request. t is nil if the transactional id does not exist.
+// InitProducerID decides on an InitProducerId request. t is nil if the transactional id does not exist.
 //
 // Error: ErrFenced.
-func (r Rules) Init(t *metadata.Txn, q InitRequest) (Decision, error) {
+func (r StateMachine) InitProducerID(t *metadata.Txn, q InitProducerIDRequest) (Decision, error) {
 	if t == nil {
 		return q.withNewProducerID(0, -1, -1), nil
 	}
@@ -155,7 +155,7 @@ func (r Rules) Init(t *metadata.Txn, q InitRequest) (Decision, error) {
 // mayInit returns an error unless the producer is new, or has the current or the previous epoch
 // (KIP-360). Once a transaction has begun in the current epoch, a request with the previous epoch
 // can only come from a zombie producer.
-func (q InitRequest) mayInit(t *metadata.Txn) error {
+func (q InitProducerIDRequest) mayInit(t *metadata.Txn) error {
 	if q.Producer.ID < 0 || isCurrentProducer(t, q.Producer) ||
 		hasPreviousEpoch(t, q.Producer) && t.State != metadata.TxnOngoing {
 		return nil
@@ -164,7 +164,7 @@ func (q InitRequest) mayInit(t *metadata.Txn) error {
 }
 
 // withNewProducerID binds the transactional id to a new producer id.
-func (q InitRequest) withNewProducerID(revision uint64, previous int64, last int16) Decision {
+func (q InitProducerIDRequest) withNewProducerID(revision uint64, previous int64, last int16) Decision {
 	if q.FreshID < 0 {
 		return Decision{NeedID: true}
 	}
@@ -189,8 +189,8 @@ func hasPreviousEpoch(t *metadata.Txn, p Producer) bool {
 	return p.Epoch >= 0 && p.Epoch == t.LastEpoch && p.ID == id
 }
 
-// Abort returns the command that aborts an open transaction as its timeout would.
-func Abort(t *metadata.Txn, nowMillis int64) metadata.Command {
+// AbortCommand returns the command that aborts an open transaction as its timeout would.
+func AbortCommand(t *metadata.Txn, nowMillis int64) metadata.Command {
 	return abortAndFence(t, t.Epoch, nowMillis)
 }
 
@@ -202,24 +202,24 @@ func abortAndFence(t *metadata.Txn, last int16, nowMillis int64) metadata.Comman
 	}
 }
 
-// AddRequest is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first
+// AddPartitionsRequest is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first
 // write to a partition.
-type AddRequest struct {
+type AddPartitionsRequest struct {
 	Producer   Producer
 	Partitions []metadata.TxnPartition
 	Version    int8 // of the transaction protocol: 2 or 0
 	NowMillis  int64
 }
 
-// Add decides on adding partitions to a producer's transaction. The first partition begins the
+// AddPartitions decides on adding partitions to a producer's transaction. The first partition begins the
 // transaction. The decision has no Response.
 //
 // Errors: ErrUnknownProducer, ErrFenced.
-func (r Rules) Add(t *metadata.Txn, q AddRequest) (Decision, error) {
+func (r StateMachine) AddPartitions(t *metadata.Txn, q AddPartitionsRequest) (Decision, error) {
 	if d, err := checkCurrentProducer(t, q.Producer); err != nil || d.Wait {
 		return d, err
 	}
-	if t.State == metadata.TxnOngoing && !slices.ContainsFunc(q.Partitions, func(p metadata.TxnPartition) bool { return !t.Has(p) }) {
+	if t.State == metadata.TxnOngoing && !slices.ContainsFunc(q.Partitions, func(p metadata.TxnPartition) bool { return !t.HasPartition(p) }) {
 		return Decision{}, nil
 	}
 	return Decision{Command: metadata.AddToTxn{
@@ -246,18 +246,18 @@ func checkCurrentProducer(t *metadata.Txn, p Producer) (Decision, error) {
 	return Decision{}, nil
 }
 
-// Verify returns nil if a partition is in the producer's open transaction. With transaction version
+// VerifyPartition returns nil if a partition is in the producer's open transaction. With transaction version
 // 0, a partition's leader checks this before a transaction's first write (KIP-890).
 //
-// Errors: ErrUnknownProducer, ErrFenced, ErrBusy, ErrNotInTxn.
-func (r Rules) Verify(t *metadata.Txn, p Producer, at metadata.TxnPartition) error {
+// Errors: ErrUnknownProducer, ErrFenced, ErrConcurrentTransactions, ErrNotInTxn.
+func (r StateMachine) VerifyPartition(t *metadata.Txn, p Producer, at metadata.TxnPartition) error {
 	d, err := checkCurrentProducer(t, p)
 	switch {
 	case err != nil:
 		return err
 	case d.Wait:
-		return ErrBusy
-	case t.State != metadata.TxnOngoing || !t.Has(at):
+		return ErrConcurrentTransactions
+	case t.State != metadata.TxnOngoing || !t.HasPartition(at):
 		return ErrNotInTxn
 	}
 	return nil

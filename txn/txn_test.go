@@ -12,7 +12,7 @@ import (
 type stateMachine struct {
 	t     *testing.T
 	im    *metadata.Image
-	rules Rules
+	rules StateMachine
 	fresh int64
 }
 
@@ -30,7 +30,7 @@ func (m *stateMachine) decideAndApply(id string, decide func(t *metadata.Txn, fr
 			fresh = m.fresh
 		case d.Wait:
 			m.apply(metadata.CompleteTxn{ID: id, Revision: t.Revision})
-		case d.Done():
+		case d.NeedsNoAction():
 			return d.Response, nil
 		default:
 			m.apply(d.Command)
@@ -54,25 +54,25 @@ func (m *stateMachine) apply(c metadata.Command) {
 
 func (m *stateMachine) init(before Producer) (Producer, error) {
 	return m.decideAndApply("x", func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return m.rules.Init(t, InitRequest{ID: "x", TimeoutMillis: 1000, Producer: before, FreshID: fresh})
+		return m.rules.InitProducerID(t, InitProducerIDRequest{ID: "x", TimeoutMillis: 1000, Producer: before, FreshID: fresh})
 	})
 }
 
 func (m *stateMachine) add(p Producer) error {
 	_, err := m.decideAndApply("x", func(t *metadata.Txn, _ int64) (Decision, error) {
-		return m.rules.Add(t, AddRequest{Producer: p, Partitions: []metadata.TxnPartition{{Partition: 1}}})
+		return m.rules.AddPartitions(t, AddPartitionsRequest{Producer: p, Partitions: []metadata.TxnPartition{{Partition: 1}}})
 	})
 	return err
 }
 
 func (m *stateMachine) end(p Producer, commit, bump bool) (Producer, error) {
 	return m.decideAndApply("x", func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return m.rules.End(t, EndRequest{Producer: p, Commit: commit, BumpEpoch: bump, FreshID: fresh})
+		return m.rules.EndTxn(t, EndTxnRequest{Producer: p, Commit: commit, BumpEpoch: bump, FreshID: fresh})
 	})
 }
 
-func newStateMachine(t *testing.T, r Rules) *stateMachine {
-	return &stateMachine{t: t, im: metadata.Empty(), rules: r}
+func newStateMachine(t *testing.T, r StateMachine) *stateMachine {
+	return &stateMachine{t: t, im: metadata.EmptyImage(), rules: r}
 }
 
 func none() Producer { return Producer{-1, -1} }
@@ -81,7 +81,7 @@ func none() Producer { return Producer{-1, -1} }
 // id is rejected afterwards.
 func TestEpochExhaustionAssignsANewProducerID(t *testing.T) {
 	for _, bump := range []bool{true, false} {
-		m := newStateMachine(t, Rules{MaxEpoch: 3})
+		m := newStateMachine(t, StateMachine{MaxEpoch: 3})
 		p, err := m.init(none())
 		if err != nil {
 			t.Fatal(err)
@@ -123,7 +123,7 @@ func TestEpochExhaustionAssignsANewProducerID(t *testing.T) {
 // KIP-360: InitProducerId succeeds with the current epoch, and again if the response was lost, but
 // not with an older epoch.
 func TestProducerRecoversWithAnEpochBump(t *testing.T) {
-	m := newStateMachine(t, Rules{})
+	m := newStateMachine(t, StateMachine{})
 	p, _ := m.init(none())
 	next, err := m.init(p)
 	if err != nil || next != (Producer{p.ID, p.Epoch + 1}) {
@@ -144,7 +144,7 @@ func TestProducerRecoversWithAnEpochBump(t *testing.T) {
 }
 
 func TestInvalidRequestsAreRejected(t *testing.T) {
-	m := newStateMachine(t, Rules{})
+	m := newStateMachine(t, StateMachine{})
 	if err := m.add(Producer{1, 0}); !errors.Is(err, ErrUnknownProducer) {
 		t.Errorf("unknown transactional id: %v", err)
 	}
@@ -154,8 +154,8 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 	}{
 		"another producer": {m.add(Producer{p.ID + 1, p.Epoch}), ErrUnknownProducer},
 		"future epoch":     {m.add(Producer{p.ID, p.Epoch + 1}), ErrFenced},
-		"commit nothing":   {second(m.end(p, true, false)), ErrState},
-		"abort nothing":    {second(m.end(p, false, false)), ErrState},
+		"commit nothing":   {second(m.end(p, true, false)), ErrInvalidState},
+		"abort nothing":    {second(m.end(p, false, false)), ErrInvalidState},
 	} {
 		if !errors.Is(c.err, c.want) {
 			t.Errorf("%s: %v, want %v", name, c.err, c.want)
@@ -170,7 +170,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 	if _, err := m.end(p, true, false); err != nil {
 		t.Errorf("the same again: %v", err)
 	}
-	if _, err := m.end(p, false, false); !errors.Is(err, ErrState) {
+	if _, err := m.end(p, false, false); !errors.Is(err, ErrInvalidState) {
 		t.Errorf("the opposite: %v", err)
 	}
 }
@@ -179,7 +179,7 @@ func second(_ Producer, err error) error { return err }
 
 // The wall clock does not affect timeouts, and a new coordinator restarts them.
 func TestTimeoutUsesMonotonicTimeSinceFirstObserved(t *testing.T) {
-	m := newStateMachine(t, Rules{MaxTimeout: time.Hour})
+	m := newStateMachine(t, StateMachine{MaxTimeout: time.Hour})
 	p, _ := m.init(none())
 	if err := m.add(p); err != nil {
 		t.Fatal(err)
@@ -189,16 +189,16 @@ func TestTimeoutUsesMonotonicTimeSinceFirstObserved(t *testing.T) {
 		mono time.Duration
 		want int
 	}{{0, 0}, {999 * time.Millisecond, 0}, {time.Second, 1}} {
-		if got := c.TimedOut(m.im, step.mono, 1<<50, m.rules); len(got) != step.want {
+		if got := c.AbortCommands(m.im, step.mono, 1<<50, m.rules); len(got) != step.want {
 			t.Errorf("at %v: %d overdue", step.mono, len(got))
 		}
 	}
 	c = TimeoutTracker{}
-	if got := c.TimedOut(m.im, time.Minute, 0, m.rules); len(got) != 0 {
+	if got := c.AbortCommands(m.im, time.Minute, 0, m.rules); len(got) != 0 {
 		t.Error("overdue at the first look of a new coordinator")
 	}
-	m.apply(c.TimedOut(m.im, time.Minute+time.Second, 0, m.rules)[0])
-	if _, err := m.end(p, true, true); !errors.Is(err, ErrState) {
+	m.apply(c.AbortCommands(m.im, time.Minute+time.Second, 0, m.rules)[0])
+	if _, err := m.end(p, true, true); !errors.Is(err, ErrInvalidState) {
 		t.Errorf("commit after the timeout: %v", err)
 	}
 	if next, err := m.init(p); err != nil || next.Epoch != p.Epoch+2 {
@@ -207,19 +207,19 @@ func TestTimeoutUsesMonotonicTimeSinceFirstObserved(t *testing.T) {
 }
 
 func TestOnlyIdleTransactionalIDsExpire(t *testing.T) {
-	m := newStateMachine(t, Rules{Expiry: time.Minute})
+	m := newStateMachine(t, StateMachine{Expiry: time.Minute})
 	p, _ := m.init(none())
-	if got := m.rules.ExpiredIDs(m.im, ranUntil(60_000), 10); len(got) != 0 {
+	if got := m.rules.ExpireIDCommands(m.im, ranUntil(60_000), 10); len(got) != 0 {
 		t.Errorf("expired after a minute: %v", got)
 	}
-	idle := m.rules.ExpiredIDs(m.im, ranUntil(60_001), 10)
+	idle := m.rules.ExpireIDCommands(m.im, ranUntil(60_001), 10)
 	if len(idle) != 1 {
 		t.Fatalf("not expired: %v", idle)
 	}
 	if err := m.add(p); err != nil {
 		t.Fatal(err)
 	}
-	if got := m.rules.ExpiredIDs(m.im, ranUntil(1<<50), 10); len(got) != 0 {
+	if got := m.rules.ExpireIDCommands(m.im, ranUntil(1<<50), 10); len(got) != 0 {
 		t.Errorf("expired with a transaction open: %v", got)
 	}
 	var conflict *metadata.TxnConflictError

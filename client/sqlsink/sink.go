@@ -159,7 +159,7 @@ func (s *Sink) Run(ctx context.Context) error {
 			if claim, ok := errors.AsType[claimError](e.Err); ok {
 				return claim.error
 			}
-			if !retriable.PollError(e.Err) && !retriable.MetadataError(e) {
+			if !retriable.IsPollError(e.Err) && !retriable.IsMetadataError(e) {
 				return fmt.Errorf("sqlsink: read %s-%d: %w", e.Topic, e.Partition, e.Err)
 			}
 			if s.o.Report != nil {

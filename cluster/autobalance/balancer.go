@@ -34,21 +34,21 @@ const returnCooldown = time.Hour
 // reports.
 const diskReportDelay = 15 * time.Second
 
-// Input is the input of Balancer.Step. Its functions Usage and StoreAvailable may be slow, so Step
+// StepInput is the input of Balancer.Step. Its functions Usage and StoreAvailable may be slow, so Step
 // calls them only when it needs their results.
-type Input struct {
+type StepInput struct {
 	Now     time.Time
 	View    controller.View
 	DeadFor func(metadata.BrokerID) time.Duration // how long a fenced broker has been dead
 	// Usage returns the sizes of partitions and disks. problem explains why the sizes are
 	// incomplete or why a disk is unhealthy, and is empty otherwise. Unless fresh is set, the sizes
 	// may be a few seconds old.
-	Usage          func(fresh bool) (m controller.Usage, problem string)
+	Usage          func(fresh bool) (m controller.StorageUsage, problem string)
 	StoreAvailable func() bool
 }
 
-// Decision is the result of one call of Balancer.Step.
-type Decision struct {
+// StepResult is the result of one call of Balancer.Step.
+type StepResult struct {
 	// Commands are proposed one after the other. After a failure the rest are dropped, and a later
 	// step decides again.
 	Commands []metadata.Command
@@ -94,9 +94,9 @@ type removedReplica struct {
 // step holds the state of one call of Step.
 type step struct {
 	*Balancer
-	Input
+	StepInput
 	settings
-	Decision
+	StepResult
 	image   *metadata.Image
 	brokers map[metadata.BrokerID]brokerState
 	running []reassignment
@@ -110,8 +110,8 @@ type step struct {
 
 // Step checks the running reassignments, plans new ones if needed, and returns the commands to
 // propose.
-func (a *Balancer) Step(f Input) Decision {
-	s := &step{Balancer: a, Input: f, settings: settingsOf(f.View.Layers()), image: f.View.Image}
+func (a *Balancer) Step(f StepInput) StepResult {
+	s := &step{Balancer: a, StepInput: f, settings: settingsOf(f.View.ConfigLayers()), image: f.View.Image}
 	s.updateBrokerStates()
 	if !maps.Equal(s.brokers, a.plannedStates) {
 		a.plannedStates, a.queue, a.evenPlan, a.nextCheck = s.brokers, nil, false, f.Now
@@ -138,7 +138,7 @@ func (a *Balancer) Step(f Input) Decision {
 		a.Paused = ""
 	}
 	a.Running, a.Waiting = len(s.running)+s.started, len(a.queue)-s.started
-	return s.Decision
+	return s.StepResult
 }
 
 // planIfNeeded makes a plan if a broker is dead or new, or if a disk is nearly full.
@@ -165,7 +165,7 @@ func (s *step) planIfNeeded() {
 	}
 	cause, goal := s.newBrokerReason(), placement.GoalEvenLoad
 	if cause == "" {
-		cause, goal = s.fullDiskReason(), placement.GoalRelieveDisks
+		cause, goal = s.fullDiskReason(), placement.GoalFreeFullDisks
 		if cause == "" {
 			return
 		}
@@ -179,7 +179,7 @@ func (s *step) planIfNeeded() {
 	if problem != "" {
 		return
 	}
-	if _, full := s.firstFullBroker(usage); goal == placement.GoalRelieveDisks && !full { // space was freed meanwhile
+	if _, full := s.firstFullBroker(usage); goal == placement.GoalFreeFullDisks && !full { // space was freed meanwhile
 		s.Status = Status{}
 		return
 	}
@@ -208,8 +208,8 @@ func (s *step) recordUpBrokersAsBalanced() {
 
 // brokersBlockedByStrayLogs returns the new brokers that would get more data if their stray logs
 // (logs no longer assigned to them) were deleted.
-func (s *step) brokersBlockedByStrayLogs(plan placement.Plan, usage controller.Usage) (ids []metadata.BrokerID) {
-	had, r := s.image.Configs(metadata.BalancedBrokers), s.placementRequest(usage, placement.GoalEvenLoad)
+func (s *step) brokersBlockedByStrayLogs(plan placement.Plan, usage controller.StorageUsage) (ids []metadata.BrokerID) {
+	had, r := s.image.Configs(metadata.BalancedBrokersResource), s.placementRequest(usage, placement.GoalEvenLoad)
 	for i, b := range r.Brokers {
 		id := metadata.BrokerID(b.ID)
 		if _, old := had[strconv.Itoa(int(id))]; !old && usage.Disks[id].Strays > 0 {
@@ -227,7 +227,7 @@ func (s *step) brokersBlockedByStrayLogs(plan placement.Plan, usage controller.U
 }
 
 func (s *step) newBrokerReason() string {
-	had := s.image.Configs(metadata.BalancedBrokers)
+	had := s.image.Configs(metadata.BalancedBrokersResource)
 	for _, b := range s.image.Brokers() {
 		if _, ok := had[strconv.Itoa(int(b.ID))]; ok || b.Fenced || b.Draining {
 			continue
@@ -253,7 +253,7 @@ func (s *step) fullDiskReason() string {
 
 // firstFullBroker returns the first broker whose disk is so full that replicas must be reassigned
 // away from it.
-func (s *step) firstFullBroker(m controller.Usage) (broker int32, found bool) {
+func (s *step) firstFullBroker(m controller.StorageUsage) (broker int32, found bool) {
 	headroom := s.headroom(m)
 	for _, id := range slices.Sorted(maps.Keys(headroom)) {
 		if headroom[id] < 0 {
@@ -263,15 +263,15 @@ func (s *step) firstFullBroker(m controller.Usage) (broker int32, found bool) {
 	return 0, false
 }
 
-// headroom returns how many more bytes each broker can take (placement.Headroom). It leaves out
+// headroom returns how many more bytes each broker can take (placement.DiskHeadroom). It leaves out
 // brokers that have not reported their disks.
-func (s *step) headroom(m controller.Usage) map[int32]int64 {
-	all := placement.Headroom(controller.PlacementBrokers(s.View, m))
+func (s *step) headroom(m controller.StorageUsage) map[int32]int64 {
+	all := placement.DiskHeadroom(controller.PlacementBrokers(s.View, m))
 	maps.DeleteFunc(all, func(id int32, _ int64) bool { return !hasReportedDisks(m, id) })
 	return all
 }
 
-func hasReportedDisks(m controller.Usage, broker int32) bool {
+func hasReportedDisks(m controller.StorageUsage, broker int32) bool {
 	_, ok := m.Disks[metadata.BrokerID(broker)]
 	return ok
 }
@@ -279,8 +279,8 @@ func hasReportedDisks(m controller.Usage, broker int32) bool {
 // recordBalancedBrokers adds the command that stores which brokers have received their share of the
 // replicas, if that has changed.
 func (s *step) recordBalancedBrokers(has func(id metadata.BrokerID, had bool) bool) {
-	old := s.image.Configs(metadata.BalancedBrokers)
-	c := metadata.SetConfigs{Resource: metadata.BalancedBrokers, Set: map[string]string{}}
+	old := s.image.Configs(metadata.BalancedBrokersResource)
+	c := metadata.SetConfigs{Resource: metadata.BalancedBrokersResource, Set: map[string]string{}}
 	kept := map[string]bool{}
 	for _, b := range s.image.Brokers() {
 		key := strconv.Itoa(int(b.ID))
@@ -296,7 +296,7 @@ func (s *step) recordBalancedBrokers(has func(id metadata.BrokerID, had bool) bo
 }
 
 // planAndQueue makes a plan and queues its reassignments.
-func (s *step) planAndQueue(usage controller.Usage, goal placement.Goal) placement.Plan {
+func (s *step) planAndQueue(usage controller.StorageUsage, goal placement.Goal) placement.Plan {
 	plan, _ := placement.NewPlan(s.placementRequest(usage, goal)) // with KeepRacks and no ReplicationFactor, NewPlan cannot fail
 	s.goal, s.queue = goal, plan.Reassignments
 	if len(plan.Reassignments) > 0 {
@@ -305,7 +305,7 @@ func (s *step) planAndQueue(usage controller.Usage, goal placement.Goal) placeme
 	return plan
 }
 
-func (s *step) placementRequest(usage controller.Usage, goal placement.Goal) placement.Request {
+func (s *step) placementRequest(usage controller.StorageUsage, goal placement.Goal) placement.PlanRequest {
 	r := controller.PlacementRequest(s.View, usage, goal)
 	r.KeepRacks = true
 	for i, b := range r.Brokers {
@@ -313,7 +313,7 @@ func (s *step) placementRequest(usage controller.Usage, goal placement.Goal) pla
 		case state == longDead && goal == placement.GoalRepair:
 			r.Brokers[i].Role = placement.RoleLeaving
 		case state != up || !hasReportedDisks(usage, b.ID):
-			r.Brokers[i].Role = placement.RoleClosed
+			r.Brokers[i].Role = placement.RoleNoNewReplicas
 		}
 	}
 	avoid := map[controller.TopicPartition][]int32{}

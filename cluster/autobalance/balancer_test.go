@@ -45,7 +45,7 @@ type simCluster struct {
 // balanced.
 func newSimCluster(t *testing.T, racks string) *simCluster {
 	w := &simCluster{
-		t: t, im: metadata.Empty(), auto: &Balancer{}, now: time.Unix(1e9, 0),
+		t: t, im: metadata.EmptyImage(), auto: &Balancer{}, now: time.Unix(1e9, 0),
 		died: map[metadata.BrokerID]time.Time{}, racks: map[metadata.BrokerID]string{}, other: map[metadata.BrokerID]int64{},
 	}
 	for i, rack := range racks {
@@ -97,7 +97,7 @@ func (w *simCluster) start(ids ...metadata.BrokerID) {
 
 func (w *simCluster) kill(ids ...metadata.BrokerID) {
 	for _, id := range ids {
-		c, _ := w.view().Fence(id)
+		c, _ := w.view().FenceBroker(id)
 		w.apply(c)
 		w.died[id] = w.now
 	}
@@ -119,9 +119,9 @@ func (w *simCluster) each(f func(t *metadata.Topic, i int32, p *metadata.Partiti
 	}
 }
 
-func (w *simCluster) measure(bool) (controller.Usage, string) {
-	m := controller.Usage{
-		Topics: map[uuid.UUID]controller.TopicUsage{}, Disks: map[metadata.BrokerID]controller.Disk{},
+func (w *simCluster) measure(bool) (controller.StorageUsage, string) {
+	m := controller.StorageUsage{
+		Topics: map[uuid.UUID]controller.TopicUsage{}, Disks: map[metadata.BrokerID]controller.DiskUsage{},
 	}
 	used := maps.Clone(w.other)
 	w.each(func(t *metadata.Topic, _ int32, p *metadata.Partition) {
@@ -135,7 +135,7 @@ func (w *simCluster) measure(bool) (controller.Usage, string) {
 		m.Topics[t.ID] = controller.TopicUsage{Bytes: append(m.Topics[t.ID].Bytes, size), Traffic: w.traffic}
 	})
 	for id := range w.racks {
-		m.Disks[id] = controller.Disk{Capacity: 10 << 30, Used: used[id], Strays: w.strays[id]}
+		m.Disks[id] = controller.DiskUsage{Capacity: 10 << 30, Used: used[id], Strays: w.strays[id]}
 	}
 	delete(m.Disks, w.silent)
 	return m, ""
@@ -149,7 +149,7 @@ func (w *simCluster) advance(seconds int) {
 		w.replicate()
 		w.apply(controller.DeleteEndedThrottles(w.view())...)
 		before := w.im
-		w.apply(w.auto.Step(Input{
+		w.apply(w.auto.Step(StepInput{
 			Now: w.now, View: w.view(), Usage: w.measure, StoreAvailable: func() bool { return !w.storeDown },
 			DeadFor: func(id metadata.BrokerID) time.Duration { return w.now.Sub(w.died[id]) },
 		}).Commands...)
@@ -252,8 +252,8 @@ func TestNewBrokersAreBalancedOnceInSmallBatches(t *testing.T) {
 	w.stalled = false
 	w.advance(60)
 	w.wantReplicas(9, 9, 9, 9)
-	if len(w.copied) != 18 || w.auto.Status != (Status{}) || len(w.im.Configs(metadata.ReassignmentThrottles)) > 0 {
-		t.Errorf("copied %v; status %+v; paces %v", w.copied, w.auto.Status, w.im.Configs(metadata.ReassignmentThrottles))
+	if len(w.copied) != 18 || w.auto.Status != (Status{}) || len(w.im.Configs(metadata.ReassignmentThrottlesResource)) > 0 {
+		t.Errorf("copied %v; status %+v; paces %v", w.copied, w.auto.Status, w.im.Configs(metadata.ReassignmentThrottlesResource))
 	}
 }
 
@@ -387,9 +387,9 @@ func TestBalancerIsNotPausedOnceDiskSpaceIsFreed(t *testing.T) {
 	w.other[1] = 7900 * mib
 	old, _ := w.measure(false)
 	w.other[1] = 0
-	w.auto.Step(Input{
+	w.auto.Step(StepInput{
 		Now: w.now.Add(time.Hour), View: w.view(),
-		Usage: func(fresh bool) (controller.Usage, string) {
+		Usage: func(fresh bool) (controller.StorageUsage, string) {
 			if fresh {
 				return w.measure(true)
 			}

@@ -45,7 +45,7 @@ func (s *step) findReassignment(topic string, index int32) (reassignment, bool) 
 // unavailable or has a full disk, and updates the throttle of the others to the current rate.
 func (s *step) checkRunning() {
 	var cancelled, rethrottled []metadata.PartitionChange
-	var usage controller.Usage
+	var usage controller.StorageUsage
 	var headroom map[int32]int64
 	throttles := metadata.ThrottlesOf(s.image)
 	for _, of := range slices.SortedFunc(maps.Keys(throttles), metadata.PartitionID.Compare) {
@@ -129,7 +129,7 @@ func (s *step) hasProtectedReassignment(m reassignment) bool {
 }
 
 // blockedReason returns why a partition must not be reassigned now, or "".
-func (s *step) blockedReason(m reassignment, usage controller.Usage) string {
+func (s *step) blockedReason(m reassignment, usage controller.StorageUsage) string {
 	switch {
 	case s.hasProtectedReassignment(m):
 		return "a partition is already being reassigned"

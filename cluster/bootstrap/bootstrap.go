@@ -44,12 +44,12 @@ type Gossip interface {
 	Join(ctx context.Context, addrs []string) (int, error)
 }
 
-// Peers makes calls to other brokers' cluster ports.
-type Peers interface {
+// PeerCaller makes calls to other brokers' cluster ports.
+type PeerCaller interface {
 	// RequestPromise asks a broker to promise that it will form the cluster p and no other.
 	// *RejectedError and *AlreadyPromisedError mean that it has declined; any other error means
 	// that it did not respond.
-	RequestPromise(ctx context.Context, addr string, p Promise) (rack string, err error)
+	RequestPromise(ctx context.Context, addr string, p FormationPromise) (rack string, err error)
 	// Join asks any member of a cluster to add this broker.
 	Join(ctx context.Context, addr string, q JoinRequest) (JoinResponse, error)
 }
@@ -76,7 +76,7 @@ type Options struct {
 	Join   JoinOptions
 	Seeds  []string // gossip addresses of --join
 	Gossip Gossip
-	Peers  Peers
+	Peers  PeerCaller
 	Logger *slog.Logger
 	// OnWaiting receives the reason why there is no cluster yet, for /readyz. It may be nil.
 	OnWaiting func(reason string)
@@ -86,26 +86,26 @@ type Options struct {
 	// is used.
 	ClusterID uuid.UUID
 	// Logs is nil if the log directories have no owner yet.
-	Logs *LogOwner
+	Logs *LogDirOwner
 }
 
-// LogOwner is the broker that a log directory's meta.properties names. Only that broker can open
+// LogDirOwner is the broker that a log directory's meta.properties names. Only that broker can open
 // the logs, so no other identity may be requested from a cluster or stored in the data directory.
-type LogOwner struct {
+type LogDirOwner struct {
 	Dir       string
 	ClusterID uuid.UUID // zero: unknown
 	Node      metadata.BrokerID
 }
 
-// Outcome describes the cluster that this broker belongs to, and what remains to be done to join
+// DiscoveryResult describes the cluster that this broker belongs to, and what remains to be done to join
 // it.
-type Outcome struct {
+type DiscoveryResult struct {
 	ClusterID uuid.UUID
 	Node      metadata.BrokerID
 	Directory uuid.UUID
 	// Bootstrap is the first Raft configuration, which this broker must write unless its metadata
 	// log has entries. It is nil if another broker writes it.
-	Bootstrap []Candidate
+	Bootstrap []FoundingBroker
 	Voters    []metadata.BrokerID // the voters among Bootstrap
 	// NeedsAdmission is set if the caller must call Bootstrapper.RequestAdmission to receive the
 	// metadata log.
@@ -123,10 +123,10 @@ type Bootstrapper struct {
 	}
 }
 
-// Open reads the cluster membership that is stored in a data directory. At the first startup it
+// OpenMembership reads the cluster membership that is stored in a data directory. At the first startup it
 // generates the directory's id.
-func Open(files vfs.FS, dir string) (Membership, error) {
-	r, found, err := Load(files, dir)
+func OpenMembership(files vfs.FS, dir string) (Membership, error) {
+	r, found, err := LoadMembership(files, dir)
 	if err != nil || found {
 		return r, err
 	}
@@ -134,7 +134,7 @@ func Open(files vfs.FS, dir string) (Membership, error) {
 		return Membership{}, err
 	}
 	r.AdvertisesHostName = true
-	return r, Save(files, dir, r)
+	return r, SaveMembership(files, dir, r)
 }
 
 // New returns a Bootstrapper for a data directory. It starts nothing.
@@ -146,7 +146,7 @@ func New(o Options) (*Bootstrapper, error) {
 		o.OnWaiting = func(string) {}
 	}
 	f := &Bootstrapper{o: o}
-	r, err := Open(o.FS, o.Dir)
+	r, err := OpenMembership(o.FS, o.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -171,8 +171,8 @@ func (f *Bootstrapper) Membership() Membership {
 	return f.mu.membership
 }
 
-// OwnJoinResponse returns this broker's own state, as the basis of a response to a join request.
-func (f *Bootstrapper) OwnJoinResponse() JoinResponse {
+// BaseJoinResponse returns this broker's own state, as the basis of a response to a join request.
+func (f *Bootstrapper) BaseJoinResponse() JoinResponse {
 	r := f.Membership()
 	a := JoinResponse{
 		Directory: r.Directory, ClusterID: r.ClusterID, Node: metadata.NoBroker, Wait: "the broker at " +
@@ -214,7 +214,7 @@ func (f *Bootstrapper) updateMembership(decide func(*Membership) error) error {
 	if err := decide(&r); err != nil || r == f.mu.membership { // a restart writes nothing: the disk may be full
 		return err
 	}
-	if err := Save(f.o.FS, f.o.Dir, r); err != nil {
+	if err := SaveMembership(f.o.FS, f.o.Dir, r); err != nil {
 		return err
 	}
 	f.mu.membership = r
@@ -224,7 +224,7 @@ func (f *Bootstrapper) updateMembership(decide func(*Membership) error) error {
 // HandlePromiseRequest handles another broker's request to form a cluster. It returns nil once this
 // broker has stored its promise to form that cluster and no other. Errors: *RejectedError,
 // *AlreadyPromisedError, and I/O errors.
-func (f *Bootstrapper) HandlePromiseRequest(p Promise) error {
+func (f *Bootstrapper) HandlePromiseRequest(p FormationPromise) error {
 	return f.updateMembership(func(r *Membership) error {
 		me, ok := p.findMember(r.Directory)
 		switch {
@@ -249,7 +249,7 @@ func (f *Bootstrapper) HandlePromiseRequest(p Promise) error {
 
 // FindCluster returns when this broker knows its cluster. Any error other than that of ctx explains
 // what the operator must change.
-func (f *Bootstrapper) FindCluster(ctx context.Context) (Outcome, error) {
+func (f *Bootstrapper) FindCluster(ctx context.Context) (DiscoveryResult, error) {
 	var reporter waitReporter
 	var lastDial time.Time
 	dialled := len(f.o.Seeds) == 0
@@ -259,7 +259,7 @@ func (f *Bootstrapper) FindCluster(ctx context.Context) (Outcome, error) {
 			return f.memberOutcome(r), nil
 		}
 		if logs := f.o.Logs; logs != nil && logs.Node != f.o.Join.Node {
-			return Outcome{}, fmt.Errorf("log directory %s belongs to broker %d, but this broker was started with "+
+			return DiscoveryResult{}, fmt.Errorf("log directory %s belongs to broker %d, but this broker was started with "+
 				"--id %d; use the existing id, or give this broker its own log directories",
 				logs.Dir, logs.Node, f.o.Join.Node)
 		}
@@ -271,17 +271,17 @@ func (f *Bootstrapper) FindCluster(ctx context.Context) (Outcome, error) {
 		if len(f.o.Seeds) > 0 && time.Since(lastDial) >= interval {
 			lastDial = time.Now()
 			if err := f.dialSeeds(ctx); err != nil {
-				return Outcome{}, err
+				return DiscoveryResult{}, err
 			}
 			dialled, members = true, f.o.Gossip.Members()
 		}
 		out, reason, err := f.runStep(ctx, nextStep(r, f.o.Join, members, dialled))
 		if err != nil || out != nil {
-			return *cmp.Or(out, &Outcome{}), err
+			return *cmp.Or(out, &DiscoveryResult{}), err
 		}
 		reporter.report(f.o, reason)
 		if !timeutil.Sleep(ctx.Done(), pollInterval) {
-			return Outcome{}, ctx.Err()
+			return DiscoveryResult{}, ctx.Err()
 		}
 	}
 }
@@ -297,7 +297,7 @@ func (f *Bootstrapper) dialSeeds(ctx context.Context) error {
 }
 
 // runStep executes one step. A nil outcome means retry, for the returned reason.
-func (f *Bootstrapper) runStep(ctx context.Context, s step) (*Outcome, string, error) {
+func (f *Bootstrapper) runStep(ctx context.Context, s step) (*DiscoveryResult, string, error) {
 	switch s.kind {
 	case stepFail:
 		return nil, "", errors.New(s.reason)
@@ -316,7 +316,7 @@ func (f *Bootstrapper) runStep(ctx context.Context, s step) (*Outcome, string, e
 // pollInitiator asks the broker that initiated the cluster whether the cluster has formed. If so,
 // this broker is a member. If the initiator has abandoned the cluster, this broker is free to form
 // another.
-func (f *Bootstrapper) pollInitiator(ctx context.Context, s step) (*Outcome, string, error) {
+func (f *Bootstrapper) pollInitiator(ctx context.Context, s step) (*DiscoveryResult, string, error) {
 	p := f.Membership().Promise
 	a, err := f.callJoin(ctx, s.addrs[0], JoinRequest{Directory: f.Membership().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	switch {
@@ -338,9 +338,9 @@ func (f *Bootstrapper) pollInitiator(ctx context.Context, s step) (*Outcome, str
 	})
 }
 
-// memberOutcome returns the Outcome for a broker that already knows its cluster.
-func (f *Bootstrapper) memberOutcome(r Membership) Outcome {
-	out := Outcome{ClusterID: r.ClusterID, Node: r.Node, Directory: r.Directory, Addrs: map[metadata.BrokerID]string{}}
+// memberOutcome returns the DiscoveryResult for a broker that already knows its cluster.
+func (f *Bootstrapper) memberOutcome(r Membership) DiscoveryResult {
+	out := DiscoveryResult{ClusterID: r.ClusterID, Node: r.Node, Directory: r.Directory, Addrs: map[metadata.BrokerID]string{}}
 	if p := r.Promise; p != nil {
 		for _, c := range p.Members {
 			out.Addrs[c.Node] = c.Addr
@@ -354,7 +354,7 @@ func (f *Bootstrapper) memberOutcome(r Membership) Outcome {
 	return out
 }
 
-func (f *Bootstrapper) bootstrapAlone() (*Outcome, string, error) {
+func (f *Bootstrapper) bootstrapAlone() (*DiscoveryResult, string, error) {
 	id, err := f.newClusterID()
 	if err != nil {
 		return nil, "", err
@@ -364,8 +364,8 @@ func (f *Bootstrapper) bootstrapAlone() (*Outcome, string, error) {
 		node = 1
 	}
 	err = f.updateMembership(func(r *Membership) error {
-		me := Candidate{Directory: r.Directory, Node: node, Addr: f.o.Join.Addr}
-		r.Promise = &Promise{ClusterID: id, Members: []Candidate{me}, Initiator: r.Directory}
+		me := FoundingBroker{Directory: r.Directory, Node: node, Addr: f.o.Join.Addr}
+		r.Promise = &FormationPromise{ClusterID: id, Members: []FoundingBroker{me}, Initiator: r.Directory}
 		r.ClusterID, r.Node = id, node
 		return nil
 	})
@@ -385,15 +385,15 @@ func (f *Bootstrapper) newClusterID() (uuid.UUID, error) {
 
 // initiateCluster asks all founding members to agree to form a new cluster. This broker stores its
 // own agreement first, so that after a crash it proposes the same cluster again.
-func (f *Bootstrapper) initiateCluster(ctx context.Context, members []Candidate) (*Outcome, string, error) {
+func (f *Bootstrapper) initiateCluster(ctx context.Context, members []FoundingBroker) (*DiscoveryResult, string, error) {
 	id, err := f.newClusterID()
 	if err != nil {
 		return nil, "", err
 	}
-	var p Promise
+	var p FormationPromise
 	err = f.updateMembership(func(r *Membership) error {
 		if r.Promise == nil {
-			r.Promise = &Promise{ClusterID: id, Members: members, Initiator: r.Directory}
+			r.Promise = &FormationPromise{ClusterID: id, Members: members, Initiator: r.Directory}
 			me, _ := r.Promise.findMember(r.Directory)
 			r.Node = me.Node
 		}
@@ -421,7 +421,7 @@ func (f *Bootstrapper) initiateCluster(ctx context.Context, members []Candidate)
 
 // collectPromises asks all founding members in parallel to agree to form the cluster, and returns
 // them with their racks. The error lists the members that have not agreed.
-func (f *Bootstrapper) collectPromises(ctx context.Context, p Promise) ([]Candidate, error) {
+func (f *Bootstrapper) collectPromises(ctx context.Context, p FormationPromise) ([]FoundingBroker, error) {
 	members := slices.Clone(p.Members)
 	self := f.Membership().Directory
 	now := map[uuid.UUID]string{} // addresses change; directories do not
@@ -455,7 +455,7 @@ func (f *Bootstrapper) collectPromises(ctx context.Context, p Promise) ([]Candid
 // yieldToOtherInitiator breaks a deadlock between two brokers that each initiate a cluster. If a
 // member has agreed to form another cluster, the initiator with the larger cluster id abandons its
 // own cluster. Its members find out when they poll that initiator.
-func (f *Bootstrapper) yieldToOtherInitiator(p Promise, reason error) error {
+func (f *Bootstrapper) yieldToOtherInitiator(p FormationPromise, reason error) error {
 	other, ok := errors.AsType[*AlreadyPromisedError](reason)
 	if !ok || other.ClusterID.Compare(p.ClusterID) > 0 {
 		return nil

@@ -42,7 +42,7 @@ type host struct {
 	seeds       []string
 	run         *process // nil: down
 	errs        []error
-	member      *Outcome
+	member      *DiscoveryResult
 }
 
 type process struct {
@@ -110,7 +110,7 @@ func (h *host) crash() {
 	h.simNetwork.Lock()
 	h.member = nil
 	h.simNetwork.Unlock()
-	h.fs.LoseUnsynced()
+	h.fs.LoseUnsyncedData()
 }
 
 // Members implements Gossip. Every running broker sees all others.
@@ -166,7 +166,7 @@ func (w *simNetwork) intN(n int) int {
 var errLost = errors.New("lost")
 
 // RequestPromise implements Peers. The request or the response may be lost.
-func (l *process) RequestPromise(_ context.Context, addr string, p Promise) (string, error) {
+func (l *process) RequestPromise(_ context.Context, addr string, p FormationPromise) (string, error) {
 	w := l.host.simNetwork
 	time.Sleep(time.Millisecond)
 	other := w.at(addr)
@@ -189,7 +189,7 @@ func (p *process) join(addr string, q JoinRequest) (JoinResponse, error) {
 	if other == nil || w.lose() {
 		return JoinResponse{}, errLost
 	}
-	a := other.bootstrapper.OwnJoinResponse()
+	a := other.bootstrapper.BaseJoinResponse()
 	w.Lock()
 	m := other.host.member
 	ready := m != nil && w.begun[m.ClusterID] != ""
@@ -279,12 +279,12 @@ func race(t *testing.T, seed uint64) {
 
 func TestNextStep(t *testing.T) {
 	me := Membership{Directory: id(5), Node: metadata.NoBroker}
-	other := func(dir byte, m gossip.Meta) gossip.Member {
+	other := func(dir byte, m gossip.MemberMeta) gossip.Member {
 		m.Directory = id(dir)
 		if m.ClusterAddr == "" {
 			m.ClusterAddr = fmt.Sprint("host", dir)
 		}
-		return gossip.Member{Name: fmt.Sprint(dir), Meta: m}
+		return gossip.Member{Name: fmt.Sprint(dir), MemberMeta: m}
 	}
 	none := metadata.NoBroker
 	for _, c := range []struct {
@@ -301,40 +301,40 @@ func TestNextStep(t *testing.T) {
 		{
 			"bootstrap beside a cluster", me,
 			JoinOptions{Node: none, Bootstrap: true},
-			[]gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})},
+			[]gossip.Member{other(1, gossip.MemberMeta{ClusterID: id(9)})},
 			true, stepFail, "omit --bootstrap",
 		},
 		{"join, nobody there", me, JoinOptions{Node: none}, nil, true, stepWait, "cannot join a cluster"},
-		{"join, only others that join", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{Broker: -1})}, true, stepWait, ""},
-		{"join a cluster", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, stepJoin, ""},
-		{"expecting, a cluster is there", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})}, true, stepJoin, ""},
-		{"too few", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 3})}, true, stepWait, "2 of the 3"},
+		{"join, only others that join", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.MemberMeta{Broker: -1})}, true, stepWait, ""},
+		{"join a cluster", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.MemberMeta{ClusterID: id(9)})}, true, stepJoin, ""},
+		{"expecting, a cluster is there", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(1, gossip.MemberMeta{ClusterID: id(9)})}, true, stepJoin, ""},
+		{"too few", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.MemberMeta{Broker: -1, Expect: 3})}, true, stepWait, "2 of the 3"},
 		{
 			"an earlier life of the same broker", me,
 			JoinOptions{Node: none, Expect: 3},
 			[]gossip.Member{
-				other(9, gossip.Meta{Broker: -1, Expect: 3}), other(9, gossip.Meta{Broker: -1, Expect: 3}), other(5, gossip.Meta{Broker: -1, Expect: 3}),
+				other(9, gossip.MemberMeta{Broker: -1, Expect: 3}), other(9, gossip.MemberMeta{Broker: -1, Expect: 3}), other(5, gossip.MemberMeta{Broker: -1, Expect: 3}),
 			},
 			true, stepWait, "2 of the 3",
 		},
-		{"lowest directory", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(9, gossip.Meta{Broker: -1, Expect: 2})}, true, stepInitiate, ""},
-		{"not the lowest", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, stepWait, "host1 is forming"},
-		{"an id wins over the directory", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 2})}, true, stepInitiate, ""},
-		{"same id twice", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: 7, Expect: 2})}, true, stepFail, "--id 7"},
-		{"other size", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.Meta{Broker: -1, Expect: 3})}, true, stepFail, "must be the same"},
+		{"lowest directory", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(9, gossip.MemberMeta{Broker: -1, Expect: 2})}, true, stepInitiate, ""},
+		{"not the lowest", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 2})}, true, stepWait, "host1 is forming"},
+		{"an id wins over the directory", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 2})}, true, stepInitiate, ""},
+		{"same id twice", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.MemberMeta{Broker: 7, Expect: 2})}, true, stepFail, "--id 7"},
+		{"other size", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 3})}, true, stepFail, "must be the same"},
 		{
 			"promised",
-			Membership{Directory: id(5), Promise: &Promise{ClusterID: id(8), Initiator: id(1), Members: []Candidate{{Directory: id(1), Addr: "host1"}}}},
+			Membership{Directory: id(5), Promise: &FormationPromise{ClusterID: id(8), Initiator: id(1), Members: []FoundingBroker{{Directory: id(1), Addr: "host1"}}}},
 			JoinOptions{Expect: 3},
 			nil, true,
 			stepPollInitiator, "--forget-promise",
 		},
-		{"asked before", Membership{Directory: id(5), Promise: &Promise{ClusterID: id(8), Initiator: id(5)}}, JoinOptions{Expect: 3}, nil, true, stepInitiate, ""},
+		{"asked before", Membership{Directory: id(5), Promise: &FormationPromise{ClusterID: id(8), Initiator: id(5)}}, JoinOptions{Expect: 3}, nil, true, stepInitiate, ""},
 		{
 			"asked before, another cluster is there",
-			Membership{Directory: id(5), Promise: &Promise{ClusterID: id(8), Initiator: id(5)}},
+			Membership{Directory: id(5), Promise: &FormationPromise{ClusterID: id(8), Initiator: id(5)}},
 			JoinOptions{Expect: 3},
-			[]gossip.Member{other(1, gossip.Meta{ClusterID: id(9)})},
+			[]gossip.Member{other(1, gossip.MemberMeta{ClusterID: id(9)})},
 			true, stepJoin, "",
 		},
 	} {
@@ -346,12 +346,12 @@ func TestNextStep(t *testing.T) {
 }
 
 func TestBrokersWithoutIDAreAssignedOne(t *testing.T) {
-	got := assignBrokerIDs([]Candidate{
+	got := assignBrokerIDs([]FoundingBroker{
 		{Directory: id(1), Node: 2},
 		{Directory: id(2), Node: -1},
 		{Directory: id(3), Node: -1},
 	})
-	want := []Candidate{{Directory: id(2), Node: 1}, {Directory: id(1), Node: 2}, {Directory: id(3), Node: 3}}
+	want := []FoundingBroker{{Directory: id(2), Node: 1}, {Directory: id(1), Node: 2}, {Directory: id(3), Node: 3}}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
@@ -363,7 +363,7 @@ func TestBrokerPromisesOnlyOneCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	mine := f.Membership().Directory
-	p := Promise{ClusterID: id(1), Members: []Candidate{{Directory: id(7), Node: 1}, {Directory: mine, Node: 2}}}
+	p := FormationPromise{ClusterID: id(1), Members: []FoundingBroker{{Directory: id(7), Node: 1}, {Directory: mine, Node: 2}}}
 	if err := f.HandlePromiseRequest(p); err != nil {
 		t.Fatal(err)
 	}
@@ -377,7 +377,7 @@ func TestBrokerPromisesOnlyOneCluster(t *testing.T) {
 	if err := f.HandlePromiseRequest(q); !errors.As(err, &promised) {
 		t.Errorf("another cluster: %v", err)
 	}
-	q = Promise{ClusterID: id(2), Members: []Candidate{{Directory: id(7), Node: 1}, {Directory: id(8), Node: 2}}}
+	q = FormationPromise{ClusterID: id(2), Members: []FoundingBroker{{Directory: id(7), Node: 1}, {Directory: id(8), Node: 2}}}
 	if err := f.HandlePromiseRequest(q); !errors.As(err, &rejected) {
 		t.Errorf("for other data: %v", err)
 	}
@@ -391,11 +391,11 @@ func TestPromiseSurvivesEveryCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		mine := f.Membership().Directory
-		if err := f.HandlePromiseRequest(Promise{ClusterID: id(1), Members: []Candidate{{Directory: mine, Node: 4}}}); err != nil {
+		if err := f.HandlePromiseRequest(FormationPromise{ClusterID: id(1), Members: []FoundingBroker{{Directory: mine, Node: 4}}}); err != nil {
 			t.Fatal(err)
 		}
-		mem.LoseUnsynced()
-		r, found, err := Load(mem, "/d")
+		mem.LoseUnsyncedData()
+		r, found, err := LoadMembership(mem, "/d")
 		if err != nil || !found || r.Promise == nil || r.Promise.ClusterID != id(1) || r.Node != 4 || r.Directory != mine {
 			t.Fatalf("after a crash: %+v, %v, %v", r, found, err)
 		}
@@ -422,7 +422,7 @@ func TestDataDirectoryOfAnotherBrokerIsRejected(t *testing.T) {
 func FuzzDecodeMembership(f *testing.F) {
 	full := Membership{
 		Directory: id(1), ClusterID: id(2), Node: 3, HasSeenLog: true,
-		Promise: &Promise{ClusterID: id(2), Initiator: id(1), Members: []Candidate{{Directory: id(1), Node: 3, Addr: "a:1"}}},
+		Promise: &FormationPromise{ClusterID: id(2), Initiator: id(1), Members: []FoundingBroker{{Directory: id(1), Node: 3, Addr: "a:1"}}},
 	}
 	b, err := full.encode()
 	if err != nil {

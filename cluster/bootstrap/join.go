@@ -31,7 +31,7 @@ type JoinResponse struct {
 }
 
 // join asks an existing cluster for a broker id.
-func (f *Bootstrapper) join(ctx context.Context, cluster uuid.UUID, addrs []string) (*Outcome, string, error) {
+func (f *Bootstrapper) join(ctx context.Context, cluster uuid.UUID, addrs []string) (*DiscoveryResult, string, error) {
 	if logs := f.o.Logs; logs != nil && !logs.ClusterID.IsZero() && logs.ClusterID != cluster {
 		return nil, "", fmt.Errorf("log directory %s belongs to cluster %s, but the broker at %s belongs to cluster "+
 			"%s; correct --join, or give this broker its own log directories",

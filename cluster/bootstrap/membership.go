@@ -23,7 +23,7 @@ type Membership struct {
 	ClusterID uuid.UUID         // zero if the directory belongs to no cluster yet
 	Node      metadata.BrokerID // valid only if ClusterID or Promise is set
 	// Promise is the one cluster that this broker is willing to form; nil: none. It stays until that cluster has formed.
-	Promise *Promise
+	Promise *FormationPromise
 	// HasSeenLog is set once this broker has seen the cluster's metadata log. From then on an empty log means data loss.
 	HasSeenLog bool
 	// FromVoters is set if Kafka's quorum settings configured this broker at its first startup.
@@ -36,19 +36,19 @@ type Membership struct {
 	AdvertisesHostName bool
 }
 
-// Promise is a broker's agreement to form one new cluster and no other. It names the founding
+// FormationPromise is a broker's agreement to form one new cluster and no other. It names the founding
 // members, in the order of their broker ids.
-type Promise struct {
+type FormationPromise struct {
 	ClusterID uuid.UUID
-	Members   []Candidate
+	Members   []FoundingBroker
 	// Initiator is the data directory id of the broker that initiates the cluster. Only that broker
 	// writes the first entry of the metadata log, after all members have agreed. The promise is
 	// therefore void once the initiator reports that it has abandoned the cluster.
 	Initiator uuid.UUID
 }
 
-// Candidate is a broker that takes part in forming a cluster.
-type Candidate struct {
+// FoundingBroker is a broker that takes part in forming a cluster.
+type FoundingBroker struct {
 	Directory uuid.UUID
 	Node      metadata.BrokerID // NoBroker: none was given
 	Addr      string            // HOST:PORT of the broker's cluster port
@@ -60,18 +60,18 @@ type Candidate struct {
 func (r Membership) isInitiator() bool { return r.Promise != nil && r.Promise.Initiator == r.Directory }
 
 // findMember returns the founding member with the given directory id.
-func (p *Promise) findMember(directory uuid.UUID) (Candidate, bool) {
+func (p *FormationPromise) findMember(directory uuid.UUID) (FoundingBroker, bool) {
 	for _, c := range p.Members {
 		if c.Directory == directory {
 			return c, true
 		}
 	}
-	return Candidate{}, false
+	return FoundingBroker{}, false
 }
 
 // sameCluster reports whether two promises are about the same cluster; addresses may have changed.
-func (p *Promise) sameCluster(q *Promise) bool {
-	return p.ClusterID == q.ClusterID && slices.EqualFunc(p.Members, q.Members, func(a, b Candidate) bool {
+func (p *FormationPromise) sameCluster(q *FormationPromise) bool {
+	return p.ClusterID == q.ClusterID && slices.EqualFunc(p.Members, q.Members, func(a, b FoundingBroker) bool {
 		return a.Directory == b.Directory && a.Node == b.Node
 	})
 }
@@ -143,9 +143,9 @@ func decodeMembership(b []byte) (Membership, error) {
 	r := Membership{Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false), Node: metadata.BrokerID(f.Node), HasSeenLog: f.HasSeenLog}
 	r.FromVoters, r.ClusterPort, r.AdvertisesHostName = f.FromVoters, f.ClusterPort, f.AdvertisesHostName
 	if f.Promise != nil {
-		r.Promise = &Promise{ClusterID: p.id(f.Promise.Cluster, true), Initiator: p.id(f.Promise.Initiator, true)}
+		r.Promise = &FormationPromise{ClusterID: p.id(f.Promise.Cluster, true), Initiator: p.id(f.Promise.Initiator, true)}
 		for _, m := range f.Promise.Members {
-			c := Candidate{p.id(m.Directory, true), metadata.BrokerID(m.Node), m.Addr, m.Rack}
+			c := FoundingBroker{p.id(m.Directory, true), metadata.BrokerID(m.Node), m.Addr, m.Rack}
 			r.Promise.Members = append(r.Promise.Members, c)
 		}
 		if _, ok := r.Promise.findMember(r.Directory); !ok {
@@ -155,9 +155,9 @@ func decodeMembership(b []byte) (Membership, error) {
 	return r, p.err
 }
 
-// Load reads the cluster membership that is stored in a data directory. It returns false if none is
+// LoadMembership reads the cluster membership that is stored in a data directory. It returns false if none is
 // stored.
-func Load(files vfs.FS, dir string) (Membership, bool, error) {
+func LoadMembership(files vfs.FS, dir string) (Membership, bool, error) {
 	path := filepath.Join(dir, membershipFileName)
 	b, found, err := vfs.ReadFile(files, path)
 	if err != nil {
@@ -174,8 +174,8 @@ func Load(files vfs.FS, dir string) (Membership, bool, error) {
 	return r, true, nil
 }
 
-// Save replaces the data directory's stored cluster membership atomically and durably.
-func Save(files vfs.FS, dir string, r Membership) error {
+// SaveMembership replaces the data directory's stored cluster membership atomically and durably.
+func SaveMembership(files vfs.FS, dir string, r Membership) error {
 	b, err := r.encode()
 	if err != nil {
 		return err

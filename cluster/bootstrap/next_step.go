@@ -36,10 +36,10 @@ const (
 // step is what a broker without a cluster does next, as nextStep returns it.
 type step struct {
 	kind    stepKind
-	members []Candidate // for ask: the founding members, in order
-	cluster uuid.UUID   // for stepJoin
-	addrs   []string    // for stepJoin and stepPollInitiator: the cluster ports to ask
-	reason  string      // why the broker waits or fails
+	members []FoundingBroker // for ask: the founding members, in order
+	cluster uuid.UUID        // for stepJoin
+	addrs   []string         // for stepJoin and stepPollInitiator: the cluster ports to ask
+	reason  string           // why the broker waits or fails
 }
 
 // nextStep returns the next step of a broker without a cluster, given its stored state and the
@@ -75,7 +75,7 @@ func nextStep(r Membership, w JoinOptions, seen []gossip.Member, dialled bool) s
 // pollInitiatorStep returns the step for a broker that has promised to join a forming cluster: it
 // polls the initiator, which alone knows the outcome. The initiator's address may have changed
 // since the promise.
-func pollInitiatorStep(p *Promise, seen []gossip.Member) step {
+func pollInitiatorStep(p *FormationPromise, seen []gossip.Member) step {
 	from, _ := p.findMember(p.Initiator)
 	s := step{kind: stepPollInitiator, addrs: []string{from.Addr}}
 	for _, m := range seen {
@@ -103,11 +103,11 @@ func findExistingCluster(seen []gossip.Member) (cluster uuid.UUID, addrs []strin
 // broker waits until gossip shows that many brokers. All of them sort that list in the same way,
 // and the first broker in it initiates the cluster.
 func bootstrapExpectStep(r Membership, w JoinOptions, seen []gossip.Member) step {
-	all := []Candidate{{Directory: r.Directory, Node: w.Node, Addr: w.Addr}}
+	all := []FoundingBroker{{Directory: r.Directory, Node: w.Node, Addr: w.Addr}}
 	for _, m := range seen {
 		switch {
 		case m.Leaving || m.Expect == 0:
-		case slices.ContainsFunc(all, func(c Candidate) bool { return c.Directory == m.Directory }):
+		case slices.ContainsFunc(all, func(c FoundingBroker) bool { return c.Directory == m.Directory }):
 			// This is an earlier process of the same broker, which gossip still lists.
 		case m.Expect != w.Expect:
 			return step{
@@ -116,7 +116,7 @@ func bootstrapExpectStep(r Membership, w JoinOptions, seen []gossip.Member) step
 					m.ClusterAddr, m.Expect, w.Expect),
 			}
 		default:
-			all = append(all, Candidate{Directory: m.Directory, Node: metadata.BrokerID(m.Broker), Addr: m.ClusterAddr})
+			all = append(all, FoundingBroker{Directory: m.Directory, Node: metadata.BrokerID(m.Broker), Addr: m.ClusterAddr})
 		}
 	}
 	sortCandidates(all)
@@ -136,8 +136,8 @@ func bootstrapExpectStep(r Membership, w JoinOptions, seen []gossip.Member) step
 
 // sortCandidates sorts candidates by their --id, and then by their directory id. Candidates without
 // --id come last.
-func sortCandidates(cs []Candidate) {
-	slices.SortFunc(cs, func(a, b Candidate) int {
+func sortCandidates(cs []FoundingBroker) {
+	slices.SortFunc(cs, func(a, b FoundingBroker) int {
 		if (a.Node == metadata.NoBroker) != (b.Node == metadata.NoBroker) {
 			return cmp.Compare(b.Node, a.Node)
 		}
@@ -145,7 +145,7 @@ func sortCandidates(cs []Candidate) {
 	})
 }
 
-func findDuplicateID(sorted []Candidate) (string, bool) {
+func findDuplicateID(sorted []FoundingBroker) (string, bool) {
 	for i, c := range sorted[1:] {
 		if before := sorted[i]; c.Node != metadata.NoBroker && c.Node == before.Node && c.Directory != before.Directory {
 			return fmt.Sprintf("the brokers at %s and %s were both started with --id %d; change the id of one of them",
@@ -156,11 +156,11 @@ func findDuplicateID(sorted []Candidate) (string, bool) {
 }
 
 // assignBrokerIDs gives each candidate that has no broker id the lowest free one.
-func assignBrokerIDs(sorted []Candidate) []Candidate {
+func assignBrokerIDs(sorted []FoundingBroker) []FoundingBroker {
 	out := slices.Clone(sorted)
 	next := metadata.BrokerID(1)
 	taken := func(id metadata.BrokerID) bool {
-		return slices.ContainsFunc(out, func(c Candidate) bool { return c.Node == id })
+		return slices.ContainsFunc(out, func(c FoundingBroker) bool { return c.Node == id })
 	}
 	for i := range out {
 		if out[i].Node != metadata.NoBroker {
@@ -171,7 +171,7 @@ func assignBrokerIDs(sorted []Candidate) []Candidate {
 		}
 		out[i].Node = next
 	}
-	slices.SortFunc(out, func(a, b Candidate) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(out, func(a, b FoundingBroker) int { return cmp.Compare(a.Node, b.Node) })
 	return out
 }
 
@@ -179,8 +179,8 @@ func assignBrokerIDs(sorted []Candidate) []Candidate {
 // and the others receive the result with the log, so members that run different releases cannot
 // disagree. The initiator must be a voter, because no other member has a log with which it could be
 // elected. Racks are considered only if every member has one.
-func (p *Promise) firstVoters() (voters []metadata.BrokerID) {
-	located := !slices.ContainsFunc(p.Members, func(c Candidate) bool { return c.Rack == "" })
+func (p *FormationPromise) firstVoters() (voters []metadata.BrokerID) {
+	located := !slices.ContainsFunc(p.Members, func(c FoundingBroker) bool { return c.Rack == "" })
 	var candidates []controller.VoterCandidate
 	for _, c := range p.Members {
 		candidate, at := controller.VoterCandidate{Broker: c.Node}, len(candidates)

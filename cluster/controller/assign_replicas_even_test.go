@@ -9,7 +9,7 @@ import (
 
 func TestMultipleOfBrokerCountIsAssignedEvenly(t *testing.T) {
 	const brokers, factor = 6, 3
-	s := &script{t: t, im: metadata.Empty()}
+	s := &script{t: t, im: metadata.EmptyImage()}
 	for id := range brokers {
 		s.line("brokers", []string{fmt.Sprint("id=", id), fmt.Sprint("rack=r", id/2)})
 	}

@@ -15,7 +15,7 @@ func placementView(t *testing.T, racks, states string) View {
 	v, list := rackLayout{racks, states, states}.view(t)
 	for _, s := range list {
 		if s.Impaired {
-			v.Impaired.Brokers = append(v.Impaired.Brokers, impairment.Broker{ID: s.Broker, Cause: impairment.LogDirUnwritable})
+			v.Impaired.Brokers = append(v.Impaired.Brokers, impairment.Broker{ID: s.Broker, Cause: impairment.CauseLogDirUnwritable})
 		}
 	}
 	return v
@@ -42,14 +42,14 @@ func TestAssignmentPrefersMinISROverRackSpread(t *testing.T) {
 		made, err := v.CreateTopic(NewTopic{
 			Name: "t", Partitions: 30, ReplicationFactor: int16(len(want[0])),
 			Configs: []ConfigValue{{Name: "min.insync.replicas", Value: &c.minISR}},
-		}, RandomInputs{ID: uuid.UUID{9}})
+		}, TopicRandomness{ID: uuid.UUID{9}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if v.Image, _, err = v.Image.Apply(100, made); err != nil {
 			t.Fatal(err)
 		}
-		added, err := v.CreatePartitions(NewPartitions{Name: "t", Count: 60}, RandomInputs{})
+		added, err := v.CreatePartitions(NewPartitions{Name: "t", Count: 60}, TopicRandomness{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,13 +11,13 @@ import (
 
 // BenchmarkDecisions measures decisions for 100,000 partitions on three brokers.
 func BenchmarkDecisions(b *testing.B) {
-	im := metadata.Empty()
+	im := metadata.EmptyImage()
 	for id := metadata.BrokerID(1); id <= 3; id++ {
 		im, _, _ = im.Apply(uint64(id), metadata.RegisterBroker{Broker: metadata.Broker{ID: id, Incarnation: uuid.UUID{byte(id)}}})
 	}
 	for i := range 1000 {
 		v := View{Image: im, Self: 1, Defaults: config.Topics{NumPartitions: 100}}
-		c, err := v.CreateTopic(NewTopic{Name: fmt.Sprintf("t%d", i), Partitions: 100, ReplicationFactor: 3}, RandomInputs{ID: uuid.UUID{1, byte(i >> 8), byte(i)}})
+		c, err := v.CreateTopic(NewTopic{Name: fmt.Sprintf("t%d", i), Partitions: 100, ReplicationFactor: 3}, TopicRandomness{ID: uuid.UUID{1, byte(i >> 8), byte(i)}})
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -27,7 +27,7 @@ func BenchmarkDecisions(b *testing.B) {
 	b.Run("fence", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if c, ok := v.Fence(3); !ok || len(c.Changes) != 100_000 {
+			if c, ok := v.FenceBroker(3); !ok || len(c.Changes) != 100_000 {
 				b.Fatal(ok, len(c.Changes))
 			}
 		}

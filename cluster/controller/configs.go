@@ -12,21 +12,21 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// Op is an operation of IncrementalAlterConfigs (KIP-339), with Kafka's numbering.
-type Op int8
+// ConfigOpType is an operation of IncrementalAlterConfigs (KIP-339), with Kafka's numbering.
+type ConfigOpType int8
 
 // The operations. Append and Subtract are for lists.
 const (
-	OpSet      Op = 0
-	OpDelete   Op = 1
-	OpAppend   Op = 2
-	OpSubtract Op = 3
+	ConfigOpSet      ConfigOpType = 0
+	ConfigOpDelete   ConfigOpType = 1
+	ConfigOpAppend   ConfigOpType = 2
+	ConfigOpSubtract ConfigOpType = 3
 )
 
 // ConfigOp is one operation; Value is nil for null.
 type ConfigOp struct {
 	Name  string
-	Op    Op
+	Op    ConfigOpType
 	Value *string
 }
 
@@ -79,12 +79,12 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	if err := v.checkCombination(scope, after); err != nil {
 		return metadata.SetConfigs{}, err
 	}
-	if err := checkArchiveChange(v.Layers(), c.Resource, before, after); err != nil {
+	if err := checkArchiveChange(v.ConfigLayers(), c.Resource, before, after); err != nil {
 		return metadata.SetConfigs{}, &ConfigError{Reason: err.Error(), Err: err}
 	}
 	if scope == config.ScopeBroker {
-		l := v.Layers()
-		if err := cmp.Or(config.CheckConnectionLimits(l, before, after), config.CheckCordon(l, before, after)); err != nil {
+		l := v.ConfigLayers()
+		if err := cmp.Or(config.CheckConnectionLimits(l, before, after), config.CheckCordonedLogDirs(l, before, after)); err != nil {
 			return metadata.SetConfigs{}, &RequestError{err.Error()}
 		}
 	}
@@ -106,7 +106,7 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 // that they did not write there before.
 func (v View) authorizeDLQ(c ConfigChange, before, after map[string]string) error {
 	dlqConfig := func(own map[string]string) config.DeadLetters {
-		l := v.Layers()
+		l := v.ConfigLayers()
 		l.Group = own
 		return config.ParseGroup(l).Share.DeadLetters
 	}
@@ -170,10 +170,10 @@ func checkOps(ops []ConfigOp) error {
 		seen[op.Name] = struct{}{}
 	}
 	for _, op := range ops {
-		if op.Op != OpDelete && op.Value == nil {
+		if op.Op != ConfigOpDelete && op.Value == nil {
 			return badRequest("Null value not supported for: %s", op.Name)
 		}
-		if op.Op < OpSet || op.Op > OpSubtract {
+		if op.Op < ConfigOpSet || op.Op > ConfigOpSubtract {
 			return &ConfigOperationError{op.Op}
 		}
 	}
@@ -186,9 +186,9 @@ func (v View) checkCombination(scope config.Scope, set map[string]string) error 
 	var err error
 	switch scope {
 	case config.ScopeTopic:
-		err = config.CheckTopic(v.Layers(), set)
+		err = config.CheckTopic(v.ConfigLayers(), set)
 	case config.ScopeGroup:
-		err = config.CheckGroup(v.Layers(), set)
+		err = config.CheckGroup(v.ConfigLayers(), set)
 	}
 	if err != nil {
 		return &ConfigError{Reason: err.Error(), Err: err}
@@ -201,7 +201,7 @@ func (v View) checkCombination(scope config.Scope, set map[string]string) error 
 func checkArchiveChange(l config.Layers, r metadata.Resource, before, after map[string]string) error {
 	switch r.Type {
 	case metadata.ResourceTopic:
-		return config.CheckTieringOff(before, after)
+		return config.CheckDisablingTiering(before, after)
 	case metadata.ResourceBroker:
 		if config.CheckArchiveDefaults(l) != nil {
 			return nil // an existing conflict must not block other changes
@@ -224,26 +224,26 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 			return badRequest("%s cannot be set or deleted: the controller derives it from the versions that the "+
 				"brokers run.", op.Name)
 		}
-		if err := config.CheckBrokerName(op.Name, r.Name == ""); err != nil {
+		if err := config.CheckDynamicBrokerOption(op.Name, r.Name == ""); err != nil {
 			return &RequestError{err.Error()}
 		}
 		if err := v.checkEmptyProtection(op); err != nil {
 			return err
 		}
 	}
-	if op.Op == OpDelete {
+	if op.Op == ConfigOpDelete {
 		delete(set, op.Name)
 		return nil
 	}
 	value := *op.Value
-	if op.Op == OpAppend || op.Op == OpSubtract {
+	if op.Op == ConfigOpAppend || op.Op == ConfigOpSubtract {
 		if !known || option.Type != config.TypeList {
 			return &ConfigError{Name: op.Name, Reason: fmt.Sprintf("Can't append or subtract: %s is not a list.", op.Name)}
 		}
 		value = appendOrSubtract(op.Op, v.effectiveListValue(scope, option, set), value)
 	}
 	// An oversized value that an earlier release stored may stay as it is, or lose elements.
-	if op.Op != OpSubtract && value != v.Image.Configs(r)[op.Name] {
+	if op.Op != ConfigOpSubtract && value != v.Image.Configs(r)[op.Name] {
 		if err := checkSize(op.Name, value); err != nil {
 			return err
 		}
@@ -251,7 +251,7 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 	if scope == config.ScopeBroker {
 		// Like Kafka, report a bad value as INVALID_REQUEST for a broker setting, and as
 		// INVALID_CONFIG for a topic setting.
-		switch err := config.CheckBroker(op.Name, value, r.Name == ""); {
+		switch err := config.CheckDynamicBrokerSetting(op.Name, value, r.Name == ""); {
 		case errors.As(err, new(*config.ConflictError)):
 			return &ConfigError{Name: op.Name, Reason: err.Error(), Err: err}
 		case err != nil:
@@ -267,14 +267,14 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 }
 
 func checkSize(name, value string) error {
-	if err := config.CheckSize(name, value); err != nil {
+	if err := config.CheckValueSize(name, value); err != nil {
 		return &ConfigError{Name: name, Reason: err.Error(), Err: err}
 	}
 	return nil
 }
 
-func appendOrSubtract(op Op, current, value string) string {
-	if op == OpAppend {
+func appendOrSubtract(op ConfigOpType, current, value string) string {
+	if op == ConfigOpAppend {
 		return config.AppendList(current, value)
 	}
 	return config.SubtractList(current, value)
@@ -286,7 +286,7 @@ func (v View) effectiveListValue(scope config.Scope, o config.Option, set map[st
 	if own, ok := set[o.Name]; ok {
 		return own
 	}
-	layers := v.Layers()
+	layers := v.ConfigLayers()
 	var value config.Value
 	switch scope {
 	case config.ScopeTopic:
@@ -322,7 +322,7 @@ func canonicalValue(scope config.Scope, name, value string) (string, error) {
 }
 
 func unknownOption(scope config.Scope, name string) error {
-	err := &config.UnknownError{Scope: scope, Name: name, Suggest: config.Suggest(scope, name)}
+	err := &config.UnknownError{Scope: scope, Name: name, Suggest: config.SuggestOptionName(scope, name)}
 	if scope == config.ScopeClientMetrics {
 		return &RequestError{err.Error()}
 	}
@@ -368,8 +368,8 @@ func IsConflict(err error) bool {
 // does not have is never added.
 func ConfigsKeptOnReplace(own map[string]string, topic string, named []string) map[string]string {
 	chosen := withInternalTopicPolicy(topic, map[string]string{})
-	if HasUnknownPolicy(own) && !slices.ContainsFunc(named, isPolicySetting) {
-		chosen = WithUnknownPolicy(chosen)
+	if HasUnknownCleanupPolicy(own) && !slices.ContainsFunc(named, isPolicySetting) {
+		chosen = WithUnknownCleanupPolicy(chosen)
 	}
 	if isRegistryOwned(own) {
 		chosen = withRegistrySettings(chosen)

@@ -11,14 +11,14 @@ import (
 // OutdatedSetting is a stored value that keeps the meaning which an earlier release gave it.
 type OutdatedSetting struct {
 	Resource string // as kctl config names it: "topic orders", "broker 2" or "broker default"
-	config.Outdated
+	config.ProblematicSetting
 }
 
 // OutdatedSettings lists the outdated settings of all topics, of the cluster's defaults and of this
 // broker.
 func OutdatedSettings(v View) (found []OutdatedSetting) {
-	layers := v.Layers()
-	for _, o := range layers.Outdated() {
+	layers := v.ConfigLayers()
+	for _, o := range layers.LegacyZeroSettings() {
 		switch o.Source {
 		case config.SourceBroker:
 			found = append(found, OutdatedSetting{fmt.Sprint("broker ", v.Self), o})
@@ -34,7 +34,7 @@ func OutdatedSettings(v View) (found []OutdatedSetting) {
 		if len(layers.Topic) == 0 {
 			continue
 		}
-		own := slices.DeleteFunc(layers.Outdated(), func(o config.Outdated) bool { return o.Source != config.SourceTopic })
+		own := slices.DeleteFunc(layers.LegacyZeroSettings(), func(o config.ProblematicSetting) bool { return o.Source != config.SourceTopic })
 		for _, o := range own {
 			found = append(found, OutdatedSetting{"topic " + t.Name, o})
 		}
@@ -42,19 +42,19 @@ func OutdatedSettings(v View) (found []OutdatedSetting) {
 	return found
 }
 
-// OutdatedJSON reports an upgraded cluster that still treats JSON as earlier releases did, because
-// config.ConfluentJSON has not been set explicitly. It applies only to a broker that has a REST
+// OutdatedJSONSettings reports an upgraded cluster that still treats JSON as earlier releases did, because
+// config.ConfluentJSONKey has not been set explicitly. It applies only to a broker that has a REST
 // Proxy port or schemas.
-func OutdatedJSON(v View, b *config.Broker) []OutdatedSetting {
-	layers := v.Layers()
-	value, _ := layers.BrokerValue(config.ConfluentJSON)
+func OutdatedJSONSettings(v View, b *config.Broker) []OutdatedSetting {
+	layers := v.ConfigLayers()
+	value, _ := layers.BrokerValue(config.ConfluentJSONKey)
 	_, hasSchemas := v.Image.Topic(b.RegistryTopic)
 	if value.Value == "true" || value.Source != config.SourceDefault ||
 		!hasSchemas && b.RESTPort.Addr == "" {
 		return nil
 	}
-	return []OutdatedSetting{{"broker default", config.Outdated{
-		Name: config.ConfluentJSON, Set: config.ConfluentJSON + "=false",
+	return []OutdatedSetting{{"broker default", config.ProblematicSetting{
+		Name: config.ConfluentJSONKey, Set: config.ConfluentJSONKey + "=false",
 		Reason: "the behavior from before the upgrade is still in effect: the REST Proxy API preserves the sender's " +
 			"formatting of JSON keys and ignores fields that have no effect, and JSON Schema patterns that require " +
 			"backtracking are skipped",

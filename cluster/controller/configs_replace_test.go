@@ -11,7 +11,7 @@ import (
 func TestAlterConfigsResetsOmittedSettingsToNewTopicValues(t *testing.T) {
 	type values = map[string]string
 	registry := withRegistrySettings(values{backupSetting: "true", "max.message.bytes": "8388608"})
-	compact, unknown := values{cleanupPolicy: "compact"}, WithUnknownPolicy(nil)
+	compact, unknown := values{cleanupPolicy: "compact"}, WithUnknownCleanupPolicy(nil)
 	for topic, c := range map[string]struct {
 		own, want values
 		named     string

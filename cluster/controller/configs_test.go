@@ -17,7 +17,7 @@ func TestStoredOversizedValueCanStayOrShrinkButNotGrow(t *testing.T) {
 		pairs[i] = fmt.Sprint(i, ":1")
 	}
 	stored := strings.Join(pairs, ",")
-	v := View{Image: metadata.Empty(), Self: 1}
+	v := View{Image: metadata.EmptyImage(), Self: 1}
 	apply := func(c metadata.Command, err error) {
 		t.Helper()
 		if err == nil {
@@ -29,7 +29,7 @@ func TestStoredOversizedValueCanStayOrShrinkButNotGrow(t *testing.T) {
 	}
 	topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "t"}
 	apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}}, nil)
-	apply(v.ImportTopic(ImportTopic{Name: "t", Partitions: 1}, RandomInputs{ID: uuid.UUID{2}}))
+	apply(v.ImportTopic(ImportTopic{Name: "t", Partitions: 1}, TopicRandomness{ID: uuid.UUID{2}}))
 	apply(metadata.SetConfigs{Resource: topic, Set: map[string]string{name: stored}}, nil)
 
 	for _, c := range []struct {
@@ -37,14 +37,14 @@ func TestStoredOversizedValueCanStayOrShrinkButNotGrow(t *testing.T) {
 		op                ConfigOp
 		replace, rejected bool
 	}{
-		{what: "another setting", op: ConfigOp{"retention.ms", OpSet, new("1000")}},
-		{what: "the same value", op: ConfigOp{name, OpSet, &stored}},
-		{what: "the same value in AlterConfigs", op: ConfigOp{name, OpSet, &stored}, replace: true},
-		{what: "a short value", op: ConfigOp{name, OpSet, new("*")}},
-		{what: "a subtraction", op: ConfigOp{name, OpSubtract, new("0:1")}},
-		{what: "a deletion", op: ConfigOp{name, OpDelete, nil}},
-		{what: "an append", op: ConfigOp{name, OpAppend, new("0:2")}, rejected: true},
-		{what: "another oversized value", op: ConfigOp{name, OpSet, new(stored[4:])}, rejected: true},
+		{what: "another setting", op: ConfigOp{"retention.ms", ConfigOpSet, new("1000")}},
+		{what: "the same value", op: ConfigOp{name, ConfigOpSet, &stored}},
+		{what: "the same value in AlterConfigs", op: ConfigOp{name, ConfigOpSet, &stored}, replace: true},
+		{what: "a short value", op: ConfigOp{name, ConfigOpSet, new("*")}},
+		{what: "a subtraction", op: ConfigOp{name, ConfigOpSubtract, new("0:1")}},
+		{what: "a deletion", op: ConfigOp{name, ConfigOpDelete, nil}},
+		{what: "an append", op: ConfigOp{name, ConfigOpAppend, new("0:2")}, rejected: true},
+		{what: "another oversized value", op: ConfigOp{name, ConfigOpSet, new(stored[4:])}, rejected: true},
 	} {
 		_, err := v.AlterConfigs(ConfigChange{Resource: topic, Ops: []ConfigOp{c.op}, Replace: c.replace})
 		if c.rejected && !errors.As(err, new(*ConfigError)) || !c.rejected && err != nil {

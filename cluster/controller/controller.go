@@ -35,7 +35,7 @@ type View struct {
 	// StaticConfig holds this broker's settings from its file, environment and flags.
 	StaticConfig map[string]string
 	// PeerDefaults holds the static settings of the other brokers.
-	PeerDefaults expiry.Defaults
+	PeerDefaults expiry.PeerDefaults
 	// Defaults apply where a request to create a topic gives no value.
 	Defaults config.Topics
 	// Impaired lists the impaired brokers. Such a broker leads a partition only if no other replica
@@ -52,13 +52,15 @@ type minISRCache struct {
 	value int
 }
 
-// RandomInputs holds the random values that creating a topic needs. The caller supplies them, so
+// TopicRandomness holds the random values that creating a topic needs. The caller supplies them, so
 // that this package stays deterministic.
-type RandomInputs struct {
+type TopicRandomness struct {
 	ID    uuid.UUID // of the new topic
 	Start uint64    // selects the broker that gets the first partition
 }
 
-// Layers returns the layers of settings that a resource inherits. The caller fills in the
+// ConfigLayers returns the layers of settings that a resource inherits. The caller fills in the
 // resource's own settings.
-func (v View) Layers() config.Layers { return v.PeerDefaults.Layers(v.Image, v.Self, v.StaticConfig) }
+func (v View) ConfigLayers() config.Layers {
+	return v.PeerDefaults.ConfigLayers(v.Image, v.Self, v.StaticConfig)
+}

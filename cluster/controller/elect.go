@@ -33,14 +33,14 @@ func (v View) ElectLeader(of TopicPartition, unclean bool) (metadata.PartitionCh
 	if c.Leader == metadata.NoBroker && !v.electUnclean(&c, p) {
 		return c, &NoEligibleLeaderError{}
 	}
-	if c.Kind == metadata.ChangeClean {
+	if c.Kind == metadata.ElectionClean {
 		v.updateELR(&c, p)
 	}
 	return c, nil
 }
 
 // ElectLongestLog is an unclean ElectLeader for a caller that knows the replicas' log ends. It
-// elects the best log that can be served (see BestLog), so that as few records as possible are
+// elects the best log that can be served (see BestElectionCandidate), so that as few records as possible are
 // lost. It also replaces a leader that cannot serve its log and is the only member of the ISR and
 // ELR. If no replica has reported its log end, the order of the replicas decides.
 func (v View) ElectLongestLog(of TopicPartition, ends []LogEnd) (metadata.PartitionChange, error) {
@@ -48,11 +48,11 @@ func (v View) ElectLongestLog(of TopicPartition, ends []LogEnd) (metadata.Partit
 	leader := v.reportedLogEnd(c.Leader, ends)
 	stuck := errors.As(err, new(*ElectionNotNeededError)) && leader != nil && leader.Unservable &&
 		len(c.ISR)+len(c.ELR) == 1
-	if !stuck && (err != nil || c.Kind != metadata.ChangeUnclean || len(ends) == 0) {
+	if !stuck && (err != nil || c.Kind != metadata.ElectionUnclean || len(ends) == 0) {
 		return c, err
 	}
 	t, _ := v.Image.Topic(of.Topic)
-	best := BestLog(v.newCandidateLogs(&t.Partitions[of.Partition], ends).all())
+	best := BestElectionCandidate(v.newCandidateLogs(&t.Partitions[of.Partition], ends).all())
 	if best == nil {
 		return c, &NoEligibleLeaderError{}
 	}

@@ -37,7 +37,7 @@ type LogEnd struct {
 	End           int64
 	HighWatermark int64
 	Causes        incomplete.Causes
-	FirstHole     int64 // valid if Causes includes incomplete.Repaired
+	FirstHole     int64 // valid if Causes includes incomplete.CauseRepaired
 	// Unservable means that the log is corrupt or offline. The replica counts as having responded,
 	// but cannot be elected. If BeforeCorruption is set, Epoch and End are the values from before
 	// the corruption.
@@ -46,7 +46,7 @@ type LogEnd struct {
 
 func (e LogEnd) isComplete() bool { return !e.Unservable && !e.Causes.IndicatesLoss() }
 
-func (e LogEnd) hasHoles() bool { return e.Causes&incomplete.Repaired != 0 }
+func (e LogEnd) hasHoles() bool { return e.Causes&incomplete.CauseRepaired != 0 }
 
 func (e LogEnd) mayHideRecords() bool { return e.Unservable && (!e.BeforeCorruption || e.End > 0) }
 
@@ -64,10 +64,10 @@ func (e LogEnd) covers(corrupt LogEnd) bool {
 	return known && e.isComplete() && e.End >= corrupt.End && (e.Epoch == corrupt.Epoch || corrupt.Epoch < 0)
 }
 
-// BestLog returns the end of the best log that is neither corrupt nor offline, or nil. That is the
+// BestElectionCandidate returns the end of the best log that is neither corrupt nor offline, or nil. That is the
 // longest log, unless it has holes and a log without holes extends past the start of the first
 // hole.
-func BestLog(ends []LogEnd) (best *LogEnd) {
+func BestElectionCandidate(ends []LogEnd) (best *LogEnd) {
 	var intact *LogEnd
 	for i, e := range ends {
 		if !e.Unservable && e.outranks(best) {
@@ -83,16 +83,16 @@ func BestLog(ends []LogEnd) (best *LogEnd) {
 	return best
 }
 
-// NeedsRecovery reports whether a partition needs a recovery election, and can hold it now. That is
+// NeedsRecoveryElection reports whether a partition needs a recovery election, and can hold it now. That is
 // the case if its last in-sync replica may have lost records in a restart
 // (metadata.Partition.Unverified), and all brokers in LastKnown are unfenced. A topic that allows
 // unclean elections does not wait for any broker. The caller then collects the log ends and calls
-// Recover.
-func (v View) NeedsRecovery(t *metadata.Topic, p *metadata.Partition) bool {
+// HoldRecoveryElection.
+func (v View) NeedsRecoveryElection(t *metadata.Topic, p *metadata.Partition) bool {
 	if p.Leader != metadata.NoBroker {
 		return false
 	}
-	_, clean := v.Image.Successor(p)
+	_, clean := v.Image.NextLeader(p)
 	return v.lastKnownUnfenced(p) || !clean && slices.ContainsFunc(p.Replicas, v.unfenced) && v.allowsUncleanElection(t.Name)
 }
 
@@ -104,15 +104,15 @@ func (v View) lastKnownUnfenced(p *metadata.Partition) bool {
 type RecoveryElection struct {
 	metadata.PartitionChange
 	// Behind indicates that the new leader may be missing committed records without knowing it. Its
-	// log must get incomplete.ElectedOutOfSync before the change is proposed.
+	// log must get incomplete.CauseElectedOutOfSync before the change is proposed.
 	Behind bool
 }
 
-// Recover elects the best log of a partition that has been waiting for the given time. It returns
+// HoldRecoveryElection elects the best log of a partition that has been waiting for the given time. It returns
 // false if the partition must keep waiting for a response, a broker or an operator.
-func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited time.Duration) (RecoveryElection, bool) {
+func (v View) HoldRecoveryElection(t *metadata.Topic, partition int32, ends []LogEnd, waited time.Duration) (RecoveryElection, bool) {
 	p := &t.Partitions[partition]
-	if !v.NeedsRecovery(t, p) {
+	if !v.NeedsRecoveryElection(t, p) {
 		return RecoveryElection{}, false
 	}
 	b := v.newCandidateLogs(p, ends)
@@ -128,21 +128,21 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited 
 		}
 	}
 	if best == nil && v.allowsUncleanElection(t.Name) && (!b.awaitingResponse || waited >= AbsentReplicaWait) {
-		best, complete = BestLog(b.all()), false
+		best, complete = BestElectionCandidate(b.all()), false
 	}
 	if best == nil {
 		return RecoveryElection{}, false
 	}
 	r := RecoveryElection{v.electAsSoleISR(t, partition, best.Replica), !complete && best.isComplete()}
 	if v.lastKnownUnfenced(p) && slices.Contains(p.LastKnown, r.Leader) {
-		r.Kind = metadata.ChangeRecovered
+		r.Kind = metadata.ElectionRecovery
 	}
 	return r, true
 }
 
 func (v View) electAsSoleISR(t *metadata.Topic, partition int32, leader metadata.Member) metadata.PartitionChange {
 	c := v.stateAsChange(t, partition)
-	c.Kind, c.Leader, c.ISR, c.ELR = metadata.ChangeUnclean, leader.Broker, []metadata.Member{leader}, nil
+	c.Kind, c.Leader, c.ISR, c.ELR = metadata.ElectionUnclean, leader.Broker, []metadata.Member{leader}, nil
 	return c
 }
 
@@ -173,7 +173,7 @@ func (b candidateLogs) all() []LogEnd { return slices.Concat(b.members, b.others
 // indicates that the log has everything that the members can be expected to have, which after a
 // power loss is what they had synced.
 func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool) {
-	best, member := BestLog(b.all()), BestLog(b.members)
+	best, member := BestElectionCandidate(b.all()), BestElectionCandidate(b.members)
 	trusted := slices.ContainsFunc(b.members, LogEnd.isComplete)
 	hasRecords := func(e LogEnd) bool { return e.End > 0 }
 	switch {
@@ -181,7 +181,7 @@ func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool
 		return best, true
 	case member == nil, !trusted && best.End == 0 && slices.ContainsFunc(b.members, LogEnd.mayHideRecords):
 		return nil, false // mounting a disk or repairing a log may restore the missing records
-	case member.End == 0 && member.Causes&incomplete.NewDisk != 0 &&
+	case member.End == 0 && member.Causes&incomplete.CauseNewDisk != 0 &&
 		(b.unknownLog || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
 		return nil, false
 	case trusted && (best.HighWatermark <= member.End || best.Replica == member.Replica):
@@ -196,7 +196,7 @@ func (b candidateLogs) decide(waited time.Duration) (best *LogEnd, complete bool
 
 // isIntact is like isComplete, but ignores the mark left by an election that was not completed.
 func (e LogEnd) isIntact() bool {
-	return !e.Unservable && !(e.Causes &^ incomplete.ElectedOutOfSync).IndicatesLoss()
+	return !e.Unservable && !(e.Causes &^ incomplete.CauseElectedOutOfSync).IndicatesLoss()
 }
 
 // reportedLogEnd returns the log end that a broker's current incarnation has reported, or nil.

@@ -11,8 +11,8 @@ import (
 // Broker 1 was the only ISR member, and has restarted with an unverified log.
 func TestIntactLogIsElectedOverMarkedLog(t *testing.T) {
 	const waits = metadata.NoBroker
-	older, intact := LogEnd{End: 100, Causes: incomplete.OlderDisk}, LogEnd{End: 1000}
-	repaired, missing := LogEnd{End: 1000, Causes: incomplete.Repaired, FirstHole: 50},
+	older, intact := LogEnd{End: 100, Causes: incomplete.CauseOlderDisk}, LogEnd{End: 1000}
+	repaired, missing := LogEnd{End: 1000, Causes: incomplete.CauseRepaired, FirstHole: 50},
 		LogEnd{End: 1000, Unservable: true, BeforeCorruption: true}
 	for name, c := range map[string]struct {
 		ends   []LogEnd // by broker; the others are silent
@@ -23,11 +23,11 @@ func TestIntactLogIsElectedOverMarkedLog(t *testing.T) {
 		"older":                       {[]LogEnd{older, {End: 900}, intact}, 0, 3, true},
 		"older, and as long":          {[]LogEnd{older, {End: 100}, {End: 100}}, 0, 2, true},
 		"older, and the longest":      {[]LogEnd{older, {End: 9}, {}}, 0, 1, false},
-		"all are older":               {[]LogEnd{older, {End: 200, Causes: incomplete.OlderDisk}, older}, 0, 2, false},
+		"all are older":               {[]LogEnd{older, {End: 200, Causes: incomplete.CauseOlderDisk}, older}, 0, 2, false},
 		"one may have more":           {[]LogEnd{older, intact}, time.Second, waits, false},
 		"it stays away":               {[]LogEnd{older, intact}, AbsentReplicaWait, 2, true},
 		"no intact one is there":      {[]LogEnd{older, older}, time.Hour, waits, false},
-		"the real disk may return":    {[]LogEnd{{Causes: incomplete.NewDisk}, intact, intact}, time.Hour, waits, false},
+		"the real disk may return":    {[]LogEnd{{Causes: incomplete.CauseNewDisk}, intact, intact}, time.Hour, waits, false},
 		"repaired":                    {[]LogEnd{repaired, intact}, 0, 2, false},
 		"repaired, and longer":        {[]LogEnd{repaired, {End: 900}, {}}, 0, 2, true},
 		"nobody has its holes":        {[]LogEnd{repaired, {End: 50}, {}}, 0, 1, false},
@@ -45,7 +45,7 @@ func TestIntactLogIsElectedOverMarkedLog(t *testing.T) {
 		for i := range c.ends {
 			c.ends[i].Replica = v.member(metadata.BrokerID(i + 1))
 		}
-		r, ok := v.Recover(topic, 0, c.ends, c.waited)
+		r, ok := v.HoldRecoveryElection(topic, 0, c.ends, c.waited)
 		if ok != (c.leader != waits) || ok && (r.Leader != c.leader || r.Behind != c.behind) {
 			t.Errorf("%s: %v, leader %d, behind %v", name, ok, r.Leader, r.Behind)
 		}
@@ -58,8 +58,8 @@ func TestIntactLogIsElectedOverMarkedLog(t *testing.T) {
 func TestRecoveryDoesNotTrustTheCurrentMinISR(t *testing.T) {
 	for _, minimum := range []string{"", "1", "2"} {
 		for last, behind := range map[LogEnd]bool{
-			{Epoch: -1, Causes: incomplete.NewDisk}:              true,
-			{End: 50, Causes: incomplete.OlderDisk}:              true,
+			{Epoch: -1, Causes: incomplete.CauseNewDisk}:         true,
+			{End: 50, Causes: incomplete.CauseOlderDisk}:         true,
 			{End: 110, Unservable: true, BeforeCorruption: true}: true,
 			{End: 100, Unservable: true, BeforeCorruption: true}: false,
 			{End: 100}: false,
@@ -75,7 +75,7 @@ func TestRecoveryDoesNotTrustTheCurrentMinISR(t *testing.T) {
 			for i, id := range all {
 				ends[i].Replica = v.member(id)
 			}
-			if r, ok := v.Recover(topic, 0, ends, 0); !ok || r.Behind != behind {
+			if r, ok := v.HoldRecoveryElection(topic, 0, ends, 0); !ok || r.Behind != behind {
 				t.Errorf("minimum %q, last log %+v: elected %v, behind %v", minimum, last, ok, r.Behind)
 			}
 		}
@@ -89,7 +89,7 @@ func TestEmptiedReplicaIsNotElectedOverCorruptOnes(t *testing.T) {
 		{Unservable: true, BeforeCorruption: true, End: 10}: false,
 		{Unservable: true, BeforeCorruption: true}:          true,
 	} {
-		b := candidateLogs{members: []LogEnd{{Epoch: -1, Causes: incomplete.Rebuilding}, corrupt, corrupt}}
+		b := candidateLogs{members: []LogEnd{{Epoch: -1, Causes: incomplete.CauseRebuilding}, corrupt, corrupt}}
 		if best, _ := b.decide(time.Hour); (best != nil) != leads {
 			t.Errorf("beside %+v, the leader is %+v", corrupt, best)
 		}

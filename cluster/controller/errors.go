@@ -47,7 +47,7 @@ type RequestError struct{ Reason string }
 func (e *RequestError) Error() string { return e.Reason }
 
 // ConfigOperationError rejects an operation that IncrementalAlterConfigs does not define.
-type ConfigOperationError struct{ Op Op }
+type ConfigOperationError struct{ Op ConfigOpType }
 
 func (e *ConfigOperationError) Error() string {
 	return fmt.Sprintf("Unknown config operation type %d", e.Op)

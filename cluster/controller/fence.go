@@ -12,20 +12,20 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// Fence returns the command that fences a broker. The broker loses its leaderships and leaves every ISR that has another member.
+// FenceBroker returns the command that fences a broker. The broker loses its leaderships and leaves every ISR that has another member.
 // Below min.insync.replicas it joins the ELR (KIP-966). Fence returns false if it is unregistered or already fenced.
-func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
-	fences, _ := v.FenceAll([]FenceDecision{{Member: v.member(id)}})
+func (v View) FenceBroker(id metadata.BrokerID) (metadata.FenceBroker, bool) {
+	fences, _ := v.FenceBrokers([]FenceDecision{{Member: v.member(id)}})
 	if len(fences) == 0 {
 		return metadata.FenceBroker{}, false
 	}
 	return fences[0], true
 }
 
-// FenceGroups divides fence decisions into the groups to pass to FenceAll, in order. The brokers of
+// GroupFenceDecisions divides fence decisions into the groups to pass to FenceBrokers, in order. The brokers of
 // a rack form one group. A previous incarnation of this broker forms its own group, because
-// Liveness.Tick puts it last so that it remains in the ISRs.
-func (v View) FenceGroups(decisions []FenceDecision) (groups [][]FenceDecision) {
+// FailureDetector.Tick puts it last so that it remains in the ISRs.
+func (v View) GroupFenceDecisions(decisions []FenceDecision) (groups [][]FenceDecision) {
 	groupOf := map[string]int{}
 	for _, decision := range decisions {
 		b, ok := v.Image.Broker(decision.Member.Broker)
@@ -41,13 +41,13 @@ func (v View) FenceGroups(decisions []FenceDecision) (groups [][]FenceDecision) 
 	return groups
 }
 
-// FenceAll is Fence for brokers that have failed together. It skips those that are already fenced
+// FenceBrokers is FenceBroker for brokers that have failed together. It skips those that are already fenced
 // or have restarted. It decides each partition once, and never elects one of the failed brokers.
 //
 // The command for a single broker contains its partition changes. For several brokers they are
 // returned in rest, to be proposed after the fences: one command could be too large for a Raft
 // request, and one for each broker would copy most topics once per broker.
-func (v View) FenceAll(dead []FenceDecision) (fences []metadata.FenceBroker, rest []metadata.PartitionChange) {
+func (v View) FenceBrokers(dead []FenceDecision) (fences []metadata.FenceBroker, rest []metadata.PartitionChange) {
 	var failed []metadata.BrokerID
 	for _, d := range dead {
 		c := metadata.FenceBroker{ID: d.Member.Broker, Incarnation: d.Member.Incarnation}
@@ -170,7 +170,7 @@ func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) b
 	for _, only := range [][]metadata.BrokerID{p.LastKnown, p.Replicas} {
 		for _, id := range p.Replicas {
 			if slices.Contains(only, id) && v.unfenced(id) {
-				c.Kind, c.Leader, c.ISR, c.ELR = metadata.ChangeUnclean, id, []metadata.Member{v.member(id)}, nil
+				c.Kind, c.Leader, c.ISR, c.ELR = metadata.ElectionUnclean, id, []metadata.Member{v.member(id)}, nil
 				return true
 			}
 		}
@@ -178,9 +178,9 @@ func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) b
 	return false
 }
 
-// PartitionsAwaiting counts the leaderless partitions whose election is waiting for the given
+// PartitionsAwaitingBroker counts the leaderless partitions whose election is waiting for the given
 // broker, and lists their topics.
-func (v View) PartitionsAwaiting(id metadata.BrokerID) (partitions int, topics []string) {
+func (v View) PartitionsAwaitingBroker(id metadata.BrokerID) (partitions int, topics []string) {
 	for t := range v.Image.Topics() {
 		before := partitions
 		for i := range t.Partitions {
@@ -222,7 +222,7 @@ func sameMembers(ms []metadata.Member, ids []metadata.BrokerID) bool {
 
 // topicSetting returns the effective value of a topic's setting.
 func (v View) topicSetting(topic, name string) string {
-	l := v.Layers()
+	l := v.ConfigLayers()
 	l.Topic = v.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	value, _ := l.TopicValue(name)
 	return value.Value
@@ -237,7 +237,7 @@ func (v View) configuredMinISR(topic string) int {
 	if m := v.minISRCache; m != nil && m.topic == topic {
 		return m.value
 	}
-	l := v.Layers()
+	l := v.ConfigLayers()
 	l.Topic = v.Image.Configs(topicResource(topic))
 	n := l.ConfiguredMinISR()
 	if v.minISRCache != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 // unimpaired reports whether the cluster has no reason to avoid a broker.
-func (v View) unimpaired(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id) }
+func (v View) unimpaired(id metadata.BrokerID) bool { return !v.Impaired.AvoidsBroker(id) }
 
 // fitness scores a replica as a leader. Scores are compared element by element:
 //
@@ -54,10 +54,10 @@ func (v View) fittest(p *metadata.Partition, id metadata.BrokerID, candidates []
 	return id
 }
 
-// successor is like Image.Successor, but prefers a fitter replica from the same list (the ISR or
+// successor is like Image.NextLeader, but prefers a fitter replica from the same list (the ISR or
 // the ELR).
 func (v View) successor(p *metadata.Partition, minISR int32) (metadata.BrokerID, bool) {
-	id, ok := v.Image.Successor(p)
+	id, ok := v.Image.NextLeader(p)
 	switch {
 	case !ok:
 		return id, false
@@ -78,20 +78,20 @@ func (v View) unreachableELR(p *metadata.Partition) []metadata.BrokerID {
 	})
 }
 
-// AvoidImpaired gives each partition its fittest leader, and removes from its ISR the followers
-// that impairment.State.Excludes selects. If no replica can write, the leader stays and serves
+// AvoidImpairedBrokers gives each partition its fittest leader, and removes from its ISR the followers
+// that impairment.State.ExcludesFromISR selects. If no replica can write, the leader stays and serves
 // reads.
-func (v View) AvoidImpaired() []metadata.PartitionChange {
+func (v View) AvoidImpairedBrokers() []metadata.PartitionChange {
 	return v.avoidImpairedIn(func(*metadata.Topic) bool { return true })
 }
 
-// AvoidImpairedSince is AvoidImpaired for a caller that has an earlier view in which nothing had to
+// AvoidImpairedBrokersSince is AvoidImpairedBrokers for a caller that has an earlier view in which nothing had to
 // change, or the zero View. It skips the topics for which no input of the decision differs.
-func (v View) AvoidImpairedSince(settled View) []metadata.PartitionChange {
+func (v View) AvoidImpairedBrokersSince(settled View) []metadata.PartitionChange {
 	if settled.Image == nil || !slices.Equal(v.Image.Brokers(), settled.Image.Brokers()) ||
 		!v.Impaired.SameImpairments(&settled.Impaired) || v.Impaired.Controller != settled.Impaired.Controller ||
 		v.configuredMinISR("") != settled.configuredMinISR("") {
-		return v.AvoidImpaired()
+		return v.AvoidImpairedBrokers()
 	}
 	return v.avoidImpairedIn(func(t *metadata.Topic) bool {
 		before, _ := settled.Image.TopicByID(t.ID)
@@ -110,7 +110,7 @@ func (v View) avoidImpairedIn(selected func(*metadata.Topic) bool) (out []metada
 			continue
 		}
 		for i := range t.Partitions {
-			if !v.Impaired.Affects(t.Partitions[i].Replicas) {
+			if !v.Impaired.AffectsReplicas(t.Partitions[i].Replicas) {
 				continue
 			}
 			if c, ok := v.avoidImpaired(t, int32(i)); ok {
@@ -149,7 +149,7 @@ func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.Broker
 		left[i] = impairment.Replica{ID: id, Rack: b.Rack, Leaving: b.Draining, Adding: slices.Contains(c.Adding, id)}
 	}
 	for i := 0; i < len(left); {
-		if v.Impaired.Excludes(c.Leader, left[i], left, int(c.MinInsync)) {
+		if v.Impaired.ExcludesFromISR(c.Leader, left[i], left, int(c.MinInsync)) {
 			left, isr = slices.Delete(left, i, i+1), slices.Delete(isr, i, i+1)
 		} else {
 			i++
@@ -158,7 +158,7 @@ func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.Broker
 	return v.isrLists.members(isr)
 }
 
-// wouldKeepLeadership reports whether AvoidImpaired would leave a partition unchanged if the given
+// wouldKeepLeadership reports whether AvoidImpairedBrokers would leave a partition unchanged if the given
 // broker became its leader.
 func (v View) wouldKeepLeadership(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	badLink := func(o metadata.BrokerID) bool { return v.Impaired.AvoidsLink(id, o) }

@@ -17,19 +17,19 @@ func impaired(cause impairment.Cause, ids ...metadata.BrokerID) (s impairment.St
 
 // The leader has shrunk the ISR to itself.
 func TestELRReplacesALiveLeaderOnlyIfItCannotRejoin(t *testing.T) {
-	drain := func(v View) []metadata.PartitionChange { c, _, _ := v.Drain(1, true); return c.Changes }
-	cut := []impairment.Link{{A: 1, B: 2, Cause: impairment.Unreachable}, {A: 1, B: 3, Cause: impairment.Unreachable}}
+	drain := func(v View) []metadata.PartitionChange { c, _, _ := v.DrainBroker(1, true); return c.Changes }
+	cut := []impairment.Link{{A: 1, B: 2, Cause: impairment.CauseUnreachable}, {A: 1, B: 3, Cause: impairment.CauseUnreachable}}
 	for _, c := range []struct {
 		name   string
 		state  impairment.State
 		decide func(View) []metadata.PartitionChange
 		leader metadata.BrokerID
 	}{
-		{"cut off", impairment.State{Links: cut}, View.AvoidImpaired, 2},
-		{"cut off, without steps", impairment.State{Links: cut, ReportOnly: true}, View.AvoidImpaired, 1},
+		{"cut off", impairment.State{Links: cut}, View.AvoidImpairedBrokers, 2},
+		{"cut off, without steps", impairment.State{Links: cut, ReportOnly: true}, View.AvoidImpairedBrokers, 1},
 		{"cut off and drained", impairment.State{Links: cut, ReportOnly: true}, drain, 2},
 		{"drained", impairment.State{}, drain, 1},
-		{"slow", impaired(impairment.SlowDisk, 1), View.AvoidImpaired, 1},
+		{"slow", impaired(impairment.CauseSlowDisk, 1), View.AvoidImpairedBrokers, 1},
 	} {
 		s := threeBrokers(t)
 		v := s.view()
@@ -51,8 +51,8 @@ func TestELRReplacesALiveLeaderOnlyIfItCannotRejoin(t *testing.T) {
 
 func TestDrainedBrokerStaysInISRIfOtherMembersAreDisconnected(t *testing.T) {
 	v := threeBrokers(t).view()
-	v.Impaired.Links = []impairment.Link{{A: 2, B: 3, Cause: impairment.Unreachable}}
-	drain, _, _ := v.Drain(1, true)
+	v.Impaired.Links = []impairment.Link{{A: 2, B: 3, Cause: impairment.CauseUnreachable}}
+	drain, _, _ := v.DrainBroker(1, true)
 	if c := drain.Changes[0]; c.Leader != 2 || c.ISR[0].Broker != 1 {
 		t.Errorf("%+v, want leader 2 with broker 1 in sync", c)
 	}
@@ -63,8 +63,8 @@ func TestReassignmentElectsALeaderThatCanReachTheNewReplica(t *testing.T) {
 	s.line("brokers", []string{"id=4"})
 	s.line("decide", []string{"reassign", "topic=t", "to=1,2,4"})
 	v := s.view()
-	v.Impaired.Links = []impairment.Link{{A: 1, B: 4, Cause: impairment.Unreachable}}
-	if c := v.AvoidImpaired(); len(c) != 1 || c[0].Leader != 2 {
+	v.Impaired.Links = []impairment.Link{{A: 1, B: 4, Cause: impairment.CauseUnreachable}}
+	if c := v.AvoidImpairedBrokers(); len(c) != 1 || c[0].Leader != 2 {
 		t.Errorf("%+v, want leader 2", c)
 	}
 }

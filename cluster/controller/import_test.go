@@ -10,8 +10,8 @@ import (
 
 // This broker leads the partitions that Kafka wrote, in a newer leader epoch.
 func TestImportedTopicsKeepIDsAndEpochs(t *testing.T) {
-	v := View{Image: metadata.Empty(), Self: 4}
-	draw := RandomInputs{ID: uuid.UUID{1}}
+	v := View{Image: metadata.EmptyImage(), Self: 4}
+	draw := TopicRandomness{ID: uuid.UUID{1}}
 	kafka, err := v.ImportTopic(ImportTopic{Name: "kafka", ID: uuid.UUID{7}, Partitions: 2, LeaderEpoch: 12}, draw)
 	if err != nil {
 		t.Fatal(err)
@@ -20,7 +20,7 @@ func TestImportedTopicsKeepIDsAndEpochs(t *testing.T) {
 	if err != nil || old.ID != draw.ID {
 		t.Errorf("%+v, %v", old, err)
 	}
-	im := metadata.Empty()
+	im := metadata.EmptyImage()
 	for i, c := range []metadata.Command{kafka, old, metadata.RegisterBroker{Broker: metadata.Broker{ID: 4, Incarnation: uuid.UUID{1}}}} {
 		if im, _, err = im.Apply(uint64(i+1), c); err != nil {
 			t.Fatal(err)

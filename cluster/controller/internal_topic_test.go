@@ -8,7 +8,7 @@ import (
 )
 
 func TestOffsetsTopicWithoutCompactionIsCorrected(t *testing.T) {
-	v := View{Image: metadata.Empty(), Self: 1}
+	v := View{Image: metadata.EmptyImage(), Self: 1}
 	apply := func(c metadata.Command) {
 		t.Helper()
 		var err error
@@ -17,7 +17,7 @@ func TestOffsetsTopicWithoutCompactionIsCorrected(t *testing.T) {
 		}
 	}
 	apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
-	topic, err := v.ImportTopic(ImportTopic{Name: metadata.OffsetsTopic, Partitions: 1}, RandomInputs{ID: uuid.UUID{2}})
+	topic, err := v.ImportTopic(ImportTopic{Name: metadata.OffsetsTopic, Partitions: 1}, TopicRandomness{ID: uuid.UUID{2}})
 	if err != nil || topic.Configs[cleanupPolicy] != "compact" {
 		t.Fatalf("imported with %v, %v", topic.Configs, err)
 	}

@@ -17,7 +17,7 @@ type ISRChange struct {
 	ISR            []metadata.Member
 	// Successor, if set, is the member of ISR that becomes the leader. A leader that omits itself
 	// from ISR is missing committed records, and does not join the ELR. A successor that was in
-	// neither the ISR nor the ELR becomes the only ISR member, and its log needs incomplete.ElectedOutOfSync.
+	// neither the ISR nor the ELR becomes the only ISR member, and its log needs incomplete.CauseElectedOutOfSync.
 	Successor *metadata.Member
 	// LossReported indicates that the leader has already reported any records that the successor
 	// may be missing, so the successor's log needs no mark.
@@ -60,16 +60,16 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 // intact, and nothing could be committed without it anyway.
 func (v View) LeaveISR(id metadata.BrokerID, of []TopicPartition) (changes []metadata.PartitionChange) {
 	for _, p := range of {
-		if c, ok := v.Resign(id, p); ok && len(c.ISR) >= int(c.MinInsync) {
+		if c, ok := v.ResignReplica(id, p); ok && len(c.ISR) >= int(c.MinInsync) {
 			changes = append(changes, c)
 		}
 	}
 	return changes
 }
 
-// TakeOver makes a member of a partition's ISR or ELR the leader. It replaces the leader of the
+// TakeOverLeadership makes a member of a partition's ISR or ELR the leader. It replaces the leader of the
 // given epoch, which is missing records and therefore ends up in neither the ISR nor the ELR.
-func (v View) TakeOver(id metadata.BrokerID, of TopicPartition, epoch metadata.LeaderEpoch,
+func (v View) TakeOverLeadership(id metadata.BrokerID, of TopicPartition, epoch metadata.LeaderEpoch,
 ) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)
 	if !ok || int(of.Partition) >= len(t.Partitions) || !v.unfenced(id) {

@@ -28,26 +28,26 @@ const (
 	unregisteredTTL = time.Minute
 )
 
-// Reason describes why a broker is considered dead.
-type Reason string
+// FenceReason describes why a broker is considered dead.
+type FenceReason string
 
 // The reasons why a broker is considered dead.
 const (
-	ReasonExited Reason = "its process has exited"
-	ReasonSilent Reason = "it is not responding"
-	ReasonGossip Reason = "it is not responding, and gossip reports it as dead"
+	FenceReasonExited       FenceReason = "its process has exited"
+	FenceReasonUnresponsive FenceReason = "it is not responding"
+	FenceReasonGossip       FenceReason = "it is not responding, and gossip reports it as dead"
 )
 
 // FenceDecision names a broker that is to be fenced, and the reason.
 type FenceDecision struct {
 	Member metadata.Member
-	Reason Reason
+	Reason FenceReason
 }
 
-// Liveness is the controller's failure detector. A broker is considered dead immediately if its
+// FailureDetector is the controller's failure detector. A broker is considered dead immediately if its
 // process exits, and after a timeout if its heartbeats stop. Gossip only shortens that timeout.
 // Liveness is not safe for concurrent use.
-type Liveness struct {
+type FailureDetector struct {
 	processes map[metadata.Member]*processLiveness
 	since     time.Time // silence before this time does not count
 	last      time.Time // when Tick was last called
@@ -66,12 +66,12 @@ type processLiveness struct {
 	listens              bool // the broker's port has accepted a connection since lastContact
 }
 
-// NewLiveness returns a Liveness whose timeouts start at now.
-func NewLiveness(now time.Time) *Liveness {
-	return &Liveness{processes: map[metadata.Member]*processLiveness{}, since: now, last: now}
+// NewFailureDetector returns a FailureDetector whose timeouts start at now.
+func NewFailureDetector(now time.Time) *FailureDetector {
+	return &FailureDetector{processes: map[metadata.Member]*processLiveness{}, since: now, last: now}
 }
 
-func (l *Liveness) stateOf(m metadata.Member, now time.Time) *processLiveness {
+func (l *FailureDetector) stateOf(m metadata.Member, now time.Time) *processLiveness {
 	s, ok := l.processes[m]
 	if !ok {
 		s = &processLiveness{lastContact: now} // the timeout starts now
@@ -82,51 +82,53 @@ func (l *Liveness) stateOf(m metadata.Member, now time.Time) *processLiveness {
 }
 
 // RecordHeartbeat records a heartbeat from a process.
-func (l *Liveness) RecordHeartbeat(m metadata.Member, now time.Time) {
+func (l *FailureDetector) RecordHeartbeat(m metadata.Member, now time.Time) {
 	s := l.stateOf(m, now)
 	s.lastContact, s.listens = now, false
 }
 
-// RecordPoll records that this broker is sending its periodic heartbeat to the broker id. A
+// RecordHeartbeatSent records that this broker is sending its periodic heartbeat to the broker id. A
 // broker's silence only counts while it is being polled, so a change of target or a gap in the
-// polling cancels the effect of RecordResponse.
-func (l *Liveness) RecordPoll(id metadata.BrokerID, now time.Time) {
+// polling cancels the effect of RecordHeartbeatResponse.
+func (l *FailureDetector) RecordHeartbeatSent(id metadata.BrokerID, now time.Time) {
 	if id != l.polled || now.Sub(l.polledAt) > maxPollGap {
 		l.resetPolls()
 	}
 	l.polled, l.polledAt = id, now
 }
 
-func (l *Liveness) resetPolls() {
+func (l *FailureDetector) resetPolls() {
 	for _, s := range l.processes {
 		s.polled = false
 	}
 }
 
-// RecordListening records that a silent process's port accepts connections. Its machine is up and the
+// RecordPortOpen records that a silent process's port accepts connections. Its machine is up and the
 // process is only stalled, so gossip's report that it is dead does not shorten the timeout.
-func (l *Liveness) RecordListening(m metadata.Member, now time.Time) {
+func (l *FailureDetector) RecordPortOpen(m metadata.Member, now time.Time) {
 	l.stateOf(m, now).listens = true
 }
 
-// RecordResponse records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this
+// RecordHeartbeatResponse records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this
 // controller's term, so a hung former controller is fenced as fast as any other broker.
-func (l *Liveness) RecordResponse(m metadata.Member, now time.Time) {
+func (l *FailureDetector) RecordHeartbeatResponse(m metadata.Member, now time.Time) {
 	s := l.stateOf(m, now)
 	s.lastContact, s.polled, s.listens = now, true, false
 	l.polled, l.polledAt = m.Broker, now
 }
 
 // RecordExit records a process exit: its connections broke, and new ones fail with ECONNREFUSED.
-func (l *Liveness) RecordExit(m metadata.Member, now time.Time) { l.stateOf(m, now).exited = true }
+func (l *FailureDetector) RecordExit(m metadata.Member, now time.Time) {
+	l.stateOf(m, now).exited = true
+}
 
 // RecordGossip records whether gossip reports a process as alive.
-func (l *Liveness) RecordGossip(m metadata.Member, alive bool, now time.Time) {
+func (l *FailureDetector) RecordGossip(m metadata.Member, alive bool, now time.Time) {
 	l.stateOf(m, now).gossipDead = !alive
 }
 
 // BeginTerm starts a term as controller. Timeouts restart, because heartbeats went to the previous controller.
-func (l *Liveness) BeginTerm(now time.Time) {
+func (l *FailureDetector) BeginTerm(now time.Time) {
 	l.since, l.last = now, now
 	if now.Sub(l.polledAt) > maxPollGap {
 		l.resetPolls()
@@ -134,7 +136,7 @@ func (l *Liveness) BeginTerm(now time.Time) {
 }
 
 // Tick returns the registered brokers that are to be fenced, never self. Call it much more often than the shortest timeout.
-func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []FenceDecision {
+func (l *FailureDetector) Tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []FenceDecision {
 	if now.Sub(l.last) > maxTickGap {
 		l.since = now
 		l.resetPolls()
@@ -163,11 +165,11 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 		s.registered = true
 		switch {
 		case s.exited:
-			out = append(out, FenceDecision{m, ReasonExited})
+			out = append(out, FenceDecision{m, FenceReasonExited})
 		case s.gossipDead && !s.listens && probed && l.silence(s, now) > suspectedTimeout:
-			silent, racks[b.Rack] = append(silent, FenceDecision{m, ReasonGossip}), true
+			silent, racks[b.Rack] = append(silent, FenceDecision{m, FenceReasonGossip}), true
 		case l.silence(s, now) > silenceTimeout:
-			silent, racks[b.Rack] = append(silent, FenceDecision{m, ReasonSilent}), true
+			silent, racks[b.Rack] = append(silent, FenceDecision{m, FenceReasonUnresponsive}), true
 		}
 	}
 	for m, s := range l.processes {
@@ -194,21 +196,21 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 }
 
 // hasContactOutside reports whether a broker outside the given racks has just been in contact.
-func (l *Liveness) hasContactOutside(racks map[string]bool, brokers []*metadata.Broker, now time.Time) bool {
+func (l *FailureDetector) hasContactOutside(racks map[string]bool, brokers []*metadata.Broker, now time.Time) bool {
 	return slices.ContainsFunc(brokers, func(b *metadata.Broker) bool {
 		s := l.processes[metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}]
 		return s != nil && !b.Fenced && !racks[b.Rack] && now.Sub(s.lastContact) < maxTickGap
 	})
 }
 
-// Silence returns the time since the last contact with a process.
-func (l *Liveness) Silence(m metadata.Member, now time.Time) time.Duration {
+// TimeSinceContact returns the time since the last contact with a process.
+func (l *FailureDetector) TimeSinceContact(m metadata.Member, now time.Time) time.Duration {
 	return l.silence(l.processes[m], now)
 }
 
 // silence returns how long a process has not been heard from. The time before l.since counts only
 // if this broker was polling that process.
-func (l *Liveness) silence(s *processLiveness, now time.Time) time.Duration {
+func (l *FailureDetector) silence(s *processLiveness, now time.Time) time.Duration {
 	if s == nil || s.lastContact.Before(l.since) && !s.polled {
 		return now.Sub(l.since)
 	}

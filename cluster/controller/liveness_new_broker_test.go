@@ -9,15 +9,15 @@ import (
 )
 
 func TestHeartbeatTimeoutOfNewBrokerStartsAtRegistration(t *testing.T) {
-	for name, before := range map[string]func(*Liveness, metadata.Member, time.Time){
-		"nothing was heard":  func(*Liveness, metadata.Member, time.Time) {},
-		"gossip was earlier": func(l *Liveness, m metadata.Member, now time.Time) { l.RecordGossip(m, true, now) },
-		"its recovery took long": func(l *Liveness, m metadata.Member, now time.Time) {
+	for name, before := range map[string]func(*FailureDetector, metadata.Member, time.Time){
+		"nothing was heard":  func(*FailureDetector, metadata.Member, time.Time) {},
+		"gossip was earlier": func(l *FailureDetector, m metadata.Member, now time.Time) { l.RecordGossip(m, true, now) },
+		"its recovery took long": func(l *FailureDetector, m metadata.Member, now time.Time) {
 			l.RecordGossip(m, true, now.Add(-8*time.Second))
 		},
 	} {
 		now := time.Unix(1000, 0)
-		l := NewLiveness(now)
+		l := NewFailureDetector(now)
 		me, other := metadata.Member{Broker: 1, Incarnation: uuid.UUID{1}}, metadata.Member{Broker: 2, Incarnation: uuid.UUID{2}}
 		brokers := []*metadata.Broker{{ID: 1, Incarnation: me.Incarnation}}
 		for range 100 { // a long term as controller

@@ -11,14 +11,14 @@ import (
 
 // livenessFixture has brokers 1 (this one) to 4, and a fake clock.
 type livenessFixture struct {
-	*Liveness
+	*FailureDetector
 	now     time.Time
 	brokers []*metadata.Broker
 }
 
 func newLivenessFixture() *livenessFixture {
 	b := &livenessFixture{now: time.Unix(1000, 0)}
-	b.Liveness = NewLiveness(b.now)
+	b.FailureDetector = NewFailureDetector(b.now)
 	for id := metadata.BrokerID(1); id <= 4; id++ {
 		b.brokers = append(b.brokers, &metadata.Broker{ID: id, Incarnation: uuid.UUID{byte(id)}})
 	}
@@ -53,7 +53,7 @@ func TestExitedBrokerIsFencedImmediately(t *testing.T) {
 	}
 	b.RecordExit(b.member(3), b.now)
 	v, after := b.run(time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), ReasonExited}) || after != 25*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), FenceReasonExited}) || after != 25*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
@@ -71,7 +71,7 @@ func TestExitSeenBeforeTheControllerTermFencesTheBroker(t *testing.T) {
 func TestSilentBrokerIsFencedAfterTimeout(t *testing.T) {
 	b := newLivenessFixture()
 	v, after := b.run(5*time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), ReasonSilent}) || after < silenceTimeout || after > silenceTimeout+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), FenceReasonUnresponsive}) || after < silenceTimeout || after > silenceTimeout+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
@@ -87,7 +87,7 @@ func TestGossipAloneDoesNotFenceABroker(t *testing.T) {
 		t.Errorf("brokers that answer are dead: %v", v)
 	}
 	v, after := b.run(5*time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), ReasonGossip}) || after < suspectedTimeout || after > suspectedTimeout+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), FenceReasonGossip}) || after < suspectedTimeout || after > suspectedTimeout+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 	b.RecordGossip(b.member(3), true, b.now)
@@ -111,7 +111,7 @@ func TestSimultaneousFailuresDelayFencing(t *testing.T) {
 // silence.
 func TestPausedControllerDoesNotFenceOtherBrokers(t *testing.T) {
 	b := newLivenessFixture()
-	b.RecordResponse(b.member(4), b.now)
+	b.RecordHeartbeatResponse(b.member(4), b.now)
 	b.run(time.Second, 2, 3, 4)
 	b.now = b.now.Add(30 * time.Second)
 	if v, _ := b.run(silenceTimeout - 100*time.Millisecond); v != nil {
@@ -123,11 +123,11 @@ func TestPausedControllerDoesNotFenceOtherBrokers(t *testing.T) {
 // counts.
 func TestHungControllerIsFencedByItsSuccessor(t *testing.T) {
 	b := newLivenessFixture()
-	b.RecordResponse(b.member(4), b.now)
+	b.RecordHeartbeatResponse(b.member(4), b.now)
 	b.now = b.now.Add(time.Second)
 	b.BeginTerm(b.now)
 	v, after := b.run(5*time.Second, 2, 3)
-	if len(v) != 1 || v[0] != (FenceDecision{b.member(4), ReasonSilent}) || after > silenceTimeout-time.Second+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(4), FenceReasonUnresponsive}) || after > silenceTimeout-time.Second+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
@@ -209,18 +209,18 @@ func TestFormerControllerIsNotFencedWhileNotPolled(t *testing.T) {
 		"a pause before the term": func(b *livenessFixture) { b.now = b.now.Add(3 * time.Second) },
 		"a pause between heartbeats": func(b *livenessFixture) {
 			b.now = b.now.Add(3 * time.Second)
-			b.RecordPoll(4, b.now)
+			b.RecordHeartbeatSent(4, b.now)
 		},
 		"another controller": func(b *livenessFixture) {
 			for range 100 {
 				b.now = b.now.Add(200 * time.Millisecond)
-				b.RecordPoll(3, b.now)
-				b.RecordResponse(b.member(3), b.now)
+				b.RecordHeartbeatSent(3, b.now)
+				b.RecordHeartbeatResponse(b.member(3), b.now)
 			}
 		},
 	} {
 		b := newLivenessFixture()
-		b.RecordResponse(b.member(4), b.now)
+		b.RecordHeartbeatResponse(b.member(4), b.now)
 		meanwhile(b)
 		b.BeginTerm(b.now)
 		if v, after := b.run(silenceTimeout-100*time.Millisecond, 2, 3); v != nil {
@@ -232,13 +232,13 @@ func TestFormerControllerIsNotFencedWhileNotPolled(t *testing.T) {
 func TestGossipDoesNotShortenTheTimeoutOfAStalledProcess(t *testing.T) {
 	b := newLivenessFixture()
 	b.run(time.Second, 2, 3, 4)
-	b.RecordListening(b.member(3), b.now)
+	b.RecordPortOpen(b.member(3), b.now)
 	b.RecordGossip(b.member(3), false, b.now)
-	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != ReasonSilent || after < silenceTimeout {
+	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != FenceReasonUnresponsive || after < silenceTimeout {
 		t.Errorf("%v after %s", v, after)
 	}
 	b.RecordHeartbeat(b.member(3), b.now) // a heartbeat resets what was known about its port
-	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != ReasonGossip {
+	if v, after := b.run(5*time.Second, 2, 4); len(v) != 1 || v[0].Reason != FenceReasonGossip {
 		t.Errorf("%v after %s", v, after)
 	}
 }
@@ -259,8 +259,8 @@ func TestRackFailureIsFencedWithoutExtraDelay(t *testing.T) {
 		}
 		b.run(time.Second, 2, 3, 4)
 		if c.stalled {
-			b.RecordListening(b.member(2), b.now)
-			b.RecordListening(b.member(3), b.now)
+			b.RecordPortOpen(b.member(2), b.now)
+			b.RecordPortOpen(b.member(3), b.now)
 		}
 		v, after := b.run(10*time.Second, 4)
 		if len(v) != 2 || after < silenceTimeout || (after > silenceTimeout+multiFailureDelay) != c.delayed {

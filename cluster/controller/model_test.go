@@ -43,7 +43,7 @@ const brokers, partitions = 4, 3
 
 func newModel(t *rapid.T) *model {
 	w := &model{
-		t: t, im: metadata.Empty(), incarnationNo: map[metadata.BrokerID]byte{}, hw: map[int32]int{}, has: map[replica]int{}, known: map[int32][]metadata.BrokerID{},
+		t: t, im: metadata.EmptyImage(), incarnationNo: map[metadata.BrokerID]byte{}, hw: map[int32]int{}, has: map[replica]int{}, known: map[int32][]metadata.BrokerID{},
 		seen: map[string]int{},
 	}
 	for id := metadata.BrokerID(1); id <= brokers; id++ {
@@ -118,7 +118,7 @@ func (w *model) lost(before *metadata.Topic, c metadata.Command) {
 
 func unclean(c metadata.Command) bool {
 	a, ok := c.(metadata.AlterPartitions)
-	return ok && slices.ContainsFunc(a.Changes, func(ch metadata.PartitionChange) bool { return ch.Kind == metadata.ChangeUnclean })
+	return ok && slices.ContainsFunc(a.Changes, func(ch metadata.PartitionChange) bool { return ch.Kind == metadata.ElectionUnclean })
 }
 
 // register restarts a broker. Unless verified is set, its logs lose everything.
@@ -127,10 +127,10 @@ func (w *model) register(id metadata.BrokerID, verified bool) {
 	w.incarnationNo[id]++
 	c := metadata.RegisterBroker{
 		Broker:            metadata.Broker{ID: id, Incarnation: incarnation(id, w.incarnationNo[id])},
-		KnownIncarnations: []uuid.UUID{old, incarnation(id, w.incarnationNo[id])}, Completeness: metadata.CompletenessFull,
+		KnownIncarnations: []uuid.UUID{old, incarnation(id, w.incarnationNo[id])}, Completeness: metadata.LogCompletenessFull,
 	}
 	if !verified {
-		c.Completeness = metadata.CompletenessUnknown
+		c.Completeness = metadata.LogCompletenessUnknown
 	}
 	if err := w.apply(c); err != nil {
 		w.t.Fatalf("register: %v", err)
@@ -219,7 +219,7 @@ func (w *model) step() {
 	case "isr":
 		w.isr(n, v)
 	case "fence":
-		if c, ok := v.Fence(id); ok {
+		if c, ok := v.FenceBroker(id); ok {
 			w.propose(c)
 		}
 	case "return":
@@ -229,7 +229,7 @@ func (w *model) step() {
 		w.register(id, false)
 	case "power": // all lose power together, and some never had what others have
 		for _, id := range rapid.Permutation([]metadata.BrokerID{1, 2, 3, 4}).Draw(w.t, "order") {
-			if c, ok := w.view().Fence(id); ok && rapid.Bool().Draw(w.t, "noticed") {
+			if c, ok := w.view().FenceBroker(id); ok && rapid.Bool().Draw(w.t, "noticed") {
 				_ = w.apply(c)
 			}
 		}
@@ -249,7 +249,7 @@ func (w *model) step() {
 			w.propose(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}})
 		}
 	case "drain":
-		if c, _, err := v.Drain(id, rapid.Bool().Draw(w.t, "on")); err == nil {
+		if c, _, err := v.DrainBroker(id, rapid.Bool().Draw(w.t, "on")); err == nil {
 			w.propose(c)
 		}
 	case "reassign":
@@ -274,7 +274,7 @@ func (w *model) step() {
 			_ = w.apply(c)
 		}
 	case "resign":
-		if c, ok := v.Resign(id, TopicPartition{"t", n}); ok {
+		if c, ok := v.ResignReplica(id, TopicPartition{"t", n}); ok {
 			w.change(c, nil)
 		}
 	case "elect":
@@ -287,14 +287,14 @@ func (w *model) step() {
 
 func (w *model) recover(n int32, v View) {
 	p := &w.topic().Partitions[n]
-	if !v.NeedsRecovery(w.topic(), p) {
+	if !v.NeedsRecoveryElection(w.topic(), p) {
 		return
 	}
 	var ends []LogEnd
 	for _, id := range p.Replicas {
 		ends = append(ends, LogEnd{Replica: v.member(id), Epoch: p.LeaderEpoch, End: int64(w.has[replica{n, id}])})
 	}
-	if c, ok := v.Recover(w.topic(), n, ends, 0); ok {
+	if c, ok := v.HoldRecoveryElection(w.topic(), n, ends, 0); ok {
 		changes := []metadata.PartitionChange{c.PartitionChange}
 		if w.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}) == nil {
 			w.seen["recovered"]++

@@ -43,7 +43,7 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	}
 	if len(target) < len(old) && !r.abandonsReplica {
 		from := min(len(old), len(p.Replicas)-len(p.Removing)) // a running reassignment can be repeated
-		if err := CheckFactorReduction(t.Name, from, len(target), v.MinReplicationFactor(t.Name)); err != nil {
+		if err := CheckReplicationFactorReduction(t.Name, from, len(target), v.MinReplicationFactor(t.Name)); err != nil {
 			return metadata.PartitionChange{}, err
 		}
 	}

@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Usage holds the sizes and traffic that placement needs in addition to the image. A missing entry
+// StorageUsage holds the sizes and traffic that placement needs in addition to the image. A missing entry
 // counts as unknown.
-type Usage struct {
+type StorageUsage struct {
 	Topics map[uuid.UUID]TopicUsage
-	Disks  map[metadata.BrokerID]Disk
+	Disks  map[metadata.BrokerID]DiskUsage
 }
 
 // TopicUsage holds a topic's partition sizes and traffic.
@@ -25,8 +25,8 @@ type TopicUsage struct {
 	Traffic int64   // bytes per second into each partition, on average
 }
 
-// Disk is the size and usage of a broker's log directories in bytes; see placement.Broker.
-type Disk struct {
+// DiskUsage is the size and usage of a broker's log directories in bytes; see placement.Broker.
+type DiskUsage struct {
 	Capacity, Used int64
 	Strays         int64 // the part of Used that stray logs take
 }
@@ -40,13 +40,13 @@ func (m TopicUsage) Size(partition int) int64 {
 }
 
 // PlacementBrokers converts the registered brokers to placement.Broker. Brokers that may get
-// replicas have placement.RoleOpen.
-func PlacementBrokers(v View, m Usage) (all []placement.Broker) {
+// replicas have placement.RoleAcceptsReplicas.
+func PlacementBrokers(v View, m StorageUsage) (all []placement.Broker) {
 	for _, b := range v.Image.Brokers() {
 		place := placement.Broker{ID: int32(b.ID), Rack: b.Rack, Capacity: m.Disks[b.ID].Capacity, Used: m.Disks[b.ID].Used}
 		place.Unavailable = b.Fenced || b.Draining
 		if v.eligible(b.ID) {
-			place.Role = placement.RoleOpen
+			place.Role = placement.RoleAcceptsReplicas
 		}
 		all = append(all, place)
 	}
@@ -55,8 +55,8 @@ func PlacementBrokers(v View, m Usage) (all []placement.Broker) {
 
 // PlacementRequest describes the cluster for placement.NewPlan, as it will be when the running
 // reassignments have finished.
-func PlacementRequest(v View, m Usage, goal placement.Goal) placement.Request {
-	r := placement.Request{Goal: goal, Brokers: PlacementBrokers(v, m)}
+func PlacementRequest(v View, m StorageUsage, goal placement.Goal) placement.PlanRequest {
+	r := placement.PlanRequest{Goal: goal, Brokers: PlacementBrokers(v, m)}
 	r.Partitions = make([]placement.Partition, 0, v.Image.PartitionCount())
 	for t := range v.Image.Topics() {
 		measured := m.Topics[t.ID]
@@ -108,7 +108,7 @@ func NewReassignment(topic string, partition int32, brokers []int32) Reassignmen
 // PlanEvacuation plans the reassignment of a broker's replicas, except those that are already being
 // removed or are stranded (see StrandedReplica). It returns an *AssignmentError unless every one of
 // them can be reassigned.
-func PlanEvacuation(v View, id metadata.BrokerID, m Usage) (placement.Plan, error) {
+func PlanEvacuation(v View, id metadata.BrokerID, m StorageUsage) (placement.Plan, error) {
 	r := PlacementRequest(v, m, placement.GoalRepair)
 	at := slices.IndexFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == int32(id) })
 	if at < 0 { // the broker was unregistered although it has replicas
@@ -166,7 +166,7 @@ func SetThrottles(changes []metadata.PartitionChange, bytesPerSecond int64, auto
 			}
 		}
 		if len(set) > 0 {
-			cmds = append(cmds, metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, Set: set})
+			cmds = append(cmds, metadata.SetConfigs{Resource: metadata.ReassignmentThrottlesResource, Set: set})
 		}
 	}
 	return cmds
@@ -190,7 +190,7 @@ func ClearThrottles(v View, changes []metadata.PartitionChange) (cmds []metadata
 		}
 	}
 	for part := range slices.Chunk(keys, maxThrottlesPerCommand) {
-		cmds = append(cmds, metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, Delete: part})
+		cmds = append(cmds, metadata.SetConfigs{Resource: metadata.ReassignmentThrottlesResource, Delete: part})
 	}
 	return cmds
 }
@@ -202,7 +202,7 @@ const maxThrottlesPerCommand = 10_000
 // finished, were replaced or can no longer start.
 func DeleteEndedThrottles(v View) []metadata.Command {
 	throttles := metadata.ThrottlesOf(v.Image)
-	c := metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, CheckVersion: true, Version: v.Image.ConfigVersion(metadata.ReassignmentThrottles)}
+	c := metadata.SetConfigs{Resource: metadata.ReassignmentThrottlesResource, CheckVersion: true, Version: v.Image.ConfigVersion(metadata.ReassignmentThrottlesResource)}
 	for _, of := range slices.SortedFunc(maps.Keys(throttles), metadata.PartitionID.Compare) {
 		t, ok := v.Image.TopicByID(of.Topic)
 		if ok && int(of.Partition) < len(t.Partitions) {

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// The schema registry's topic is an ordinary topic until it has the setting config.RegistryOwner,
+// The schema registry's topic is an ordinary topic until it has the setting config.RegistryOwnerKey,
 // called the mark here. With the mark it is protected like __consumer_offsets, because after a lost
 // record a schema id could be given to a second schema.
 
@@ -37,7 +37,7 @@ func OwnedByRegistry(im *metadata.Image, topic string) bool {
 	return isRegistryOwned(im.Configs(topicResource(topic)))
 }
 
-func isRegistryOwned(configs map[string]string) bool { return isTrue(configs[config.RegistryOwner]) }
+func isRegistryOwned(configs map[string]string) bool { return isTrue(configs[config.RegistryOwnerKey]) }
 
 func isTrue(value string) bool { return strings.EqualFold(strings.TrimSpace(value), "true") }
 
@@ -50,13 +50,13 @@ func topicResource(name string) metadata.Resource {
 func withRegistrySettings(configs map[string]string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, configs)
-	out[config.RegistryOwner], out[cleanupPolicy] = "true", "compact"
+	out[config.RegistryOwnerKey], out[cleanupPolicy] = "true", "compact"
 	out["karst.durability"], out["unclean.leader.election.enable"] = "fsync", "false"
 	return out
 }
 
 // CreateRegistryTopic returns the command that creates the registry's topic, marked as owned by it.
-func CreateRegistryTopic(v View, name string, factor int16, d RandomInputs) (metadata.CreateTopic, error) {
+func CreateRegistryTopic(v View, name string, factor int16, d TopicRandomness) (metadata.CreateTopic, error) {
 	c, err := v.CreateTopic(NewTopic{Name: name, Partitions: 1, ReplicationFactor: factor, Configs: []ConfigValue{
 		{Name: cleanupPolicy, Value: new("compact")},
 		{Name: "max.message.bytes", Value: new(strconv.Itoa(registryBatchBytes))},
@@ -72,14 +72,14 @@ func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, er
 	if !ok {
 		return metadata.SetConfigs{}, &metadata.UnknownTopicError{Name: name}
 	}
-	r, l := topicResource(name), v.Layers()
+	r, l := topicResource(name), v.ConfigLayers()
 	l.Topic = v.Image.Configs(r)
 	after := withRegistrySettings(l.Topic)
 	var err error
 	switch policy, _ := l.TopicValue(cleanupPolicy); {
 	case !owned:
 		after = maps.Clone(l.Topic)
-		delete(after, config.RegistryOwner)
+		delete(after, config.RegistryOwnerKey)
 	case metadata.IngestOf(t) != nil:
 		err = &metadata.IngestingError{Topic: name, Ingest: *metadata.IngestOf(t)}
 	case len(t.Partitions) != 1:
@@ -91,12 +91,12 @@ func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, er
 	return configChangeCommand(r, l.Topic, after, v.Image.ConfigVersion(r)), err
 }
 
-// CheckNotRegistryOwned returns an error if a client tries to set config.RegistryOwner itself.
+// CheckNotRegistryOwned returns an error if a client tries to set config.RegistryOwnerKey itself.
 func CheckNotRegistryOwned(configs map[string]string) error {
 	if !isRegistryOwned(configs) {
 		return nil
 	}
-	return &ConfigError{Name: config.RegistryOwner, Reason: config.RegistryOwner + " can only be set by `kctl schema " +
+	return &ConfigError{Name: config.RegistryOwnerKey, Reason: config.RegistryOwnerKey + " can only be set by `kctl schema " +
 		"adopt`, which checks that no other registry is writing to the topic."}
 }
 
@@ -105,8 +105,8 @@ func CheckNotRegistryOwned(configs map[string]string) error {
 func ReleasesRegistryTopic(v View, c ConfigChange) bool {
 	return c.Resource.Type == metadata.ResourceTopic && OwnedByRegistry(v.Image, c.Resource.Name) &&
 		slices.ContainsFunc(c.Ops, func(op ConfigOp) bool {
-			keeps := op.Op == OpSet && (op.Value == nil && c.Replace || op.Value != nil && isTrue(*op.Value))
-			return op.Name == config.RegistryOwner && !keeps
+			keeps := op.Op == ConfigOpSet && (op.Value == nil && c.Replace || op.Value != nil && isTrue(*op.Value))
+			return op.Name == config.RegistryOwnerKey && !keeps
 		})
 }
 
@@ -120,7 +120,7 @@ func CheckRegistryTopicChange(v View, c metadata.SetConfigs, asked ConfigChange)
 		return c, CheckNotRegistryOwned(c.Set)
 	}
 	if !asked.MayRelease && ReleasesRegistryTopic(v, asked) {
-		return c, &RegistryOwnedError{Topic: c.Resource.Name, Restriction: "it must keep " + config.RegistryOwner + "=true"}
+		return c, &RegistryOwnedError{Topic: c.Resource.Name, Restriction: "it must keep " + config.RegistryOwnerKey + "=true"}
 	}
 	if policy, set := c.Set[cleanupPolicy]; set && strings.TrimSpace(policy) != "compact" ||
 		slices.Contains(c.Delete, cleanupPolicy) {

@@ -14,7 +14,7 @@ import (
 
 // threeRacks returns a cluster in which broker n is in rack n%3, with topics of three replicas.
 func threeRacks(t testing.TB, brokers, topics, partitions int) View {
-	v := View{Image: metadata.Empty(), Self: 1}
+	v := View{Image: metadata.EmptyImage(), Self: 1}
 	v.PeerDefaults.Static = map[metadata.BrokerID]map[string]string{}
 	for id := metadata.BrokerID(1); int(id) <= brokers; id++ {
 		b := metadata.Broker{ID: id, Incarnation: uuid.UUID{byte(id)}, Rack: fmt.Sprint(id % 3)}
@@ -42,7 +42,7 @@ func applied(t testing.TB, v View, c metadata.Command) View {
 
 func silentDecisions(v View, ids ...metadata.BrokerID) (decisions []FenceDecision) {
 	for _, id := range ids {
-		decisions = append(decisions, FenceDecision{v.member(id), ReasonSilent})
+		decisions = append(decisions, FenceDecision{v.member(id), FenceReasonUnresponsive})
 	}
 	return decisions
 }
@@ -60,7 +60,7 @@ func fenceRack(t testing.TB, v View) (after View, copied int) {
 		}
 		v.Image, copied = im, copied+len(d.Topics)
 	}
-	fences, rest := v.FenceAll(rack)
+	fences, rest := v.FenceBrokers(rack)
 	for _, c := range fences {
 		apply(c)
 	}
@@ -78,7 +78,7 @@ func TestFencingARackCopiesEachTopicOnce(t *testing.T) {
 		t.Errorf("%d topics were copied %d times", topics, copied)
 	}
 	for _, id := range []metadata.BrokerID{3, 6, 9, 12} {
-		c, _ := want.Fence(id)
+		c, _ := want.FenceBroker(id)
 		want = applied(t, want, c)
 	}
 	if got.Image.Checksum() != want.Image.Checksum() {
@@ -90,10 +90,10 @@ func TestFenceAllSkipsStaleDecisions(t *testing.T) {
 	v := threeRacks(t, 9, 1, 9)
 	decisions := silentDecisions(v, 3, 6, 9)
 	decisions[0].Member.Incarnation[1]++
-	c, _ := v.Fence(6)
+	c, _ := v.FenceBroker(6)
 	v = applied(t, v, c)
-	want, _ := v.Fence(9)
-	if fences, rest := v.FenceAll(decisions); !reflect.DeepEqual(fences, []metadata.FenceBroker{want}) || len(rest) > 0 {
+	want, _ := v.FenceBroker(9)
+	if fences, rest := v.FenceBrokers(decisions); !reflect.DeepEqual(fences, []metadata.FenceBroker{want}) || len(rest) > 0 {
 		t.Errorf("got %+v and %+v, want only the command that fences broker 9", fences, rest)
 	}
 }
@@ -101,7 +101,7 @@ func TestFenceAllSkipsStaleDecisions(t *testing.T) {
 func TestOnlyOtherBrokersOfOneRackAreFencedTogether(t *testing.T) {
 	v := placementView(t, "aaba--b", ".......")
 	want := [][]FenceDecision{silentDecisions(v, 2, 4), silentDecisions(v, 3, 7), silentDecisions(v, 5), silentDecisions(v, 6), silentDecisions(v, 1)}
-	if got := v.FenceGroups(silentDecisions(v, 2, 3, 4, 5, 6, 7, 1)); !reflect.DeepEqual(got, want) {
+	if got := v.GroupFenceDecisions(silentDecisions(v, 2, 3, 4, 5, 6, 7, 1)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
@@ -109,11 +109,11 @@ func TestOnlyOtherBrokersOfOneRackAreFencedTogether(t *testing.T) {
 // unreachableState is the impairment state for a broker with a closed port. Its links to all other
 // brokers are listed too.
 func unreachableState(v View, id metadata.BrokerID) impairment.State {
-	s := impaired(impairment.Unreachable, id)
+	s := impaired(impairment.CauseUnreachable, id)
 	s.Controller = 1
 	for _, b := range v.Image.Brokers() {
 		if b.ID != id {
-			s.Links = append(s.Links, impairment.Link{A: min(id, b.ID), B: max(id, b.ID), Cause: impairment.Unreachable})
+			s.Links = append(s.Links, impairment.Link{A: min(id, b.ID), B: max(id, b.ID), Cause: impairment.CauseUnreachable})
 		}
 	}
 	return s
@@ -125,7 +125,7 @@ func TestAvoidImpairedSkipsPartitionsOnHealthyBrokers(t *testing.T) {
 	v := threeRacks(t, 6, 1, partitions)
 	v = applied(t, v, metadata.RegisterBroker{Broker: metadata.Broker{ID: 7, Incarnation: uuid.UUID{7}}})
 	v.Impaired = unreachableState(v, 7)
-	if n := testing.AllocsPerRun(1, func() { v.AvoidImpaired() }); n > partitions/10 {
+	if n := testing.AllocsPerRun(1, func() { v.AvoidImpairedBrokers() }); n > partitions/10 {
 		t.Errorf("%.0f allocations for %d partitions without a replica on the impaired broker", n, partitions)
 	}
 }
@@ -133,7 +133,7 @@ func TestAvoidImpairedSkipsPartitionsOnHealthyBrokers(t *testing.T) {
 func TestAvoidImpairedSkipsNoPartitionThatNeedsAChange(t *testing.T) {
 	v, random := threeRacks(t, 9, 1, 36), rand.New(rand.NewPCG(1, 1))
 	topic, _ := v.Image.Topic("t0")
-	causes := []impairment.Cause{impairment.Unreachable, impairment.PacketLoss, impairment.MetadataUnwritable, impairment.LogDirUnwritable, impairment.MetadataBehind}
+	causes := []impairment.Cause{impairment.CauseUnreachable, impairment.CausePacketLoss, impairment.CauseMetadataUnwritable, impairment.CauseLogDirUnwritable, impairment.CauseMetadataBehind}
 	for range 200 {
 		v.Impaired = impairment.State{Controller: 1}
 		for a := metadata.BrokerID(1); a <= 9; a++ {
@@ -152,7 +152,7 @@ func TestAvoidImpairedSkipsNoPartitionThatNeedsAChange(t *testing.T) {
 				want = append(want, c)
 			}
 		}
-		if got := v.AvoidImpaired(); !reflect.DeepEqual(got, want) {
+		if got := v.AvoidImpairedBrokers(); !reflect.DeepEqual(got, want) {
 			t.Fatalf("%s: %d changes, want %d", v.Impaired.Summary(), len(got), len(want))
 		}
 	}
@@ -162,7 +162,7 @@ func TestAvoidImpairedSkipsNoPartitionThatNeedsAChange(t *testing.T) {
 func TestAvoidImpairedVisitsOnlyTopicsWhoseInputsChanged(t *testing.T) {
 	const topics, partitions = 5, 3
 	settled := threeRacks(t, 3, topics, partitions)
-	settled.Impaired = impaired(impairment.MetadataUnwritable, 2)
+	settled.Impaired = impaired(impairment.CauseMetadataUnwritable, 2)
 	with := func(c metadata.Command) func(*View) { return func(v *View) { *v = applied(t, *v, c) } }
 	setMinISR := func(r metadata.Resource) func(*View) {
 		return with(metadata.SetConfigs{Resource: r, Set: map[string]string{"min.insync.replicas": "2"}})
@@ -178,12 +178,12 @@ func TestAvoidImpairedVisitsOnlyTopicsWhoseInputsChanged(t *testing.T) {
 		"a topic setting":   {setMinISR(metadata.Resource{Type: metadata.ResourceTopic, Name: "t0"}), 1},
 		"a cluster default": {setMinISR(metadata.Resource{Type: metadata.ResourceBroker}), topics},
 		"a broker":          {with(metadata.DrainBroker{ID: 2, Incarnation: uuid.UUID{2}, Draining: true}), topics},
-		"the verdict":       {func(v *View) { v.Impaired = impaired(impairment.MetadataUnwritable, 3) }, topics},
+		"the verdict":       {func(v *View) { v.Impaired = impaired(impairment.CauseMetadataUnwritable, 3) }, topics},
 		"the controller":    {func(v *View) { v.Impaired.Controller = 3 }, topics},
 	} {
 		v := settled
 		c.change(&v)
-		if n := len(v.AvoidImpairedSince(settled)); n != c.topics*partitions {
+		if n := len(v.AvoidImpairedBrokersSince(settled)); n != c.topics*partitions {
 			t.Errorf("%s: %d partitions were visited, want %d", name, n, c.topics*partitions)
 		}
 	}
@@ -253,13 +253,13 @@ func BenchmarkScaleFailures(b *testing.B) {
 	v.Impaired = unreachableState(v, 50)
 	b.Run("avoid-impaired-broker", func(b *testing.B) {
 		for b.Loop() {
-			v.AvoidImpaired()
+			v.AvoidImpairedBrokers()
 		}
 	})
-	v = applied(b, v, metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.AvoidImpaired()})
+	v = applied(b, v, metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.AvoidImpairedBrokers()})
 	b.Run("avoid-impaired-again", func(b *testing.B) {
 		for b.Loop() {
-			v.AvoidImpairedSince(v)
+			v.AvoidImpairedBrokersSince(v)
 		}
 	})
 }

@@ -20,7 +20,7 @@ import (
 // Leaders come from the ISR, then the ELR; an unclean election must be enabled or requested.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		s := &script{t: t, im: metadata.Empty(), static: map[string]string{}}
+		s := &script{t: t, im: metadata.EmptyImage(), static: map[string]string{}}
 		datadriven.RunTest(t, path, func(_ *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
 			for line := range strings.SplitSeq(strings.TrimSpace(d.Input), "\n") {
@@ -74,7 +74,7 @@ func (s *script) line(cmd string, words []string) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	draw := RandomInputs{ID: uuid.UUID{0: 1, 15: byte(s.index)}, Start: uint64(num("start", 0))}
+	draw := TopicRandomness{ID: uuid.UUID{0: 1, 15: byte(s.index)}, Start: uint64(num("start", 0))}
 	switch cmd {
 	case "static":
 		maps.Copy(s.static, fields)
@@ -143,13 +143,13 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 	note := ""
 	switch bare[0] {
 	case "fence":
-		c, _ = v.Fence(metadata.BrokerID(number(bare[1])))
+		c, _ = v.FenceBroker(metadata.BrokerID(number(bare[1])))
 	case "drain":
 		var stuck []TopicPartition
-		c, stuck, err = v.Drain(metadata.BrokerID(number(bare[1])), true)
+		c, stuck, err = v.DrainBroker(metadata.BrokerID(number(bare[1])), true)
 		note = fmt.Sprintf("stuck %v ", stuck)
 	case "resign":
-		ch, ok := v.Resign(metadata.BrokerID(number(bare[1])), part)
+		ch, ok := v.ResignReplica(metadata.BrokerID(number(bare[1])), part)
 		if !ok {
 			return "nothing"
 		}
@@ -190,7 +190,7 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 			map[TopicPartition][]LogEnd{part: ends})
 		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}
 	case "evacuate":
-		plan, err := PlanEvacuation(v, metadata.BrokerID(number(bare[1])), Usage{})
+		plan, err := PlanEvacuation(v, metadata.BrokerID(number(bare[1])), StorageUsage{})
 		if err != nil {
 			return describeError(err)
 		}
@@ -281,7 +281,7 @@ func configValues(text string) []ConfigValue {
 	return out
 }
 
-var opNames = map[string]Op{"set": OpSet, "delete": OpDelete, "append": OpAppend, "subtract": OpSubtract, "op7": 7}
+var opNames = map[string]ConfigOpType{"set": ConfigOpSet, "delete": ConfigOpDelete, "append": ConfigOpAppend, "subtract": ConfigOpSubtract, "op7": 7}
 
 // configChange reads "topic:t set a=1 append b=2 delete c".
 func configChange(words []string, replace bool) ConfigChange {

@@ -153,7 +153,7 @@ func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load
 		return c, &NoEligibleLeaderError{}
 	}
 	c = v.stateAsChange(t, index)
-	c.Kind, c.Leader, c.ISR = metadata.ChangeUnclean, replicas[0], []metadata.Member{v.member(replicas[0])}
+	c.Kind, c.Leader, c.ISR = metadata.ElectionUnclean, replicas[0], []metadata.Member{v.member(replicas[0])}
 	c.Replicas, c.ELR, c.Adding, c.Removing = replicas, nil, nil, nil
 	v.setMinISR(&c, t.Name)
 	return c, nil

@@ -44,7 +44,7 @@ type ConfigValue struct {
 // CreateTopic checks a new topic and places it. Errors: those of metadata for names (*TopicNameError,
 // *TopicExistsError, *TopicCollisionError), *PartitionCountError, *TooManyPartitionsError, *ReplicationFactorError,
 // *AssignmentError, *ConfigError, *RequestError.
-func (v View) CreateTopic(t NewTopic, d RandomInputs) (metadata.CreateTopic, error) {
+func (v View) CreateTopic(t NewTopic, d TopicRandomness) (metadata.CreateTopic, error) {
 	if err := v.checkName(t.Name); err != nil {
 		return metadata.CreateTopic{}, err
 	}
@@ -94,7 +94,7 @@ func (v View) replicasFor(t NewTopic, start uint64) ([][]metadata.BrokerID, erro
 		partitions = v.Defaults.NumPartitions
 	}
 	if factor == UseDefault {
-		factor = v.Defaults.Replicas(len(v.Image.Brokers()))
+		factor = v.Defaults.DefaultReplicationFactor(len(v.Image.Brokers()))
 	}
 	if partitions <= 0 {
 		return nil, &PartitionCountError{"Number of partitions must be larger than 0, or -1 to use the default value."}
@@ -110,7 +110,7 @@ func (v View) replicasFor(t NewTopic, start uint64) ([][]metadata.BrokerID, erro
 
 // requestedMinISR returns the min.insync.replicas that a new topic asks for or inherits, or 0.
 func (v View) requestedMinISR(t NewTopic) int {
-	l := v.Layers()
+	l := v.ConfigLayers()
 	l.Topic, _ = v.topicConfigs(t.Configs) // CreateTopic rejects bad settings after it has checked the assignment
 	return l.ConfiguredMinISR()
 }
@@ -210,14 +210,14 @@ func (v View) topicConfigs(values []ConfigValue) (map[string]string, error) {
 // ImportTopic describes a topic whose logs Apache Kafka has already written to this broker's disk.
 type ImportTopic struct {
 	Name       string
-	ID         uuid.UUID // if zero, RandomInputs.ID is used
+	ID         uuid.UUID // if zero, TopicRandomness.ID is used
 	Partitions int32     // the largest partition found, plus one
 	// LeaderEpoch is larger than every epoch in the logs, so that new batches can be distinguished.
 	LeaderEpoch metadata.LeaderEpoch
 }
 
 // ImportTopic makes the command for a topic with one replica of each partition, on this broker.
-func (v View) ImportTopic(t ImportTopic, d RandomInputs) (metadata.CreateTopic, error) {
+func (v View) ImportTopic(t ImportTopic, d TopicRandomness) (metadata.CreateTopic, error) {
 	if err := v.checkName(t.Name); err != nil {
 		return metadata.CreateTopic{}, err
 	}
@@ -247,7 +247,7 @@ type NewPartitions struct {
 
 // CreatePartitions checks and places added partitions. Errors: *metadata.UnknownTopicError, *PartitionCountError,
 // *TooManyPartitionsError, *ReplicationFactorError, *AssignmentError.
-func (v View) CreatePartitions(m NewPartitions, d RandomInputs) (metadata.CreatePartitions, error) {
+func (v View) CreatePartitions(m NewPartitions, d TopicRandomness) (metadata.CreatePartitions, error) {
 	t, ok := v.Image.Topic(m.Name)
 	if !ok {
 		return metadata.CreatePartitions{}, &metadata.UnknownTopicError{Name: m.Name}

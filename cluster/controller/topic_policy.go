@@ -24,22 +24,22 @@ func (e *PolicyError) Error() string { return e.Reason }
 
 // MinReplicationFactor returns the lowest replication factor that users may give a topic, or 0.
 func (v View) MinReplicationFactor(topic string) int {
-	return v.policyLimit(config.MinReplicationFactor, topic)
+	return v.policyLimit(config.MinReplicationFactorKey, topic)
 }
 
 func (v View) policyLimit(setting, topic string) int {
 	if metadata.IsInternal(topic) {
 		return 0
 	}
-	l := v.Layers()
+	l := v.ConfigLayers()
 	return int(l.BrokerInt(setting))
 }
 
-// AdmitTopic checks a new topic against the limits. It returns the topic with its defaults filled
+// ApplyTopicPolicy checks a new topic against the limits. It returns the topic with its defaults filled
 // in, and adjusts them to the limits, so that clients which leave the choice to the broker keep
 // working. It leaves all other errors to CreateTopic. In particular, a client that creates its
 // topics at every startup expects TOPIC_ALREADY_EXISTS.
-func (v View) AdmitTopic(t NewTopic) (NewTopic, error) {
+func (v View) ApplyTopicPolicy(t NewTopic) (NewTopic, error) {
 	partitions, factor := len(t.Assignment), 0
 	minimum, brokers := v.MinReplicationFactor(t.Name), len(v.Image.Brokers())
 	if partitions > 0 {
@@ -47,12 +47,12 @@ func (v View) AdmitTopic(t NewTopic) (NewTopic, error) {
 	} else {
 		if t.Partitions == UseDefault {
 			t.Partitions = v.Defaults.NumPartitions
-			if limit := v.policyLimit(config.MaxTopicPartitions, t.Name); limit > 0 {
+			if limit := v.policyLimit(config.MaxTopicPartitionsKey, t.Name); limit > 0 {
 				t.Partitions = min(t.Partitions, int32(limit))
 			}
 		}
 		if t.ReplicationFactor == UseDefault {
-			t.ReplicationFactor = max(v.Defaults.Replicas(brokers), int16(min(minimum, brokers)))
+			t.ReplicationFactor = max(v.Defaults.DefaultReplicationFactor(brokers), int16(min(minimum, brokers)))
 		}
 		partitions, factor = int(t.Partitions), int(t.ReplicationFactor)
 	}
@@ -62,16 +62,16 @@ func (v View) AdmitTopic(t NewTopic) (NewTopic, error) {
 	case factor < minimum && brokers < minimum:
 		return t, &PolicyError{fmt.Sprintf("Topic %s needs %d replicas because of %s, but only %d broker(s) are "+
 			"registered. Add brokers, or ask an administrator to lower that setting.",
-			t.Name, minimum, config.MinReplicationFactor, brokers)}
+			t.Name, minimum, config.MinReplicationFactorKey, brokers)}
 	case factor < minimum:
 		return t, tooFewReplicas(t.Name, factor, minimum)
 	}
 	return t, v.CheckPartitionLimit(t.Name, partitions)
 }
 
-// CheckFactorReduction rejects a change that lowers a partition's replication factor to below the
+// CheckReplicationFactorReduction rejects a change that lowers a partition's replication factor to below the
 // minimum.
-func CheckFactorReduction(topic string, from, to, minimum int) error {
+func CheckReplicationFactorReduction(topic string, from, to, minimum int) error {
 	if to < min(from, minimum) {
 		return tooFewReplicas(topic, to, minimum)
 	}
@@ -81,18 +81,18 @@ func CheckFactorReduction(topic string, from, to, minimum int) error {
 func tooFewReplicas(topic string, factor, minimum int) error {
 	return &PolicyError{fmt.Sprintf("Topic %s cannot have a replication factor of %d, because %s is %d. Use at "+
 		"least %[4]d replicas, or ask an administrator to lower that setting.",
-		topic, factor, config.MinReplicationFactor, minimum)}
+		topic, factor, config.MinReplicationFactorKey, minimum)}
 }
 
 // CheckPartitionLimit checks the number of partitions that a topic is created with or grows to.
 func (v View) CheckPartitionLimit(topic string, partitions int) error {
-	limit := v.policyLimit(config.MaxTopicPartitions, topic)
+	limit := v.policyLimit(config.MaxTopicPartitionsKey, topic)
 	if limit == 0 || partitions <= limit || v.followsStreamsInput(topic, partitions) {
 		return nil
 	}
 	return &PolicyError{fmt.Sprintf("Topic %s cannot have %d partitions, because %s is %d. Use at most %[4]d "+
 		"partitions, or ask an administrator to raise that setting.",
-		topic, partitions, config.MaxTopicPartitions, limit)}
+		topic, partitions, config.MaxTopicPartitionsKey, limit)}
 }
 
 // followsStreamsInput reports whether a topic may be an internal topic of Kafka Streams that needs
@@ -120,8 +120,8 @@ func IsPurgedByStreams(topic string) bool {
 // TopicProtection reports whether a topic is protected from deletion.
 type TopicProtection func(topic string) bool
 
-// ProtectionOf returns the protection that the brokers' settings define.
-func ProtectionOf(l config.Layers) TopicProtection {
+// TopicProtectionOf returns the protection that the brokers' settings define.
+func TopicProtectionOf(l config.Layers) TopicProtection {
 	patterns := l.ProtectedTopics()
 	return func(topic string) bool { return !metadata.IsInternal(topic) && patterns.Match(topic) }
 }
@@ -144,7 +144,7 @@ func (protects TopicProtection) CheckTrim(topic string) error {
 
 func protectedError(topic, consequence string) error {
 	return &PolicyError{fmt.Sprintf("Topic %s is protected, so %s. To allow this, an administrator must first "+
-		"remove the topic from the broker setting %s.", topic, consequence, config.ProtectedTopics)}
+		"remove the topic from the broker setting %s.", topic, consequence, config.ProtectedTopicsKey)}
 }
 
 // retentionRule is a topic setting that decides which records are kept.
@@ -232,7 +232,7 @@ func violation(before, after config.Layers) string {
 }
 
 func (v View) topicLayers(topic string) config.Layers {
-	l := v.Layers()
+	l := v.ConfigLayers()
 	l.Topic = v.Image.Configs(topicResource(topic))
 	return l
 }
@@ -249,10 +249,10 @@ func (v View) WithConfigs(c metadata.SetConfigs) (View, error) {
 // checkEmptyProtection rejects an empty list in place of the protected topics, because it is what a
 // template with an unset variable produces.
 func (v View) checkEmptyProtection(op ConfigOp) error {
-	if op.Name != config.ProtectedTopics || op.Op != OpSet || strings.TrimSpace(*op.Value) != "" {
+	if op.Name != config.ProtectedTopicsKey || op.Op != ConfigOpSet || strings.TrimSpace(*op.Value) != "" {
 		return nil
 	}
-	l := v.Layers()
+	l := v.ConfigLayers()
 	if len(l.ProtectedTopics()) == 0 {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 // policyScript runs script lines, each with its command, on a cluster of three brokers.
 func policyScript(t *testing.T, lines ...string) *script {
 	t.Helper()
-	s := &script{t: t, im: metadata.Empty(), static: map[string]string{"karst.store": "file:///store"}}
+	s := &script{t: t, im: metadata.EmptyImage(), static: map[string]string{"karst.store": "file:///store"}}
 	for _, line := range append([]string{"brokers id=1", "brokers id=2", "brokers id=3"}, lines...) {
 		if words := strings.Fields(line); line != "" && strings.Contains(s.line(words[0], words[1:]), "Error") {
 			t.Fatalf("%s failed", line)
@@ -76,7 +76,7 @@ func TestEffectiveRetentionOfAProtectedTopicCannotShrink(t *testing.T) {
 		v, words := s.view(), strings.Fields(c.change)
 		cmd, err := v.AlterConfigs(configChange(words[1:], words[0] == "replace"))
 		if err == nil {
-			err = ProtectionOf(v.Layers()).CheckRetention(v, cmd)
+			err = TopicProtectionOf(v.ConfigLayers()).CheckRetention(v, cmd)
 		}
 		wantViolation(t, c.before+"; "+c.change, err, c.want)
 	}
@@ -89,17 +89,17 @@ func TestLastBrokerWithLongerDefaultRetentionCannotShortenIt(t *testing.T) {
 		v.PeerDefaults.Static = map[metadata.BrokerID]map[string]string{2: {"log.retention.hours": peer}}
 		cmd, err := v.AlterConfigs(configChange([]string{"broker:1", "set", "log.retention.ms=1h"}, false))
 		if err == nil {
-			err = ProtectionOf(v.Layers()).CheckRetention(v, cmd)
+			err = TopicProtectionOf(v.ConfigLayers()).CheckRetention(v, cmd)
 		}
 		wantViolation(t, "another broker retains "+peer+" hours", err, want)
 	}
 }
 
 func TestInternalAndRepartitionTopicsCanBeTrimmed(t *testing.T) {
-	protects := ProtectionOf(config.Layers{Static: map[string]string{config.ProtectedTopics: ".*"}})
+	protects := TopicProtectionOf(config.Layers{Static: map[string]string{config.ProtectedTopicsKey: ".*"}})
 	for topic, want := range map[string]string{
 		metadata.OffsetsTopic: "", "app-counts-repartition": "", "app-join-subscription-response-topic": "",
-		"app-counts-changelog": config.ProtectedTopics, "orders": config.ProtectedTopics,
+		"app-counts-changelog": config.ProtectedTopicsKey, "orders": config.ProtectedTopicsKey,
 	} {
 		wantViolation(t, topic, protects.CheckTrim(topic), want)
 	}
@@ -116,23 +116,23 @@ func TestNewTopicsRespectPolicyLimits(t *testing.T) {
 		want       string
 	}{
 		{"t", 4, 2, ""},
-		{"t", 5, 2, config.MaxTopicPartitions},
-		{"t", 4, 1, config.MinReplicationFactor},
-		{"t", 20, 2, config.MaxTopicPartitions},
+		{"t", 5, 2, config.MaxTopicPartitionsKey},
+		{"t", 4, 1, config.MinReplicationFactorKey},
+		{"t", 20, 2, config.MaxTopicPartitionsKey},
 		{"old", 20, 1, ""},
 		{metadata.OffsetsTopic, 50, 1, ""},
 		{"app-counts-changelog", 20, UseDefault, ""},
 		{"app-counts-repartition", 20, UseDefault, ""},
-		{"app-counts-changelog", 21, UseDefault, config.MaxTopicPartitions},
+		{"app-counts-changelog", 21, UseDefault, config.MaxTopicPartitionsKey},
 	} {
 		topic := NewTopic{Name: c.name, Partitions: c.partitions, ReplicationFactor: c.factor}
-		_, err := v.AdmitTopic(topic)
+		_, err := v.ApplyTopicPolicy(topic)
 		wantViolation(t, c.name, err, c.want)
-		if _, err := v.CreateTopic(topic, RandomInputs{ID: uuid.UUID{9}}); err != nil && c.name != "old" {
+		if _, err := v.CreateTopic(topic, TopicRandomness{ID: uuid.UUID{9}}); err != nil && c.name != "old" {
 			t.Errorf("a mirror or a restore cannot create %+v: %v", topic, err)
 		}
 	}
-	if got, err := v.AdmitTopic(DefaultTopic("t")); err != nil || got.Partitions != 4 || got.ReplicationFactor != 2 {
+	if got, err := v.ApplyTopicPolicy(DefaultTopic("t")); err != nil || got.Partitions != 4 || got.ReplicationFactor != 2 {
 		t.Errorf("the defaults give %+v, %v", got, err)
 	}
 }

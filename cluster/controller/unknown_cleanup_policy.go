@@ -14,9 +14,9 @@ const (
 	unlimited         = "-1"
 )
 
-// WithUnknownPolicy returns a topic's settings with a policy that keeps every record, and with the
+// WithUnknownCleanupPolicy returns a topic's settings with a policy that keeps every record, and with the
 // marker that its real policy is unknown.
-func WithUnknownPolicy(configs map[string]string) map[string]string {
+func WithUnknownCleanupPolicy(configs map[string]string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, configs)
 	out[cleanupPolicy], out["retention.ms"], out["retention.bytes"] = "delete", unlimited, unlimited
@@ -24,10 +24,10 @@ func WithUnknownPolicy(configs map[string]string) map[string]string {
 	return out
 }
 
-// HasUnknownPolicy reports whether a topic's own settings are still those of WithUnknownPolicy.
-func HasUnknownPolicy(configs map[string]string) bool {
+// HasUnknownCleanupPolicy reports whether a topic's own settings are still those of WithUnknownCleanupPolicy.
+func HasUnknownCleanupPolicy(configs map[string]string) bool {
 	tiered := strings.EqualFold(configs["remote.storage.enable"], "true")
-	return !tiered && configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownPolicy(configs))
+	return !tiered && configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownCleanupPolicy(configs))
 }
 
 func isPolicySetting(name string) bool {
@@ -38,7 +38,7 @@ func isPolicySetting(name string) bool {
 // the operations set the policy explicitly, even to the values that it already had.
 func clearUnknownPolicy(before, after map[string]string, ops []ConfigOp) {
 	setsPolicy := slices.ContainsFunc(ops, func(op ConfigOp) bool { return isPolicySetting(op.Name) })
-	if setsPolicy && HasUnknownPolicy(before) {
+	if setsPolicy && HasUnknownCleanupPolicy(before) {
 		delete(after, unknownPolicyMark)
 	}
 }

@@ -7,16 +7,16 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// cluster is a fake cluster of brokers 1 to 3, with the Tracker of broker 1.
+// cluster is a fake cluster of brokers 1 to 3, with the SyncedTopicTracker of broker 1.
 type cluster struct {
 	*testing.T
 	im      *metadata.Image
-	tracker *Tracker
+	tracker *SyncedTopicTracker
 	cached  map[metadata.BrokerID]bool // the brokers whose default is not known to be fsync
 }
 
-func newCluster(t *testing.T, previous Topics) *cluster {
-	c := &cluster{t, metadata.Empty(), NewTracker(previous), map[metadata.BrokerID]bool{}}
+func newCluster(t *testing.T, previous SyncedTopics) *cluster {
+	c := &cluster{t, metadata.EmptyImage(), NewSyncedTopicTracker(previous), map[metadata.BrokerID]bool{}}
 	for id := range metadata.BrokerID(3) {
 		c.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: id + 1, Incarnation: uuid.UUID{byte(id + 1)}}})
 	}
@@ -29,7 +29,7 @@ func (c *cluster) apply(cmd metadata.Command) {
 	if err != nil {
 		c.Fatal(err)
 	}
-	c.im, c.tracker = im, c.tracker.Next(im, delta, 1, func(id metadata.BrokerID) bool { return !c.cached[id] })
+	c.im, c.tracker = im, c.tracker.ForImage(im, delta, 1, func(id metadata.BrokerID) bool { return !c.cached[id] })
 }
 
 func (c *cluster) create(topic string, configs map[string]string, replicas ...metadata.BrokerID) {
@@ -49,7 +49,7 @@ func (c *cluster) wantSynced(topic string, want bool) {
 func durability(value string) map[string]string { return map[string]string{"karst.durability": value} }
 
 func TestOnlyLeadersDefaultsAffectSyncedTopics(t *testing.T) {
-	c := newCluster(t, Topics{})
+	c := newCluster(t, SyncedTopics{})
 	c.cached[3] = true
 	c.create("a", nil, 2, 1, 3)
 	c.wantSynced("a", true)
@@ -59,7 +59,7 @@ func TestOnlyLeadersDefaultsAffectSyncedTopics(t *testing.T) {
 }
 
 func TestTopicIsSyncedOnlySinceItsChangeToFsync(t *testing.T) {
-	c := newCluster(t, Topics{Default: true})
+	c := newCluster(t, SyncedTopics{Default: true})
 	c.create("a", nil, 1)
 	c.create("b", durability("cache"), 1)
 	c.wantSynced("b", false)
@@ -76,27 +76,27 @@ func TestTopicIsSyncedOnlySinceItsChangeToFsync(t *testing.T) {
 }
 
 func TestRestrictRegistration(t *testing.T) {
-	only := func(byDefault bool, topic string) Topics {
-		return Topics{byDefault, map[string]bool{topic: !byDefault}}
+	only := func(byDefault bool, topic string) SyncedTopics {
+		return SyncedTopics{byDefault, map[string]bool{topic: !byDefault}}
 	}
 	for name, x := range map[string]struct {
 		own             map[string]string // of topic a
-		stored          Topics
+		stored          SyncedTopics
 		proof           metadata.LogCompleteness
 		fsync, complete bool
 	}{
-		"all synced":                 {nil, Topics{Default: true}, metadata.CompletenessSynced, true, true},
-		"nothing stored":             {nil, Topics{}, metadata.CompletenessSynced, false, false},
-		"still cache":                {durability("cache"), only(true, "a"), metadata.CompletenessSynced, true, false},
-		"was cache, now default":     {nil, only(true, "a"), metadata.CompletenessSynced, false, false},
-		"was cache, now fsync":       {durability("fsync"), only(true, "a"), metadata.CompletenessUnknown, true, false},
-		"fsync of its own":           {durability("fsync"), only(false, "a"), metadata.CompletenessSynced, false, true},
-		"changed on another replica": {nil, only(true, "b"), metadata.CompletenessSynced, true, true},
+		"all synced":                 {nil, SyncedTopics{Default: true}, metadata.LogCompletenessSynced, true, true},
+		"nothing stored":             {nil, SyncedTopics{}, metadata.LogCompletenessSynced, false, false},
+		"still cache":                {durability("cache"), only(true, "a"), metadata.LogCompletenessSynced, true, false},
+		"was cache, now default":     {nil, only(true, "a"), metadata.LogCompletenessSynced, false, false},
+		"was cache, now fsync":       {durability("fsync"), only(true, "a"), metadata.LogCompletenessUnknown, true, false},
+		"fsync of its own":           {durability("fsync"), only(false, "a"), metadata.LogCompletenessSynced, false, true},
+		"changed on another replica": {nil, only(true, "b"), metadata.LogCompletenessSynced, true, true},
 	} {
-		c := newCluster(t, Topics{})
+		c := newCluster(t, SyncedTopics{})
 		c.create("a", x.own, 2, 1)
 		c.create("b", durability("fsync"), 2, 3)
-		got, complete := RestrictRegistration(c.im, metadata.RegisterBroker{Broker: metadata.Broker{ID: 1}, Completeness: metadata.CompletenessSynced}, x.stored)
+		got, complete := LimitRegistrationToSyncedTopics(c.im, metadata.RegisterBroker{Broker: metadata.Broker{ID: 1}, Completeness: metadata.LogCompletenessSynced}, x.stored)
 		if got.Completeness != x.proof || got.Fsync != x.fsync || complete != x.complete {
 			t.Errorf("%s: proof %d, fsync %t, complete %t", name, got.Completeness, got.Fsync, complete)
 		}

@@ -10,7 +10,7 @@
 //   - The broker stores the set of synced topics. It adds a topic only after it has synced the
 //     topic's logs, and removes a topic before it acts on the metadata that ends the guarantee.
 //   - After a power loss, the broker registers complete logs only for the stored set
-//     (RestrictRegistration). That set is empty if the previous run stored nothing, as releases
+//     (LimitRegistrationToSyncedTopics). That set is empty if the previous run stored nothing, as releases
 //     before 0.9.0 do.
 //
 // It is safe to report too few complete logs. The broker leaves the ISR until it has caught up, and
@@ -24,23 +24,23 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Topics is an immutable set of topic names. The zero value is the empty set.
-type Topics struct {
+// SyncedTopics is an immutable set of topic names. The zero value is the empty set.
+type SyncedTopics struct {
 	// Default determines whether the set contains the topics that are not in Explicit.
 	Default  bool            `json:"default"`
 	Explicit map[string]bool `json:"explicit,omitempty"`
 }
 
 // Contains reports whether the topic is in the set.
-func (s Topics) Contains(topic string) bool {
+func (s SyncedTopics) Contains(topic string) bool {
 	if in, explicit := s.Explicit[topic]; explicit {
 		return in
 	}
 	return s.Default
 }
 
-// Includes reports whether every topic of other is in s.
-func (s Topics) Includes(other Topics) bool {
+// ContainsAll reports whether every topic of other is in s.
+func (s SyncedTopics) ContainsAll(other SyncedTopics) bool {
 	for _, explicit := range []map[string]bool{s.Explicit, other.Explicit} {
 		for topic := range explicit {
 			if other.Contains(topic) && !s.Contains(topic) {
@@ -51,8 +51,8 @@ func (s Topics) Includes(other Topics) bool {
 	return s.Default || !other.Default
 }
 
-func (s Topics) intersect(other Topics) Topics {
-	both := Topics{Default: s.Default && other.Default, Explicit: map[string]bool{}}
+func (s SyncedTopics) intersect(other SyncedTopics) SyncedTopics {
+	both := SyncedTopics{Default: s.Default && other.Default, Explicit: map[string]bool{}}
 	for _, explicit := range []map[string]bool{s.Explicit, other.Explicit} {
 		for topic := range explicit {
 			if in := s.Contains(topic) && other.Contains(topic); in != both.Default {
@@ -65,7 +65,7 @@ func (s Topics) intersect(other Topics) Topics {
 
 // withSettingsOf returns s updated with the topic-level karst.durability of the given topics, and
 // reports whether the result differs from s.
-func (s Topics) withSettingsOf(im *metadata.Image, topics []string) (_ Topics, changed bool) {
+func (s SyncedTopics) withSettingsOf(im *metadata.Image, topics []string) (_ SyncedTopics, changed bool) {
 	for _, topic := range topics {
 		value, explicit := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})["karst.durability"]
 		fsync := value == "fsync"
@@ -85,13 +85,13 @@ func (s Topics) withSettingsOf(im *metadata.Image, topics []string) (_ Topics, c
 	return s, changed
 }
 
-// RestrictRegistration limits a broker's registration to the guarantees that it can back up, given
+// LimitRegistrationToSyncedTopics limits a broker's registration to the guarantees that it can back up, given
 // the topics that its previous run stored as synced. It sets the registration's Proof and Fsync to
 // the strongest values under which the controller trusts no other topic. It also reports whether
 // all logs of the broker are known to be complete.
-func RestrictRegistration(im *metadata.Image, c metadata.RegisterBroker, synced Topics) (_ metadata.RegisterBroker, complete bool) {
-	if c.Completeness != metadata.CompletenessSynced {
-		return c, c.Completeness == metadata.CompletenessFull
+func LimitRegistrationToSyncedTopics(im *metadata.Image, c metadata.RegisterBroker, synced SyncedTopics) (_ metadata.RegisterBroker, complete bool) {
+	if c.Completeness != metadata.LogCompletenessSynced {
+		return c, c.Completeness == metadata.LogCompletenessFull
 	}
 	isHere := func(p metadata.Partition) bool { return slices.Contains(p.Replicas, c.Broker.ID) }
 	c.Fsync, complete = synced.Default, true
@@ -101,7 +101,7 @@ func RestrictRegistration(im *metadata.Image, c metadata.RegisterBroker, synced 
 		}
 		complete = false
 		if im.TopicUsesFsync(t.Name, false) {
-			c.Completeness = metadata.CompletenessUnknown
+			c.Completeness = metadata.LogCompletenessUnknown
 		} else if im.TopicUsesFsync(t.Name, true) {
 			c.Fsync = false
 		}

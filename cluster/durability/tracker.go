@@ -6,44 +6,46 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Tracker tracks the set of synced topics during one run of a broker. It is immutable.
-type Tracker struct {
+// SyncedTopicTracker tracks the set of synced topics during one run of a broker. It is immutable.
+type SyncedTopicTracker struct {
 	// Synced holds the topics whose records are currently committed only when they are on the disks
 	// of all in-sync replicas.
-	Synced Topics
+	Synced SyncedTopics
 
 	started      bool
-	lastAddedAt  uint64 // the metadata index at which a topic was last added to Synced
-	alwaysSynced Topics // the topics that have been in Synced since the previous run
+	lastAddedAt  uint64       // the metadata index at which a topic was last added to Synced
+	alwaysSynced SyncedTopics // the topics that have been in Synced since the previous run
 }
 
-// NewTracker returns the Tracker of a broker whose previous run stored the given topics.
-func NewTracker(previous Topics) *Tracker { return &Tracker{Synced: previous, alwaysSynced: previous} }
+// NewSyncedTopicTracker returns the SyncedTopicTracker of a broker whose previous run stored the given topics.
+func NewSyncedTopicTracker(previous SyncedTopics) *SyncedTopicTracker {
+	return &SyncedTopicTracker{Synced: previous, alwaysSynced: previous}
+}
 
-// Next returns the Tracker for an image. delta is the change since the previous call, or since the
+// ForImage returns the SyncedTopicTracker for an image. delta is the change since the previous call, or since the
 // empty image. usesFsync reports whether a broker's default is known to be fsync. If nothing has
-// changed, Next returns t itself.
-func (t *Tracker) Next(im *metadata.Image, delta metadata.Delta, self metadata.BrokerID,
+// changed, ForImage returns t itself.
+func (t *SyncedTopicTracker) ForImage(im *metadata.Image, delta metadata.Delta, self metadata.BrokerID,
 	usesFsync func(metadata.BrokerID) bool,
-) *Tracker {
+) *SyncedTopicTracker {
 	synced := t.Synced
 	if !t.started {
-		synced = Topics{}
+		synced = SyncedTopics{}
 	}
 	synced, changed := synced.withSettingsOf(im, reconfiguredTopics(delta))
 	synced.Default = usesFsync(self) && allLeaders(im, usesFsync)
 	if t.started && !changed && synced.Default == t.Synced.Default {
 		return t
 	}
-	next := &Tracker{Synced: synced, started: true, lastAddedAt: t.lastAddedAt, alwaysSynced: t.alwaysSynced.intersect(synced)}
-	if !t.Synced.Includes(synced) {
+	next := &SyncedTopicTracker{Synced: synced, started: true, lastAddedAt: t.lastAddedAt, alwaysSynced: t.alwaysSynced.intersect(synced)}
+	if !t.Synced.ContainsAll(synced) {
 		next.lastAddedAt = im.Index()
 	}
 	return next
 }
 
 // SyncedSince reports whether a topic has been synced from the given metadata index until now.
-func (t *Tracker) SyncedSince(topic string, index uint64) bool {
+func (t *SyncedTopicTracker) SyncedSince(topic string, index uint64) bool {
 	return t.alwaysSynced.Contains(topic) || index > t.lastAddedAt && t.Synced.Contains(topic)
 }
 

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// CallTimeout is the longest round trip for which the clock readings in a response are still
+	// MaxClockRoundTrip is the longest round trip for which the clock readings in a response are still
 	// used.
-	CallTimeout = 2 * time.Second
+	MaxClockRoundTrip = 2 * time.Second
 	// ClockTolerance is how far two clocks may be apart and still confirm each other.
 	ClockTolerance = time.Minute
 
@@ -23,10 +23,10 @@ const (
 	longDowntime, startupTrustDelay = 10 * time.Minute, 5 * time.Minute
 )
 
-// Now returns the current time for all time-based deletion. It is never ahead of the local wall
+// TrustedNow returns the current time for all time-based deletion. It is never ahead of the local wall
 // clock, nor of the clocks of a majority of the brokers. It can be years behind, and it is not
 // monotonic.
-func (s *State) Now(now ClockReading) time.Time {
+func (s *State) TrustedNow(now ClockReading) time.Time {
 	if !s.ready {
 		return time.Unix(0, 0)
 	}
@@ -40,7 +40,7 @@ func (s *State) Now(now ClockReading) time.Time {
 // Cutoff returns the time before which a stored Timestamp is older than lifetime, not counting the
 // cluster's downtime.
 func (s *State) Cutoff(lifetime time.Duration, now ClockReading) time.Time {
-	return s.running.before(s.Now(now), lifetime)
+	return s.running.before(s.TrustedNow(now), lifetime)
 }
 
 // Timestamp returns the time to store with anything that expires later. That is the wall clock,
@@ -55,23 +55,23 @@ func (s *State) Timestamp(now ClockReading) time.Time {
 	case ahead < -ClockTolerance:
 		return most
 	case ahead > ClockTolerance:
-		if off, sure := s.Skews(); sure && off[s.self] > ClockTolerance {
+		if off, sure := s.ClockSkews(); sure && off[s.self] > ClockTolerance {
 			return most
 		}
 	}
 	return now.Wall
 }
 
-// UnconfirmedJump returns the jump of the wall clock that this broker does not trust yet, or 0.
+// UnconfirmedClockJump returns the jump of the wall clock that this broker does not trust yet, or 0.
 // atStart indicates that the jump lies between the broker's previous run and this one.
-func (s *State) UnconfirmedJump(now ClockReading) (jump time.Duration, atStart bool) {
+func (s *State) UnconfirmedClockJump(now ClockReading) (jump time.Duration, atStart bool) {
 	return now.Wall.Sub(s.steady.read(now)), !s.steady.waitEnds(now).IsZero()
 }
 
-// Skews returns a lower bound for how far each broker's clock was ahead of the median (or behind
+// ClockSkews returns a lower bound for how far each broker's clock was ahead of the median (or behind
 // it, if negative) at its last response. sure indicates that most clocks are close to that median,
 // so that the remaining ones are wrong.
-func (s *State) Skews() (off map[metadata.BrokerID]time.Duration, sure bool) {
+func (s *State) ClockSkews() (off map[metadata.BrokerID]time.Duration, sure bool) {
 	clocks := map[metadata.BrokerID]clockSample{s.self: {}}
 	maps.Copy(clocks, s.samples)
 	sorted := slices.SortedFunc(maps.Values(clocks), clockSample.compare)
@@ -79,15 +79,15 @@ func (s *State) Skews() (off map[metadata.BrokerID]time.Duration, sure bool) {
 	off = map[metadata.BrokerID]time.Duration{}
 	for id, x := range clocks {
 		off[id] = max(0, x.least-median.most) + min(0, x.most-median.least)
-		if off[id].Abs() <= MaxSkew {
+		if off[id].Abs() <= MaxClockSkew {
 			near++
 		}
 	}
 	return off, 2*near > len(clocks)
 }
 
-// MaxSkew is how far a clock may be off without being reported.
-const MaxSkew = 5 * time.Second
+// MaxClockSkew is how far a clock may be off without being reported.
+const MaxClockSkew = 5 * time.Second
 
 func (s *State) majoritySteadyTime(now ClockReading) time.Time {
 	return s.majorityTime(s.steady.read(now), now, func(x clockSample) time.Time {
@@ -122,7 +122,7 @@ type clockSample struct {
 	least, most      time.Duration // bounds on how far the peer's wall clock was ahead of the local one
 }
 
-func newClockSample(m Message, sent, now ClockReading) clockSample {
+func newClockSample(m PeerMessage, sent, now ClockReading) clockSample {
 	a, b := m.Wall.Sub(sent.Wall), m.Wall.Sub(now.Wall)
 	return clockSample{wall: m.Wall, steady: m.Steady, at: now.Uptime, least: min(a, b), most: max(a, b)}
 }
@@ -143,7 +143,7 @@ type steadyClock struct {
 // newSteadyClock continues the clock of the previous run. The delay after a downtime applies only
 // once and is not extended by restarts. Otherwise, a broker that only ever runs for a few minutes
 // would never delete anything.
-func newSteadyClock(last Message, now ClockReading) steadyClock {
+func newSteadyClock(last PeerMessage, now ClockReading) steadyClock {
 	if last.Steady.IsZero() {
 		return steadyClock{trusted: now, limit: maxClockStep}
 	}

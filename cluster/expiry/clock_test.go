@@ -25,13 +25,13 @@ func testWrongClock(t *testing.T, skew time.Duration, when string) {
 		r.stop(wrong)
 	}
 	if when == "replaced" {
-		wrong.stored = Message{}
+		wrong.stored = PeerMessage{}
 	}
 	wrong.skew = skew
 	if when != "running" {
 		r.start(wrong)
 	}
-	if wrong.Now(r.read(wrong)).After(r.now) {
+	if wrong.TrustedNow(r.read(wrong)).After(r.now) {
 		t.Error("it deletes by its own clock before it has asked the others")
 	}
 	r.pass(25 * time.Hour)
@@ -42,7 +42,7 @@ func testWrongClock(t *testing.T, skew time.Duration, when string) {
 		t.Errorf("its stamp is %s off", stamp.Sub(r.now))
 	}
 	for _, b := range r.brokers {
-		if off, sure := b.Skews(); !sure || !maps.Equal(off, map[metadata.BrokerID]time.Duration{1: 0, 2: 0, 3: skew}) {
+		if off, sure := b.ClockSkews(); !sure || !maps.Equal(off, map[metadata.BrokerID]time.Duration{1: 0, 2: 0, 3: skew}) {
 			t.Errorf("skews %v, sure %t", off, sure)
 		}
 	}
@@ -54,7 +54,7 @@ func testWrongClock(t *testing.T, skew time.Duration, when string) {
 	r.wantNow(wrong, 0)
 	r.wantExpired(old, day, true)
 	r.wantExpired(stamp, time.Minute, false)
-	if jump, _ := wrong.UnconfirmedJump(r.read(wrong)); jump != 0 {
+	if jump, _ := wrong.UnconfirmedClockJump(r.read(wrong)); jump != 0 {
 		t.Errorf("it doubts a correction of %s that the others confirm", jump)
 	}
 }
@@ -64,7 +64,7 @@ func TestEarlierOfTwoClocksIsUsed(t *testing.T) {
 	r.brokers[1].skew = -2 * time.Hour
 	r.pass(time.Minute)
 	r.wantNow(r.brokers[0], -2*time.Hour)
-	if _, sure := r.brokers[0].Skews(); sure || !r.brokers[0].Timestamp(r.read(r.brokers[0])).Equal(r.now) {
+	if _, sure := r.brokers[0].ClockSkews(); sure || !r.brokers[0].Timestamp(r.read(r.brokers[0])).Equal(r.now) {
 		t.Error("one of two clocks is taken for the right one")
 	}
 }
@@ -131,7 +131,7 @@ func TestClockJumpIsTrustedAfterADayAndSuspendImmediately(t *testing.T) {
 
 func TestClockInLateResponseIsIgnored(t *testing.T) {
 	r := newTestCluster(t, nil, nil)
-	b, sent, resp := r.brokers[0], r.read(r.brokers[0]), r.brokers[1].StoredMessage(r.read(r.brokers[1]))
+	b, sent, resp := r.brokers[0], r.read(r.brokers[0]), r.brokers[1].MessageToPersist(r.read(r.brokers[1]))
 	r.now = r.now.Add(time.Minute)
 	b.HandleResponse(2, resp, sent, r.read(b))
 	r.wantNow(b, 0)
@@ -153,7 +153,7 @@ func TestDowntimeDoesNotCountTowardsExpiry(t *testing.T) {
 			}
 			r.pass(45 * time.Minute)
 			if c.brokers > 1 { // a broker with a new disk receives the downtimes
-				r.brokers[0].stored = Message{}
+				r.brokers[0].stored = PeerMessage{}
 				r.start(r.brokers[0])
 				r.round()
 			}

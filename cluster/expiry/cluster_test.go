@@ -27,12 +27,12 @@ type broker struct {
 	member metadata.Member
 	static settings
 	skew   time.Duration
-	stored Message
+	stored PeerMessage
 	noHash bool // like 0.7.0, it neither sends nor reads hashes
 }
 
 func newTestCluster(t *testing.T, statics ...settings) *testCluster {
-	r := &testCluster{T: t, now: time.Unix(1.8e9, 0), im: metadata.Empty()}
+	r := &testCluster{T: t, now: time.Unix(1.8e9, 0), im: metadata.EmptyImage()}
 	for i, static := range statics {
 		r.brokers = append(r.brokers, &broker{member: metadata.Member{Broker: metadata.BrokerID(i + 1)}, static: static})
 	}
@@ -64,7 +64,7 @@ func (r *testCluster) start(brokers ...*broker) {
 
 func (r *testCluster) stop(brokers ...*broker) {
 	for _, b := range brokers {
-		b.stored, b.State = b.StoredMessage(r.read(b)), nil
+		b.stored, b.State = b.MessageToPersist(r.read(b)), nil
 	}
 }
 
@@ -79,7 +79,7 @@ func (r *testCluster) running() (up []*broker) {
 
 func (r *testCluster) track() {
 	for _, b := range r.running() {
-		c, up := Cluster{Peers: map[metadata.BrokerID]Peer{}, IsVoter: true}, 0
+		c, up := ClusterMembers{Peers: map[metadata.BrokerID]Peer{}, IsVoter: true}, 0
 		for _, o := range r.brokers {
 			c.Peers[o.member.Broker] = Peer{o.member.Incarnation, o.State == nil, true}
 			if o.State != nil {
@@ -101,15 +101,15 @@ func (r *testCluster) round() {
 				r.call(b, o)
 			}
 		}
-		b.EndRound(r.read(b))
+		b.EndExchangeRound(r.read(b))
 	}
 }
 
 // call lets one broker call another, and returns both messages.
-func (r *testCluster) call(from, to *broker) (q, a Message) {
-	send := func(b *broker, m Message) Message {
+func (r *testCluster) call(from, to *broker) (q, a PeerMessage) {
+	send := func(b *broker, m PeerMessage) PeerMessage {
 		if b.noHash {
-			m = b.StoredMessage(r.read(b))
+			m = b.MessageToPersist(r.read(b))
 			m.Hash = 0
 		}
 		r.sent += len(m.Reports)
@@ -127,10 +127,10 @@ func (r *testCluster) pass(d time.Duration) {
 	}
 }
 
-// wantNow checks that a broker's State.Now differs from the true time by off.
+// wantNow checks that a broker's State.TrustedNow differs from the true time by off.
 func (r *testCluster) wantNow(b *broker, off time.Duration) {
 	r.Helper()
-	if got := b.Now(r.read(b)).Sub(r.now); got != off {
+	if got := b.TrustedNow(r.read(b)).Sub(r.now); got != off {
 		r.Errorf("broker %d deletes by a time that is %s off, want %s", b.member.Broker, got, off)
 	}
 }
@@ -147,10 +147,10 @@ func (r *testCluster) wantExpired(stamp time.Time, lifetime time.Duration, want 
 func (r *testCluster) wantRetention(want time.Duration) {
 	r.Helper()
 	for _, b := range r.running() {
-		c, err := config.ParseTopic(b.Defaults().Layers(r.im, b.member.Broker, b.static))
-		if err != nil || c.Retention.Age != want || !b.Ready() {
+		c, err := config.ParseTopic(b.PeerDefaults().ConfigLayers(r.im, b.member.Broker, b.static))
+		if err != nil || c.Retention.Age != want || !b.ReadyToExpire() {
 			r.Errorf("broker %d keeps records for %s, want %s; settled %t, %v", b.member.Broker, c.Retention.Age, want,
-				b.Ready(), err)
+				b.ReadyToExpire(), err)
 		}
 	}
 }

@@ -11,29 +11,29 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Defaults holds the static settings that the other brokers have reported. It is immutable. The
+// PeerDefaults holds the static settings that the other brokers have reported. It is immutable. The
 // zero value is that of a standalone broker.
-type Defaults struct {
+type PeerDefaults struct {
 	Static       map[metadata.BrokerID]map[string]string
 	Incarnations map[metadata.BrokerID]uuid.UUID // the incarnations that reported Static
 	// Incomplete indicates that some reports may be missing, so retention and compaction must wait.
 	Incomplete bool
 }
 
-// DefaultsSource returns the current Defaults. It is nil on a standalone broker.
-type DefaultsSource func() Defaults
+// PeerDefaultsFunc returns the current PeerDefaults. It is nil on a standalone broker.
+type PeerDefaultsFunc func() PeerDefaults
 
-// Get calls s, or returns the zero Defaults if s is nil.
-func (s DefaultsSource) Get() Defaults {
+// Get calls s, or returns the zero PeerDefaults if s is nil.
+func (s PeerDefaultsFunc) Get() PeerDefaults {
 	if s == nil {
-		return Defaults{}
+		return PeerDefaults{}
 	}
 	return s()
 }
 
-// Defaults returns what the other brokers have reported.
-func (s *State) Defaults() Defaults {
-	d := Defaults{
+// PeerDefaults returns what the other brokers have reported.
+func (s *State) PeerDefaults() PeerDefaults {
+	d := PeerDefaults{
 		Static: map[metadata.BrokerID]map[string]string{}, Incarnations: map[metadata.BrokerID]uuid.UUID{}, Incomplete: !s.ready,
 	}
 	for id, r := range s.reports.byID {
@@ -45,13 +45,13 @@ func (s *State) Defaults() Defaults {
 }
 
 // Equal reports whether both give the same settings.
-func (d Defaults) Equal(o Defaults) bool {
+func (d PeerDefaults) Equal(o PeerDefaults) bool {
 	return d.Incomplete == o.Incomplete && maps.EqualFunc(d.Static, o.Static, maps.Equal)
 }
 
-// Layers returns the settings that a resource inherits on the broker self, whose own static
+// ConfigLayers returns the settings that a resource inherits on the broker self, whose own static
 // settings are in static. DefaultMinISR is that of a topic with the default replication factor.
-func (d Defaults) Layers(im *metadata.Image, self metadata.BrokerID, static map[string]string) config.Layers {
+func (d PeerDefaults) ConfigLayers(im *metadata.Image, self metadata.BrokerID, static map[string]string) config.Layers {
 	l := config.Layers{
 		Broker: dynamicOf(im, self), ClusterDefault: im.Configs(metadata.Resource{Type: metadata.ResourceBroker}),
 		Static: static, Brokers: len(im.Brokers()), DefaultMinISR: metadata.DefaultMinISR(len(im.Brokers())),
@@ -59,11 +59,11 @@ func (d Defaults) Layers(im *metadata.Image, self metadata.BrokerID, static map[
 	if len(d.Static) == 0 {
 		return l
 	}
-	l.Peers = func() []config.Peer {
-		peers := make([]config.Peer, 0, len(d.Static))
+	l.Peers = func() []config.PeerSettings {
+		peers := make([]config.PeerSettings, 0, len(d.Static))
 		for _, b := range im.Brokers() {
 			if static, reported := d.Static[b.ID]; reported {
-				peers = append(peers, config.Peer{Broker: dynamicOf(im, b.ID), Static: static})
+				peers = append(peers, config.PeerSettings{Broker: dynamicOf(im, b.ID), Static: static})
 			}
 		}
 		return peers
@@ -75,9 +75,9 @@ func dynamicOf(im *metadata.Image, id metadata.BrokerID) map[string]string {
 	return im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(id))})
 }
 
-// Difference is a default that is not the same on all brokers.
-type Difference struct {
-	config.ComparedDefault
+// DefaultMismatch is a default that is not the same on all brokers.
+type DefaultMismatch struct {
+	config.UniformDefault
 	Values    map[metadata.BrokerID]string
 	Dynamic   []metadata.BrokerID // the brokers on which the default is set dynamically
 	Explicit  []metadata.BrokerID // the brokers that do not use the built-in value
@@ -87,26 +87,26 @@ type Difference struct {
 	UnchangedFor time.Duration
 }
 
-// seenDifference holds the values of a Difference, and when they were first seen.
+// seenDifference holds the values of a DefaultMismatch, and when they were first seen.
 type seenDifference struct {
 	values map[metadata.BrokerID]string
 	since  time.Time
 }
 
-// Differences compares the brokers' defaults. Call it regularly, because it also tracks how long
+// DefaultMismatches compares the brokers' defaults. Call it regularly, because it also tracks how long
 // each difference has existed.
-func (s *State) Differences(im *metadata.Image, now ClockReading) (found []Difference) {
+func (s *State) DefaultMismatches(im *metadata.Image, now ClockReading) (found []DefaultMismatch) {
 	if len(s.reports.byID) == 1 || !s.ready {
 		return nil
 	}
 	at, before, ids := s.majoritySteadyTime(now), s.differences, slices.Sorted(maps.Keys(s.reports.byID))
 	s.differences = map[string]seenDifference{}
-	for _, c := range config.ComparedDefaults() {
-		d, differs := Difference{ComparedDefault: c, Values: map[metadata.BrokerID]string{}}, false
+	for _, c := range config.UniformDefaults() {
+		d, differs := DefaultMismatch{UniformDefault: c, Values: map[metadata.BrokerID]string{}}, false
 		for _, id := range ids {
 			static := s.reports.byID[id].Static
-			_, source := c.Value(Defaults{}.Layers(im, id, static))
-			value, _ := c.Value(Defaults{}.Layers(im, id, withBuiltIn(static)))
+			_, source := c.Value(PeerDefaults{}.ConfigLayers(im, id, static))
+			value, _ := c.Value(PeerDefaults{}.ConfigLayers(im, id, withBuiltIn(static)))
 			d.Values[id] = value
 			differs = differs || value != d.Values[ids[0]]
 			if source != config.SourceDefault {
@@ -125,7 +125,7 @@ func (s *State) Differences(im *metadata.Image, now ClockReading) (found []Diffe
 		}
 		s.differences[c.Name], d.UnchangedFor = seen, max(0, at.Sub(seen.since))
 		if c.ControlsDeletion {
-			d.Effective, _ = c.Value(s.Defaults().Layers(im, s.self, s.reports.byID[s.self].Static))
+			d.Effective, _ = c.Value(s.PeerDefaults().ConfigLayers(im, s.self, s.reports.byID[s.self].Static))
 		}
 		found = append(found, d)
 	}
@@ -135,15 +135,15 @@ func (s *State) Differences(im *metadata.Image, now ClockReading) (found []Diffe
 // WrongClocks returns the skew of each broker whose clock is so far off that some topic would
 // reject a record with a correct timestamp.
 func (s *State) WrongClocks(im *metadata.Image) map[metadata.BrokerID]time.Duration {
-	off, sure := s.Skews()
+	off, sure := s.ClockSkews()
 	maps.DeleteFunc(off, func(id metadata.BrokerID, skew time.Duration) bool {
-		return !sure || skew.Abs() <= MaxSkew || !rejectsCorrectTimestamp(im, Defaults{}.Layers(im, id, s.reports.byID[id].Static), skew)
+		return !sure || skew.Abs() <= MaxClockSkew || !rejectsCorrectTimestamp(im, PeerDefaults{}.ConfigLayers(im, id, s.reports.byID[id].Static), skew)
 	})
 	return off
 }
 
 func rejectsCorrectTimestamp(im *metadata.Image, l config.Layers, skew time.Duration) bool {
-	bound := config.ComparedDefault{Scope: config.ScopeTopic, Name: "message.timestamp.after.max.ms"}
+	bound := config.UniformDefault{Scope: config.ScopeTopic, Name: "message.timestamp.after.max.ms"}
 	if skew > 0 {
 		bound.Name = "message.timestamp.before.max.ms"
 	}

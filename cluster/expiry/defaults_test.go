@@ -14,10 +14,10 @@ func TestDefaultsOfDownBrokerApplyUntilItIsRemoved(t *testing.T) {
 	r := newTestCluster(t, aYear, nil, nil)
 	r.wantRetention(year)
 	r.stop(r.brokers...)
-	r.brokers[2].stored = Message{}
+	r.brokers[2].stored = PeerMessage{}
 	r.start(r.brokers[2])
 	r.round()
-	if !r.brokers[2].Defaults().Incomplete {
+	if !r.brokers[2].PeerDefaults().Incomplete {
 		t.Error("a new disk goes by its own file before it has heard another broker")
 	}
 	r.start(r.brokers[1])
@@ -45,7 +45,7 @@ func TestDifferenceAgeResetsWhenAValueChanges(t *testing.T) {
 	r := newTestCluster(t, aYear, nil, settings{"log.retention.minutes": "10080"})
 	want := func(age time.Duration, dynamic ...metadata.BrokerID) {
 		t.Helper()
-		d := r.brokers[2].Differences(r.im, r.read(r.brokers[2]))
+		d := r.brokers[2].DefaultMismatches(r.im, r.read(r.brokers[2]))
 		if len(d) != 1 || d[0].UnchangedFor != age || d[0].Effective != "31536000000" || !slices.Equal(d[0].Dynamic, dynamic) {
 			t.Errorf("%+v, want an age of %s", d, age)
 		}
@@ -62,7 +62,7 @@ func TestDifferenceAgeResetsWhenAValueChanges(t *testing.T) {
 	set("2")
 	want(0, 2)
 	set("")
-	if d := r.brokers[2].Differences(r.im, r.read(r.brokers[2])); d != nil {
+	if d := r.brokers[2].DefaultMismatches(r.im, r.read(r.brokers[2])); d != nil {
 		t.Errorf("with a value for all brokers: %+v", d)
 	}
 }

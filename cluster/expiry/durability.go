@@ -28,7 +28,7 @@ func withBuiltIn(reported map[string]string) map[string]string {
 // UsesFsync reports whether the default karst.durability of the broker id is known to be fsync. A
 // report from an earlier incarnation of that broker does not count. static holds the settings of
 // self.
-func (d Defaults) UsesFsync(im *metadata.Image, id, self metadata.BrokerID, static map[string]string) bool {
+func (d PeerDefaults) UsesFsync(im *metadata.Image, id, self metadata.BrokerID, static map[string]string) bool {
 	if id != self {
 		static = nil
 		if b, registered := im.Broker(id); registered && b.Incarnation == d.Incarnations[id] {
@@ -36,6 +36,6 @@ func (d Defaults) UsesFsync(im *metadata.Image, id, self metadata.BrokerID, stat
 		}
 		static = withBuiltIn(static)
 	}
-	value, _ := config.ComparedDefault{Scope: config.ScopeTopic, Name: durability}.Value(Defaults{}.Layers(im, id, static))
+	value, _ := config.UniformDefault{Scope: config.ScopeTopic, Name: durability}.Value(PeerDefaults{}.ConfigLayers(im, id, static))
 	return value == "fsync"
 }

@@ -17,21 +17,21 @@ func asRelease080(r *testCluster, s *State, static settings) {
 func TestUsesFsyncOnlyIfCurrentIncarnationReportsIt(t *testing.T) {
 	r := newTestCluster(t, nil, settings{durability: "cache"}, nil)
 	s := r.brokers[2].State
-	want := func(d Defaults, id metadata.BrokerID, fsync bool) {
+	want := func(d PeerDefaults, id metadata.BrokerID, fsync bool) {
 		t.Helper()
 		if got := d.UsesFsync(r.im, id, 3, nil); got != fsync {
 			t.Errorf("broker %d uses fsync: %t", id, got)
 		}
 	}
-	want(s.Defaults(), 1, true)
-	want(s.Defaults(), 2, false)
-	outdated := s.Defaults()
+	want(s.PeerDefaults(), 1, true)
+	want(s.PeerDefaults(), 2, false)
+	outdated := s.PeerDefaults()
 	outdated.Incarnations[1] = uuid.UUID{99}
 	want(outdated, 1, false)
 	asRelease080(r, s, nil)
-	want(s.Defaults(), 1, false)
+	want(s.PeerDefaults(), 1, false)
 	asRelease080(r, s, settings{durability: "fsync"})
-	want(s.Defaults(), 1, true)
+	want(s.PeerDefaults(), 1, true)
 }
 
 func TestUpgradeAloneReportsNoDurabilityDifference(t *testing.T) {
@@ -42,7 +42,7 @@ func TestUpgradeAloneReportsNoDurabilityDifference(t *testing.T) {
 		}
 		r := newTestCluster(t, nil, upgraded, upgraded)
 		asRelease080(r, r.brokers[2].State, nil)
-		if got := r.brokers[2].Differences(r.im, r.read(r.brokers[2])); len(got) != differences {
+		if got := r.brokers[2].DefaultMismatches(r.im, r.read(r.brokers[2])); len(got) != differences {
 			t.Errorf("with %q on the upgraded brokers: %+v", value, got)
 		}
 	}

@@ -19,9 +19,9 @@ import (
 // that does not match the receiver's metadata. A report is therefore resent until the receiver's
 // own hash includes it. A missing or unrecognized hash causes all reports to be sent.
 
-// Hash identifies a set of reports by their broker ids and incarnations. That is sufficient, because
+// ReportsHash identifies a set of reports by their broker ids and incarnations. That is sufficient, because
 // a broker's static settings do not change while it runs. Zero means that the set is unknown.
-type Hash uint64
+type ReportsHash uint64
 
 // maxChangeHistory is how many changes a reportSet remembers. It covers a restart of every broker in a
 // large cluster. A peer that is further behind receives all reports.
@@ -30,7 +30,7 @@ const maxChangeHistory = 256
 // reportSet holds the latest known report of each broker.
 type reportSet struct {
 	byID map[metadata.BrokerID]SettingsReport
-	hash Hash // the XOR of the hashes of all reports
+	hash ReportsHash // the XOR of the hashes of all reports
 	// changes lists the latest changes, oldest first. When one broker restarts, it lets the others
 	// send only that broker's report to each other.
 	changes []change
@@ -38,7 +38,7 @@ type reportSet struct {
 
 // change records that a broker's report was set or removed while the set had the hash before.
 type change struct {
-	before Hash
+	before ReportsHash
 	id     metadata.BrokerID
 }
 
@@ -59,13 +59,13 @@ func (rs *reportSet) remove(id metadata.BrokerID) {
 	}
 }
 
-func hashOf(id metadata.BrokerID, r SettingsReport) Hash {
+func hashOf(id metadata.BrokerID, r SettingsReport) ReportsHash {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint32(r.Incarnation[:], uint32(id)))
-	return Hash(binary.BigEndian.Uint64(sum[:]))
+	return ReportsHash(binary.BigEndian.Uint64(sum[:]))
 }
 
 // missingFrom returns the reports that a broker whose set has the hash h may be missing.
-func (rs *reportSet) missingFrom(h Hash) map[metadata.BrokerID]SettingsReport {
+func (rs *reportSet) missingFrom(h ReportsHash) map[metadata.BrokerID]SettingsReport {
 	if h != 0 && h == rs.hash {
 		return nil
 	}
@@ -89,18 +89,18 @@ const supportedLevel = "supported level"
 
 // ownReport returns the report of a broker with the given static settings.
 func ownReport(self metadata.Member, static map[string]string) SettingsReport {
-	r := SettingsReport{self.Incarnation, config.ComparedSettings(static)}
+	r := SettingsReport{self.Incarnation, config.UniformDefaultSettings(static)}
 	r.Static[fsyncBuiltIn] = "true"
 	r.Static[supportedLevel] = strconv.Itoa(int(metadata.SupportedLevel()))
 	return r
 }
 
-// LevelOf returns the highest cluster level that the given incarnation of another broker has
+// SupportedLevelOf returns the highest cluster level that the given incarnation of another broker has
 // reported, or metadata.UnknownLevel.
-func (d Defaults) LevelOf(m metadata.Member) metadata.Level {
+func (d PeerDefaults) SupportedLevelOf(m metadata.Member) metadata.ClusterLevel {
 	level, err := strconv.ParseInt(d.Static[m.Broker][supportedLevel], 10, 32)
 	if err != nil || d.Incarnations[m.Broker] != m.Incarnation {
 		return metadata.UnknownLevel
 	}
-	return metadata.Level(level)
+	return metadata.ClusterLevel(level)
 }

@@ -49,7 +49,7 @@ func TestADiscardedReportIsResentUntilTheHashMatches(t *testing.T) {
 	r.stop(restarted)
 	lagging.UpdateMembers(outdated) // it has not applied the new registration yet
 	for range 3 {
-		if q, _ := r.call(relay, lagging); len(q.Reports) == 0 || lagging.Hash() == relay.Hash() {
+		if q, _ := r.call(relay, lagging); len(q.Reports) == 0 || lagging.ReportsHash() == relay.ReportsHash() {
 			t.Fatalf("the call has %d reports; want a report that is discarded", len(q.Reports))
 		}
 	}
@@ -64,7 +64,7 @@ func TestADiscardedReportIsResentUntilTheHashMatches(t *testing.T) {
 func TestPeerHashIsDiscardedWhenPeerRestarts(t *testing.T) {
 	r := newConvergedCluster(t, aYear, nil, nil)
 	r.stop(r.brokers[0], r.brokers[2])
-	r.brokers[2].stored = Message{}
+	r.brokers[2].stored = PeerMessage{}
 	r.start(r.brokers[2])
 	if q, _ := r.call(r.brokers[1], r.brokers[2]); len(q.Reports) != 3 {
 		t.Errorf("the first call after the restart has %d reports, want all 3", len(q.Reports))
@@ -97,13 +97,13 @@ func TestAPeerWithoutHashesGetsAllReportsAndClocks(t *testing.T) {
 		r.start(r.brokers[1:]...)
 		r.round()
 		r.stop(emptied)
-		emptied.stored = Message{}
+		emptied.stored = PeerMessage{}
 		r.start(emptied)
 		r.pass(time.Hour)
 		r.wantRetention(year)
 		for _, b := range r.running() {
 			r.wantNow(b, 0)
-			if off, sure := b.Skews(); !sure || off[ahead.member.Broker] != year || off[2] != 0 {
+			if off, sure := b.ClockSkews(); !sure || off[ahead.member.Broker] != year || off[2] != 0 {
 				t.Errorf("broker %d sees the clock skews %v; sure: %t", b.member.Broker, off, sure)
 			}
 			if b == old {

@@ -2,11 +2,11 @@
 // wrong configuration file or clock on one broker cannot delete data that the other brokers would
 // retain.
 //
-// Every two seconds, each broker exchanges a Message with every other broker, and updates its State
+// Every two seconds, each broker exchanges a PeerMessage with every other broker, and updates its State
 // from it. The last message is stored locally for the next startup; none of this is in the metadata
 // log. The package does no I/O: a service in the node sends and stores the messages. A starting
 // broker deletes nothing until it has the clocks of a majority of the voters and the current
-// defaults of every live broker (State.Ready).
+// defaults of every live broker (State.ReadyToExpire).
 //
 // # Default settings
 //
@@ -20,15 +20,15 @@
 // still count, even on a new broker, until it returns or is removed. A shorter default therefore
 // takes effect only after every broker has restarted with it.
 //
-// State.Differences supplies the finding settings-differ. It also covers defaults that each broker
+// State.DefaultMismatches supplies the finding settings-differ. It also covers defaults that each broker
 // applies on its own, such as min.insync.replicas and karst.durability. It tracks how long no value
 // has changed, so that a rolling restart raises no alert: the finding becomes a warning only after
 // 30 minutes.
 //
 // # Clocks
 //
-// All time-based deletion uses State.Now, which is the latest time that both the local clock and
-// the clocks of a majority of the brokers have reached. A clock that is off by more than MaxSkew is
+// All time-based deletion uses State.TrustedNow, which is the latest time that both the local clock and
+// the clocks of a majority of the brokers have reached. A clock that is off by more than MaxClockSkew is
 // reported as the finding clock-skew. If the local clock is off by more than ClockTolerance,
 // State.Timestamp returns the majority's time, which the broker then uses to assign and validate
 // record timestamps.
@@ -76,13 +76,13 @@ type SettingsReport struct {
 	Static      map[string]string
 }
 
-// Message is what brokers send each other, as both request and response. Each broker also stores
+// PeerMessage is what brokers send each other, as both request and response. Each broker also stores
 // its last one as JSON for its next startup, so the field names are part of the stored format.
-type Message struct {
+type PeerMessage struct {
 	// Reports are the sender's own report and all that it has received. RequestFor and
 	// HandleRequest omit those that the receiver already has.
 	Reports map[metadata.BrokerID]SettingsReport
-	Hash    Hash `json:"-"` // of all the sender's reports; it is sent, but not stored
+	Hash    ReportsHash `json:"-"` // of all the sender's reports; it is sent, but not stored
 	Wall    time.Time
 	Steady  time.Time // the sender's wall clock, without unconfirmed jumps
 	Ran     time.Time // when the sender last knew that the cluster was running
@@ -98,8 +98,8 @@ type Peer struct {
 	Fenced, Voter bool
 }
 
-// Cluster is the part of the cluster metadata that a State needs.
-type Cluster struct {
+// ClusterMembers is the part of the cluster metadata that a State needs.
+type ClusterMembers struct {
 	Peers         map[metadata.BrokerID]Peer
 	IsVoter       bool
 	HasController bool
@@ -109,22 +109,22 @@ type Cluster struct {
 // safe for concurrent use.
 type State struct {
 	self        metadata.BrokerID
-	cluster     Cluster
+	cluster     ClusterMembers
 	ready       bool
 	reports     reportSet
-	hashes      map[metadata.BrokerID]Hash // the hash in each peer's last response since the peer registered
+	hashes      map[metadata.BrokerID]ReportsHash // the hash in each peer's last response since the peer registered
 	steady      steadyClock
 	samples     map[metadata.BrokerID]clockSample
 	running     runningTime
 	differences map[string]seenDifference // by setting name
 }
 
-// New returns the state of a starting broker. last is the Message that the broker has stored, or
+// New returns the state of a starting broker. last is the PeerMessage that the broker has stored, or
 // zero.
-func New(self metadata.Member, static map[string]string, last Message, now ClockReading) *State {
+func New(self metadata.Member, static map[string]string, last PeerMessage, now ClockReading) *State {
 	s := &State{
 		self: self.Broker, reports: reportSet{byID: map[metadata.BrokerID]SettingsReport{}},
-		hashes: map[metadata.BrokerID]Hash{}, samples: map[metadata.BrokerID]clockSample{},
+		hashes: map[metadata.BrokerID]ReportsHash{}, samples: map[metadata.BrokerID]clockSample{},
 		steady:  newSteadyClock(last, now),
 		running: runningTime{lastRunning: last.Ran, downtimes: slices.Clone(last.Pauses), outOfContact: true},
 	}
@@ -135,10 +135,10 @@ func New(self metadata.Member, static map[string]string, last Message, now Clock
 	return s
 }
 
-// UpdateMembers sets the cluster's members. Call it before EndRound, and whenever the brokers have
+// UpdateMembers sets the cluster's members. Call it before EndExchangeRound, and whenever the brokers have
 // changed.
-func (s *State) UpdateMembers(c Cluster) {
-	maps.DeleteFunc(s.hashes, func(id metadata.BrokerID, _ Hash) bool {
+func (s *State) UpdateMembers(c ClusterMembers) {
+	maps.DeleteFunc(s.hashes, func(id metadata.BrokerID, _ ReportsHash) bool {
 		return c.Peers[id].Incarnation != s.cluster.Peers[id].Incarnation
 	})
 	s.cluster = c
@@ -157,34 +157,34 @@ func (s *State) isPeer(id metadata.BrokerID) bool {
 	return member
 }
 
-// StoredMessage returns the message to store for the next startup. It contains all reports.
-func (s *State) StoredMessage(now ClockReading) Message { return s.messageFor(0, now) }
+// MessageToPersist returns the message to store for the next startup. It contains all reports.
+func (s *State) MessageToPersist(now ClockReading) PeerMessage { return s.messageFor(0, now) }
 
 // RequestFor returns the request to send to a peer.
-func (s *State) RequestFor(to metadata.BrokerID, now ClockReading) Message {
+func (s *State) RequestFor(to metadata.BrokerID, now ClockReading) PeerMessage {
 	return s.messageFor(s.hashes[to], now)
 }
 
 // HandleRequest processes another broker's request, and returns the response.
-func (s *State) HandleRequest(call Message, now ClockReading) Message {
+func (s *State) HandleRequest(call PeerMessage, now ClockReading) PeerMessage {
 	s.Merge(call)
 	return s.messageFor(call.Hash, now)
 }
 
-func (s *State) messageFor(receiver Hash, now ClockReading) Message {
-	return Message{
+func (s *State) messageFor(receiver ReportsHash, now ClockReading) PeerMessage {
+	return PeerMessage{
 		Reports: s.reports.missingFrom(receiver), Hash: s.reports.hash,
 		Wall: now.Wall, Steady: s.steady.read(now), WaitEnds: s.steady.waitEnds(now),
 		Ran: s.running.lastRunning, Pauses: slices.Clone(s.running.downtimes),
 	}
 }
 
-// Hash returns the hash of this broker's reports.
-func (s *State) Hash() Hash { return s.reports.hash }
+// ReportsHash returns the hash of this broker's reports.
+func (s *State) ReportsHash() ReportsHash { return s.reports.hash }
 
 // Merge adds the reports and downtimes from another broker's message. It ignores the clock
 // readings, because a request may have been delayed for an unknown time.
-func (s *State) Merge(m Message) {
+func (s *State) Merge(m PeerMessage) {
 	for _, id := range slices.Sorted(maps.Keys(m.Reports)) {
 		r := m.Reports[id]
 		if _, has := s.reports.byID[id]; s.isPeer(id) && (!has || r.Incarnation == s.cluster.Peers[id].Incarnation) {
@@ -196,8 +196,8 @@ func (s *State) Merge(m Message) {
 }
 
 // HandleResponse processes the response to a request that this broker sent at the time sent.
-func (s *State) HandleResponse(from metadata.BrokerID, m Message, sent, now ClockReading) {
-	if s.isPeer(from) && now.Uptime.Sub(sent.Uptime) <= CallTimeout {
+func (s *State) HandleResponse(from metadata.BrokerID, m PeerMessage, sent, now ClockReading) {
+	if s.isPeer(from) && now.Uptime.Sub(sent.Uptime) <= MaxClockRoundTrip {
 		s.samples[from] = newClockSample(m, sent, now)
 		s.steady.confirm(m.Steady, now)
 	}
@@ -205,9 +205,9 @@ func (s *State) HandleResponse(from metadata.BrokerID, m Message, sent, now Cloc
 	s.Merge(m)
 }
 
-// EndRound ends a round of requests to all peers. Only then does a broker that was down or out of
+// EndExchangeRound ends a round of requests to all peers. Only then does a broker that was down or out of
 // contact know whether the rest of the cluster was running meanwhile.
-func (s *State) EndRound(now ClockReading) {
+func (s *State) EndExchangeRound(now ClockReading) {
 	if s.ready && s.cluster.HasController {
 		s.running.advance(s.majoritySteadyTime(now), s.steady.hasUnconfirmedJump())
 	}
@@ -237,6 +237,6 @@ func (s *State) updateReady() {
 	s.ready = lead > 0
 }
 
-// Ready reports whether this broker has received enough from the others since its startup to delete
+// ReadyToExpire reports whether this broker has received enough from the others since its startup to delete
 // expired data.
-func (s *State) Ready() bool { return s.ready }
+func (s *State) ReadyToExpire() bool { return s.ready }

@@ -33,7 +33,7 @@ func (g *Gossip) dialMissing(ctx context.Context, addrs []string) error {
 	slices.Sort(addrs)
 	addrs = slices.Compact(addrs)
 	errs := make([]error, len(addrs))
-	tasks.Each(maxDials, len(addrs), func(i int) { errs[i] = g.Redial(ctx, addrs[i]) })
+	tasks.RunParallel(maxDials, len(addrs), func(i int) { errs[i] = g.Redial(ctx, addrs[i]) })
 	return cmp.Or(errs...)
 }
 

@@ -9,9 +9,9 @@ import (
 )
 
 func TestNewBrokerFailsCleanlyOnForeignCluster(t *testing.T) {
-	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	outsider := start(t, Options{Meta: MemberMeta{ClusterID: newID(t), Broker: 1}})
 	g, err := New(Options{
-		BindAddr: "127.0.0.1:0", Label: "karst", Meta: Meta{ClusterID: newID(t), Broker: 1},
+		BindAddr: "127.0.0.1:0", Label: "karst", Meta: MemberMeta{ClusterID: newID(t), Broker: 1},
 		Missing: func([]Member) []string { return []string{outsider.Addr()} },
 	})
 	if err != nil {
@@ -24,8 +24,8 @@ func TestNewBrokerFailsCleanlyOnForeignCluster(t *testing.T) {
 }
 
 func TestIncomingForeignClusterIsNotAttributedToJoinAddress(t *testing.T) {
-	g := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
-	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	g := start(t, Options{Meta: MemberMeta{ClusterID: newID(t), Broker: 1}})
+	outsider := start(t, Options{Meta: MemberMeta{ClusterID: newID(t), Broker: 1}})
 	if _, err := outsider.Join(t.Context(), []string{g.Addr()}); !errors.As(err, new(*ForeignClusterError)) {
 		t.Fatalf("join: %v", err)
 	}
@@ -41,10 +41,10 @@ func TestIncomingForeignClusterIsNotAttributedToJoinAddress(t *testing.T) {
 }
 
 func TestRegisteredBrokerReportsForeignClusterWhilePresent(t *testing.T) {
-	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	outsider := start(t, Options{Meta: MemberMeta{ClusterID: newID(t), Broker: 1}})
 	addr := outsider.Addr()
 	g := start(t, Options{
-		Meta: Meta{ClusterID: newID(t), Broker: 1}, Registered: func() bool { return true },
+		Meta: MemberMeta{ClusterID: newID(t), Broker: 1}, Registered: func() bool { return true },
 		Missing: func([]Member) []string { return []string{addr} },
 	})
 	testkit.Eventually(t, "the stranger is reported", func() bool { return g.ForeignClusters()[addr] == outsider.Meta().ClusterID })
@@ -53,9 +53,9 @@ func TestRegisteredBrokerReportsForeignClusterWhilePresent(t *testing.T) {
 }
 
 func TestForeignClustersKeepReportingEachOther(t *testing.T) {
-	outsider := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	outsider := start(t, Options{Meta: MemberMeta{ClusterID: newID(t), Broker: 1}})
 	own := newID(t)
-	g := start(t, Options{Meta: Meta{ClusterID: own, Broker: 1}})
+	g := start(t, Options{Meta: MemberMeta{ClusterID: own, Broker: 1}})
 	for _, missing := range [][]string{{outsider.Addr()}, nil} { // it then has met its own cluster
 		if err := g.dialMissing(t.Context(), missing); err == nil || len(g.ForeignClusters()) != 1 {
 			t.Errorf("missing %v: %v, strangers %v", missing, err, g.ForeignClusters())

@@ -47,7 +47,7 @@ type recorder struct {
 	seen []string
 }
 
-func (r *recorder) add(m Member, s State) {
+func (r *recorder) add(m Member, s MemberState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.seen = append(r.seen, fmt.Sprintf("%d %s", m.Broker, s))
@@ -94,7 +94,7 @@ func startWith(t *testing.T, o Options, prepare func(*Gossip)) *running {
 	}
 	t.Cleanup(r.stop)
 	select {
-	case <-g.Opened():
+	case <-g.PortOpened():
 	case err := <-done:
 		done <- nil
 		t.Fatal(err)
@@ -104,8 +104,8 @@ func startWith(t *testing.T, o Options, prepare func(*Gossip)) *running {
 
 func TestMembersDiscoverEachOtherAndReceiveUpdates(t *testing.T) {
 	cluster := newID(t)
-	a := start(t, Options{Meta: Meta{ClusterID: cluster, Broker: 1, ClusterAddr: "a:9093"}})
-	b := start(t, Options{Meta: Meta{Broker: NoBroker, ClusterAddr: "b:9093", Expect: 3}})
+	a := start(t, Options{Meta: MemberMeta{ClusterID: cluster, Broker: 1, ClusterAddr: "a:9093"}})
+	b := start(t, Options{Meta: MemberMeta{Broker: NoBroker, ClusterAddr: "b:9093", Expect: 3}})
 	if n, err := b.Join(t.Context(), []string{a.Addr()}); n != 1 || err != nil {
 		t.Fatalf("join: %d, %v", n, err)
 	}
@@ -113,13 +113,13 @@ func TestMembersDiscoverEachOtherAndReceiveUpdates(t *testing.T) {
 	if m := a.Members()[0]; m.Broker != NoBroker || m.Expect != 3 || m.ClusterAddr != "b:9093" || m.Addr != b.Addr() {
 		t.Errorf("a knows %+v", m)
 	}
-	if err := b.SetMeta(Meta{ClusterID: cluster, Broker: 2, ClusterAddr: "b:9093"}); err != nil {
+	if err := b.SetMeta(MemberMeta{ClusterID: cluster, Broker: 2, ClusterAddr: "b:9093"}); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, "the new id is known", func() bool { m, ok := a.Find(2); return ok && m.Addr == b.Addr() })
+	testkit.Eventually(t, "the new id is known", func() bool { m, ok := a.FindBroker(2); return ok && m.Addr == b.Addr() })
 	b.Leave()
 	testkit.Eventually(t, "b is known to have left", func() bool { return a.events.has("2 left") })
-	if _, ok := a.Find(2); ok {
+	if _, ok := a.FindBroker(2); ok {
 		t.Error("b is still found")
 	}
 }
@@ -129,44 +129,44 @@ func TestMetadataUpdateIsBroadcastImmediately(t *testing.T) {
 	never := func(g *Gossip) {
 		g.tune = func(c *memberlist.Config) { c.GossipInterval, c.ProbeInterval, c.PushPullInterval = 0, time.Hour, 0 }
 	}
-	a := startWith(t, Options{Meta: Meta{Broker: 1}}, never)
-	b := startWith(t, Options{Meta: Meta{Broker: NoBroker}}, never)
+	a := startWith(t, Options{Meta: MemberMeta{Broker: 1}}, never)
+	b := startWith(t, Options{Meta: MemberMeta{Broker: NoBroker}}, never)
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "the new id is known", func() bool {
-		if err := b.SetMeta(Meta{Broker: 2}); err != nil {
+		if err := b.SetMeta(MemberMeta{Broker: 2}); err != nil {
 			t.Fatal(err)
 		}
-		_, ok := a.Find(2)
+		_, ok := a.FindBroker(2)
 		return ok
 	})
 }
 
 func TestUnresponsiveMemberIsDeclaredDead(t *testing.T) {
-	a := start(t, Options{Meta: Meta{Broker: 1}})
-	b := start(t, Options{Meta: Meta{Broker: 2}})
+	a := start(t, Options{Meta: MemberMeta{Broker: 1}})
+	b := start(t, Options{Meta: MemberMeta{Broker: 2}})
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, "b is known", func() bool { _, ok := a.Find(2); return ok })
+	testkit.Eventually(t, "b is known", func() bool { _, ok := a.FindBroker(2); return ok })
 	b.stop()
 	testkit.Eventually(t, "b is declared dead", func() bool { return a.events.has("2 dead") })
 }
 
 func TestBrokerRejoinsImmediatelyAtNewAddress(t *testing.T) {
-	a := start(t, Options{Meta: Meta{Broker: 1}})
-	b := start(t, Options{Meta: Meta{Broker: 2}})
+	a := start(t, Options{Meta: MemberMeta{Broker: 1}})
+	b := start(t, Options{Meta: MemberMeta{Broker: 2}})
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
 	b.stop() // without Leave, so no member has noticed yet
-	again := start(t, Options{Meta: Meta{Broker: 2}})
+	again := start(t, Options{Meta: MemberMeta{Broker: 2}})
 	if _, err := again.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "b is found at its new address", func() bool {
-		m, ok := a.Find(2)
+		m, ok := a.FindBroker(2)
 		return ok && m.Addr == again.Addr()
 	})
 }
@@ -175,8 +175,8 @@ func TestBrokerRejoinsImmediatelyAtNewAddress(t *testing.T) {
 func TestTwoClustersDoNotMerge(t *testing.T) {
 	var log strings.Builder
 	one, two := newID(t), newID(t)
-	a := start(t, Options{Meta: Meta{ClusterID: one, Broker: 1, ClusterAddr: "a:9093"}, Logger: slog.New(slog.NewTextHandler(&lockedWriter{w: &log}, nil))})
-	b := start(t, Options{Meta: Meta{ClusterID: two, Broker: 1, ClusterAddr: "b:9093"}})
+	a := start(t, Options{Meta: MemberMeta{ClusterID: one, Broker: 1, ClusterAddr: "a:9093"}, Logger: slog.New(slog.NewTextHandler(&lockedWriter{w: &log}, nil))})
+	b := start(t, Options{Meta: MemberMeta{ClusterID: two, Broker: 1, ClusterAddr: "b:9093"}})
 	_, err := b.Join(t.Context(), []string{a.Addr()})
 	var foreign *ForeignClusterError
 	if !errors.As(err, &foreign) || !strings.Contains(err.Error(), "--cluster-name") {
@@ -186,7 +186,7 @@ func TestTwoClustersDoNotMerge(t *testing.T) {
 		t.Errorf("members: %v, %v", a.Members(), b.Members())
 	}
 	// They also do not merge through a third member that has no cluster and knows both.
-	c := start(t, Options{Meta: Meta{Broker: NoBroker, ClusterAddr: "c:9093"}})
+	c := start(t, Options{Meta: MemberMeta{Broker: NoBroker, ClusterAddr: "c:9093"}})
 	if _, err := c.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
@@ -196,20 +196,20 @@ func TestTwoClustersDoNotMerge(t *testing.T) {
 }
 
 func TestMembersWithOtherLabelOrKeyAreIgnored(t *testing.T) {
-	a := start(t, Options{Meta: Meta{Broker: 1}, Keys: [][]byte{[]byte("0123456789abcdef")}})
+	a := start(t, Options{Meta: MemberMeta{Broker: 1}, Keys: [][]byte{[]byte("0123456789abcdef")}})
 	for name, o := range map[string]Options{
 		"another name":   {Label: "other", Keys: a.o.Keys},
 		"no key":         {},
 		"another key":    {Keys: [][]byte{[]byte("fedcba9876543210")}},
 		"neither of two": {Keys: [][]byte{[]byte("fedcba9876543210"), []byte("fedcba9876543211")}},
 	} {
-		o.Meta = Meta{Broker: 2}
+		o.Meta = MemberMeta{Broker: 2}
 		b := start(t, o)
 		if n, err := b.Join(t.Context(), []string{a.Addr()}); n != 0 || err == nil {
 			t.Errorf("%s: joined", name)
 		}
 	}
-	c := start(t, Options{Meta: Meta{Broker: 3}, Keys: [][]byte{[]byte("0123456789abcdef"), []byte("fedcba9876543210")}})
+	c := start(t, Options{Meta: MemberMeta{Broker: 3}, Keys: [][]byte{[]byte("0123456789abcdef"), []byte("fedcba9876543210")}})
 	if _, err := c.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Errorf("with a second key, as while keys are changed: %v", err)
 	}
@@ -217,9 +217,9 @@ func TestMembersWithOtherLabelOrKeyAreIgnored(t *testing.T) {
 
 // Gossip reconnects to lost members, including those that it has already dropped.
 func TestMissingBrokersAreDialledAgain(t *testing.T) {
-	a := start(t, Options{Meta: Meta{Broker: 1}})
+	a := start(t, Options{Meta: MemberMeta{Broker: 1}})
 	asked := make(chan struct{}, 1)
-	b := start(t, Options{Meta: Meta{Broker: 2}, Missing: func(known []Member) []string {
+	b := start(t, Options{Meta: MemberMeta{Broker: 2}, Missing: func(known []Member) []string {
 		if len(known) > 0 {
 			return nil
 		}
@@ -234,7 +234,7 @@ func TestMissingBrokersAreDialledAgain(t *testing.T) {
 }
 
 func TestLargestMetadataFitsSizeLimit(t *testing.T) {
-	m := Meta{
+	m := MemberMeta{
 		ClusterID: newID(t), Broker: 1<<31 - 1, Incarnation: newID(t), Directory: newID(t), Expect: 1<<31 - 1, Leaving: true,
 		ClusterAddr: strings.Repeat("a", 253) + ":65535",
 	}
@@ -253,7 +253,7 @@ func TestLargestMetadataFitsSizeLimit(t *testing.T) {
 }
 
 func TestForgedPacketsChangeNothing(t *testing.T) {
-	a := start(t, Options{Meta: Meta{ClusterID: newID(t), Broker: 1}})
+	a := start(t, Options{Meta: MemberMeta{ClusterID: newID(t), Broker: 1}})
 	conn, err := net.Dial("udp", a.Addr())
 	if err != nil {
 		t.Fatal(err)
@@ -262,7 +262,7 @@ func TestForgedPacketsChangeNothing(t *testing.T) {
 	for _, p := range [][]byte{{}, {0}, {244, 5, 'k', 'a', 'r', 's', 't', 4, 1, 2, 3}, make([]byte, 1400)} {
 		_, _ = conn.Write(p)
 	}
-	b := start(t, Options{Meta: Meta{Broker: 2}})
+	b := start(t, Options{Meta: MemberMeta{Broker: 2}})
 	if _, err := b.Join(t.Context(), []string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
@@ -270,7 +270,7 @@ func TestForgedPacketsChangeNothing(t *testing.T) {
 }
 
 func FuzzMeta(f *testing.F) {
-	f.Add(Meta{Broker: 3, ClusterAddr: "10.0.0.3:9093"}.encode())
+	f.Add(MemberMeta{Broker: 3, ClusterAddr: "10.0.0.3:9093"}.encode())
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := decodeMeta(b)

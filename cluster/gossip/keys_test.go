@@ -10,7 +10,7 @@ import (
 func TestKeysCanBeRotatedWithoutRestart(t *testing.T) {
 	old, renewed := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
 	with := func(id int32, keys ...[]byte) *running {
-		return start(t, Options{BindAddr: "127.0.0.1:0", Meta: Meta{Broker: id}, Keys: keys})
+		return start(t, Options{BindAddr: "127.0.0.1:0", Meta: MemberMeta{Broker: id}, Keys: keys})
 	}
 	g := with(1, old)
 	admits := func(other *running) bool {
@@ -47,7 +47,7 @@ func TestEachJoinAddressThatFailsHasAReason(t *testing.T) {
 		net.JoinHostPort("127.0.0.1", "0"):                 "connection refused",
 	} {
 		_, _ = g.Join(t.Context(), []string{addr}) // Failures has the outcome
-		got := strings.Join(g.Failures([]string{addr}), "")
+		got := strings.Join(g.JoinFailures([]string{addr}), "")
 		if want == "" && got != "" || want != "" && (!strings.HasPrefix(got, addr) || !strings.Contains(got, want)) {
 			t.Errorf("%s: %q, want %q", addr, got, want)
 		}

@@ -21,7 +21,7 @@ import (
 // ForeignClusterError means that two clusters tried to gossip with each other.
 type ForeignClusterError struct {
 	Own, Other uuid.UUID
-	Member     Meta
+	Member     MemberMeta
 }
 
 func (e *ForeignClusterError) Error() string {
@@ -37,12 +37,12 @@ func (e *ForeignClusterError) Error() string {
 type memberTable struct {
 	self     string
 	log      *slog.Logger
-	onChange []func(Member, State)
+	onChange []func(Member, MemberState)
 	wake     chan struct{} // capacity 1
 
 	mu struct {
 		sync.Mutex
-		own          Meta
+		own          MemberMeta
 		present      map[string]Member           // the live members, by name
 		events       []memberEvent               // not delivered yet; at most one for each member and state
 		recentErrors []*ForeignClusterError      // the errors of the latest rejections
@@ -55,10 +55,10 @@ type memberTable struct {
 
 type memberEvent struct {
 	member Member
-	state  State
+	state  MemberState
 }
 
-func newMemberTable(self string, own Meta, log *slog.Logger) *memberTable {
+func newMemberTable(self string, own MemberMeta, log *slog.Logger) *memberTable {
 	v := &memberTable{self: self, log: log, wake: make(chan struct{}, 1)}
 	v.mu.own = own
 	v.mu.present, v.mu.updatedAt, v.mu.foreign = map[string]Member{}, map[string]uint64{}, map[uuid.UUID]bool{}
@@ -66,13 +66,13 @@ func newMemberTable(self string, own Meta, log *slog.Logger) *memberTable {
 	return v
 }
 
-func (v *memberTable) setOwnMeta(m Meta) {
+func (v *memberTable) setOwnMeta(m MemberMeta) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.own = m
 }
 
-func (v *memberTable) ownMeta() Meta {
+func (v *memberTable) ownMeta() MemberMeta {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.mu.own
@@ -139,7 +139,7 @@ func (v *memberTable) checkMemberCluster(n *memberlist.Node) error {
 	v.mu.recentErrors = append(v.mu.recentErrors[max(0, len(v.mu.recentErrors)-maxForeignClusters):], rejection)
 	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxForeignClusters {
 		v.mu.foreign[m.ClusterID] = true
-		v.queueEvent(memberEvent{member: Member{Meta: m}}) // deliver logs the rejection later, because a logger may block
+		v.queueEvent(memberEvent{member: Member{MemberMeta: m}}) // deliver logs the rejection later, because a logger may block
 	}
 	return rejection
 }
@@ -198,7 +198,7 @@ func (v *memberTable) updateMember(n *memberlist.Node) {
 	defer v.mu.Unlock()
 	v.mu.count++
 	v.mu.present[n.Name], v.mu.updatedAt[n.Name] = m, v.mu.count
-	v.queueEvent(memberEvent{m, Alive})
+	v.queueEvent(memberEvent{m, MemberAlive})
 }
 
 // NotifyLeave implements memberlist.EventDelegate.
@@ -211,9 +211,9 @@ func (v *memberTable) NotifyLeave(n *memberlist.Node) {
 	}
 	delete(v.mu.present, n.Name)
 	delete(v.mu.updatedAt, n.Name)
-	state := Dead
+	state := MemberDead
 	if m.Leaving {
-		state = Left
+		state = MemberLeft
 	}
 	v.queueEvent(memberEvent{m, state})
 }
@@ -229,7 +229,7 @@ func (v *memberTable) queueEvent(e memberEvent) {
 
 func memberOf(n *memberlist.Node) (Member, error) {
 	meta, err := decodeMeta(n.Meta)
-	return Member{Name: n.Name, Addr: net.JoinHostPort(n.Addr.String(), strconv.Itoa(int(n.Port))), Meta: meta}, err
+	return Member{Name: n.Name, Addr: net.JoinHostPort(n.Addr.String(), strconv.Itoa(int(n.Port))), MemberMeta: meta}, err
 }
 
 // deliver passes events to the OnChange callbacks.
@@ -248,7 +248,7 @@ func (v *memberTable) deliver(ctx context.Context) {
 		for _, e := range events {
 			if e.state == 0 {
 				v.log.Warn("rejected gossip from another cluster",
-					"err", &ForeignClusterError{Own: own, Other: e.member.ClusterID, Member: e.member.Meta})
+					"err", &ForeignClusterError{Own: own, Other: e.member.ClusterID, Member: e.member.MemberMeta})
 				continue
 			}
 			for _, f := range v.onChange {

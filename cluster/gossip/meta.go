@@ -14,8 +14,8 @@ import (
 // NoBroker is the broker id of a process that has not been assigned an id yet.
 const NoBroker int32 = -1
 
-// Meta is the metadata that a process gossips. It must fit into 512 bytes; everything else goes over the cluster port.
-type Meta struct {
+// MemberMeta is the metadata that a process gossips. It must fit into 512 bytes; everything else goes over the cluster port.
+type MemberMeta struct {
 	ClusterID   uuid.UUID // zero: the process belongs to no cluster yet
 	Broker      int32     // NoBroker: none was configured or assigned yet
 	Incarnation uuid.UUID // this run of the process; zero before the broker registers
@@ -26,24 +26,24 @@ type Meta struct {
 	Leaving bool // a graceful shutdown has begun
 }
 
-// State is a member's liveness according to gossip.
-type State int8
+// MemberState is a member's liveness according to gossip.
+type MemberState int8
 
 // The states of a gossip member.
 const (
-	Alive State = iota + 1
-	Dead        // direct and indirect probes failed
-	Left        // it announced its departure
+	MemberAlive MemberState = iota + 1
+	MemberDead              // direct and indirect probes failed
+	MemberLeft              // it announced its departure
 )
 
 // String names the state as kctl prints it.
-func (s State) String() string { return [...]string{"", "alive", "dead", "left"}[s] }
+func (s MemberState) String() string { return [...]string{"", "alive", "dead", "left"}[s] }
 
 // Member is another process in the gossip pool.
 type Member struct {
 	Name string // a random name that is unique to the member's process
 	Addr string // HOST:PORT of the member's gossip port
-	Meta
+	MemberMeta
 }
 
 const (
@@ -55,7 +55,7 @@ const (
 
 var errMeta = errors.New("the peer sent gossip metadata that is malformed or has an unsupported format")
 
-func (m Meta) check() error {
+func (m MemberMeta) check() error {
 	if n := len(m.encode()); n > memberlist.MetaMaxSize || len(m.ClusterAddr) > maxAddrLength {
 		return fmt.Errorf("cluster address %q is too long for gossip: %d bytes, but the maximum is %d",
 			m.ClusterAddr, len(m.ClusterAddr), maxAddrLength)
@@ -63,7 +63,7 @@ func (m Meta) check() error {
 	return nil
 }
 
-func (m Meta) encode() []byte {
+func (m MemberMeta) encode() []byte {
 	b := make([]byte, 0, metaFixed+len(m.ClusterAddr))
 	b = append(b, metaVersion)
 	b = append(b, m.ClusterID[:]...)
@@ -79,12 +79,12 @@ func (m Meta) encode() []byte {
 	return append(b, m.ClusterAddr...)
 }
 
-func decodeMeta(b []byte) (Meta, error) {
+func decodeMeta(b []byte) (MemberMeta, error) {
 	if len(b) < metaFixed || b[0] != metaVersion || len(b)-metaFixed > maxAddrLength {
-		return Meta{}, errMeta
+		return MemberMeta{}, errMeta
 	}
 	b = b[1:]
-	var m Meta
+	var m MemberMeta
 	b = b[copy(m.ClusterID[:], b):]
 	m.Broker, b = int32(binary.BigEndian.Uint32(b)), b[4:]
 	b = b[copy(m.Incarnation[:], b):]
@@ -93,13 +93,13 @@ func decodeMeta(b []byte) (Meta, error) {
 	m.Leaving = b[0]&flagLeaving != 0
 	m.ClusterAddr = string(b[1:])
 	if m.Broker < NoBroker || m.Expect < 0 {
-		return Meta{}, errMeta
+		return MemberMeta{}, errMeta
 	}
 	return m, nil
 }
 
 // describeBroker describes a process for messages: "broker 3 at 10.0.0.7:9093".
-func (m Meta) describeBroker() string {
+func (m MemberMeta) describeBroker() string {
 	if m.Broker == NoBroker {
 		return "a new broker at " + m.ClusterAddr
 	}

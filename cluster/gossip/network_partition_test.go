@@ -124,7 +124,7 @@ func TestGossipRecoversAfterNetworkPartition(t *testing.T) {
 	var networks []*network
 	for i := range int32(3) {
 		n := &network{}
-		o := Options{Meta: Meta{Broker: i}, Missing: func(known []Member) []string {
+		o := Options{Meta: MemberMeta{Broker: i}, Missing: func(known []Member) []string {
 			return all.missing(append(known, Member{Broker: i}))
 		}}
 		m := startWith(t, o, n.through(t))

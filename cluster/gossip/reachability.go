@@ -12,8 +12,8 @@ import (
 
 // rememberAddr stores a broker's gossip address for CanReach. The address is kept after gossip
 // declares the broker dead, because a blocked port can be the cause of that.
-func (g *Gossip) rememberAddr(m Member, s State) {
-	if s == Alive {
+func (g *Gossip) rememberAddr(m Member, s MemberState) {
+	if s == MemberAlive {
 		g.lastAddrs.Store(m.Broker, m.Addr)
 	}
 }
@@ -31,7 +31,7 @@ func (g *Gossip) CanReach(ctx context.Context, broker int32) bool {
 	var dials sync.WaitGroup
 	for more := true; more; more = timeutil.Sleep(ctx.Done(), probeTimeout) { // retry, so that a lost packet is not taken for a blocked port
 		dials.Go(func() {
-			if conn, err := vnet.OrOS(g.o.Net).DialContext(ctx, "tcp", addr.(string)); err == nil {
+			if conn, err := vnet.OrRealNetwork(g.o.Net).DialContext(ctx, "tcp", addr.(string)); err == nil {
 				_ = conn.Close()
 				reached.Store(true)
 				cancel()

@@ -7,7 +7,7 @@ import (
 )
 
 func TestCanReachRequiresOpenTCPPort(t *testing.T) {
-	a, b := start(t, Options{Meta: Meta{Broker: 1}}), start(t, Options{Meta: Meta{Broker: 2}})
+	a, b := start(t, Options{Meta: MemberMeta{Broker: 1}}), start(t, Options{Meta: MemberMeta{Broker: 2}})
 	if a.CanReach(t.Context(), 2) {
 		t.Error("a broker that was never seen is reached")
 	}

@@ -8,7 +8,7 @@ import (
 
 // BlocksWrites reports whether the cause is a full or stalled disk. The broker knows that for
 // certain, so it takes effect immediately, at every cluster level, and for any number of brokers.
-func (c Cause) BlocksWrites() bool { return c == MetadataUnwritable || c == LogDirUnwritable }
+func (c Cause) BlocksWrites() bool { return c == CauseMetadataUnwritable || c == CauseLogDirUnwritable }
 
 // avoided returns the impairment of a broker if the cluster acts on it, and otherwise zero.
 func (s *State) avoided(id metadata.BrokerID) Broker {
@@ -18,8 +18,8 @@ func (s *State) avoided(id metadata.BrokerID) Broker {
 	return Broker{}
 }
 
-// Avoids reports whether a broker should get no work that another broker can do.
-func (s *State) Avoids(id metadata.BrokerID) bool { return s.avoided(id).Cause != "" }
+// AvoidsBroker reports whether a broker should get no work that another broker can do.
+func (s *State) AvoidsBroker(id metadata.BrokerID) bool { return s.avoided(id).Cause != "" }
 
 // AvoidsLink reports whether replication should avoid the link between two brokers.
 func (s *State) AvoidsLink(a, b metadata.BrokerID) bool {
@@ -27,12 +27,12 @@ func (s *State) AvoidsLink(a, b metadata.BrokerID) bool {
 	return bad && !s.ReportOnly
 }
 
-// Affects reports whether the state matters to a partition: one of its replicas is avoided or is
+// AffectsReplicas reports whether the state matters to a partition: one of its replicas is avoided or is
 // disconnected from the controller, or a link between two of them is avoided.
-func (s *State) Affects(replicas []metadata.BrokerID) bool {
+func (s *State) AffectsReplicas(replicas []metadata.BrokerID) bool {
 	for i, id := range replicas {
 		badLink := func(o metadata.BrokerID) bool { return s.AvoidsLink(id, o) }
-		if s.Avoids(id) || !s.followsMetadata(id) || slices.ContainsFunc(replicas[:i], badLink) {
+		if s.AvoidsBroker(id) || !s.followsMetadata(id) || slices.ContainsFunc(replicas[:i], badLink) {
 			return true
 		}
 	}
@@ -43,11 +43,11 @@ func (s *State) Affects(replicas []metadata.BrokerID) bool {
 // that is itself unreachable is about to be replaced, so its broken links imply nothing about the
 // other brokers.
 func (s *State) followsMetadata(id metadata.BrokerID) bool {
-	if b := s.avoided(id); b.Cause == MetadataUnwritable || b.Cause == MetadataBehind && !b.Recovering {
+	if b := s.avoided(id); b.Cause == CauseMetadataUnwritable || b.Cause == CauseMetadataBehind && !b.Recovering {
 		return false
 	}
 	c := s.avoided(s.Controller)
-	return s.ReportOnly || !s.Disconnected(id, s.Controller) || c.Cause == Unreachable && !c.Recovering
+	return s.ReportOnly || !s.Disconnected(id, s.Controller) || c.Cause == CauseUnreachable && !c.Recovering
 }
 
 // CanAppend reports whether a broker can become a leader or follower and append records, however
@@ -76,25 +76,25 @@ type Replica struct {
 	Adding  bool // a reassignment is waiting for the replica to join the ISR
 }
 
-// Excludes reports whether an ISR is better off without the follower f, which need not be a member.
+// ExcludesFromISR reports whether an ISR is better off without the follower f, which need not be a member.
 // The controller removes followers by this rule and the leader admits them by it, so neither undoes
 // what the other has done. The rule never shrinks an ISR below minISR.
 //
 // A follower that is only slow, or is recovering, is kept despite the latency that it adds if the
 // ISR would otherwise have fewer than two working replicas or span only one rack, or if a
 // reassignment is waiting for it.
-func (s *State) Excludes(leader metadata.BrokerID, f Replica, isr []Replica, minISR int) bool {
+func (s *State) ExcludesFromISR(leader metadata.BrokerID, f Replica, isr []Replica, minISR int) bool {
 	if f.ID == leader {
 		return false
 	}
 	blocks, cause := s.blocks(leader, f.ID), s.avoided(f.ID).Cause
-	if !blocks && (cause == "" || cause == LogDirUnwritable || cause == ClockSkew) && !s.AvoidsLink(leader, f.ID) {
+	if !blocks && (cause == "" || cause == CauseLogDirUnwritable || cause == CauseClockSkew) && !s.AvoidsLink(leader, f.ID) {
 		return false
 	}
 	rest := slices.DeleteFunc(slices.Clone(isr), func(r Replica) bool { return r.ID == f.ID })
 	if blocks { // a leader that may be the cause must not become the only broker that can lead
 		suspect := s.avoided(leader)
-		return len(rest) >= minISR && (len(rest) > 1 || suspect.Cause != Unreachable || suspect.Recovering)
+		return len(rest) >= minISR && (len(rest) > 1 || suspect.Cause != CauseUnreachable || suspect.Recovering)
 	}
 	rest = slices.DeleteFunc(rest, func(r Replica) bool { return r.Leaving || !s.CanReplicate(leader, r.ID) })
 	if f.Adding || len(rest) < max(2, minISR) {

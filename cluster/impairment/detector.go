@@ -29,8 +29,8 @@ const (
 	relapseWindow     = 10 * time.Minute
 )
 
-// Cluster is the part of the metadata that a Detector needs.
-type Cluster struct {
+// ClusterMetadata is the part of the metadata that a Detector needs.
+type ClusterMetadata struct {
 	Self       metadata.BrokerID
 	Brokers    []*metadata.Broker // sorted by id
 	Voters     []metadata.BrokerID
@@ -41,13 +41,13 @@ type Cluster struct {
 }
 
 // Detector turns the brokers' reports into a State. Every broker has one, because any broker may
-// become the controller: the controller calls Tick, and the others call Adopt. It is not safe for
+// become the controller: the controller calls Tick, and the others call SetControllerState. It is not safe for
 // concurrent use.
 type Detector struct {
 	brokers   map[metadata.BrokerID]*processState
 	histories map[subject]*history
 	state     State
-	last      time.Time // of the last Tick or Adopt
+	last      time.Time // of the last Tick or SetControllerState
 	termStart time.Time // when this broker became the controller; zero on other brokers
 	// betterSince is the time since which another voter would have been a better controller.
 	betterSince time.Time
@@ -56,7 +56,7 @@ type Detector struct {
 // processState is what a Detector knows about a broker's process.
 type processState struct {
 	incarnation uuid.UUID
-	report      Report
+	report      HealthReport
 	reported    time.Time
 	lastAway    time.Time // the last time that no other broker could reach this process
 }
@@ -86,7 +86,7 @@ func NewDetector() *Detector {
 }
 
 // RecordReport records the report of a registered broker.
-func (j *Detector) RecordReport(from metadata.Member, r Report, now time.Time) {
+func (j *Detector) RecordReport(from metadata.Member, r HealthReport, now time.Time) {
 	k := j.process(from, now)
 	k.report, k.reported = r, now
 }
@@ -119,8 +119,8 @@ func (j *Detector) track(brokers []*metadata.Broker, now time.Time) {
 	})
 }
 
-// Adopt replaces this detector's state with the State that the controller has sent.
-func (j *Detector) Adopt(s State, brokers []*metadata.Broker, now time.Time) {
+// SetControllerState replaces this detector's state with the State that the controller has sent.
+func (j *Detector) SetControllerState(s State, brokers []*metadata.Broker, now time.Time) {
 	j.track(brokers, now)
 	j.state, j.termStart, j.betterSince = s, time.Time{}, time.Time{}
 	listed := map[subject]bool{}
@@ -159,7 +159,7 @@ func (j *Detector) historyOf(x subject) *history {
 
 // Tick evaluates the reports. It returns the new State, and the voter to which the controller
 // should transfer its role, or metadata.NoBroker.
-func (j *Detector) Tick(c Cluster, now time.Time) (s State, nextController metadata.BrokerID) {
+func (j *Detector) Tick(c ClusterMetadata, now time.Time) (s State, nextController metadata.BrokerID) {
 	if j.termStart.IsZero() || now.Sub(j.last) > reportTTL {
 		j.termStart = now
 	}

@@ -15,7 +15,7 @@ type id = metadata.BrokerID
 // testCluster runs the Observers of several brokers and the Detector of broker 1, over a simulated
 // network without delay.
 type testCluster struct {
-	Cluster
+	ClusterMetadata
 	t         *testing.T
 	now       time.Time
 	detector  *Detector
@@ -30,7 +30,7 @@ type testCluster struct {
 type faults struct {
 	blocked func(from, to id, large bool) bool
 	lossy   func(a, b id) bool // loses every fifth probe
-	edit    func(id, *Report)
+	edit    func(id, *HealthReport)
 }
 
 // newTestCluster creates one broker for each character of racks; a dot is a broker without a rack.
@@ -72,7 +72,7 @@ func (r *testCluster) step() {
 			r.detector.RecordReport(memberOf(b), report, r.now)
 		}
 	}
-	r.state, r.nextController = r.detector.Tick(r.Cluster, r.now)
+	r.state, r.nextController = r.detector.Tick(r.ClusterMetadata, r.now)
 }
 
 // expect runs for the given time and compares the State with want, omitting the links of impaired
@@ -87,7 +87,7 @@ func (r *testCluster) expect(span time.Duration, want string) {
 		got = append(got, fmt.Sprintf("%d %s%s", b.ID, b.Cause, map[bool]string{true: " recovering"}[b.Recovering]))
 	}
 	for _, l := range r.state.Links {
-		if !r.state.Avoids(l.A) && !r.state.Avoids(l.B) && !l.Recovering {
+		if !r.state.AvoidsBroker(l.A) && !r.state.AvoidsBroker(l.B) && !l.Recovering {
 			got = append(got, fmt.Sprintf("%d-%d %s", l.A, l.B, l.Cause))
 		}
 	}
@@ -107,18 +107,18 @@ func brokenLink(a, b id) faults {
 	return faults{blocked: func(from, to id, _ bool) bool { return between(from, to) == between(a, b) }}
 }
 
-func on(edit func(*Report), brokers ...id) faults {
-	return faults{edit: func(b id, r *Report) {
+func on(edit func(*HealthReport), brokers ...id) faults {
+	return faults{edit: func(b id, r *HealthReport) {
 		if slices.Contains(brokers, b) {
 			edit(r)
 		}
 	}}
 }
 
-func slowSyncs(r *Report) { r.SyncLatency = 500 * time.Millisecond }
+func slowSyncs(r *HealthReport) { r.SyncLatency = 500 * time.Millisecond }
 
 func far(brokers ...id) faults {
-	return faults{edit: func(from id, r *Report) {
+	return faults{edit: func(from id, r *HealthReport) {
 		for i, p := range r.Peers {
 			if slices.Contains(brokers, from) != slices.Contains(brokers, p.ID) {
 				r.Peers[i].RoundTrip = 200 * time.Millisecond
@@ -218,14 +218,14 @@ func TestOnlyAnOutlierIsSlow(t *testing.T) {
 		{"disks in two racks", "aaabbbccc", on(slowSyncs, 4, 7), "4 slow-disk"},
 		{"two disks in the only rack", "aaaaaa", on(slowSyncs, 2, 3), "2 slow-disk"},
 		{"most disks", "abc", on(slowSyncs, 2, 3), ""},
-		{"below the floor", "abc", on(func(r *Report) { r.SyncLatency = 40 * time.Millisecond }, 2), ""},
-		{"the busiest disk", "abc", on(func(r *Report) { slowSyncs(r); r.Load.Written = 100 << 20 }, 2), ""},
-		{"a starved process", "abc", on(func(r *Report) { r.TimerDelay = time.Second }, 2), "2 starved"},
-		{"all are starved", "abc", on(func(r *Report) { r.TimerDelay = time.Second }, 1, 2, 3), ""},
+		{"below the floor", "abc", on(func(r *HealthReport) { r.SyncLatency = 40 * time.Millisecond }, 2), ""},
+		{"the busiest disk", "abc", on(func(r *HealthReport) { slowSyncs(r); r.Load.Written = 100 << 20 }, 2), ""},
+		{"a starved process", "abc", on(func(r *HealthReport) { r.TimerDelay = time.Second }, 2), "2 starved"},
+		{"all are starved", "abc", on(func(r *HealthReport) { r.TimerDelay = time.Second }, 1, 2, 3), ""},
 		{"lost packets", "abc", faults{lossy: second}, "2 packet-loss"},
 		{"on one link", "abc", faults{lossy: func(a, b id) bool { return a == 2 && b == 3 }}, "2-3 packet-loss"},
 		{"everywhere", "aabbcc", faults{lossy: func(id, id) bool { return true }}, ""},
-		{"a backlog", "abc", faults{lossy: second, edit: on(func(r *Report) { r.Load.Backlog = 1 << 20 }, 2).edit}, ""},
+		{"a backlog", "abc", faults{lossy: second, edit: on(func(r *HealthReport) { r.Load.Backlog = 1 << 20 }, 2).edit}, ""},
 		{"a far zone", "aabbcc", far(3, 4), ""},
 		{"a far zone of one", "abc", far(2), ""},
 		{"later than its rack", "aabbcc", far(3), "3 slow-network"},
@@ -245,7 +245,7 @@ func TestOnlyAnOutlierIsSlow(t *testing.T) {
 func TestSlowBrokerIsDetectedDespiteIntermittentSilence(t *testing.T) {
 	for want, slow := range map[string]faults{
 		"2 packet-loss": {lossy: func(a, _ id) bool { return a == 2 }},
-		"2 starved":     on(func(r *Report) { r.TimerDelay = time.Second }, 2),
+		"2 starved":     on(func(r *HealthReport) { r.TimerDelay = time.Second }, 2),
 	} {
 		r := newTestCluster(t, "abc")
 		r.faults = slow
@@ -299,7 +299,7 @@ func TestNewControllerKeepsTheImpairmentState(t *testing.T) {
 	r.expect(20*time.Second, "1 slow-disk, heir 2")
 	r.Self, r.detector = 2, NewDetector()
 	for ago := 10 * time.Second; ago >= 0; ago -= time.Second {
-		r.detector.Adopt(r.state, r.Brokers, r.now.Add(-ago))
+		r.detector.SetControllerState(r.state, r.Brokers, r.now.Add(-ago))
 	}
 	for range 100 {
 		r.expect(TickInterval, "1 slow-disk")
@@ -310,7 +310,7 @@ func TestFullDiskImpairsBrokerImmediately(t *testing.T) {
 	r := newTestCluster(t, "abc")
 	r.ReportOnly = true
 	r.expect(time.Minute, "")
-	r.faults = on(func(r *Report) { r.DiskFault = LogDirUnwritable }, 1, 3)
+	r.faults = on(func(r *HealthReport) { r.DiskFault = CauseLogDirUnwritable }, 1, 3)
 	r.expect(TickInterval, "1 unwritable, 3 unwritable")
 	if r.state.CanAppend(3) {
 		t.Error("the setting has turned the steps for full disks off")
@@ -321,17 +321,17 @@ func TestFullDiskImpairsBrokerImmediately(t *testing.T) {
 
 func TestBrokerThatStopsApplyingMetadataIsImpaired(t *testing.T) {
 	r := newTestCluster(t, "abc")
-	r.edit = func(b id, _ *Report) {
+	r.edit = func(b id, _ *HealthReport) {
 		index := uint64(r.now.Unix())
-		r.observers[b].RecordApplied(map[id]uint64{1: index, 2: index - 100, 3: 7}[b], index, r.now)
+		r.observers[b].RecordMetadataProgress(map[id]uint64{1: index, 2: index - 100, 3: 7}[b], index, r.now)
 	}
 	r.expect(9*time.Second, "")
 	r.expect(3*time.Second, "3 behind")
 }
 
 func TestISRKeepsASlowFollowerThatItNeeds(t *testing.T) {
-	slow := State{Controller: 1, Brokers: []Broker{{ID: 2, Cause: SlowDisk}}}
-	cut := State{Controller: 3, Links: []Link{{A: 1, B: 2, Cause: Unreachable}}}
+	slow := State{Controller: 1, Brokers: []Broker{{ID: 2, Cause: CauseSlowDisk}}}
+	cut := State{Controller: 3, Links: []Link{{A: 1, B: 2, Cause: CauseUnreachable}}}
 	for _, c := range []struct {
 		name string
 		State
@@ -344,21 +344,21 @@ func TestISRKeepsASlowFollowerThatItNeeds(t *testing.T) {
 		{"the only one in another rack", slow, "aba", 2, false},
 		{"the only follower", slow, "aa", 1, false},
 		{"at the minimum", slow, "abc", 3, false},
-		{"the other is cut off", State{Brokers: slow.Brokers, Links: []Link{{1, 3, Unreachable, false}}}, "abc", 2, false},
+		{"the other is cut off", State{Brokers: slow.Brokers, Links: []Link{{1, 3, CauseUnreachable, false}}}, "abc", 2, false},
 		{"steps are off", State{Brokers: slow.Brokers, Links: cut.Links, ReportOnly: true}, "abc", 2, false},
 		{"a cut", cut, "ab", 1, true},
 		{"a cut at the minimum", cut, "ab", 2, false},
-		{"the leader is to blame", State{Brokers: []Broker{{ID: 1, Cause: Unreachable}}, Links: cut.Links}, "ab", 1, false},
+		{"the leader is to blame", State{Brokers: []Broker{{ID: 1, Cause: CauseUnreachable}}, Links: cut.Links}, "ab", 1, false},
 	} {
 		var isr []Replica
 		for i, rack := range c.racks {
 			isr = append(isr, Replica{ID: id(i + 1), Rack: string(rack)})
 		}
-		if got := c.Excludes(1, isr[1], isr, c.minISR); got != c.excluded {
+		if got := c.ExcludesFromISR(1, isr[1], isr, c.minISR); got != c.excluded {
 			t.Errorf("%s: excluded is %v", c.name, got)
 		}
 		isr[1].Adding = true
-		if c.Links == nil && c.Excludes(1, isr[1], isr, c.minISR) {
+		if c.Links == nil && c.ExcludesFromISR(1, isr[1], isr, c.minISR) {
 			t.Errorf("%s: a move to the slow broker cannot end", c.name)
 		}
 	}
@@ -371,7 +371,7 @@ func TestBrokerDisconnectedFromControllerIsNotImpairedIfAnotherVoterReachesIt(t 
 	r.blocked = func(from, to id, _ bool) bool { return from == 2 && to == 1 }
 	for range 2 * UnreachableAfter / TickInterval {
 		r.step()
-		if r.state.Avoids(2) {
+		if r.state.AvoidsBroker(2) {
 			t.Fatal(r.state.Summary())
 		}
 	}

@@ -2,8 +2,8 @@ package impairment
 
 import "time"
 
-// Load counts the bytes of records that a broker handles.
-type Load struct {
+// BrokerLoad counts the bytes of records that a broker handles.
+type BrokerLoad struct {
 	Written     int64 // bytes written to the broker's logs
 	Transferred int64 // to and from clients and brokers
 	Backlog     int64 // the part of Transferred with which replicas catch up
@@ -20,23 +20,23 @@ const shortSpan, longSpan = 4, 300
 // therefore counts as busy until it has finished, while a very slow one drops below busyFloor, and
 // load no longer explains its latency.
 type meter struct {
-	total          Load
+	total          BrokerLoad
 	counted        time.Time // when total was sampled
-	recent, spread Load
+	recent, spread BrokerLoad
 	behindFor      int64 // in samples
 }
 
-func (m *meter) count(total Load, diskBehind bool, now time.Time) {
+func (m *meter) count(total BrokerLoad, diskBehind bool, now time.Time) {
 	m.behindFor++
 	if !diskBehind {
 		m.behindFor = 0
 	}
 	if seconds := since(m.counted, now).Seconds(); seconds > 0 {
-		average := func(rates Load, span int64) Load {
+		average := func(rates BrokerLoad, span int64) BrokerLoad {
 			next := func(rate, bytes int64) int64 {
 				return ((span-1)*rate + int64(float64(max(0, bytes))/seconds)) / span
 			}
-			return Load{
+			return BrokerLoad{
 				Written:     next(rates.Written, total.Written-m.total.Written),
 				Transferred: next(rates.Transferred, total.Transferred-m.total.Transferred),
 				Backlog:     next(rates.Backlog, total.Backlog-m.total.Backlog),
@@ -47,7 +47,7 @@ func (m *meter) count(total Load, diskBehind bool, now time.Time) {
 	m.total, m.counted = total, now
 }
 
-func (m *meter) rates() Load {
+func (m *meter) rates() BrokerLoad {
 	l := m.recent
 	l.Written = max(l.Written, m.spread.Written)
 	if m.spread.Backlog >= busyFloor { // less would only explain a slow network, and the transfer is over
@@ -58,7 +58,7 @@ func (m *meter) rates() Load {
 
 // RecordLoad records the bytes handled since the process started, and whether a log's sync is
 // overdue. Call it about once a second.
-func (o *Observer) RecordLoad(total Load, syncOverdue bool, now time.Time) {
+func (o *Observer) RecordLoad(total BrokerLoad, syncOverdue bool, now time.Time) {
 	o.load.count(total, syncOverdue || o.syncTime() >= slowFloor, now)
 }
 

@@ -15,8 +15,8 @@ type writes struct {
 // feed simulates the writes going to the page cache of broker 2. Its syncs are slow while it has
 // unsynced data.
 func (r *testCluster) feed(w writes) {
-	totals, unsynced := map[id]Load{}, int64(0)
-	r.edit = func(b id, report *Report) {
+	totals, unsynced := map[id]BrokerLoad{}, int64(0)
+	r.edit = func(b id, report *HealthReport) {
 		if b == 2 && unsynced > 0 {
 			slowSyncs(report)
 		}
@@ -76,6 +76,6 @@ func TestCatchUpAfterDisconnectionIsNotReportedAsSlowDisk(t *testing.T) {
 	r.expect(10*time.Second, "2 unreachable")
 	r.faults = faults{}
 	r.expect(3*time.Second, "2 unreachable recovering")
-	r.faults = on(func(r *Report) { slowSyncs(r); r.Load = Load{Written: 60e6, Backlog: 60e6} }, 2)
+	r.faults = on(func(r *HealthReport) { slowSyncs(r); r.Load = BrokerLoad{Written: 60e6, Backlog: 60e6} }, 2)
 	r.expect(15*time.Second, "")
 }

@@ -29,13 +29,13 @@ const (
 	lossDelay = 150 * time.Millisecond
 )
 
-// Report is what a broker has measured.
-type Report struct {
-	DiskFault     Cause         // MetadataUnwritable, LogDirUnwritable or empty
+// HealthReport is what a broker has measured.
+type HealthReport struct {
+	DiskFault     Cause         // CauseMetadataUnwritable, CauseLogDirUnwritable or empty
 	MetadataStall time.Duration // how long the broker has been behind the controller without applying any metadata
 	SyncLatency   time.Duration // latency of a small write to the slowest disk; 0 if unknown
 	TimerDelay    time.Duration // how late the broker's timers fire, on average
-	Load          Load          // in bytes per second
+	Load          BrokerLoad    // in bytes per second
 	Peers         []PeerReport  // sorted
 }
 
@@ -66,7 +66,7 @@ type Observer struct {
 	load        meter
 	applied     uint64
 	behindSince time.Time
-	appliedAt   time.Time // time of the last RecordApplied
+	appliedAt   time.Time // time of the last RecordMetadataProgress
 }
 
 type peer struct {
@@ -210,9 +210,9 @@ func (o *Observer) syncTime() time.Duration {
 	return o.sync
 }
 
-// RecordApplied records how much of the metadata log this broker and the controller have applied.
+// RecordMetadataProgress records how much of the metadata log this broker and the controller have applied.
 // It reports whether this broker is up to date, or has made progress since the last call.
-func (o *Observer) RecordApplied(applied, controller uint64, now time.Time) bool {
+func (o *Observer) RecordMetadataProgress(applied, controller uint64, now time.Time) bool {
 	follows := applied >= controller || applied > o.applied
 	if follows || now.Sub(o.appliedAt) > UnreachableAfter { // a time without a controller does not count
 		o.behindSince = now
@@ -222,8 +222,8 @@ func (o *Observer) RecordApplied(applied, controller uint64, now time.Time) bool
 }
 
 // Report returns what was measured up to the last Tick. The caller adds Report.DiskFault.
-func (o *Observer) Report() Report {
-	r := Report{MetadataStall: o.appliedAt.Sub(o.behindSince), SyncLatency: o.syncTime(), TimerDelay: o.late, Load: o.load.rates()}
+func (o *Observer) Report() HealthReport {
+	r := HealthReport{MetadataStall: o.appliedAt.Sub(o.behindSince), SyncLatency: o.syncTime(), TimerDelay: o.late, Load: o.load.rates()}
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {
 		p := o.peers[id]
 		r.Peers = append(r.Peers, PeerReport{

@@ -24,13 +24,13 @@ var zoneFaults = []zoneFault{
 // ticker returns a function that advances the clock and runs a Detector on brokers in three racks.
 // The Detector has seen the cluster healthy, and gets reports of the fault from then on.
 func (f zoneFault) ticker(brokers int) func() State {
-	c, detector, now := Cluster{Self: 1, Voters: []id{1, 2, 3}}, NewDetector(), time.Unix(1e9, 0)
+	c, detector, now := ClusterMetadata{Self: 1, Voters: []id{1, 2, 3}}, NewDetector(), time.Unix(1e9, 0)
 	for n := id(1); int(n) <= brokers; n++ {
 		c.Brokers = append(c.Brokers, &metadata.Broker{ID: n, Rack: fmt.Sprint(n % 3)})
 	}
 	healthy := PeerReport{Responding: true, RoundTrip: time.Millisecond}
 	with := func(across PeerReport) func() State {
-		reports := make([]Report, brokers)
+		reports := make([]HealthReport, brokers)
 		for i, from := range c.Brokers {
 			for _, to := range filter(c.Brokers, func(b *metadata.Broker) bool { return b != from }) {
 				link := healthy

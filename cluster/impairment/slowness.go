@@ -53,7 +53,7 @@ func (p *snapshot) lossyLinks(healthy []metadata.BrokerID) (found []suspicion) {
 		}
 		elsewhere := losses.all.minus(losses.byRacks[p.racksOf(x)])
 		if elsewhere.links > 0 && isOutlier(own, elsewhere.ratio(), lossFloor, was) {
-			found = append(found, suspicion{subject: x, cause: PacketLoss, minDuration: 2 * minSlowDuration})
+			found = append(found, suspicion{subject: x, cause: CausePacketLoss, minDuration: 2 * minSlowDuration})
 		}
 	}
 	return found
@@ -146,11 +146,11 @@ func (c comparison) suspicion(losses lossSums) (suspicion, bool) {
 		evidence    func() string
 		minDuration time.Duration
 	}{
-		{SlowDisk, c.slowDisk, minSlowDuration},
-		{MetadataBehind, c.behind, 0},
-		{CPUStarved, c.starved, minSlowDuration},
-		{PacketLoss, func() string { return c.lossy(losses) }, minSlowDuration},
-		{SlowNetwork, c.slowNetwork, minSlowDuration},
+		{CauseSlowDisk, c.slowDisk, minSlowDuration},
+		{CauseMetadataBehind, c.behind, 0},
+		{CauseCPUStarved, c.starved, minSlowDuration},
+		{CausePacketLoss, func() string { return c.lossy(losses) }, minSlowDuration},
+		{CauseSlowNetwork, c.slowNetwork, minSlowDuration},
 	} {
 		if evidence := check.evidence(); evidence != "" {
 			return suspicion{between(c.broker.ID, c.broker.ID), check.cause, evidence, check.minDuration}, true
@@ -191,7 +191,7 @@ func (c comparison) outlier(what string, metric func(*brokerSnapshot) time.Durat
 // another cause, since it has to catch up afterwards.
 func (c comparison) slowDisk() string {
 	was, _ := c.previous.Broker(c.broker.ID)
-	c.impaired = was.Cause == SlowDisk
+	c.impaired = was.Cause == CauseSlowDisk
 	c.others = filter(c.others, func(id metadata.BrokerID) bool { return c.brokers[id].SyncLatency > 0 })
 	if len(c.others) == 0 || !c.impaired && c.broker.Load.Backlog >= busyFloor {
 		return ""

@@ -11,7 +11,7 @@ import (
 
 // snapshot combines the brokers' reports at one moment, for one evaluation by the Detector.
 type snapshot struct {
-	Cluster
+	ClusterMetadata
 	previous *State // the result of the last evaluation
 	brokers  map[metadata.BrokerID]*brokerSnapshot
 	// evaluated lists the brokers that have been present for returnGrace. Those that are already
@@ -27,7 +27,7 @@ type snapshot struct {
 // brokerSnapshot is one broker in a snapshot.
 type brokerSnapshot struct {
 	*metadata.Broker
-	Report
+	HealthReport
 	fresh   bool // the report is recent; otherwise Peers is empty
 	present bool // the broker sends reports, or responds to a broker that does
 	// rack identifies the broker's failure domain by the id of the first broker in it. Unless the
@@ -35,21 +35,21 @@ type brokerSnapshot struct {
 	rack metadata.BrokerID
 }
 
-func (j *Detector) takeSnapshot(c Cluster, now time.Time) *snapshot {
+func (j *Detector) takeSnapshot(c ClusterMetadata, now time.Time) *snapshot {
 	p := &snapshot{
-		Cluster: c, previous: new(j.state), brokers: make(map[metadata.BrokerID]*brokerSnapshot, len(c.Brokers)),
+		ClusterMetadata: c, previous: new(j.state), brokers: make(map[metadata.BrokerID]*brokerSnapshot, len(c.Brokers)),
 		undecidedOf: map[metadata.BrokerID]bool{}, roundTripTo: map[metadata.BrokerID]time.Duration{},
 	}
 	racks := slices.ContainsFunc(c.Brokers, func(b *metadata.Broker) bool { return b.Rack != c.Brokers[0].Rack })
 	for _, b := range c.Brokers {
 		k := j.brokers[b.ID]
-		s := &brokerSnapshot{Broker: b, Report: k.report, fresh: now.Sub(k.reported) <= reportTTL, rack: b.ID}
+		s := &brokerSnapshot{Broker: b, HealthReport: k.report, fresh: now.Sub(k.reported) <= reportTTL, rack: b.ID}
 		if racks && b.Rack != "" {
 			first := slices.IndexFunc(c.Brokers, func(o *metadata.Broker) bool { return o.Rack == b.Rack })
 			s.rack = c.Brokers[first].ID
 		}
 		if now.Sub(k.reported) > returnGrace {
-			s.Report = Report{DiskFault: s.DiskFault}
+			s.HealthReport = HealthReport{DiskFault: s.DiskFault}
 		} else if !s.fresh {
 			s.Peers = nil
 		}
@@ -105,7 +105,7 @@ func (p *snapshot) sameRack(a, b metadata.BrokerID) bool {
 func (p *snapshot) unwritableDisks() (found []suspicion) {
 	for _, b := range p.Brokers {
 		if cause := p.brokers[b.ID].DiskFault; cause != "" && !b.Fenced {
-			found = append(found, suspicion{subject: between(b.ID, b.ID), cause: cause, evidence: DiskEvidence(cause)})
+			found = append(found, suspicion{subject: between(b.ID, b.ID), cause: cause, evidence: DescribeDiskCause(cause)})
 		}
 	}
 	return found
@@ -117,24 +117,24 @@ const minSkewDuration = 5 * time.Second
 func (p *snapshot) clockSkews() (found []suspicion) {
 	for _, b := range p.Brokers {
 		if skew, wrong := p.ClockSkews[b.ID]; wrong {
-			evidence := "its clock is " + SkewText(skew) + " the majority of brokers"
-			found = append(found, suspicion{between(b.ID, b.ID), ClockSkew, evidence, minSkewDuration})
+			evidence := "its clock is " + FormatClockSkew(skew) + " the majority of brokers"
+			found = append(found, suspicion{between(b.ID, b.ID), CauseClockSkew, evidence, minSkewDuration})
 		}
 	}
 	return found
 }
 
-// SkewText describes how far a clock is off, as in "2h behind" and "2h ahead of".
-func SkewText(ahead time.Duration) string {
+// FormatClockSkew describes how far a clock is off, as in "2h behind" and "2h ahead of".
+func FormatClockSkew(ahead time.Duration) string {
 	if ahead < 0 {
 		return humanize.Duration(-ahead.Round(time.Second)) + " behind"
 	}
 	return humanize.Duration(ahead.Round(time.Second)) + " ahead of"
 }
 
-// DiskEvidence returns the Broker.Evidence of a cause for which BlocksWrites is true.
-func DiskEvidence(c Cause) string {
-	if c == MetadataUnwritable {
+// DescribeDiskCause returns the Broker.Evidence of a cause for which BlocksWrites is true.
+func DescribeDiskCause(c Cause) string {
+	if c == CauseMetadataUnwritable {
 		return "it cannot write its copy of the metadata log"
 	}
 	return "one of its log directories is full or stalled"

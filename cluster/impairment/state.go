@@ -13,17 +13,17 @@ import (
 // Cause identifies what is wrong with a broker or a link. The values appear in JSON and in metrics.
 type Cause string
 
-// The causes of an impairment. A link can only have Unreachable or PacketLoss.
+// The causes of an impairment. A link can only have CauseUnreachable or CausePacketLoss.
 const (
-	Unreachable        Cause = "unreachable"  // probes get no response: a closed port, a network partition, a wrong MTU
-	MetadataBehind     Cause = "behind"       // the broker has stopped applying the metadata log
-	MetadataUnwritable Cause = "metadata-log" // it cannot write its copy of the metadata log
-	LogDirUnwritable   Cause = "unwritable"   // a log directory is full or stalled
-	PacketLoss         Cause = "packet-loss"
-	SlowDisk           Cause = "slow-disk"
-	SlowNetwork        Cause = "slow-network" // it responds much later than the other brokers of its rack
-	CPUStarved         Cause = "starved"      // its process gets too little CPU time
-	ClockSkew          Cause = "clock"        // by its clock, records with correct timestamps are out of bounds
+	CauseUnreachable        Cause = "unreachable"  // probes get no response: a closed port, a network partition, a wrong MTU
+	CauseMetadataBehind     Cause = "behind"       // the broker has stopped applying the metadata log
+	CauseMetadataUnwritable Cause = "metadata-log" // it cannot write its copy of the metadata log
+	CauseLogDirUnwritable   Cause = "unwritable"   // a log directory is full or stalled
+	CausePacketLoss         Cause = "packet-loss"
+	CauseSlowDisk           Cause = "slow-disk"
+	CauseSlowNetwork        Cause = "slow-network" // it responds much later than the other brokers of its rack
+	CauseCPUStarved         Cause = "starved"      // its process gets too little CPU time
+	CauseClockSkew          Cause = "clock"        // by its clock, records with correct timestamps are out of bounds
 )
 
 // Broker is an impaired broker. It may also be fenced, if its heartbeats do not reach the
@@ -88,7 +88,7 @@ func (s *State) Link(a, b metadata.BrokerID) (Link, bool) {
 // Disconnected reports whether two brokers cannot reach each other now.
 func (s *State) Disconnected(a, b metadata.BrokerID) bool {
 	l, _ := s.Link(a, b)
-	return l.Cause == Unreachable && !l.Recovering
+	return l.Cause == CauseUnreachable && !l.Recovering
 }
 
 // Summary returns the evidence in one line.

@@ -48,7 +48,7 @@ func (p *snapshot) disconnectedFrom(id metadata.BrokerID, among []metadata.Broke
 func (p *snapshot) unreachable() (found []suspicion) {
 	count := map[metadata.BrokerID]int{}
 	for _, x := range filter(linksAmong(p.evaluated), p.disconnected) {
-		found = append(found, suspicion{subject: x, cause: Unreachable})
+		found = append(found, suspicion{subject: x, cause: CauseUnreachable})
 		count[x.a]++
 		count[x.b]++
 	}
@@ -61,7 +61,7 @@ func (p *snapshot) unreachable() (found []suspicion) {
 		lost := p.disconnectedFrom(id, others)
 		blamed := 2*len(lost) > len(others) || stays && slices.Contains(lost, p.Self)
 		if blamed && p.someLinkWorks(others) {
-			found = append(found, suspicion{subject: between(id, id), cause: Unreachable, evidence: p.unreachableEvidence(id)})
+			found = append(found, suspicion{subject: between(id, id), cause: CauseUnreachable, evidence: p.unreachableEvidence(id)})
 			rest = others
 		}
 	}
@@ -135,10 +135,10 @@ func (p *snapshot) betterController(s *State, impaired bool) metadata.BrokerID {
 	}
 	for _, id := range candidates {
 		b := p.brokers[id]
-		if b == nil || id == p.Self || b.Fenced || b.Draining || b.DiskFault == MetadataUnwritable || b.MetadataStall > UnreachableAfter {
+		if b == nil || id == p.Self || b.Fenced || b.Draining || b.DiskFault == CauseMetadataUnwritable || b.MetadataStall > UnreachableAfter {
 			continue
 		}
-		if n := score(id, s.Avoids(id)); n > top && 2*(1+len(p.respondingVoters(id))) > len(p.Voters) {
+		if n := score(id, s.AvoidsBroker(id)); n > top && 2*(1+len(p.respondingVoters(id))) > len(p.Voters) {
 			best, top = id, n
 		}
 	}

@@ -65,7 +65,7 @@ type registration struct {
 // roleUpdater returns the function that updates the broker's roles in a topic's partitions.
 func (r registration) roleUpdater(topic string) func(*Partition) bool {
 	verified := r.sameProcess || r.sameDisk &&
-		(r.completeness == CompletenessFull || r.completeness == CompletenessSynced && r.im.TopicUsesFsync(topic, r.fsync))
+		(r.completeness == LogCompletenessFull || r.completeness == LogCompletenessSynced && r.im.TopicUsesFsync(topic, r.fsync))
 	return func(p *Partition) bool {
 		id := r.broker.ID
 		led := p.Leader == id

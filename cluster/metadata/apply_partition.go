@@ -135,7 +135,7 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 	if next.Leader != old.Leader || c.NewEpoch {
 		next.LeaderEpoch++
 	}
-	if next.Leader != NoBroker && (by == old.Leader || c.Kind != ChangeClean) { // the leader is alive, so recovery is over
+	if next.Leader != NoBroker && (by == old.Leader || c.Kind != ElectionClean) { // the leader is alive, so recovery is over
 		next.LastKnown, next.Unverified = nil, false
 	}
 	for _, list := range []struct{ got, want int }{
@@ -199,7 +199,7 @@ func (p *Partition) violatedInvariant(minISR int) string {
 
 // checkLeader returns why a change of this kind must not give a partition the leader, ISR and ELR
 // that next has. It returns "" if the change is allowed.
-func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID) string {
+func (im *Image) checkLeader(old, next *Partition, kind ElectionKind, by BrokerID) string {
 	if b, ok := im.Broker(next.Leader); next.Leader != NoBroker && (!ok || b.Fenced) {
 		return "the leader is fenced"
 	}
@@ -209,27 +209,27 @@ func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID)
 	}
 	joins := slices.ContainsFunc(next.ISR, func(id BrokerID) bool { return !had(id) })
 	switch {
-	case kind == ChangeClean && next.Leader != NoBroker && old.Unverified:
+	case kind == ElectionClean && next.Leader != NoBroker && old.Unverified:
 		return "the ISR has no proof"
-	case kind == ChangeClean && next.Leader != old.Leader && next.Leader != NoBroker && !had(next.Leader):
+	case kind == ElectionClean && next.Leader != old.Leader && next.Leader != NoBroker && !had(next.Leader):
 		return "the new leader was in neither ISR nor ELR"
-	case kind == ChangeClean && joins && (next.Leader == NoBroker || next.Leader != old.Leader || by != old.Leader):
+	case kind == ElectionClean && joins && (next.Leader == NoBroker || next.Leader != old.Leader || by != old.Leader):
 		return "only the leader knows who may join the ISR"
-	case kind == ChangeClean:
+	case kind == ElectionClean:
 		return ""
 	case len(next.ISR) != 1 || len(next.ELR) != 0 || next.Leader == NoBroker:
 		return "a recovered or unclean leader begins alone"
-	case kind == ChangeRecovered && (!old.Unverified || !slices.Contains(old.LastKnown, next.Leader)):
+	case kind == ElectionRecovery && (!old.Unverified || !slices.Contains(old.LastKnown, next.Leader)):
 		return "there is nothing to recover from this broker"
-	case kind != ChangeRecovered && kind != ChangeUnclean:
+	case kind != ElectionRecovery && kind != ElectionUnclean:
 		return "a change of an unknown kind"
 	}
 	return ""
 }
 
-// Successor returns the next leader: the first unfenced ISR member, preferably one that is not draining, else the same from the
+// NextLeader returns the next leader: the first unfenced ISR member, preferably one that is not draining, else the same from the
 // ELR. It returns false if no replica may lead now.
-func (im *Image) Successor(p *Partition) (BrokerID, bool) {
+func (im *Image) NextLeader(p *Partition) (BrokerID, bool) {
 	if p.Unverified {
 		return NoBroker, false
 	}
@@ -249,7 +249,7 @@ func (im *Image) Successor(p *Partition) (BrokerID, bool) {
 // elect sets p's leader but not its epochs. A leader from the ELR becomes the whole ISR. The old ISR moves to the ELR, since it
 // also has all committed records.
 func (p *Partition) elect(im *Image) bool {
-	id, ok := im.Successor(p)
+	id, ok := im.NextLeader(p)
 	if !ok {
 		return false
 	}

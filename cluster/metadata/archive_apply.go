@@ -21,8 +21,8 @@ func (im *Image) setStoreOwnership(c SetStoreOwnership) (Delta, error) {
 	}
 	im.putStoreOwnership(c.Next)
 	d := Delta{}
-	if !im.security.InUse(ArchiveFeature) {
-		d, _ = im.alterSecurity(AlterSecurity{}, ArchiveFeature) // this command cannot fail
+	if !im.security.FeatureInUse(FeatureArchive) {
+		d, _ = im.alterSecurity(AlterSecurity{}, FeatureArchive) // this command cannot fail
 	}
 	d.Ownership = true
 	return d, nil
@@ -38,7 +38,7 @@ func (im *Image) releaseStoreOwnership() Delta {
 	for t := range im.Topics() {
 		next := &Topic{ID: t.ID, Name: t.Name, Partitions: slices.Clone(t.Partitions)}
 		for i := range next.Partitions {
-			next.Partitions[i].LeaderEpoch += EpochGap
+			next.Partitions[i].LeaderEpoch += EpochGapAfterIngest
 			next.Partitions[i].PartitionEpoch++
 		}
 		d.Topics = append(d.Topics, TopicChange{t.ID, t.Name, t, next})
@@ -115,7 +115,7 @@ func (im *Image) isTieredAndChangedSince(t *Topic, index uint64) bool {
 // isObjectStampedSince reports whether an object's stamp is of the current generation and not older
 // than the previous commit. Garbage collection keeps such objects, because their upload may be in
 // progress.
-func (im *Image) isObjectStampedSince(name ObjectName, previous Stamp) bool {
+func (im *Image) isObjectStampedSince(name ObjectName, previous ArchiveVersion) bool {
 	return name.Generation == im.archives.ownership.Generation && name.Compare(previous) >= 0
 }
 
@@ -209,7 +209,7 @@ func (e *pointerEdit) commit(id PartitionID, p ArchivePointer) {
 	if !p.Exists() {
 		p = ArchivePointer{}
 	}
-	p.Committed = StampOf(e.im)
+	p.Committed = ArchiveVersionOf(e.im)
 	e.put(id, p)
 }
 

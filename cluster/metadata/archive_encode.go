@@ -82,7 +82,7 @@ func archiveCommandFromProto(p *PbArchiveCommand) (Command, error) {
 		entries, err := pointersFromProto(k.Adopt)
 		c := AdoptArchives{Generation: k.Adopt.GetGeneration()}
 		for _, e := range entries {
-			c.Entries = append(c.Entries, ArchiveAdoption{e.PartitionID, e.Pointer, e.LeaderEpoch})
+			c.Entries = append(c.Entries, ImportedArchivePointer{e.PartitionID, e.Pointer, e.LeaderEpoch})
 		}
 		return c, err
 	}
@@ -134,9 +134,9 @@ func pointersFromProto(list *PbPointers) ([]ArchiveCommit, error) {
 		}
 		entries = append(entries, ArchiveCommit{
 			PartitionID: PartitionID{topic, p.GetPartition()}, LeaderEpoch: LeaderEpoch(p.GetLeaderEpoch()),
-			Previous: Stamp{p.GetStampGeneration(), p.GetStampIndex()},
+			Previous: ArchiveVersion{p.GetStampGeneration(), p.GetStampIndex()},
 			Pointer: ArchivePointer{
-				Catalog:      ObjectName{Stamp{p.GetCatalogGeneration(), p.GetCatalogIndex()}, p.GetCatalogRandom()},
+				Catalog:      ObjectName{ArchiveVersion{p.GetCatalogGeneration(), p.GetCatalogIndex()}, p.GetCatalogRandom()},
 				CatalogBytes: p.GetCatalogBytes(), Start: p.GetStart(), End: p.GetEnd(),
 				LastEpoch: LeaderEpoch(p.GetLastEpoch()), Bytes: p.GetBytes(),
 				OldestMillis: p.GetOldestMillis(), NewestMillis: p.GetNewestMillis(), OldestBytes: p.GetOldestBytes(),

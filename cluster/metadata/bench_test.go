@@ -10,7 +10,7 @@ import (
 // replicated on all brokers.
 func replicatedImage(b *testing.B) *Image {
 	b.Helper()
-	im := Empty()
+	im := EmptyImage()
 	for id := BrokerID(1); id <= 3; id++ {
 		im, _, _ = im.Apply(uint64(id), RegisterBroker{Broker: Broker{ID: id, Incarnation: uuid.UUID{byte(id)}}})
 	}

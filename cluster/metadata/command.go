@@ -27,8 +27,8 @@ type RegisterBroker struct {
 	// another process with its id.
 	KnownIncarnations []uuid.UUID
 	Completeness      LogCompleteness
-	// Fsync indicates that CompletenessSynced also covers the topics for which the image sets no
-	// karst.durability; see durability.RestrictRegistration.
+	// Fsync indicates that LogCompletenessSynced also covers the topics for which the image sets no
+	// karst.durability; see durability.LimitRegistrationToSyncedTopics.
 	Fsync bool
 }
 
@@ -38,9 +38,9 @@ type LogCompleteness int8
 
 // The degrees to which a restarted broker can verify that its logs have lost no records.
 const (
-	CompletenessUnknown LogCompleteness = 0 // an I/O error was seen, or nothing is known
-	CompletenessSynced  LogCompleteness = 1 // synced data is intact; the machine rebooted without a clean shutdown
-	CompletenessFull    LogCompleteness = 2 // all data is intact: a clean shutdown, or no reboot since
+	LogCompletenessUnknown LogCompleteness = 0 // an I/O error was seen, or nothing is known
+	LogCompletenessSynced  LogCompleteness = 1 // synced data is intact; the machine rebooted without a clean shutdown
+	LogCompletenessFull    LogCompleteness = 2 // all data is intact: a clean shutdown, or no reboot since
 )
 
 // FenceBroker fences a broker and applies Changes. It skips changes that conflict with earlier ones.
@@ -89,15 +89,15 @@ type Member struct {
 	Incarnation uuid.UUID
 }
 
-// ChangeKind is the kind of leader election.
-type ChangeKind int8
+// ElectionKind is the kind of leader election.
+type ElectionKind int8
 
 // The kinds of changes. After a recovery or an unclean election, the ISR holds only the leader and
 // the ELR is empty.
 const (
-	ChangeClean     ChangeKind = 0 // the leader comes from the ISR or the ELR
-	ChangeRecovered ChangeKind = 1 // the leader has the longest log in LastKnown; see Partition.Unverified
-	ChangeUnclean   ChangeKind = 2 // the leader is any replica, and records may be lost
+	ElectionClean    ElectionKind = 0 // the leader comes from the ISR or the ELR
+	ElectionRecovery ElectionKind = 1 // the leader has the longest log in LastKnown; see Partition.Unverified
+	ElectionUnclean  ElectionKind = 2 // the leader is any replica, and records may be lost
 )
 
 // PartitionChange is the complete new state of a partition, conditional on its two epochs.
@@ -108,7 +108,7 @@ type PartitionChange struct {
 	LeaderEpoch    LeaderEpoch    // precondition
 	PartitionEpoch PartitionEpoch // precondition
 
-	Kind     ChangeKind
+	Kind     ElectionKind
 	Leader   BrokerID
 	NewEpoch bool // raise the leader epoch even though the leader stays
 	ISR      []Member

@@ -45,7 +45,7 @@ func (d *Delta) addConfig(r Resource) {
 
 // ThrottlesChanged reports whether any ReassignmentThrottle changed.
 func (d Delta) ThrottlesChanged() bool {
-	return slices.Contains(d.PseudoBrokers, ReassignmentThrottles)
+	return slices.Contains(d.PseudoBrokers, ReassignmentThrottlesResource)
 }
 
 // IsEmpty reports whether nothing changed.

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Encode writes commands as one entry of the Raft log. Entries may be concatenated: Decode then reads the commands of all of them.
-func Encode(cs []Command) []byte {
+// EncodeCommands writes commands as one entry of the Raft log. Entries may be concatenated: Decode then reads the commands of all of them.
+func EncodeCommands(cs []Command) []byte {
 	e := &PbEntry{Commands: make([]*PbCommand, len(cs))}
 	for i, c := range cs {
 		e.Commands[i] = commandToProto(c)
@@ -27,9 +27,9 @@ func marshal(m proto.Message) []byte {
 	return b
 }
 
-// Decode reads the commands of one entry of the Raft log. An unknown command or field is a
+// DecodeCommands reads the commands of one entry of the Raft log. An unknown command or field is a
 // *CorruptError, because a command must not be applied in part.
-func Decode(b []byte) ([]Command, error) {
+func DecodeCommands(b []byte) ([]Command, error) {
 	var e PbEntry
 	if err := proto.Unmarshal(b, &e); err != nil {
 		return nil, &CorruptError{"cannot decode the log entry: " + err.Error()}

@@ -22,7 +22,7 @@ func registrationToProto(c *RegisterBroker) *PbBroker {
 func registrationFromProto(p *PbBroker) (Command, error) {
 	b, err := brokerFromProto(p)
 	c := RegisterBroker{Broker: b, Completeness: LogCompleteness(p.GetProof()), Fsync: p.GetFsync()}
-	if p.GetProof() < int32(CompletenessUnknown) || p.GetProof() > int32(CompletenessFull) {
+	if p.GetProof() < int32(LogCompletenessUnknown) || p.GetProof() > int32(LogCompletenessFull) {
 		err = firstError(err, &CorruptError{fmt.Sprintf("invalid value %d for the log completeness field of a broker "+
 			"registration record", p.GetProof())})
 	}
@@ -155,12 +155,12 @@ func decodeState(b []byte) (PartitionChange, error) {
 	if err := proto.Unmarshal(b, &p); err != nil {
 		return PartitionChange{}, &CorruptError{"cannot decode a partition change: " + err.Error()}
 	}
-	if p.GetKind() < int32(ChangeClean) || p.GetKind() > int32(ChangeUnclean) {
+	if p.GetKind() < int32(ElectionClean) || p.GetKind() > int32(ElectionUnclean) {
 		return PartitionChange{}, &CorruptError{fmt.Sprintf("unknown type %d in a partition change record",
 			p.GetKind())}
 	}
 	c := PartitionChange{
-		Kind: ChangeKind(p.GetKind()), Leader: BrokerID(p.GetLeader()), NewEpoch: p.GetNewEpoch(),
+		Kind: ElectionKind(p.GetKind()), Leader: BrokerID(p.GetLeader()), NewEpoch: p.GetNewEpoch(),
 		ELR: brokerIDs[BrokerID](p.GetElr()), Replicas: brokerIDs[BrokerID](p.GetReplicas()),
 		Adding: brokerIDs[BrokerID](p.GetAdding()), Removing: brokerIDs[BrokerID](p.GetRemoving()),
 		MinInsync: p.GetMinInsync(),

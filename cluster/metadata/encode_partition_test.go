@@ -22,7 +22,7 @@ func similarChanges(n int) []PartitionChange {
 	edits := []func(){
 		func() { c.TopicID[3] = byte(number()) }, func() { c.Partition = number() },
 		func() { c.LeaderEpoch = LeaderEpoch(number()) }, func() { c.PartitionEpoch = PartitionEpoch(number()) },
-		func() { c.Kind = ChangeKind(r.IntN(3)) }, func() { c.Leader = BrokerID(number()) },
+		func() { c.Kind = ElectionKind(r.IntN(3)) }, func() { c.Leader = BrokerID(number()) },
 		func() { c.NewEpoch = !c.NewEpoch }, func() { c.MinInsync = number() },
 		func() { c.ISR = []Member{{Broker: BrokerID(r.IntN(2)), Incarnation: uuid.UUID{byte(r.IntN(2))}}} },
 		func() { c.ELR = list() }, func() { c.Replicas = list() },
@@ -76,7 +76,7 @@ func TestFailoverCodecAllocatesOncePerChange(t *testing.T) {
 	const n = 1000
 	c := FenceBroker{ID: 1, Changes: slices.Repeat(similarChanges(100)[96:], n/4)}
 	allocs := testing.AllocsPerRun(1, func() {
-		if _, err := Decode(Encode([]Command{c})); err != nil {
+		if _, err := DecodeCommands(EncodeCommands([]Command{c})); err != nil {
 			t.Fatal(err)
 		}
 	})

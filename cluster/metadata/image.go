@@ -84,13 +84,13 @@ type Partition struct {
 	LastKnown []BrokerID
 	// Unverified indicates that the last member of the ISR and ELR has also restarted with a log
 	// that is not verified to be complete. It stays in the ISR, but leads only if it has the
-	// longest log among LastKnown (see ChangeRecovered).
+	// longest log among LastKnown (see ElectionRecovery).
 	Unverified bool
 
 	// Ingest is set while a mirror or a restore controls the partition, and producers may not write
 	// to it; see ingest.go.
 	Ingest *Ingest
-	Rewind Rewind
+	Rewind IngestRewind
 }
 
 // Broker is a registered broker.
@@ -150,8 +150,8 @@ type configSet struct {
 	version  uint64
 }
 
-// Empty returns the image before the first command.
-func Empty() *Image { return &Image{security: &Security{}} }
+// EmptyImage returns the image before the first command.
+func EmptyImage() *Image { return &Image{security: &Security{}} }
 
 // Index is the Raft index of the last command this image has seen.
 func (im *Image) Index() uint64 { return im.index }
@@ -228,7 +228,7 @@ func (im *Image) ConfigResources() iter.Seq[Resource] {
 // readers of settings need not know about them. Released versions store this form, so it stays, but
 // do not add new state this way.
 func (r Resource) isPseudoBroker() bool {
-	return r.isRevocation() || r == ReassignmentThrottles || r == BalancedBrokers
+	return r.isRevocation() || r == ReassignmentThrottlesResource || r == BalancedBrokersResource
 }
 
 // CollidingTopic finds the topic whose name equals the given one if '.' and '_' count as the same

@@ -22,18 +22,18 @@ type IngestPhase int8
 
 // The phases of a partition that a mirror or a restore fills. Their values are stored.
 const (
-	// IngestRunning accepts batches from the source, and rejects producers with a non-retriable
+	// IngestPhaseRunning accepts batches from the source, and rejects producers with a non-retriable
 	// error.
-	IngestRunning IngestPhase = 1
-	// IngestDraining accepts batches from the source, and gives producers a retriable error,
+	IngestPhaseRunning IngestPhase = 1
+	// IngestPhaseDraining accepts batches from the source, and gives producers a retriable error,
 	// because the ingest is about to end.
-	IngestDraining IngestPhase = 2
-	// IngestEnding accepts no more batches. The leader appends the closing transaction markers and
-	// proposes ClearIngest.
-	IngestEnding IngestPhase = 3
-	// IngestReadOnly rejects producers and ingests nothing. The log is local, so the transactions
+	IngestPhaseDraining IngestPhase = 2
+	// IngestPhaseEnding accepts no more batches. The leader appends the closing transaction markers and
+	// proposes IngestStepClear.
+	IngestPhaseEnding IngestPhase = 3
+	// IngestPhaseReadOnly rejects producers and ingests nothing. The log is local, so the transactions
 	// in it still get their markers.
-	IngestReadOnly IngestPhase = 4
+	IngestPhaseReadOnly IngestPhase = 4
 )
 
 // Ingest is the state of an ingesting partition. It is shared between images: do not modify.
@@ -51,23 +51,23 @@ type Ingest struct {
 
 // AcceptsBatches reports whether the leader may append batches from the source. c may be nil.
 func (c *Ingest) AcceptsBatches() bool {
-	return c != nil && (c.Phase == IngestRunning || c.Phase == IngestDraining)
+	return c != nil && (c.Phase == IngestPhaseRunning || c.Phase == IngestPhaseDraining)
 }
 
 // SourceOwnsLog reports whether the log's offsets and transactions still belong to the source. c
 // may be nil.
-func (c *Ingest) SourceOwnsLog() bool { return c != nil && c.Phase != IngestReadOnly }
+func (c *Ingest) SourceOwnsLog() bool { return c != nil && c.Phase != IngestPhaseReadOnly }
 
-// Ending reports whether the phase is IngestEnding, in which the leader writes its closing
+// Ending reports whether the phase is IngestPhaseEnding, in which the leader writes its closing
 // transaction markers. c may be nil.
-func (c *Ingest) Ending() bool { return c != nil && c.Phase == IngestEnding }
+func (c *Ingest) Ending() bool { return c != nil && c.Phase == IngestPhaseEnding }
 
-// Rewind records the last time that an ingesting partition was truncated in order to ingest records
+// IngestRewind records the last time that an ingesting partition was truncated in order to ingest records
 // again. A replica cannot detect that from leader epochs, because the source may use the same
 // epochs for different records. So each replica truncates its log according to this record before
 // it leads or follows, however late it returns. The record is therefore kept after the ingest has
 // ended. The zero Rewind means that there was no truncation.
-type Rewind struct {
+type IngestRewind struct {
 	Epoch LeaderEpoch // the first leader epoch after the truncation
 	// Previous is the Epoch of the previous truncation, or 0. A replica that has missed that
 	// truncation too empties its log.
@@ -80,36 +80,36 @@ type IngestStep int8
 
 // The kinds of change to an ingesting partition. Their values are stored.
 const (
-	// BeginIngest makes a partition an ingesting partition, in a new leader epoch above
+	// IngestStepBegin makes a partition an ingesting partition, in a new leader epoch above
 	// SourceEpoch. It is rejected while another mirror or restore fills the partition, or while an
 	// ingest is ending.
-	BeginIngest IngestStep = 1
-	// UpdateIngest replaces the partition's ingest state with IngestChange.Ingest. It skips a
+	IngestStepBegin IngestStep = 1
+	// IngestStepUpdate replaces the partition's ingest state with IngestChange.Ingest. It skips a
 	// partition whose ingest is ending or has ended.
-	UpdateIngest IngestStep = 2
-	// RaiseEpoch lifts the leader epoch to SourceEpoch + EpochLead, unless it is above SourceEpoch.
-	RaiseEpoch IngestStep = 3
-	// EndIngest puts a partition into IngestEnding, in a leader epoch at least EpochGap above both
-	// SourceEpoch and the current epoch. A partition in IngestReadOnly accepts producers
+	IngestStepUpdate IngestStep = 2
+	// IngestStepRaiseEpoch lifts the leader epoch to SourceEpoch + IngestEpochHeadroom, unless it is above SourceEpoch.
+	IngestStepRaiseEpoch IngestStep = 3
+	// IngestStepEnd puts a partition into IngestPhaseEnding, in a leader epoch at least EpochGapAfterIngest above both
+	// SourceEpoch and the current epoch. A partition in IngestPhaseReadOnly accepts producers
 	// immediately.
-	EndIngest IngestStep = 4
-	// ClearIngest lets producers write to a partition in IngestEnding, provided that its leader epoch
+	IngestStepEnd IngestStep = 4
+	// IngestStepClear lets producers write to a partition in IngestPhaseEnding, provided that its leader epoch
 	// is still LeaderEpoch.
-	ClearIngest IngestStep = 5
-	// RewindIngest truncates the partition to the offset To, and shrinks the ISR to the leader. It
+	IngestStepClear IngestStep = 5
+	// IngestStepRewind truncates the partition to the offset To, and shrinks the ISR to the leader. It
 	// is rejected unless the partition has a leader, and its leader epoch is still LeaderEpoch.
-	RewindIngest IngestStep = 6
+	IngestStepRewind IngestStep = 6
 )
 
 const (
-	// EpochLead is how far an ingesting partition's leader epoch is raised above the source's, so
+	// IngestEpochHeadroom is how far an ingesting partition's leader epoch is raised above the source's, so
 	// that few of the source's elections need a command.
-	EpochLead LeaderEpoch = 100
-	// EpochGap separates the leader epochs of local records from those that the source will use
+	IngestEpochHeadroom LeaderEpoch = 100
+	// EpochGapAfterIngest separates the leader epochs of local records from those that the source will use
 	// later.
-	EpochGap LeaderEpoch = 10_000
+	EpochGapAfterIngest LeaderEpoch = 10_000
 	// MaxSourceEpoch is the highest leader epoch that can be ingested. It leaves room in an int32
-	// for EpochGap and for later elections.
+	// for EpochGapAfterIngest and for later elections.
 	MaxSourceEpoch LeaderEpoch = 2_000_000_000
 )
 
@@ -128,7 +128,7 @@ type IngestChange struct {
 	To          int64
 }
 
-// AlterIngest applies its changes in order. A rejected BeginIngest or RewindIngest fails the whole
+// AlterIngest applies its changes in order. A rejected IngestStepBegin or IngestStepRewind fails the whole
 // command. The other steps skip a partition that is deleted or no longer in the expected state, so
 // they can be repeated.
 type AlterIngest struct{ Changes []IngestChange }
@@ -142,7 +142,7 @@ type IngestingError struct {
 }
 
 func (e *IngestingError) Error() string {
-	if e.Ingest.Phase == IngestReadOnly {
+	if e.Ingest.Phase == IngestPhaseReadOnly {
 		return fmt.Sprintf("topic %s was made read-only by %s", e.Topic, e.Ingest.Owner)
 	}
 	return fmt.Sprintf("topic %s is read-only while %s copies it", e.Topic, e.Ingest.Owner)
@@ -158,7 +158,7 @@ func IngestOf(t *Topic) *Ingest {
 	return nil
 }
 
-// usesIngest reports whether a command uses IngestFeature.
+// usesIngest reports whether a command uses FeatureIngest.
 func usesIngest(c Command) bool {
 	switch c := c.(type) {
 	case CreateTopic:

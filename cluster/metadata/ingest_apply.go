@@ -19,7 +19,7 @@ const (
 // image's checksum serves as the random number: it covers random ids, and is the same on every
 // broker. Brokers drop their blocks of producer ids when they see the jump.
 func (im *Image) enableIngest() Delta {
-	if im.security.InUse(IngestFeature) {
+	if im.security.FeatureInUse(FeatureIngest) {
 		return Delta{}
 	}
 	old := im.nextProducerID
@@ -28,7 +28,7 @@ func (im *Image) enableIngest() Delta {
 	im.checksum ^= sumNextProducerID(old) ^ sumNextProducerID(next)
 	im.nextProducerID = next
 	im.setIngestHistory(ingestHistory{localIDsBelow: old})
-	d, _ := im.alterSecurity(AlterSecurity{}, IngestFeature) // this command cannot fail
+	d, _ := im.alterSecurity(AlterSecurity{}, FeatureIngest) // this command cannot fail
 	return d
 }
 
@@ -40,7 +40,7 @@ func (im *Image) setIngestHistory(h ingestHistory) {
 // recordDeletedTopicEpoch records the highest leader epoch of a topic that is deleted; see
 // ingestHistory.
 func (im *Image) recordDeletedTopicEpoch(t *Topic) {
-	if !im.security.InUse(IngestFeature) {
+	if !im.security.FeatureInUse(FeatureIngest) {
 		return
 	}
 	h := im.ingests
@@ -64,11 +64,11 @@ func (im *Image) markNewPartitionsIngesting(partitions []Partition, c *Ingest) (
 	state := im.ingestStateToStore(*c)
 	for i := range partitions {
 		p := &partitions[i]
-		p.LeaderEpoch = max(p.LeaderEpoch, im.ingests.deletedEpoch+EpochLead)
-		if err := checkSourceEpoch(p.LeaderEpoch - EpochLead); err != nil {
+		p.LeaderEpoch = max(p.LeaderEpoch, im.ingests.deletedEpoch+IngestEpochHeadroom)
+		if err := checkSourceEpoch(p.LeaderEpoch - IngestEpochHeadroom); err != nil {
 			return Delta{}, err
 		}
-		p.Ingest, p.Rewind = state, Rewind{Epoch: p.LeaderEpoch}
+		p.Ingest, p.Rewind = state, IngestRewind{Epoch: p.LeaderEpoch}
 	}
 	return d, nil
 }
@@ -94,7 +94,7 @@ func (im *Image) alterIngest(c AlterIngest) (Delta, error) {
 	for _, change := range c.Changes {
 		t, ok := im.TopicByID(change.TopicID)
 		if !ok || change.Partition < AllPartitions || int(change.Partition) >= len(t.Partitions) {
-			if change.Step == BeginIngest || change.Step == RewindIngest {
+			if change.Step == IngestStepBegin || change.Step == IngestStepRewind {
 				return Delta{}, preconditionf("topic %s has no partition %d", change.TopicID, change.Partition)
 			}
 			continue
@@ -110,7 +110,7 @@ func (im *Image) alterIngest(c AlterIngest) (Delta, error) {
 		state := im.ingestStateToStore(change.Ingest)
 		for i := from; i < to; i++ {
 			p, err := change.applyToPartition(im, t.Name, t.Partitions[i], state)
-			if err == nil && change.Step == RewindIngest {
+			if err == nil && change.Step == IngestStepRewind {
 				err = pointers.clearIfTruncated(t.Name, PartitionID{t.ID, int32(i)}, change.To)
 			}
 			if err != nil {
@@ -138,29 +138,29 @@ func (im *Image) alterIngest(c AlterIngest) (Delta, error) {
 func (c *IngestChange) applyToPartition(im *Image, topic string, p Partition, state *Ingest) (Partition, error) {
 	now := p.Ingest
 	switch c.Step {
-	case BeginIngest:
+	case IngestStepBegin:
 		return c.applyBeginIngest(topic, p, state)
-	case UpdateIngest:
+	case IngestStepUpdate:
 		if now != nil && canSwitchWithinEpoch(now, state) {
 			p.Ingest = state
 		}
-	case RaiseEpoch:
+	case IngestStepRaiseEpoch:
 		if now.AcceptsBatches() && p.LeaderEpoch <= c.SourceEpoch && c.SourceEpoch <= MaxSourceEpoch {
-			p.LeaderEpoch = c.SourceEpoch + EpochLead
+			p.LeaderEpoch = c.SourceEpoch + IngestEpochHeadroom
 		}
-	case EndIngest:
+	case IngestStepEnd:
 		if now.AcceptsBatches() {
 			ending := *now
-			ending.Phase, p.Ingest = IngestEnding, &ending
+			ending.Phase, p.Ingest = IngestPhaseEnding, &ending
 			p.LeaderEpoch = max(p.LeaderEpoch, min(c.SourceEpoch, MaxSourceEpoch)) + im.EpochJumpAtIngestEnd()
 		} else if !now.SourceOwnsLog() {
 			p.Ingest = nil
 		}
-	case ClearIngest:
+	case IngestStepClear:
 		if now.Ending() && p.LeaderEpoch == c.LeaderEpoch {
 			p.Ingest = nil
 		}
-	case RewindIngest:
+	case IngestStepRewind:
 		return c.applyRewindIngest(topic, p)
 	default:
 		return p, preconditionf("unknown kind of change: a copy has no step %d", c.Step)
@@ -171,17 +171,17 @@ func (c *IngestChange) applyToPartition(im *Image, topic string, p Partition, st
 // canSwitchWithinEpoch reports whether a partition can change between two ingest states without a
 // new leader epoch.
 func canSwitchWithinEpoch(a, b *Ingest) bool {
-	return a.AcceptsBatches() && b.AcceptsBatches() || a.Phase == IngestReadOnly && b.Phase == IngestReadOnly
+	return a.AcceptsBatches() && b.AcceptsBatches() || a.Phase == IngestPhaseReadOnly && b.Phase == IngestPhaseReadOnly
 }
 
 // EpochJumpAtIngestEnd returns by how much the leader epoch rises when an ingest ends. The jump
 // differs between clusters, so that two clusters that mirrored the same source share no later
 // epoch, and one of them can then mirror the other.
 func (im *Image) EpochJumpAtIngestEnd() LeaderEpoch {
-	return EpochGap + EpochLead*LeaderEpoch(sumClusterID(im.clusterID)%1000)
+	return EpochGapAfterIngest + IngestEpochHeadroom*LeaderEpoch(sumClusterID(im.clusterID)%1000)
 }
 
-// applyBeginIngest returns p after BeginIngest. A new ingest always raises the leader epoch, so
+// applyBeginIngest returns p after IngestStepBegin. A new ingest always raises the leader epoch, so
 // that the log rejects a producer's append that is in progress.
 func (c *IngestChange) applyBeginIngest(topic string, p Partition, state *Ingest) (Partition, error) {
 	switch now := p.Ingest; {
@@ -195,12 +195,12 @@ func (c *IngestChange) applyBeginIngest(topic string, p Partition, state *Ingest
 	}
 	p.Ingest = state
 	if p.LeaderEpoch++; p.LeaderEpoch <= c.SourceEpoch {
-		p.LeaderEpoch = c.SourceEpoch + EpochLead
+		p.LeaderEpoch = c.SourceEpoch + IngestEpochHeadroom
 	}
 	return p, checkSourceEpoch(c.SourceEpoch)
 }
 
-// applyRewindIngest returns p after RewindIngest. Only the leader stays eligible to lead, because a
+// applyRewindIngest returns p after IngestStepRewind. Only the leader stays eligible to lead, because a
 // follower may have to truncate more than the leader does.
 func (c *IngestChange) applyRewindIngest(topic string, p Partition) (Partition, error) {
 	switch {
@@ -210,7 +210,7 @@ func (c *IngestChange) applyRewindIngest(topic string, p Partition) (Partition, 
 		return p, preconditionf("the leader of %s-%d has changed, or it has none", topic, c.Partition)
 	}
 	p.LeaderEpoch++
-	p.Rewind = Rewind{Epoch: p.LeaderEpoch, Previous: p.Rewind.Epoch, To: c.To}
+	p.Rewind = IngestRewind{Epoch: p.LeaderEpoch, Previous: p.Rewind.Epoch, To: c.To}
 	p.ISR, p.ELR, p.LastKnown = []BrokerID{p.Leader}, nil, nil
 	return p, nil
 }

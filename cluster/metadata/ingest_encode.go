@@ -40,7 +40,7 @@ func ingestFromProto(p *PbCopy) (*Ingest, error) {
 	if p == nil {
 		return nil, nil
 	}
-	if p.GetPhase() < 0 || p.GetPhase() > int32(IngestReadOnly) {
+	if p.GetPhase() < 0 || p.GetPhase() > int32(IngestPhaseReadOnly) {
 		return nil, &CorruptError{fmt.Sprintf("unknown state %d for a mirrored or restored partition", p.GetPhase())}
 	}
 	return &Ingest{Phase: IngestPhase(p.GetPhase()), Owner: p.GetOwner(), HoldRetention: p.GetHold()}, rejectUnknownFields(p)
@@ -66,7 +66,7 @@ func alterIngestFromProto(p *PbAlterCopies) (Command, error) {
 		if err = firstError(rejectUnknownFields(x), idErr, err); err != nil {
 			return nil, err
 		}
-		if state == nil || x.GetStep() < 0 || x.GetStep() > int32(RewindIngest) {
+		if state == nil || x.GetStep() < 0 || x.GetStep() > int32(IngestStepRewind) {
 			return nil, &CorruptError{fmt.Sprintf("unknown record type %d in the state of a mirrored or restored "+
 				"partition", x.GetStep())}
 		}
@@ -82,7 +82,7 @@ func alterIngestFromProto(p *PbAlterCopies) (Command, error) {
 // previous partition, the two share it.
 func (s *snapshotReader) readIngestState(t *Topic, i int, x *PbPartition) error {
 	p := &t.Partitions[i]
-	p.Rewind = Rewind{LeaderEpoch(x.GetRewindEpoch()), LeaderEpoch(x.GetRewindPrevious()), x.GetRewindTo()}
+	p.Rewind = IngestRewind{LeaderEpoch(x.GetRewindEpoch()), LeaderEpoch(x.GetRewindPrevious()), x.GetRewindTo()}
 	c, err := ingestFromProto(x.GetCopy())
 	if c == nil {
 		return err

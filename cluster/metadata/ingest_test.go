@@ -23,7 +23,7 @@ func genIngestChange(t *rapid.T) IngestChange {
 		TopicID: uuid.UUID{15: rapid.ByteRange(0, 5).Draw(t, "id")}, To: rapid.Int64Range(-1, 1).Draw(t, "to"),
 		Partition: rapid.Int32Range(-2, 2).Draw(t, "partition"), Step: IngestStep(rapid.Int8Range(0, 6).Draw(t, "step")),
 		SourceEpoch: rapid.SampledFrom([]LeaderEpoch{-1, 0, 500, MaxSourceEpoch + 1}).Draw(t, "source"),
-		LeaderEpoch: rapid.SampledFrom([]LeaderEpoch{0, 1, EpochLead}).Draw(t, "epoch"),
+		LeaderEpoch: rapid.SampledFrom([]LeaderEpoch{0, 1, IngestEpochHeadroom}).Draw(t, "epoch"),
 	}
 	if state := genIngest(t); state != nil {
 		c.Ingest = *state
@@ -33,7 +33,7 @@ func genIngestChange(t *rapid.T) IngestChange {
 
 var (
 	ingestID = uuid.UUID{2}
-	running  = Ingest{Phase: IngestRunning, Owner: "a test"}
+	running  = Ingest{Phase: IngestPhaseRunning, Owner: "a test"}
 )
 
 // ingestFixture has two brokers, the local topic "t", and the ingesting topic "c" with two
@@ -59,7 +59,7 @@ func (r ingestFixture) step(c IngestChange) error {
 		c.TopicID = ingestID
 	}
 	sent := []Command{AlterIngest{[]IngestChange{c}}}
-	got, err := Decode(Encode(sent))
+	got, err := DecodeCommands(EncodeCommands(sent))
 	if diff := cmp.Diff(sent, got); err != nil || diff != "" {
 		r.Fatal(err, diff)
 	}
@@ -86,7 +86,7 @@ func TestFirstIngestAdvancesProducerIDsOnce(t *testing.T) {
 	if next%(1<<32) != 0 || next < 1<<40 || next >= 1<<53 {
 		t.Errorf("the counter is at %d", next)
 	}
-	r.do(IngestChange{TopicID: uuid.UUID{1}, Step: BeginIngest, Ingest: running})
+	r.do(IngestChange{TopicID: uuid.UUID{1}, Step: IngestStepBegin, Ingest: running})
 	if got := r.partition(uuid.UUID{1}).Ingest.LocalIDsBelow; got != 1000 || r.im.NextProducerID() != next {
 		t.Errorf("the second copy has the old counter %d, and moved the new one to %d", got, r.im.NextProducerID())
 	}
@@ -95,20 +95,20 @@ func TestFirstIngestAdvancesProducerIDsOnce(t *testing.T) {
 func TestIngestKeepsLeaderEpochAboveTheSources(t *testing.T) {
 	r := newIngestFixture(t)
 	for _, c := range []struct{ source, want LeaderEpoch }{{99, 100}, {100, 200}, {500, 600}, {501, 600}} {
-		if p := r.do(IngestChange{Step: RaiseEpoch, SourceEpoch: c.source}); p.LeaderEpoch != c.want {
+		if p := r.do(IngestChange{Step: IngestStepRaiseEpoch, SourceEpoch: c.source}); p.LeaderEpoch != c.want {
 			t.Fatalf("epoch %d with the source at %d, want %d", p.LeaderEpoch, c.source, c.want)
 		}
 	}
-	end := IngestChange{Partition: AllPartitions, Step: EndIngest, SourceEpoch: 700}
+	end := IngestChange{Partition: AllPartitions, Step: IngestStepEnd, SourceEpoch: 700}
 	p := r.do(end)
 	if !p.Ingest.Ending() || p.LeaderEpoch < 10_700 {
 		t.Fatalf("after the end: %+v", p)
 	}
 	late := []IngestChange{
 		end,
-		{Step: UpdateIngest, Ingest: running},
-		{Step: RaiseEpoch, SourceEpoch: MaxSourceEpoch},
-		{Step: ClearIngest, LeaderEpoch: p.LeaderEpoch - 1},
+		{Step: IngestStepUpdate, Ingest: running},
+		{Step: IngestStepRaiseEpoch, SourceEpoch: MaxSourceEpoch},
+		{Step: IngestStepClear, LeaderEpoch: p.LeaderEpoch - 1},
 	}
 	for range 2 {
 		for _, c := range late {
@@ -116,7 +116,7 @@ func TestIngestKeepsLeaderEpochAboveTheSources(t *testing.T) {
 				t.Fatalf("a late step %d changed %+v to %+v", c.Step, p, got)
 			}
 		}
-		if p = r.do(IngestChange{Step: ClearIngest, LeaderEpoch: p.LeaderEpoch}); p.Ingest != nil {
+		if p = r.do(IngestChange{Step: IngestStepClear, LeaderEpoch: p.LeaderEpoch}); p.Ingest != nil {
 			t.Fatal("the leader cannot clear the copy")
 		}
 	}
@@ -125,7 +125,7 @@ func TestIngestKeepsLeaderEpochAboveTheSources(t *testing.T) {
 func TestIngestRejectsLocalPartitionsAndOtherOwners(t *testing.T) {
 	r := newIngestFixture(t)
 	more := CreatePartitions{ID: ingestID, Count: 2, New: [][]BrokerID{{1}}}
-	other := IngestChange{Step: BeginIngest, Ingest: Ingest{Phase: IngestRunning, Owner: "another"}}
+	other := IngestChange{Step: IngestStepBegin, Ingest: Ingest{Phase: IngestPhaseRunning, Owner: "another"}}
 	for _, err := range []error{r.apply(more), r.step(other)} {
 		if !errors.As(err, new(*IngestingError)) {
 			t.Errorf("got %v", err)
@@ -140,11 +140,11 @@ func TestIngestRejectsLocalPartitionsAndOtherOwners(t *testing.T) {
 
 func TestReadOnlyPhaseFencesProducersAndEndsImmediately(t *testing.T) {
 	r, id := newIngestFixture(t), uuid.UUID{1}
-	r.do(IngestChange{TopicID: id, Step: BeginIngest, SourceEpoch: -1, Ingest: Ingest{Phase: IngestReadOnly}})
+	r.do(IngestChange{TopicID: id, Step: IngestStepBegin, SourceEpoch: -1, Ingest: Ingest{Phase: IngestPhaseReadOnly}})
 	if p := r.partition(id); p.LeaderEpoch != 1 || p.Ingest == nil || p.Ingest.SourceOwnsLog() {
 		t.Fatalf("read-only: %+v", p)
 	}
-	r.do(IngestChange{TopicID: id, Step: EndIngest})
+	r.do(IngestChange{TopicID: id, Step: IngestStepEnd})
 	if r.partition(id).Ingest != nil {
 		t.Error("it is still read-only")
 	}
@@ -152,15 +152,15 @@ func TestReadOnlyPhaseFencesProducersAndEndsImmediately(t *testing.T) {
 
 func TestRewindShrinksISRToLeaderAndPersistsAfterIngest(t *testing.T) {
 	r := newIngestFixture(t)
-	rewind := IngestChange{Step: RewindIngest, LeaderEpoch: 100, To: 7}
-	want := Rewind{Epoch: 101, Previous: 100, To: 7}
+	rewind := IngestChange{Step: IngestStepRewind, LeaderEpoch: 100, To: 7}
+	want := IngestRewind{Epoch: 101, Previous: 100, To: 7}
 	if p := r.do(rewind); p.Rewind != want || !slices.Equal(p.ISR, []BrokerID{1}) {
 		t.Fatalf("after the rewind: %+v", p)
 	}
 	if r.step(rewind) == nil {
 		t.Error("a repeated rewind drops what was copied since")
 	}
-	p := r.do(IngestChange{Step: ClearIngest, LeaderEpoch: r.do(IngestChange{Step: EndIngest}).LeaderEpoch})
+	p := r.do(IngestChange{Step: IngestStepClear, LeaderEpoch: r.do(IngestChange{Step: IngestStepEnd}).LeaderEpoch})
 	r.must(AlterPartitions{Broker: NoBroker, Changes: []PartitionChange{{
 		TopicID: ingestID, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch, Leader: 1, NewEpoch: true,
 		ISR: []Member{{Broker: 1}}, Replicas: p.Replicas,
@@ -172,11 +172,11 @@ func TestRewindShrinksISRToLeaderAndPersistsAfterIngest(t *testing.T) {
 
 func TestReusedTopicIDGetsAHigherLeaderEpoch(t *testing.T) {
 	r := newIngestFixture(t)
-	old := r.do(IngestChange{Step: EndIngest}).LeaderEpoch
+	old := r.do(IngestChange{Step: IngestStepEnd}).LeaderEpoch
 	r.must(DeleteTopic{ingestID})
 	r.im = throughSnapshot(t, r.im)
 	r.create()
-	if p := r.partition(ingestID); p.LeaderEpoch <= old || p.Rewind != (Rewind{Epoch: p.LeaderEpoch}) {
+	if p := r.partition(ingestID); p.LeaderEpoch <= old || p.Rewind != (IngestRewind{Epoch: p.LeaderEpoch}) {
 		t.Errorf("after epoch %d: %+v", old, p)
 	}
 }

@@ -28,16 +28,16 @@ func TestLevelRisesOnFirstUseOnceAllBrokersSupportIt(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = q.Close() })
 	defer testkit.Run(t, q.Run)()
-	support := metadata.LevelSupport{1: metadata.SupportedLevel(), 2: now, 3: metadata.UnknownLevel}
-	q.SetSupportedLevels(func() metadata.LevelSupport { return support })
+	support := metadata.SupportedLevels{1: metadata.SupportedLevel(), 2: now, 3: metadata.UnknownLevel}
+	q.SetSupportedLevels(func() metadata.SupportedLevels { return support })
 	future, plain := setDefault("future", "1"), setDefault("plain", "1")
-	want := func(level metadata.Level, stored string) {
+	want := func(level metadata.ClusterLevel, stored string) {
 		t.Helper()
 		im := q.Image()
 		if got := im.Configs(future.Resource)["future"]; im.Level() != level || got != stored {
 			t.Fatalf("level %d and value %q, want %d and %q", im.Level(), got, level, stored)
 		}
-		if err := im.CheckPeer(2, now); (err == nil) != (level == now) {
+		if err := im.CheckPeerLevel(2, now); (err == nil) != (level == now) {
 			t.Fatalf("a broker of the previous release at level %d: %v", level, err)
 		}
 	}
@@ -50,7 +50,7 @@ func TestLevelRisesOnFirstUseOnceAllBrokersSupportIt(t *testing.T) {
 	want(now, "")
 
 	support[2], support[3] = next, next
-	if err := q.Propose(t.Context(), append(q.Image().StoreMinLevel(), plain)...); err != nil {
+	if err := q.Propose(t.Context(), append(q.Image().RaiseToMinLevel(), plain)...); err != nil {
 		t.Fatal(err)
 	}
 	want(now, "") // the upgrade alone does not prevent a rollback
@@ -60,7 +60,7 @@ func TestLevelRisesOnFirstUseOnceAllBrokersSupportIt(t *testing.T) {
 	want(next, "1")
 
 	support[3] = metadata.UnknownLevel // it restarts
-	if err := q.Propose(t.Context(), append(q.Image().StoreMinLevel(), setDefault("future", "2"))...); err != nil {
+	if err := q.Propose(t.Context(), append(q.Image().RaiseToMinLevel(), setDefault("future", "2"))...); err != nil {
 		t.Fatal(err)
 	}
 	want(next, "2")
@@ -76,15 +76,15 @@ func TestMinLevelIsStored(t *testing.T) {
 		}
 		return im
 	}
-	none := metadata.Empty()
+	none := metadata.EmptyImage()
 	low := apply(none, setDefault(metadata.LevelSetting, "3"))
 	for name, im := range map[string]*metadata.Image{
 		"a new cluster":   apply(none, metadata.SetInitialLevels()),
-		"no stored level": apply(none, none.StoreMinLevel()...),
-		"a lower level":   apply(low, low.StoreMinLevel()...),
+		"no stored level": apply(none, none.RaiseToMinLevel()...),
+		"a lower level":   apply(low, low.RaiseToMinLevel()...),
 	} {
 		stored := im.Configs(metadata.Resource{Type: metadata.ResourceBroker})[metadata.LevelSetting]
-		if stored != "6" || im.StoreMinLevel() != nil {
+		if stored != "6" || im.RaiseToMinLevel() != nil {
 			t.Errorf("%s: the stored level is %q", name, stored)
 		}
 	}

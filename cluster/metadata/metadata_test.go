@@ -40,7 +40,7 @@ func commands() []Command {
 			Broker: Broker{
 				ID: 4, Incarnation: uuid.UUID{10}, ClusterAddr: "host:9093", RaftServer: "4-x", Fenced: true, Draining: true,
 			},
-			KnownIncarnations: []uuid.UUID{{11}, {10}}, Completeness: CompletenessSynced, Fsync: true,
+			KnownIncarnations: []uuid.UUID{{11}, {10}}, Completeness: LogCompletenessSynced, Fsync: true,
 		},
 		FenceBroker{ID: 4, Incarnation: uuid.UUID{10}, Changes: []PartitionChange{change(id)}},
 		DrainBroker{ID: 3, Incarnation: incarnation, Draining: true, Changes: []PartitionChange{change(id)}},
@@ -53,14 +53,14 @@ func commands() []Command {
 // change has every field set.
 func change(topic uuid.UUID) PartitionChange {
 	return PartitionChange{
-		TopicID: topic, Partition: 1, LeaderEpoch: 2, PartitionEpoch: 3, Kind: ChangeUnclean, Leader: 3, NewEpoch: true,
+		TopicID: topic, Partition: 1, LeaderEpoch: 2, PartitionEpoch: 3, Kind: ElectionUnclean, Leader: 3, NewEpoch: true,
 		ISR: []Member{{3, uuid.UUID{9}}, {1, uuid.UUID{}}}, ELR: []BrokerID{4}, Replicas: []BrokerID{3, 1, 4, 5},
 		Adding: []BrokerID{5}, Removing: []BrokerID{4}, MinInsync: 2,
 	}
 }
 
 func TestCommandsRoundTrip(t *testing.T) {
-	got, err := Decode(Encode(commands()))
+	got, err := DecodeCommands(EncodeCommands(commands()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,9 +72,9 @@ func TestCommandsRoundTrip(t *testing.T) {
 func TestLogEntriesCanBeConcatenated(t *testing.T) {
 	var entry []byte
 	for _, c := range commands() {
-		entry = append(entry, Encode([]Command{c})...)
+		entry = append(entry, EncodeCommands([]Command{c})...)
 	}
-	if !bytes.Equal(entry, Encode(commands())) {
+	if !bytes.Equal(entry, EncodeCommands(commands())) {
 		t.Error("encoded one by one the commands are other bytes")
 	}
 }
@@ -82,7 +82,7 @@ func TestLogEntriesCanBeConcatenated(t *testing.T) {
 // TestStoredFormatIsStable pins the bytes of the log and of snapshots, because later releases must
 // read what this one writes.
 func TestStoredFormatIsStable(t *testing.T) {
-	im := Empty()
+	im := EmptyImage()
 	var snapshots bytes.Buffer
 	for i, c := range commands() {
 		im, _, _ = im.Apply(uint64(i+1), c)
@@ -92,7 +92,7 @@ func TestStoredFormatIsStable(t *testing.T) {
 			}
 		}
 	}
-	got := fmt.Sprintf("entry\n%ssnapshot\n%ssum %016x\n", hex.Dump(Encode(commands())), hex.Dump(snapshots.Bytes()), im.Checksum())
+	got := fmt.Sprintf("entry\n%ssnapshot\n%ssum %016x\n", hex.Dump(EncodeCommands(commands())), hex.Dump(snapshots.Bytes()), im.Checksum())
 	snapshots.Reset()
 	if err := sampleImage().WriteSnapshot(&snapshots); err != nil {
 		t.Fatal(err)
@@ -112,7 +112,7 @@ func TestStoredFormatIsStable(t *testing.T) {
 }
 
 func TestEntriesWithUnknownFieldsAreRejected(t *testing.T) {
-	entry := Encode([]Command{DeleteTopic{uuid.UUID{1}}})
+	entry := EncodeCommands([]Command{DeleteTopic{uuid.UUID{1}}})
 	field99 := []byte{0x9a, 0x06, 0x01, 0x00} // unknown field 99, one byte
 	for name, b := range map[string][]byte{
 		"entry":   append(bytes.Clone(entry), field99...),
@@ -120,14 +120,14 @@ func TestEntriesWithUnknownFieldsAreRejected(t *testing.T) {
 		"kind":    {0x0a, 0x04, 0x9a, 0x06, 0x01, 0x00},
 		"short":   entry[:len(entry)-1],
 	} {
-		if cs, err := Decode(b); !isCorrupt(err) {
+		if cs, err := DecodeCommands(b); !isCorrupt(err) {
 			t.Errorf("%s: decoded to %v, %v", name, cs, err)
 		}
 	}
 }
 
 func TestAnySnapshotCorruptionIsDetected(t *testing.T) {
-	im := Empty()
+	im := EmptyImage()
 	for i, c := range commands()[:6] {
 		im, _, _ = im.Apply(uint64(i+1), c)
 	}
@@ -153,7 +153,7 @@ func TestAnySnapshotCorruptionIsDetected(t *testing.T) {
 }
 
 func TestSnapshotWithInvalidTopicNamesIsRejected(t *testing.T) {
-	im := Empty()
+	im := EmptyImage()
 	im.insertTopic(&Topic{ID: uuid.UUID{1}, Name: "../x"})
 	var b bytes.Buffer
 	if err := im.WriteSnapshot(&b); err != nil {
@@ -223,7 +223,7 @@ func genChange(t *rapid.T) PartitionChange {
 	c := PartitionChange{
 		TopicID: uuid.UUID{15: rapid.ByteRange(0, 5).Draw(t, "id")}, Partition: rapid.Int32Range(-1, 2).Draw(t, "partition"),
 		LeaderEpoch: LeaderEpoch(rapid.Int32Range(0, 2).Draw(t, "epoch")), PartitionEpoch: PartitionEpoch(rapid.Int32Range(0, 2).Draw(t, "version")),
-		Kind: ChangeKind(rapid.Int8Range(0, 2).Draw(t, "kind")), Leader: BrokerID(rapid.Int32Range(-1, 4).Draw(t, "leader")),
+		Kind: ElectionKind(rapid.Int8Range(0, 2).Draw(t, "kind")), Leader: BrokerID(rapid.Int32Range(-1, 4).Draw(t, "leader")),
 		NewEpoch: rapid.Bool().Draw(t, "new"), ELR: brokers.Draw(t, "elr"), Replicas: brokers.Draw(t, "replicas"),
 		Adding: brokers.Draw(t, "adding"), Removing: brokers.Draw(t, "removing"), MinInsync: rapid.Int32Range(0, 3).Draw(t, "bar"),
 	}
@@ -262,7 +262,7 @@ func TestRandomCommandsApplyDeterministically(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cs := rapid.SliceOfN(rapid.Custom(genCommand), 0, 60).Draw(t, "commands")
 		cut := rapid.IntRange(0, len(cs)).Draw(t, "cut")
-		im, again, from := Empty(), Empty(), Empty()
+		im, again, from := EmptyImage(), EmptyImage(), EmptyImage()
 		var sum DeltaMerger
 		for i, c := range cs {
 			var d Delta
@@ -343,24 +343,24 @@ func TestDeltaMergerSizeIsBoundedByChangedItems(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	for _, c := range commands() {
-		f.Add(Encode([]Command{c}))
+		f.Add(EncodeCommands([]Command{c}))
 	}
-	f.Add(Encode(commands()))
-	f.Add(Encode(securityCommands()))
-	f.Add(Encode([]Command{AlterMirror{Header: &MirrorHeader{}}}))
+	f.Add(EncodeCommands(commands()))
+	f.Add(EncodeCommands(securityCommands()))
+	f.Add(EncodeCommands([]Command{AlterMirror{Header: &MirrorHeader{}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		cs, err := Decode(b)
+		cs, err := DecodeCommands(b)
 		if err != nil {
 			if !isCorrupt(err) {
 				t.Fatalf("%T: %v", err, err)
 			}
 			return
 		}
-		again, err := Decode(Encode(cs))
+		again, err := DecodeCommands(EncodeCommands(cs))
 		if err != nil || !cmp.Equal(cs, again, cmpopts.EquateNaNs()) {
 			t.Fatalf("%v: %s", err, cmp.Diff(cs, again))
 		}
-		im := Empty()
+		im := EmptyImage()
 		for i, c := range cs {
 			im, _, _ = im.Apply(uint64(i+1), c)
 		}
@@ -376,7 +376,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func FuzzReadSnapshot(f *testing.F) {
-	im := Empty()
+	im := EmptyImage()
 	for i, c := range append(commands(), securityCommands()...) {
 		im, _, _ = im.Apply(uint64(i+1), c)
 		var b bytes.Buffer
@@ -419,7 +419,7 @@ func FuzzTopicName(f *testing.F) {
 // largeImage returns an image of 1,000 topics of 100 partitions each.
 func largeImage(b *testing.B) *Image {
 	b.Helper()
-	im, _, err := Empty().Apply(1, RegisterBroker{Broker: Broker{ID: 1, Incarnation: uuid.UUID{1}}})
+	im, _, err := EmptyImage().Apply(1, RegisterBroker{Broker: Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -488,7 +488,7 @@ func BenchmarkSnapshot(b *testing.B) {
 func BenchmarkEncodeDecode(b *testing.B) {
 	cs := commands()
 	for b.Loop() {
-		if _, err := Decode(Encode(cs)); err != nil {
+		if _, err := DecodeCommands(EncodeCommands(cs)); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -30,7 +30,7 @@ func (c AlterMirror) toProto() *PbAlterMirror {
 		p.Put = append(p.Put, c.Put[i].toProto())
 	}
 	if len(c.With) > 0 {
-		p.With = Encode(c.With)
+		p.With = EncodeCommands(c.With)
 	}
 	return p
 }
@@ -39,7 +39,7 @@ func alterMirrorFromProto(p *PbAlterMirror) (c AlterMirror, err error) {
 	c = AlterMirror{Name: p.GetName(), Version: p.GetVersion(), Drop: p.GetDrop(), Delete: p.GetDelete()}
 	c.KeepOrigins = p.GetKeepOrigins()
 	if len(p.GetWith()) > 0 {
-		c.With, err = Decode(p.GetWith())
+		c.With, err = DecodeCommands(p.GetWith())
 	}
 	if p.GetPast() != nil {
 		history, historyErr := mirrorHistoryFromProto(p.GetPast())
@@ -94,7 +94,7 @@ func mirrorHeaderFromProto(p *PbMirrorHead) (MirrorHeader, error) {
 }
 
 func mirrorStateFromProto(n int32) (MirrorState, error) {
-	if n < 0 || n > int32(MirrorRolledBack) {
+	if n < 0 || n > int32(MirrorStateRolledBack) {
 		return 0, &CorruptError{fmt.Sprintf("unknown mirror state %d, probably written by a broker "+
 			"of a newer release", n)}
 	}
@@ -120,16 +120,16 @@ func (t *MirrorTopic) toProto() *PbMirrorTopic {
 	return p
 }
 
-func pendingToProto(settings []PendingSetting) (p []*PbMirrorSetting) {
+func pendingToProto(settings []DelayedMirrorSetting) (p []*PbMirrorSetting) {
 	for _, s := range settings {
 		p = append(p, &PbMirrorSetting{Name: s.Name, Value: s.Value, SeenMillis: s.SeenMillis})
 	}
 	return p
 }
 
-func pendingFromProto(p []*PbMirrorSetting) (settings []PendingSetting, err error) {
+func pendingFromProto(p []*PbMirrorSetting) (settings []DelayedMirrorSetting, err error) {
 	for _, s := range p {
-		settings = append(settings, PendingSetting{s.GetName(), s.GetValue(), s.GetSeenMillis()})
+		settings = append(settings, DelayedMirrorSetting{s.GetName(), s.GetValue(), s.GetSeenMillis()})
 		err = firstError(err, rejectUnknownFields(s))
 	}
 	return settings, err
@@ -153,7 +153,7 @@ func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
 		t.Partitions, err = append(t.Partitions, mirrorPartitionFromProto(x)), firstError(err, rejectUnknownFields(x))
 	}
 	for _, m := range p.GetBackMarks() {
-		t.FailbackMarks = append(t.FailbackMarks, FailbackMark{
+		t.FailbackMarks = append(t.FailbackMarks, InFlightFailbackBatch{
 			m.GetPartition(), m.GetProducerId(), m.GetSequence(), m.GetSource(), m.GetFrom(), m.GetTo(), m.GetProducerEpoch(),
 		})
 		err = firstError(err, rejectUnknownFields(m))
@@ -190,7 +190,7 @@ func reportMirrorFromProto(p *PbReportMirror) (Command, error) {
 	c, failed := ReportMirror{Name: p.GetName()}, rejectUnknownFields(p)
 	for _, r := range p.GetReports() {
 		id, err := idFromProto(r.GetTopicId())
-		report := MirrorReport{id, LeaderEpoch(r.GetLeaderEpoch()), mirrorPartitionFromProto(r.GetRecord())}
+		report := MirrorPartitionReport{id, LeaderEpoch(r.GetLeaderEpoch()), mirrorPartitionFromProto(r.GetRecord())}
 		c.Reports, failed = append(c.Reports, report), firstError(failed, err, rejectUnknownFields(r, r.GetRecord()))
 	}
 	return c, failed

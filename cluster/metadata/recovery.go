@@ -39,9 +39,9 @@ func RecoveryEpochJump(age time.Duration, random float64) LeaderEpoch {
 	return MinRecoveryEpochJump + LeaderEpoch(10_000*math.Sqrt(age.Seconds()))
 }
 
-// Recovered returns the image with which a cluster continues after a recovery. The cluster also
+// AfterRecovery returns the image with which a cluster continues after a recovery. The cluster also
 // releases its ownership of the object store, which may have newer records.
-func (im *Image) Recovered(jump LeaderEpoch) (*Image, error) {
+func (im *Image) AfterRecovery(jump LeaderEpoch) (*Image, error) {
 	next := *im
 	next.releaseStoreOwnership()
 	highest := next.ingests.deletedEpoch
@@ -56,7 +56,7 @@ func (im *Image) Recovered(jump LeaderEpoch) (*Image, error) {
 		return nil, fmt.Errorf("cannot increase leader epoch %d by %d: the result is out of range. The increase is "+
 			"derived from the system time, so check this machine's clock", highest, jump)
 	}
-	if next.security.InUse(IngestFeature) {
+	if next.security.FeatureInUse(FeatureIngest) {
 		next.setIngestHistory(ingestHistory{next.ingests.localIDsBelow, next.ingests.deletedEpoch + jump})
 	}
 	next.takeProducerIDs(int64(jump) * idsPerEpoch)
@@ -82,7 +82,7 @@ func (im *Image) fenceAllTxns() {
 		if t.State == TxnOngoing {
 			k := im.unsynced.get(t.ID)
 			k.prepared = t.decision(t.Epoch)
-			k.prepared.Outcome, k.prepared.DecidedMillis = OutcomeMixed, -1
+			k.prepared.Outcome, k.prepared.DecidedMillis = TxnOutcomeMixed, -1
 			im.unsynced = im.unsynced.put(k)
 		}
 		if t.isOngoingOrPrepared() {
@@ -96,5 +96,5 @@ func (im *Image) fenceAllTxns() {
 }
 
 // Undecided reports whether d stands for a transaction that was ongoing in recovered metadata.
-// Revision is then the one at which it began. No release writes a marker for OutcomeMixed.
-func (d TxnDecision) Undecided() bool { return d.Outcome == OutcomeMixed && d.DecidedMillis < 0 }
+// Revision is then the one at which it began. No release writes a marker for TxnOutcomeMixed.
+func (d TxnDecision) Undecided() bool { return d.Outcome == TxnOutcomeMixed && d.DecidedMillis < 0 }

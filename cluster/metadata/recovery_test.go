@@ -11,14 +11,14 @@ import (
 
 func TestRecoveryRaisesAllEpochsAndProducerIDs(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		im := Empty()
+		im := EmptyImage()
 		for range rapid.IntRange(1, 60).Draw(t, "commands") {
 			im, _, _ = im.Apply(im.Index()+1, genCommand(t))
 		}
-		if _, err := im.Recovered(math.MaxInt32); err == nil {
+		if _, err := im.AfterRecovery(math.MaxInt32); err == nil {
 			t.Fatal("the leader epochs overflow")
 		}
-		next, err := im.Recovered(MinRecoveryEpochJump)
+		next, err := im.AfterRecovery(MinRecoveryEpochJump)
 		var b bytes.Buffer
 		if err == nil {
 			err = next.WriteSnapshot(&b)

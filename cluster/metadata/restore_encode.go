@@ -5,14 +5,14 @@ import "fmt"
 func (c AlterRestore) toProto() *PbAlterRestore {
 	p := &PbAlterRestore{Restore: c.Restore.toProto()}
 	if len(c.With) > 0 {
-		p.With = Encode(c.With)
+		p.With = EncodeCommands(c.With)
 	}
 	return p
 }
 
 func alterRestoreFromProto(p *PbAlterRestore) (c AlterRestore, err error) {
 	if c.Restore, err = restoreFromProto(p.GetRestore()); err == nil && len(p.GetWith()) > 0 {
-		c.With, err = Decode(p.GetWith())
+		c.With, err = DecodeCommands(p.GetWith())
 	}
 	return c, firstError(err, rejectUnknownFields(p))
 }
@@ -45,7 +45,7 @@ func (r *Restore) toProto() *PbRestore {
 }
 
 func restoreFromProto(p *PbRestore) (Restore, error) {
-	if p.GetFailure() == nil || p.GetPhase() < 0 || p.GetPhase() > int32(RestoreCancelled) {
+	if p.GetFailure() == nil || p.GetPhase() < 0 || p.GetPhase() > int32(RestorePhaseCancelled) {
 		return Restore{}, &CorruptError{fmt.Sprintf("a restore status record is incomplete or has an unknown "+
 			"phase (%d)", p.GetPhase())}
 	}
@@ -73,7 +73,7 @@ func restoreFromProto(p *PbRestore) (Restore, error) {
 		r.Notes, err = append(r.Notes, RestoreNote{n.GetTopic(), n.GetText()}), firstError(err, rejectUnknownFields(n))
 	}
 	for _, l := range p.GetLost() {
-		r.Lost = append(r.Lost, RestoreLoss{l.GetTopic(), l.GetPartition(), l.GetStart(), l.GetEnd(), l.GetCause()})
+		r.Lost = append(r.Lost, RestoreLostRange{l.GetTopic(), l.GetPartition(), l.GetStart(), l.GetEnd(), l.GetCause()})
 		err = firstError(err, rejectUnknownFields(l))
 	}
 	return r, err

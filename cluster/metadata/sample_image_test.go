@@ -5,7 +5,7 @@ import "github.com/karstlog/karst/internal/util/uuid"
 // sampleImage returns an image of three brokers with a value in every field: an ELR, a
 // reassignment, a partition that waits for its last known replicas, and a reserved broker id.
 func sampleImage() *Image {
-	im := Empty()
+	im := EmptyImage()
 	for i, c := range []Command{
 		SetClusterID{uuid.UUID{7}},
 		RegisterBroker{Broker: Broker{ID: 1, Incarnation: uuid.UUID{1}, ClusterAddr: "a:9093", RaftServer: "1-x"}},

@@ -26,7 +26,7 @@ import (
 // verified to be complete. Decisions based on stale metadata have no effect.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		s := &script{im: Empty()}
+		s := &script{im: EmptyImage()}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string { return s.run(t, d) })
 		s.checkReplay(t)
 	})
@@ -58,8 +58,8 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 
 func (s *script) apply(t *testing.T, line string) string {
 	s.index++
-	entry := Encode([]Command{parseCommand(t, line)})
-	cs, err := Decode(entry)
+	entry := EncodeCommands([]Command{parseCommand(t, line)})
+	cs, err := DecodeCommands(entry)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,12 +87,12 @@ func (s *script) apply(t *testing.T, line string) string {
 
 func (s *script) checkReplay(t *testing.T) {
 	for cut := 0; cut <= len(s.log); cut += max(1, len(s.log)/5) {
-		im := Empty()
+		im := EmptyImage()
 		for i, entry := range s.log {
 			if i == cut {
 				im = throughSnapshot(t, im)
 			}
-			cs, err := Decode(entry)
+			cs, err := DecodeCommands(entry)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -203,7 +203,7 @@ func parseCommand(t *testing.T, line string) Command {
 				c.KnownIncarnations = append(c.KnownIncarnations, uuid.UUID{0: byte(n)})
 			}
 		}
-		c.Completeness = map[string]LogCompleteness{"": CompletenessUnknown, "full": CompletenessFull, "synced": CompletenessSynced}[fields["completeness"]]
+		c.Completeness = map[string]LogCompleteness{"": LogCompletenessUnknown, "full": LogCompletenessFull, "synced": LogCompletenessSynced}[fields["completeness"]]
 		return c
 	case "create":
 		c := CreateTopic{ID: id, Partitions: parseReplicas(t, fields["partitions"]), LeaderEpoch: LeaderEpoch(num("epoch"))}
@@ -270,7 +270,7 @@ func parseChange(t *testing.T, topic uuid.UUID, fields map[string]string, bare [
 		TopicID: topic, Partition: num("partition"), LeaderEpoch: LeaderEpoch(num("epoch")), PartitionEpoch: PartitionEpoch(num("version")),
 		Leader: BrokerID(num("leader")), NewEpoch: slices.Contains(bare, "new-epoch"), ELR: list("elr"), Replicas: list("replicas"),
 		Adding: list("adding"), Removing: list("removing"), MinInsync: num("min-isr"),
-		Kind: map[string]ChangeKind{"": ChangeClean, "recovered": ChangeRecovered, "unclean": ChangeUnclean}[fields["kind"]],
+		Kind: map[string]ElectionKind{"": ElectionClean, "recovered": ElectionRecovery, "unclean": ElectionUnclean}[fields["kind"]],
 	}
 	for m := range strings.SplitSeq(fields["isr"], ",") {
 		id, incarnationNo, named := strings.Cut(m, ":")

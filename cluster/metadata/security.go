@@ -16,21 +16,21 @@ type Feature uint32
 
 // The recorded features. Their values are stored.
 const (
-	SCRAMUsers Feature = 1 << iota
-	ACLs
-	ClientQuotas
-	DelegationTokens
-	ConsumerGroups
-	ShareGroups
-	StreamsGroups
-	Revocations
-	IngestFeature
-	MirrorFeature
-	ArchiveFeature
-	MirrorOriginsFeature
-	RestoreLossesFeature
+	FeatureSCRAMUsers Feature = 1 << iota
+	FeatureACLs
+	FeatureClientQuotas
+	FeatureDelegationTokens
+	FeatureConsumerGroups
+	FeatureShareGroups
+	FeatureStreamsGroups
+	FeatureRevocations
+	FeatureIngest
+	FeatureMirror
+	FeatureArchive
+	FeatureMirrorOrigins
+	FeatureRestoreLosses
 
-	allFeatures = RestoreLossesFeature<<1 - 1
+	allFeatures = FeatureRestoreLosses<<1 - 1
 )
 
 // Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.
@@ -47,8 +47,8 @@ type Security struct {
 // Security returns the image's users, ACLs, quotas and tokens. Do not modify.
 func (im *Image) Security() *Security { return im.security }
 
-// InUse reports whether the cluster has ever used a feature.
-func (s *Security) InUse(f Feature) bool { return s.used&f == f }
+// FeatureInUse reports whether the cluster has ever used a feature.
+func (s *Security) FeatureInUse(f Feature) bool { return s.used&f == f }
 
 // Credential finds a user's credential for a mechanism.
 func (s *Security) Credential(user string, m scram.Mechanism) (scram.Credential, bool) {
@@ -110,21 +110,21 @@ func featuresOf(c Command) (f Feature) {
 	case AlterMirror:
 		return c.features()
 	case ReportMirror:
-		return MirrorFeature
+		return FeatureMirror
 	case AlterRestore:
 		if len(c.Restore.Lost) > 0 {
-			return IngestFeature | RestoreLossesFeature
+			return FeatureIngest | FeatureRestoreLosses
 		}
 	case SetStoreOwnership, ReleaseStoreOwnership, CommitArchives, AdoptArchives:
-		return ArchiveFeature
+		return FeatureArchive
 	case AlterSecurity:
 		for _, r := range slices.Concat(c.Put, c.Delete) {
 			f |= r.feature()
 		}
-		return max(f, SCRAMUsers) // also for an empty command
+		return max(f, FeatureSCRAMUsers) // also for an empty command
 	}
 	if usesIngest(c) {
-		return IngestFeature
+		return FeatureIngest
 	}
 	return 0
 }

@@ -44,24 +44,24 @@ type Quota quota.Rule
 // The parts of a Quota.
 type (
 	QuotaEntity = quota.Entity
-	QuotaName   = quota.Name
+	QuotaName   = quota.EntityName
 	QuotaScope  = quota.Scope
 )
 
 // The scopes that a quota's entity can have.
 const (
-	QuotaUnset   = quota.Unset
-	QuotaDefault = quota.Default
-	QuotaExact   = quota.Exact
+	QuotaUnset   = quota.ScopeUnset
+	QuotaDefault = quota.ScopeDefault
+	QuotaExact   = quota.ScopeExact
 )
 
 // DelegationToken is a delegation token as the metadata stores it. Its key is ID.
 type DelegationToken delegation.Token
 
-func (SCRAMCredential) feature() Feature { return SCRAMUsers }
-func (ACL) feature() Feature             { return ACLs }
-func (Quota) feature() Feature           { return ClientQuotas }
-func (DelegationToken) feature() Feature { return DelegationTokens }
+func (SCRAMCredential) feature() Feature { return FeatureSCRAMUsers }
+func (ACL) feature() Feature             { return FeatureACLs }
+func (Quota) feature() Feature           { return FeatureClientQuotas }
+func (DelegationToken) feature() Feature { return FeatureDelegationTokens }
 
 // appendKey adds a number and a text to a key. The encoding is unambiguous and keeps the order of texts.
 func appendKey(key []byte, n int8, text string) []byte {

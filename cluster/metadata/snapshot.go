@@ -120,7 +120,7 @@ func topicToProto(t *Topic) *PbTopic {
 // WriteSnapshot wrote. Other errors come from the reader.
 func ReadSnapshot(r io.Reader) (*Image, error) {
 	s := &snapshotReader{
-		r: bufio.NewReaderSize(r, 64<<10), crc: crc32.New(crc32.MakeTable(crc32.Castagnoli)), im: Empty(),
+		r: bufio.NewReaderSize(r, 64<<10), crc: crc32.New(crc32.MakeTable(crc32.Castagnoli)), im: EmptyImage(),
 	}
 	im, err := s.read()
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {

@@ -14,7 +14,7 @@ import (
 )
 
 func TestReusedSnapshotReaderLeaksNoState(t *testing.T) {
-	reuse.Check(t, func(t *rapid.T) []byte {
+	reuse.CheckDecoder(t, func(t *rapid.T) []byte {
 		topic := &PbSnapshotRecord_Topic{Topic: &PbTopic{Name: rapid.String().Draw(t, "name")}}
 		body, err := proto.Marshal(&PbSnapshotRecord{Kind: topic})
 		if err != nil {

@@ -13,12 +13,12 @@ import (
 // because a broker's name must be a number. So the state needs no command of its own, and cannot
 // collide with a user's throttles.
 var (
-	// ReassignmentThrottles holds the ReassignmentThrottle of each throttled reassignment, under
+	// ReassignmentThrottlesResource holds the ReassignmentThrottle of each throttled reassignment, under
 	// its ThrottleKey.
-	ReassignmentThrottles = Resource{Type: ResourceBroker, Name: "paces"}
-	// BalancedBrokers has one key for the id of each broker that karst.balance=auto has given its
+	ReassignmentThrottlesResource = Resource{Type: ResourceBroker, Name: "paces"}
+	// BalancedBrokersResource has one key for the id of each broker that karst.balance=auto has given its
 	// share of the replicas.
-	BalancedBrokers = Resource{Type: ResourceBroker, Name: "balanced"}
+	BalancedBrokersResource = Resource{Type: ResourceBroker, Name: "balanced"}
 )
 
 // ReassignmentThrottle is the throttle of one reassignment. It is written before the reassignment begins, and has
@@ -31,7 +31,7 @@ type ReassignmentThrottle struct {
 }
 
 // ThrottleKey returns the key under which a partition's throttle is stored in
-// ReassignmentThrottles.
+// ReassignmentThrottlesResource.
 func ThrottleKey(of PartitionID) string {
 	return of.Topic.String() + "/" + strconv.Itoa(int(of.Partition))
 }
@@ -54,7 +54,7 @@ func (p ReassignmentThrottle) AppliesTo(part *Partition) bool {
 // ThrottlesOf returns the throttles of all reassignments. Only brokers write them, so a number that
 // does not parse is not expected, and reads as 0.
 func ThrottlesOf(im *Image) map[PartitionID]ReassignmentThrottle {
-	stored := im.Configs(ReassignmentThrottles)
+	stored := im.Configs(ReassignmentThrottlesResource)
 	if len(stored) == 0 {
 		return nil
 	}

@@ -79,8 +79,8 @@ type Txn struct {
 	checksum uint64 // the value of sum, set when the Txn is stored in an image
 }
 
-// Has reports whether a partition is in the transaction.
-func (t *Txn) Has(p TxnPartition) bool {
+// HasPartition reports whether a partition is in the transaction.
+func (t *Txn) HasPartition(p TxnPartition) bool {
 	_, ok := slices.BinarySearchFunc(t.Partitions, p, comparePartition)
 	return ok
 }

@@ -23,9 +23,9 @@ type TxnOutcome int8
 
 // The ways in which a transaction can end.
 const (
-	OutcomeAbort TxnOutcome = iota
-	OutcomeCommit
-	OutcomeMixed // commits and aborts were merged into one TxnDecision; see maxUnsyncedDecisions
+	TxnOutcomeAbort TxnOutcome = iota
+	TxnOutcomeCommit
+	TxnOutcomeMixed // commits and aborts were merged into one TxnDecision; see maxUnsyncedDecisions
 )
 
 // TxnDecision records the end of one transaction, or of a run of consecutive transactions in a
@@ -48,22 +48,22 @@ type TxnDecision struct {
 	DecidedMillis int64 // wall clock when the last transaction was decided
 }
 
-// Covers reports whether records with this producer id and epoch may belong to the transactions
+// CoversProducer reports whether records with this producer id and epoch may belong to the transactions
 // that d ended.
-func (d TxnDecision) Covers(producerID int64, epoch int16) bool {
+func (d TxnDecision) CoversProducer(producerID int64, epoch int16) bool {
 	return producerID == d.ProducerID && epoch >= d.FirstEpoch && (epoch < d.Epoch || epoch == d.Epoch && !d.EpochBumped)
 }
 
-// UnsyncedOutcomes holds the outcomes of one transactional id's completed transactions whose
+// UnsyncedTxnOutcomes holds the outcomes of one transactional id's completed transactions whose
 // markers may not be synced yet. It is immutable.
-type UnsyncedOutcomes struct {
+type UnsyncedTxnOutcomes struct {
 	ID         string
-	Partitions []PartitionOutcomes // sorted
-	prepared   TxnDecision         // the outcome of the prepared transaction; zero if there is none
+	Partitions []PartitionTxnOutcomes // sorted
+	prepared   TxnDecision            // the outcome of the prepared transaction; zero if there is none
 }
 
-// PartitionOutcomes holds the decisions whose markers may not be synced in one partition.
-type PartitionOutcomes struct {
+// PartitionTxnOutcomes holds the decisions whose markers may not be synced in one partition.
+type PartitionTxnOutcomes struct {
 	At        TxnPartition
 	Decisions []TxnDecision // oldest first, at least one
 }
@@ -74,7 +74,9 @@ const maxUnsyncedDecisions = 1024
 
 // UnsyncedTxns holds the outcomes of completed transactions whose markers may not be synced yet, so
 // that a marker can be written again after a power loss. It is immutable.
-type UnsyncedTxns struct{ byID radix.Tree[*UnsyncedOutcomes] }
+type UnsyncedTxns struct {
+	byID radix.Tree[*UnsyncedTxnOutcomes]
+}
 
 // UnsyncedTxnsOf returns the image's outcomes of transactions whose markers may not be synced yet.
 func UnsyncedTxnsOf(im *Image) UnsyncedTxns { return im.unsynced }
@@ -84,7 +86,7 @@ func UnsyncedTxnsOf(im *Image) UnsyncedTxns { return im.unsynced }
 func (l UnsyncedTxns) Len() int { return radix.Len(l.byID) }
 
 // All iterates over the transactional ids in order.
-func (l UnsyncedTxns) All() iter.Seq[*UnsyncedOutcomes] { return radix.Values(l.byID) }
+func (l UnsyncedTxns) All() iter.Seq[*UnsyncedTxnOutcomes] { return radix.Values(l.byID) }
 
 // Has reports whether a transactional id has a prepared transaction, or a completed one whose
 // markers may not be synced.
@@ -97,7 +99,7 @@ func (l UnsyncedTxns) Has(id string) bool {
 // not be synced in a partition, oldest first.
 func (l UnsyncedTxns) Decisions(id string, at TxnPartition) []TxnDecision {
 	ps := l.get(id).Partitions
-	i, ok := slices.BinarySearchFunc(ps, at, func(p PartitionOutcomes, at TxnPartition) int {
+	i, ok := slices.BinarySearchFunc(ps, at, func(p PartitionTxnOutcomes, at TxnPartition) int {
 		return comparePartition(p.At, at)
 	})
 	if !ok {
@@ -106,9 +108,9 @@ func (l UnsyncedTxns) Decisions(id string, at TxnPartition) []TxnDecision {
 	return ps[i].Decisions
 }
 
-// Prepared returns the outcome of a prepared transaction. A snapshot of an older release does not
+// PreparedDecision returns the outcome of a prepared transaction. A snapshot of an older release does not
 // record whether the transaction bumped the producer epoch; the result then covers both epochs.
-func (l UnsyncedTxns) Prepared(t *Txn) TxnDecision {
+func (l UnsyncedTxns) PreparedDecision(t *Txn) TxnDecision {
 	if d := l.get(t.ID).prepared; d.Revision == t.Revision {
 		return d
 	}
@@ -124,18 +126,18 @@ func (t *Txn) decision(epoch int16) TxnDecision {
 		DecidedMillis: t.UpdatedMillis,
 	}
 	if t.State == TxnPrepareCommit {
-		d.Outcome = OutcomeCommit
+		d.Outcome = TxnOutcomeCommit
 	}
 	return d
 }
 
-// ReleaseDecisions returns the command that drops a transactional id's decisions in some partitions
+// DropTxnDecisions returns the command that drops a transactional id's decisions in some partitions
 // from UnsyncedTxns, up to a revision. Propose it once their markers are synced, and expect a
 // *TxnConflictError.
 //
 // The command is stored as an AddToTxn at the revision of a decision, which no coordinator proposes
 // and Apply always rejects. Its timestamp of -1 identifies it.
-func ReleaseDecisions(id string, revision uint64, partitions []TxnPartition) Command {
+func DropTxnDecisions(id string, revision uint64, partitions []TxnPartition) Command {
 	return AddToTxn{ID: id, Revision: revision, Partitions: partitions, NowMillis: releaseMillis}
 }
 
@@ -161,7 +163,7 @@ func (l UnsyncedTxns) afterCommand(c Command, before, im *Image, applied bool) U
 		t, _ := before.Txn(c.ID)
 		return l.addCompletedTxn(im, t)
 	case DeleteTxn:
-		return l.put(UnsyncedOutcomes{ID: c.ID})
+		return l.put(UnsyncedTxnOutcomes{ID: c.ID})
 	case AlterRestore:
 		return l.afterRestore(c)
 	case DeleteTopic:
@@ -172,8 +174,8 @@ func (l UnsyncedTxns) afterCommand(c Command, before, im *Image, applied bool) U
 
 // addCompletedTxn adds the decision of t, which has just been completed, to each of its partitions.
 func (l UnsyncedTxns) addCompletedTxn(im *Image, t *Txn) UnsyncedTxns {
-	d, old := l.Prepared(t), l.get(t.ID).Partitions
-	next := make([]PartitionOutcomes, 0, max(len(old), len(t.Partitions)))
+	d, old := l.PreparedDecision(t), l.get(t.ID).Partitions
+	next := make([]PartitionTxnOutcomes, 0, max(len(old), len(t.Partitions)))
 	for _, at := range t.Partitions {
 		for len(old) > 0 && comparePartition(old[0].At, at) < 0 {
 			next, old = append(next, old[0]), old[1:]
@@ -183,10 +185,10 @@ func (l UnsyncedTxns) addCompletedTxn(im *Image, t *Txn) UnsyncedTxns {
 			earlier, old = old[0].Decisions, old[1:]
 		}
 		if _, ok := im.TopicByID(at.Topic); ok {
-			next = append(next, PartitionOutcomes{at, withDecision(earlier, d)})
+			next = append(next, PartitionTxnOutcomes{at, withDecision(earlier, d)})
 		}
 	}
-	return l.put(UnsyncedOutcomes{ID: t.ID, Partitions: append(next, old...)})
+	return l.put(UnsyncedTxnOutcomes{ID: t.ID, Partitions: append(next, old...)})
 }
 
 // withDecision returns a new list that ends with d.
@@ -199,7 +201,7 @@ func withDecision(list []TxnDecision, d TxnDecision) []TxnDecision {
 		return list
 	}
 	if list[0].ProducerID == list[1].ProducerID {
-		list[1].FirstEpoch, list[1].Outcome = list[0].FirstEpoch, OutcomeMixed
+		list[1].FirstEpoch, list[1].Outcome = list[0].FirstEpoch, TxnOutcomeMixed
 	}
 	return list[1:]
 }
@@ -209,12 +211,12 @@ func (run TxnDecision) continuedBy(d TxnDecision) bool {
 		(d.EpochBumped || run.Epoch == d.Epoch)
 }
 
-// dropSyncedDecisions applies ReleaseDecisions. A TxnDecision that also covers transactions after
+// dropSyncedDecisions applies DropTxnDecisions. A TxnDecision that also covers transactions after
 // the given revision is kept entirely.
 func (l UnsyncedTxns) dropSyncedDecisions(c AddToTxn) UnsyncedTxns {
 	released := slices.SortedFunc(slices.Values(c.Partitions), comparePartition)
 	k := l.get(c.ID)
-	var next []PartitionOutcomes
+	var next []PartitionTxnOutcomes
 	for _, p := range k.Partitions {
 		if _, ok := slices.BinarySearchFunc(released, p.At, comparePartition); ok {
 			for len(p.Decisions) > 0 && p.Decisions[0].Revision <= c.Revision {
@@ -230,25 +232,25 @@ func (l UnsyncedTxns) dropSyncedDecisions(c AddToTxn) UnsyncedTxns {
 }
 
 func (l UnsyncedTxns) dropTopic(topic uuid.UUID) UnsyncedTxns {
-	deleted := func(p PartitionOutcomes) bool { return p.At.Topic == topic }
+	deleted := func(p PartitionTxnOutcomes) bool { return p.At.Topic == topic }
 	next := l
 	for k := range l.All() {
 		if slices.ContainsFunc(k.Partitions, deleted) {
-			next = next.put(UnsyncedOutcomes{k.ID, slices.DeleteFunc(slices.Clone(k.Partitions), deleted), k.prepared})
+			next = next.put(UnsyncedTxnOutcomes{k.ID, slices.DeleteFunc(slices.Clone(k.Partitions), deleted), k.prepared})
 		}
 	}
 	return next
 }
 
-func (l UnsyncedTxns) get(id string) UnsyncedOutcomes {
+func (l UnsyncedTxns) get(id string) UnsyncedTxnOutcomes {
 	if k, ok := radix.Get(l.byID, []byte(id)); ok {
 		return *k
 	}
-	return UnsyncedOutcomes{ID: id}
+	return UnsyncedTxnOutcomes{ID: id}
 }
 
 // put stores k, or removes its id if k is empty.
-func (l UnsyncedTxns) put(k UnsyncedOutcomes) UnsyncedTxns {
+func (l UnsyncedTxns) put(k UnsyncedTxnOutcomes) UnsyncedTxns {
 	if len(k.Partitions) == 0 && k.prepared.Revision == 0 {
 		l.byID = radix.Without(l.byID, []byte(k.ID))
 	} else {

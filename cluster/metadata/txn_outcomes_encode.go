@@ -63,13 +63,13 @@ func decodeUnsyncedTxns(end *PbEnd) (UnsyncedTxns, error) {
 	}
 	var e epochDecoder
 	for _, p := range all.GetIds() {
-		k := UnsyncedOutcomes{ID: p.GetId(), prepared: decisionFromProto(p.GetPrepared(), &e)}
+		k := UnsyncedTxnOutcomes{ID: p.GetId(), prepared: decisionFromProto(p.GetPrepared(), &e)}
 		for _, in := range p.GetPartitions() {
 			topic, err := idFromProto(in.GetTopic())
 			if err != nil {
 				return l, err
 			}
-			out := PartitionOutcomes{At: TxnPartition{topic, in.GetPartition()}}
+			out := PartitionTxnOutcomes{At: TxnPartition{topic, in.GetPartition()}}
 			for _, d := range in.GetDecisions() {
 				out.Decisions = append(out.Decisions, decisionFromProto(d, &e))
 			}

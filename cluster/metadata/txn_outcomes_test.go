@@ -24,7 +24,7 @@ func txnPartitions(partitions ...int32) (at []TxnPartition) {
 }
 
 func newTxnFixture(t testing.TB) *txnFixture {
-	r := &txnFixture{t, Empty()}
+	r := &txnFixture{t, EmptyImage()}
 	r.must(RegisterBroker{Broker: Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 	r.must(CreateTopic{ID: uuid.UUID{1}, Name: "t", Partitions: [][]BrokerID{{1}, {1}, {1}}})
 	r.must(InitTxn{ID: "x", ProducerID: 7, TimeoutMillis: 1})
@@ -69,8 +69,8 @@ func (r *txnFixture) want(partition int32, want ...TxnDecision) {
 
 func TestTxnDecisionsAreMergedAndKeptUntilReleased(t *testing.T) {
 	r := newTxnFixture(t)
-	first := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 2)}
-	second := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 1)}
+	first := TxnDecision{ProducerID: 7, Outcome: TxnOutcomeCommit, Revision: r.run(true, 0, 0, 2)}
+	second := TxnDecision{ProducerID: 7, Outcome: TxnOutcomeCommit, Revision: r.run(true, 0, 0, 1)}
 	r.run(false, 1, 0)
 	aborts := TxnDecision{ProducerID: 7, Epoch: 2, EpochBumped: true, Revision: r.run(false, 1, 0)}
 	r.prepare(true, 0, 0)
@@ -80,7 +80,7 @@ func TestTxnDecisionsAreMergedAndKeptUntilReleased(t *testing.T) {
 
 	before := r.im
 	for _, c := range []Command{
-		ReleaseDecisions("x", first.Revision, txnPartitions(2, 1)), ReleaseDecisions("x", aborts.Revision-1, txnPartitions(0)),
+		DropTxnDecisions("x", first.Revision, txnPartitions(2, 1)), DropTxnDecisions("x", aborts.Revision-1, txnPartitions(0)),
 	} {
 		sent, err := txnCommandFromProto(txnCommandToProto(c).GetTxn())
 		if err != nil {
@@ -108,7 +108,7 @@ func TestUnsyncedDecisionsAreBounded(t *testing.T) {
 		r.run(i%2 == 0, 0, 0)
 	}
 	kept := UnsyncedTxnsOf(r.im).Decisions("x", txnPartitions(0)[0])
-	if len(kept) != maxUnsyncedDecisions || kept[0].Outcome != OutcomeMixed || kept[1].Outcome == OutcomeMixed {
+	if len(kept) != maxUnsyncedDecisions || kept[0].Outcome != TxnOutcomeMixed || kept[1].Outcome == TxnOutcomeMixed {
 		t.Errorf("%d decisions, the oldest %+v", len(kept), kept[:2])
 	}
 	r.must(DeleteTxn{ID: "x", Revision: r.txn().Revision})
@@ -117,7 +117,7 @@ func TestUnsyncedDecisionsAreBounded(t *testing.T) {
 
 func TestSnapshotIncludesUnsyncedDecisions(t *testing.T) {
 	r := newTxnFixture(t)
-	commit := TxnDecision{ProducerID: 7, Outcome: OutcomeCommit, Revision: r.run(true, 0, 0, 1)}
+	commit := TxnDecision{ProducerID: 7, Outcome: TxnOutcomeCommit, Revision: r.run(true, 0, 0, 1)}
 	abort := TxnDecision{ProducerID: 7, Epoch: 1, EpochBumped: true, Revision: r.prepare(false, 1, 1)}
 	var file bytes.Buffer
 	if err := r.im.WriteSnapshot(&file); err != nil {
@@ -144,7 +144,7 @@ func TestPreparedDecisionFromOldSnapshotCoversBothEpochs(t *testing.T) {
 	r := newTxnFixture(t)
 	r.run(true, 1, 0)
 	r.prepare(true, 1, 0)
-	if d := UnsyncedTxnsOf(Empty()).Prepared(r.txn()); d.Covers(7, 0) || !d.Covers(7, 1) || !d.Covers(7, 2) || d.EpochBumped {
+	if d := UnsyncedTxnsOf(EmptyImage()).PreparedDecision(r.txn()); d.CoversProducer(7, 0) || !d.CoversProducer(7, 1) || !d.CoversProducer(7, 2) || d.EpochBumped {
 		t.Errorf("%+v", d)
 	}
 }
@@ -160,7 +160,7 @@ func BenchmarkStartupWithManyTxns(b *testing.B) {
 			r.must(AddToTxn{ID: id, Revision: r.im.Index(), Partitions: txnPartitions(0)})
 			r.must(PrepareTxn{ID: id, Revision: r.im.Index(), Epoch: 1, NextProducerID: -1})
 			r.must(CompleteTxn{ID: id, Revision: r.im.Index()})
-			_ = r.apply(ReleaseDecisions(id, r.im.Index()-1, txnPartitions(0))) // always rejected
+			_ = r.apply(DropTxnDecisions(id, r.im.Index()-1, txnPartitions(0))) // always rejected
 		}
 		return r.im
 	}

@@ -27,7 +27,7 @@ func txnCommands() []Command {
 }
 
 func TestTxnCommandsRoundTrip(t *testing.T) {
-	got, err := Decode(Encode(txnCommands()))
+	got, err := DecodeCommands(EncodeCommands(txnCommands()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestTxnCommandsRoundTrip(t *testing.T) {
 }
 
 func TestTransactionalIDLifecycle(t *testing.T) {
-	im := Empty()
+	im := EmptyImage()
 	states := []TxnState{TxnEmpty, TxnOngoing, TxnPrepareCommit, TxnCompleteCommit}
 	for i, c := range txnCommands()[:4] {
 		next, d, err := im.Apply(uint64(i+1), c)
@@ -72,7 +72,7 @@ func collectActive(im *Image) (out []*Txn) {
 
 // Each command is applied a second time, and again after the next command.
 func TestStaleTxnCommandsAreRejected(t *testing.T) {
-	im := Empty()
+	im := EmptyImage()
 	cs := txnCommands()[:4]
 	for i, c := range cs {
 		im, _, _ = im.Apply(uint64(i+1), c)
@@ -88,7 +88,7 @@ func TestStaleTxnCommandsAreRejected(t *testing.T) {
 
 func TestTxnCommandsInTheWrongStateAreRejected(t *testing.T) {
 	cs := txnCommands()
-	im, _, _ := Empty().Apply(1, cs[0])
+	im, _, _ := EmptyImage().Apply(1, cs[0])
 	ongoing, _, _ := im.Apply(2, cs[1])
 	prepared, _, _ := ongoing.Apply(3, cs[2])
 	for name, c := range map[string]struct {
@@ -104,8 +104,8 @@ func TestTxnCommandsInTheWrongStateAreRejected(t *testing.T) {
 		"add to what is decided":     {prepared, AddToTxn{ID: "x\xff", Revision: 3}},
 		"decide what is decided":     {prepared, PrepareTxn{ID: "x\xff", Revision: 3, Epoch: 1}},
 		"forget what is decided":     {prepared, DeleteTxn{ID: "x\xff", Revision: 3}},
-		"init without a producer id": {Empty(), InitTxn{ID: "y", ProducerID: -1, TimeoutMillis: 1}},
-		"add to what is not there":   {Empty(), AddToTxn{ID: "y"}},
+		"init without a producer id": {EmptyImage(), InitTxn{ID: "y", ProducerID: -1, TimeoutMillis: 1}},
+		"add to what is not there":   {EmptyImage(), AddToTxn{ID: "y"}},
 	} {
 		var rejected *PreconditionError
 		if after, _, err := c.im.Apply(9, c.cmd); !errors.As(err, &rejected) || after.Checksum() != c.im.Checksum() {
@@ -117,7 +117,7 @@ func TestTxnCommandsInTheWrongStateAreRejected(t *testing.T) {
 // The order in which the partitions are added does not matter.
 func TestAddingPartitionsTwiceChangesNothing(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
-		im, _, _ := Empty().Apply(1, InitTxn{ID: "x", ProducerID: 1, TimeoutMillis: 1})
+		im, _, _ := EmptyImage().Apply(1, InitTxn{ID: "x", ProducerID: 1, TimeoutMillis: 1})
 		all := map[TxnPartition]bool{}
 		revision := uint64(1)
 		for i := range rapid.IntRange(1, 6).Draw(r, "adds") {
@@ -135,7 +135,7 @@ func TestAddingPartitionsTwiceChangesNothing(t *testing.T) {
 		}
 		x, _ := im.Txn("x")
 		for p := range all {
-			if !x.Has(p) {
+			if !x.HasPartition(p) {
 				r.Fatalf("%v is missing in %v", p, x.Partitions)
 			}
 		}
@@ -152,7 +152,7 @@ func scatteredPartition(i int) TxnPartition {
 
 // Brokers of different releases compare their checksums. The expected values are those of 0.8.0.
 func TestChecksumsOfAGrowingTransactionAreStable(t *testing.T) {
-	im, history := Empty(), newHasher(0)
+	im, history := EmptyImage(), newHasher(0)
 	apply := func(c Command) {
 		t.Helper()
 		var err error
@@ -191,7 +191,7 @@ func BenchmarkAddToTxn(b *testing.B) {
 	for _, size := range []int{500, 5000} {
 		b.Run(strconv.Itoa(size), func(b *testing.B) {
 			for b.Loop() {
-				im, _, err := Empty().Apply(1, InitTxn{ID: "x", ProducerID: 1, TimeoutMillis: 1})
+				im, _, err := EmptyImage().Apply(1, InitTxn{ID: "x", ProducerID: 1, TimeoutMillis: 1})
 				for i := 0; i < size && err == nil; i++ {
 					x, _ := im.Txn("x")
 					add := AddToTxn{ID: "x", Revision: x.Revision, Partitions: []TxnPartition{scatteredPartition(i)}}
@@ -206,7 +206,7 @@ func BenchmarkAddToTxn(b *testing.B) {
 }
 
 func FuzzTxnSnapshot(f *testing.F) {
-	im := Empty()
+	im := EmptyImage()
 	for i, c := range txnCommands()[:3] {
 		im, _, _ = im.Apply(uint64(i+1), c)
 		var b bytes.Buffer

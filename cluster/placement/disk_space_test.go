@@ -20,9 +20,9 @@ func TestBrokerHasRoomUntilItsFirstDiskIsFull(t *testing.T) {
 		"a small disk fills first": {[]kctlmsg.LogDir{disk("a", 10_000, 5000), disk("b", 100, 0)}, 170},
 		"a small disk is full":     {[]kctlmsg.LogDir{disk("a", 10_000, 8400), disk("b", 100, 90)}, -10},
 	} {
-		b := Broker{ID: 1, Role: RoleOpen}
+		b := Broker{ID: 1, Role: RoleAcceptsReplicas}
 		b.Capacity, b.Used = EffectiveDiskUsage(c.dirs)
-		if got := Headroom([]Broker{b, {ID: 2, Role: RoleOpen, Capacity: 1 << 30}})[1]; got != c.want {
+		if got := DiskHeadroom([]Broker{b, {ID: 2, Role: RoleAcceptsReplicas, Capacity: 1 << 30}})[1]; got != c.want {
 			t.Errorf("%s: room for %d bytes, want %d", name, got, c.want)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Log is a replica in one of a broker's log directories.
-type Log struct {
+// ReplicaLog is a replica in one of a broker's log directories.
+type ReplicaLog struct {
 	Topic string
 	Index int32
 	Dir   string
@@ -28,10 +28,10 @@ func (d *loadedDisk) fraction(bytes int64) float64 { return float64(bytes) / flo
 //
 // The balance is based on the logs' sizes and not on the used space, which counts a moved log twice
 // for a while.
-func SpreadOverDisks(dirs []kctlmsg.LogDir, cordoned []string, logs []Log) (moved []Log) {
+func SpreadOverDisks(dirs []kctlmsg.LogDir, cordoned []string, logs []ReplicaLog) (moved []ReplicaLog) {
 	var disks []*loadedDisk
 	diskOf := map[string]*loadedDisk{}
-	for _, disk := range kctlmsg.Disks(dirs) {
+	for _, disk := range kctlmsg.GroupDirsByDisk(dirs) {
 		d := &loadedDisk{Disk: disk}
 		disks = append(disks, d)
 		for _, path := range d.Paths {
@@ -41,8 +41,8 @@ func SpreadOverDisks(dirs []kctlmsg.LogDir, cordoned []string, logs []Log) (move
 			}
 		}
 	}
-	logs = slices.DeleteFunc(slices.Clone(logs), func(l Log) bool { return diskOf[l.Dir] == nil || l.Bytes == 0 })
-	slices.SortStableFunc(logs, func(a, b Log) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	logs = slices.DeleteFunc(slices.Clone(logs), func(l ReplicaLog) bool { return diskOf[l.Dir] == nil || l.Bytes == 0 })
+	slices.SortStableFunc(logs, func(a, b ReplicaLog) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	for _, l := range logs {
 		diskOf[l.Dir].logBytes += l.Bytes
 	}
@@ -78,7 +78,7 @@ func (d *loadedDisk) shouldTake(from *loadedDisk, bytes int64) bool {
 // directories were like that one, and the worst disk represents the broker: the fullest if any is
 // above usageCeiling, else the one with the least room.
 func EffectiveDiskUsage(dirs []kctlmsg.LogDir) (capacity, used int64) {
-	disks, all := kctlmsg.Disks(dirs), 0
+	disks, all := kctlmsg.GroupDirsByDisk(dirs), 0
 	if len(disks) == 0 {
 		return 0, 0
 	}

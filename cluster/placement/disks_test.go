@@ -23,9 +23,9 @@ func TestLogsAreSpreadOverDisks(t *testing.T) {
 		"one log, larger":    {kctlmsg.LogDir{Total: 400, Usable: 399}, nil, 1, 1},
 	} {
 		c.second.Path = "/b"
-		logs := slices.Repeat([]Log{{Dir: "/a", Bytes: 96 / int64(c.logs)}}, c.logs)
+		logs := slices.Repeat([]ReplicaLog{{Dir: "/a", Bytes: 96 / int64(c.logs)}}, c.logs)
 		moved := SpreadOverDisks([]kctlmsg.LogDir{{Path: "/a", Total: 100, Usable: 4}, c.second}, c.cordoned, logs)
-		if len(moved) != c.moves || slices.ContainsFunc(moved, func(l Log) bool { return l.Dir != "/b" }) {
+		if len(moved) != c.moves || slices.ContainsFunc(moved, func(l ReplicaLog) bool { return l.Dir != "/b" }) {
 			t.Errorf("%s: want %d moves, got %v", name, c.moves, moved)
 		}
 	}

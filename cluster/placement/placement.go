@@ -1,5 +1,5 @@
 // Package placement plans partition reassignments. It is the only planner: kctl, the console,
-// decommissions and karst.balance=auto all call NewPlan with a Request that describes the cluster.
+// decommissions and karst.balance=auto all call NewPlan with a PlanRequest that describes the cluster.
 // SpreadOverDisks plans the moves between one broker's log directories.
 //
 // A plan follows these rules, the most important first:
@@ -28,21 +28,21 @@ import (
 // UnknownSize is a size that no broker has reported.
 const UnknownSize = -1
 
-// Role determines what a plan may do with a broker.
-type Role int8
+// BrokerRole determines what a plan may do with a broker.
+type BrokerRole int8
 
 // The roles that a broker can have in a plan.
 const (
-	RoleClosed  Role = iota // keeps its replicas and gets none; so does a broker that is not listed
-	RoleOpen                // may gain and lose replicas
-	RoleLeaving             // must lose all its replicas
+	RoleNoNewReplicas   BrokerRole = iota // keeps its replicas and gets none; so does a broker that is not listed
+	RoleAcceptsReplicas                   // may gain and lose replicas
+	RoleLeaving                           // must lose all its replicas
 )
 
 // Broker is a broker as the planner sees it.
 type Broker struct {
 	ID   int32
 	Rack string // if empty, the broker counts as a rack of its own
-	Role Role
+	Role BrokerRole
 	// Unavailable indicates that the broker is down or draining, so it leads nothing. That affects
 	// only the plan's summary, not its reassignments.
 	Unavailable bool
@@ -69,14 +69,14 @@ type Goal int8
 
 // The goals of a plan. Each goal includes the goals before it.
 const (
-	GoalRepair       Goal = iota // empty the leaving brokers, and reach each partition's ReplicationFactor
-	GoalRelieveDisks             // also move replicas off full disks
-	GoalSpreadTopics             // also spread each topic over racks and brokers
-	GoalEvenLoad                 // also balance bytes and traffic
+	GoalRepair        Goal = iota // empty the leaving brokers, and reach each partition's ReplicationFactor
+	GoalFreeFullDisks             // also move replicas off full disks
+	GoalSpreadTopics              // also spread each topic over racks and brokers
+	GoalEvenLoad                  // also balance bytes and traffic
 )
 
-// Request is the input of a plan.
-type Request struct {
+// PlanRequest is the input of a plan.
+type PlanRequest struct {
 	Brokers    []Broker
 	Partitions []Partition // the partitions of a topic must be adjacent
 	Goal       Goal
@@ -96,7 +96,7 @@ type Reassignment struct {
 // A plan's summary uses the types that brokers send to kctl.
 type (
 	Summary       = kctlmsg.RebalancePlan
-	BrokerSummary = kctlmsg.BrokerPlan
+	BrokerSummary = kctlmsg.BrokerRebalancePlan
 	Load          = kctlmsg.BrokerLoad
 )
 
@@ -121,10 +121,10 @@ func EstimateDuration(s Summary, rate int64) (d time.Duration, ends bool) {
 	return d, ends
 }
 
-// Headroom returns how many more bytes each open broker can take before a plan would move replicas
+// DiskHeadroom returns how many more bytes each open broker can take before a plan would move replicas
 // off its disk. It is negative for a broker that is already that full.
-func Headroom(brokers []Broker) map[int32]int64 {
-	s, all := newState(Request{Brokers: brokers}), map[int32]int64{}
+func DiskHeadroom(brokers []Broker) map[int32]int64 {
+	s, all := newState(PlanRequest{Brokers: brokers}), map[int32]int64{}
 	for _, b := range s.brokers[:s.open] {
 		all[b.ID] = b.headroom()
 	}
@@ -143,7 +143,7 @@ func (e *TooFewBrokersError) Error() string {
 }
 
 // NewPlan plans reassignments. It does not modify the request. Error: *TooFewBrokersError.
-func NewPlan(r Request) (Plan, error) {
+func NewPlan(r PlanRequest) (Plan, error) {
 	s := newState(r)
 	if err := s.makeMandatoryMoves(); err != nil {
 		return Plan{}, err
@@ -157,7 +157,7 @@ func NewPlan(r Request) (Plan, error) {
 // improvePlacement changes the placement until no rule can improve it further, which is why a
 // second plan is empty.
 func (s *state) improvePlacement() {
-	if s.Goal == GoalRelieveDisks {
+	if s.Goal == GoalFreeFullDisks {
 		s.relieveFullDisks()
 	}
 	if s.Goal < GoalSpreadTopics && s.steps == 0 {
@@ -165,7 +165,7 @@ func (s *state) improvePlacement() {
 	}
 	for fineTuned := false; ; {
 		before := s.steps
-		if s.Goal >= GoalRelieveDisks {
+		if s.Goal >= GoalFreeFullDisks {
 			s.relieveFullDisks()
 		}
 		s.spreadRacks()

@@ -19,7 +19,7 @@ const mib = 1 << 20
 // for none.
 func brokersIn(racks string) (all []Broker) {
 	for i, rack := range racks {
-		all = append(all, Broker{ID: int32(i + 1), Role: RoleOpen})
+		all = append(all, Broker{ID: int32(i + 1), Role: RoleAcceptsReplicas})
 		if rack != '-' {
 			all[i].Rack = string(rack)
 		}
@@ -51,7 +51,7 @@ type fataler interface {
 }
 
 // planAndApply returns the plan, and the request with the plan applied.
-func planAndApply(t fataler, r Request) (Plan, Request) {
+func planAndApply(t fataler, r PlanRequest) (Plan, PlanRequest) {
 	t.Helper()
 	plan, err := NewPlan(r)
 	if err != nil {
@@ -73,7 +73,7 @@ func planAndApply(t fataler, r Request) (Plan, Request) {
 
 // maxSpread returns the largest difference in the number of a topic's replicas, or leaders, between
 // two of the brokers.
-func maxSpread(r Request, leaders bool, among func(Broker) bool) (diff int) {
+func maxSpread(r PlanRequest, leaders bool, among func(Broker) bool) (diff int) {
 	counts := map[string]map[int32]int{}
 	for _, p := range r.Partitions {
 		if counts[p.Topic] == nil {
@@ -97,9 +97,9 @@ func maxSpread(r Request, leaders bool, among func(Broker) bool) (diff int) {
 	return diff
 }
 
-func isOpen(b Broker) bool { return b.Role == RoleOpen }
+func isOpen(b Broker) bool { return b.Role == RoleAcceptsReplicas }
 
-func racksOf(r Request, ids []int32) int {
+func racksOf(r PlanRequest, ids []int32) int {
 	racks := map[string]bool{}
 	for _, id := range ids {
 		if rack := r.Brokers[id-1].Rack; rack != "" {
@@ -133,7 +133,7 @@ func minBytesToMove(plan Plan) (bytes int64) {
 }
 
 func TestNewBrokerGetsItsShareOfTheBusyTopic(t *testing.T) {
-	r := Request{Brokers: brokersIn("----"), Goal: GoalEvenLoad, Partitions: slices.Concat(
+	r := PlanRequest{Brokers: brokersIn("----"), Goal: GoalEvenLoad, Partitions: slices.Concat(
 		topicOn(3, "__consumer_offsets", 50, 3, each(0)), topicOn(3, "orders", 12, 3, each(mib)))}
 	plan, after := planAndApply(t, r)
 	if got := plan.Brokers[3].After; got.Bytes != 9*mib || plan.Bytes != 9*mib || got.Replicas < 46 || got.Leaders < 15 {
@@ -145,12 +145,12 @@ func TestNewBrokerGetsItsShareOfTheBusyTopic(t *testing.T) {
 }
 
 // randomRequest returns a request with a random placement and random sizes.
-func randomRequest(t *rapid.T) Request {
+func randomRequest(t *rapid.T) PlanRequest {
 	racks := rapid.StringOfN(rapid.RuneFrom([]rune("abc-")), 1, 8, -1).Draw(t, "racks")
 	if rapid.Bool().Draw(t, "no racks") {
 		racks = "--------"[:len(racks)]
 	}
-	r, random := Request{Brokers: brokersIn(racks), Goal: GoalEvenLoad}, rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
+	r, random := PlanRequest{Brokers: brokersIn(racks), Goal: GoalEvenLoad}, rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 	for topic := range rapid.IntRange(1, 8).Draw(t, "topics") {
 		on := 1 + random.IntN(len(racks))
 		factor, scale := 1+random.IntN(min(on, 4)), int64(1)<<random.IntN(34)
@@ -206,7 +206,7 @@ func TestPlansRespectRolesDiskSpaceAndFixedPartitions(t *testing.T) {
 		r.Goal, r.KeepRacks = Goal(rapid.IntRange(0, int(GoalEvenLoad)).Draw(t, "goal")), true
 		for i := range r.Brokers {
 			b := &r.Brokers[i]
-			b.Role = rapid.SampledFrom([]Role{RoleOpen, RoleOpen, RoleOpen, RoleClosed, RoleLeaving}).Draw(t, "role")
+			b.Role = rapid.SampledFrom([]BrokerRole{RoleAcceptsReplicas, RoleAcceptsReplicas, RoleAcceptsReplicas, RoleNoNewReplicas, RoleLeaving}).Draw(t, "role")
 			b.Capacity, b.Used = 100<<30, rapid.Int64Range(0, 100).Draw(t, "used")<<30
 		}
 		for i := range r.Partitions {
@@ -221,8 +221,8 @@ func TestPlansRespectRolesDiskSpaceAndFixedPartitions(t *testing.T) {
 			}
 			for _, b := range r.Brokers {
 				had, has := slices.Contains(p.Replicas, b.ID), slices.Contains(now, b.ID)
-				if has && !had && (b.Role != RoleOpen || b.ID == p.Avoid[0]) || had && !has && b.Role == RoleClosed ||
-					had && !has && b.Role == RoleOpen && r.Goal == GoalRepair {
+				if has && !had && (b.Role != RoleAcceptsReplicas || b.ID == p.Avoid[0]) || had && !has && b.Role == RoleNoNewReplicas ||
+					had && !has && b.Role == RoleAcceptsReplicas && r.Goal == GoalRepair {
 					t.Fatalf("%+v became %v with broker %+v", p, now, b)
 				}
 			}
@@ -237,8 +237,8 @@ func TestPlansRespectRolesDiskSpaceAndFixedPartitions(t *testing.T) {
 
 // grownCluster returns a cluster with topics of very different sizes on the first brokers. No
 // partition is so large that it alone decides the balance.
-func grownCluster(random *rand.Rand, racks string, old int) Request {
-	r := Request{Brokers: brokersIn(racks), Goal: GoalEvenLoad, Partitions: topicOn(old, "__consumer_offsets", 50, 3, each(0))}
+func grownCluster(random *rand.Rand, racks string, old int) PlanRequest {
+	r := PlanRequest{Brokers: brokersIn(racks), Goal: GoalEvenLoad, Partitions: topicOn(old, "__consumer_offsets", 50, 3, each(0))}
 	for topic := range 4 + random.IntN(12) {
 		partitions, scale := 1+random.IntN(24), int64(mib)<<random.IntN(10)
 		if topic == 0 {
@@ -299,7 +299,7 @@ func TestSmallPlans(t *testing.T) {
 		{"a rack may be given up", "aba", 2, false, one(0, 1, 2), []int32{1, 3}},
 		{"unless racks are kept", "aba", 2, true, one(0, 1, 2), []int32{1, 2}},
 	} {
-		r := Request{Brokers: brokersIn(c.racks), Partitions: c.partitions, KeepRacks: c.keepRacks}
+		r := PlanRequest{Brokers: brokersIn(c.racks), Partitions: c.partitions, KeepRacks: c.keepRacks}
 		if c.leaving > 0 {
 			r.Brokers[c.leaving-1].Role = RoleLeaving
 		}
@@ -307,7 +307,7 @@ func TestSmallPlans(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.name, after.Partitions[0].Replicas, c.want)
 		}
 	}
-	_, err := NewPlan(Request{Brokers: brokersIn("--"), Partitions: one(3, 1)})
+	_, err := NewPlan(PlanRequest{Brokers: brokersIn("--"), Partitions: one(3, 1)})
 	if !errors.As(err, new(*TooFewBrokersError)) || err.Error() != "t-0: cannot place 3 replicas on 2 brokers" {
 		t.Error(err)
 	}
@@ -322,7 +322,7 @@ func singlePartitionTopics(n int, size int64) (all []Partition) {
 }
 
 func TestEmptyTopicsAreBalancedByReplicaCount(t *testing.T) {
-	plan, _ := planAndApply(t, Request{Brokers: brokersIn("---"), Partitions: singlePartitionTopics(100, 0), Goal: GoalEvenLoad})
+	plan, _ := planAndApply(t, PlanRequest{Brokers: brokersIn("---"), Partitions: singlePartitionTopics(100, 0), Goal: GoalEvenLoad})
 	for _, b := range plan.Brokers {
 		if b.After.Replicas < 33 || b.After.Replicas > 34 {
 			t.Errorf("%+v", b)
@@ -331,7 +331,7 @@ func TestEmptyTopicsAreBalancedByReplicaCount(t *testing.T) {
 }
 
 func TestUnknownSizeIsEstimated(t *testing.T) {
-	r := Request{Brokers: brokersIn("--"), Partitions: topicOn(1, "t", 4, 1, each(UnknownSize)), Goal: GoalEvenLoad}
+	r := PlanRequest{Brokers: brokersIn("--"), Partitions: topicOn(1, "t", 4, 1, each(UnknownSize)), Goal: GoalEvenLoad}
 	r.Partitions[0].Bytes = mib
 	if plan, _ := planAndApply(t, r); plan.Bytes != 2*mib || plan.Estimated != 3 {
 		t.Errorf("%+v", plan.Summary)
@@ -339,7 +339,7 @@ func TestUnknownSizeIsEstimated(t *testing.T) {
 }
 
 func TestTrafficIsBalancedWithoutUnbalancingBytes(t *testing.T) {
-	r := Request{Brokers: brokersIn("--"), Partitions: singlePartitionTopics(8, 100*mib), Goal: GoalEvenLoad}
+	r := PlanRequest{Brokers: brokersIn("--"), Partitions: singlePartitionTopics(8, 100*mib), Goal: GoalEvenLoad}
 	for i := range 4 {
 		r.Partitions[i].Traffic, r.Partitions[4+i].Replicas = 10*mib, []int32{2}
 	}
@@ -354,7 +354,7 @@ func TestTrafficIsBalancedWithoutUnbalancingBytes(t *testing.T) {
 }
 
 func TestBusyLeadersAreSpreadAndStayWhenTrafficStops(t *testing.T) {
-	r := Request{Brokers: brokersIn("--"), Partitions: singlePartitionTopics(8, mib), Goal: GoalEvenLoad}
+	r := PlanRequest{Brokers: brokersIn("--"), Partitions: singlePartitionTopics(8, mib), Goal: GoalEvenLoad}
 	for i := range 4 {
 		r.Partitions[i].Traffic, r.Partitions[i].Replicas, r.Partitions[4+i].Replicas = mib, []int32{1, 2}, []int32{2, 1}
 	}
@@ -370,7 +370,7 @@ func TestBusyLeadersAreSpreadAndStayWhenTrafficStops(t *testing.T) {
 }
 
 func TestReplicasLeaveFullDiskAndDoNotReturn(t *testing.T) {
-	r := Request{Brokers: brokersIn("---"), Partitions: topicOn(3, "t", 30, 2, each(mib)), Goal: GoalRelieveDisks}
+	r := PlanRequest{Brokers: brokersIn("---"), Partitions: topicOn(3, "t", 30, 2, each(mib)), Goal: GoalFreeFullDisks}
 	for i, used := range []int64{84, 30, 30} {
 		r.Brokers[i].Capacity, r.Brokers[i].Used = 100*mib, used*mib
 	}
@@ -417,7 +417,7 @@ func BenchmarkPlan(b *testing.B) {
 		{thirty + thirty[:20], 30, 100_000},
 	} {
 		b.Run(fmt.Sprintf("%s_%d_to_%d_brokers_%d_topics", c.racks[:3], c.old, len(c.racks), c.topics), func(b *testing.B) {
-			r, random := Request{Brokers: brokersIn(c.racks), Goal: GoalEvenLoad}, rand.New(rand.NewPCG(1, 0))
+			r, random := PlanRequest{Brokers: brokersIn(c.racks), Goal: GoalEvenLoad}, rand.New(rand.NewPCG(1, 0))
 			for topic := range c.topics {
 				scale := int64(mib) << random.IntN(12)
 				parts := topicOn(c.old, fmt.Sprint("t", topic), 100_000/c.topics, 3, func() int64 { return random.Int64N(scale) })

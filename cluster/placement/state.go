@@ -11,9 +11,9 @@ import (
 const minWeight = 8 << 10
 
 // state is the cluster after the plan's steps so far. Brokers are identified by their index in
-// brokers, and those with RoleOpen come first.
+// brokers, and those with RoleAcceptsReplicas come first.
 type state struct {
-	Request
+	PlanRequest
 	brokers        []broker
 	open           int
 	parts          []part
@@ -53,8 +53,8 @@ func (p *part) isOn(b int) bool     { return slices.Contains(p.current, b) }
 func (p *part) isOrigin(b int) bool { return slices.Contains(p.origin, b) }
 func (p *part) weight() int64       { return max(p.size, minWeight) }
 
-func newState(r Request) *state {
-	s := &state{Request: r, parts: make([]part, len(r.Partitions))}
+func newState(r PlanRequest) *state {
+	s := &state{PlanRequest: r, parts: make([]part, len(r.Partitions))}
 	place := s.numberBrokers()
 	for i := range s.parts {
 		p := &s.parts[i]
@@ -99,7 +99,7 @@ func (s *state) numberBrokers() func(id int32) int {
 	for _, open := range []bool{true, false} {
 		s.open = len(s.brokers)
 		for _, b := range sorted {
-			if b.Role == RoleOpen == open {
+			if b.Role == RoleAcceptsReplicas == open {
 				add(b)
 			}
 		}

@@ -26,14 +26,14 @@ func TestAddressesAreKnownBeforeThereIsALeader(t *testing.T) {
 		tr.kill(m)
 	}
 	first := tr.start(1, Options{}, nil)
-	if got := fmt.Sprint(first.Addresses()); got != "map[2:[new:1 old:1] 3:[c:1]]" {
+	if got := fmt.Sprint(first.BrokerAddresses()); got != "map[2:[new:1 old:1] 3:[c:1]]" {
 		t.Errorf("without a leader: %s", got)
 	}
 	tr.start(2, Options{}, nil)
 	if err := first.Barrier(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprint(first.Addresses()); got != "map[2:[new:1] 3:[c:1]]" {
+	if got := fmt.Sprint(first.BrokerAddresses()); got != "map[2:[new:1] 3:[c:1]]" {
 		t.Errorf("with a leader: %s", got)
 	}
 }

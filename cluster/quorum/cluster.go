@@ -17,22 +17,22 @@ type Proposal struct {
 	Commands [][]byte
 }
 
-// Outcome is the result of a Proposal.
-type Outcome int32
+// ProposalOutcome is the result of a Proposal.
+type ProposalOutcome int32
 
 // The outcomes of a Proposal. Only after OutcomeUnknown can the proposal be in the log without
 // having been applied yet.
 const (
-	OutcomeApplied   Outcome = 1 // the leader has applied the proposal at Index, so every node will
-	OutcomeNotLeader Outcome = 2 // the node does not lead in the proposal's term
-	OutcomeBusy      Outcome = 3
-	OutcomeUnknown   Outcome = 4
-	OutcomeInvalid   Outcome = 5 // the leader cannot decode the proposal
+	OutcomeApplied   ProposalOutcome = 1 // the leader has applied the proposal at Index, so every node will
+	OutcomeNotLeader ProposalOutcome = 2 // the node does not lead in the proposal's term
+	OutcomeBusy      ProposalOutcome = 3
+	OutcomeUnknown   ProposalOutcome = 4
+	OutcomeInvalid   ProposalOutcome = 5 // the leader cannot decode the proposal
 )
 
 // ProposalResponse is the leader's response to a Proposal.
 type ProposalResponse struct {
-	Outcome  Outcome
+	Outcome  ProposalOutcome
 	Term     uint64            // the Raft term of the responding node
 	Leader   metadata.BrokerID // the leader as far as that node knows
 	Index    uint64

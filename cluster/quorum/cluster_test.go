@@ -371,7 +371,7 @@ func TestTwoCommandsShareAnEntry(t *testing.T) {
 			{"the first is refused", topic(0), nil, false, true, 4},
 		} {
 			var expected uint64
-			both, err := leader.ProposeWith(t.Context(), c.first, func(_ *metadata.Image, index uint64) metadata.Command {
+			both, err := leader.ProposePair(t.Context(), c.first, func(_ *metadata.Image, index uint64) metadata.Command {
 				expected = index
 				return c.second
 			})
@@ -380,7 +380,7 @@ func TestTwoCommandsShareAnEntry(t *testing.T) {
 				t.Errorf("%s: got %v, %v and %d topics at index %d of %d", c.name, both, err, im.TopicCount(), im.Index(), expected)
 			}
 		}
-		_, err := tr.followers()[0].ProposeWith(t.Context(), topic(9), func(*metadata.Image, uint64) metadata.Command { return nil })
+		_, err := tr.followers()[0].ProposePair(t.Context(), topic(9), func(*metadata.Image, uint64) metadata.Command { return nil })
 		if !errors.As(err, new(*NotLeaderError)) {
 			t.Errorf("a follower answers %v", err)
 		}

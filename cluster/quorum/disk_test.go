@@ -180,10 +180,10 @@ func TestExceedingStallLimitStopsTheNode(t *testing.T) {
 		r.create(t, 0, 1)
 		defer h.hang()()
 		began := time.Now()
-		if err := r.Propose(t.Context(), topic(1)); err == nil || !errors.As(r.WriteProblem(), new(*StallError)) {
-			t.Errorf("proposal: %v, problem: %v", err, r.WriteProblem())
+		if err := r.Propose(t.Context(), topic(1)); err == nil || !errors.As(r.LogWriteError(), new(*StallError)) {
+			t.Errorf("proposal: %v, problem: %v", err, r.LogWriteError())
 		}
-		r.SetStallLimit(90 * time.Second)
+		r.SetWriteStallLimit(90 * time.Second)
 		if err := <-fatal; !errors.As(err, new(*StallError)) || time.Since(began).Round(time.Second) != 90*time.Second {
 			t.Errorf("after %s: %v", time.Since(began), err)
 		}

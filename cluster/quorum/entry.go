@@ -57,7 +57,7 @@ func decodeEntry(b []byte) (headers []proposalHeader, cs []metadata.Command, err
 			total += r.commands
 		}
 	}
-	if cs, err = metadata.Decode(b); err != nil {
+	if cs, err = metadata.DecodeCommands(b); err != nil {
 		return nil, nil, err
 	}
 	if len(headers) > 0 && len(cs) != total {

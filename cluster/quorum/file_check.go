@@ -40,8 +40,8 @@ func (q *Quorum) replacedFile() string {
 	return ""
 }
 
-// FilesMissing reports whether a directory is missing raft.db or the server-id file.
-func FilesMissing(dir string) bool {
+// RaftFilesMissing reports whether a directory is missing raft.db or the server-id file.
+func RaftFilesMissing(dir string) bool {
 	_, noID := os.Stat(filepath.Join(dir, serverIDName))
 	_, noLog := os.Stat(filepath.Join(dir, boltName))
 	return errors.Is(errors.Join(noID, noLog), os.ErrNotExist)

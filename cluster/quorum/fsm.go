@@ -18,9 +18,9 @@ import (
 type stateMachine struct {
 	image      atomic.Pointer[metadata.Image]
 	members    atomic.Pointer[quorumMembers]
-	position   atomic.Pointer[Position] // see Quorum.Applied
+	position   atomic.Pointer[LogPosition] // see Quorum.AppliedPosition
 	sums       checksums
-	generation atomic.Uint64 // see Quorum.Generation; 0 before the first entry
+	generation atomic.Uint64 // see Quorum.RecoveryGeneration; 0 before the first entry
 	commands   atomic.Int64  // commands applied since the last snapshot
 	index      uint64        // index of the last applied entry
 	term       uint64        // term of the last applied entry
@@ -70,7 +70,7 @@ func newMachine(im *metadata.Image, fail func(error)) *stateMachine {
 	}
 	m.topics = func([]metadata.TopicChange) {}
 	m.image.Store(im)
-	m.position.Store(&Position{})
+	m.position.Store(&LogPosition{})
 	m.members.Store(&quorumMembers{})
 	return m
 }

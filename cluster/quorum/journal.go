@@ -207,7 +207,7 @@ func (j *journal) StoreLogs(logs []*raft.Log) error {
 
 // tryAppend reports whether it has made the entries durable in the journal.
 func (j *journal) tryAppend(logs []*raft.Log) bool {
-	size := wal.Size(encodedSize(logs))
+	size := wal.CommitSizeOnDisk(encodedSize(logs))
 	if last, err := j.LastIndex(); err != nil || last == 0 || !consecutive(logs, last+1) || size > j.halfSize {
 		return false
 	}
@@ -217,7 +217,7 @@ func (j *journal) tryAppend(logs []*raft.Log) bool {
 	if j.file == nil {
 		return false
 	}
-	at := wal.Place{ID: j.file.idOf(j.round), Pos: j.pos, Synced: j.pos}
+	at := wal.CommitPosition{ID: j.file.idOf(j.round), Pos: j.pos, Synced: j.pos}
 	if err := j.writer.Commit(j.file.half(j.round), at, encodeLogs(logs)); err != nil {
 		j.awaitTask()
 		j.abandon(err)
@@ -267,7 +267,7 @@ func (j *journal) nextRound() {
 		}
 		// Erase the old entries, because they may hold credentials that must not remain on disk
 		// after their deletion from the database.
-		return taskResult{err: wal.Zero(file.half(round), 0, used)}
+		return taskResult{err: wal.FillWithZeros(file.half(round), 0, used)}
 	})
 }
 
@@ -305,7 +305,7 @@ func (j *journal) drain() error {
 func (j *journal) create() taskResult {
 	var id [8]byte
 	rand.Read(id[:])
-	f := &journalFile{id: wal.ID(binary.BigEndian.Uint64(id[:])), halfSize: j.halfSize}
+	f := &journalFile{id: wal.FileGeneration(binary.BigEndian.Uint64(id[:])), halfSize: j.halfSize}
 	if err := f.create(j.fs, j.path()); err != nil {
 		if f.File != nil {
 			_ = f.Close()

@@ -30,7 +30,7 @@ var journalKey = []byte("KarstJournal")
 // journalLink ties a journal to one raft.db, which stores it. The zero value means that the journal
 // is retired: raft.db has all of its entries.
 type journalLink struct {
-	id wal.ID // random; the ID of the header
+	id wal.FileGeneration // random; the ID of the header
 	// round is the oldest round with entries that raft.db may be missing. A round is one use of a
 	// half of the file. Rounds count from 1, and alternate between the halves.
 	round uint64
@@ -43,7 +43,7 @@ func (l journalLink) encode() []byte {
 
 func decodeJournalLink(b []byte) (l journalLink, ok bool) {
 	if len(b) >= 16 {
-		l = journalLink{wal.ID(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
+		l = journalLink{wal.FileGeneration(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
 	}
 	return l, bytes.Equal(b, l.encode())
 }
@@ -53,7 +53,7 @@ func decodeJournalLink(b []byte) (l journalLink, ok bool) {
 // with another ID merely looks empty.
 type journalFile struct {
 	vfs.File
-	id       wal.ID
+	id       wal.FileGeneration
 	halfSize int64
 }
 
@@ -74,7 +74,7 @@ func (f *journalFile) half(round uint64) section {
 	return section{f.File, wal.BlockSize + int64(round%2)*f.halfSize, f.halfSize}
 }
 
-func (f *journalFile) idOf(round uint64) wal.ID { return f.id + wal.ID(round) }
+func (f *journalFile) idOf(round uint64) wal.FileGeneration { return f.id + wal.FileGeneration(round) }
 
 // create makes an empty, durable journal at path. The caller closes f.File if it is set.
 func (f *journalFile) create(fsys vfs.FS, path string) error {
@@ -88,10 +88,10 @@ func (f *journalFile) create(fsys vfs.FS, path string) error {
 	if f.File, err = wal.Open(fsys, path); err != nil {
 		return err
 	}
-	if err := wal.Zero(f, 0, f.size()); err != nil {
+	if err := wal.FillWithZeros(f, 0, f.size()); err != nil {
 		return err
 	}
-	if err := new(wal.Writer).Commit(f.header(), wal.Place{ID: f.id}, []byte(journalHeader)); err != nil {
+	if err := new(wal.Writer).Commit(f.header(), wal.CommitPosition{ID: f.id}, []byte(journalHeader)); err != nil {
 		return err
 	}
 	return vfs.SyncDirIfPossible(fsys, filepath.Dir(path))
@@ -124,8 +124,8 @@ func (f *journalFile) readEntries(round uint64) (logs []*raft.Log, err error) {
 	return logs, err
 }
 
-func (s section) read(id wal.ID, visit func(commit []byte) error) error {
-	corrupt, err := wal.Read(s, wal.Pipelined, id, visit)
+func (s section) read(id wal.FileGeneration, visit func(commit []byte) error) error {
+	corrupt, err := wal.Read(s, wal.FormatPipelined, id, visit)
 	if err == nil && corrupt != nil {
 		return fmt.Errorf("at byte %d: %s", s.start+corrupt.Pos, corrupt.Reason)
 	}

@@ -228,7 +228,7 @@ func (m *journalModel) hasNotice() bool {
 func (m *journalModel) finish() {
 	m.t.Helper()
 	m.close(true)
-	m.restart(m.mem.LoseUnsynced)
+	m.restart(m.mem.LoseUnsyncedData)
 	if _, err := m.mem.Stat(m.path()); err == nil || m.hasNotice() {
 		m.t.Fatal("the journal or its notice remains after a clean shutdown")
 	}
@@ -241,7 +241,7 @@ func TestJournalSurvivesACrashAtEveryOperation(t *testing.T) {
 		for at, crashed := 1, true; crashed; at++ {
 			m := newJournalModel(t, uint64(at)<<8|seed)
 			m.random = rand.New(rand.NewPCG(seed, 1)) // the same writes, but other pages survive
-			m.disk.CrashAt(at, vfs.MutatingKinds()...)
+			m.disk.CrashAt(at, vfs.MutatingOpKinds()...)
 			for i := 0; i < 40 && m.step() == nil; i++ {
 				if i == 25 { // the following writes replay the journal
 					m.close(false)
@@ -268,9 +268,9 @@ func TestJournalMatchesTheModel(t *testing.T) {
 		for range 300 {
 			switch m.random.IntN(40) {
 			case 0:
-				m.disk.CrashAt(1+m.random.IntN(20), vfs.MutatingKinds()...)
+				m.disk.CrashAt(1+m.random.IntN(20), vfs.MutatingOpKinds()...)
 			case 1:
-				m.disk.FailNth(1+m.random.IntN(20), syscall.ENOSPC, vfs.Create, vfs.Write, vfs.SyncDir)
+				m.disk.FailNth(1+m.random.IntN(20), syscall.ENOSPC, vfs.OpCreate, vfs.OpWrite, vfs.OpSyncDir)
 			case 2:
 				m.failedAt = time.Time{}
 			}
@@ -279,7 +279,7 @@ func TestJournalMatchesTheModel(t *testing.T) {
 				m.check()
 				continue
 			}
-			m.restart([]func(){m.mem.KillProcess, m.mem.PowerLoss, m.mem.LoseUnsynced}[m.random.IntN(3)])
+			m.restart([]func(){m.mem.KillProcess, m.mem.PowerLoss, m.mem.LoseUnsyncedData}[m.random.IntN(3)])
 		}
 		m.restart(m.mem.PowerLoss)
 		m.finish()

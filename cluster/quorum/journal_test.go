@@ -35,10 +35,10 @@ func (m *journalModel) appendSmall(n int) {
 
 func TestJournalAppendsWithOneWriteAndOneSync(t *testing.T) {
 	m := readyJournal(t)
-	before := len(m.disk.Ops())
+	before := len(m.disk.RecordedOps())
 	m.must(m.append(100, 200))
-	ops := m.disk.Ops()[before:]
-	if len(ops) != 2 || ops[0].Kind != vfs.Write || ops[1].Kind != vfs.Sync || ops[1].Path != m.path() {
+	ops := m.disk.RecordedOps()[before:]
+	if len(ops) != 2 || ops[0].Kind != vfs.OpWrite || ops[1].Kind != vfs.OpSync || ops[1].Path != m.path() {
 		t.Errorf("operations: %v", ops)
 	}
 }
@@ -71,11 +71,11 @@ func TestJournalAppendsWhileTheDatabaseIsBusy(t *testing.T) {
 func TestJournalSyncsWhatItReplays(t *testing.T) {
 	m := readyJournal(t)
 	logs := []*raft.Log{{Index: m.want[0].Index + 1, Term: 9}}
-	at := wal.Place{ID: m.file.idOf(m.round)}
+	at := wal.CommitPosition{ID: m.file.idOf(m.round)}
 	m.must(m.writer.Commit(unsynced{m.file.half(m.round)}, at, encodeLogs(logs)))
 	m.want = append(m.want, logs...)
 	m.restart(m.mem.KillProcess)
-	m.restart(m.mem.LoseUnsynced)
+	m.restart(m.mem.LoseUnsyncedData)
 }
 
 type unsynced struct{ vfs.File }
@@ -86,18 +86,18 @@ func (unsynced) Sync() error { return nil }
 func TestJournalIsCreatedSafelyBesideAnOldNotice(t *testing.T) {
 	for at, crashed := 1, true; crashed; at++ {
 		m := readyJournal(t)
-		m.disk.FailNth(1, syscall.ENOSPC, vfs.Create)
+		m.disk.FailNth(1, syscall.ENOSPC, vfs.OpCreate)
 		m.close(true)
 		m.must(m.mem.SyncDir(m.dir))
 		if !m.hasNotice() {
 			t.Fatal("the notice was removed")
 		}
 		m.must(m.open())
-		m.disk.CrashAt(at, vfs.MutatingKinds()...)
+		m.disk.CrashAt(at, vfs.MutatingOpKinds()...)
 		_ = m.append(1) // the model has recorded a failure
 		m.awaitTask()
 		crashed = m.disk.Crashed()
-		m.restart(m.mem.LoseUnsynced)
+		m.restart(m.mem.LoseUnsyncedData)
 		m.finish()
 	}
 }
@@ -107,7 +107,7 @@ func TestJournalKeepsNoDeletedEntry(t *testing.T) {
 	m.appendSmall(9)
 	secrets := slices.Clone(m.want)
 	m.must(m.remove(0, len(m.want)))
-	m.restart(m.mem.LoseUnsynced)
+	m.restart(m.mem.LoseUnsyncedData)
 	content, found, err := vfs.ReadFile(m.mem, m.path())
 	if err != nil || !found {
 		t.Fatal(found, err)
@@ -145,7 +145,7 @@ func TestJournalOnAFullDisk(t *testing.T) {
 	t.Run("keeps its entries until the database takes them", func(t *testing.T) {
 		m := readyJournal(t)
 		full := func(op vfs.Op) *vfs.Fault {
-			if op.Path == databaseDir || op.Kind == vfs.Create {
+			if op.Path == databaseDir || op.Kind == vfs.OpCreate {
 				return &vfs.Fault{Err: syscall.ENOSPC}
 			}
 			return nil
@@ -239,7 +239,7 @@ func TestGapInTheJournalIsReported(t *testing.T) {
 			return nil
 		})
 		m.appendSmall(1)
-		m.must(wal.Zero(m.file.half(1), lost, modelHalf))
+		m.must(wal.FillWithZeros(m.file.half(1), lost, modelHalf))
 		m.close(false)
 		if err := m.open(); !errors.As(err, new(*CorruptionError)) {
 			t.Errorf("zeros from byte %d: %v", lost, err)

@@ -85,16 +85,16 @@ func (q *Quorum) AddVoter(ctx context.Context, server string, prevIndex uint64) 
 	})
 }
 
-// Demote makes a voter a nonvoter. Errors as AddNonvoter.
-func (q *Quorum) Demote(ctx context.Context, server string, prevIndex uint64) error {
+// DemoteVoter makes a voter a nonvoter. Errors as AddNonvoter.
+func (q *Quorum) DemoteVoter(ctx context.Context, server string, prevIndex uint64) error {
 	return q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.DemoteVoter(id, prevIndex, enqueueTimeout)
 	})
 }
 
-// Remove removes a server from the quorum, and notifies that server if it is reachable. The removed
+// RemoveServer removes a server from the quorum, and notifies that server if it is reachable. The removed
 // server then stops (*RemovedError from its Run). Errors as AddNonvoter.
-func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) error {
+func (q *Quorum) RemoveServer(ctx context.Context, server string, prevIndex uint64) error {
 	err := q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.RemoveServer(id, prevIndex, enqueueTimeout)
 	})
@@ -344,9 +344,9 @@ func (q *Quorum) watchMembership(stop <-chan struct{}) {
 	}
 }
 
-// IsExcluded reports whether the latest configuration in this server's log, committed or not, omits
+// IsRemovedFromQuorum reports whether the latest configuration in this server's log, committed or not, omits
 // this server.
-func IsExcluded(q *Quorum) bool {
+func IsRemovedFromQuorum(q *Quorum) bool {
 	node := q.node.Load()
 	if node == nil {
 		return false

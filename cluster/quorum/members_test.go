@@ -59,14 +59,14 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 		tr.leader().create(t, 0, 5)
 		for n := 2; n <= 3; n++ {
 			m := tr.start(metadata.BrokerID(n), Options{}, nil)
-			if servers, _ := m.Servers(); len(servers) != 0 || m.Generation() != 0 {
-				t.Errorf("a new node knows of %v, generation %d", servers, m.Generation())
+			if servers, _ := m.Servers(); len(servers) != 0 || m.RecoveryGeneration() != 0 {
+				t.Errorf("a new node knows of %v, generation %d", servers, m.RecoveryGeneration())
 			}
 			first.change(t, first.AddNonvoter, serverOf(n).ID)
 			tr.awaitSameImage()
 			testkit.Eventually(t, "the node knows that it is a nonvoter", func() bool {
 				s, ok := m.has(serverOf(n).ID)
-				return ok && s == Nonvoter && m.Generation() == 1
+				return ok && s == Nonvoter && m.RecoveryGeneration() == 1
 			})
 			if err := m.Propose(context.Background(), topic(100+n)); err != nil {
 				t.Errorf("a nonvoter proposes: %v", err)
@@ -84,12 +84,12 @@ func TestAQuorumGrowsAndShrinks(t *testing.T) {
 		tr.awaitSameImage()
 		leader := tr.leader()
 		gone := tr.followers()[0]
-		leader.change(t, leader.Demote, gone.ServerID())
+		leader.change(t, leader.DemoteVoter, gone.ServerID())
 		testkit.Eventually(t, "the node knows that it is demoted", func() bool {
 			s, ok := gone.has(gone.ServerID())
 			return ok && s == Nonvoter
 		})
-		leader.change(t, leader.Remove, gone.ServerID())
+		leader.change(t, leader.RemoveServer, gone.ServerID())
 		time.Sleep(10 * time.Second)
 		if err := gone.stop(); !errors.As(err, new(*RemovedError)) {
 			t.Errorf("a removed node ends with %v", err)
@@ -119,7 +119,7 @@ func TestLeaderCanBeRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, quorumConfig{nodes: 3, pipes: true})
 		leader := tr.leader()
-		leader.change(t, leader.Remove, leader.ServerID())
+		leader.change(t, leader.RemoveServer, leader.ServerID())
 		time.Sleep(5 * time.Second)
 		if err := leader.stop(); !errors.As(err, new(*RemovedError)) {
 			t.Errorf("it ends with %v", err)
@@ -151,7 +151,7 @@ func TestMembershipChangePreconditions(t *testing.T) {
 			t.Errorf("no server id: %v", err)
 		}
 		_, index = leader.Servers()
-		if err := tr.followers()[0].Remove(context.Background(), serverOf(4).ID, index); !errors.As(err, new(*NotLeaderError)) {
+		if err := tr.followers()[0].RemoveServer(context.Background(), serverOf(4).ID, index); !errors.As(err, new(*NotLeaderError)) {
 			t.Errorf("by a follower: %v", err)
 		}
 		alone := newTestQuorum(t, quorumConfig{nodes: 1, pipes: true}).start(1, Options{Bootstrap: []Server{serverOf(1)}}, nil)
@@ -159,7 +159,7 @@ func TestMembershipChangePreconditions(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, index = alone.Servers()
-		if err := alone.Remove(context.Background(), serverOf(1).ID, index); !errors.As(err, new(*MembershipError)) {
+		if err := alone.RemoveServer(context.Background(), serverOf(1).ID, index); !errors.As(err, new(*MembershipError)) {
 			t.Errorf("the last voter: %v", err)
 		}
 	})
@@ -195,7 +195,7 @@ func TestWipedNodeGetsNewServerID(t *testing.T) {
 			t.Errorf("server %s, image of %d", wiped.ServerID(), wiped.Image().Index())
 		}
 		leader = tr.leader()
-		leader.change(t, leader.Remove, lost.ServerID())
+		leader.change(t, leader.RemoveServer, lost.ServerID())
 		leader.change(t, leader.AddNonvoter, wiped.ServerID())
 		leader.change(t, leader.AddVoter, wiped.ServerID())
 		tr.awaitSameImage()

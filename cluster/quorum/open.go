@@ -44,7 +44,7 @@ func (q *Quorum) open() error {
 		trimmer: trimmer{minSpan: spanBytes, due: make(chan struct{}, 1)},
 		jobs:    make(chan *storeJob), done: make(chan struct{}), exited: make(chan struct{}),
 	}
-	q.SetStallLimit(q.o.StallLimit)
+	q.SetWriteStallLimit(q.o.StallLimit)
 	var err error
 	switch {
 	case q.o.Dir == "":
@@ -83,7 +83,7 @@ func (q *Quorum) open() error {
 	if err := q.checkTerm(last, snap.head.term); err != nil {
 		return err
 	}
-	if p := q.o.Applied; p.Generation == q.Generation() && !q.isMissing(p) {
+	if p := q.o.Applied; p.Generation == q.RecoveryGeneration() && !q.isMissing(p) {
 		q.machine.position.Store(&p)
 	}
 	if q.stateAtOpen.LastIndex == 0 {
@@ -125,7 +125,7 @@ func (q *Quorum) checkTerm(last, snapshot uint64) error {
 
 // newMachine creates the Raft state machine from the newest snapshot.
 func (q *Quorum) newMachine(snap restoredSnapshot) error {
-	m := newMachine(metadata.Empty(), q.fail)
+	m := newMachine(metadata.EmptyImage(), q.fail)
 	m.deletion, m.change = q.o.OnDeletion, q.o.OnChange
 	if q.o.OnTopics != nil {
 		m.topics = q.o.OnTopics

@@ -43,7 +43,7 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 	encoded, of := make([][]byte, 0, len(cs)), make([]int, 0, len(cs))
 	for i, cmd := range cs {
 		if errs[i] = q.raiseLevelFor(ctx, cmd); errs[i] == nil {
-			encoded, of = append(encoded, metadata.Encode([]metadata.Command{cmd})), append(of, i)
+			encoded, of = append(encoded, metadata.EncodeCommands([]metadata.Command{cmd})), append(of, i)
 		}
 	}
 	for at := 0; at < len(encoded); {
@@ -60,21 +60,21 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 	return errs
 }
 
-// ProposeWith proposes two commands in the same entry, on the leader. The function second builds
+// ProposePair proposes two commands in the same entry, on the leader. The function second builds
 // the second command from the image before the entry and the index that the entry is expected to
 // get, or returns nil. It must not block. Neither command may need a level above metadata.MinLevel.
 //
-// ProposeWith reports whether the second command was applied, and returns the first one's error
+// ProposePair reports whether the second command was applied, and returns the first one's error
 // like Propose. It does not wait for a leader, and returns *NotLeaderError unless this node is the
 // leader.
-func (q *Quorum) ProposeWith(ctx context.Context, first metadata.Command,
+func (q *Quorum) ProposePair(ctx context.Context, first metadata.Command,
 	second func(im *metadata.Image, index uint64) metadata.Command,
 ) (both bool, err error) {
-	commands := [][]byte{metadata.Encode([]metadata.Command{first}), metadata.Encode([]metadata.Command{metadata.SyncTxns{}})}
+	commands := [][]byte{metadata.EncodeCommands([]metadata.Command{first}), metadata.EncodeCommands([]metadata.Command{metadata.SyncTxns{}})}
 	var made atomic.Bool
 	v := q.proposeAsLeader(ctx, q.Term(), commands, func(index uint64) {
 		if c := second(q.Image(), index); c != nil {
-			commands[1] = metadata.Encode([]metadata.Command{c})
+			commands[1] = metadata.EncodeCommands([]metadata.Command{c})
 			made.Store(true)
 		}
 	})
@@ -99,9 +99,9 @@ func (q *Quorum) raiseLevelFor(ctx context.Context, cmd metadata.Command) error 
 
 // SetSupportedLevels sets the function that returns the cluster level which each member supports. Without
 // it, this node counts as the only member.
-func (q *Quorum) SetSupportedLevels(f func() metadata.LevelSupport) { q.support.Store(&f) }
+func (q *Quorum) SetSupportedLevels(f func() metadata.SupportedLevels) { q.support.Store(&f) }
 
-func (q *Quorum) memberLevels() metadata.LevelSupport {
+func (q *Quorum) memberLevels() metadata.SupportedLevels {
 	if f := q.support.Load(); f != nil {
 		return (*f)()
 	}
@@ -237,7 +237,7 @@ func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, 
 	defer settled()
 	a := q.machine.attempts.begin(term, commands, settled)
 	q.metrics.forwarded.Inc()
-	before := q.Applied()
+	before := q.AppliedPosition()
 	resp, err := q.o.Network.Forward(asking, leader, Proposal{
 		Proposer: q.machine.proposer, First: a.first, Term: term, Commands: commands,
 	})

@@ -13,7 +13,7 @@ import (
 func encoded(cs ...metadata.Command) [][]byte {
 	var out [][]byte
 	for _, c := range cs {
-		out = append(out, metadata.Encode([]metadata.Command{c}))
+		out = append(out, metadata.EncodeCommands([]metadata.Command{c}))
 	}
 	return out
 }
@@ -30,7 +30,7 @@ func resultOf(a *proposalAttempt) *attemptResult {
 
 // machineOf returns a state machine whose proposer id is 7.
 func machineOf() *stateMachine {
-	m := newMachine(metadata.Empty(), func(error) {})
+	m := newMachine(metadata.EmptyImage(), func(error) {})
 	m.proposer = 7
 	return m
 }
@@ -130,7 +130,7 @@ func TestAttemptOutcomeFollowsFromAppliedLog(t *testing.T) {
 
 // restore replaces the entries up to index with a snapshot.
 func restore(m *stateMachine, index uint64) {
-	im, _, err := metadata.Empty().Apply(index, topic(4))
+	im, _, err := metadata.EmptyImage().Apply(index, topic(4))
 	if err != nil {
 		panic(err)
 	}
@@ -205,7 +205,7 @@ func FuzzEntry(f *testing.F) {
 // A header is either decoded or reported as corrupt. A snapshot without a header consists only of
 // the image.
 func FuzzSnapshotHeader(f *testing.F) {
-	im, _, _ := metadata.Empty().Apply(4, topic(1))
+	im, _, _ := metadata.EmptyImage().Apply(4, topic(1))
 	var b bytes.Buffer
 	if err := im.WriteSnapshot(&b); err != nil {
 		f.Fatal(err)

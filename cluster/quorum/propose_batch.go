@@ -26,7 +26,7 @@ type proposal struct {
 	commands [][]byte
 	own      *proposalAttempt       // nil if another node forwarded the proposal
 	respond  func(ProposalResponse) // responds to the node that forwarded the proposal
-	// amend, if set, may replace commands once the entry's index is known; see ProposeWith.
+	// amend, if set, may replace commands once the entry's index is known; see ProposePair.
 	amend func(index uint64)
 
 	sent, cancelled bool // guarded by the queue's mutex
@@ -156,7 +156,7 @@ func allDecodable(commands [][]byte) bool {
 		return false
 	}
 	for _, c := range commands {
-		if cs, err := metadata.Decode(c); err != nil || len(cs) != 1 {
+		if cs, err := metadata.DecodeCommands(c); err != nil || len(cs) != 1 {
 			return false
 		}
 	}

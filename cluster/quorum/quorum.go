@@ -113,9 +113,9 @@ type Options struct {
 	OnDeletion func(index uint64, before *metadata.Image, t *metadata.Topic)
 	// OnChange is like OnDeletion for every command that takes effect. c is nil for a snapshot.
 	OnChange func(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange)
-	// Applied is the newest result of Quorum.Applied that the caller has stored in an earlier run.
-	// It is fatal if a leader is missing that entry (*RollbackError); see also CheckApplied.
-	Applied Position
+	// Applied is the newest result of Quorum.AppliedPosition that the caller has stored in an earlier run.
+	// It is fatal if a leader is missing that entry (*RollbackError); see also CheckForRollback.
+	Applied LogPosition
 	// OnApplied is called after entries were applied. OnRollback is called on a leader, with the id
 	// of a broker that is stopping because this leader is missing its entries. They must not block,
 	// and may be nil.
@@ -150,11 +150,11 @@ type Quorum struct {
 	batcherDone   chan struct{}                 // closed when batchProposals has returned
 	restart       chan struct{}                 // capacity 1: Raft must restart
 	fresh         bool                          // this run has written the first configuration
-	readAhead     []addressChange               // set by Open; see Addresses
+	readAhead     []addressChange               // set by Open; see BrokerAddresses
 	stateAtOpen   StateAtOpen                   // set by Open
 	tune          func(*raft.Config)            // set only by tests, before Run
 
-	support atomic.Pointer[func() metadata.LevelSupport] // see SetSupportedLevels
+	support atomic.Pointer[func() metadata.SupportedLevels] // see SetSupportedLevels
 
 	fatalOnce sync.Once
 	fatal     chan error // capacity 1

@@ -554,7 +554,9 @@ func BenchmarkRestart(b *testing.B) {
 	for n := range 200 {
 		var wg sync.WaitGroup
 		for i := range 100 {
-			wg.Go(func() { _ = r.node.Load().Apply(metadata.Encode([]metadata.Command{topic(n*100 + i)}), 0).Error() })
+			wg.Go(func() {
+				_ = r.node.Load().Apply(metadata.EncodeCommands([]metadata.Command{topic(n*100 + i)}), 0).Error()
+			})
 		}
 		wg.Wait()
 	}

@@ -16,18 +16,18 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// Generation returns a number that rises with each recovery of the cluster from a lost quorum.
+// RecoveryGeneration returns a number that rises with each recovery of the cluster from a lost quorum.
 // Brokers compare it in their handshake. It is 0 before the first entry, then 1, and each Recover
 // raises it to the time in ms, so that two recoveries of the same disks differ. Snapshots carry it,
 // because a recovered server always sends new members a snapshot first.
-func (q *Quorum) Generation() uint64 { return q.machine.generation.Load() }
+func (q *Quorum) RecoveryGeneration() uint64 { return q.machine.generation.Load() }
 
-// CheckGeneration compares a peer's generation with this node's. If the peer's is newer, the
+// CheckRecoveryGeneration compares a peer's generation with this node's. If the peer's is newer, the
 // cluster was recovered from a lost quorum without this node. This node must then stop
 // (*StaleGenerationError, also from Run), because its state belongs to a cluster that no longer
 // exists. An older peer is rejected.
-func (q *Quorum) CheckGeneration(peer uint64) error {
-	own := q.Generation()
+func (q *Quorum) CheckRecoveryGeneration(peer uint64) error {
+	own := q.RecoveryGeneration()
 	if own == peer || own == 0 || peer == 0 {
 		return nil
 	}
@@ -38,9 +38,9 @@ func (q *Quorum) CheckGeneration(peer uint64) error {
 	return err
 }
 
-// ReadServer returns the Raft server that a directory belongs to, or false if it belongs to none
+// ReadServerIdentity returns the Raft server that a directory belongs to, or false if it belongs to none
 // yet.
-func ReadServer(dir string) (Server, bool, error) {
+func ReadServerIdentity(dir string) (Server, bool, error) {
 	path := filepath.Join(dir, serverIDName)
 	f, err := readServerID(vfs.OS(), dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -57,8 +57,8 @@ func ReadServer(dir string) (Server, bool, error) {
 	return Server{ID: id, Broker: broker}, true, nil
 }
 
-// Recovery describes the result of Recover.
-type Recovery struct {
+// RecoverResult describes the result of Recover.
+type RecoverResult struct {
 	Server     Server   // the only voter after the recovery
 	Abandoned  []Server // the other members, whose directories must not rejoin
 	Generation uint64   // the cluster's generation after the recovery
@@ -94,31 +94,31 @@ const termGap = 100_000
 // others have been lost permanently. No process may have the directory open (*LockedError). All
 // entries in its log count as committed, even those that were not. Entries that only the lost
 // servers had are lost. The raised generation keeps the other members out if they return: they must
-// rejoin without their metadata. The image becomes metadata.Image.Recovered.
-func Recover(dir string, o RecoverOptions) (Recovery, error) {
-	server, ok, err := ReadServer(dir)
+// rejoin without their metadata. The image becomes metadata.Image.AfterRecovery.
+func Recover(dir string, o RecoverOptions) (RecoverResult, error) {
+	server, ok, err := ReadServerIdentity(dir)
 	if err != nil {
-		return Recovery{}, err
+		return RecoverResult{}, err
 	}
 	if !ok {
-		return Recovery{}, &IdentityError{Dir: dir}
+		return RecoverResult{}, &IdentityError{Dir: dir}
 	}
 	q, err := Open(Options{Dir: dir, LocalID: server.Broker, readOnly: o.DryRun})
 	if err != nil {
-		return Recovery{}, err
+		return RecoverResult{}, err
 	}
 	r, err := q.recover(server, o)
 	return r, errors.Join(err, q.Close())
 }
 
-func (q *Quorum) recover(server Server, o RecoverOptions) (Recovery, error) {
+func (q *Quorum) recover(server Server, o RecoverOptions) (RecoverResult, error) {
 	if err := q.replayAll(); err != nil {
-		return Recovery{}, err
+		return RecoverResult{}, err
 	}
 	im := q.Image()
-	r := Recovery{
+	r := RecoverResult{
 		Server: server, Index: im.Index(), LastChange: q.timeOf(im.Index()),
-		Generation: max(q.Generation()+1, o.Generation+1, uint64(max(o.Now.UnixMilli(), 0))),
+		Generation: max(q.RecoveryGeneration()+1, o.Generation+1, uint64(max(o.Now.UnixMilli(), 0))),
 		Brokers:    len(im.Brokers()), Topics: im.TopicCount(), ClusterID: im.ClusterID(),
 	}
 	servers, _ := q.Servers()
@@ -135,7 +135,7 @@ func (q *Quorum) recover(server Server, o RecoverOptions) (Recovery, error) {
 		return r, err
 	}
 	age := o.Now.Sub(q.timeOf(max(first, 2))) // the first configuration has no time
-	im, err = im.Recovered(metadata.RecoveryEpochJump(age, o.Random) + o.EpochLead)
+	im, err = im.AfterRecovery(metadata.RecoveryEpochJump(age, o.Random) + o.EpochLead)
 	if err != nil || o.DryRun {
 		return r, err
 	}

@@ -17,7 +17,7 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 	tr := begin(t, quorumConfig{nodes: 3, disk: true})
 	tr.leader().create(t, 0, 20)
 	tr.awaitSameImage()
-	im, err := tr.leader().Image().Recovered(metadata.MinRecoveryEpochJump)
+	im, err := tr.leader().Image().AfterRecovery(metadata.MinRecoveryEpochJump)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,14 +45,14 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 	if err := first.Barrier(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	if first.Image().Checksum() != im.Checksum() || first.Generation() != 2 {
-		t.Errorf("image %x, was %x; generation %d", first.Image().Checksum(), im.Checksum(), first.Generation())
+	if first.Image().Checksum() != im.Checksum() || first.RecoveryGeneration() != 2 {
+		t.Errorf("image %x, was %x; generation %d", first.Image().Checksum(), im.Checksum(), first.RecoveryGeneration())
 	}
 	second := tr.start(2, Options{}, nil)
-	if err := first.CheckGeneration(second.Generation()); !errors.As(err, new(*StaleGenerationError)) {
+	if err := first.CheckRecoveryGeneration(second.RecoveryGeneration()); !errors.As(err, new(*StaleGenerationError)) {
 		t.Errorf("the recovered node meets an old one: %v", err)
 	}
-	if err := second.CheckGeneration(first.Generation()); !errors.As(err, new(*StaleGenerationError)) {
+	if err := second.CheckRecoveryGeneration(first.RecoveryGeneration()); !errors.As(err, new(*StaleGenerationError)) {
 		t.Errorf("an old node meets the recovered one: %v", err)
 	}
 	if err := second.stop(); !errors.As(err, new(*StaleGenerationError)) {
@@ -60,14 +60,14 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 	}
 	tr.kill(second)
 	fresh := tr.start(4, Options{Dir: t.TempDir()}, nil)
-	if err := first.CheckGeneration(fresh.Generation()); err != nil {
+	if err := first.CheckRecoveryGeneration(fresh.RecoveryGeneration()); err != nil {
 		t.Errorf("a new node: %v", err)
 	}
 	first.change(t, first.AddNonvoter, fresh.ServerID())
 	first.change(t, first.AddVoter, fresh.ServerID())
 	tr.awaitSameImage()
-	if fresh.Generation() != 2 {
-		t.Errorf("a new node has generation %d", fresh.Generation())
+	if fresh.RecoveryGeneration() != 2 {
+		t.Errorf("a new node has generation %d", fresh.RecoveryGeneration())
 	}
 	first.create(t, 20, 21)
 }
@@ -88,7 +88,7 @@ func TestRepeatedRecoveryOfSameDiskRaisesGenerationAndEpochs(t *testing.T) {
 	old.mustStop(t)
 	numbers := func(r *running) [3]int64 {
 		first, _ := r.Image().Topic(topic(0).Name)
-		return [3]int64{int64(first.Partitions[0].LeaderEpoch), r.Image().NextProducerID(), int64(r.Generation())}
+		return [3]int64{int64(first.Partitions[0].LeaderEpoch), r.Image().NextProducerID(), int64(r.RecoveryGeneration())}
 	}
 	used := numbers(old)
 	for _, after := range []time.Duration{time.Minute, 2 * time.Minute, 24 * time.Hour, 25 * time.Hour} {
@@ -97,8 +97,8 @@ func TestRepeatedRecoveryOfSameDiskRaisesGenerationAndEpochs(t *testing.T) {
 		if err != nil || done.LastChange.Before(began.Add(-time.Second)) {
 			t.Fatalf("got %+v, %v", done, err)
 		}
-		r := start(t, Options{Dir: dir, Applied: old.Applied()})
-		if err := errors.Join(r.Barrier(t.Context()), r.CheckApplied()); err != nil || r.Term() < termGap {
+		r := start(t, Options{Dir: dir, Applied: old.AppliedPosition()})
+		if err := errors.Join(r.Barrier(t.Context()), r.CheckForRollback()); err != nil || r.Term() < termGap {
 			t.Fatalf("term %d: %v", r.Term(), err)
 		}
 		for i, n := range numbers(r) {
@@ -115,11 +115,11 @@ func TestRecoverNeedsAMember(t *testing.T) {
 	if !errors.As(err, new(*IdentityError)) || !strings.Contains(err.Error(), "does not belong to any cluster") {
 		t.Errorf("an empty directory: %v", err)
 	}
-	if s, ok, err := ReadServer(t.TempDir()); ok || err != nil {
+	if s, ok, err := ReadServerIdentity(t.TempDir()); ok || err != nil {
 		t.Errorf("an empty directory is of %+v, %v", s, err)
 	}
 	r := start(t, Options{Dir: t.TempDir(), LocalID: 3})
-	if s, ok, err := ReadServer(r.o.Dir); !ok || err != nil || s.Broker != 3 || s.ID != r.ServerID() {
+	if s, ok, err := ReadServerIdentity(r.o.Dir); !ok || err != nil || s.Broker != 3 || s.ID != r.ServerID() {
 		t.Errorf("%+v, %v, %v", s, ok, err)
 	}
 }

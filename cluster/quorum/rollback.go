@@ -17,29 +17,29 @@ import (
 // before Raft receives anything later, and stops if the leader's entry differs. rollbackDetector
 // implements this check.
 
-// Position identifies an entry by its place in the log and its checksum. The zero Position
+// LogPosition identifies an entry by its place in the log and its checksum. The zero LogPosition
 // identifies no entry.
-type Position struct {
+type LogPosition struct {
 	Generation, Index, Term uint64
 	Sum                     uint32
 }
 
-func positionOf(generation uint64, l *raft.Log) Position {
-	return Position{generation, l.Index, l.Term, binary.BigEndian.Uint32(checksum(l))}
+func positionOf(generation uint64, l *raft.Log) LogPosition {
+	return LogPosition{generation, l.Index, l.Term, binary.BigEndian.Uint32(checksum(l))}
 }
 
 // Compare orders positions from oldest to newest.
-func (p Position) Compare(o Position) int {
+func (p LogPosition) Compare(o LogPosition) int {
 	return cmp.Or(cmp.Compare(p.Generation, o.Generation), cmp.Compare(p.Index, o.Index))
 }
 
 // excludes reports whether a log with p cannot also have an entry of the given index and term.
-func (p Position) excludes(index, term uint64) bool {
+func (p LogPosition) excludes(index, term uint64) bool {
 	return index <= p.Index && term > p.Term || index >= p.Index && term < p.Term
 }
 
-// Applied returns the last proposal that this server has applied. See Options.Applied.
-func (q *Quorum) Applied() Position { return *q.machine.position.Load() }
+// AppliedPosition returns the last proposal that this server has applied. See Options.Applied.
+func (q *Quorum) AppliedPosition() LogPosition { return *q.machine.position.Load() }
 
 // RollbackAdvice is the advice for a cluster whose metadata has been rolled back.
 const RollbackAdvice = "stop all brokers, and run `kctl cluster recover --data DIRECTORY` on one of them. Choose a " +
@@ -61,7 +61,7 @@ func (e *RollbackError) Error() string {
 		rollbackPrefix, e.Evidence, RollbackAdvice)
 }
 
-func errMissingEntry(p Position) error {
+func errMissingEntry(p LogPosition) error {
 	return &RollbackError{fmt.Sprintf("this broker had applied entry %d of the metadata log, but the controller does "+
 		"not have that entry",
 		p.Index)}
@@ -69,7 +69,7 @@ func errMissingEntry(p Position) error {
 
 // isMissing reports whether this server's log definitely does not contain the entry p, which must
 // be of the log's own generation.
-func (q *Quorum) isMissing(p Position) bool {
+func (q *Quorum) isMissing(p LogPosition) bool {
 	var l raft.Log
 	if q.log.GetLog(p.Index, &l) == nil {
 		return positionOf(p.Generation, &l) != p
@@ -85,15 +85,15 @@ func (q *Quorum) snapshotIndex() uint64 {
 	return 0
 }
 
-// CheckApplied returns a *RollbackError if the metadata log is missing Options.Applied and has not
+// CheckForRollback returns a *RollbackError if the metadata log is missing Options.Applied and has not
 // been recovered since. Call it after a Barrier. It covers the cases that rollbackDetector cannot:
 // this server's own log was rolled back or lost, or this server is the leader.
-func (q *Quorum) CheckApplied() error {
+func (q *Quorum) CheckForRollback() error {
 	switch p := q.o.Applied; {
-	case p.Generation > q.Generation():
+	case p.Generation > q.RecoveryGeneration():
 		return &RollbackError{"the controller's metadata predates a cluster recovery that this broker has " +
 			"already applied"}
-	case p.Generation == q.Generation() && q.isMissing(p):
+	case p.Generation == q.RecoveryGeneration() && q.isMissing(p):
 		return errMissingEntry(p)
 	}
 	return nil

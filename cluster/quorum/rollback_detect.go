@@ -63,9 +63,9 @@ func (g *rollbackDetector) intercept(rpc raft.RPC, done <-chan struct{}) bool {
 	var resp raft.RPCResponse
 	switch r := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		resp = g.checkAppend(r, g.q.Applied())
+		resp = g.checkAppend(r, g.q.AppliedPosition())
 	case *raft.InstallSnapshotRequest:
-		if resp = g.checkSnapshot(r, g.q.Applied()); resp.Response != nil {
+		if resp = g.checkSnapshot(r, g.q.AppliedPosition()); resp.Response != nil {
 			_, _ = io.Copy(io.Discard, rpc.Reader) // the leader reads the response only after its last write
 		}
 	}
@@ -81,7 +81,7 @@ func (g *rollbackDetector) intercept(rpc raft.RPC, done <-chan struct{}) bool {
 	return true
 }
 
-func (g *rollbackDetector) checkAppend(r *raft.AppendEntriesRequest, p Position) (none raft.RPCResponse) {
+func (g *rollbackDetector) checkAppend(r *raft.AppendEntriesRequest, p LogPosition) (none raft.RPCResponse) {
 	a := raft.AppendEntriesResponse{Term: r.Term, LastLog: p.Index - 1, NoRetryBackoff: true}
 	matches, differs := p.Index == 0, false
 	for _, l := range r.Entries {
@@ -126,7 +126,7 @@ func (g *rollbackDetector) rewriteRepeatedAppend(r *raft.AppendEntriesRequest) {
 
 // differs reports whether an entry at or before p is definitely not the one that this server has
 // applied.
-func (g *rollbackDetector) differs(l *raft.Log, p Position) bool {
+func (g *rollbackDetector) differs(l *raft.Log, p LogPosition) bool {
 	theirs := positionOf(p.Generation, l)
 	if l.Index == p.Index {
 		return theirs != p
@@ -136,7 +136,7 @@ func (g *rollbackDetector) differs(l *raft.Log, p Position) bool {
 
 // checkSnapshot checks an InstallSnapshot request. The leader no longer has the entries, so only
 // terms can be compared.
-func (g *rollbackDetector) checkSnapshot(r *raft.InstallSnapshotRequest, p Position) (none raft.RPCResponse) {
+func (g *rollbackDetector) checkSnapshot(r *raft.InstallSnapshotRequest, p LogPosition) (none raft.RPCResponse) {
 	a := &raft.InstallSnapshotResponse{Term: r.Term}
 	if p.Index > 0 && p.excludes(r.LastLogIndex, r.LastLogTerm) {
 		return raft.RPCResponse{Response: a, Error: errMissingEntry(p)}

@@ -17,14 +17,14 @@ import (
 // restorable is a quorum in a synctest bubble whose directories can be copied and restored.
 type restorable struct {
 	*testQuorum
-	applied    map[metadata.BrokerID]Position
+	applied    map[metadata.BrokerID]LogPosition
 	rejectedBy atomic.Int32 // the broker that has rejected a leader
 	tune       func(*Quorum)
 }
 
 func beginRestorable(t *testing.T, nodes int, tune func(*Quorum)) *restorable {
 	r := &restorable{testQuorum: begin(t, quorumConfig{nodes: nodes, disk: true, pipes: true, tune: tune}), tune: tune}
-	r.applied = map[metadata.BrokerID]Position{}
+	r.applied = map[metadata.BrokerID]LogPosition{}
 	r.add(0, 1)
 	return r
 }
@@ -45,7 +45,7 @@ func (r *restorable) down(ids ...metadata.BrokerID) {
 	for _, id := range ids {
 		m := r.node(id)
 		r.kill(m)
-		r.applied[id] = m.Applied()
+		r.applied[id] = m.AppliedPosition()
 	}
 	for _, id := range ids {
 		r.isolate(id, false)
@@ -61,9 +61,9 @@ func (r *restorable) up(ids ...metadata.BrokerID) {
 
 // copyDisks copies the nodes' directories, and returns a function that restores the copies.
 func (r *restorable) copyDisks(ids ...metadata.BrokerID) (restore func()) {
-	dirs, applied := map[metadata.BrokerID]string{}, map[metadata.BrokerID]Position{}
+	dirs, applied := map[metadata.BrokerID]string{}, map[metadata.BrokerID]LogPosition{}
 	for _, id := range ids {
-		dirs[id], applied[id] = r.node(id).copyAsKilled(r.t), r.node(id).Applied()
+		dirs[id], applied[id] = r.node(id).copyAsKilled(r.t), r.node(id).AppliedPosition()
 	}
 	return func() {
 		for id, dir := range dirs {
@@ -185,7 +185,7 @@ func TestNormalRestartIsNotMistakenForRollback(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := beginRestorable(t, 3, keepFewEntries)
 				m := r.leader()
-				note := m.Applied()
+				note := m.AppliedPosition()
 				r.add(1, 3)
 				if theirsTrimmed {
 					takeSnapshots(t, r.followers()...)
@@ -215,8 +215,8 @@ func TestNormalRestartIsNotMistakenForRollback(t *testing.T) {
 				r.up(m.id)
 				time.Sleep(2 * FirstElectionWait)
 				r.add(102, 103)
-				if m = r.node(m.id); m.CheckApplied() != nil || m.Image().TopicCount() != topics+3 {
-					t.Errorf("it has %d topics: %v", m.Image().TopicCount(), m.CheckApplied())
+				if m = r.node(m.id); m.CheckForRollback() != nil || m.Image().TopicCount() != topics+3 {
+					t.Errorf("it has %d topics: %v", m.Image().TopicCount(), m.CheckForRollback())
 				}
 				m.mustStop(t)
 			})
@@ -234,8 +234,8 @@ func TestSingleServerDetectsRolledBackLog(t *testing.T) {
 	r.mustStop(t)
 	// Each startup adds entries, so the older log also reaches the applied index.
 	for _, dir := range []string{r.o.Dir, older, older, older} {
-		again := start(t, Options{Dir: dir, Applied: r.Applied()})
-		err := errors.Join(again.Barrier(t.Context()), again.CheckApplied())
+		again := start(t, Options{Dir: dir, Applied: r.AppliedPosition()})
+		err := errors.Join(again.Barrier(t.Context()), again.CheckForRollback())
 		if errors.As(err, new(*RollbackError)) != (dir == older) {
 			t.Errorf("older: %v; got %v", dir == older, err)
 		}
@@ -248,7 +248,7 @@ func TestServerWithLongUncommittedTailInstallsSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := beginRestorable(t, 3, keepFewEntries)
 		m := r.leader()
-		last := m.Applied()
+		last := m.AppliedPosition()
 		r.down(m.id)
 		q, err := Open(Options{Dir: m.o.Dir, LocalID: m.id})
 		for i := uint64(1); i <= 20 && err == nil; i++ {

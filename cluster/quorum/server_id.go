@@ -36,7 +36,7 @@ func (f serverIDFile) write(fsys vfs.FS, dir string) error {
 	if f.journaled {
 		text = journalNotice + text
 	}
-	if err := vfs.Replace(fsys, filepath.Join(dir, serverIDName), []byte(text)); err != nil {
+	if err := vfs.ReplaceWithoutDirSync(fsys, filepath.Join(dir, serverIDName), []byte(text)); err != nil {
 		return err
 	}
 	return vfs.SyncDirIfPossible(fsys, dir)

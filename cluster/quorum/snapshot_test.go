@@ -160,7 +160,7 @@ func TestRepeatedSnapshotWithoutProgressRestartsRaft(t *testing.T) {
 		if !leader.append(20, 1, 1, 1, entry(2, 20), entry(3, 20), entry(4, 20), entry(5, 20), entry(6, 20)) {
 			t.Fatal("the first entries are refused")
 		}
-		im, _, err := metadata.Empty().Apply(4, topic(1))
+		im, _, err := metadata.EmptyImage().Apply(4, topic(1))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -188,7 +188,7 @@ func TestCorruptSnapshotFromLeaderStopsTheNode(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			tr := newTestQuorum(t, quorumConfig{nodes: 2, pipes: true})
 			m := tr.start(1, Options{Bootstrap: tr.servers}, nil)
-			im, _, err := metadata.Empty().Apply(4, topic(1))
+			im, _, err := metadata.EmptyImage().Apply(4, topic(1))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -175,12 +175,12 @@ func TestFailedWriteStepsDownAndRecovers(t *testing.T) {
 		if err := r.Propose(context.Background(), topic(1)); !errors.As(err, new(*UnknownOutcomeError)) {
 			t.Errorf("got %v", err)
 		}
-		if r.WriteProblem() == nil {
+		if r.LogWriteError() == nil {
 			t.Error("the failure is not reported")
 		}
 		f.fail(nil)
 		r.create(t, 2, 3)
-		if err := r.WriteProblem(); err != nil {
+		if err := r.LogWriteError(); err != nil {
 			t.Errorf("still reported: %v", err)
 		}
 		if n := r.Image().TopicCount(); n != 2 {

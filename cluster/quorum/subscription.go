@@ -29,7 +29,7 @@ func (q *Quorum) Subscribe() *Subscription {
 	q.machine.subs.Lock()
 	defer q.machine.subs.Unlock()
 	im := q.machine.image.Load()
-	s.add(im, metadata.Diff(metadata.Empty(), im))
+	s.add(im, metadata.Diff(metadata.EmptyImage(), im))
 	q.machine.subs.list = append(q.machine.subs.list, s)
 	return s
 }

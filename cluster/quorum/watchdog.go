@@ -34,13 +34,13 @@ type watchdog struct {
 	stopping atomic.Bool               // Raft is shutting down, so retries end
 }
 
-// SetStallLimit changes Options.StallLimit, also for a write in flight.
-func (q *Quorum) SetStallLimit(d time.Duration) {
+// SetWriteStallLimit changes Options.StallLimit, also for a write in flight.
+func (q *Quorum) SetWriteStallLimit(d time.Duration) {
 	q.log.watch.limit.Store(int64(cmp.Or(d, defaultStallLimit)))
 }
 
-// WriteProblem is the error of the last write to the log, or a *StallError while one is overdue. It never blocks.
-func (q *Quorum) WriteProblem() error { return q.log.watch.writeProblem(q.o.StoreTimeout) }
+// LogWriteError is the error of the last write to the log, or a *StallError while one is overdue. It never blocks.
+func (q *Quorum) LogWriteError() error { return q.log.watch.writeProblem(q.o.StoreTimeout) }
 
 func (w *watchdog) stalled() bool { return w.overdue.Load() > 0 }
 

@@ -56,7 +56,7 @@ func (s *Set) logConfigFromImage(im *metadata.Image, settings *Settings, id meta
 	}
 	if t, ok := im.TopicByID(id.Topic); ok && a.Tiered && a.Exists {
 		changed := im.ConfigVersion(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
-		a.CatalogOutdated = pointer.Catalog.Compare(metadata.Stamp{Generation: archives.Ownership().Generation, Index: changed}) < 0
+		a.CatalogOutdated = pointer.Catalog.Compare(metadata.ArchiveVersion{Generation: archives.Ownership().Generation, Index: changed}) < 0
 	}
 	// Dropped lets the log discard the offsets of records that only the archive had. It is set only
 	// while the cluster owns the store, because after a recovery from a lost quorum the metadata
@@ -106,7 +106,7 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest)
 	// A disk error is ignored: the next pointer, the leader or the next retention pass raises the
 	// log start offset again.
 	dropped := config.Archive.Dropped && p.log.LocalStart() > p.log.Start() &&
-		p.log.StartState().DropArchived(p.role.Load().leads) == nil
+		p.log.StartState().AdvanceToLocalStart(p.role.Load().leads) == nil
 	if dropped || start > p.log.Start() && p.raiseLogStart(start) == nil {
 		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
@@ -116,7 +116,7 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest)
 }
 
 // hasArchivedRecords reports whether the log has all archived records, or is allowed to differ from
-// its backup (replication.ArchivedRange.SupersededBy). The replica may then lead. If atRest is set,
+// its backup (replication.ArchivedRange.SupersededByLog). The replica may then lead. If atRest is set,
 // an idle log is not loaded for the check.
 func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	a, log := p.archivedRange(), p.logState()
@@ -126,7 +126,7 @@ func (p *Partition) hasArchivedRecords(atRest bool) bool {
 		}
 		return p.EpochAt(offset)
 	}
-	return a.MatchesLog(log, epochAt) || a.SupersededBy(log, epochAt)
+	return a.MatchesLog(log, epochAt) || a.SupersededByLog(log, epochAt)
 }
 
 // archiveCatchUpIfNeeded decides whether a replica must catch up with the archive before it leads

@@ -156,7 +156,7 @@ func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 		s.env.confirmer.log.warn("follower cannot reset its log to the last offset in the object store", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
 	}
-	d.runEvent((*replication.Follower).MarkRestarted)
+	d.runEvent((*replication.Follower).MarkRestartedAtArchive)
 	if err != nil && c.onlyInArchive {
 		d.f.backOff(d)
 		return
@@ -168,7 +168,7 @@ func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 func (c *archiveCatchUp) skipToArchive(ctx context.Context) error {
 	p, q := c.p, &c.p.env.catchUps
 	pointer := p.ArchivePointer()
-	if !p.isFollowerIn(c.epoch) || !p.archivedRange().EndsBeyond(p.logState()) {
+	if !p.isFollowerIn(c.epoch) || !p.archivedRange().EndsBeyondLog(p.logState()) {
 		return nil
 	}
 	if !c.onlyInArchive {
@@ -263,10 +263,10 @@ func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		a := archived.RepairAction(replication.RepairInput{
+		a := archived.RepairAction(replication.ArchiveRepairInput{
 			Log: p.logState(), EndOf: p.endOf, Epochs: epochEnds(state.Epochs, pointer.End), Compacted: c.compacted(),
 		})
-		if a.Kind == replication.RestartAtArchive {
+		if a.Kind == replication.ActionRestartAtArchive {
 			return c.restartAtArchiveEnd(pointer, state, a.LogStart)
 		}
 		if a.To < p.log.HighWatermark() { // truncate committed records only if the store can be read
@@ -276,7 +276,7 @@ func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 			}
 		}
 		c.from = a.To
-		if p.log.Mark().HasHoles() {
+		if p.log.IncompleteMark().HasHoles() {
 			c.start = max(c.start, p.log.Start())
 		}
 		if err := c.changeLog(func(log *commitlog.Log) error { return c.truncateToShared(log, a, pointer.End) }); err != nil {
@@ -293,8 +293,8 @@ func (c *archiveCatchUp) compacted() bool {
 
 // truncateToShared truncates the log to the records that it shares with the archive. The parameter
 // end is the archive's end offset.
-func (c *archiveCatchUp) truncateToShared(log *commitlog.Log, a replication.Action, end int64) error {
-	if a.Kind == replication.Truncate {
+func (c *archiveCatchUp) truncateToShared(log *commitlog.Log, a replication.FollowerAction, end int64) error {
+	if a.Kind == replication.ActionTruncate {
 		return log.TruncateTo(int32(c.epoch), a.To)
 	}
 	compacted := c.compacted()
@@ -326,12 +326,12 @@ func (c *archiveCatchUp) downloadArchive(ctx context.Context, pointer metadata.A
 		}
 	}
 	if end := p.log.End(); end < pointer.End { // compaction has removed the last records of the archive
-		if err := take(batch.NewFiller(end, pointer.End, int32(pointer.LastEpoch))); err != nil {
+		if err := take(batch.NewGapFiller(end, pointer.End, int32(pointer.LastEpoch))); err != nil {
 			return err
 		}
 	}
-	if end, lost := p.log.End(), p.log.Mark().Holes; end < lost.To { // lost offsets are not assigned again
-		if err := take(batch.NewFiller(end, lost.To, int32(pointer.LastEpoch))); err != nil {
+	if end, lost := p.log.End(), p.log.IncompleteMark().Holes; end < lost.To { // lost offsets are not assigned again
+		if err := take(batch.NewGapFiller(end, lost.To, int32(pointer.LastEpoch))); err != nil {
 			return err
 		}
 	}
@@ -341,8 +341,8 @@ func (c *archiveCatchUp) downloadArchive(ctx context.Context, pointer metadata.A
 		if err := errors.Join(log.Sync(), p.raiseLogStart(max(c.start, pointer.Start))); err != nil {
 			return err
 		}
-		return log.ChangeMark(func(m incomplete.Mark) incomplete.Mark {
-			return m.AfterRefill(incomplete.Range{From: c.from, To: pointer.End})
+		return log.UpdateIncompleteMark(func(m incomplete.Mark) incomplete.Mark {
+			return m.AfterRangeRestored(incomplete.Range{From: c.from, To: pointer.End})
 		})
 	})
 }

@@ -30,7 +30,7 @@ const (
 
 // fakeArchive has one partition's batches. While it is unavailable, requests hang for a minute.
 type fakeArchive struct {
-	Remote
+	RemoteStorage
 	batches           []batch.Batch
 	away              atomic.Bool
 	newer             bool // the store has a newer catalog than any pointer
@@ -55,7 +55,7 @@ func (a *fakeArchive) request(ctx context.Context) error {
 func (a *fakeArchive) State(ctx context.Context, _ metadata.PartitionID, _ metadata.ArchivePointer) (s RemoteState, _ error) {
 	ps := producer.NewState(10)
 	for _, b := range a.batches {
-		ps.Apply(b, 0)
+		ps.ApplyBatch(b, 0)
 		if b.LeaderEpoch() > files.EpochAt(s.Epochs, b.BaseOffset()) {
 			s.Epochs = append(s.Epochs, files.EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
 		}
@@ -169,9 +169,9 @@ func (s *archiveBroker) elect(local, archived string) *Partition {
 func (s *archiveBroker) adopt(archived string) {
 	s.archive.batches = s.batches(archived)
 	last := s.archive.batches[len(s.archive.batches)-1]
-	s.apply(metadata.AdoptArchives{Generation: metadata.StampOf(s.im).Generation, Entries: []metadata.ArchiveAdoption{{
+	s.apply(metadata.AdoptArchives{Generation: metadata.ArchiveVersionOf(s.im).Generation, Entries: []metadata.ImportedArchivePointer{{
 		PartitionID: partitionID(s.id, 0), MinEpoch: 10, Pointer: metadata.ArchivePointer{
-			Catalog: metadata.ObjectName{Stamp: metadata.StampOf(s.im)},
+			Catalog: metadata.ObjectName{ArchiveVersion: metadata.ArchiveVersionOf(s.im)},
 			End:     last.NextOffset(), LastEpoch: metadata.LeaderEpoch(last.LeaderEpoch()),
 		},
 	}}})
@@ -218,12 +218,12 @@ func TestLeaderLogIsRepairedFromArchive(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newArchiveBroker(t, []metadata.BrokerID{1}, strings.Fields(c.setting)...)
 			p := s.elect(c.local, archived)
-			ends, err := p.Ends(-1)
+			ends, err := p.OffsetBounds(-1)
 			got := describe(t, p.log)
 			if got != c.want || err != nil || ends.HighWatermark != ends.End || ends.Stable != 1 {
 				t.Fatalf("%s: the log is %q, want %q; %+v, %v", name, got, c.want, ends, err)
 			}
-			if removed, _ := p.log.TombstoneRemovals().Get(); (removed == 4) != (name == "compacted") {
+			if removed, _ := p.log.TombstoneRemovals().OffsetAndVersion(); (removed == 4) != (name == "compacted") {
 				t.Errorf("%s: returning replicas copy anew below offset %d", name, removed)
 			}
 			next, err := p.Append(keyed(t, 0, "k", "v", 0), AppendOptions{Now: testTime})
@@ -254,7 +254,7 @@ func TestLeaderRejectsRequestsWhileMissingArchivedRecords(t *testing.T) {
 			}
 			end(s)
 			time.Sleep(2 * time.Minute)
-			if _, err := p.Ends(-1); err != nil || describe(t, p.log) != want || len(s.Problems()) > 0 {
+			if _, err := p.OffsetBounds(-1); err != nil || describe(t, p.log) != want || len(s.Problems()) > 0 {
 				t.Errorf("the log is %q, want %q: %v", describe(t, p.log), want, err)
 			}
 		})
@@ -267,7 +267,7 @@ func TestLeaderKeepsItsRecordsIfTheStoreCannotReplaceThem(t *testing.T) {
 		s.archive.objectsUnreadable = true
 		p := s.elect("1:a 1:b", "1:a 1:b 1:c")
 		s.configure("karst.backup", "false")
-		if _, err := p.Ends(-1); err != nil || describe(t, p.log) != "1:a 1:b" {
+		if _, err := p.OffsetBounds(-1); err != nil || describe(t, p.log) != "1:a 1:b" {
 			t.Errorf("the log is %q: %v", describe(t, p.log), err)
 		}
 	})
@@ -305,7 +305,7 @@ func TestStoreClaimLosesNoAcknowledgedRecords(t *testing.T) {
 			}
 			s.apply(metadata.SetStoreOwnership{Previous: pending, Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}})
 			time.Sleep(time.Minute)
-			if _, err := p.Ends(-1); err != nil || describe(t, p.log) != c.want {
+			if _, err := p.OffsetBounds(-1); err != nil || describe(t, p.log) != c.want {
 				t.Errorf("%s: the log is %q, want %q: %v", name, describe(t, p.log), c.want, err)
 			}
 		})
@@ -320,10 +320,10 @@ func TestCleanElectionReadsNeitherStoreNorSegments(t *testing.T) {
 			disk := vfs.NewFaulty(s.fs)
 			s.fs = disk
 			s.reopen()
-			disk.Record()
+			disk.RecordOps()
 			s.register()
-			opened := slices.ContainsFunc(disk.Ops(), func(o vfs.Op) bool { return strings.HasSuffix(o.Path, ".log") })
-			if _, err := s.get("t", 0).Ends(-1); err != nil || opened || s.archive.requests.Load() > 0 {
+			opened := slices.ContainsFunc(disk.RecordedOps(), func(o vfs.Op) bool { return strings.HasSuffix(o.Path, ".log") })
+			if _, err := s.get("t", 0).OffsetBounds(-1); err != nil || opened || s.archive.requests.Load() > 0 {
 				t.Errorf("%s: segments opened: %v; %d requests; %v", local, opened, s.archive.requests.Load(), err)
 			}
 		})
@@ -347,7 +347,7 @@ func TestArchivedRecordsAreDroppedOnlyWhenTieringIsDisabled(t *testing.T) {
 			}
 		}
 		s.reopen()
-		if err := s.Recover(t.Context(), beforePointer); err != nil {
+		if err := s.RecoverLogs(t.Context(), beforePointer); err != nil {
 			t.Fatal(err)
 		}
 		wantStart("with an old image", 0)

@@ -166,7 +166,7 @@ func (p *Partition) isBroken() bool {
 // hasCorruptionOrHoles reports whether an open log has corrupt records, or holes where a repair has
 // discarded them.
 func (p *Partition) hasCorruptionOrHoles() bool {
-	return p.log != nil && (p.log.KnownCorruption() != nil || p.log.Mark().HasHoles())
+	return p.log != nil && (p.log.KnownCorruption() != nil || p.log.IncompleteMark().HasHoles())
 }
 
 // Offline reports whether the replica's log could not be opened or has failed.
@@ -198,7 +198,7 @@ func (s *Set) rebuildCorruptLog(ctx context.Context, p *Partition) error {
 	}
 	s.logger.Warn(what+"; moving its log aside and rebuilding it from the leader", "topic", p.Topic(),
 		"partition", p.Index(), "broker", m.Leader)
-	if err := s.dirs.Quarantine(p.topicPartition()); err != nil {
+	if err := s.dirs.QuarantineLogs(p.topicPartition()); err != nil {
 		return err
 	}
 	var err error
@@ -213,7 +213,7 @@ func (s *Set) rebuildCorruptLog(ctx context.Context, p *Partition) error {
 func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 	s.applying.Lock()
 	defer s.applying.Unlock()
-	var requests []storage.OpenRequest
+	var requests []storage.OpenLogRequest
 	for _, p := range ps {
 		if !p.IsRemoved() {
 			requests = append(requests, p.openRequest())
@@ -222,8 +222,8 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 	_ = s.openLogs(ctx, s.Image(), requests, true) // it fails only when ctx ends
 }
 
-func (p *Partition) openRequest() storage.OpenRequest {
-	return storage.OpenRequest{
+func (p *Partition) openRequest() storage.OpenLogRequest {
+	return storage.OpenLogRequest{
 		TopicPartition: p.topicPartition(), TopicID: p.TopicID(),
 		Config: p.Settings().logConfigForIngest(p.role.Load().meta.Ingest),
 	}

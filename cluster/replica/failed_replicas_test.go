@@ -22,7 +22,7 @@ func TestLogAheadOfTheMetadataIsKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		for offset := range int64(batches) {
-			if _, err := log.AppendAsFollower(9, batch.NewFiller(offset, offset+1, 9)); err != nil {
+			if _, err := log.AppendAsFollower(9, batch.NewGapFiller(offset, offset+1, 9)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -37,7 +37,7 @@ func TestLogAheadOfTheMetadataIsKept(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if strays := s.Strays(); len(strays) != 1 || !strays[0].HasKeepFile || len(s.dirs.LossReports()) != batches-1 {
+		if strays := s.StrayLogs(); len(strays) != 1 || !strays[0].HasKeepFile || len(s.dirs.LossReports()) != batches-1 {
 			t.Errorf("%d batches: the strays %+v, and the losses %+v", batches, strays, s.dirs.LossReports())
 		}
 	}

@@ -27,9 +27,9 @@ const syncNowTag, aheadTag, runTag = 10003, 10005, 10006
 type sendAheadLeader struct {
 	*testBroker
 	main, bulk fakeLeader
-	grant      replication.SendGrant // the last one
-	drained    atomic.Bool           // what the follower's connections report
-	syncNow    bool                  // responses ask for a sync, as with karst.durability=fsync
+	grant      replication.SendAheadWindow // the last one
+	drained    atomic.Bool                 // what the follower's connections report
+	syncNow    bool                        // responses ask for a sync, as with karst.durability=fsync
 }
 
 // followerConn is the follower's end of a pipe. A write blocks until the leader reads it.
@@ -71,7 +71,7 @@ func (l *sendAheadLeader) nextGrant() int64 {
 			p, be := &req.Topics[0].Partitions[0], binary.BigEndian
 			p.UnknownTags.Each(func(tag uint32, b []byte) {
 				if tag == runTag {
-					l.grant = replication.SendGrant{Run: int64(be.Uint64(b)), Received: int64(be.Uint64(b[8:])), Ahead: int32(be.Uint32(b[16:]))}
+					l.grant = replication.SendAheadWindow{Run: int64(be.Uint64(b)), Received: int64(be.Uint64(b[8:])), Ahead: int32(be.Uint32(b[16:]))}
 				}
 			})
 			return p.FetchOffset
@@ -200,11 +200,11 @@ func TestReceivingGoroutineDoesNotPreparePartitions(t *testing.T) {
 		if err := receiver.sendIfNonBlocking(); err != nil {
 			t.Fatal(err)
 		}
-		if d.machine.Phase() != replication.Preparing {
+		if d.machine.Phase() != replication.PhasePreparing {
 			t.Error("the receiver has prepared the partition")
 		}
 		l.discardRequests()
-		if d.machine.Phase() == replication.Preparing {
+		if d.machine.Phase() == replication.PhasePreparing {
 			t.Error("the sender has not prepared the partition")
 		}
 	})

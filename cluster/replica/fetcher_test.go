@@ -223,7 +223,7 @@ func TestFollowerDoesNotAllocateForAFetch(t *testing.T) {
 		if !s.buildRequest(true) {
 			t.Fatal("the request is empty")
 		}
-		res.Position = protocol.FetchPosition{Run: s.main.req.Topics[0].Partitions[0].Grant.Run, From: 10}
+		res.Position = protocol.FetchStreamPosition{Run: s.main.req.Topics[0].Partitions[0].Grant.Run, From: 10}
 		s.handlePartition(d, res)
 	})
 	if allocations > 0 || p.log.Start() != 5 {

@@ -24,20 +24,20 @@ import (
 
 const batchCompareWorkers = 4 // per session
 
-// ErrUndetermined means that a broker cannot determine the requested information about its log, so
+// ErrLogInfoUnavailable means that a broker cannot determine the requested information about its log, so
 // there is no use in asking it again.
-var ErrUndetermined = errors.New("the broker cannot provide the requested information about its log")
+var ErrLogInfoUnavailable = errors.New("the broker cannot provide the requested information about its log")
 
-// SampleRequest asks a leader to describe its log at an offset.
-type SampleRequest struct {
+// LogSampleRequest asks a leader to describe its log at an offset.
+type LogSampleRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
 	Epoch     metadata.LeaderEpoch // the leader epoch that the follower expects
 	Offset    int64
 }
 
-// Sample handles a follower's SampleRequest. It reads the disk.
-func (s *Set) Sample(q SampleRequest) (replication.LogSample, error) {
+// HandleLogSampleRequest handles a follower's LogSampleRequest. It reads the disk.
+func (s *Set) HandleLogSampleRequest(q LogSampleRequest) (replication.LogSample, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
 		return replication.LogSample{}, err
@@ -51,7 +51,7 @@ func (s *Set) Sample(q SampleRequest) (replication.LogSample, error) {
 	case now.meta.LeaderEpoch != q.Epoch: // another leader may have written what was read
 		err = now.notLeaderError()
 	case files.IsCorrupt(err):
-		err = ErrUndetermined
+		err = ErrLogInfoUnavailable
 	}
 	return sample, err
 }
@@ -82,13 +82,13 @@ func (s *session) runBatchComparisons(ctx context.Context) {
 		due := slices.Collect(maps.Keys(s.toCompare))
 		clear(s.toCompare)
 		s.f.mu.Unlock()
-		tasks.Each(batchCompareWorkers, len(due), func(i int) { s.compareBatches(ctx, due[i]) })
+		tasks.RunParallel(batchCompareWorkers, len(due), func(i int) { s.compareBatches(ctx, due[i]) })
 	}
 }
 
 func (s *session) compareBatches(ctx context.Context, d *followedPartition) {
 	p, set, machine := d.p, s.f.all.set, d.snapshot()
-	if ctx.Err() != nil || machine.Phase() != replication.Comparing || !p.isFollowerIn(d.machine.Epoch) {
+	if ctx.Err() != nil || machine.Phase() != replication.PhaseComparingBatches || !p.isFollowerIn(d.machine.Epoch) {
 		return
 	}
 	var ownErr error
@@ -99,15 +99,15 @@ func (s *session) compareBatches(ctx context.Context, d *followedPartition) {
 	log := p.logState()
 	action, err := machine.CompareBatches(log, own, func(offset int64) (replication.LogSample, error) {
 		if set.sampleOf == nil {
-			return replication.LogSample{}, ErrUndetermined
+			return replication.LogSample{}, ErrLogInfoUnavailable
 		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		return set.sampleOf(ctx, s.f.source, SampleRequest{p.TopicID(), p.index, d.machine.Epoch, offset})
+		return set.sampleOf(ctx, s.f.source, LogSampleRequest{p.TopicID(), p.index, d.machine.Epoch, offset})
 	})
-	if errors.Is(err, ErrUndetermined) {
-		set.dirs.ScrubSoon(p.log) // the scrubber at least reports a difference
-		action, err = replication.Action{Kind: replication.ComparisonDone}, nil
+	if errors.Is(err, ErrLogInfoUnavailable) {
+		set.dirs.ScheduleScrub(p.log) // the scrubber at least reports a difference
+		action, err = replication.FollowerAction{Kind: replication.ActionFinishComparison}, nil
 	}
 	d.handling.Lock()
 	defer d.handling.Unlock()

@@ -19,23 +19,23 @@ type cursor struct {
 	startCheck *cachedStartCheck // used only by FollowerSession.RecordFetch
 
 	// Guarded by p.mu. While p is nil, only the main lane uses them.
-	sender      replication.Sender
+	sender      replication.SendAheadSender
 	sentUpTo    int64 // p.appended when all records had last been sent; -1: not in this run
 	sentHW      int64 // the high watermark that was last sent to the follower
 	sentStart   int64
 	resp        replication.FetchResponse // result of Leader.ValidateFetch
 	err         error                     // an error to send instead of records
 	maxBytes    int32
-	sentOn      replication.Lane // where the last records were sent
-	attached    bool             // the cursor is in p.mu.cursors
-	awaitsFetch bool             // an error was sent, or a fetch is being checked
-	reading     bool             // a lane is reading the partition's records without the lock
-	throttled   bool             // the follower is throttled and gets no records for a while
-	syncNow     bool             // the next response asks for a sync; see Partition.WaitDurable
+	sentOn      replication.FetchLane // where the last records were sent
+	attached    bool                  // the cursor is in p.mu.cursors
+	awaitsFetch bool                  // an error was sent, or a fetch is being checked
+	reading     bool                  // a lane is reading the partition's records without the lock
+	throttled   bool                  // the follower is throttled and gets no records for a while
+	syncNow     bool                  // the next response asks for a sync; see Partition.WaitDurable
 
 	// Guarded by session.mu.
 	listed, urgent bool
-	listedOn       replication.Lane
+	listedOn       replication.FetchLane
 	next           *cursor
 }
 
@@ -45,10 +45,10 @@ func (c *cursor) beginFetch(q fetchPosition) {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
 	c.err, c.awaitsFetch = nil, true
-	if q.grant.Run != c.sender.Next().Run {
+	if q.grant.Run != c.sender.NextPosition().Run {
 		c.sentUpTo = -1
 	}
-	c.sender.Fetched(q.From, q.grant)
+	c.sender.RecordFetch(q.From, q.grant)
 }
 
 // unsentLocked estimates the bytes that the follower has not been sent. It reads nothing, since it
@@ -57,7 +57,7 @@ func (c *cursor) unsentLocked(end int64) int64 {
 	switch {
 	case c.sentOn == replication.BulkLane && c.sender.InFlight(): // later records must not overtake these
 		return math.MaxInt64
-	case c.sender.Next().From >= end || c.failsLocked():
+	case c.sender.NextPosition().From >= end || c.failsLocked():
 		return 0
 	case c.sentUpTo < 0:
 		return math.MaxInt64
@@ -68,14 +68,14 @@ func (c *cursor) unsentLocked(end int64) int64 {
 // failsLocked reports whether the response to the last fetch is an error or a divergence instead of
 // records.
 func (c *cursor) failsLocked() bool {
-	return c.err != nil || c.resp.Diverging != nil || c.resp.Failure != replication.NoFailure
+	return c.err != nil || c.resp.Diverging != nil || c.resp.Failure != replication.FetchFailureNone
 }
 
 // waitsLocked reports whether nothing may be sent now. While records are in flight, only further
 // records may follow them. Anything else is sent in response to the fetch that acknowledges the
 // last of them.
 func (c *cursor) waitsLocked(end int64) bool {
-	return c.awaitsFetch || c.reading || c.sender.InFlight() && (c.failsLocked() || !c.sender.SendsAhead(end))
+	return c.awaitsFetch || c.reading || c.sender.InFlight() && (c.failsLocked() || !c.sender.MaySend(end))
 }
 
 // awaitEpoch holds the fetch of a follower that knows a later leader epoch than this broker's role
@@ -87,7 +87,7 @@ func (c *cursor) awaitEpoch(r *role) bool {
 	if c.p.role.Load() != r {
 		return false
 	}
-	if !c.session.Ended() {
+	if !c.session.MirroringEnded() {
 		c.awaitsFetch = false
 		c.p.attachLocked(c)
 	}
@@ -97,8 +97,8 @@ func (c *cursor) awaitEpoch(r *role) bool {
 // queueIfChangedLocked queues the cursor for the next response if there are new records or offsets
 // to send to the follower. It is called with the partition's lock held whenever the log's end, high
 // watermark or start may have moved.
-func (c *cursor) queueIfChangedLocked(end, hw int64, w *Wakeups) {
-	start, from := c.p.log.Start(), c.sender.Next().From
+func (c *cursor) queueIfChangedLocked(end, hw int64, w *DeferredFollowerWakeups) {
+	start, from := c.p.log.Start(), c.sender.NextPosition().From
 	switch {
 	case c.throttled || c.waitsLocked(end):
 	case c.failsLocked() || from != end || from < start || c.syncNow:
@@ -137,33 +137,33 @@ func (c *cursor) throttleLocked(delay time.Duration) {
 	})
 }
 
-// FollowerRead is one partition of a response to a follower.
-type FollowerRead struct {
+// FollowerPartitionResponse is one partition of a response to a follower.
+type FollowerPartitionResponse struct {
 	ReadResult
 	TopicID   uuid.UUID
 	Partition int32
-	Position  replication.RunPosition
+	Position  replication.SendAheadPosition
 	LogEnd    int64
 	Err       error // an error to send instead of records
 
 	RemovedBelow, RemovalVersion        int64 // see replication.CompactionRemovals
 	ProducersDroppedBelow               int64
 	SyncNow, MustRebuild, LeaderHasTail bool
-	AgreedStart                         protocol.AgreedStart
+	AgreedStart                         protocol.AgreedLogStart
 	LeaderLoss                          *protocol.LeaderLossPoint
 }
 
 // read returns the response for one cursor. It returns false if there is nothing to send now.
-func (c *cursor) read(lane replication.Lane, maxBytes int) (FollowerRead, bool) {
+func (c *cursor) read(lane replication.FetchLane, maxBytes int) (FollowerPartitionResponse, bool) {
 	if c.p == nil {
-		return FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.Next(), Err: c.err}, true
+		return FollowerPartitionResponse{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.NextPosition(), Err: c.err}, true
 	}
 	return c.readWithRemovals(lane, maxBytes)
 }
 
 // readForFollower reads what a follower gets next. It returns false while the cursor waits for the
 // follower or a throttle, and if the records belong on the other lane.
-func (p *Partition) readForFollower(c *cursor, lane replication.Lane, maxBytes int) (res FollowerRead, ok bool) {
+func (p *Partition) readForFollower(c *cursor, lane replication.FetchLane, maxBytes int) (res FollowerPartitionResponse, ok bool) {
 	p.mu.Lock()
 	r, appended := p.role.Load(), p.appended.Load()
 	res, ok = c.beginResponseLocked(r, lane)
@@ -185,11 +185,11 @@ func (p *Partition) readForFollower(c *cursor, lane replication.Lane, maxBytes i
 	defer p.mu.Unlock()
 	c.reading = false
 	switch {
-	case c.sender.Next().Run != res.Position.Run: // the follower will drop this response
+	case c.sender.NextPosition().Run != res.Position.Run: // the follower will drop this response
 	case res.Err != nil:
 		c.awaitsFetch = true
 	case res.Slice.Len() > 0:
-		c.sender.Sent(res.Position, next, res.Slice.Len())
+		c.sender.RecordSent(res.Position, next, res.Slice.Len())
 		c.sentOn = lane
 		if next == end {
 			c.sentUpTo = appended
@@ -202,9 +202,9 @@ func (p *Partition) readForFollower(c *cursor, lane replication.Lane, maxBytes i
 }
 
 // beginResponseLocked returns the next response without its records.
-func (c *cursor) beginResponseLocked(r *role, lane replication.Lane) (res FollowerRead, ok bool) {
+func (c *cursor) beginResponseLocked(r *role, lane replication.FetchLane) (res FollowerPartitionResponse, ok bool) {
 	p := c.p
-	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.Next()}
+	res = FollowerPartitionResponse{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.NextPosition()}
 	var end int64
 	if p.log != nil {
 		end = p.log.End()
@@ -232,7 +232,7 @@ func (c *cursor) beginResponseLocked(r *role, lane replication.Lane) (res Follow
 		}
 	}
 	switch {
-	case c.resp.Failure == replication.LeaderUnavailable:
+	case c.resp.Failure == replication.FetchFailureLeaderUnavailable:
 		res.Err = r.unconfirmedError()
 	case c.resp.Diverging != nil:
 		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.resp.Diverging.Epoch), End: c.resp.Diverging.End}
@@ -241,16 +241,16 @@ func (c *cursor) beginResponseLocked(r *role, lane replication.Lane) (res Follow
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
 	case from < p.log.LocalStart():
 		res.Err = &commitlog.NotLocalError{Offset: from, LocalStart: p.log.LocalStart()}
-	case c.resp.Failure != replication.NoFailure: // the offset was out of range when the fetch arrived
+	case c.resp.Failure != replication.FetchFailureNone: // the offset was out of range when the fetch arrived
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.resp.LogStart, End: c.resp.LeaderEnd}
 	}
-	if b := p.log.Mark().LossPoint; b.Epoch > 0 || c.resp.Unverified {
+	if b := p.log.IncompleteMark().LossPoint; b.Epoch > 0 || c.resp.Unverified {
 		res.LeaderLoss = &protocol.LeaderLossPoint{
 			Epoch: b.Epoch, Offset: b.Offset, HolesFrom: b.Holes.From, HolesTo: b.Holes.To,
 			Unverified: c.resp.Unverified,
 		}
 	}
-	if below := p.log.IdleProducerSet().DroppedBelow(); from < below {
+	if below := p.log.IdleProducerSet().DroppedBelowOffset(); from < below {
 		res.ProducersDroppedBelow = below
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
@@ -263,10 +263,10 @@ func (c *cursor) beginResponseLocked(r *role, lane replication.Lane) (res Follow
 }
 
 // readSliceForFollower puts records or an error into res, and returns the offset after the records.
-func (p *Partition) readSliceForFollower(r *role, follower metadata.BrokerID, res *FollowerRead, maxBytes int) (next int64) {
+func (p *Partition) readSliceForFollower(r *role, follower metadata.BrokerID, res *FollowerPartitionResponse, maxBytes int) (next int64) {
 	from, end := res.Position.From, res.LogEnd
 	slice, err := p.log.Read(commitlog.ReadOptions{
-		From: from, Before: end, MaxBytes: maxBytes, WholeFirst: true, Reader: commitlog.FollowerReader(int32(follower)),
+		From: from, Before: end, MaxBytes: maxBytes, WholeFirst: true, Reader: commitlog.FollowerReaderID(int32(follower)),
 	})
 	next, known := p.log.TrimToBatches(&slice, from, end)
 	switch now := p.role.Load(); {

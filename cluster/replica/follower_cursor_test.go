@@ -23,7 +23,7 @@ func TestLeaderEvictsPagesThatAllFollowersHaveRead(t *testing.T) {
 	}
 	f.apply(metadata.CreateTopic{ID: f.id, Name: "t", Partitions: [][]metadata.BrokerID{{1, 2, 3}}})
 	log := f.get("t", 0).log
-	window := commitlog.NewCacheWindow(log, testTime)
+	window := commitlog.NewPageCacheWindow(log, testTime)
 	var size int64
 	for range batches {
 		size = f.write(0, batchBytes)
@@ -35,9 +35,9 @@ func TestLeaderEvictsPagesThatAllFollowersHaveRead(t *testing.T) {
 		{1, 1}, {1, 2}, {0, 6}, {1, 1}, {0, 17}, {1, 19}, {0, 1}, {1, 1}, {0, 0}, {1, 0},
 	} {
 		feed, from := feeds[step.follower], end[step.follower]
-		feed.Fetch(FollowerFetch{
+		feed.RecordFetch(FollowerPartitionRequest{
 			TopicID: f.id, From: from, LastEpoch: metadata.LeaderEpoch(min(from, 1) - 1),
-			MaxBytes: int32(step.batches * size), Grant: replication.SendGrant{Run: int64(run + 1)},
+			MaxBytes: int32(step.batches * size), Grant: replication.SendAheadWindow{Run: int64(run + 1)},
 		})
 		for _, read := range readLane(feed, replication.MainLane) {
 			end[step.follower] += int64(read.Slice.Len()) / size

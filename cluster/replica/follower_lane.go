@@ -25,7 +25,7 @@ const maxResponseSlices = 512
 // followerLane holds the data that is waiting to be sent on one connection of a FollowerSession.
 // The session's lock guards it.
 type followerLane struct {
-	pipeline    replication.Pipeline
+	pipeline    replication.ResponsePipeline
 	ready       cursorList
 	updateAt    time.Time       // when the first delay of a cursor in ready ends
 	urgent      int             // how many cursors in ready have records or an error
@@ -89,19 +89,19 @@ func (l *cursorList) pop() *cursor {
 	return c
 }
 
-// Wakeups defers the waking of followers, so that one request's appends to several partitions reach
-// a follower in one response. It belongs to one goroutine. With a nil Wakeups, followers are woken
+// DeferredFollowerWakeups defers the waking of followers, so that one request's appends to several partitions reach
+// a follower in one response. It belongs to one goroutine. With a nil DeferredFollowerWakeups, followers are woken
 // immediately.
-type Wakeups struct{ sessions []*FollowerSession }
+type DeferredFollowerWakeups struct{ sessions []*FollowerSession }
 
-func (w *Wakeups) add(f *FollowerSession) {
+func (w *DeferredFollowerWakeups) add(f *FollowerSession) {
 	if w != nil && !slices.Contains(w.sessions, f) {
 		w.sessions = append(w.sessions, f)
 	}
 }
 
-// Fire wakes the followers that w has collected. It must be called after the request's last append.
-func (w *Wakeups) Fire() {
+// WakeAll wakes the followers that w has collected. It must be called after the request's last append.
+func (w *DeferredFollowerWakeups) WakeAll() {
 	for _, f := range w.sessions {
 		f.mu.Lock()
 		for i := range f.mu.lanes {
@@ -123,13 +123,13 @@ func (f *FollowerSession) respondNow() {
 }
 
 // laneFor returns the lane for a partition that has the given number of bytes to send.
-func (f *FollowerSession) laneFor(unsent int64) replication.Lane {
+func (f *FollowerSession) laneFor(unsent int64) replication.FetchLane {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.laneForLocked(unsent)
 }
 
-func (f *FollowerSession) laneForLocked(unsent int64) replication.Lane {
+func (f *FollowerSession) laneForLocked(unsent int64) replication.FetchLane {
 	if f.mu.hasBulk && !f.mu.lanes[replication.MainLane].pipeline.HasRoomFor(unsent) {
 		return replication.BulkLane
 	}
@@ -171,27 +171,27 @@ func (f *FollowerSession) enqueue(c *cursor, unsent int64, delay time.Duration, 
 	return l.wake != nil
 }
 
-// Acknowledge records a fetch on a lane, which the follower sent after it had handled the given
+// AcknowledgeResponses records a fetch on a lane, which the follower sent after it had handled the given
 // number of that lane's responses. It returns a time before which the fetch cannot have been sent.
-func (f *FollowerSession) Acknowledge(lane replication.Lane, responses int64) (earliest time.Time) {
+func (f *FollowerSession) AcknowledgeResponses(lane replication.FetchLane, responses int64) (earliest time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.hasBulk = f.mu.hasBulk || lane == replication.BulkLane
-	return f.mu.lanes[lane].pipeline.Acknowledged(responses)
+	return f.mu.lanes[lane].pipeline.RecordAck(responses)
 }
 
-// IsDue reports whether a lane's next response should be sent now. An empty response is due at
+// IsResponseDue reports whether a lane's next response should be sent now. An empty response is due at
 // deadline.
-func (f *FollowerSession) IsDue(lane replication.Lane, deadline time.Time) bool {
+func (f *FollowerSession) IsResponseDue(lane replication.FetchLane, deadline time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return time.Until(f.mu.lanes[lane].due(deadline)) <= 0
 }
 
-// Wait calls wake with the time at which a lane's next response is due. Until the next Read, it
+// NotifyWhenResponseDue calls wake with the time at which a lane's next response is due. Until the next Read, it
 // calls wake again whenever that time becomes earlier. wake is called under a lock and must not
 // block.
-func (f *FollowerSession) Wait(lane replication.Lane, deadline time.Time, wake func(due time.Time)) {
+func (f *FollowerSession) NotifyWhenResponseDue(lane replication.FetchLane, deadline time.Time, wake func(due time.Time)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := &f.mu.lanes[lane]
@@ -199,16 +199,16 @@ func (f *FollowerSession) Wait(lane replication.Lane, deadline time.Time, wake f
 	wake(l.notifiedDue)
 }
 
-// Read builds a lane's next response. It reads the queued partitions, up to maxBytes plus one
+// BuildResponse builds a lane's next response. It reads the queued partitions, up to maxBytes plus one
 // batch, and appends the results to the given slice. The rest stays queued. A partition can switch
 // from the main lane to the bulk lane while records are in flight, so the follower must first
 // handle the main lane's responses up to the number in the result after.
-func (f *FollowerSession) Read(lane replication.Lane, maxBytes int, into []FollowerRead) (_ []FollowerRead, after int64) {
+func (f *FollowerSession) BuildResponse(lane replication.FetchLane, maxBytes int, into []FollowerPartitionResponse) (_ []FollowerPartitionResponse, after int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := &f.mu.lanes[lane]
 	l.wake, l.forced = nil, f.mu.ended
-	l.pipeline.Begin(time.Now())
+	l.pipeline.BeginResponse(time.Now())
 	// A cursor that has more to send is queued again, and must not come twice in one response.
 	for last, given := l.ready.tail, 0; last != nil && l.ready.head != nil && maxBytes > 0 && given < maxResponseSlices; {
 		c := l.ready.pop()
@@ -229,14 +229,14 @@ func (f *FollowerSession) Read(lane replication.Lane, maxBytes int, into []Follo
 			continue
 		}
 		if n := res.Slice.Len(); n > 0 {
-			l.pipeline.Add(n)
+			l.pipeline.AddBytes(n)
 			maxBytes -= n
 			given++
 		}
 		into = append(into, res)
 	}
 	if lane == replication.BulkLane {
-		after = f.mu.lanes[replication.MainLane].pipeline.Responses()
+		after = f.mu.lanes[replication.MainLane].pipeline.ResponseCount()
 	}
 	return into, after
 }

@@ -16,10 +16,10 @@ const (
 	usualGroupBatchBytes = 1 << 20
 )
 
-// GroupBatchBytes returns the size up to which a group coordinator fills a batch, and the limit for
+// CoordinatorBatchLimits returns the size up to which a group coordinator fills a batch, and the limit for
 // a change that it cannot divide. The broker's message.max.bytes is meant for producers, so only
 // the topic's own max.message.bytes lowers the limit.
-func (p *Partition) GroupBatchBytes() (usual, limit int) {
+func (p *Partition) CoordinatorBatchLimits() (usual, limit int) {
 	s := p.Settings()
 	limit = s.Rules.MaxBytes
 	if !s.ownMaxBytes {
@@ -28,13 +28,13 @@ func (p *Partition) GroupBatchBytes() (usual, limit int) {
 	return min(limit, usualGroupBatchBytes, int(s.Log.SegmentBytes)), limit
 }
 
-// GroupWriteTask returns the taskhealth.Task under which a coordinator reports that a group's change
+// GroupWriteHealthTask returns the taskhealth.Task under which a coordinator reports that a group's change
 // is too large for this partition. The group's smaller writes still succeed, which does not mean
 // that the problem is solved. The failure therefore ends only when the settings change, or when the
 // group has stopped trying.
-func (p *Partition) GroupWriteTask(group string) taskhealth.Task {
+func (p *Partition) GroupWriteHealthTask(group string) taskhealth.Task {
 	return taskhealth.Task{
-		Kind: taskhealth.GroupWrites, Topic: p.Topic(), Partition: p.Index(), Group: group, Expiry: time.Minute,
+		Kind: taskhealth.KindGroupWrites, Topic: p.Topic(), Partition: p.Index(), Group: group, Expiry: time.Minute,
 		Name: fmt.Sprintf("group %.200q in %s", group, p.Topic()), Owner: sameSettings{p, p.Settings()},
 	}
 }
@@ -44,5 +44,5 @@ type sameSettings struct {
 	settings *Settings
 }
 
-// Ended implements taskhealth.Owner.
-func (s sameSettings) Ended() bool { return s.of.Settings() != s.settings }
+// MirroringEnded implements taskhealth.Owner.
+func (s sameSettings) MirroringEnded() bool { return s.of.Settings() != s.settings }

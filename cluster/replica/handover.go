@@ -69,7 +69,7 @@ func (p *Partition) releaseHold(h *pendingHandover) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.lead != nil && p.role.Load().meta.PartitionEpoch == h.PartitionEpoch {
-		p.mu.lead.ReleaseHold(h.heldUntil)
+		p.mu.lead.ReleaseWriteHold(h.heldUntil)
 		p.wakeHeldLocked()
 	}
 }
@@ -103,20 +103,20 @@ func (p *Partition) advanceHandover(h *pendingHandover) (done bool) {
 // appendAfterHold waits until the hold ends, and then appends the batch unless the leadership that
 // r describes has ended. It blocks the connection's later requests, which keeps them in order. It
 // rejects the batch if the hold lasts beyond o.Deadline.
-func (p *Partition) appendAfterHold(r *role, b batch.Batch, o AppendOptions) (Appended, error) {
+func (p *Partition) appendAfterHold(r *role, b batch.Batch, o AppendOptions) (AppendResult, error) {
 	if o.Wakes != nil { // the handover may be waiting for this request's earlier batches
-		o.Wakes.Fire()
+		o.Wakes.WakeAll()
 	}
 	for {
 		left, changed, err := p.checkHold(r)
 		timeout := o.Deadline.Sub(p.env.mono())
 		switch {
 		case err != nil:
-			return Appended{}, err
+			return AppendResult{}, err
 		case left == 0:
-			return p.AppendIn(r.meta.LeaderEpoch, b, o)
+			return p.AppendInEpoch(r.meta.LeaderEpoch, b, o)
 		case timeout <= 0:
-			return Appended{}, r.unconfirmedError()
+			return AppendResult{}, r.unconfirmedError()
 		}
 		timeutil.Sleep(changed, min(left, timeout))
 	}
@@ -131,7 +131,7 @@ func (p *Partition) checkHold(r *role) (left time.Duration, changed <-chan struc
 	if current := p.role.Load(); p.mu.lead == nil || current.meta.LeaderEpoch != r.meta.LeaderEpoch {
 		return 0, nil, cmp.Or(current.err, current.notLeaderError())
 	}
-	left, expired := p.mu.lead.HoldRemaining(p.env.mono())
+	left, expired := p.mu.lead.WriteHoldRemaining(p.env.mono())
 	if expired {
 		p.env.confirmer.log.warn("leadership handover timed out; accepting writes with acks=1 again",
 			"this broker did not receive the leader change in time", "topic", p.Topic(), "partition", p.Index())

@@ -45,8 +45,8 @@ func (b *handoverFixture) apply() {
 
 // doneAfterFetch reports whether the handover is done once the successor has reached an offset.
 func (b *handoverFixture) doneAfterFetch(end int64) bool {
-	b.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.Effects {
-		return l.Fetched(replication.Fetch{Member: successor, End: end, Committable: end}, now)
+	b.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.LeaderActions {
+		return l.RecordFetch(replication.FollowerFetchState{Member: successor, End: end, Committable: end}, now)
 	})
 	return b.advanceHandover(&b.pending)
 }
@@ -67,7 +67,7 @@ func TestHandoverWaitsForTheWriteInProgress(t *testing.T) {
 	b.append(t, 1)
 	var began atomic.Bool
 	fs.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Write && !began.Swap(true) && b.doneAfterFetch(1) {
+		if op.Kind == vfs.OpWrite && !began.Swap(true) && b.doneAfterFetch(1) {
 			t.Error("the handover is done while a write is in progress")
 		}
 		return nil

@@ -17,7 +17,7 @@ func TestIdleReplicaUsesLittleHeap(t *testing.T) {
 	path := t.TempDir() // a disk in memory would count too
 	dirs := replicatest.OpenDirs(t, storage.DirsOptions{FS: vfs.OS(), Paths: []string{path}})
 	defer func() { _ = dirs.Close() }()
-	s := &testBroker{t: t, im: metadata.Empty()}
+	s := &testBroker{t: t, im: metadata.EmptyImage()}
 	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Logger: slog.New(slog.DiscardHandler)})
 	s.register()
 	s.topic("first", 1, nil)

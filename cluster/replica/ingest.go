@@ -35,8 +35,8 @@ type IngestState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // the leader epoch of the last batch, or -1
 	// Synced is the offset up to which all in-sync replicas have synced the log, or -1 if that is
-	// unknown. In the phase metadata.IngestDraining they sync after every append. Nothing is ingested
-	// again after metadata.EndIngest, so an ingest that must be complete ends only once Synced has
+	// unknown. In the phase metadata.IngestPhaseDraining they sync after every append. Nothing is ingested
+	// again after metadata.IngestStepEnd, so an ingest that must be complete ends only once Synced has
 	// reached the source's end. While the ingest drains, Synced is also -1 until those replicas
 	// have saved the log start offset.
 	Synced int64
@@ -91,7 +91,7 @@ func (c Ingester) appendBlockedError(r *role) error {
 	return p.log.CheckWritable()
 }
 
-// AppendIngested appends whole batches of the source's log with their offsets and leader epochs. It
+// Append appends whole batches of the source's log with their offsets and leader epochs. It
 // does not validate them against the topic's settings. They must begin at or above the log's end,
 // and a gap in the offsets is kept. It does not wait for followers, and may modify batches. epoch
 // is the leader epoch that State returned.
@@ -99,7 +99,7 @@ func (c Ingester) appendBlockedError(r *role) error {
 // After a *commitlog.IngestEpochError the leader raises its epoch. After that error, a
 // *NotEnoughReplicasError or an *IngestBacklogError, call State again later. Other errors:
 // *NotLeaderError, *NotIngestingError, and those of commitlog.Log.AppendAsFollower.
-func (c Ingester) AppendIngested(epoch metadata.LeaderEpoch, batches []byte) error {
+func (c Ingester) Append(epoch metadata.LeaderEpoch, batches []byte) error {
 	p := c.p
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil || r.meta.LeaderEpoch != epoch {
@@ -143,11 +143,11 @@ func (c Ingester) RaiseEpochAbove(source metadata.LeaderEpoch) bool {
 	return false
 }
 
-// AdvanceStart raises the log start offset, at most to the high watermark. The followers learn of
+// AdvanceLogStart raises the log start offset, at most to the high watermark. The followers learn of
 // it with their next fetch. IngestState.Synced shows when it would survive a crash.
 //
 // Errors: *NotLeaderError, *NotIngestingError, and disk errors.
-func (c Ingester) AdvanceStart(to int64) error {
+func (c Ingester) AdvanceLogStart(to int64) error {
 	p := c.p
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil || !r.meta.Ingest.AcceptsBatches() {
@@ -160,9 +160,9 @@ func (c Ingester) AdvanceStart(to int64) error {
 	return nil
 }
 
-// EndOf returns the largest epoch at or below the given one among the log's batches, and where it
+// EndOffsetForEpoch returns the largest epoch at or below the given one among the log's batches, and where it
 // ends; -1, -1 if there is none. State must have succeeded before, here and in the methods below.
-func (c Ingester) EndOf(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
+func (c Ingester) EndOffsetForEpoch(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	return c.p.epochEnd(min(epoch, metadata.LeaderEpoch(c.p.log.LastEpoch())))
 }
 
@@ -192,43 +192,43 @@ func (c Ingester) BatchAt(offset int64) (batch.Batch, error) {
 	if err != nil {
 		return nil, c.p.handleReadError(err)
 	}
-	b, _, err := batch.Next(p)
+	b, _, err := batch.SplitFirst(p)
 	return b, err
 }
 
-// LastAppend returns when this replica last wrote a batch, also before a restart; zero if unknown.
-func (c Ingester) LastAppend() time.Time { return c.p.log.LastAppendTime() }
+// LastAppendTime returns when this replica last wrote a batch, also before a restart; zero if unknown.
+func (c Ingester) LastAppendTime() time.Time { return c.p.log.LastAppendTime() }
 
-// HeldCompaction identifies the records that a replica had committed at one moment, and that it may
+// CompactionHold identifies the records that a replica had committed at one moment, and that it may
 // not compact yet. An ingesting partition compacts only the records that its mirror has released.
-type HeldCompaction struct {
+type CompactionHold struct {
 	MinLag time.Duration // min.compaction.lag.ms
 	p      *Partition
-	rewind metadata.Rewind
+	rewind metadata.IngestRewind
 	end    int64
 }
 
-// HeldCompaction returns the committed records that may not be compacted yet, or false if all have
+// CompactionHold returns the committed records that may not be compacted yet, or false if all have
 // been released. It works on followers too.
-func (c Ingester) HeldCompaction() (HeldCompaction, bool) {
+func (c Ingester) CompactionHold() (CompactionHold, bool) {
 	p, r := c.p, c.p.role.Load()
 	if r.err != nil {
-		return HeldCompaction{}, false
+		return CompactionHold{}, false
 	}
-	h := HeldCompaction{p.Settings().Log.MinCompactionLag, p, r.meta.Rewind, p.log.HighWatermark()}
-	return h, h.end > p.log.Compactor().AllowedBelow()
+	h := CompactionHold{p.Settings().Log.MinCompactionLag, p, r.meta.Rewind, p.log.HighWatermark()}
+	return h, h.end > p.log.Compactor().CompactionAllowedBelow()
 }
 
 // Release lets the replica compact the records, unless a rewind has replaced them.
-func (h HeldCompaction) Release() {
+func (h CompactionHold) Release() {
 	if h.p.role.Load().meta.Rewind == h.rewind {
-		h.p.log.Compactor().AllowBelow(h.end)
+		h.p.log.Compactor().AllowCompactionBelow(h.end)
 	}
 }
 
-// Foreign reports whether the log's offsets and transactions still belong to the source of the
+// SourceOwnsLog reports whether the log's offsets and transactions still belong to the source of the
 // ingest.
-func (c Ingester) Foreign() bool { return c.p.role.Load().meta.Ingest.SourceOwnsLog() }
+func (c Ingester) SourceOwnsLog() bool { return c.p.role.Load().meta.Ingest.SourceOwnsLog() }
 
 // ProduceError returns the error that producers get because the partition is ingesting, or nil if
 // it is not.
@@ -250,7 +250,7 @@ func (r *role) ingestProduceError(topic string) error {
 // isIngestFinishing reports whether a mirror or a restore is about to end, after which producers may
 // write. c may be nil.
 func isIngestFinishing(c *metadata.Ingest) bool {
-	return c != nil && (c.Phase == metadata.IngestDraining || c.Phase == metadata.IngestEnding)
+	return c != nil && (c.Phase == metadata.IngestPhaseDraining || c.Phase == metadata.IngestPhaseEnding)
 }
 
 // logConfigForIngest returns the configuration of a log whose partition has the ingest state c,
@@ -266,7 +266,7 @@ func (s *Settings) logConfigForIngest(c *metadata.Ingest) commitlog.Config {
 }
 
 // prepareIngest reconfigures a log for the ingest state in m, and truncates it if m has a new
-// metadata.Rewind. It runs before the partition takes its role from m.
+// metadata.IngestRewind. It runs before the partition takes its role from m.
 func (s *Set) prepareIngest(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	if old.err != nil || m.LeaderEpoch < old.meta.LeaderEpoch {
@@ -277,7 +277,7 @@ func (s *Set) prepareIngest(p *Partition, im *metadata.Image, m metadata.Partiti
 	}
 	if m.Rewind != old.meta.Rewind {
 		s.rewind(p, m)
-	} else if m.Rewind == (metadata.Rewind{}) && m.Ingest.SourceOwnsLog() && !old.meta.Ingest.SourceOwnsLog() {
+	} else if m.Rewind == (metadata.IngestRewind{}) && m.Ingest.SourceOwnsLog() && !old.meta.Ingest.SourceOwnsLog() {
 		s.markRewound(p, beforeAnyRewind)
 	}
 }

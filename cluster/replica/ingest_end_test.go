@@ -10,12 +10,12 @@ import (
 )
 
 func TestIngestEndDropsSourceProducersWithoutMarker(t *testing.T) {
-	if metadata.EpochGap < producer.IngestEpochGap {
+	if metadata.EpochGapAfterIngest < producer.IngestEpochGap {
 		t.Fatal("the end of a copy may raise the leader epoch too little for the log to notice")
 	}
 	s := newIngestBroker(t, 1, 1)
 	s.mustIngest(0, producerBatch(t, 0))
-	s.step(metadata.IngestChange{Step: metadata.EndIngest})
+	s.step(metadata.IngestChange{Step: metadata.IngestStepEnd})
 	p := s.get("c", 0)
 	testkit.Eventually(t, "the copy ends", func() bool { return p.log.Sync() == nil && !s.round() })
 	a, err := p.Append(producerBatch(t, 0), AppendOptions{Now: testTime})
@@ -45,13 +45,13 @@ func TestDrainingIngestIsSyncedOnlyOnceLogStartIsSaved(t *testing.T) {
 	}
 	report(0)
 	s.mustIngest(0, keyed(t, 0, "k", "v", 0))
-	s.step(metadata.IngestChange{Step: metadata.UpdateIngest, Ingest: metadata.Ingest{Phase: metadata.IngestDraining}})
+	s.step(metadata.IngestChange{Step: metadata.IngestStepUpdate, Ingest: metadata.Ingest{Phase: metadata.IngestPhaseDraining}})
 	report(0)
 	if err := p.log.Sync(); err != nil {
 		t.Fatal(err)
 	}
 	wantSynced(1, "before the trim")
-	if err := AsIngester(p).AdvanceStart(1); err != nil {
+	if err := AsIngester(p).AdvanceLogStart(1); err != nil {
 		t.Fatal(err)
 	}
 	report(1)

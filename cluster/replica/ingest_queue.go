@@ -107,9 +107,9 @@ func (q *ingestQueue) proposeReadyChanges(ctx context.Context, log *rateLimitedL
 			if !ready {
 				continue
 			}
-			c.Step = metadata.ClearIngest
+			c.Step = metadata.IngestStepClear
 		case leads && r.meta.Ingest.AcceptsBatches() && r.meta.LeaderEpoch <= source:
-			c.Step, c.SourceEpoch = metadata.RaiseEpoch, source
+			c.Step, c.SourceEpoch = metadata.IngestStepRaiseEpoch, source
 		default:
 			delete(waiting, p)
 			continue

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-var runningIngest = metadata.Ingest{Phase: metadata.IngestRunning, Owner: "a test"}
+var runningIngest = metadata.Ingest{Phase: metadata.IngestPhaseRunning, Owner: "a test"}
 
 // ingestBroker is a broker that has assigned producer ids, and ingests the topic "c".
 type ingestBroker struct {
@@ -62,7 +62,7 @@ func (s *ingestBroker) state(partition int32) IngestState {
 }
 
 func (s *ingestBroker) ingest(partition int32, b batch.Batch) error {
-	return AsIngester(s.get("c", partition)).AppendIngested(s.state(partition).Epoch, b)
+	return AsIngester(s.get("c", partition)).Append(s.state(partition).Epoch, b)
 }
 
 func (s *ingestBroker) mustIngest(partition int32, b batch.Batch) {
@@ -86,15 +86,15 @@ func TestIngestingPartitionRejectsLocalWrites(t *testing.T) {
 	if !is[*metadata.IngestingError](produced) || !is[*metadata.IngestingError](deleted) {
 		t.Errorf("produce: %v; delete: %v", produced, deleted)
 	}
-	marker, err := p.AppendMarker(batch.EndTxnMarker(batch.Marker{ProducerID: 7, Commit: true}), MarkerOptions{Epoch: -1})
-	if guard, _ := p.TxnGuard(7); err != nil || !marker.Committed || guard.First >= 0 || s.state(0).End != 1001 {
+	marker, err := p.AppendTxnMarker(batch.EndTxnMarker(batch.TxnMarker{ProducerID: 7, Commit: true}), TxnMarkerOptions{Epoch: -1})
+	if guard, _ := p.ProducerTxnState(7); err != nil || !marker.Committed || guard.First >= 0 || s.state(0).End != 1001 {
 		t.Errorf("a local marker: %+v, %v, guard %+v", marker, err, guard)
 	}
-	s.step(metadata.IngestChange{Step: metadata.UpdateIngest, Ingest: metadata.Ingest{Phase: metadata.IngestDraining, HoldRetention: true}})
+	s.step(metadata.IngestChange{Step: metadata.IngestStepUpdate, Ingest: metadata.Ingest{Phase: metadata.IngestPhaseDraining, HoldRetention: true}})
 	if _, err := p.Append(records(t, 1, 1), AppendOptions{}); !is[*IngestEndingError](err) || !p.log.Config().SuspendCleanup {
 		t.Errorf("draining: %v, %+v", err, p.log.Config())
 	}
-	if err := AsIngester(p).AdvanceStart(5000); err != nil || s.state(0).Start != 1001 {
+	if err := AsIngester(p).AdvanceLogStart(5000); err != nil || s.state(0).Start != 1001 {
 		t.Errorf("the log starts at %d: %v", s.state(0).Start, err)
 	}
 }
@@ -106,8 +106,8 @@ func TestReadOnlyPartitionStillEndsItsTransactions(t *testing.T) {
 	if _, err := p.Append(keyed(t, 0, "k", "v", 7), AppendOptions{Now: testTime}); err != nil {
 		t.Fatal(err)
 	}
-	s.step(metadata.IngestChange{Step: metadata.BeginIngest, Ingest: metadata.Ingest{Phase: metadata.IngestReadOnly}})
-	_, err := p.AppendMarker(batch.EndTxnMarker(batch.Marker{ProducerID: 7, Commit: true}), MarkerOptions{Epoch: -1})
+	s.step(metadata.IngestChange{Step: metadata.IngestStepBegin, Ingest: metadata.Ingest{Phase: metadata.IngestPhaseReadOnly}})
+	_, err := p.AppendTxnMarker(batch.EndTxnMarker(batch.TxnMarker{ProducerID: 7, Commit: true}), TxnMarkerOptions{Epoch: -1})
 	if err != nil || p.log.StableOffset() != 2 || !is[*metadata.IngestingError](AsIngester(p).ProduceError()) {
 		t.Errorf("stable up to %d: %v; producers get %v", p.log.StableOffset(), err, AsIngester(p).ProduceError())
 	}
@@ -125,7 +125,7 @@ func TestIngestEpochRaisesAreBatched(t *testing.T) {
 	if s.round() || s.commands != 1 || s.state(2).Epoch != 600 {
 		t.Fatalf("epoch %d after %d commands", s.state(2).Epoch, s.commands)
 	}
-	if err := AsIngester(s.get("c", 0)).AppendIngested(100, b); !is[*NotLeaderError](err) {
+	if err := AsIngester(s.get("c", 0)).Append(100, b); !is[*NotLeaderError](err) {
 		t.Errorf("in the old epoch: %v", err)
 	}
 	s.mustIngest(0, b)
@@ -140,7 +140,7 @@ func TestIngestsEndInOneCommandOnceSynced(t *testing.T) {
 	s.mustIngest(1, keyed(t, 0, "k", "v", 5000)) // open
 	s.mustIngest(2, keyed(t, 0, "k", "v", 7))    // open, with an id that may be a local one
 	s.env.requestSync = func(*commitlog.Log) {}
-	s.step(metadata.IngestChange{Step: metadata.EndIngest})
+	s.step(metadata.IngestChange{Step: metadata.IngestStepEnd})
 	if err := s.ingest(0, keyed(t, 1, "k", "v", 0)); !is[*NotIngestingError](err) {
 		t.Errorf("after the end: %v", err)
 	}
@@ -193,7 +193,7 @@ func TestIngestPausesForLaggingFollowers(t *testing.T) {
 		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "c"},
 		Set:      map[string]string{"min.insync.replicas": "2"},
 	})
-	s.step(metadata.IngestChange{Step: metadata.RewindIngest, LeaderEpoch: s.state(0).Epoch})
+	s.step(metadata.IngestChange{Step: metadata.IngestStepRewind, LeaderEpoch: s.state(0).Epoch})
 	if got := s.state(0); got.End != 0 || !is[*NotEnoughReplicasError](got.Blocked) {
 		t.Errorf("alone after a rewind: %+v", got)
 	}

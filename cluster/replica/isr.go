@@ -45,11 +45,11 @@ type isrQueue struct {
 
 type pendingChange struct {
 	p *Partition
-	c *replication.Proposal
+	c *replication.ISRProposal
 }
 
 // add queues a proposal. Each partition has at most one.
-func (q *isrQueue) add(p *Partition, c *replication.Proposal) {
+func (q *isrQueue) add(p *Partition, c *replication.ISRProposal) {
 	q.mu.Lock()
 	q.mu.waiting = append(q.mu.waiting, pendingChange{p, c})
 	q.mu.Unlock()
@@ -108,7 +108,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 }
 
 // logISRChange logs and counts a proposal that was applied.
-func (q *isrQueue) logISRChange(p *Partition, c *replication.Proposal) {
+func (q *isrQueue) logISRChange(p *Partition, c *replication.ISRProposal) {
 	if to := c.Successor; to != nil {
 		q.log.logger.Info("leadership handed to a replica with a longer log",
 			"topic", p.Topic(), "partition", p.Index(), "broker", to.Broker)
@@ -117,9 +117,9 @@ func (q *isrQueue) logISRChange(p *Partition, c *replication.Proposal) {
 		q.changed[ch.Reason].Add(1)
 		args := []any{"topic", p.Topic(), "partition", p.Index(), "broker", ch.Broker}
 		switch ingest := p.role.Load().meta.Ingest; {
-		case ch.Reason == replication.CaughtUp:
+		case ch.Reason == replication.ISRReasonCaughtUp:
 			q.log.info("follower joined the ISR", ch.Reason.String(), args...)
-		case ch.Reason == replication.LostRecords && ingest != nil && ingest.HoldRetention && p.pointer.Load() != nil:
+		case ch.Reason == replication.ISRReasonLostRecords && ingest != nil && ingest.HoldRetention && p.pointer.Load() != nil:
 			q.log.info("follower left the ISR until it has the restored records", ch.Reason.String(), args...)
 		default:
 			q.log.warn("follower left the ISR", ch.Reason.String(), args...)

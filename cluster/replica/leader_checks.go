@@ -14,7 +14,7 @@ import (
 func (s *Set) runLeaderChecks(ctx context.Context) {
 	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
 	for round, interval := 0, usual; s.awaitLeaderCheck(ctx, interval); {
-		if s.sessions.detachClosed() && interval == usual && !s.Isolated() {
+		if s.sessions.detachClosed() && interval == usual && !s.IsolatedFromController() {
 			continue // leave the CPU to a failover
 		}
 		round++
@@ -36,7 +36,7 @@ func (s *Set) awaitLeaderCheck(ctx context.Context, interval time.Duration) bool
 	const step = 2 * timeutil.BaseInterval
 	impaired := s.env.impaired()
 	for end := time.Now().Add(interval); timeutil.Sleep(ctx.Done(), min(time.Until(end), timeutil.UntilTick(time.Now(), step))); {
-		if time.Until(end) < timeutil.BaseInterval || s.Isolated() || !s.env.impaired().SameImpairments(impaired) {
+		if time.Until(end) < timeutil.BaseInterval || s.IsolatedFromController() || !s.env.impaired().SameImpairments(impaired) {
 			return true
 		}
 	}
@@ -70,7 +70,7 @@ func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 			p.failWaitsOnExpiry(r)
 		}
 		needsController = needsController || status.NeedsController
-		serves = serves || err == nil && status.Reason == replication.LeadershipConfirmed
+		serves = serves || err == nil && status.Reason == replication.UnconfirmedReasonNone
 	}
 	s.serves.Store(serves)
 	return needsController

@@ -12,7 +12,7 @@ import (
 )
 
 // Lease reports to the leaders on this broker whether the process was paused, and when the
-// controller last confirmed their leaderships. *cluster.Lease implements it. Its methods do not
+// controller last confirmed their leaderships. *cluster.LeadershipLease implements it. Its methods do not
 // block.
 type Lease interface {
 	// Resumed, Confirmed and LastControllerContact return the fields of replication.LeaseState.
@@ -84,18 +84,18 @@ func (c *leadershipConfirmer) check(p *Partition, r *role) (replication.Leadersh
 	now := p.env.mono()
 	s := p.mu.lead.CheckLeadership(evidence, now)
 	s.Expired = s.Expired && c.lease != nil
-	if unconfirmed := s.Reason != replication.LeadershipConfirmed; unconfirmed != p.maybeUnconfirmed.Load() {
+	if unconfirmed := s.Reason != replication.UnconfirmedReasonNone; unconfirmed != p.maybeUnconfirmed.Load() {
 		p.maybeUnconfirmed.Store(unconfirmed)
 	}
 	var until time.Duration
-	if ahead := now.Add(confirmLookahead); s.Reason == replication.LeadershipConfirmed && p.mu.lead.StaysConfirmed(now, ahead) {
+	if ahead := now.Add(confirmLookahead); s.Reason == replication.UnconfirmedReasonNone && p.mu.lead.StaysConfirmed(now, ahead) {
 		until = ahead.Sub(p.env.began)
 	}
 	p.confirmedUntil.Store(int64(until))
 	if s.NeedsController {
 		c.requestConfirmation(now.Add(-renewInterval))
 	}
-	if s.Reason == replication.ProcessPaused && !s.Expired {
+	if s.Reason == replication.UnconfirmedReasonProcessPaused && !s.Expired {
 		p.triggerFetchesLocked()
 	}
 	return s, nil
@@ -122,7 +122,7 @@ func (c *leadershipConfirmer) awaitRead(p *Partition, r *role) error {
 	if len(r.meta.Replicas) == 1 {
 		return r.checkLeader()
 	}
-	confirmed := func(s replication.LeadershipStatus) bool { return s.Reason == replication.LeadershipConfirmed }
+	confirmed := func(s replication.LeadershipStatus) bool { return s.Reason == replication.UnconfirmedReasonNone }
 	return c.await(p, r, confirmed, func() bool { return true })
 }
 
@@ -147,7 +147,7 @@ func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(replicati
 			s, err = c.check(p, r)
 			return pending()
 		})
-		if reason != replication.VerifyingLog { // verifying is part of every restart, so it is not logged
+		if reason != replication.UnconfirmedReasonVerifyingLog { // verifying is part of every restart, so it is not logged
 			c.log.warn("requests were delayed while this broker confirmed that it is still the partition leader",
 				reason.String(),
 				"topic", p.Topic(), "partition", p.Index(), "waited", p.env.mono().Sub(began).String())
@@ -157,7 +157,7 @@ func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(replicati
 		return err
 	}
 	c.rejections[s.Reason].Add(1)
-	if s.Reason != replication.VerifyingLog || s.Expired {
+	if s.Reason != replication.UnconfirmedReasonVerifyingLog || s.Expired {
 		c.log.warn("rejecting requests because this broker cannot confirm that it is still the partition leader",
 			s.Reason.String(),
 			"topic", p.Topic(), "partition", p.Index(), "epoch", r.meta.LeaderEpoch)
@@ -199,9 +199,9 @@ func (s *Set) ExpiredLeaderships() (n int) {
 	return n
 }
 
-// Isolated reports whether this broker has had no contact with any controller for so long that its
+// IsolatedFromController reports whether this broker has had no contact with any controller for so long that its
 // image may be out of date.
-func (s *Set) Isolated() bool { return s.env.isolated() }
+func (s *Set) IsolatedFromController() bool { return s.env.isolated() }
 
 func (e *env) isolated() bool {
 	if e.confirmer.lease == nil {
@@ -214,7 +214,7 @@ func (e *env) isolated() bool {
 // IsolatedWithoutLeadership reports whether this broker is isolated and has no confirmed
 // leadership. A broker that is only isolated may be in a cluster that has lost its quorum, and can
 // then still serve its clients.
-func (s *Set) IsolatedWithoutLeadership() bool { return !s.serves.Load() && s.Isolated() }
+func (s *Set) IsolatedWithoutLeadership() bool { return !s.serves.Load() && s.IsolatedFromController() }
 
 // mayHaveCutOffFollowers is a cheap test that is true whenever Partition.isCutOffFromLeader can be.
 func (e *env) mayHaveCutOffFollowers() bool {

@@ -31,8 +31,8 @@ func CatchUpBytes(s *Set) int64 { return s.env.load.ownBacklog.Load() }
 
 // BytesHandled returns the number of bytes that this broker has written and transferred. The totals
 // decrease when a topic is deleted.
-func BytesHandled(s *Set) impairment.Load {
-	l := impairment.Load{Written: s.env.load.fetched.Load(), Backlog: s.env.load.backlog.Load()}
+func BytesHandled(s *Set) impairment.BrokerLoad {
+	l := impairment.BrokerLoad{Written: s.env.load.fetched.Load(), Backlog: s.env.load.backlog.Load()}
 	for t := range s.byID.all() {
 		l.Written += t.bytesIn.Load()
 		l.Transferred += t.bytesOut.Load() + t.replicated.Load()

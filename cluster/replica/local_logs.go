@@ -21,7 +21,7 @@ type LocalLog struct {
 }
 
 // LocalLogs iterates over the logs that this cluster's producers write to, which excludes those
-// that a mirror or a restore is ingesting. It can be called as soon as Recover has returned.
+// that a mirror or a restore is ingesting. It can be called as soon as RecoverLogs has returned.
 func (s *Set) LocalLogs(im *metadata.Image) iter.Seq[LocalLog] {
 	return func(yield func(LocalLog) bool) {
 		s.AllLogs(im)(func(l LocalLog) bool { return l.Meta.Ingest.SourceOwnsLog() || yield(l) })

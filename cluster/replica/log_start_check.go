@@ -16,7 +16,7 @@ import (
 // has no contact with a controller may have missed a change to a longer retention, so it waits
 // until its disk is so full that it would have to reject writes.
 func (p *Partition) appliesRetention() bool {
-	return p.Confirmed() && (!p.env.isolated() || p.log.StartState().DiskRunningOut())
+	return p.IsLeadershipConfirmed() && (!p.env.isolated() || p.log.StartState().DiskRunningOut())
 }
 
 // isRetentionUnknown reports whether the log does not have the cluster's agreed retention settings
@@ -51,7 +51,7 @@ func (c *cursor) checkLogStart(r *role, q fetchPosition) replication.LogStartDec
 	}
 	of := startCheckKey{r, p.Settings(), q.logStart, q.agreedStart, q.LastEpoch < 0}
 	if c.startCheck == nil || c.startCheck.key != of || c.startCheck.Wait {
-		x := replication.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
+		x := replication.FollowerFetchState{LogStart: q.logStart, AgreedStart: q.agreedStart}
 		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)
 		decision := replication.CheckFollowerLogStart(x, q.FetchRequest, eligible, r.epochStart, p.logState(), p.log.StartState())
 		c.startCheck = &cachedStartCheck{decision, of}
@@ -59,7 +59,7 @@ func (c *cursor) checkLogStart(r *role, q fetchPosition) replication.LogStartDec
 	return c.startCheck.LogStartDecision
 }
 
-// adoptStart raises a leader's log start offset to Leader.AdoptedStart. After an error, the
+// adoptStart raises a leader's log start offset to Leader.TargetLogStart. After an error, the
 // leader's next event tries again.
 func (p *Partition) adoptStart(start int64) {
 	if start > p.log.Start() && p.raiseLogStart(start) == nil {

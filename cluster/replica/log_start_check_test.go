@@ -112,7 +112,7 @@ func TestLeaderAdoptsHigherFollowerLogStartOrRequestsRebuild(t *testing.T) {
 func TestFollowerKeepsAgreedStartBelowUnverifiedLogStart(t *testing.T) {
 	for _, agreed := range []int64{0, 3, 5} {
 		_, p := tenRecords(t, nil, 2, 1)
-		a := replication.Action{HighWatermark: 10, LogStart: 5, AgreedStart: agreed}
+		a := replication.FollowerAction{HighWatermark: 10, LogStart: 5, AgreedStart: agreed}
 		if err := p.adoptLeaderOffsets(&replication.Follower{}, a, 0); err != nil || p.log.Start() != 5 ||
 			p.log.StartState().AgreedStart() != agreed {
 			t.Errorf("%+v: it starts at %d, agreed %d: %v", a, p.log.Start(), p.log.StartState().AgreedStart(), err)
@@ -133,8 +133,8 @@ func TestOnlyAnEligibleFollowerTakesOver(t *testing.T) {
 		}
 		s.apply(shrink)
 		v := controller.View{Image: s.im}
-		_, otherEpoch := v.TakeOver(1, name, 1)
-		c, ok := v.TakeOver(1, name, 0)
+		_, otherEpoch := v.TakeOverLeadership(1, name, 1)
+		c, ok := v.TakeOverLeadership(1, name, 0)
 		if ok {
 			s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}})
 		}

@@ -24,13 +24,13 @@ import (
 
 // lossConfirmation is a Set's state for both sides of that exchange.
 type lossConfirmation struct {
-	ask  func(context.Context, metadata.BrokerID, FormerEndRequest) (replication.EpochEnd, error)
-	runs []uuid.UUID   // storage.RunHistory.KnownRuns, from before this run was registered
+	ask  func(context.Context, metadata.BrokerID, PreElectionLogEndRequest) (replication.EpochEnd, error)
+	runs []uuid.UUID   // storage.BrokerRunHistory.KnownRuns, from before this run was registered
 	more chan struct{} // an image was applied
 }
 
-// FormerEndRequest asks a replica where its log ended before an unclean election.
-type FormerEndRequest struct {
+// PreElectionLogEndRequest asks a replica where its log ended before an unclean election.
+type PreElectionLogEndRequest struct {
 	TopicID     uuid.UUID
 	Partition   int32
 	Elected     metadata.LeaderEpoch // the epoch that the election began
@@ -68,15 +68,15 @@ func (p *Partition) noteFormerEnd(old *role, m *metadata.Partition) {
 	}
 	var end *formerEnd
 	mayHaveLostEnd := opened && p.env.powerLoss && !p.env.syncedBefore.Contains(p.Topic())
-	if now := p.log.Mark(); now.Causes == 0 && !mayHaveLostEnd {
+	if now := p.log.IncompleteMark(); now.Causes == 0 && !mayHaveLostEnd {
 		last := replication.EpochEnd{Epoch: metadata.LeaderEpoch(p.log.LastEpoch()), End: p.log.End()}
 		end = &formerEnd{last, metadata.LeaderEpoch(now.LossPoint.Epoch)}
 	}
 	p.formerEnd.Store(end)
 }
 
-// FormerLogEnd handles a FormerEndRequest. Errors: ErrUndetermined, and those of ByID.
-func (s *Set) FormerLogEnd(q FormerEndRequest) (replication.EpochEnd, error) {
+// PreElectionLogEnd handles a PreElectionLogEndRequest. Errors: ErrLogInfoUnavailable, and those of ByID.
+func (s *Set) PreElectionLogEnd(q PreElectionLogEndRequest) (replication.EpochEnd, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
 		return replication.EpochEnd{}, err
@@ -84,7 +84,7 @@ func (s *Set) FormerLogEnd(q FormerEndRequest) (replication.EpochEnd, error) {
 	end := p.formerEnd.Load()
 	sameDisk := slices.ContainsFunc(s.lossConfirm.runs, func(id uuid.UUID) bool { return id.String() == q.Incarnation })
 	if !sameDisk || end == nil || max(end.Epoch, end.knownLossEpoch) >= q.Elected {
-		return replication.EpochEnd{}, ErrUndetermined
+		return replication.EpochEnd{}, ErrLogInfoUnavailable
 	}
 	return end.EpochEnd, nil
 }
@@ -102,7 +102,7 @@ func (s *Set) awaitsFormerMember(p *Partition, id metadata.BrokerID) bool {
 // dismissFalseLossReports queries the former members that are back in sync, and dismisses the data
 // loss reports that they disprove, until ctx ends.
 func (s *Set) dismissFalseLossReports(ctx context.Context) {
-	heard := map[FormerEndRequest]bool{}
+	heard := map[PreElectionLogEndRequest]bool{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -135,7 +135,7 @@ func (s *Set) dismissFalseLossReports(ctx context.Context) {
 
 // isFalseLossReport asks the former members in a data loss report whether anything was lost. It
 // adds the requests whose responses do not disprove the loss to heard.
-func (s *Set) isFalseLossReport(ctx context.Context, l storage.LossReport, heard map[FormerEndRequest]bool) (bool, error) {
+func (s *Set) isFalseLossReport(ctx context.Context, l storage.LossReport, heard map[PreElectionLogEndRequest]bool) (bool, error) {
 	p, _ := s.Get(l.Topic, l.Partition) // nil if the replica has gone
 	if p == nil || l.FormerISR == nil || l.FormerISR.TopicID != p.TopicID().String() {
 		return false, nil
@@ -147,12 +147,12 @@ func (s *Set) isFalseLossReport(ctx context.Context, l storage.LossReport, heard
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for _, id := range r.meta.ISR {
-		q := FormerEndRequest{p.TopicID(), p.index, metadata.LeaderEpoch(l.FormerISR.ElectionEpoch), l.FormerISR.Incarnations[int32(id)]}
+		q := PreElectionLogEndRequest{p.TopicID(), p.index, metadata.LeaderEpoch(l.FormerISR.ElectionEpoch), l.FormerISR.Incarnations[int32(id)]}
 		if q.Incarnation == "" || heard[q] {
 			continue
 		}
 		last, err := s.lossConfirm.ask(ctx, id, q)
-		if err != nil && !errors.Is(err, ErrUndetermined) {
+		if err != nil && !errors.Is(err, ErrLogInfoUnavailable) {
 			return false, err
 		}
 		if err == nil && p.hasRecordsUpTo(last, l.From) {

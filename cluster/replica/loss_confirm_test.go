@@ -16,7 +16,7 @@ func TestFormerLogEndRequiresCompleteLogOnSameDisk(t *testing.T) {
 		otherRun, powerLoss, synced, responds bool
 	}{
 		"whole":                      {responds: true},
-		"marked":                     {mark: incomplete.Mark{Causes: incomplete.JournalSalvaged}},
+		"marked":                     {mark: incomplete.Mark{Causes: incomplete.CauseJournalSalvaged}},
 		"has followed":               {mark: incomplete.Mark{LossPoint: incomplete.LossPoint{Epoch: 7}}},
 		"of another run":             {otherRun: true},
 		"after power loss":           {powerLoss: true},
@@ -24,19 +24,19 @@ func TestFormerLogEndRequiresCompleteLogOnSameDisk(t *testing.T) {
 	} {
 		s := newTestBroker(t, vfs.NewMem(1))
 		s.register()
-		q := FormerEndRequest{TopicID: s.topic("t", 1, nil), Elected: 7, Incarnation: s.dirs.RunHistory().Incarnation.String()}
+		q := PreElectionLogEndRequest{TopicID: s.topic("t", 1, nil), Elected: 7, Incarnation: s.dirs.BrokerRunHistory().Incarnation.String()}
 		if c.otherRun {
 			q.Incarnation = newID().String()
 		}
 		s.put("t", 0, 3)
 		p := s.get("t", 0)
-		if err := p.log.ChangeMark(c.mark.Merge); err != nil {
+		if err := p.log.UpdateIncompleteMark(c.mark.Merge); err != nil {
 			t.Fatal(err)
 		}
 		s.env.powerLoss, s.env.syncedBefore.Default = c.powerLoss, c.synced
 		p.noteFormerEnd(&noRole, &metadata.Partition{ISR: []metadata.BrokerID{2}})
-		last, err := s.FormerLogEnd(q)
-		if errors.Is(err, ErrUndetermined) == c.responds || c.responds && !p.hasRecordsUpTo(last, 3) {
+		last, err := s.PreElectionLogEnd(q)
+		if errors.Is(err, ErrLogInfoUnavailable) == c.responds || c.responds && !p.hasRecordsUpTo(last, 3) {
 			t.Errorf("%s: %+v, %v", name, last, err)
 		}
 		if p.hasRecordsUpTo(replication.EpochEnd{Epoch: last.Epoch, End: 4}, 3) {

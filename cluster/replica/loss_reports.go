@@ -27,20 +27,20 @@ func (s *Set) LogEnd(topic uuid.UUID, index int32) (controller.LogEnd, bool) {
 		return controller.LogEnd{}, false
 	}
 	if p.Offline() || p.log.Err() != nil {
-		last, known := s.dirs.EndAtCleanShutdown(p.openRequest().TopicPartition)
+		last, known := s.dirs.LogEndAtCleanShutdown(p.openRequest().TopicPartition)
 		return controller.LogEnd{
 			Unservable: true, BeforeCorruption: known, Epoch: metadata.LeaderEpoch(last.Epoch), End: last.End,
 		}, true
 	}
-	m := p.log.Mark()
+	m := p.log.IncompleteMark()
 	return controller.LogEnd{
 		Epoch: metadata.LeaderEpoch(p.log.LastEpoch()), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
 		Causes: m.Causes, FirstHole: m.Holes.From,
 	}, true
 }
 
-// MarkBehind adds the cause incomplete.ElectedOutOfSync to the mark of a replica that is about to be elected.
-func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
+// MarkElectedOutOfSync adds the cause incomplete.CauseElectedOutOfSync to the mark of a replica that is about to be elected.
+func (s *Set) MarkElectedOutOfSync(topic uuid.UUID, index int32) error {
 	p, err := s.ByID(topic, index)
 	if err != nil {
 		return err
@@ -48,19 +48,19 @@ func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
 	if r := p.role.Load(); r.err != nil || r.leads { // a late request
 		return r.err
 	}
-	return p.log.ChangeMark(incomplete.Mark{Causes: incomplete.ElectedOutOfSync}.Merge)
+	return p.log.UpdateIncompleteMark(incomplete.Mark{Causes: incomplete.CauseElectedOutOfSync}.Merge)
 }
 
-// resolveMark stores the result of replication.View.ResolveMark. If a data loss report cannot be
+// resolveMark stores the result of replication.PartitionView.ResolveIncompleteMark. If a data loss report cannot be
 // stored, the partition goes offline, because followers would otherwise drop the last copies.
 func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
-	if r := p.role.Load(); r.err != nil || p.log.Mark().Causes == 0 || m.LeaderEpoch < r.meta.LeaderEpoch ||
+	if r := p.role.Load(); r.err != nil || p.log.IncompleteMark().Causes == 0 || m.LeaderEpoch < r.meta.LeaderEpoch ||
 		p.awaitsArchive.Load() != nil {
 		return
 	}
-	before := p.log.Mark()
-	view := replication.ViewOf(m)
-	next, losses := view.ResolveMark(s.self, before, p.log.End())
+	before := p.log.IncompleteMark()
+	view := replication.PartitionViewOf(m)
+	next, losses := view.ResolveIncompleteMark(s.self, before, p.log.End())
 	if next == before {
 		return
 	}
@@ -73,7 +73,7 @@ func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 		err = errors.Join(err, s.reportLossWithNote(p, l, note))
 	}
 	if err == nil {
-		err = p.log.ChangeMark(func(incomplete.Mark) incomplete.Mark { return next })
+		err = p.log.UpdateIncompleteMark(func(incomplete.Mark) incomplete.Mark { return next })
 	}
 	switch {
 	case len(losses) == 0: // if the mark stays, the log only counts as incomplete at the next startup
@@ -81,7 +81,7 @@ func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 		s.logger.Error("replica is offline on this broker", "topic", p.Topic(), "partition", p.index, "err", err)
 		p.reopenable.Store(true)
 		p.fail(p.offlineError(fmt.Errorf("cannot write the data loss report: %w", err)))
-	case before.Causes&incomplete.ElectedOutOfSync == 0 && s.countLoss != nil: // otherwise the election has counted the loss
+	case before.Causes&incomplete.CauseElectedOutOfSync == 0 && s.countLoss != nil: // otherwise the election has counted the loss
 		s.countLoss()
 	}
 }
@@ -106,12 +106,12 @@ func (s *Set) keepStraysOf(topic uuid.UUID, index int32, settings *Settings) err
 	if settings.Topic.Replication.UncleanElection {
 		return nil
 	}
-	return s.dirs.ProtectStrays(topic, index)
+	return s.dirs.ProtectStrayLogs(topic, index)
 }
 
 // inheritLossPoint stores the leader's incomplete.LossPoint in a follower's log.
 func (s *Set) inheritLossPoint(p *Partition, b incomplete.LossPoint) error {
-	if b.Epoch <= p.log.Mark().LossPoint.Epoch {
+	if b.Epoch <= p.log.IncompleteMark().LossPoint.Epoch {
 		return nil
 	}
 	if b.Epoch != p.formerLossEpoch { // the old log that this one replaces may have the lost records
@@ -119,7 +119,7 @@ func (s *Set) inheritLossPoint(p *Partition, b incomplete.LossPoint) error {
 			return err
 		}
 	}
-	return p.log.ChangeMark(incomplete.Mark{LossPoint: b}.Merge)
+	return p.log.UpdateIncompleteMark(incomplete.Mark{LossPoint: b}.Merge)
 }
 
 // queueQuarantine leaves the copying to runQuarantines, so that the fetcher can continue with its
@@ -177,16 +177,16 @@ func (a *fetchers) quarantineTail(ctx context.Context, d *followedPartition, k r
 	return nil
 }
 
-// HasUndismissedHoles reports whether a repair has discarded records of the partition within r, and
+// HasOpenDataLossReport reports whether a repair has discarded records of the partition within r, and
 // this broker still has a data loss report for the partition. The partition's log must be open.
-func (s *Set) HasUndismissedHoles(p *Partition, r incomplete.Range) bool {
-	holes := p.log.Mark().AllHoles()
+func (s *Set) HasOpenDataLossReport(p *Partition, r incomplete.Range) bool {
+	holes := p.log.IncompleteMark().HoleRange()
 	return max(holes.From, r.From) < min(holes.To, r.To) && slices.ContainsFunc(s.dirs.LossReports(),
 		func(l storage.LossReport) bool { return l.Topic == p.Topic() && l.Partition == p.index })
 }
 
-// Holes returns a range that covers all offsets that repairs have discarded; see commitlog.Log.HoleRange.
-func (c Ingester) Holes() incomplete.Range { return c.p.log.HoleRange() }
+// DiscardedRange returns a range that covers all offsets that repairs have discarded; see commitlog.Log.RepairHoleRange.
+func (c Ingester) DiscardedRange() incomplete.Range { return c.p.log.RepairHoleRange() }
 
 // IsCorrupt reports whether the log has records that are known to be unreadable.
 func (c Ingester) IsCorrupt() bool { return c.p.log.KnownCorruption() != nil }

@@ -18,7 +18,7 @@ const stuckExpiry = 10 * time.Second
 // stuckReaders is the taskhealth.Owner of a partition's reads of lost records.
 type stuckReaders struct{ p *Partition }
 
-func (s stuckReaders) Ended() bool {
+func (s stuckReaders) MirroringEnded() bool {
 	return s.p.IsRemoved() || s.p.log.Start() > s.p.diagnostics.stuckAt.Load()
 }
 
@@ -32,7 +32,7 @@ func (p *Partition) reportLostRead(offset int64, err error) {
 		return
 	}
 	p.env.failures.Report(taskhealth.Task{
-		Kind: taskhealth.LostRecords, Topic: p.Topic(), Partition: p.index, Owner: stuckReaders{p},
+		Kind: taskhealth.KindLostRecords, Topic: p.Topic(), Partition: p.index, Owner: stuckReaders{p},
 		Grace: taskhealth.FailoverGrace, Expiry: stuckExpiry,
 	}, err)
 }

@@ -127,14 +127,14 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			}
 			r := p.role.Load()
 			roles[r.name()]++
-			parked += p.ParkedFetches()
-			differing += oneIf(p.Difference() != nil)
+			parked += p.WaitingFetchCount()
+			differing += oneIf(p.DivergentRange() != nil)
 			ahead += oneIf(p.diagnostics.aheadOfLeader.Load() != nil)
 			if p.corruption() != nil {
 				corrupt[c.set.dirs.DirOf(p.topicPartition())]++
 			}
 			if r.leads && r.err == nil {
-				unconfirmed += oneIf(!p.Confirmed())
+				unconfirmed += oneIf(!p.IsLeadershipConfirmed())
 				under += oneIf(r.meta.UnderReplicated())
 				have, want := p.isrSize(r)
 				underMin += oneIf(have < want)
@@ -193,7 +193,7 @@ func (c *collector) collectByReason(out chan<- prometheus.Metric) {
 	counter := func(d *prometheus.Desc, n int64, reason string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), reason)
 	}
-	for d := replication.LeadershipConfirmed + 1; d < replication.NumUnconfirmedReasons; d++ {
+	for d := replication.UnconfirmedReasonNone + 1; d < replication.NumUnconfirmedReasons; d++ {
 		counter(c.waits, c.set.env.confirmer.waits[d].Load(), d.String())
 		counter(c.rejections, c.set.env.confirmer.rejections[d].Load(), d.String())
 	}

@@ -19,7 +19,7 @@ func TestOnlyCompleteJumpsCountAsSkippedOffsets(t *testing.T) {
 	for i := range int64(1000) {
 		p.noteOutOfRangeRead(incomplete.Range{From: i, To: 1000})
 	}
-	if n := len(p.outOfRangeReads()); n != maxOutOfRangeReads || p.OutOfRangeBelow() != 1000 {
-		t.Errorf("%d reads below %d are remembered", n, p.OutOfRangeBelow())
+	if n := len(p.outOfRangeReads()); n != maxOutOfRangeReads || p.OutOfRangeFetchEnd() != 1000 {
+		t.Errorf("%d reads below %d are remembered", n, p.OutOfRangeFetchEnd())
 	}
 }

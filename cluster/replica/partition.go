@@ -24,7 +24,7 @@
 //   - 10004 indicates that the leader may be missing committed records, so that followers
 //     quarantine theirs.
 //   - 10005 and 10006 let the leader send records ahead of the follower's acknowledgements; see
-//     replication.Pipeline and replication.Sender.
+//     replication.ResponsePipeline and replication.SendAheadSender.
 //   - 10007 is the agreed log start offset of either side, and notifies a follower that it is
 //     missing old records.
 //   - 10008 is the offset below which the leader has dropped the state of idle producers, so that
@@ -125,7 +125,7 @@ type Partition struct {
 	log   *commitlog.Log // nil if the log could not be opened; role.err then holds the reason
 
 	role     atomic.Pointer[role]
-	readable atomic.Int64 // total bytes committed since the log was opened; see Waiter
+	readable atomic.Int64 // total bytes committed since the log was opened; see FetchWaiter
 	// confirmedUntil is when this leadership needs its next check; see stillConfirmed. It changes
 	// under mu, and is set to 0 before each event that can make the leadership unconfirmed.
 	confirmedUntil atomic.Int64
@@ -159,7 +159,7 @@ type Partition struct {
 		parked  parkedList
 		lead    *replication.Leader // set while this broker leads and the log can be used
 		peers   []replication.Peer  // the registered brokers among the role's replicas
-		tail    replication.TailState
+		tail    replication.LogTailVerification
 		cursors []*cursor            // one for each follower's session, while this broker leads
 		waits   []*deleteRecordsWait // DeleteRecords requests that wait for the replicas
 
@@ -172,10 +172,10 @@ type Partition struct {
 // without Partition.mu.
 type diagnostics struct {
 	// differs is set while the scrubber has found records that differ from the leader's.
-	differs atomic.Pointer[Difference]
+	differs atomic.Pointer[DivergentRange]
 	// aheadOfLeader is set while this follower keeps committed records that its leader is missing,
 	// instead of truncating them.
-	aheadOfLeader atomic.Pointer[Difference]
+	aheadOfLeader atomic.Pointer[DivergentRange]
 	// stuckAt is the offset at which a read last encountered lost records; see reportLostRead.
 	stuckAt atomic.Int64
 	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
@@ -199,7 +199,7 @@ type env struct {
 	requestSync func(*commitlog.Log)
 	outrunsDisk func(*commitlog.Log) bool // see storage.Dirs.ShouldThrottleCatchUp
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
-	propose func(*Partition, *replication.Proposal)
+	propose func(*Partition, *replication.ISRProposal)
 	// synced is called after each sync of a follower's log, to report the sync to the leader.
 	synced   func(*Partition)
 	failures *taskhealth.Tracker
@@ -216,9 +216,9 @@ type env struct {
 	starts  logStartSaver
 	ingests ingestQueue
 
-	syncedBefore durability.Topics // see Options.SyncedBefore
+	syncedBefore durability.SyncedTopics // see Options.SyncedBefore
 
-	remote   Remote // nil without an object store
+	remote   RemoteStorage // nil without an object store
 	catchUps catchUpQueue
 }
 
@@ -295,7 +295,7 @@ func newPartition(o partitionOptions) *Partition {
 		p.savedStart.Store(o.log.Start())
 	}
 	if o.unverified {
-		p.mu.tail = replication.UnverifiedTail()
+		p.mu.tail = replication.UnverifiedLogTail()
 	}
 	p.role.Store(r)
 	return p
@@ -321,7 +321,7 @@ func (p *Partition) Sibling(index int32) *Partition { return p.topic.partition(i
 func (p *Partition) Settings() *Settings { return p.topic.settings.Load() }
 
 // BatchRules returns the rules for validating a produced batch. The caller copies them and sets Now.
-func (p *Partition) BatchRules() *batch.Rules { return &p.topic.settings.Load().Rules }
+func (p *Partition) BatchRules() *batch.ValidationRules { return &p.topic.settings.Load().Rules }
 
 // Leader returns the leader and the leader epoch as this broker knows them; -1 when there is none.
 func (p *Partition) Leader() (metadata.BrokerID, metadata.LeaderEpoch) {
@@ -362,7 +362,7 @@ func (p *Partition) ApplyRole(m metadata.Partition, peers ...replication.Peer) {
 		}
 	}
 	var ended *CommitWait
-	var woken []*Waiter
+	var woken []*FetchWaiter
 	if leadershipChanged {
 		p.diagnostics.aheadOfLeader.Store(nil)
 		p.maybeUnconfirmed.Store(!p.mu.tail.Verified()) // before the new role allows appends

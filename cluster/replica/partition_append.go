@@ -37,51 +37,51 @@ type AppendOptions struct {
 	// coordinator was asked to verify the transaction.
 	Guard *producer.TxnGuard
 	// Wakes, if set, collects the followers to be woken; the caller fires it after its last append.
-	Wakes  *Wakeups
+	Wakes  *DeferredFollowerWakeups
 	marker bool // the batch is a transaction marker
 }
 
-// Appended holds a batch's offsets, its leader epoch, and whether the high watermark has already passed it.
-type Appended struct {
+// AppendResult holds a batch's offsets, its leader epoch, and whether the high watermark has already passed it.
+type AppendResult struct {
 	commitlog.AppendResult
 	Epoch     metadata.LeaderEpoch
 	Committed bool
 }
 
 // Append writes one validated batch as the leader. It does not wait for followers: for acks=all,
-// the caller then calls AwaitCommit unless Appended.Committed is true. If the leader was replaced
+// the caller then calls AwaitCommit unless AppendResult.Committed is true. If the leader was replaced
 // meanwhile, the log rejects the append, because it knows a newer epoch. With acks=1, Append waits
 // while a handover is in progress.
 //
 // Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of
 // Ingester.ProduceError, and those of commitlog.Log.Append.
-func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
+func (p *Partition) Append(b batch.Batch, o AppendOptions) (AppendResult, error) {
 	return p.append(p.role.Load(), b, o)
 }
 
-// AppendIn is Append, but fails with *NotLeaderError unless the given leader epoch is still
+// AppendInEpoch is Append, but fails with *NotLeaderError unless the given leader epoch is still
 // current.
-func (p *Partition) AppendIn(epoch metadata.LeaderEpoch, b batch.Batch, o AppendOptions) (Appended, error) {
+func (p *Partition) AppendInEpoch(epoch metadata.LeaderEpoch, b batch.Batch, o AppendOptions) (AppendResult, error) {
 	r := p.role.Load()
 	if r.err == nil && r.meta.LeaderEpoch != epoch {
-		return Appended{}, r.notLeaderError()
+		return AppendResult{}, r.notLeaderError()
 	}
 	return p.append(r, b, o)
 }
 
-func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, error) {
+func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (AppendResult, error) {
 	if err := r.checkLeader(); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	if r.meta.Ingest != nil && !o.marker {
-		return Appended{}, r.ingestProduceError(p.topic.name)
+		return AppendResult{}, r.ingestProduceError(p.topic.name)
 	}
 	if err := p.env.confirmer.awaitAppend(p, r, o.Deadline); err != nil {
-		return Appended{}, err
+		return AppendResult{}, err
 	}
 	if o.Acks == -1 {
 		if have, want := p.isrSize(r); have < want {
-			return Appended{}, &NotEnoughReplicasError{InSync: have, Wanted: want}
+			return AppendResult{}, &NotEnoughReplicasError{InSync: have, Wanted: want}
 		}
 	}
 	write := commitlog.AppendOptions{Epoch: int32(r.meta.LeaderEpoch), Now: o.Now, Marker: o.marker, Guard: o.Guard}
@@ -89,11 +89,11 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		write.Held = &p.held
 	}
 	a, err := p.log.Append(b, write)
-	if errors.Is(err, commitlog.ErrHeld) {
+	if errors.Is(err, commitlog.ErrAppendsOnHold) {
 		return p.appendAfterHold(r, b, o)
 	}
 	if err != nil {
-		return Appended{}, p.retryIfReordered(r, p.handleAppendError(err))
+		return AppendResult{}, p.retryIfReordered(r, p.handleAppendError(err))
 	}
 	if !a.Duplicate {
 		p.topic.bytesIn.Add(int64(len(b)))
@@ -110,7 +110,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		}
 	}
 	committed := p.advanceWatermark(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
-	return Appended{AppendResult: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
+	return AppendResult{AppendResult: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }
 
 // reorderWindow is how long a new leader assumes that a gap in a producer's sequence numbers comes
@@ -144,8 +144,8 @@ func (p *Partition) handleAppendError(err error) error {
 // advanceWatermark moves the high watermark as far as the ISR allows, and completes the waiting
 // requests. It reports whether the high watermark has reached end in the given leader epoch.
 // Callers that only want to notify the followers pass the epoch -1.
-func (p *Partition) advanceWatermark(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
-	var space [8]*Waiter
+func (p *Partition) advanceWatermark(epoch metadata.LeaderEpoch, end int64, w *DeferredFollowerWakeups) bool {
+	var space [8]*FetchWaiter
 	p.mu.Lock()
 	done, woken := p.advanceWatermarkLocked(space[:0], w)
 	r := p.role.Load()
@@ -158,7 +158,7 @@ func (p *Partition) advanceWatermark(epoch metadata.LeaderEpoch, end int64, w *W
 
 // advanceWatermarkLocked updates the high watermark and offers new data to the followers. It
 // returns the waiters to notify after unlocking.
-func (p *Partition) advanceWatermarkLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*Waiter) {
+func (p *Partition) advanceWatermarkLocked(woken []*FetchWaiter, w *DeferredFollowerWakeups) (*CommitWait, []*FetchWaiter) {
 	if p.mu.lead == nil {
 		return nil, woken
 	}
@@ -166,7 +166,7 @@ func (p *Partition) advanceWatermarkLocked(woken []*Waiter, w *Wakeups) (*Commit
 	// advanceWatermarkLocked itself.
 	appended := p.appended.Load()
 	before, end := p.log.HighWatermark(), p.log.End()
-	if to, _ := p.mu.lead.Appended(end, p.endForHighWatermark(end)); to > before {
+	if to, _ := p.mu.lead.RecordAppend(end, p.endForHighWatermark(end)); to > before {
 		p.log.SetHighWatermark(to)
 	}
 	after := p.log.HighWatermark()
@@ -243,9 +243,9 @@ func (p *Partition) AwaitCommit(w *CommitWait) {
 	w.Done.Committed(w, err)
 }
 
-// CancelWait cancels a wait that AwaitCommit has registered. It returns false if w.Done was called
+// CancelCommitWait cancels a wait that AwaitCommit has registered. It returns false if w.Done was called
 // or is about to be.
-func (p *Partition) CancelWait(w *CommitWait) bool {
+func (p *Partition) CancelCommitWait(w *CommitWait) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !w.listed {

@@ -7,24 +7,26 @@ import (
 	"github.com/karstlog/karst/cluster/replication"
 )
 
-// Confirmed reports whether this broker leads, and its followers or the controller have recently
+// IsLeadershipConfirmed reports whether this broker leads, and its followers or the controller have recently
 // confirmed that. An unconfirmed leader may have been replaced, so it must not report a stale log
 // end or an offset as out of range. Confirmed does not wait.
-func (p *Partition) Confirmed() bool {
+func (p *Partition) IsLeadershipConfirmed() bool {
 	r := p.role.Load()
 	if len(r.meta.Replicas) == 1 {
 		return r.err == nil && r.leads
 	}
 	s, err := p.env.confirmer.check(p, r)
-	return err == nil && s.Reason == replication.LeadershipConfirmed
+	return err == nil && s.Reason == replication.UnconfirmedReasonNone
 }
 
-// AwaitConfirmed waits until Confirmed is true, or the leadership has ended or expired. That can
+// AwaitLeadershipConfirmed waits until Confirmed is true, or the leadership has ended or expired. That can
 // take seconds, so call it only for a client's request, and never from a handler of the cluster
 // port.
 //
 // Errors: *NotLeaderError, *files.OfflineError.
-func (p *Partition) AwaitConfirmed() error { return p.env.confirmer.awaitRead(p, p.role.Load()) }
+func (p *Partition) AwaitLeadershipConfirmed() error {
+	return p.env.confirmer.awaitRead(p, p.role.Load())
+}
 
 // unconfirmedError returns the error of a leader that may have been replaced. It names no leader,
 // so the client refreshes its metadata.
@@ -65,7 +67,7 @@ func (p *Partition) tryConfirm(r *role, asked time.Time) (confirmed, pending boo
 	switch {
 	case lead.ConfirmedSince(asked):
 		return true, false
-	case !lead.ConfirmsSoon(now):
+	case !lead.ExpectsConfirmationSoon(now):
 		return false, false
 	case s.NeedsController:
 		c.requestConfirmation(asked)

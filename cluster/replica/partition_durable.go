@@ -44,9 +44,9 @@ func (p *Partition) WaitDurable(ctx context.Context, epoch metadata.LeaderEpoch,
 	})
 }
 
-// RequestDurable starts the syncs that WaitDurable waits for. Call it for several partitions first,
+// RequestSync starts the syncs that WaitDurable waits for. Call it for several partitions first,
 // so that all their replicas sync at the same time.
-func (p *Partition) RequestDurable(end int64) {
+func (p *Partition) RequestSync(end int64) {
 	if p.log.SyncedEnd() < end {
 		p.env.requestSync(p.log)
 	}
@@ -93,9 +93,9 @@ func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoc
 	}
 }
 
-// Progress reports how far a leader's log is written, replicated and synced. Synced <= Committed <=
+// LeaderProgress reports how far a leader's log is written, replicated and synced. Synced <= Committed <=
 // End.
-type Progress struct {
+type LeaderProgress struct {
 	Epoch     metadata.LeaderEpoch // offsets of different epochs cannot be compared
 	End       int64
 	Committed int64 // the high watermark
@@ -106,14 +106,14 @@ type Progress struct {
 // LeaderProgress returns the progress of a partition that this broker leads.
 //
 // Errors: *NotLeaderError, *files.OfflineError.
-func (p *Partition) LeaderProgress() (Progress, error) {
+func (p *Partition) LeaderProgress() (LeaderProgress, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil || p.mu.lead == nil {
-		return Progress{}, cmp.Or(err, r.notLeaderError())
+		return LeaderProgress{}, cmp.Or(err, r.notLeaderError())
 	}
-	return Progress{
+	return LeaderProgress{
 		Epoch: r.meta.LeaderEpoch, End: p.log.End(), Committed: p.log.HighWatermark(),
 		Synced: p.mu.lead.SyncedEnd(p.log.SyncedEnd()), Matched: p.mu.lead.AllFollowersMatched(),
 	}, nil

@@ -17,26 +17,26 @@ func (p *Partition) logState() replication.LogState {
 		Eligible:       isInISROrELR(&p.role.Load().meta, p.env.self),
 		HasOpenTxn:     p.log.ShutdownState().Stable >= 0,
 		CompactedBelow: p.log.TombstoneRemovals().CompactedBelow(), InheritedVersion: p.log.TombstoneRemovals().InheritedVersion(),
-		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(), AgreedStart: p.log.StartState().AgreedStart(),
+		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.IncompleteMark(), AgreedStart: p.log.StartState().AgreedStart(),
 		RetentionUnknown: p.isRetentionUnknown(), Ingesting: p.role.Load().meta.Ingest.SourceOwnsLog(),
 	}
 }
 
-func (p *Partition) followerView(im *metadata.Image) replication.View {
+func (p *Partition) followerView(im *metadata.Image) replication.PartitionView {
 	m := &p.role.Load().meta
-	v := replication.ViewOf(m)
+	v := replication.PartitionViewOf(m)
 	v.MinInsync = int(p.Settings().Topic.Replication.MinInsyncReplicas)
-	v.OftenTrimmed = replication.OftenTrimmed(im, p.Topic(), m)
+	v.OftenTrimmed = replication.IsTopicOftenTrimmed(im, p.Topic(), m)
 	return v
 }
 
-// begin calls Follower.Prepare, unless the leader epoch is over.
-func (d *followedPartition) begin() replication.Action {
-	p, a := d.p, replication.Action{Kind: replication.Ignore}
+// begin calls Follower.InitialTruncation, unless the leader epoch is over.
+func (d *followedPartition) begin() replication.FollowerAction {
+	p, a := d.p, replication.FollowerAction{Kind: replication.ActionIgnore}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.isFollowerIn(d.machine.Epoch) {
-		d.runEvent(func(f *replication.Follower) { a = f.Prepare(p.logState(), &p.mu.tail) })
+		d.runEvent(func(f *replication.Follower) { a = f.InitialTruncation(p.logState(), &p.mu.tail) })
 	}
 	return a
 }
@@ -64,7 +64,7 @@ func (p *Partition) isFollowerIn(epoch metadata.LeaderEpoch) bool {
 
 // adoptLeaderOffsets applies the leader's high watermark and log start after the follower has
 // appended the given number of bytes, and wakes the consumers that read from this follower.
-func (p *Partition) adoptLeaderOffsets(f *replication.Follower, a replication.Action, bytes int) error {
+func (p *Partition) adoptLeaderOffsets(f *replication.Follower, a replication.FollowerAction, bytes int) error {
 	p.mu.Lock()
 	if !p.isFollowerIn(f.Epoch) {
 		p.mu.Unlock()
@@ -78,7 +78,7 @@ func (p *Partition) adoptLeaderOffsets(f *replication.Follower, a replication.Ac
 	p.log.SetHighWatermark(a.HighWatermark)
 	after := p.log.HighWatermark()
 	readable := p.countReadable(appended, before, after, p.log.End())
-	var woken []*Waiter
+	var woken []*FetchWaiter
 	if p.mu.parked.head != nil {
 		woken = p.mu.parked.collectSatisfied(readable, nil)
 	}

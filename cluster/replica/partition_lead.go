@@ -10,15 +10,15 @@ import (
 )
 
 // viewLocked builds the state machine's view from the partition's metadata.
-func (p *Partition) viewLocked() replication.View {
-	v := replication.ViewOf(&p.role.Load().meta)
+func (p *Partition) viewLocked() replication.PartitionView {
+	v := replication.PartitionViewOf(&p.role.Load().meta)
 	v.Peers, v.MinInsync = p.mu.peers, int(p.Settings().Topic.Replication.MinInsyncReplicas)
 	return v
 }
 
 // updateLeaderLocked creates, updates or drops the leader state machine, according to the role.
 // Pass the result to queueProposal after unlocking.
-func (p *Partition) updateLeaderLocked(r *role, leadershipChanged bool) *replication.Proposal {
+func (p *Partition) updateLeaderLocked(r *role, leadershipChanged bool) *replication.ISRProposal {
 	if !r.leads || r.err != nil {
 		p.mu.lead = nil
 		return nil
@@ -40,7 +40,7 @@ func (p *Partition) updateLeaderLocked(r *role, leadershipChanged bool) *replica
 
 // settingsChanged applies new topic settings. min.insync.replicas may differ, and turning fsync off may commit unsynced records.
 func (p *Partition) settingsChanged() {
-	p.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.Effects {
+	p.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.LeaderActions {
 		return l.Update(p.viewLocked(), now)
 	})
 }
@@ -51,13 +51,13 @@ func (p *Partition) checkLaggingFollowers() {
 }
 
 // proposalDone passes the outcome of a proposed ISR change to the leader's state machine.
-func (p *Partition) proposalDone(c *replication.Proposal, o replication.ProposalOutcome) {
-	p.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.Effects { return l.ProposalDone(c, o, now) })
+func (p *Partition) proposalDone(c *replication.ISRProposal, o replication.ProposalOutcome) {
+	p.runLeaderEvent(func(l *replication.Leader, now time.Time) replication.LeaderActions { return l.ProposalDone(c, o, now) })
 }
 
 // runLeaderEvent runs one event of the leader's state machine, if this broker leads, and executes
 // its effects.
-func (p *Partition) runLeaderEvent(event func(*replication.Leader, time.Time) replication.Effects) {
+func (p *Partition) runLeaderEvent(event func(*replication.Leader, time.Time) replication.LeaderActions) {
 	p.mu.Lock()
 	if p.mu.lead == nil {
 		p.mu.Unlock()
@@ -66,7 +66,7 @@ func (p *Partition) runLeaderEvent(event func(*replication.Leader, time.Time) re
 	p.confirmedUntil.Store(0)
 	effects := event(p.mu.lead, p.env.mono())
 	done, woken := p.advanceWatermarkLocked(nil, nil)
-	adopted := p.mu.lead.AdoptedStart()
+	adopted := p.mu.lead.TargetLogStart()
 	p.mu.Unlock()
 	p.adoptStart(adopted)
 	p.queueProposal(effects.Propose)
@@ -75,7 +75,7 @@ func (p *Partition) runLeaderEvent(event func(*replication.Leader, time.Time) re
 }
 
 // queueProposal queues an ISR change for the controller. It does nothing if c is nil.
-func (p *Partition) queueProposal(c *replication.Proposal) {
+func (p *Partition) queueProposal(c *replication.ISRProposal) {
 	if c != nil && p.env.propose != nil {
 		p.env.propose(p, c)
 	}
@@ -93,7 +93,7 @@ type fetchPosition struct {
 	logStart      int64 // the follower's log start offset
 	syncedEnd     int64 // how far the follower has synced its log; -1: not reported
 	highWatermark int64 // as far as the follower knows
-	grant         replication.SendGrant
+	grant         replication.SendAheadWindow
 	agreedStart   int64
 }
 
@@ -151,7 +151,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 		p.mu.Unlock()
 		return false, nil
 	}
-	if c.session.Ended() { // a late request on a connection that was replaced must not undo the new connection's fetches
+	if c.session.MirroringEnded() { // a late request on a connection that was replaced must not undo the new connection's fetches
 		p.mu.Unlock()
 		return true, nil
 	}
@@ -163,21 +163,21 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 	p.attachLocked(c)
 	p.confirmedUntil.Store(0)
 	appended, start, localStart, end := p.appended.Load(), p.log.Start(), p.log.LocalStart(), p.log.End()
-	p.mu.lead.Appended(end, p.endForHighWatermark(end))
+	p.mu.lead.RecordAppend(end, p.endForHighWatermark(end))
 	c.maxBytes, c.awaitsFetch, c.resp = q.maxBytes, false, replication.FetchResponse{}
 	if q.From == end {
 		c.sentUpTo = appended
 	}
-	if !p.log.Mark().LossPoint.Holes.Empty() {
+	if !p.log.IncompleteMark().LossPoint.Holes.Empty() {
 		c.sentHW = -1 // respond even without changes: the follower may have skipped the last response to quarantine records
 	}
-	f := replication.Fetch{Member: m, End: q.From, Committable: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
+	f := replication.FollowerFetchState{Member: m, End: q.From, Committable: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
 	f.Synced = q.syncedEnd
 	if p.Settings().Log.Fsync {
 		f.Committable = q.syncedEnd
 	}
-	var effects replication.Effects
+	var effects replication.LeaderActions
 	now := p.env.mono()
 	if !matched || q.From < localStart || p.mu.lead.MustDropUncommitted(f, q.FetchRequest) {
 		c.resp, effects = p.mu.lead.ValidateFetch(f, q.FetchRequest, replication.LeaderLog{
@@ -185,22 +185,22 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 			EndOf:   func(metadata.LeaderEpoch) replication.EpochEnd { return epochEnd },
 			EpochAt: p.EpochAt, // handleFetch has loaded the log if this is needed
 		}, now)
-		if p.mu.lead.Verifying(now) {
+		if p.mu.lead.IsVerifyingLog(now) {
 			p.maybeUnconfirmed.Store(true)
 		}
 	}
 	switch {
-	case c.resp.Failure != replication.NoFailure || c.resp.Diverging != nil:
+	case c.resp.Failure != replication.FetchFailureNone || c.resp.Diverging != nil:
 	case decision.Wait:
-		c.resp.Failure = replication.LeaderUnavailable
+		c.resp.Failure = replication.FetchFailureLeaderUnavailable
 	case decision.MustRebuild:
 		c.resp.MustRebuild, c.sentHW = true, -1 // respond even without changes
 	default:
-		p.mu.lead.AdoptStart(decision.AdoptOffset)
-		effects = p.mu.lead.Fetched(f, now)
+		p.mu.lead.RecordFollowerLogStart(decision.AdoptOffset)
+		effects = p.mu.lead.RecordFetch(f, now)
 	}
 	finished, woken := p.advanceWatermarkLocked(nil, nil)
-	waits, adopted := p.takeReachedWaitsLocked(), p.mu.lead.AdoptedStart()
+	waits, adopted := p.takeReachedWaitsLocked(), p.mu.lead.TargetLogStart()
 	p.mu.Unlock()
 	p.adoptStart(adopted)
 	p.queueProposal(effects.Propose)
@@ -251,7 +251,7 @@ func (p *Partition) detachCursor(c *cursor) {
 // for this partition.
 func (p *Partition) followerLeftLocked(c *cursor) {
 	if p.mu.lead != nil {
-		p.mu.lead.FollowerLeft(c.session.follower.Broker, c.session)
+		p.mu.lead.RecordFollowerLeftSession(c.session.follower.Broker, c.session)
 	}
 }
 

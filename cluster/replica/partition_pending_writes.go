@@ -17,9 +17,9 @@ import (
 // pendingWritesLimit bounds that wait, so that a stalled disk does not block reads.
 const pendingWritesLimit = time.Second
 
-// PendingWrites collects the acknowledged records that a request must see, but that are not synced
+// UnsyncedWrites collects the acknowledged records that a request must see, but that are not synced
 // yet. The zero value is empty.
-type PendingWrites []pendingWrite
+type UnsyncedWrites []pendingWrite
 
 type pendingWrite struct {
 	p    *Partition
@@ -28,14 +28,14 @@ type pendingWrite struct {
 }
 
 // Add adds the records of p for which only this broker's sync is missing.
-func (w *PendingWrites) Add(p *Partition) {
+func (w *UnsyncedWrites) Add(p *Partition) {
 	if p.log != nil {
-		w.AddAfter(p, p.log.HighWatermark())
+		w.AddAboveHighWatermark(p, p.log.HighWatermark())
 	}
 }
 
-// AddAfter is Add for a request that has already seen the given high watermark.
-func (w *PendingWrites) AddAfter(p *Partition, highWatermark int64) {
+// AddAboveHighWatermark is Add for a request that has already seen the given high watermark.
+func (w *UnsyncedWrites) AddAboveHighWatermark(p *Partition, highWatermark int64) {
 	r, end := p.role.Load(), p.ackedUnsynced.Load()
 	if end <= highWatermark || r.checkLeader() != nil || len(r.meta.ISR) > 1 || len(r.meta.ELR) > 0 {
 		return
@@ -47,7 +47,7 @@ func (w *PendingWrites) AddAfter(p *Partition, highWatermark int64) {
 }
 
 // Wait requests the syncs, and returns when the records are visible or after pendingWritesLimit.
-func (w PendingWrites) Wait(ctx context.Context) {
+func (w UnsyncedWrites) Wait(ctx context.Context) {
 	if len(w) == 0 {
 		return
 	}

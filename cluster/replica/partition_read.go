@@ -32,22 +32,22 @@ import (
 type ReadRequest struct {
 	From          int64
 	MaxBytes      int
-	WholeFirst    bool                   // return the first batch even if it is larger than MaxBytes (KIP-74)
-	ReadCommitted bool                   // read up to the last stable offset, and list aborted transactions
-	CurrentEpoch  metadata.LeaderEpoch   // the client's leader epoch; -1 none (KIP-320)
-	FetchedEpoch  metadata.LeaderEpoch   // epoch of the last record the client has; -1 none (KIP-595)
-	AllowFollower bool                   // a follower may serve the read (KIP-392)
-	Rack          string                 // the client's rack, if the client asks which replica to read from
-	ArrivedAt     time.Time              // when the request arrived; zero: now
-	LocalOnly     bool                   // the response has no more room for archived records, which take memory
-	Reader        uint64                 // the client's connection; see commitlog.ReadOptions
-	Replay        *commitlog.ReplayLimit // limits local records that are not in the page cache; nil: no limit
+	WholeFirst    bool                     // return the first batch even if it is larger than MaxBytes (KIP-74)
+	ReadCommitted bool                     // read up to the last stable offset, and list aborted transactions
+	CurrentEpoch  metadata.LeaderEpoch     // the client's leader epoch; -1 none (KIP-320)
+	FetchedEpoch  metadata.LeaderEpoch     // epoch of the last record the client has; -1 none (KIP-595)
+	AllowFollower bool                     // a follower may serve the read (KIP-392)
+	Rack          string                   // the client's rack, if the client asks which replica to read from
+	ArrivedAt     time.Time                // when the request arrived; zero: now
+	LocalOnly     bool                     // the response has no more room for archived records, which take memory
+	Reader        uint64                   // the client's connection; see commitlog.ReadOptions
+	Replay        *commitlog.ColdReadLimit // limits local records that are not in the page cache; nil: no limit
 }
 
 // ReadResult is one partition of a fetch response. Release Slice after sending it.
 type ReadResult struct {
 	Slice         commitlog.Slice
-	Available     int // see commitlog.Slice.Available; also set if the first batch did not fit
+	Available     int // see commitlog.Slice.AvailableBytes; also set if the first batch did not fit
 	HighWatermark int64
 	StableOffset  int64
 	LogStart      int64
@@ -65,7 +65,7 @@ type ReadResult struct {
 // Read returns records below the high watermark, or below the last stable offset for
 // read_committed. For an offset between that limit and the log end it returns no records and no
 // error. For an offset outside the log it returns a *commitlog.OffsetRangeError. An unconfirmed
-// leader returns committed records immediately, but waits as AwaitConfirmed does before any other
+// leader returns committed records immediately, but waits as AwaitLeadershipConfirmed does before any other
 // response. Read never waits for the object store.
 //
 // Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError,
@@ -173,7 +173,7 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	case p.env.remote == nil:
 		return false, &RemoteError{errNoStore}
 	}
-	got, err := p.env.remote.Read(p.remoteLog(), RemoteRead{
+	got, err := p.env.remote.Read(p.remoteLog(), RemoteReadRequest{
 		From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader,
 		LocalStart: localStart, ReadCommitted: q.ReadCommitted,
 	})
@@ -182,7 +182,7 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	}
 	res.Slice, res.Pending = got.Slice, got.Pending
 	if got.Pending == nil && (got.Slice.Len() > 0 || got.End <= q.From) { // loaded, even if none fitted
-		res.Available = commitlog.MaxAvailable
+		res.Available = commitlog.MaxAvailableBytes
 	}
 	switch {
 	case err != nil:
@@ -190,8 +190,8 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	case got.Slice.Len() == 0 && got.End >= before && (q.WholeFirst || q.MaxBytes >= batch.HeaderSize):
 		// A consumer moves past a gap in the offsets only when it receives a batch, and no batch
 		// follows this gap.
-		empty := []byte(batch.NewFiller(q.From, before, -1))
-		res.Slice, res.Available = commitlog.MemorySlice(&empty, 0, len(empty)), commitlog.MaxAvailable
+		empty := []byte(batch.NewGapFiller(q.From, before, -1))
+		res.Slice, res.Available = commitlog.MemorySlice(&empty, 0, len(empty)), commitlog.MaxAvailableBytes
 		return false, nil
 	case got.Slice.Len() == 0:
 		again = got.End > q.From
@@ -264,7 +264,7 @@ func (p *Partition) readLogSlice(q ReadRequest, before int64) (s commitlog.Slice
 		From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader, Replay: q.Replay,
 	}
 	s, err = p.log.Read(o)
-	available = s.Available()
+	available = s.AvailableBytes()
 	if err != nil || q.WholeFirst || s.Len() < q.MaxBytes {
 		return s, available, err
 	}
@@ -343,20 +343,20 @@ func (p *Partition) handleReadError(err error) error {
 		p.fail(err)
 	case errors.As(err, new(syscall.Errno)): // only one file is affected, and the client retries
 		p.env.failures.Report(taskhealth.Task{
-			Kind: taskhealth.Reads, Topic: p.Topic(), Partition: p.index, Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
+			Kind: taskhealth.KindReads, Topic: p.Topic(), Partition: p.index, Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
 		}, err)
 	}
 	return err
 }
 
 // ReadableBytes returns a counter of the bytes that have become readable so far. A fetch gets the
-// value before it reads and passes it to Park, so that it misses nothing that arrives in between.
+// value before it reads and passes it to AddFetchWaiter, so that it misses nothing that arrives in between.
 func (p *Partition) ReadableBytes() int64 { return p.readable.Load() }
 
-// Park registers a fetch that waits for records of this partition. Call w.Arm first. The parameter
+// AddFetchWaiter registers a fetch that waits for records of this partition. Call w.Arm first. The parameter
 // seen is the value that ReadableBytes returned before the fetch last read. The fetch wakes
 // immediately if enough bytes have arrived since.
-func (p *Partition) Park(w *Waiter, seen int64) {
+func (p *Partition) AddFetchWaiter(w *FetchWaiter, seen int64) {
 	w.entries = append(w.entries, parkedFetch{w: w, p: p, seen: seen})
 	s := &w.entries[len(w.entries)-1]
 	p.mu.Lock()
@@ -369,7 +369,7 @@ func (p *Partition) Park(w *Waiter, seen int64) {
 	p.mu.Unlock()
 	p.syncAckedWrites()
 	if enough {
-		w.Fire()
+		w.WakeOnce()
 	}
 }
 
@@ -387,8 +387,8 @@ func (p *Partition) CountBytesOut(bytes int64) {
 	p.topic.reads.Add(1)
 }
 
-// Ends is a snapshot of a partition's start and end offsets.
-type Ends struct {
+// OffsetBounds is a snapshot of a partition's start and end offsets.
+type OffsetBounds struct {
 	Start, Stable, HighWatermark, End int64
 	LocalStart                        int64                // records below this offset are only in the archive
 	Epoch                             metadata.LeaderEpoch // of the current leader
@@ -398,16 +398,16 @@ type Ends struct {
 	HighWatermarkErr error
 }
 
-// Ends returns the partition's offsets. The parameter asked is the caller's leader epoch, or -1.
-func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
+// OffsetBounds returns the partition's offsets. The parameter asked is the caller's leader epoch, or -1.
+func (p *Partition) OffsetBounds(asked metadata.LeaderEpoch) (OffsetBounds, error) {
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil {
-		return Ends{}, err
+		return OffsetBounds{}, err
 	}
 	if err := r.checkEpoch(asked); err != nil {
-		return Ends{}, err
+		return OffsetBounds{}, err
 	}
-	e := Ends{
+	e := OffsetBounds{
 		Start: p.log.Start(), Stable: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
 		LocalStart: p.log.LocalStart(), Epoch: r.meta.LeaderEpoch,
 	}
@@ -417,11 +417,11 @@ func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 	return e, nil
 }
 
-// ConfirmedEnds is like Ends, but for a client: an unconfirmed leader returns a *NotLeaderError.
-func (p *Partition) ConfirmedEnds(asked metadata.LeaderEpoch) (Ends, error) {
-	e, err := p.Ends(asked)
-	if err == nil && !p.Confirmed() {
-		return Ends{}, p.role.Load().unconfirmedError()
+// ConfirmedOffsetBounds is like OffsetBounds, but for a client: an unconfirmed leader returns a *NotLeaderError.
+func (p *Partition) ConfirmedOffsetBounds(asked metadata.LeaderEpoch) (OffsetBounds, error) {
+	e, err := p.OffsetBounds(asked)
+	if err == nil && !p.IsLeadershipConfirmed() {
+		return OffsetBounds{}, p.role.Load().unconfirmedError()
 	}
 	return e, cmp.Or(err, p.CheckReadable())
 }
@@ -444,19 +444,19 @@ func (p *Partition) Producers() ([]producer.Info, error) {
 	return p.log.Producers(), nil
 }
 
-// ProducersOfReplica is like Producers, but also works on a follower, as far as it has replicated
+// LocalProducers is like Producers, but also works on a follower, as far as it has replicated
 // the log.
-func (p *Partition) ProducersOfReplica() ([]producer.Info, error) {
+func (p *Partition) LocalProducers() ([]producer.Info, error) {
 	if err := p.role.Load().checkCanServe(true); err != nil {
 		return nil, err
 	}
 	return p.log.Producers(), nil
 }
 
-// EndOf implements OffsetForLeaderEpoch: it returns the log's largest leader epoch at or below the
+// EndOffsetForEpoch implements OffsetForLeaderEpoch: it returns the log's largest leader epoch at or below the
 // given one, and that epoch's end offset. It returns {-1, -1} if the given epoch is -1 or newer
 // than all epochs of the log (KIP-101, KIP-279).
-func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
+func (p *Partition) EndOffsetForEpoch(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil {
 		return commitlog.EpochEnd{}, err
@@ -496,7 +496,7 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 		return -1, &commitlog.OffsetRangeError{Offset: offset, Start: p.log.Start(), End: hw}
 	}
 	if offset > p.log.StartState().AgreedStart() {
-		if err := p.log.AdvanceStart(offset); err != nil {
+		if err := p.log.AdvanceStartOffset(offset); err != nil {
 			return -1, p.handleAppendError(err)
 		}
 	}
@@ -504,8 +504,8 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 	return p.log.Start(), nil
 }
 
-// ParkedFetches returns how many fetches are waiting for records of the partition.
-func (p *Partition) ParkedFetches() int {
+// WaitingFetchCount returns how many fetches are waiting for records of the partition.
+func (p *Partition) WaitingFetchCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
@@ -515,10 +515,10 @@ func (p *Partition) ParkedFetches() int {
 	return n
 }
 
-// CompactionRemovals returns the result of commitlog.TombstoneRemovals.Get for a partition that this broker
+// CompactionRemovals returns the result of commitlog.TombstoneRemovals.OffsetAndVersion for a partition that this broker
 // leads. A reader that replays a compacted log needs it to know whether it has missed a tombstone.
 func (p *Partition) CompactionRemovals() (below, version int64) {
-	return p.log.TombstoneRemovals().Get()
+	return p.log.TombstoneRemovals().OffsetAndVersion()
 }
 
 // VerifyLeader reports whether this broker is certainly still the leader: no other leader can have
@@ -530,5 +530,5 @@ func (p *Partition) VerifyLeader() bool {
 	if len(r.meta.Replicas) == 1 {
 		return r.checkLeader() == nil
 	}
-	return p.Confirmed() && p.awaitConfirmation(r, time.Time{})
+	return p.IsLeadershipConfirmed() && p.awaitConfirmation(r, time.Time{})
 }

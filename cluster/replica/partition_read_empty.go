@@ -39,7 +39,7 @@ func (p *Partition) batchFrom(offset, before int64) batch.Batch {
 	}
 	defer s.Release()
 	bytes, err := s.Append(nil)
-	if b, _, cut := batch.Next(bytes); err == nil && cut == nil {
+	if b, _, cut := batch.SplitFirst(bytes); err == nil && cut == nil {
 		return b
 	}
 	return nil
@@ -48,14 +48,14 @@ func (p *Partition) batchFrom(offset, before int64) batch.Batch {
 // endOfEmptyBatches returns the offset after a slice that has only a few empty batches, or -1.
 func endOfEmptyBatches(s commitlog.Slice) int64 {
 	const few = 64
-	if s.Available() != commitlog.MaxAvailable || s.Len() == 0 || s.Len()%batch.HeaderSize != 0 ||
+	if s.AvailableBytes() != commitlog.MaxAvailableBytes || s.Len() == 0 || s.Len()%batch.HeaderSize != 0 ||
 		s.Len() > few*batch.HeaderSize {
 		return -1
 	}
 	rest, err := s.Append(nil)
 	for err == nil {
 		var b batch.Batch
-		if b, rest, err = batch.Next(rest); err != nil || b.RecordCount() > 0 {
+		if b, rest, err = batch.SplitFirst(rest); err != nil || b.RecordCount() > 0 {
 			break
 		}
 		if len(rest) == 0 {

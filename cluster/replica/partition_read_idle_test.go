@@ -14,9 +14,9 @@ import (
 )
 
 func (b *testPartition) readIdle(q ReadRequest) (res ReadResult, idle bool) {
-	x := (&Set{env: b.env}).IdleReader(q)
-	var o Offsets
-	b.Prefetch()
+	x := (&Set{env: b.env}).IdlePartitionReader(q)
+	var o IdlePartitionOffsets
+	b.WarmCPUCache()
 	idle = x.Read(b.Partition, q.From, q.CurrentEpoch, &o)
 	return ReadResult{HighWatermark: o.HighWatermark, StableOffset: o.StableOffset, LogStart: o.LogStart}, idle
 }
@@ -58,8 +58,8 @@ func TestIdleReaderAgreesWithRead(t *testing.T) {
 	open, built := w.Build()
 	_, err := b.log.Append(open, commitlog.AppendOptions{Epoch: 5, Now: testTime})
 	compare("an open transaction", added, built, err, commit())
-	compare("a later start", b.log.AdvanceStart(1))
-	compare("a start behind the transaction", b.log.AdvanceStart(3))
+	compare("a later start", b.log.AdvanceStartOffset(1))
+	compare("a start behind the transaction", b.log.AdvanceStartOffset(3))
 	b.ApplyRole(led(1, 6))
 	compare("a new epoch")
 	b.ApplyRole(led(2, 7))
@@ -105,7 +105,7 @@ func TestIdleReaderNeedsAConfirmedLeader(t *testing.T) {
 		"silence": func(b *testPartition) { pass(b, 2*time.Second+1) },
 		"silence after a late check": func(b *testPartition) {
 			pass(b, 2*time.Second)
-			b.Confirmed()
+			b.IsLeadershipConfirmed()
 			pass(b, 1)
 		},
 		"a pause":                     func(b *testPartition) { b.env.confirmer.lease = pausedLease{} },
@@ -128,7 +128,7 @@ func TestIdleReaderNeedsAConfirmedLeader(t *testing.T) {
 		pass(b, 5*time.Second)
 		fetch(b, 2, 1, 5)
 		q := ReadRequest{From: 1, CurrentEpoch: -1, Rack: "near"}
-		confirmed := b.Confirmed()
+		confirmed := b.IsLeadershipConfirmed()
 		if _, idle := b.readIdle(q); !confirmed || !idle {
 			t.Fatalf("before %s: confirmed %v, idle %v", name, confirmed, idle)
 		}

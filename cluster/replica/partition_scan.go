@@ -23,14 +23,14 @@ func (p *Partition) WaitCommitted(ctx context.Context, epoch metadata.LeaderEpoc
 		}
 		return err
 	case <-ctx.Done():
-		p.CancelWait(w)
+		p.CancelCommitWait(w)
 		return ctx.Err()
 	}
 }
 
 type commitSignal chan error
 
-// Committed implements Committer.
+// Committed implements CommitListener.
 func (c commitSignal) Committed(_ *CommitWait, err error) { c <- err }
 
 // ScanCommitted verifies the committed batches that hold offsets in [from, end) and passes them to f, which must not keep them. It
@@ -75,8 +75,8 @@ func (p *Partition) ScanCommitted(ctx context.Context, epoch metadata.LeaderEpoc
 // scanBuffer passes the complete batches of buf to f, and returns the offset at which to continue.
 func scanBuffer(buf []byte, next, end int64, f func(batch.Batch) error) (int64, error) {
 	for {
-		b, rest, err := batch.Next(buf)
-		if errors.Is(err, batch.ErrShort) {
+		b, rest, err := batch.SplitFirst(buf)
+		if errors.Is(err, batch.ErrTruncated) {
 			return next, nil
 		}
 		if err == nil {

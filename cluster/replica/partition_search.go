@@ -88,8 +88,8 @@ func (p *Partition) searchLog(ctx context.Context, budget *memory.Budget,
 	search func() (commitlog.TimestampOffset, bool, error),
 ) (commitlog.TimestampOffset, bool, error) {
 	if budget != nil {
-		need := batch.StoredDecodeBytes + min(p.BatchRules().MaxBytes, budget.RecordBytes)
-		claim, err := budget.Reading.WaitWeighted(ctx, need, searchWorkBytes)
+		need := batch.MaxStoredDecodeMemory + min(p.BatchRules().MaxBytes, budget.RecordBytes)
+		claim, err := budget.Reading.ReserveWeighted(ctx, need, searchWorkBytes)
 		if err != nil {
 			return commitlog.TimestampOffset{}, false, err
 		}

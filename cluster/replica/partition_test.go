@@ -76,7 +76,7 @@ func records(t testing.TB, n, valueBytes int) batch.Batch {
 	return b
 }
 
-func (b *testPartition) append(t testing.TB, n int) Appended {
+func (b *testPartition) append(t testing.TB, n int) AppendResult {
 	t.Helper()
 	a, err := b.Append(records(t, n, 10), AppendOptions{Acks: -1, Now: testTime, Records: n})
 	if err != nil {
@@ -93,8 +93,8 @@ func TestAppendIsCommittedImmediatelyWithOneReplica(t *testing.T) {
 			t.Errorf("append %d: %+v", i, a)
 		}
 	}
-	ends, err := b.Ends(-1)
-	if want := (Ends{Start: 0, Stable: 6, HighWatermark: 6, End: 6, Epoch: 5}); err != nil || ends != want {
+	ends, err := b.OffsetBounds(-1)
+	if want := (OffsetBounds{Start: 0, Stable: 6, HighWatermark: 6, End: 6, Epoch: 5}); err != nil || ends != want {
 		t.Errorf("ends %+v, %v", ends, err)
 	}
 	if in, n := b.topic.bytesIn.Load(), b.topic.recordsIn.Load(); in != b.log.Size() || n != 6 {
@@ -127,7 +127,7 @@ func TestWithFsyncNothingIsCommittedBeforeTheSync(t *testing.T) {
 	if done.calls.Load() != 1 || done.err != nil {
 		t.Errorf("after the sync: told %d times, %v", done.calls.Load(), done.err)
 	}
-	if ends, _ := b.Ends(-1); ends.HighWatermark != 2 {
+	if ends, _ := b.OffsetBounds(-1); ends.HighWatermark != 2 {
 		t.Errorf("high watermark %d after the sync", ends.HighWatermark)
 	}
 }
@@ -140,9 +140,9 @@ func TestWithFsyncAWriteWithAcks1IsSyncedOnceAFetchWaits(t *testing.T) {
 		}
 	}
 	park := func() {
-		w := &Waiter{Wake: func() {}}
+		w := &FetchWaiter{Wake: func() {}}
 		w.Arm(1, 1)
-		b.Park(w, b.ReadableBytes())
+		b.AddFetchWaiter(w, b.ReadableBytes())
 	}
 	for want, step := range []func(){write, park, write} {
 		step()
@@ -182,7 +182,7 @@ func TestRoleChangeEndsEveryWaitOnce(t *testing.T) {
 				waits[i] = CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done[i]}
 				b.AwaitCommit(&waits[i])
 				if i%10 == 0 {
-					forgot[i] = b.CancelWait(&waits[i])
+					forgot[i] = b.CancelCommitWait(&waits[i])
 				}
 				if i == n/2 {
 					b.ApplyRole(led(2, 6))
@@ -334,7 +334,7 @@ func TestReadReturnsDivergingEpoch(t *testing.T) {
 		t.Errorf("diverging %+v, %v", res.Diverging, err)
 	}
 	for _, c := range []struct{ ask, epoch, end int64 }{{5, 5, 3}, {6, 5, 3}, {7, 5, 3}, {8, 8, 5}, {9, -1, -1}, {-1, -1, -1}} {
-		e, err := b.EndOf(metadata.LeaderEpoch(c.ask), -1)
+		e, err := b.EndOffsetForEpoch(metadata.LeaderEpoch(c.ask), -1)
 		if err != nil || int64(e.Epoch) != c.epoch || e.End != c.end {
 			t.Errorf("end of epoch %d: %+v, %v", c.ask, e, err)
 		}
@@ -368,7 +368,7 @@ func TestReadCommittedStopsAtTheOpenTransaction(t *testing.T) {
 	if res := read(true); res.StableOffset != 0 || res.Slice.Len() != 0 || res.HighWatermark != 2 {
 		t.Errorf("while open: %+v", res)
 	}
-	marker := batch.EndTxnMarker(batch.Marker{ProducerID: 9, Timestamp: testTime.UnixMilli()})
+	marker := batch.EndTxnMarker(batch.TxnMarker{ProducerID: 9, Timestamp: testTime.UnixMilli()})
 	if _, err := b.log.Append(marker, commitlog.AppendOptions{Epoch: 5, Now: testTime, Marker: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -386,7 +386,7 @@ func TestParkedFetchesWakeExactlyOnce(t *testing.T) {
 	const n = 10_000
 	b := newTestPartition(t, false)
 	woken := make([]atomic.Int32, n)
-	waiters := make([]Waiter, n)
+	waiters := make([]FetchWaiter, n)
 	var g sync.WaitGroup
 	for part := range 4 {
 		g.Go(func() {
@@ -394,7 +394,7 @@ func TestParkedFetchesWakeExactlyOnce(t *testing.T) {
 				seen := b.ReadableBytes()
 				waiters[i].Wake = func() { woken[i].Add(1) }
 				waiters[i].Arm(1, 1)
-				b.Park(&waiters[i], seen)
+				b.AddFetchWaiter(&waiters[i], seen)
 			}
 		})
 	}
@@ -409,7 +409,7 @@ func TestParkedFetchesWakeExactlyOnce(t *testing.T) {
 		if got := woken[i].Load(); got != 1 {
 			t.Fatalf("waiter %d woken %d times", i, got)
 		}
-		waiters[i].Unpark()
+		waiters[i].RemoveFromPartitions()
 	}
 	if b.mu.parked.head != nil {
 		t.Error("waiters are left on the list")
@@ -420,9 +420,9 @@ func TestParkedFetchWaitsForItsBytes(t *testing.T) {
 	b := newTestPartition(t, false)
 	size := len(records(t, 1, 10))
 	woken := 0
-	w := &Waiter{Wake: func() { woken++ }}
+	w := &FetchWaiter{Wake: func() { woken++ }}
 	w.Arm(int64(3*size), 1)
-	b.Park(w, b.ReadableBytes())
+	b.AddFetchWaiter(w, b.ReadableBytes())
 	for i := range 2 {
 		b.append(t, 1)
 		if woken != 0 {
@@ -446,17 +446,17 @@ func TestRoleChangeAndDeletionWakeParkedFetches(t *testing.T) {
 	} {
 		b := newTestPartition(t, false)
 		woken := 0
-		w := &Waiter{Wake: func() { woken++ }}
+		w := &FetchWaiter{Wake: func() { woken++ }}
 		w.Arm(1000, 1)
-		b.Park(w, b.ReadableBytes())
+		b.AddFetchWaiter(w, b.ReadableBytes())
 		c.do(b)
 		if woken != 1 {
 			t.Errorf("%s: woken %d times", c.name, woken)
 		}
-		w.Unpark()
-		late := &Waiter{Wake: func() { woken++ }}
+		w.RemoveFromPartitions()
+		late := &FetchWaiter{Wake: func() { woken++ }}
 		late.Arm(1000, 1)
-		b.Park(late, b.ReadableBytes())
+		b.AddFetchWaiter(late, b.ReadableBytes())
 		if woken != 2 {
 			t.Errorf("%s: parked after it and not woken", c.name)
 		}

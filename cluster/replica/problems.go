@@ -14,8 +14,8 @@ type Problem struct {
 
 	Corruption     *commitlog.Corruption     // the log's data is corrupt
 	OpenErr        error                     // the log cannot be opened, for a reason other than corruption
-	Differs        *Difference               // the log differs from the leader's
-	AheadOfLeader  *Difference               // the replica keeps committed records that its leader is missing
+	Differs        *DivergentRange           // the log differs from the leader's
+	AheadOfLeader  *DivergentRange           // the replica keeps committed records that its leader is missing
 	CleanupBlocked *commitlog.CleanupBlocker // retention or compaction of the log is blocked
 	AwaitsArchive  *ArchiveCatchUpError      // the elected leader must first catch up with the archive
 }
@@ -28,8 +28,8 @@ func (s *Set) Problems() (all []Problem) {
 	return all
 }
 
-// Offline counts the replicas on this broker that cannot be served, and returns the cause for one of them.
-func (s *Set) Offline() (n int, cause error) {
+// OfflineCount counts the replicas on this broker that cannot be served, and returns the cause for one of them.
+func (s *Set) OfflineCount() (n int, cause error) {
 	for p := range s.partitions {
 		if p.Offline() {
 			n, cause = n+1, p.role.Load().err
@@ -43,7 +43,7 @@ func (p *Partition) problems() (all []Problem) {
 		t.Topic, t.Partition = p.Topic(), p.index
 		all = append(all, t)
 	}
-	if d := p.Difference(); d != nil {
+	if d := p.DivergentRange(); d != nil {
 		add(Problem{Differs: d})
 	}
 	if d := p.diagnostics.aheadOfLeader.Load(); d != nil {

@@ -25,17 +25,17 @@ import (
 
 // readWithRemovals calls readForFollower, and adds the state of the log's removed tombstones and
 // markers that matches the records read.
-func (c *cursor) readWithRemovals(lane replication.Lane, maxBytes int) (FollowerRead, bool) {
+func (c *cursor) readWithRemovals(lane replication.FetchLane, maxBytes int) (FollowerPartitionResponse, bool) {
 	if c.p.log == nil {
 		return c.p.readForFollower(c, lane, maxBytes)
 	}
 	removals := c.p.log.TombstoneRemovals()
-	_, before := removals.Get()
+	_, before := removals.OffsetAndVersion()
 	res, ok := c.p.readForFollower(c, lane, maxBytes)
 	// Read this after the log start offset, so that a deletion in between does not make that offset
 	// appear higher than the agreed one.
-	res.AgreedStart = protocol.AgreedStart{Offset: c.p.log.StartState().AgreedStart(), Reported: true}
-	res.RemovedBelow, res.RemovalVersion = removals.Get()
+	res.AgreedStart = protocol.AgreedLogStart{Offset: c.p.log.StartState().AgreedStart(), Reported: true}
+	res.RemovedBelow, res.RemovalVersion = removals.OffsetAndVersion()
 	if res.RemovalVersion != before { // compaction ran during the read, so report a version that matches neither state
 		res.RemovalVersion ^= before
 	}
@@ -46,8 +46,8 @@ func (c *cursor) readWithRemovals(lane replication.Lane, maxBytes int) (Follower
 // fetch.
 func (p *Partition) retainTombstones() {
 	removals := p.log.TombstoneRemovals()
-	removals.SetKeepFrom(func() int64 {
-		below, _ := removals.Get()
+	removals.SetKeepFromOffset(func() int64 {
+		below, _ := removals.OffsetAndVersion()
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.mu.lead == nil {
@@ -100,12 +100,12 @@ func (s *Set) rebuildFollower(ctx context.Context, d *followedPartition) (mustRe
 	if !p.isFollowerIn(d.machine.Epoch) {
 		return false
 	}
-	var action replication.Action
+	var action replication.FollowerAction
 	var awaitsRebuild bool
 	d.runEvent(func(f *replication.Follower) {
-		action, awaitsRebuild = f.CheckRebuild(p.logState(), time.Now()), f.Phase() == replication.AwaitingRebuild
+		action, awaitsRebuild = f.CheckRebuild(p.logState(), time.Now()), f.Phase() == replication.PhaseAwaitingRebuild
 	})
-	if action.Kind != replication.Rebuild {
+	if action.Kind != replication.ActionRebuild {
 		if awaitsRebuild {
 			s.fetchers.addToRebuildQueue(d)
 		}
@@ -137,6 +137,6 @@ func (s *Set) rebuildLog(ctx context.Context, p *Partition) {
 // Set.applying.
 func (s *Set) openEmptyLog(ctx context.Context, p *Partition) {
 	r := p.openRequest()
-	r.New, r.MarkIfCreated = true, incomplete.Rebuilding
-	_ = s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
+	r.New, r.MarkIfCreated = true, incomplete.CauseRebuilding
+	_ = s.openLogs(ctx, s.Image(), []storage.OpenLogRequest{r}, true) // it fails only when ctx ends
 }

@@ -50,7 +50,7 @@ func TestOldLogOfRebuildSurvivesReplayOfEarlierImages(t *testing.T) {
 		s.topic(fmt.Sprint("other", i), 1, nil)
 		s.strays.checkAll(t.Context())
 		if s.dirs.HasPreRebuildLogs() != want {
-			t.Errorf("after %d more images: %v", i+1, s.Strays())
+			t.Errorf("after %d more images: %v", i+1, s.StrayLogs())
 		}
 	}
 }
@@ -64,10 +64,10 @@ func TestOldLogOfRebuildIsKeptOnlyIfItMayBeTheLastCopy(t *testing.T) {
 		deletesTopic  bool
 		stays, isKept bool
 	}{
-		"only the old loss":          {inherits: 3, holding: Covered},
-		"a new one":                  {inherits: 4, holding: Covered, stays: true, isKept: true},
-		"that only the leader knows": {holding: CommittedRecordsLost, stays: true, isKept: true},
-		"that the topic accepts":     {inherits: 4, holding: CommittedRecordsLost, unclean: true, stays: true},
+		"only the old loss":          {inherits: 3, holding: CoverageComplete},
+		"a new one":                  {inherits: 4, holding: CoverageComplete, stays: true, isKept: true},
+		"that only the leader knows": {holding: CoverageCommittedRecordsLost, stays: true, isKept: true},
+		"that the topic accepts":     {inherits: 4, holding: CoverageCommittedRecordsLost, unclean: true, stays: true},
 		"a deleted topic":            {deletesTopic: true},
 	} {
 		s, p := tenRecords(t, map[string]string{"unclean.leader.election.enable": fmt.Sprint(c.unclean)}, 2, 1)
@@ -84,7 +84,7 @@ func TestOldLogOfRebuildIsKeptOnlyIfItMayBeTheLastCopy(t *testing.T) {
 		}
 		s.strays.checkAll(t.Context())
 		s.restart()
-		if all := s.Strays(); (len(all) == 1) != c.stays || c.stays && all[0].HasKeepFile != c.isKept || s.dirs.HasPreRebuildLogs() {
+		if all := s.StrayLogs(); (len(all) == 1) != c.stays || c.stays && all[0].HasKeepFile != c.isKept || s.dirs.HasPreRebuildLogs() {
 			t.Errorf("%s: %+v", name, all)
 		}
 	}
@@ -93,7 +93,7 @@ func TestOldLogOfRebuildIsKeptOnlyIfItMayBeTheLastCopy(t *testing.T) {
 // Compacted replicas are compared by the last committed value of each key, in bounded memory.
 func TestCompactedLogsAreComparedInParts(t *testing.T) {
 	const keys = compactedKeys
-	abort := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Timestamp: testTime.UnixMilli()})
+	abort := batch.EndTxnMarker(batch.TxnMarker{ProducerID: 7, Timestamp: testTime.UnixMilli()})
 	abort.SetBaseOffset(keys + 1)
 	abort.SetLeaderEpoch(0)
 	open, tombstone := keyed(t, keys, "k", "v", 7), keyed(t, keys, "123", "", 0)
@@ -112,10 +112,10 @@ func TestCompactedLogsAreComparedInParts(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			x := newCompactedPair(t, c.leader, c.follower)
-			var found *Difference
+			var found *DivergentRange
 			for week := range 10 { // there are five parts
 				reads := x.compareFor(time.Hour)
-				d := x.p.Difference()
+				d := x.p.DivergentRange()
 				if reads == 0 || reads > 3 || found != nil && d == nil {
 					t.Errorf("%s, week %d: %d reads, %+v after %+v", name, week, reads, d, found)
 				}
@@ -181,7 +181,7 @@ func compactedReplica(t *testing.T, id uuid.UUID, tail []byte, replicas ...metad
 type compactedPair struct {
 	t      *testing.T
 	p      *Partition
-	tables *CompactedComparer
+	tables *CompactedLogComparer
 	change func(KeyChecksumRequest, *KeyChecksumResponse) // alters the leader's responses
 	reads  int
 }
@@ -193,8 +193,8 @@ func newCompactedPair(t *testing.T, leaderTail, followerTail []byte) *compactedP
 	following.fetchers.mu.of[p] = &followedPartition{}
 	t.Cleanup(func() { delete(following.fetchers.mu.of, p) })
 	x := &compactedPair{t: t, p: p, change: func(KeyChecksumRequest, *KeyChecksumResponse) {}}
-	var leader *CompactedComparer
-	o := CompactedComparerOptions{BytesPerSecond: 1 << 20, keyBytes: 100 * 24}
+	var leader *CompactedLogComparer
+	o := CompactedLogComparerOptions{BytesPerSecond: 1 << 20, keyBytes: 100 * 24}
 	o.Send = func(_ context.Context, _ metadata.BrokerID, q KeyChecksumRequest) (KeyChecksumResponse, error) {
 		a := leader.HandleRequest(q)
 		if a.Outcome != KeyChecksumPending {
@@ -203,7 +203,7 @@ func newCompactedPair(t *testing.T, leaderTail, followerTail []byte) *compactedP
 		}
 		return a, nil
 	}
-	leader, x.tables = NewCompactedComparer(leading.Set, o), NewCompactedComparer(following.Set, o)
+	leader, x.tables = NewCompactedLogComparer(leading.Set, o), NewCompactedLogComparer(following.Set, o)
 	t.Cleanup(testkit.Run(t, func(ctx context.Context) error { leader.serve(ctx); return nil }))
 	return x
 }

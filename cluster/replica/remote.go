@@ -10,11 +10,11 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Remote gives the partitions access to their archives in the object store. It verifies all data
+// RemoteStorage gives the partitions access to their archives in the object store. It verifies all data
 // that it returns.
-type Remote interface {
+type RemoteStorage interface {
 	// Read returns records from memory, or starts to load them. It never waits.
-	Read(id RemoteLog, q RemoteRead) (RemoteResult, error)
+	Read(id RemoteLog, q RemoteReadRequest) (RemoteReadResult, error)
 
 	// OffsetForTime finds the first record in q's range whose timestamp is at least ts.
 	OffsetForTime(ctx context.Context, q RemoteRange, ts int64) (commitlog.TimestampOffset, bool, error)
@@ -45,16 +45,16 @@ func (p *Partition) remoteLog() RemoteLog {
 	return RemoteLog{partitionID(p.topic.id, p.index), p.role.Load().meta.LeaderEpoch}
 }
 
-// RemoteRead is a request for records that are only in the archive, below the local log's start.
-type RemoteRead struct {
+// RemoteReadRequest is a request for records that are only in the archive, below the local log's start.
+type RemoteReadRequest struct {
 	commitlog.ReadOptions
 	// LocalStart is the first offset of the local log. The archive must reach up to it.
 	LocalStart    int64
 	ReadCommitted bool // the reader needs the aborted transactions
 }
 
-// RemoteResult is the result of a RemoteRead.
-type RemoteResult struct {
+// RemoteReadResult is the result of a RemoteReadRequest.
+type RemoteReadResult struct {
 	// Pending, if set, is done when the read should be repeated. The other fields are then empty.
 	Pending context.Context
 	// Slice has whole batches, and End is the offset after them. If Slice is empty and End is above

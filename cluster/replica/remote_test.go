@@ -18,12 +18,12 @@ import (
 
 // scriptedRemote returns the results that the test has configured.
 type scriptedRemote struct {
-	Remote
-	read   func(RemoteRead) (RemoteResult, error)
+	RemoteStorage
+	read   func(RemoteReadRequest) (RemoteReadResult, error)
 	search func(RemoteRange) (commitlog.TimestampOffset, bool, error)
 }
 
-func (r *scriptedRemote) Read(_ RemoteLog, q RemoteRead) (RemoteResult, error) {
+func (r *scriptedRemote) Read(_ RemoteLog, q RemoteReadRequest) (RemoteReadResult, error) {
 	return r.read(q)
 }
 
@@ -44,10 +44,10 @@ func newTieredPartition(t *testing.T) *tieredPartition {
 	b := &tieredPartition{testPartition: newTestPartition(t, false), t: t, remote: &scriptedRemote{}, first: keyed(t, 0, "k", "v", 7)}
 	b.env.remote = b.remote
 	open := producer.NewState(10)
-	open.Apply(b.first, 0)
+	open.ApplyBatch(b.first, 0)
 	b.archiveBelow(3, open)
-	abort := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Timestamp: testTime.UnixMilli()})
-	if _, err := b.AppendMarker(abort, MarkerOptions{Epoch: -1, Now: testTime}); err != nil {
+	abort := batch.EndTxnMarker(batch.TxnMarker{ProducerID: 7, Timestamp: testTime.UnixMilli()})
+	if _, err := b.AppendTxnMarker(abort, TxnMarkerOptions{Epoch: -1, Now: testTime}); err != nil {
 		t.Fatal(err)
 	}
 	return b
@@ -64,9 +64,9 @@ func (b *tieredPartition) archiveBelow(end int64, producers *producer.State) {
 }
 
 // loaded returns the archive's result with the first batch.
-func (b *tieredPartition) loaded(through int64, aborted ...files.AbortedTxn) (RemoteResult, error) {
+func (b *tieredPartition) loaded(through int64, aborted ...files.AbortedTxn) (RemoteReadResult, error) {
 	slice := commitlog.MemorySlice(new([]byte(b.first)), 0, len(b.first))
-	return RemoteResult{Slice: slice, End: 1, AbortedBelow: through, Aborted: aborted}, nil
+	return RemoteReadResult{Slice: slice, End: 1, AbortedBelow: through, Aborted: aborted}, nil
 }
 
 func (b *tieredPartition) readCommitted(from int64) (ReadResult, error) {
@@ -75,10 +75,10 @@ func (b *tieredPartition) readCommitted(from int64) (ReadResult, error) {
 
 func TestArchivedTransactionIsListedAsAbortedWhereverItsMarkerIs(t *testing.T) {
 	txn := files.AbortedTxn{ProducerID: 7, First: 0, Last: 3}
-	for name, read := range map[string]func(*tieredPartition, RemoteRead) (RemoteResult, error){
-		"in the log": func(b *tieredPartition, _ RemoteRead) (RemoteResult, error) { return b.loaded(3) },
-		"in both":    func(b *tieredPartition, _ RemoteRead) (RemoteResult, error) { return b.loaded(4, txn) },
-		"leaving the log": func(b *tieredPartition, q RemoteRead) (RemoteResult, error) {
+	for name, read := range map[string]func(*tieredPartition, RemoteReadRequest) (RemoteReadResult, error){
+		"in the log": func(b *tieredPartition, _ RemoteReadRequest) (RemoteReadResult, error) { return b.loaded(3) },
+		"in both":    func(b *tieredPartition, _ RemoteReadRequest) (RemoteReadResult, error) { return b.loaded(4, txn) },
+		"leaving the log": func(b *tieredPartition, q RemoteReadRequest) (RemoteReadResult, error) {
 			if q.LocalStart == 4 {
 				return b.loaded(math.MaxInt64, txn)
 			}
@@ -87,7 +87,7 @@ func TestArchivedTransactionIsListedAsAbortedWhereverItsMarkerIs(t *testing.T) {
 		},
 	} {
 		b := newTieredPartition(t)
-		b.remote.read = func(q RemoteRead) (RemoteResult, error) { return read(b, q) }
+		b.remote.read = func(q RemoteReadRequest) (RemoteReadResult, error) { return read(b, q) }
 		if res, err := b.readCommitted(0); err != nil || len(res.Aborted) != 1 || res.Aborted[0] != txn {
 			t.Errorf("%s: aborted %v: %v", name, res.Aborted, err)
 		}
@@ -99,14 +99,14 @@ func TestScanWaitsForArchiveAndSkipsTrailingGap(t *testing.T) {
 		b := newTieredPartition(t)
 		loading, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		b.remote.read = func(q RemoteRead) (RemoteResult, error) {
+		b.remote.read = func(q RemoteReadRequest) (RemoteReadResult, error) {
 			switch {
 			case loading.Err() == nil:
-				return RemoteResult{Pending: loading}, nil
+				return RemoteReadResult{Pending: loading}, nil
 			case q.From == 0:
 				return b.loaded(3)
 			}
-			return RemoteResult{End: 3}, nil
+			return RemoteReadResult{End: 3}, nil
 		}
 		var got []int64
 		err := b.ScanCommitted(t.Context(), -1, 0, 4, 1000, func(b batch.Batch) error {
@@ -121,8 +121,8 @@ func TestScanWaitsForArchiveAndSkipsTrailingGap(t *testing.T) {
 
 func TestUnreadableArchiveIsNeitherOutOfRangeNorCorruption(t *testing.T) {
 	b := newTieredPartition(t)
-	b.remote.read = func(RemoteRead) (RemoteResult, error) { return RemoteResult{}, &files.CorruptError{} }
-	for _, remote := range []Remote{b.remote, nil} {
+	b.remote.read = func(RemoteReadRequest) (RemoteReadResult, error) { return RemoteReadResult{}, &files.CorruptError{} }
+	for _, remote := range []RemoteStorage{b.remote, nil} {
 		b.env.remote = remote
 		if _, err := b.readCommitted(0); !is[*RemoteError](err) {
 			t.Errorf("with the archive %v: %v", remote, err)
@@ -183,13 +183,13 @@ func TestLocalReadDoesNotAllocate(t *testing.T) {
 func TestGapAtTheEndOfTheLogIsCrossedWithAnEmptyBatch(t *testing.T) {
 	b := newTieredPartition(t)
 	b.archiveBelow(9, producer.NewState(10))
-	b.remote.read = func(RemoteRead) (RemoteResult, error) { return RemoteResult{End: 9}, nil }
+	b.remote.read = func(RemoteReadRequest) (RemoteReadResult, error) { return RemoteReadResult{End: 9}, nil }
 	res, err := b.readCommitted(4)
 	if err != nil {
 		t.Fatal(err)
 	}
 	got, _ := res.Slice.Append(nil)
-	if want := batch.NewFiller(4, 9, -1); !bytes.Equal(got, want) {
+	if want := batch.NewGapFiller(4, 9, -1); !bytes.Equal(got, want) {
 		t.Errorf("got %x, want %x", got, want)
 	}
 }

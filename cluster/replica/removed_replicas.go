@@ -33,9 +33,9 @@ type RemovedReplicas struct {
 // unfinished replica of a cancelled reassignment is not worth keeping.
 func reassignmentKindOf(self metadata.BrokerID, before, after *metadata.Partition) replication.ReassignmentKind {
 	if leavesUncheckedReplica(before, after) && hadReplica(before, self) {
-		return replication.ReassignedUnchecked
+		return replication.ReassignmentUnchecked
 	}
-	return replication.Reassigned
+	return replication.ReassignmentCompleted
 }
 
 func leavesUncheckedReplica(before, after *metadata.Partition) bool {
@@ -54,9 +54,9 @@ func NewRemovedReplicas(self metadata.BrokerID) *RemovedReplicas {
 	return d
 }
 
-// Observe records the topics that the changes delete, and the replicas that they reassign away from
+// RecordTopicChanges records the topics that the changes delete, and the replicas that they reassign away from
 // this broker. Pass it as quorum.Options.OnTopics.
-func (d *RemovedReplicas) Observe(changes []metadata.TopicChange) {
+func (d *RemovedReplicas) RecordTopicChanges(changes []metadata.TopicChange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, c := range changes {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Each replica applies a metadata.Rewind once, and records that with an empty marker file. Every
+// Each replica applies a metadata.IngestRewind once, and records that with an empty marker file. Every
 // ingesting log has such a file from the start of its ingest, so a file of an earlier epoch shows
 // that a rewind is due. A missing file is inconclusive: it may have been lost, or the replica may
 // have been down since before the ingest began. Such a log is never truncated when it is opened.
@@ -27,7 +27,7 @@ var errRewindUnknown = errors.New("this replica may have missed a truncation of 
 
 // rewind applies m.Rewind, which is new to p. If that fails, the partition goes offline.
 func (s *Set) rewind(p *Partition, m metadata.Partition) {
-	r := commitlog.Rewind{Epoch: int32(m.Rewind.Epoch), Previous: int32(m.Rewind.Previous), To: m.Rewind.To}
+	r := commitlog.IngestRewind{Epoch: int32(m.Rewind.Epoch), Previous: int32(m.Rewind.Previous), To: m.Rewind.To}
 	justOpened := p.role.Load() == &noRole
 	leaderless := m
 	leaderless.Leader = metadata.NoBroker
@@ -38,7 +38,7 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 	}
 	before := int64(-1)
 	if err == nil {
-		before, err = p.log.Rewind(int32(m.LeaderEpoch), r)
+		before, err = p.log.RewindIngest(int32(m.LeaderEpoch), r)
 	}
 	if err != nil {
 		s.logger.Error("replica is offline on this broker", "topic", p.Topic(), "partition", p.Index(), "err", err)
@@ -57,8 +57,8 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 
 // checkRewindKnown returns errRewindUnknown for a log that may or may not have applied r. If the
 // partition depends on such a log, it counts as rewound instead.
-func (s *Set) checkRewindKnown(p *Partition, m *metadata.Partition, r commitlog.Rewind) error {
-	switch unknown, err := p.log.RewindUnconfirmed(r); {
+func (s *Set) checkRewindKnown(p *Partition, m *metadata.Partition, r commitlog.IngestRewind) error {
+	switch unknown, err := p.log.IsIngestRewindUnconfirmed(r); {
 	case !unknown:
 		return err
 	case !dependsOn(m, s.self):
@@ -71,7 +71,7 @@ func (s *Set) checkRewindKnown(p *Partition, m *metadata.Partition, r commitlog.
 }
 
 func (s *Set) markRewound(p *Partition, epoch metadata.LeaderEpoch) {
-	if err := p.log.MarkRewound(int32(epoch)); err != nil {
+	if err := p.log.MarkIngestRewound(int32(epoch)); err != nil {
 		s.logger.Warn("cannot write the karst.rewound-in-epoch-* marker file; after a restart, the log may have to "+
 			"be replicated again from the leader", "topic", p.Topic(), "partition", p.Index(), "err", err)
 	}

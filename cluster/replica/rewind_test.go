@@ -12,7 +12,7 @@ import (
 // loseRewoundFile removes the marker file in which the broker's only log records its rewinds.
 func (s *ingestBroker) loseRewoundFile() {
 	s.t.Helper()
-	found := s.dirs.FoundLogs()[0]
+	found := s.dirs.LogsFoundAtStartup()[0]
 	dir := filepath.Join(found.Dir, found.TopicPartition.String())
 	entries, err := s.fs.ReadDir(dir)
 	for _, e := range entries {
@@ -47,7 +47,7 @@ func (s *ingestBroker) partition() metadata.Partition {
 
 func (s *ingestBroker) rewindTo(offset int64) metadata.Command {
 	return metadata.AlterIngest{Changes: []metadata.IngestChange{
-		{TopicID: s.id, Step: metadata.RewindIngest, LeaderEpoch: s.partition().LeaderEpoch, To: offset},
+		{TopicID: s.id, Step: metadata.IngestStepRewind, LeaderEpoch: s.partition().LeaderEpoch, To: offset},
 	}}
 }
 
@@ -60,8 +60,8 @@ func TestOnlyReplicaKeepsItsRecordsWithoutTheRewoundFile(t *testing.T) {
 		}
 		s.mustIngest(0, keyed(t, 1, "k", "v", 0))
 		if strings.Contains(history, "ended") {
-			s.step(metadata.IngestChange{Step: metadata.EndIngest})
-			s.step(metadata.IngestChange{Step: metadata.ClearIngest, LeaderEpoch: s.state(0).Epoch})
+			s.step(metadata.IngestChange{Step: metadata.IngestStepEnd})
+			s.step(metadata.IngestChange{Step: metadata.IngestStepClear, LeaderEpoch: s.state(0).Epoch})
 		}
 		for range 2 { // the second time shows that the file was written again
 			s.loseRewoundFile()
@@ -79,7 +79,7 @@ func TestLeaderOfAdoptedLogAppliesMissedRewind(t *testing.T) {
 		s.id = s.topic("adopted", 1, nil)
 		s.put("adopted", 0, 1)
 		s.put("adopted", 0, 1)
-		s.step(metadata.IngestChange{Step: metadata.BeginIngest, Ingest: runningIngest})
+		s.step(metadata.IngestChange{Step: metadata.IngestStepBegin, Ingest: runningIngest})
 		s.restartIn(s.rewindTo(to))
 		if got := s.get("adopted", 0).log.End(); got != to {
 			t.Errorf("after a rewind to %d the log ends at %d", to, got)
@@ -108,7 +108,7 @@ func TestFollowerWithoutTheRewoundFileQuarantinesItsLog(t *testing.T) {
 		s.rebuildUnrewoundLog(t.Context(), p)
 	}
 	if p := s.get("c", 0); p.Offline() || p.log.End() != 0 || !s.dirs.HasPreRebuildLogs() {
-		t.Errorf("offline: %t; the log ends at %d; set aside: %v", p.Offline(), p.log.End(), s.Strays())
+		t.Errorf("offline: %t; the log ends at %d; set aside: %v", p.Offline(), p.log.End(), s.StrayLogs())
 	}
 }
 
@@ -133,9 +133,9 @@ func TestRewindClearsDifferenceInTruncatedRecords(t *testing.T) {
 			s.mustIngest(0, keyed(t, offset, "k", "v", 0))
 		}
 		p := s.get("c", 0)
-		p.diagnostics.differs.Store(&Difference{From: 1, To: 3})
+		p.diagnostics.differs.Store(&DivergentRange{From: 1, To: 3})
 		s.apply(s.rewindTo(int64(to)))
-		if got := p.Difference(); (got != nil) != differs {
+		if got := p.DivergentRange(); (got != nil) != differs {
 			t.Errorf("after a rewind to %d the difference is %+v", to, got)
 		}
 	}

@@ -27,8 +27,8 @@ type ChecksumRequest struct {
 	From, To  int64
 }
 
-// Difference is a range of offsets in which a follower's batches differ from its leader's.
-type Difference struct {
+// DivergentRange is a range of offsets in which a follower's batches differ from its leader's.
+type DivergentRange struct {
 	From, To int64
 	Leader   metadata.BrokerID
 	Reason   string // how compacted logs differ, as a full clause; empty if checksums differ
@@ -74,7 +74,7 @@ func (s *Set) CompareWithLeader(ctx context.Context, l *commitlog.Log, mine comm
 	if same == nil || *same {
 		return
 	}
-	if p.diagnostics.differs.Swap(&Difference{From: mine.From, To: mine.To, Leader: leader}) == nil {
+	if p.diagnostics.differs.Swap(&DivergentRange{From: mine.From, To: mine.To, Leader: leader}) == nil {
 		s.logger.Error("replica differs from its leader", "topic", tp.Topic, "partition", tp.Partition, "offset", mine.From,
 			"end", mine.To, "broker", leader)
 	}
@@ -123,5 +123,5 @@ func (s *Set) RangeChecksum(ctx context.Context, q ChecksumRequest) (commitlog.R
 	return p.log.Checksum(ctx, q.From, q.To)
 }
 
-// Difference returns the range in which the replica was found to differ from its leader, or nil.
-func (p *Partition) Difference() *Difference { return p.diagnostics.differs.Load() }
+// DivergentRange returns the range in which the replica was found to differ from its leader, or nil.
+func (p *Partition) DivergentRange() *DivergentRange { return p.diagnostics.differs.Load() }

@@ -22,13 +22,13 @@ import (
 // under an older release.
 //
 // The follower opens its view first, and asks the leader for a checksum over the same offsets; see
-// CompactedComparer.HandleRequest. If the keys do not fit into memory, only one part of them is
+// CompactedLogComparer.HandleRequest. If the keys do not fit into memory, only one part of them is
 // compared, and another the next time, because each part costs a read of the whole log. As in
 // scrub_compare.go, a difference is only reported.
 
-// CompactedComparerOptions configure the comparison of compacted logs. The zero value disables it.
-type CompactedComparerOptions struct {
-	// Send sends a request to a leader's CompactedComparer.HandleRequest.
+// CompactedLogComparerOptions configure the comparison of compacted logs. The zero value disables it.
+type CompactedLogComparerOptions struct {
+	// Send sends a request to a leader's CompactedLogComparer.HandleRequest.
 	Send           func(context.Context, metadata.BrokerID, KeyChecksumRequest) (KeyChecksumResponse, error)
 	Interval       time.Duration // karst.scrub.interval.ms; 0: a week
 	BytesPerSecond int64         // karst.scrub.bytes.per.second
@@ -44,12 +44,12 @@ const (
 	maxPartTries = 6
 )
 
-// CompactedComparer compares the compacted logs that this broker follows with those of their
+// CompactedLogComparer compares the compacted logs that this broker follows with those of their
 // leaders, and handles the same requests from its own followers. Each of these two tasks reads one
 // log at a time.
-type CompactedComparer struct {
+type CompactedLogComparer struct {
 	set *Set
-	o   CompactedComparerOptions
+	o   CompactedLogComparerOptions
 	// last is the latest comparison of each partition. Only runComparisons uses this map.
 	last map[*Partition]comparison
 	jobs keyChecksumJobs
@@ -62,21 +62,21 @@ type comparison struct {
 	failures   int                    // consecutive failures
 	round      uint32                 // chooses the next part
 	part       commitlog.KeyValuePart // the keys that were last compared
-	difference *Difference            // nil if the logs were equal
+	difference *DivergentRange        // nil if the logs were equal
 }
 
-// NewCompactedComparer returns a CompactedComparer for the replicas of s. It starts no goroutine;
+// NewCompactedLogComparer returns a CompactedLogComparer for the replicas of s. It starts no goroutine;
 // call Run.
-func NewCompactedComparer(s *Set, o CompactedComparerOptions) *CompactedComparer {
+func NewCompactedLogComparer(s *Set, o CompactedLogComparerOptions) *CompactedLogComparer {
 	setDefault(&o.Interval, 7*24*time.Hour)
 	o.keyBytes = cmp.Or(o.keyBytes, maxComparisonKeyBytes)
-	t := &CompactedComparer{set: s, o: o}
+	t := &CompactedLogComparer{set: s, o: o}
 	t.jobs.requests, t.jobs.responses = make(chan KeyChecksumRequest, 1), map[KeyChecksumRequest]KeyChecksumResponse{}
 	return t
 }
 
 // Run compares this broker's followers and handles the requests of other brokers, until ctx ends.
-func (t *CompactedComparer) Run(ctx context.Context) error {
+func (t *CompactedLogComparer) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
 	g.Go(func() { t.runComparisons(ctx) })
@@ -84,11 +84,11 @@ func (t *CompactedComparer) Run(ctx context.Context) error {
 	return nil
 }
 
-func (t *CompactedComparer) enabled() bool { return t.o.Send != nil && t.o.BytesPerSecond > 0 }
+func (t *CompactedLogComparer) enabled() bool { return t.o.Send != nil && t.o.BytesPerSecond > 0 }
 
 // runComparisons checks each partition once per interval and once after each change of leader,
 // until ctx ends.
-func (t *CompactedComparer) runComparisons(ctx context.Context) {
+func (t *CompactedLogComparer) runComparisons(ctx context.Context) {
 	for t.enabled() && timeutil.Sleep(ctx.Done(), max(time.Second, min(comparisonCheckInterval, t.o.Interval))) {
 		next := map[*Partition]comparison{}
 		for _, p := range slices.Collect(t.set.partitions) {
@@ -102,7 +102,7 @@ func (t *CompactedComparer) runComparisons(ctx context.Context) {
 
 // compareIfDue compares a partition with its leader if that is due. It returns the partition's
 // latest comparison, and false if there is none.
-func (t *CompactedComparer) compareIfDue(ctx context.Context, p *Partition) (comparison, bool) {
+func (t *CompactedLogComparer) compareIfDue(ctx context.Context, p *Partition) (comparison, bool) {
 	last, known := t.last[p]
 	r := p.role.Load()
 	switch {
@@ -144,7 +144,7 @@ func (t *CompactedComparer) compareIfDue(ctx context.Context, p *Partition) (com
 
 // isCompacted reports whether a log has records and is compacted, or was under an earlier policy.
 func (p *Partition) isCompacted() bool {
-	removedBelow, _ := p.log.TombstoneRemovals().Get()
+	removedBelow, _ := p.log.TombstoneRemovals().OffsetAndVersion()
 	return p.log.Size() > 0 && (p.Settings().Log.Compact || removedBelow > 0)
 }
 
@@ -152,8 +152,8 @@ func (p *Partition) isCompacted() bool {
 // of the keys if they do not fit into memory. A part that has differed is compared again, because
 // no other part can show that it has been repaired. A difference counts only if a second comparison
 // finds it too.
-func (t *CompactedComparer) compareFittingPart(ctx context.Context, p *Partition, m *metadata.Partition, last comparison,
-) (commitlog.KeyValuePart, *Difference, error) {
+func (t *CompactedLogComparer) compareFittingPart(ctx context.Context, p *Partition, m *metadata.Partition, last comparison,
+) (commitlog.KeyValuePart, *DivergentRange, error) {
 	part := commitlog.KeyValuePart{Parts: 1}
 	if last.difference != nil {
 		part = last.part
@@ -178,7 +178,7 @@ func (t *CompactedComparer) compareFittingPart(ctx context.Context, p *Partition
 	}
 }
 
-func (t *CompactedComparer) countParts(ctx context.Context, p *Partition) (uint32, error) {
+func (t *CompactedLogComparer) countParts(ctx context.Context, p *Partition) (uint32, error) {
 	table, err := p.log.OpenKeyValueView()
 	if err != nil {
 		return 0, err
@@ -192,8 +192,8 @@ var (
 	errTooManyKeys   = errors.New("the log has too many distinct keys to compare in memory")
 )
 
-func (t *CompactedComparer) comparePart(ctx context.Context, p *Partition, m *metadata.Partition, part commitlog.KeyValuePart,
-) (*Difference, error) {
+func (t *CompactedLogComparer) comparePart(ctx context.Context, p *Partition, m *metadata.Partition, part commitlog.KeyValuePart,
+) (*DivergentRange, error) {
 	mine, err := p.log.OpenKeyValueView()
 	if err != nil {
 		return nil, err
@@ -205,11 +205,11 @@ func (t *CompactedComparer) comparePart(ctx context.Context, p *Partition, m *me
 		return nil, err
 	}
 	part.From = theirs.From
-	differs := func(from, to int64, format string, args ...any) (*Difference, error) {
+	differs := func(from, to int64, format string, args ...any) (*DivergentRange, error) {
 		if !p.isFollowerIn(m.LeaderEpoch) {
 			return nil, errNotComparable
 		}
-		return &Difference{From: from, To: to, Leader: m.Leader, Reason: fmt.Sprintf(format, args...)}, nil
+		return &DivergentRange{From: from, To: to, Leader: m.Leader, Reason: fmt.Sprintf(format, args...)}, nil
 	}
 	switch now := p.progressAfterMarkerWait(ctx, mine.CommitState, theirs.CommitState); {
 	case theirs.Outcome == KeyChecksumRejected:
@@ -263,7 +263,7 @@ func (p *Partition) progressAfterMarkerWait(ctx context.Context, mine, theirs co
 
 // askLeaderChecksum sends a request to the leader, and repeats it for as long as the outcome is
 // KeyChecksumPending.
-func (t *CompactedComparer) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID, q KeyChecksumRequest) (KeyChecksumResponse, error) {
+func (t *CompactedLogComparer) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID, q KeyChecksumRequest) (KeyChecksumResponse, error) {
 	backoff := timeutil.Backoff{First: minBackoff, Max: time.Second}
 	for n := 0; ; n++ {
 		call, cancel := context.WithTimeout(ctx, compareTimeout)
@@ -280,7 +280,7 @@ func (t *CompactedComparer) askLeaderChecksum(ctx context.Context, leader metada
 
 // throttle returns a rate limiter that slows one read of a log to the scrubber's rate, and cancels
 // the read when ctx ends.
-func (t *CompactedComparer) throttle(ctx context.Context) func(bytes int64) error {
+func (t *CompactedLogComparer) throttle(ctx context.Context) func(bytes int64) error {
 	pacer := ratelimit.Limiter{Slack: timeutil.BaseInterval}
 	pacer.SetRate(float64(t.o.BytesPerSecond))
 	return func(bytes int64) error { return cmp.Or(ctx.Err(), pacer.Wait(ctx, bytes)) }

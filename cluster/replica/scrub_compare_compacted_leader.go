@@ -58,7 +58,7 @@ const maxUnfetchedResponses = 256
 // and the connection carries heartbeats too. It starts the work unless another request is being
 // served, and returns KeyChecksumPending. The follower repeats the request until it gets the
 // result.
-func (t *CompactedComparer) HandleRequest(q KeyChecksumRequest) KeyChecksumResponse {
+func (t *CompactedLogComparer) HandleRequest(q KeyChecksumRequest) KeyChecksumResponse {
 	if !t.enabled() || q.Part >= q.Parts {
 		return KeyChecksumResponse{Outcome: KeyChecksumRejected}
 	}
@@ -77,7 +77,7 @@ func (t *CompactedComparer) HandleRequest(q KeyChecksumRequest) KeyChecksumRespo
 }
 
 // serve works on the requests of followers until ctx ends.
-func (t *CompactedComparer) serve(ctx context.Context) {
+func (t *CompactedLogComparer) serve(ctx context.Context) {
 	j := &t.jobs
 	for {
 		select {
@@ -95,7 +95,7 @@ func (t *CompactedComparer) serve(ctx context.Context) {
 	}
 }
 
-func (t *CompactedComparer) computeResponse(ctx context.Context, q KeyChecksumRequest) KeyChecksumResponse {
+func (t *CompactedLogComparer) computeResponse(ctx context.Context, q KeyChecksumRequest) KeyChecksumResponse {
 	p, err := t.set.ByID(q.TopicID, q.Partition)
 	if err != nil {
 		return KeyChecksumResponse{Outcome: KeyChecksumRejected}

@@ -37,15 +37,15 @@ type Options struct {
 	Static   map[string]string // the broker's settings from file, flags and environment
 	// MaxProducers raises commitlog.Config.MaxProducers above its default.
 	MaxProducers int
-	PeerDefaults expiry.DefaultsSource // the other brokers' defaults
+	PeerDefaults expiry.PeerDefaultsFunc // the other brokers' defaults
 	Subscribe    func() Subscription
 	Logger       *slog.Logger
 	Failures     *taskhealth.Tracker
 	Registry     prometheus.Registerer // nil: metrics are not registered
 	// SyncedBefore holds the topics that the previous run stored with SaveSynced. SaveSynced
 	// durably replaces the stored set; see package durability. If it is nil, nothing is stored.
-	SyncedBefore durability.Topics
-	SaveSynced   func(durability.Topics) error
+	SyncedBefore durability.SyncedTopics
+	SaveSynced   func(durability.SyncedTopics) error
 
 	// The remaining options configure replication. Without Dial nothing is fetched; without ChangeISR no ISR changes.
 
@@ -75,10 +75,10 @@ type Options struct {
 	// LeaderChecksum asks a leader for the checksum of a range of a partition; see
 	// Set.RangeChecksum. If it is nil, replicas are not compared.
 	LeaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
-	// SampleOf calls a leader's Set.Sample. If it is nil, only leader epochs are compared.
-	SampleOf func(context.Context, metadata.BrokerID, SampleRequest) (replication.LogSample, error)
-	// FormerLogEndOf calls a broker's Set.FormerLogEnd. It is nil if there is no other broker.
-	FormerLogEndOf func(context.Context, metadata.BrokerID, FormerEndRequest) (replication.EpochEnd, error)
+	// SampleOf calls a leader's Set.HandleLogSampleRequest. If it is nil, only leader epochs are compared.
+	SampleOf func(context.Context, metadata.BrokerID, LogSampleRequest) (replication.LogSample, error)
+	// FormerLogEndOf calls a broker's Set.PreElectionLogEnd. It is nil if there is no other broker.
+	FormerLogEndOf func(context.Context, metadata.BrokerID, PreElectionLogEndRequest) (replication.EpochEnd, error)
 	// CheckStrayCoverage asks a leader whether the in-sync replicas have all records of a stray
 	// log; see Set.CheckStrayCoverage. It is nil if there is no other broker.
 	CheckStrayCoverage func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error)
@@ -87,7 +87,7 @@ type Options struct {
 	RemovedReplicas *RemovedReplicas
 	// Retain gets the logs of a topic that is no longer in the metadata, after their replicas have
 	// stopped. It may take them out of Dirs. It may be nil.
-	Retain func(topic uuid.UUID, logs []storage.FoundLog)
+	Retain func(topic uuid.UUID, logs []storage.StartupLog)
 	// Lease reports process pauses and the controller's confirmations to the leaders. If it is nil,
 	// no request waits for a confirmation.
 	Lease  Lease
@@ -98,7 +98,7 @@ type Options struct {
 	Fetch     FetchSettings
 
 	// Remote reads the archive. It is nil if this broker has no object store.
-	Remote Remote
+	Remote RemoteStorage
 	// OwnsStore reports whether the prefix in the object store is known to belong to this cluster.
 	// Local retention deletes nothing otherwise. It must not block. Nil counts as false.
 	OwnsStore func() bool
@@ -120,14 +120,14 @@ type Set struct {
 
 	maxProducers int
 
-	peerDefaults    expiry.DefaultsSource
+	peerDefaults    expiry.PeerDefaultsFunc
 	sub             func() Subscription
 	ownsStore       func() bool
 	logger          *slog.Logger
 	restarted       bool // an earlier run has used the log directories
 	foundIncomplete bool // see FoundIncompleteLogs
 	countLoss       func()
-	retain          func(uuid.UUID, []storage.FoundLog)
+	retain          func(uuid.UUID, []storage.StartupLog)
 	lossConfirm     lossConfirmation
 	synced          syncedTopics
 
@@ -143,7 +143,7 @@ type Set struct {
 	leaveISR       func(context.Context, []controller.TopicPartition) error
 	takeOver       func(context.Context, map[controller.TopicPartition]metadata.LeaderEpoch) error
 	leaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
-	sampleOf       func(context.Context, metadata.BrokerID, SampleRequest) (replication.LogSample, error)
+	sampleOf       func(context.Context, metadata.BrokerID, LogSampleRequest) (replication.LogSample, error)
 	strays         strayCleaner
 	failureWake    chan struct{}        // wakes handleFailedReplicas when a log fails
 	serves         atomic.Bool          // at the last check, some leadership was confirmed
@@ -163,15 +163,15 @@ func NewSet(o Options) *Set {
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, ownsStore: o.OwnsStore, logger: o.Logger,
 		maxProducers: max(o.MaxProducers, commitlog.DefaultMaxProducers),
 		peerDefaults: o.PeerDefaults,
-		byName:       newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.RunHistory().KnownRuns) > 1,
+		byName:       newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.BrokerRunHistory().KnownRuns) > 1,
 		countLoss: o.CountLoss, sampleOf: o.SampleOf, retain: o.Retain,
 	}
 	s.mu.changed = make(chan struct{})
-	s.synced.tracker.Store(durability.NewTracker(o.SyncedBefore))
+	s.synced.tracker.Store(durability.NewSyncedTopicTracker(o.SyncedBefore))
 	s.synced.changed, s.synced.save = make(chan struct{}, 1), o.SaveSynced
 	s.initReplication(o)
-	s.incoming.Store(metadata.Empty())
-	s.applied.Store(metadata.Empty())
+	s.incoming.Store(metadata.EmptyImage())
+	s.applied.Store(metadata.EmptyImage())
 	s.dirs.OnOffline(func(_ string, err error, lost []files.TopicPartition) { s.takeOffline(err, lost) })
 	if o.Registry != nil {
 		o.Registry.MustRegister(newCollector(s))
@@ -200,7 +200,7 @@ func (s *Set) initReplication(o Options) {
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, impaired: o.Impaired, failures: o.Failures,
 	}
 	s.env.incoming = &s.incoming
-	start := s.dirs.RunHistory()
+	start := s.dirs.BrokerRunHistory()
 	s.lossConfirm = lossConfirmation{ask: o.FormerLogEndOf, runs: start.KnownRuns, more: make(chan struct{}, 1)}
 	s.env.powerLoss = !start.Clean && !start.SameBoot || len(start.SuspectedLosses) > 0
 	s.env.syncedBefore = o.SyncedBefore

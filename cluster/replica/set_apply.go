@@ -15,16 +15,16 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// Recover opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers, because
+// RecoverLogs opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers, because
 // what recovery finds decides whether the broker stays in its ISRs. Apply reports the logs that cannot be opened.
-func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
+func (s *Set) RecoverLogs(ctx context.Context, im *metadata.Image) error {
 	s.retainFound(im)
 	var ifMissing incomplete.Causes
-	if b, known := im.Broker(s.self); known && !slices.Contains(s.dirs.RunHistory().KnownRuns, b.Incarnation) ||
+	if b, known := im.Broker(s.self); known && !slices.Contains(s.dirs.BrokerRunHistory().KnownRuns, b.Incarnation) ||
 		!known && len(im.Brokers()) > 0 { // a broker that was removed may have left replicas
-		ifMissing = incomplete.NewDisk
+		ifMissing = incomplete.CauseNewDisk
 	}
-	var requests []storage.OpenRequest
+	var requests []storage.OpenLogRequest
 	for t := range im.Topics() {
 		settings := sync.OnceValue(func() *Settings { return s.settings(im, t.Name) })
 		for i := range t.Partitions {
@@ -33,7 +33,7 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 				// im may be older than the archive pointer or the topic's tiering, so retention and
 				// compaction wait until Apply brings the current settings.
 				config.SuspendCleanup = config.SuspendCleanup || s.env.remote != nil
-				requests = append(requests, storage.OpenRequest{
+				requests = append(requests, storage.OpenLogRequest{
 					Topic: t.Name, Partition: int32(i), TopicID: t.ID,
 					Config: config, MarkIfCreated: ifMissing,
 				})
@@ -42,12 +42,12 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 	}
 	return s.dirs.OpenAll(ctx, requests, func(tp files.TopicPartition, log *commitlog.Log, err error) {
 		if t, _ := im.Topic(tp.Topic); len(t.Partitions[tp.Partition].Replicas) > 1 {
-			s.foundIncomplete = s.foundIncomplete || files.IsCorrupt(err) || log != nil && log.Mark().Causes.IndicatesLoss()
+			s.foundIncomplete = s.foundIncomplete || files.IsCorrupt(err) || log != nil && log.IncompleteMark().Causes.IndicatesLoss()
 		}
 	})
 }
 
-// FoundIncompleteLogs reports whether Recover has found a log that is missing records which another
+// FoundIncompleteLogs reports whether RecoverLogs has found a log that is missing records which another
 // replica may have.
 func (s *Set) FoundIncompleteLogs() bool { return s.foundIncomplete }
 
@@ -84,7 +84,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	s.reconfigure(im, delta.Configs)
 	s.applyArchiveChanges(im, delta)
 	s.beginLeaderships(im, delta.Topics)
-	var opens []storage.OpenRequest
+	var opens []storage.OpenLogRequest
 	for _, c := range delta.Topics {
 		if c.After != nil {
 			opens = s.applyTopicChange(im, c, first, opens)
@@ -184,8 +184,8 @@ func becameLeader(self metadata.BrokerID, before, after *metadata.Partition) boo
 // applyTopicChange gives the open partitions of a changed topic their new state, and appends the
 // logs that must be opened to the given list. In the first image no partition counts as new,
 // because its log may exist in a directory that is offline.
-func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first bool, opens []storage.OpenRequest,
-) []storage.OpenRequest {
+func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first bool, opens []storage.OpenLogRequest,
+) []storage.OpenLogRequest {
 	t, old := c.After, 0
 	if c.Before != nil {
 		old = len(c.Before.Partitions)
@@ -206,7 +206,7 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 		here.grow(len(t.Partitions))
 		unchecked := i < old && leavesUncheckedReplica(&c.Before.Partitions[i], &m)
 		if p := here.partition(int32(i)); unchecked && p != nil && p.log != nil {
-			s.dirs.ScrubSoon(p.log) // while the former replicas still have their logs
+			s.dirs.ScheduleScrub(p.log) // while the former replicas still have their logs
 		}
 		settled := i < old && (sameEpochs(&c.Before.Partitions[i], &m) || becameLeader(s.self, &c.Before.Partitions[i], &m))
 		if settled && here.partition(int32(i)) != nil {
@@ -216,7 +216,7 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 			s.assignRole(p, im, m)
 			continue
 		}
-		opens = append(opens, storage.OpenRequest{
+		opens = append(opens, storage.OpenLogRequest{
 			Topic: t.Name, Partition: int32(i), TopicID: t.ID,
 			Config: s.logConfigFromImage(im, here.settings.Load(), partitionID(t.ID, int32(i)), m.Ingest),
 			New:    !first && (i >= old || !slices.Contains(c.Before.Partitions[i].Replicas, s.self)),
@@ -233,8 +233,8 @@ func sameEpochs(a, b *metadata.Partition) bool {
 }
 
 // openLogs opens logs, many at a time. Each partition takes its role as soon as its log is open. If
-// unverified is set, records may be missing at the end of the logs; see replication.TailState.
-func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest, unverified bool) error {
+// unverified is set, records may be missing at the end of the logs; see replication.LogTailVerification.
+func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []storage.OpenLogRequest, unverified bool) error {
 	if len(requests) == 0 {
 		return nil
 	}
@@ -259,7 +259,7 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 			// No checksum covers a batch's leader epoch. A corrupt epoch in the last batch can be found only
 			// by comparing it with the partition's epoch in the metadata.
 			if epoch := int32(m.Partitions[tp.Partition].LeaderEpoch); log.LastEpoch() > epoch {
-				err = log.ReportEpochAhead(epoch)
+				err = log.ReportUnassignedEpoch(epoch)
 			}
 		}
 		if err != nil && ctx.Err() == nil { // otherwise the broker is shutting down
@@ -269,7 +269,7 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 			topic: t, index: tp.Partition, env: s.env, log: log, openErr: err, unverified: unverified,
 		})
 		if old != nil && old.log != nil && !old.hasCorruptionOrHoles() {
-			p.formerLossEpoch = old.log.Mark().LossPoint.Epoch
+			p.formerLossEpoch = old.log.IncompleteMark().LossPoint.Epoch
 		}
 		if log != nil {
 			p.retainTombstones()
@@ -304,17 +304,17 @@ func (s *Set) removeReassignedReplica(im *metadata.Image, t *topic, index int32,
 	why := &RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch}
 	if p.quarantinePending.Load() {
 		s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error {
-			return errors.Join(s.dirs.Quarantine(tp), s.keepStrays(p))
+			return errors.Join(s.dirs.QuarantineLogs(tp), s.keepStrays(p))
 		})
 		return
 	}
 	how := reassignmentKindOf(s.self, &p.role.Load().meta, &m)
-	if how == replication.Reassigned && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
-		s.stopAndRemoveLog(p, why, s.dirs.Delete)
+	if how == replication.ReassignmentCompleted && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
+		s.stopAndRemoveLog(p, why, s.dirs.DeleteLog)
 		return
 	}
 	s.strays.removed.addReassigned(partitionID(t.id, index), how)
-	s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return s.dirs.Quarantine(tp) })
+	s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return s.dirs.QuarantineLogs(tp) })
 	timeutil.Wake(s.strays.more)
 }
 

@@ -9,7 +9,7 @@ import (
 // removeTopic stops the partitions of a deleted topic. The logs that are not retained are deleted
 // in the background.
 func (s *Set) removeTopic(t *metadata.Topic) {
-	if s.dirs.HasStrayOf(t.ID) {
+	if s.dirs.HasStrayLogOfTopic(t.ID) {
 		s.strays.removed.addDeleted(t.ID)
 	}
 	here, ok := s.byID.get(t.ID)
@@ -20,18 +20,18 @@ func (s *Set) removeTopic(t *metadata.Topic) {
 	if named, ok := s.byName.get(t.Name); ok && named == here {
 		s.byName.remove(t.Name)
 	}
-	var logs []storage.FoundLog
+	var logs []storage.StartupLog
 	for i := range t.Partitions {
 		if p := here.partition(int32(i)); p != nil {
 			s.stopReplica(p, &metadata.UnknownTopicIDError{ID: t.ID})
-			logs = append(logs, storage.FoundLog{TopicPartition: p.topicPartition(), TopicID: t.ID, End: -1})
+			logs = append(logs, storage.StartupLog{TopicPartition: p.topicPartition(), TopicID: t.ID, End: -1})
 		}
 	}
 	if s.retain != nil {
 		s.retain(t.ID, logs)
 	}
 	for _, l := range logs {
-		s.removeLog(l.TopicPartition, s.dirs.Delete)
+		s.removeLog(l.TopicPartition, s.dirs.DeleteLog)
 	}
 }
 
@@ -41,8 +41,8 @@ func (s *Set) retainFound(im *metadata.Image) {
 	if s.retain == nil {
 		return
 	}
-	unknown := map[uuid.UUID][]storage.FoundLog{}
-	for _, f := range s.dirs.FoundLogs() {
+	unknown := map[uuid.UUID][]storage.StartupLog{}
+	for _, f := range s.dirs.LogsFoundAtStartup() {
 		if _, known := im.TopicByID(f.TopicID); !known {
 			unknown[f.TopicID] = append(unknown[f.TopicID], f)
 		}

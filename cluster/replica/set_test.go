@@ -32,7 +32,7 @@ type testBroker struct {
 
 func newTestBroker(t testing.TB, fs vfs.FS) *testBroker {
 	t.Helper()
-	s := &testBroker{t: t, fs: fs, im: metadata.Empty()}
+	s := &testBroker{t: t, fs: fs, im: metadata.EmptyImage()}
 	s.start()
 	t.Cleanup(func() { _ = s.dirs.Close() })
 	return s
@@ -89,7 +89,7 @@ func (s *testBroker) get(topic string, partition int32) *Partition {
 	return p
 }
 
-func (s *testBroker) put(topic string, partition int32, n int) Appended {
+func (s *testBroker) put(topic string, partition int32, n int) AppendResult {
 	s.t.Helper()
 	a, err := s.get(topic, partition).Append(records(s.t, n, 10), AppendOptions{Acks: -1, Now: testTime, Records: n})
 	if err != nil {
@@ -220,7 +220,7 @@ func TestRestartKeepsRecordsAndRaisesTheEpoch(t *testing.T) {
 	_, before := s.get("t", 3).Leader()
 	s.restart()
 	for i := range int32(20) {
-		ends, err := s.get("t", i).Ends(-1)
+		ends, err := s.get("t", i).OffsetBounds(-1)
 		if err != nil || ends.HighWatermark != int64(i)+1 || ends.Epoch != before+1 {
 			t.Errorf("partition %d: %+v, %v", i, ends, err)
 		}
@@ -276,10 +276,10 @@ func TestFailedDirectoryTakesItsPartitionsOffline(t *testing.T) {
 	var done committed
 	p.AwaitCommit(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
 	woken := 0
-	w := &Waiter{Wake: func() { woken++ }}
+	w := &FetchWaiter{Wake: func() { woken++ }}
 	w.Arm(1, 1)
-	q.Park(w, q.ReadableBytes())
-	fs.FailNth(1, errDisk, vfs.Sync)
+	q.AddFetchWaiter(w, q.ReadableBytes())
+	fs.FailNth(1, errDisk, vfs.OpSync)
 	if err := p.log.Sync(); err == nil {
 		t.Fatal("the sync did not fail")
 	}
@@ -297,7 +297,7 @@ func TestFailedDirectoryTakesItsPartitionsOffline(t *testing.T) {
 		if _, err := x.Read(ReadRequest{MaxBytes: 1, CurrentEpoch: -1, FetchedEpoch: -1}); !errors.As(err, &off) {
 			t.Errorf("read: %v", err)
 		}
-		if _, err := x.Ends(-1); !errors.As(err, &off) {
+		if _, err := x.OffsetBounds(-1); !errors.As(err, &off) {
 			t.Errorf("ends: %v", err)
 		}
 	}
@@ -409,14 +409,14 @@ func openedLater(t *testing.T, resourceErr error) {
 	s := newTestBroker(t, fs)
 	s.register()
 	fs.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Mkdir {
+		if op.Kind == vfs.OpMkdir {
 			return &vfs.Fault{Err: resourceErr}
 		}
 		return nil
 	})
 	s.apply(metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
 	s.reopen(t.Context(), s.findFailures().unopened)
-	if n, cause := s.Offline(); n != 1 || !errors.Is(cause, resourceErr) {
+	if n, cause := s.OfflineCount(); n != 1 || !errors.Is(cause, resourceErr) {
 		t.Fatalf("%d replicas are offline: %v", n, cause)
 	}
 	if f := s.findFailures(); len(f.unservable) > 0 {
@@ -426,7 +426,7 @@ func openedLater(t *testing.T, resourceErr error) {
 	fs.SetHook(nil)
 	s.reopen(t.Context(), s.findFailures().unopened)
 	p, err := s.Get("t", 0)
-	if err != nil || !p.Confirmed() || !offline.IsRemoved() {
+	if err != nil || !p.IsLeadershipConfirmed() || !offline.IsRemoved() {
 		t.Errorf("not served afterwards: %v", err)
 	}
 }

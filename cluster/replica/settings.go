@@ -17,7 +17,7 @@ import (
 type Settings struct {
 	Topic config.TopicConfig
 	Log   commitlog.Config
-	Rules batch.Rules // the checks for an appended batch; callers copy it and set Now
+	Rules batch.ValidationRules // the checks for an appended batch; callers copy it and set Now
 
 	leaderThrottled, followerThrottled throttledReplicas
 
@@ -26,10 +26,10 @@ type Settings struct {
 	ownMaxBytes bool // max.message.bytes is set on the topic itself
 }
 
-// Layers returns the layers of settings that apply to a topic, from the image and from the brokers'
+// ConfigLayers returns the layers of settings that apply to a topic, from the image and from the brokers'
 // configurations.
-func (s *Set) Layers(im *metadata.Image, topic string) config.Layers {
-	l := s.peerDefaults.Get().Layers(im, s.self, s.static)
+func (s *Set) ConfigLayers(im *metadata.Image, topic string) config.Layers {
+	l := s.peerDefaults.Get().ConfigLayers(im, s.self, s.static)
 	l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	return l
 }
@@ -38,7 +38,7 @@ func (s *Set) Layers(im *metadata.Image, topic string) config.Layers {
 // overrides are ignored, and nothing is deleted.
 func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 	retentionUnknown := s.peerDefaults.Get().Incomplete
-	l, keepAll := s.Layers(im, topic), retentionUnknown
+	l, keepAll := s.ConfigLayers(im, topic), retentionUnknown
 	c, err := config.ParseTopic(l)
 	if err != nil {
 		s.logger.Error("topic settings are invalid; using the defaults, with retention and compaction suspended",
@@ -142,8 +142,8 @@ func logConfig(c *config.TopicConfig, producerExpiry time.Duration) commitlog.Co
 	}
 }
 
-func batchRules(c *config.TopicConfig) batch.Rules {
-	r := batch.Rules{
+func batchRules(c *config.TopicConfig) batch.ValidationRules {
+	r := batch.ValidationRules{
 		MaxBytes:                   int(c.Records.MaxBatchBytes),
 		MaxDecompressedRecordBytes: int(c.Records.MaxDecompressedBytes),
 		Compacted:                  c.Retention.Compact,

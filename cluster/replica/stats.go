@@ -98,7 +98,7 @@ func appendStats(logs []LogStats, p *Partition) []LogStats {
 		Index: p.index, Start: p.log.Start(), Stable: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(),
 		End: p.log.End(), Size: p.log.Size(), ThrottledBelow: p.throttledBelow(), LastEpoch: p.log.LastEpoch(),
 	}
-	l.Leads = r.leads && l.HighWatermark >= r.epochStart && p.Confirmed()
+	l.Leads = r.leads && l.HighWatermark >= r.epochStart && p.IsLeadershipConfirmed()
 	return append(logs, l)
 }
 
@@ -113,8 +113,8 @@ type throttledRead struct {
 	at     time.Time
 }
 
-// NoteThrottled records that karst.replay.bytes.per.second holds back a fetch from an offset.
-func (p *Partition) NoteThrottled(offset int64) {
+// RecordThrottledFetch records that karst.replay.bytes.per.second holds back a fetch from an offset.
+func (p *Partition) RecordThrottledFetch(offset int64) {
 	last, now := p.diagnostics.throttledRead.Load(), p.env.mono()
 	if last == nil || offset >= last.offset || now.Sub(last.at) > throttledFor/2 {
 		p.diagnostics.throttledRead.Store(&throttledRead{offset, now})

@@ -34,7 +34,7 @@ func (s *Set) QuarantineStrays() error {
 	defer s.applying.Unlock()
 	var strays []files.TopicPartition
 	im := s.Image()
-	for _, f := range s.dirs.FoundLogs() {
+	for _, f := range s.dirs.LogsFoundAtStartup() {
 		t, ok := im.Topic(f.Topic)
 		// An import by an older release leaves Kafka's share state topic on disk without adding it
 		// to the metadata.
@@ -50,14 +50,14 @@ func (s *Set) QuarantineStrays() error {
 	}
 	s.strays.removed.markCaughtUp()
 	defer timeutil.Wake(s.strays.more)
-	return s.dirs.Quarantine(strays...)
+	return s.dirs.QuarantineLogs(strays...)
 }
 
 // StrayCoverageRequest asks a partition's leader whether the replicas have all records of a stray log.
 type StrayCoverageRequest struct {
 	TopicID   uuid.UUID
 	Partition int32
-	Last      commitlog.EpochEnd // see commitlog.ReadEndOffline
+	Last      commitlog.EpochEnd // see commitlog.ReadEndOffsetOffline
 }
 
 // StrayCoverage is the response to a StrayCoverageRequest.
@@ -65,57 +65,57 @@ type StrayCoverage = replication.StrayCoverage
 
 // The responses to a StrayCoverageRequest.
 const (
-	Covered              = replication.Covered
-	CoveragePending      = replication.CoveragePending
-	NotCovered           = replication.NotCovered
-	CommittedRecordsLost = replication.CommittedRecordsLost
+	CoverageComplete             = replication.CoverageComplete
+	CoveragePending              = replication.CoveragePending
+	CoverageIncomplete           = replication.CoverageIncomplete
+	CoverageCommittedRecordsLost = replication.CoverageCommittedRecordsLost
 )
 
 // CheckStrayCoverage reports whether the replicas of a partition that this broker leads have all
-// records of another broker's stray log. Errors: those of ByID and Partition.EndOf.
+// records of another broker's stray log. Errors: those of ByID and Partition.EndOffsetForEpoch.
 func (s *Set) CheckStrayCoverage(q StrayCoverageRequest) (StrayCoverage, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {
 		return "", err
 	}
 	m, epoch := &p.role.Load().meta, metadata.LeaderEpoch(q.Last.Epoch)
-	mine, err := p.EndOf(epoch, m.LeaderEpoch)
+	mine, err := p.EndOffsetForEpoch(epoch, m.LeaderEpoch)
 	if err != nil {
 		return "", err
 	}
-	b, missing := p.log.Mark().LossPoint, mine.Epoch != q.Last.Epoch || mine.End < q.Last.End
+	b, missing := p.log.IncompleteMark().LossPoint, mine.Epoch != q.Last.Epoch || mine.End < q.Last.End
 	switch {
 	case b.Epoch > q.Last.Epoch && (missing && b.Offset < q.Last.End || !b.Holes.Empty() && b.Holes.From < q.Last.End) &&
 		b != incomplete.LossPoint{}:
-		return CommittedRecordsLost, nil
+		return CoverageCommittedRecordsLost, nil
 	case m.UnderReplicated():
 		return CoveragePending, nil
 	case q.Last.End <= p.log.Start():
-		return Covered, nil
+		return CoverageComplete, nil
 	case missing || predatesRewind(m, q.Last):
-		return NotCovered, nil
+		return CoverageIncomplete, nil
 	case p.log.HighWatermark() < q.Last.End:
 		return CoveragePending, nil
 	}
-	return Covered, nil
+	return CoverageComplete, nil
 }
 
 // predatesRewind reports whether a log is from before a rewind, so that its leader epochs may now
 // belong to other records.
 func predatesRewind(m *metadata.Partition, last commitlog.EpochEnd) bool {
-	return metadata.LeaderEpoch(last.Epoch) < m.Rewind.Epoch && m.Rewind != metadata.Rewind{}
+	return metadata.LeaderEpoch(last.Epoch) < m.Rewind.Epoch && m.Rewind != metadata.IngestRewind{}
 }
 
-// Stray is a stray log, with the reason why it has not been deleted.
-type Stray struct {
+// StrayLog is a stray log, with the reason why it has not been deleted.
+type StrayLog struct {
 	storage.StrayLog
 	Reason string // a full clause
 }
 
-// Strays lists this broker's stray logs. It reads the disk.
-func (s *Set) Strays() (all []Stray) {
+// StrayLogs lists this broker's stray logs. It reads the disk.
+func (s *Set) StrayLogs() (all []StrayLog) {
 	im := s.Image()
-	for _, stray := range s.dirs.Strays() {
+	for _, stray := range s.dirs.StrayLogs() {
 		reason := s.strays.statusOf(stray.Path).reason
 		if reason == "" || stray.HasKeepFile {
 			_, reason = replication.DecideStrayRetention(s.strays.infoOf(im, stray))
@@ -123,7 +123,7 @@ func (s *Set) Strays() (all []Stray) {
 		if t, known := im.TopicByID(stray.TopicID); known {
 			stray.Topic = t.Name
 		}
-		all = append(all, Stray{stray, reason})
+		all = append(all, StrayLog{stray, reason})
 	}
 	return all
 }
@@ -180,7 +180,7 @@ func (j *strayCleaner) run(ctx context.Context) {
 
 func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	statuses := map[string]strayStatus{}
-	for _, stray := range j.set.dirs.Strays() {
+	for _, stray := range j.set.dirs.StrayLogs() {
 		v := j.statusOf(stray.Path)
 		if !v.final && ctx.Err() == nil {
 			v = j.checkStray(ctx, stray, v.last)
@@ -196,8 +196,8 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 
 // infoOf returns what is known about a stray log without reading it or asking the partition's
 // leader.
-func (j *strayCleaner) infoOf(im *metadata.Image, stray storage.StrayLog) replication.StrayInfo {
-	info := replication.StrayInfo{
+func (j *strayCleaner) infoOf(im *metadata.Image, stray storage.StrayLog) replication.StrayLogInfo {
+	info := replication.StrayLogInfo{
 		Broker: j.set.self, HasKeepFile: stray.HasKeepFile, ServedInThisRun: stray.ActiveThisRun, RebuildIndex: stray.RebuildIndex,
 		ImageIndex: im.Index(),
 	}
@@ -217,15 +217,15 @@ func (j *strayCleaner) checkStray(ctx context.Context, stray storage.StrayLog, l
 	info := j.infoOf(im, stray)
 	retention, reason := replication.DecideStrayRetention(info)
 	var err error
-	if retention == replication.StrayAskLeader {
+	if retention == replication.StrayRetentionAskLeader {
 		last, err = j.fetchCoverage(ctx, im, stray, last, &info)
 		retention, reason = replication.DecideStrayRetention(info)
 	}
 	switch retention {
-	case replication.StrayDelete:
-		err = j.set.dirs.DeleteStray(stray, reason)
-	case replication.StrayKeep, replication.StrayExpire:
-		err = j.set.dirs.EndRebuild(stray)
+	case replication.StrayRetentionDeleteNow:
+		err = j.set.dirs.DeleteStrayLog(stray, reason)
+	case replication.StrayRetentionUntilPruned, replication.StrayRetentionOneWeek:
+		err = j.set.dirs.ReleasePreRebuildLog(stray)
 	}
 	switch {
 	case err != nil:
@@ -233,17 +233,17 @@ func (j *strayCleaner) checkStray(ctx context.Context, stray storage.StrayLog, l
 	case stray.HasKeepFile: // the reason is not stored, because an operator may remove the file
 		return strayStatus{final: true}
 	}
-	return strayStatus{reason: reason, final: retention != replication.StrayPending && retention != replication.StrayAskLeader, last: last}
+	return strayStatus{reason: reason, final: retention != replication.StrayRetentionPending && retention != replication.StrayRetentionAskLeader, last: last}
 }
 
 // fetchCoverage asks the leader whether it has the stray log's records, and sets info.Coverage. If
 // that reveals a loss, all stray logs of the partition are kept. It reads the stray log's end
 // unless last already holds it, and returns that end.
 func (j *strayCleaner) fetchCoverage(ctx context.Context, im *metadata.Image, stray storage.StrayLog,
-	last *commitlog.EpochEnd, info *replication.StrayInfo,
+	last *commitlog.EpochEnd, info *replication.StrayLogInfo,
 ) (*commitlog.EpochEnd, error) {
 	if last == nil {
-		end, err := j.set.dirs.StrayEnd(stray)
+		end, err := j.set.dirs.StrayLogEnd(stray)
 		if info.Corrupt = files.IsCorrupt(err); info.Corrupt {
 			return nil, nil
 		} else if err != nil {
@@ -252,7 +252,7 @@ func (j *strayCleaner) fetchCoverage(ctx context.Context, im *metadata.Image, st
 		last = &end
 	}
 	coverage, err := j.compare(ctx, info.Partition, stray, *last)
-	if err == nil && coverage == CommittedRecordsLost {
+	if err == nil && coverage == CoverageCommittedRecordsLost {
 		t, _ := im.TopicByID(stray.TopicID)
 		settings := j.set.settings(im, t.Name)
 		stray.Topic, info.AllowsUncleanElection = t.Name, settings.Topic.Replication.UncleanElection
@@ -269,15 +269,15 @@ func (j *strayCleaner) fetchCoverage(ctx context.Context, im *metadata.Image, st
 func (j *strayCleaner) compare(ctx context.Context, m *metadata.Partition, stray storage.StrayLog, last commitlog.EpochEnd,
 ) (StrayCoverage, error) {
 	coverage, err := j.askLeader(ctx, m.Leader, StrayCoverageRequest{stray.TopicID, stray.Partition, last})
-	committed, known := j.set.dirs.StrayCommittedEnd(stray, last)
-	if err != nil || coverage != NotCovered || !known || predatesRewind(m, committed) {
+	committed, known := j.set.dirs.StrayLogCommittedEnd(stray, last)
+	if err != nil || coverage != CoverageIncomplete || !known || predatesRewind(m, committed) {
 		return coverage, err
 	}
 	switch coverage, err = j.askLeader(ctx, m.Leader, StrayCoverageRequest{stray.TopicID, stray.Partition, committed}); coverage {
-	case Covered:
-		return NotCovered, err
-	case NotCovered:
-		return CommittedRecordsLost, err
+	case CoverageComplete:
+		return CoverageIncomplete, err
+	case CoverageIncomplete:
+		return CoverageCommittedRecordsLost, err
 	}
 	return coverage, err
 }
@@ -286,7 +286,7 @@ func (j *strayCleaner) reportLoss(stray storage.StrayLog, end int64) error {
 	if stray.RebuildIndex > 0 { // the leader has already reported the loss
 		return nil
 	}
-	return j.set.dirs.ReportStrayLoss(stray, incomplete.Loss{
+	return j.set.dirs.ReportLossInStrayLog(stray, incomplete.Loss{
 		From: incomplete.UnknownOffset, To: end,
 		Reason: "the leader was missing records that a former replica had",
 	})

@@ -84,10 +84,10 @@ func TestStrayIsCoveredOnlyIfPrefixOfLeaderLog(t *testing.T) {
 	s.restart()
 	s.put("t", 0, 5)
 	for last, want := range map[commitlog.EpochEnd]StrayCoverage{
-		{Epoch: -1}:                        Covered,
-		{Epoch: int32(first), End: 5}:      Covered,
-		{Epoch: int32(first), End: 6}:      NotCovered, // the leader has another record there
-		{Epoch: int32(first) + 1, End: 11}: NotCovered,
+		{Epoch: -1}:                        CoverageComplete,
+		{Epoch: int32(first), End: 5}:      CoverageComplete,
+		{Epoch: int32(first), End: 6}:      CoverageIncomplete, // the leader has another record there
+		{Epoch: int32(first) + 1, End: 11}: CoverageIncomplete,
 	} {
 		if got, err := s.CheckStrayCoverage(StrayCoverageRequest{TopicID: id, Last: last}); got != want || err != nil {
 			t.Errorf("a stray that ends at %+v: %q, %v", last, got, err)
@@ -102,7 +102,7 @@ func reassignWhileFenced(t *testing.T, s *testBroker) uuid.UUID {
 	id := s.topic("t", 1, nil)
 	s.put("t", 0, 5)
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}})
-	fence, _ := controller.View{Image: s.im}.Fence(1)
+	fence, _ := controller.View{Image: s.im}.FenceBroker(1)
 	s.apply(fence)
 	v := controller.View{Image: s.im}
 	changes, err := v.AbandonReplicas(1, v.StrandedReplicas(1), nil)
@@ -120,12 +120,12 @@ func TestStrayOfReassignedReplicaIsDeletedWithItsTopic(t *testing.T) {
 		return CoveragePending, nil
 	}
 	s.strays.checkAll(t.Context())
-	if strays := s.Strays(); len(strays) != 1 {
+	if strays := s.StrayLogs(); len(strays) != 1 {
 		t.Fatalf("before the deletion, the strays are %+v", strays)
 	}
 	s.apply(metadata.DeleteTopic{ID: id})
 	s.strays.checkAll(t.Context())
-	if strays := s.Strays(); len(strays) > 0 {
+	if strays := s.StrayLogs(); len(strays) > 0 {
 		t.Errorf("left: %+v", strays)
 	}
 }
@@ -133,8 +133,8 @@ func TestStrayOfReassignedReplicaIsDeletedWithItsTopic(t *testing.T) {
 func TestReplicaReassignedWhileFencedIsQuarantined(t *testing.T) {
 	s := newTestBroker(t, vfs.NewMem(1))
 	reassignWhileFenced(t, s)
-	for _, coverage := range []StrayCoverage{CoveragePending, Covered} {
-		if strays := s.Strays(); len(strays) != 1 {
+	for _, coverage := range []StrayCoverage{CoveragePending, CoverageComplete} {
+		if strays := s.StrayLogs(); len(strays) != 1 {
 			t.Fatalf("before the leader says %q, the strays are %+v", coverage, strays)
 		}
 		s.strays.checkCoverage = func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error) {
@@ -144,7 +144,7 @@ func TestReplicaReassignedWhileFencedIsQuarantined(t *testing.T) {
 			t.Errorf("after %q, open is %t", coverage, open)
 		}
 	}
-	if strays := s.Strays(); len(strays) > 0 {
+	if strays := s.StrayLogs(); len(strays) > 0 {
 		t.Errorf("left: %+v", strays)
 	}
 }
@@ -168,16 +168,16 @@ func TestReassignmentToOneUncheckedReplicaKeepsOldLogs(t *testing.T) {
 		}
 		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{change}})
 		s.strays.checkCoverage = func(context.Context, metadata.BrokerID, StrayCoverageRequest) (StrayCoverage, error) {
-			return Covered, nil
+			return CoverageComplete, nil
 		}
 		s.strays.checkAll(t.Context())
-		if strays := s.Strays(); len(strays) != c.kept {
+		if strays := s.StrayLogs(); len(strays) != c.kept {
 			t.Errorf("after a move to %v, the strays are %+v", c.after, strays)
 		}
 	}
 	for _, adding := range []ids{{1}, {2}} { // a cancelled reassignment, and one that has replicated the log
 		before := &metadata.Partition{Replicas: ids{1, 2}, Adding: adding}
-		if reassignmentKindOf(1, before, &metadata.Partition{Replicas: ids{2}}) != replication.Reassigned {
+		if reassignmentKindOf(1, before, &metadata.Partition{Replicas: ids{2}}) != replication.ReassignmentCompleted {
 			t.Errorf("a move that was adding %v keeps the log", adding)
 		}
 	}

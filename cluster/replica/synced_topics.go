@@ -21,19 +21,19 @@ const (
 
 // syncedTopics keeps the stored set of synced topics up to date; see package durability.
 type syncedTopics struct {
-	tracker atomic.Pointer[durability.Tracker] // changes under Set.applying
+	tracker atomic.Pointer[durability.SyncedTopicTracker] // changes under Set.applying
 	changed chan struct{}
-	save    func(durability.Topics) error
+	save    func(durability.SyncedTopics) error
 
 	mu struct {
-		sync.Mutex                   // held while save runs
-		stored     durability.Topics // includes every topic that this run may have stored on disk
+		sync.Mutex                         // held while save runs
+		stored     durability.SyncedTopics // includes every topic that this run may have stored on disk
 	}
 }
 
-// SyncedSince reports whether all records of a topic that were committed since the given metadata
+// TopicSyncedSince reports whether all records of a topic that were committed since the given metadata
 // index were on the disks of all in-sync replicas at that time.
-func (s *Set) SyncedSince(topic string, index uint64) bool {
+func (s *Set) TopicSyncedSince(topic string, index uint64) bool {
 	return s.synced.tracker.Load().SyncedSince(topic, index)
 }
 
@@ -53,8 +53,8 @@ func (s *Set) usesFsync(im *metadata.Image) func(metadata.BrokerID) bool {
 	return func(id metadata.BrokerID) bool { return others.UsesFsync(im, id, s.self, s.static) }
 }
 
-// DefaultsReported applies a change of expiry.Defaults.Incarnations in Options.PeerDefaults.
-func (s *Set) DefaultsReported() {
+// OnPeerDefaultsReported applies a change of expiry.PeerDefaults.Incarnations in Options.PeerDefaults.
+func (s *Set) OnPeerDefaultsReported() {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	if im := s.Image(); im.Index() > 0 {
@@ -68,19 +68,19 @@ func (s *Set) DefaultsReported() {
 func (s *Set) trackSyncedTopics(im *metadata.Image, delta metadata.Delta) {
 	t := &s.synced
 	before := t.tracker.Load()
-	now := before.Next(im, delta, s.self, s.usesFsync(im))
+	now := before.ForImage(im, delta, s.self, s.usesFsync(im))
 	if now == before {
 		return
 	}
 	t.tracker.Store(now)
 	defer timeutil.Wake(t.changed)
-	if now.Synced.Includes(before.Synced) {
+	if now.Synced.ContainsAll(before.Synced) {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !now.Synced.Includes(t.mu.stored) && t.save(durability.Topics{}) == nil {
-		t.mu.stored = durability.Topics{}
+	if !now.Synced.ContainsAll(t.mu.stored) && t.save(durability.SyncedTopics{}) == nil {
+		t.mu.stored = durability.SyncedTopics{}
 	}
 }
 
@@ -103,14 +103,14 @@ func (s *Set) storeSyncedTopics(ctx context.Context) {
 }
 
 // store saves the topics of now, unless they have changed again meanwhile.
-func (t *syncedTopics) store(now *durability.Tracker) error {
+func (t *syncedTopics) store(now *durability.SyncedTopicTracker) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.tracker.Load() != now {
 		return nil
 	}
 	err := t.save(now.Synced)
-	if err == nil || now.Synced.Includes(t.mu.stored) { // a write that has failed may still reach the disk
+	if err == nil || now.Synced.ContainsAll(t.mu.stored) { // a write that has failed may still reach the disk
 		t.mu.stored = now.Synced
 	}
 	return err
@@ -118,7 +118,7 @@ func (t *syncedTopics) store(now *durability.Tracker) error {
 
 // syncLogsOf syncs the records that the logs of the given topics have now, because they may have
 // been committed under karst.durability=cache. It returns false if ctx ends first.
-func (s *Set) syncLogsOf(ctx context.Context, topics durability.Topics) bool {
+func (s *Set) syncLogsOf(ctx context.Context, topics durability.SyncedTopics) bool {
 	ends := map[*Partition]int64{}
 	for p := range s.partitions {
 		if p.log != nil && topics.Contains(p.Topic()) && p.log.SyncedEnd() < p.log.End() {

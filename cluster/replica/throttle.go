@@ -81,7 +81,7 @@ const (
 
 // applyThrottleRates sets this broker's throttle rates from its settings in the image.
 func (s *Set) applyThrottleRates(im *metadata.Image) {
-	l := s.Layers(im, "")
+	l := s.ConfigLayers(im, "")
 	read := func(name string) int64 {
 		for _, layer := range []map[string]string{l.Broker, l.ClusterDefault, l.Static} {
 			if v, ok := layer[name]; ok {

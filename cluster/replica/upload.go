@@ -27,7 +27,7 @@ func (p *Partition) RaiseTieredLogStart(epoch metadata.LeaderEpoch, offset int64
 	if err != nil {
 		return err
 	}
-	if err := log.AdvanceStart(offset); err != nil {
+	if err := log.AdvanceStartOffset(offset); err != nil {
 		return p.handleAppendError(err)
 	}
 	p.advanceWatermark(-1, 0, nil) // notify the followers

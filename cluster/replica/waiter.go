@@ -18,11 +18,11 @@ import (
 
 // CommitWait is one wait until a partition's high watermark has reached End in the given leader
 // epoch, as for a produce with acks=all. It belongs to the caller, who must not move or reuse it
-// until Done has been called or Partition.CancelWait has returned true.
+// until Done has been called or Partition.CancelCommitWait has returned true.
 type CommitWait struct {
 	End   int64
 	Epoch metadata.LeaderEpoch
-	Done  Committer
+	Done  CommitListener
 	// FailOnExpiredLeadership makes the wait also fail with *NotLeaderError when the leadership
 	// expires. It is meant for client requests. An expired leadership can be confirmed again, in
 	// the same epoch.
@@ -33,11 +33,11 @@ type CommitWait struct {
 	listed     bool  // guarded by the partition's mutex
 }
 
-// Committer receives the result of a CommitWait: nil if the records are committed, *NotLeaderError
+// CommitListener receives the result of a CommitWait: nil if the records are committed, *NotLeaderError
 // if the leadership in which they were appended has ended, *files.OfflineError, or
 // *NotEnoughReplicasAfterAppendError. Committed is called exactly once, without a lock held, on the goroutine
 // that ended the wait. It must not block.
-type Committer interface {
+type CommitListener interface {
 	Committed(w *CommitWait, err error)
 }
 
@@ -110,10 +110,10 @@ func finishCommitWaits(w *CommitWait) {
 	}
 }
 
-// Waiter is one waiting ("parked") fetch, registered on every partition that it reads. It wakes
+// FetchWaiter is one waiting ("parked") fetch, registered on every partition that it reads. It wakes
 // exactly once: when enough bytes are readable or a partition's role changes. Unpark then removes
 // it from all partitions.
-type Waiter struct {
+type FetchWaiter struct {
 	// Wake is called exactly once per Arm, from whichever goroutine made the data readable, without a lock held. It must
 	// not block.
 	Wake func()
@@ -123,12 +123,12 @@ type Waiter struct {
 	need    atomic.Int64 // bytes still missing
 	armed   atomic.Bool
 	entries []parkedFetch
-	loads   []func() bool // each cancels one call of FireAfter
+	loads   []func() bool // each cancels one call of WakeWhenDone
 }
 
-// parkedFetch is a Waiter's entry in one partition's list of waiting fetches.
+// parkedFetch is a FetchWaiter's entry in one partition's list of waiting fetches.
 type parkedFetch struct {
-	w          *Waiter
+	w          *FetchWaiter
 	p          *Partition
 	seen       int64 // the value of p.readable that w.need already accounts for
 	prev, next *parkedFetch
@@ -137,7 +137,7 @@ type parkedFetch struct {
 
 // Arm prepares w to wait for needBytes, at least 1, on up to n partitions. w must not be parked on
 // any partition.
-func (w *Waiter) Arm(needBytes int64, n int) {
+func (w *FetchWaiter) Arm(needBytes int64, n int) {
 	w.need.Store(max(needBytes, 1))
 	if cap(w.entries) < n {
 		w.entries = make([]parkedFetch, 0, n)
@@ -146,24 +146,24 @@ func (w *Waiter) Arm(needBytes int64, n int) {
 	w.armed.Store(true)
 }
 
-// Fire wakes w, unless it has been woken already. The owner calls it when the fetch's deadline
+// WakeOnce wakes w, unless it has been woken already. The owner calls it when the fetch's deadline
 // passes.
-func (w *Waiter) Fire() {
+func (w *FetchWaiter) WakeOnce() {
 	if w.armed.CompareAndSwap(true, false) {
 		w.Wake()
 	}
 }
 
-// FireAfter makes w also wake when pending is done, which is a ReadResult.Pending.
-func (w *Waiter) FireAfter(pending context.Context) {
-	w.loads = append(w.loads, context.AfterFunc(pending, w.Fire))
+// WakeWhenDone makes w also wake when pending is done, which is a ReadResult.Pending.
+func (w *FetchWaiter) WakeWhenDone(pending context.Context) {
+	w.loads = append(w.loads, context.AfterFunc(pending, w.WakeOnce))
 }
 
 // Disarm makes sure that w does not wake any more. It reports false when it was woken before.
-func (w *Waiter) Disarm() bool { return w.armed.CompareAndSwap(true, false) }
+func (w *FetchWaiter) Disarm() bool { return w.armed.CompareAndSwap(true, false) }
 
-// Unpark takes w off all partitions. The owner calls it after the wake and before the next Arm.
-func (w *Waiter) Unpark() {
+// RemoveFromPartitions takes w off all partitions. The owner calls it after the wake and before the next Arm.
+func (w *FetchWaiter) RemoveFromPartitions() {
 	for i := range w.entries {
 		s := &w.entries[i]
 		s.p.unpark(s)
@@ -202,7 +202,7 @@ func (l *parkedList) remove(s *parkedFetch) {
 // collectSatisfied credits each waiting fetch with the bytes that became readable, given the
 // partition's new total. It appends the fetches that now have enough bytes to the given slice. The
 // caller wakes them after unlocking.
-func (l *parkedList) collectSatisfied(total int64, into []*Waiter) []*Waiter {
+func (l *parkedList) collectSatisfied(total int64, into []*FetchWaiter) []*FetchWaiter {
 	for s := l.head; s != nil; s = s.next {
 		fresh := total - s.seen
 		s.seen = total
@@ -213,15 +213,15 @@ func (l *parkedList) collectSatisfied(total int64, into []*Waiter) []*Waiter {
 	return into
 }
 
-func (l *parkedList) all(into []*Waiter) []*Waiter {
+func (l *parkedList) all(into []*FetchWaiter) []*FetchWaiter {
 	for s := l.head; s != nil; s = s.next {
 		into = append(into, s.w)
 	}
 	return into
 }
 
-func wakeAll(ws []*Waiter) {
+func wakeAll(ws []*FetchWaiter) {
 	for _, w := range ws {
-		w.Fire()
+		w.WakeOnce()
 	}
 }

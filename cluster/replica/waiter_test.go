@@ -74,7 +74,7 @@ func TestCommitListReturnsWaitsInOffsetOrder(t *testing.T) {
 func TestWaiterWakesOnceWhenBytesSuffice(t *testing.T) {
 	var l parkedList
 	woken := 0
-	w := &Waiter{Wake: func() { woken++ }}
+	w := &FetchWaiter{Wake: func() { woken++ }}
 	w.Arm(100, 2)
 	a, b := &parkedFetch{w: w, seen: 1000}, &parkedFetch{w: w, seen: 0}
 	l.insert(a)
@@ -84,7 +84,7 @@ func TestWaiterWakesOnceWhenBytesSuffice(t *testing.T) {
 		t.Fatalf("woken %d times", woken)
 	}
 	wakeAll(l.collectSatisfied(5000, nil))
-	w.Fire()
+	w.WakeOnce()
 	if woken != 1 {
 		t.Errorf("woken %d times by what came later", woken)
 	}

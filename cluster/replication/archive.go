@@ -41,17 +41,17 @@ func (a ArchivedRange) MatchesLog(log LogState, epochAt func(offset int64) metad
 	return epochAt(a.End-1) == a.LastEpoch
 }
 
-// SupersededBy reports whether the log of a topic that is backed up, but not tiered, has diverged
+// SupersededByLog reports whether the log of a topic that is backed up, but not tiered, has diverged
 // from its archive and has committed records of a later leader epoch. That can happen after a
 // metadata recovery, or while the object store was not in use. A backup must never undo
 // acknowledged records, so such a log is not truncated. A new archive is started instead, and the
 // existing backups keep the old one.
-func (a ArchivedRange) SupersededBy(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
+func (a ArchivedRange) SupersededByLog(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
 	return !a.Tiered && log.LastEpoch > a.LastEpoch && epochAt(log.HighWatermark-1) > a.LastEpoch
 }
 
-// RepairInput describes the log and the archive that RepairAction compares.
-type RepairInput struct {
+// ArchiveRepairInput describes the log and the archive that RepairAction compares.
+type ArchiveRepairInput struct {
 	Log LogState
 	// EndOf searches the log as in Follower.HandleResponse.
 	EndOf func(metadata.LeaderEpoch) EpochEnd
@@ -62,26 +62,26 @@ type RepairInput struct {
 }
 
 // RepairAction returns the action that a leader applies to a log that is missing archived records:
-// RestartAtArchive, Truncate or TruncateFully. After the last two, the leader downloads the
+// ActionRestartAtArchive, ActionTruncate or ActionTruncateFully. After the last two, the leader downloads the
 // archived records that follow the log's end.
 //
 // A compacted log is discarded entirely. Compaction may have removed records in favour of those
 // that must now be truncated, and the archive may have dropped tombstones that the log needs.
-func (a ArchivedRange) RepairAction(in RepairInput) Action {
+func (a ArchivedRange) RepairAction(in ArchiveRepairInput) FollowerAction {
 	to := a.commonPrefixEnd(in)
 	switch {
 	case a.Tiered: // records that were deleted before the divergence stay deleted
-		return Action{Kind: RestartAtArchive, To: a.End, LogStart: max(a.Start, min(in.Log.Start, to))}
+		return FollowerAction{Kind: ActionRestartAtArchive, To: a.End, LogStart: max(a.Start, min(in.Log.Start, to))}
 	case in.Compacted || to <= a.Start || to < in.Log.LocalStart:
-		return Action{Kind: TruncateFully, To: a.Start}
+		return FollowerAction{Kind: ActionTruncateFully, To: a.Start}
 	}
-	return Action{Kind: Truncate, To: to}
+	return FollowerAction{Kind: ActionTruncate, To: to}
 }
 
 // commonPrefixEnd returns an offset below which the log and the archive agree. It stops at the high
 // watermark, because above it, mirrored records can differ although their leader epochs are equal;
 // see ingest.go.
-func (a ArchivedRange) commonPrefixEnd(in RepairInput) int64 {
+func (a ArchivedRange) commonPrefixEnd(in ArchiveRepairInput) int64 {
 	for _, e := range slices.Backward(in.Epochs) {
 		if own := in.EndOf(e.Epoch); own.Epoch == e.Epoch {
 			return min(own.End, e.End, in.Log.HighWatermark)
@@ -91,13 +91,13 @@ func (a ArchivedRange) commonPrefixEnd(in RepairInput) int64 {
 }
 
 // ShouldSkipFetching reports whether an empty follower should skip the archived records with
-// RestartAtArchive instead of fetching them (KIP-1023). If the object store is down, the follower
+// ActionRestartAtArchive instead of fetching them (KIP-1023). If the object store is down, the follower
 // fetches as usual.
 func (a ArchivedRange) ShouldSkipFetching(log LogState) bool {
-	return log.Start == log.End && a.EndsBeyond(log)
+	return log.Start == log.End && a.EndsBeyondLog(log)
 }
 
-// EndsBeyond reports whether the archive of a tiered partition ends beyond the log, so that
-// RestartAtArchive would move a follower forward. The follower then loses nothing, even in the ISR:
+// EndsBeyondLog reports whether the archive of a tiered partition ends beyond the log, so that
+// ActionRestartAtArchive would move a follower forward. The follower then loses nothing, even in the ISR:
 // each of its records is either in the archive or superseded by it.
-func (a ArchivedRange) EndsBeyond(log LogState) bool { return a.Tiered && log.End < a.End }
+func (a ArchivedRange) EndsBeyondLog(log LogState) bool { return a.Tiered && log.End < a.End }

@@ -58,25 +58,25 @@ func TestRepairKeepsCommonPrefixOfLogAndArchive(t *testing.T) {
 		log       LogState
 		own       EpochEnd // the log's only epoch that is at most 3
 		compacted bool
-		want      Action
+		want      FollowerAction
 	}{
-		"short":       {archive, LogState{HighWatermark: 70}, EpochEnd{3, 70}, false, Action{Kind: Truncate, To: 70}},
-		"uncommitted": {archive, LogState{HighWatermark: 60}, EpochEnd{3, 70}, false, Action{Kind: Truncate, To: 60}},
-		"diverged":    {archive, LogState{HighWatermark: 70}, EpochEnd{1, 70}, false, Action{Kind: Truncate, To: 50}},
-		"foreign":     {archive, LogState{HighWatermark: 70}, EpochEnd{2, 70}, false, Action{Kind: TruncateFully, To: 10}},
-		"compacted":   {archive, LogState{HighWatermark: 70}, EpochEnd{3, 70}, true, Action{Kind: TruncateFully, To: 10}},
+		"short":       {archive, LogState{HighWatermark: 70}, EpochEnd{3, 70}, false, FollowerAction{Kind: ActionTruncate, To: 70}},
+		"uncommitted": {archive, LogState{HighWatermark: 60}, EpochEnd{3, 70}, false, FollowerAction{Kind: ActionTruncate, To: 60}},
+		"diverged":    {archive, LogState{HighWatermark: 70}, EpochEnd{1, 70}, false, FollowerAction{Kind: ActionTruncate, To: 50}},
+		"foreign":     {archive, LogState{HighWatermark: 70}, EpochEnd{2, 70}, false, FollowerAction{Kind: ActionTruncateFully, To: 10}},
+		"compacted":   {archive, LogState{HighWatermark: 70}, EpochEnd{3, 70}, true, FollowerAction{Kind: ActionTruncateFully, To: 10}},
 		"tiered": {
-			tieredArchive, LogState{}, EpochEnd{-1, -1}, false, Action{Kind: RestartAtArchive, To: 100, LogStart: 10},
+			tieredArchive, LogState{}, EpochEnd{-1, -1}, false, FollowerAction{Kind: ActionRestartAtArchive, To: 100, LogStart: 10},
 		},
 		"tiered and trimmed": {
 			tieredArchive,
 			LogState{Start: 60, HighWatermark: 70},
 			EpochEnd{1, 70},
 			false,
-			Action{Kind: RestartAtArchive, To: 100, LogStart: 50},
+			FollowerAction{Kind: ActionRestartAtArchive, To: 100, LogStart: 50},
 		},
 	} {
-		got := c.archive.RepairAction(RepairInput{
+		got := c.archive.RepairAction(ArchiveRepairInput{
 			Log: c.log, Epochs: []EpochEnd{{1, 50}, {3, 100}}, Compacted: c.compacted,
 			EndOf: func(e metadata.LeaderEpoch) EpochEnd {
 				if e < c.own.Epoch {
@@ -99,13 +99,13 @@ func TestFollowerBelowTheLocalStartRestartsAtTheArchive(t *testing.T) {
 	for name, c := range map[string]struct {
 		end     int64
 		archive ArchivedRange
-		want    Action
+		want    FollowerAction
 	}{
-		"below the local start": {79, tieredArchive, Action{Kind: RestartAtArchive, To: 100, LogStart: 20}},
-		"at the local start":    {80, tieredArchive, Action{Kind: Append}},
-		"below the start":       {19, tieredArchive, Action{Kind: TruncateFully, To: 20}},
-		"with an old pointer":   {79, ArchivedRange{End: 79, Tiered: true}, Action{Kind: Wait}},
-		"only backed up":        {79, archive, Action{Kind: Wait}},
+		"below the local start": {79, tieredArchive, FollowerAction{Kind: ActionRestartAtArchive, To: 100, LogStart: 20}},
+		"at the local start":    {80, tieredArchive, FollowerAction{Kind: ActionAppend}},
+		"below the start":       {19, tieredArchive, FollowerAction{Kind: ActionTruncateFully, To: 20}},
+		"with an old pointer":   {79, ArchivedRange{End: 79, Tiered: true}, FollowerAction{Kind: ActionWait}},
+		"only backed up":        {79, archive, FollowerAction{Kind: ActionWait}},
 	} {
 		log := LogState{End: c.end, LastEpoch: 3, Archive: c.archive}
 		if got := f.HandleResponse(leader.findDivergence(f.NextFetch(log), false), log, nil); got != c.want {

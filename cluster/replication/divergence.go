@@ -38,9 +38,9 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 		}
 	}
 	if q.From < log.Start || q.From > log.End {
-		a.Failure, a.LogStart, a.LeaderEnd = OutOfRange, log.Start, log.End
+		a.Failure, a.LogStart, a.LeaderEnd = FetchFailureOutOfRange, log.Start, log.End
 	} else if q.From < log.LocalStart {
-		a.Failure, a.LogStart = MovedToArchive, log.Start
+		a.Failure, a.LogStart = FetchFailureMovedToArchive, log.Start
 	}
 	return a
 }

@@ -47,23 +47,23 @@
 // applies:
 //
 //  1. The follower is eligible, and its log diverges from the leader's below its high watermark. It
-//     keeps its log (RejectTruncation), unless the log predates a metadata recovery. This case does
+//     keeps its log (ActionRejectTruncation), unless the log predates a metadata recovery. This case does
 //     not arise after an unclean election, which leaves no follower eligible.
 //  2. The leader is missing records above the agreed log start offset, and the topic's retention is
-//     not known yet. The follower fetches again later (RetryFetch).
+//     not known yet. The follower fetches again later (ActionRetryFetch).
 //  3. The ends of the logs match, but the follower is missing unexpired records above the agreed
-//     log start offset. It stops fetching and rebuilds its log (StopAndRebuild).
+//     log start offset. It stops fetching and rebuilds its log (ActionStopAndRebuild).
 //  4. The leader is missing unexpired records above the agreed log start offset, and the follower
 //     has been eligible throughout this leader epoch, so it cannot have missed a DeleteRecords
-//     request. It takes over the leadership (TakeOver). A follower that might have missed such a
+//     request. It takes over the leadership (ActionTakeOverLeadership). A follower that might have missed such a
 //     request instead treats the records as lost by the leader, quarantines them, and continues
 //     with the cases below.
 //  5. The follower's metadata is stale, or the leader's log has just changed. The follower fetches
 //     again later (Wait).
 //  6. The leader has the next record that the follower needs only in the object store, or has
 //     deleted it. The follower deletes its own records, which is no reason to quarantine them. It
-//     resumes after the records in the object store (RestartAtArchive), or at the leader's log
-//     start offset (TruncateFully).
+//     resumes after the records in the object store (ActionRestartAtArchive), or at the leader's log
+//     start offset (ActionTruncateFully).
 //  7. Compaction has removed a tombstone or transaction marker that the follower never fetched, or
 //     the logs diverge within compacted records. The follower rebuilds its log (Rebuild).
 //  8. The logs diverge. The follower uses leader epochs to find the point of divergence, and
@@ -81,9 +81,9 @@ import (
 // broker cannot join because of fetches from before its restart (KIP-841, KIP-903).
 type Member = metadata.Member
 
-// View is what a replica needs from one metadata image: a partition's state and the brokers of its
+// PartitionView is what a replica needs from one metadata image: a partition's state and the brokers of its
 // replicas. It is immutable.
-type View struct {
+type PartitionView struct {
 	Leader         metadata.BrokerID
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
@@ -105,17 +105,17 @@ type View struct {
 	OftenTrimmed bool
 }
 
-// ViewOf returns the View of a partition's metadata. It sets all fields except Peers, MinInsync and
+// PartitionViewOf returns the View of a partition's metadata. It sets all fields except Peers, MinInsync and
 // OftenTrimmed.
-func ViewOf(m *metadata.Partition) View {
-	return View{
+func PartitionViewOf(m *metadata.Partition) PartitionView {
+	return PartitionView{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
 		Adding: m.Adding, Removing: m.Removing, ELR: m.ELR, Ingesting: m.Ingest.SourceOwnsLog(),
 	}
 }
 
-// Eligible reports whether a replica is in the ISR or the ELR: it has all committed records and may lead.
-func (v *View) Eligible(id metadata.BrokerID) bool {
+// IsEligibleLeader reports whether a replica is in the ISR or the ELR: it has all committed records and may lead.
+func (v *PartitionView) IsEligibleLeader(id metadata.BrokerID) bool {
 	return slices.Contains(v.ISR, id) || slices.Contains(v.ELR, id)
 }
 
@@ -128,15 +128,15 @@ type Peer struct {
 
 // minISR is the size of the ISR that is required to accept acks=all and to advance the high
 // watermark.
-func (v *View) minISR() int {
+func (v *PartitionView) minISR() int {
 	return metadata.MinISR(v.MinInsync, len(v.Replicas), len(v.Adding), len(v.Removing))
 }
 
 // hasMinISR reports whether the committed ISR is large enough for the high watermark to advance.
-func (v *View) hasMinISR() bool { return len(v.ISR) >= v.minISR() }
+func (v *PartitionView) hasMinISR() bool { return len(v.ISR) >= v.minISR() }
 
 // peer finds the registered incarnation of a broker.
-func (v *View) peer(id metadata.BrokerID) (Peer, bool) {
+func (v *PartitionView) peer(id metadata.BrokerID) (Peer, bool) {
 	for _, p := range v.Peers {
 		if p.Broker == id {
 			return p, true

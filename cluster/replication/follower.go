@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Phase is a follower's progress with its current leader. A follower starts in Preparing, and moves
+// FollowerPhase is a follower's progress with its current leader. A follower starts in PhasePreparing, and moves
 // through the other phases in the following order. It never returns to an earlier phase, and can
-// skip any phase except Preparing.
+// skip any phase except PhasePreparing.
 //
 //   - Preparing: before its first fetch, the follower discards two kinds of uncommitted records.
 //     The first is records without a leader epoch. The second is records that it appended as a
@@ -19,23 +19,23 @@ import (
 //   - Matched: the batch comparison has succeeded, and the follower fetches.
 //   - Following: a fetch response has continued the follower's log. From now on, the follower
 //     adopts the leader's log start offset without checking it.
-//   - AwaitingRebuild: the follower is missing old records, so it stops fetching and rebuilds its
+//   - PhaseAwaitingRebuild: the follower is missing old records, so it stops fetching and rebuilds its
 //     log.
-type Phase uint8
+type FollowerPhase uint8
 
 // The phases, in their order.
 const (
-	Preparing       Phase = iota // see Follower.Prepare
-	Comparing                    // see Follower.CompareBatches
-	Matched                      // entered by the action ComparisonDone
-	Following                    // entered by the action Append
-	AwaitingRebuild              // entered by the action StopAndRebuild
+	PhasePreparing        FollowerPhase = iota // see Follower.InitialTruncation
+	PhaseComparingBatches                      // see Follower.CompareBatches
+	PhaseLogsMatched                           // entered by the action ActionFinishComparison
+	PhaseFollowing                             // entered by the action ActionAppend
+	PhaseAwaitingRebuild                       // entered by the action ActionStopAndRebuild
 )
 
 // Follower is the state machine that decides when a follower fetches, truncates or rebuilds its
 // log. It covers one log in one leader epoch, so a new epoch or a new log gets a new Follower.
 //
-// The caller passes each metadata change to Update, calls Prepare while the phase is Preparing, and
+// The caller passes each metadata change to Update, calls InitialTruncation while the phase is PhasePreparing, and
 // calls NextAction before each request. HandleResponse and CompareBatches may read the disk but
 // change no state, so they can run on a copy of the Follower, without a lock. Their results must be
 // passed through BeginAction.
@@ -43,7 +43,7 @@ type Follower struct {
 	Epoch metadata.LeaderEpoch // the leader epoch, which is fixed for this follower
 
 	o     FollowerOptions
-	phase Phase
+	phase FollowerPhase
 
 	// compareStarts uses leftISR and leftELR to decide whether the follower can have missed a
 	// DeleteRecords request. That request waits for the ISR. It does not wait for the ELR, but it
@@ -51,7 +51,7 @@ type Follower struct {
 	leftISR, leftELR bool // whether the replica was outside the ISR, or outside both sets, in this epoch
 	oftenTrimmed     bool // as in View
 
-	// restarting is set while the caller executes a RestartAtArchive. restarted is set afterwards,
+	// restarting is set while the caller executes a ActionRestartAtArchive. restarted is set afterwards,
 	// even after a failure, so that an empty log is then fetched from the leader.
 	restarting, restarted bool
 	quarantined           *QuarantineRange // the range that was last quarantined
@@ -66,58 +66,58 @@ type FollowerOptions struct {
 }
 
 // NewFollower returns the follower of the leader in v.
-func NewFollower(o FollowerOptions, v View) Follower {
+func NewFollower(o FollowerOptions, v PartitionView) Follower {
 	f := Follower{Epoch: v.LeaderEpoch, o: o}
 	f.Update(v)
 	return f
 }
 
 // Update applies newer metadata or settings of the same leader epoch.
-func (f *Follower) Update(v View) {
+func (f *Follower) Update(v PartitionView) {
 	f.leftISR = f.leftISR || !slices.Contains(v.ISR, f.o.Self)
-	f.leftELR = f.leftELR || !v.Eligible(f.o.Self)
+	f.leftELR = f.leftELR || !v.IsEligibleLeader(f.o.Self)
 	f.oftenTrimmed = v.OftenTrimmed
 }
 
 // Phase returns the follower's phase.
-func (f *Follower) Phase() Phase { return f.phase }
+func (f *Follower) Phase() FollowerPhase { return f.phase }
 
 // Paused reports whether the follower must currently neither send requests nor handle responses.
 func (f *Follower) Paused() bool {
-	return f.phase == Preparing || f.phase == AwaitingRebuild || f.restarting
+	return f.phase == PhasePreparing || f.phase == PhaseAwaitingRebuild || f.restarting
 }
 
-// Prepare returns a truncation that must precede the first fetch. If none is needed, it returns
-// Ignore and ends the phase Preparing. Only a log without leader epochs is truncated to the high
+// InitialTruncation returns a truncation that must precede the first fetch. If none is needed, it returns
+// ActionIgnore and ends the phase PhasePreparing. Only a log without leader epochs is truncated to the high
 // watermark. Any other log keeps its records until the leader's epochs show a divergence (KIP-101).
 //
 // A replica that was the leader, but never compared its log end with another replica's, drops its
 // own uncommitted appends. No eligible replica has replicated them, and their epoch would make a
 // log that is missing committed records look like the longest.
-func (f *Follower) Prepare(log LogState, tail *TailState) Action {
+func (f *Follower) InitialTruncation(log LogState, tail *LogTailVerification) FollowerAction {
 	if keepBelow := max(tail.inherited.End, log.HighWatermark); tail.led && log.End > keepBelow {
-		return Action{Kind: Truncate, To: keepBelow}
+		return FollowerAction{Kind: ActionTruncate, To: keepBelow}
 	}
 	tail.led = false
 	if log.LastEpoch < 0 && log.End > log.HighWatermark {
-		return Action{Kind: Truncate, To: log.HighWatermark}
+		return FollowerAction{Kind: ActionTruncate, To: log.HighWatermark}
 	}
-	f.phase = max(f.phase, Comparing)
-	return Action{Kind: Ignore}
+	f.phase = max(f.phase, PhaseComparingBatches)
+	return FollowerAction{Kind: ActionIgnore}
 }
 
-// NextAction returns what to do when a request is due: Wait, RestartAtArchive, CompareBatches or
-// SendFetch.
-func (f *Follower) NextAction(log LogState) Action {
+// NextAction returns what to do when a request is due: Wait, ActionRestartAtArchive, CompareBatches or
+// ActionSendFetch.
+func (f *Follower) NextAction(log LogState) FollowerAction {
 	switch {
 	case f.Paused():
-		return Action{Kind: Wait}
+		return FollowerAction{Kind: ActionWait}
 	case f.o.HasStore && !f.restarted && log.Archive.ShouldSkipFetching(log):
-		return f.BeginAction(Action{Kind: RestartAtArchive, To: log.Archive.End, LogStart: log.Start})
-	case f.phase == Comparing && f.PredatesRecovery(log):
-		return Action{Kind: CompareBatches}
+		return f.BeginAction(FollowerAction{Kind: ActionRestartAtArchive, To: log.Archive.End, LogStart: log.Start})
+	case f.phase == PhaseComparingBatches && f.PredatesRecovery(log):
+		return FollowerAction{Kind: ActionCompareBatches}
 	}
-	return Action{Kind: SendFetch}
+	return FollowerAction{Kind: ActionSendFetch}
 }
 
 // NextFetch returns the next request.
@@ -128,19 +128,19 @@ func (f *Follower) NextFetch(log LogState) FetchRequest {
 
 // BeginAction records that an action begins, and returns it. If the action may not begin yet, it
 // returns Quarantine or Wait instead.
-func (f *Follower) BeginAction(a Action) Action {
+func (f *Follower) BeginAction(a FollowerAction) FollowerAction {
 	switch {
 	case f.Paused():
-		return Action{Kind: Wait}
+		return FollowerAction{Kind: ActionWait}
 	case f.NeedsQuarantine(a.Quarantine):
-		return Action{Kind: Quarantine, Quarantine: a.Quarantine}
-	case a.Kind == ComparisonDone:
-		f.phase = max(f.phase, Matched)
-	case a.Kind == Append:
-		f.phase = Following
-	case a.Kind == StopAndRebuild:
-		f.phase = AwaitingRebuild
-	case a.Kind == RestartAtArchive:
+		return FollowerAction{Kind: ActionQuarantine, Quarantine: a.Quarantine}
+	case a.Kind == ActionFinishComparison:
+		f.phase = max(f.phase, PhaseLogsMatched)
+	case a.Kind == ActionAppend:
+		f.phase = PhaseFollowing
+	case a.Kind == ActionStopAndRebuild:
+		f.phase = PhaseAwaitingRebuild
+	case a.Kind == ActionRestartAtArchive:
 		f.restarting = true
 	}
 	return a
@@ -154,23 +154,23 @@ func (f *Follower) NeedsQuarantine(k QuarantineRange) bool {
 // MarkQuarantined records that a Quarantine action has succeeded.
 func (f *Follower) MarkQuarantined(k QuarantineRange) { f.quarantined = &k }
 
-// MarkRestarted records that a RestartAtArchive has ended, with or without success.
-func (f *Follower) MarkRestarted() { f.restarting, f.restarted = false, true }
+// MarkRestartedAtArchive records that a ActionRestartAtArchive has ended, with or without success.
+func (f *Follower) MarkRestartedAtArchive() { f.restarting, f.restarted = false, true }
 
 // rebuildDelay leaves time for a proposal that is already in flight, with which the leader may be
 // adding the follower to the ISR.
 const rebuildDelay = time.Second
 
-// CheckRebuild is called after a Rebuild, a StopAndRebuild or an action with Resign, while the
-// caller applies no metadata. It returns Rebuild if the log may be rebuilt now, and otherwise Wait.
-// A log must not be rebuilt while its replica could be elected. In the phase AwaitingRebuild no
+// CheckRebuild is called after a ActionRebuild, a ActionStopAndRebuild or an action with Resign, while the
+// caller applies no metadata. It returns ActionRebuild if the log may be rebuilt now, and otherwise Wait.
+// A log must not be rebuilt while its replica could be elected. In the phase PhaseAwaitingRebuild no
 // further response arrives, so the caller must repeat the call itself.
-func (f *Follower) CheckRebuild(log LogState, now time.Time) Action {
-	if f.phase == AwaitingRebuild && f.rebuildAt.IsZero() {
+func (f *Follower) CheckRebuild(log LogState, now time.Time) FollowerAction {
+	if f.phase == PhaseAwaitingRebuild && f.rebuildAt.IsZero() {
 		f.rebuildAt = now.Add(rebuildDelay)
 	}
 	if log.Eligible || now.Before(f.rebuildAt) {
-		return Action{Kind: Wait, Resign: log.Eligible}
+		return FollowerAction{Kind: ActionWait, Resign: log.Eligible}
 	}
-	return Action{Kind: Rebuild}
+	return FollowerAction{Kind: ActionRebuild}
 }

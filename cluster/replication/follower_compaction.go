@@ -59,7 +59,7 @@ func (l *Leader) RetainTombstonesFrom(removedBelow int64) int64 {
 	from := int64(math.MaxInt64)
 	for i := range l.followers {
 		switch f := &l.followers[i]; {
-		case f.session == nil || !f.mayJoinISR || f.end < 0 || l.view.Eligible(f.broker):
+		case f.session == nil || !f.mayJoinISR || f.end < 0 || l.view.IsEligibleLeader(f.broker):
 		case f.end < removedBelow:
 			return 0 // any removal would change the version
 		default:

@@ -4,12 +4,12 @@ import "github.com/karstlog/karst/cluster/metadata"
 
 // HandleResponse returns the action for a fetch response. endOf searches the follower's own log for
 // the largest epoch at or below the given one, and its end; -1, -1 if there is none.
-func (f *Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
+func (f *Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) FollowerAction {
 	switch {
 	case a.Request != f.NextFetch(log):
-		return Action{Kind: Ignore}
-	case a.Failure == LeaderUnavailable:
-		return Action{Kind: Wait}
+		return FollowerAction{Kind: ActionIgnore}
+	case a.Failure == FetchFailureLeaderUnavailable:
+		return FollowerAction{Kind: ActionWait}
 	}
 	end := f.compareEnds(a, log, endOf)
 	var recoveredAt int64
@@ -23,36 +23,36 @@ func (f *Follower) HandleResponse(a FetchResponse, log LogState, endOf func(meta
 // decide chooses the action for a response. The first case that applies wins; the package comment
 // lists them. The parameter quarantine holds the records near the log's end that the leader is
 // missing.
-func (f *Follower) decide(a FetchResponse, log LogState, end endComparison, start startComparison, quarantine QuarantineRange) Action {
+func (f *Follower) decide(a FetchResponse, log LogState, end endComparison, start startComparison, quarantine QuarantineRange) FollowerAction {
 	all, agreed := quarantine, a.newAgreedStart(log)
 	if start.state == leaderMaybeMissingOld {
 		all, agreed = f.extendQuarantine(quarantine, start.missing, log), 0
 	}
 	switch {
 	case end.state == endDivergedCommitted:
-		return Action{Kind: RejectTruncation, To: end.divergesAt}
+		return FollowerAction{Kind: ActionRejectTruncation, To: end.divergesAt}
 	case start.state == startRetentionUnknown:
-		return Action{Kind: RetryFetch}
+		return FollowerAction{Kind: ActionRetryFetch}
 	case start.state == followerMissingOld:
-		return Action{Kind: StopAndRebuild, Quarantine: quarantine}
+		return FollowerAction{Kind: ActionStopAndRebuild, Quarantine: quarantine}
 	case start.state == leaderMissingOld:
-		return Action{Kind: TakeOver}
+		return FollowerAction{Kind: ActionTakeOverLeadership}
 	case end.state == endUnknown:
-		return Action{Kind: Wait}
+		return FollowerAction{Kind: ActionWait}
 	case end.state == endArchived:
 		to := log.Archive.End
-		return Action{Kind: RestartAtArchive, To: to, LogStart: min(max(log.Archive.Start, a.LogStart), to), Quarantine: all}
+		return FollowerAction{Kind: ActionRestartAtArchive, To: to, LogStart: min(max(log.Archive.Start, a.LogStart), to), Quarantine: all}
 	case end.state == endBelowLeaderStart:
-		return Action{Kind: TruncateFully, To: a.LogStart, Quarantine: all}
+		return FollowerAction{Kind: ActionTruncateFully, To: a.LogStart, Quarantine: all}
 	case end.state == endMissedCompaction && log.Eligible: // an empty log must not be elected
-		return Action{Kind: Wait, Resign: true, Quarantine: quarantine}
+		return FollowerAction{Kind: ActionWait, Resign: true, Quarantine: quarantine}
 	case end.state == endMissedCompaction:
-		return Action{Kind: Rebuild, To: a.LogStart, Quarantine: all}
+		return FollowerAction{Kind: ActionRebuild, To: a.LogStart, Quarantine: all}
 	case end.state == endDiverged:
-		return Action{Kind: Truncate, To: end.divergesAt, Quarantine: all}
+		return FollowerAction{Kind: ActionTruncate, To: end.divergesAt, Quarantine: all}
 	}
-	return Action{
-		Kind: Append, Quarantine: all, LossPoint: a.LossPoint, HighWatermark: a.HighWatermark, LogStart: a.LogStart,
+	return FollowerAction{
+		Kind: ActionAppend, Quarantine: all, LossPoint: a.LossPoint, HighWatermark: a.HighWatermark, LogStart: a.LogStart,
 		AgreedStart: agreed, InheritRemovals: a.Removals.inheritedBy(log),
 	}
 }
@@ -77,15 +77,15 @@ const (
 
 func (f *Follower) compareEnds(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) endComparison {
 	switch {
-	case a.Failure == OutOfRange && log.End < a.LogStart: // KAFKA-9491
+	case a.Failure == FetchFailureOutOfRange && log.End < a.LogStart: // KAFKA-9491
 		return log.checkBelowLeaderStart(endComparison{endBelowLeaderStart, log.End})
 	// A log that has leader epochs is truncated only by epoch, even if it ends above the leader's
 	// (KAFKA-7414).
-	case a.Failure == OutOfRange && log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
+	case a.Failure == FetchFailureOutOfRange && log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
 		return log.checkTruncation(a.LeaderEnd)
-	case a.Failure == MovedToArchive && log.Archive.EndsBeyond(log):
+	case a.Failure == FetchFailureMovedToArchive && log.Archive.EndsBeyondLog(log):
 		return endComparison{endArchived, log.End}
-	case a.Failure != NoFailure: // KAFKA-2143
+	case a.Failure != FetchFailureNone: // KAFKA-2143
 		return endComparison{endUnknown, log.End}
 	case a.Diverging != nil:
 		to := divergencePoint(*a.Diverging, log, endOf)

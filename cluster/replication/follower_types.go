@@ -14,7 +14,7 @@ type LogState struct {
 
 	HasOpenTxn       bool  // the log has a transaction that is open, or whose marker is not committed
 	CompactedBelow   int64 // below this offset, compaction has dropped superseded records
-	InheritedVersion int64 // the Version of the last Action.InheritRemovals; 0 after a restart or a truncation
+	InheritedVersion int64 // the Version of the last FollowerAction.InheritRemovals; 0 after a restart or a truncation
 
 	LocalStart int64 // records below this offset are only in the archive; 0 may stand for Start
 	Archive    ArchivedRange
@@ -34,13 +34,13 @@ type FetchRequest struct {
 // FetchResponse is the leader's response to a FetchRequest.
 type FetchResponse struct {
 	Request FetchRequest
-	Failure Failure
+	Failure FetchFailure
 	// Diverging is set when the leader's log diverges from the follower's: the largest epoch at or below the follower's last one that
 	// the leader has, and where it ends there (KIP-595).
 	Diverging     *EpochEnd
 	HighWatermark int64
-	LogStart      int64 // also set with OutOfRange and MovedToArchive
-	LeaderEnd     int64 // with OutOfRange only
+	LogStart      int64 // also set with FetchFailureOutOfRange and FetchFailureMovedToArchive
+	LeaderEnd     int64 // with FetchFailureOutOfRange only
 	AgreedStart   int64 // set whenever LogStart is
 	MustRebuild   bool  // see LogStartDecision
 	Removals      CompactionRemovals
@@ -55,38 +55,38 @@ type FetchResponse struct {
 	FirstBase, FirstEnd int64
 }
 
-// Failure is the reason why a fetch failed.
-type Failure int
+// FetchFailure is the reason why a fetch failed.
+type FetchFailure int
 
 // The fetch failures that a follower handles.
 const (
-	NoFailure         Failure = iota
-	OutOfRange                // From lies outside the leader's log
-	LeaderUnavailable         // not the leader, an older or newer epoch, an unknown topic, or a failed disk
-	// MovedToArchive means that From lies between the leader's log start offset and its local log
+	FetchFailureNone              FetchFailure = iota
+	FetchFailureOutOfRange                     // From lies outside the leader's log
+	FetchFailureLeaderUnavailable              // not the leader, an older or newer epoch, an unknown topic, or a failed disk
+	// FetchFailureMovedToArchive means that From lies between the leader's log start offset and its local log
 	// start offset.
-	MovedToArchive
+	FetchFailureMovedToArchive
 )
 
-// Action is what the caller must do next for a follower's log.
-type Action struct {
+// FollowerAction is what the caller must do next for a follower's log.
+type FollowerAction struct {
 	Kind ActionKind
 	// To is the offset to truncate to, or to restart at.
 	To int64
 	// Quarantine holds the records that must be quarantined first.
 	Quarantine QuarantineRange
-	// LossPoint comes from the leader. The caller stores it in the log before an Append writes
+	// LossPoint comes from the leader. The caller stores it in the log before an ActionAppend writes
 	// anything.
 	LossPoint incomplete.LossPoint
-	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
+	// HighWatermark and LogStart are the leader's. After an ActionAppend the caller sets both on the log.
 	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64
 	// AgreedStart is the offset up to which LogStart counts as agreed. The leader may have lost the
 	// records between the two, and a later leader that still has them must not delete them.
 	AgreedStart int64
 	// InheritRemovals describes the tombstones and markers that the leader's compaction has
-	// removed. The caller must store it in the log before an Append writes anything, and also if
-	// the Append has no records.
+	// removed. The caller must store it in the log before an ActionAppend writes anything, and also if
+	// the ActionAppend has no records.
 	InheritRemovals CompactionRemovals
 	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR, because it is
 	// missing committed records or its metadata is stale. The caller asks the controller to remove
@@ -94,31 +94,31 @@ type Action struct {
 	Resign bool
 }
 
-// ActionKind is the kind of an Action.
+// ActionKind is the kind of an FollowerAction.
 type ActionKind int
 
-// The kinds of actions. After Append, Truncate, TruncateFully, Ignore and ComparisonDone, the
+// The kinds of actions. After ActionAppend, ActionTruncate, ActionTruncateFully, ActionIgnore and ActionFinishComparison, the
 // caller calls Follower.NextAction immediately.
 const (
-	Append        ActionKind = iota // write the bytes, if there are any
-	Truncate                        // truncate the log at To, and drop the epochs that begin at or after it
-	TruncateFully                   // drop the whole log and begin at To
-	Wait                            // wrong leader or epoch; retry after a backoff or a metadata change
-	Ignore                          // a stale response
-	// RejectTruncation means that committed records from To on would be lost. The caller reports
+	ActionAppend        ActionKind = iota // write the bytes, if there are any
+	ActionTruncate                        // truncate the log at To, and drop the epochs that begin at or after it
+	ActionTruncateFully                   // drop the whole log and begin at To
+	ActionWait                            // wrong leader or epoch; retry after a backoff or a metadata change
+	ActionIgnore                          // a stale response
+	// ActionRejectTruncation means that committed records from To on would be lost. The caller reports
 	// that, keeps the log, and fetches again later.
-	RejectTruncation
-	Rebuild // quarantine the whole log and begin an empty one, once Follower.CheckRebuild allows it
-	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the leader
+	ActionRejectTruncation
+	ActionRebuild // quarantine the whole log and begin an empty one, once Follower.CheckRebuild allows it
+	// ActionRestartAtArchive drops the whole log and continues at To, the archive's end, with the leader
 	// epochs and producer state that the archive has there. The new log start is LogStart.
-	RestartAtArchive
-	// StopAndRebuild is Rebuild for a log that is missing old records. The follower must stop
+	ActionRestartAtArchive
+	// ActionStopAndRebuild is ActionRebuild for a log that is missing old records. The follower must stop
 	// fetching immediately.
-	StopAndRebuild
-	RetryFetch     // like Wait, but the leader must respond again even if nothing has changed
-	TakeOver       // replace the leader, which is missing old records; otherwise like RetryFetch
-	SendFetch      // send Follower.NextFetch
-	CompareBatches // call Follower.CompareBatches
-	ComparisonDone // the batch comparison is over, and leader epochs decide the rest
-	Quarantine     // quarantine Action.Quarantine, and call Follower.MarkQuarantined; otherwise like RetryFetch
+	ActionStopAndRebuild
+	ActionRetryFetch         // like Wait, but the leader must respond again even if nothing has changed
+	ActionTakeOverLeadership // replace the leader, which is missing old records; otherwise like ActionRetryFetch
+	ActionSendFetch          // send Follower.NextFetch
+	ActionCompareBatches     // call Follower.CompareBatches
+	ActionFinishComparison   // the batch comparison is over, and leader epochs decide the rest
+	ActionQuarantine         // quarantine FollowerAction.Quarantine, and call Follower.MarkQuarantined; otherwise like ActionRetryFetch
 )

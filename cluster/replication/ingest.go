@@ -23,7 +23,7 @@ import (
 // mirror or a restore (rule 1 above).
 func (l *Leader) CanIngest(now time.Time) bool {
 	unmatched := func(f follower) bool { return (f.committed || f.proposed) && f.end < 0 }
-	return l.view.hasMinISR() && len(l.view.ELR) == 0 && !l.Verifying(now) &&
+	return l.view.hasMinISR() && len(l.view.ELR) == 0 && !l.IsVerifyingLog(now) &&
 		!slices.ContainsFunc(l.followers, unmatched)
 }
 
@@ -38,14 +38,14 @@ func (l *Leader) CanFinishIngest(end, synced int64) bool { return l.SyncedEnd(sy
 // match. After an ingest has ended, the gap in the leader epochs shows that the follower's last
 // records were ingested. The rule does not apply to records from before a metadata recovery. They
 // may be the last copy, and the follower has already compared them; see metadata_recovery.go.
-func (l *Leader) MustDropUncommitted(x Fetch, q FetchRequest) bool {
-	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap &&
+func (l *Leader) MustDropUncommitted(x FollowerFetchState, q FetchRequest) bool {
+	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGapAfterIngest &&
 		!recoveredBetween(q.LastEpoch, l.view.LeaderEpoch)
 	if !l.view.Ingesting && !ended || q.From <= x.HighWatermark {
 		return false
 	}
 	f := l.follower(x.Broker)
-	return f != nil && f.end < 0 && !l.view.Eligible(x.Broker)
+	return f != nil && f.end < 0 && !l.view.IsEligibleLeader(x.Broker)
 }
 
 // straddlesLogEnd reports whether the response's first batch straddles the end of the follower's

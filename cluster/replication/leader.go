@@ -24,7 +24,7 @@ import (
 //  4. Only fetches from a follower's registered incarnation count.
 type Leader struct {
 	self   Member
-	view   View
+	view   PartitionView
 	maxLag time.Duration
 
 	began            time.Time
@@ -79,14 +79,14 @@ type follower struct {
 	extraRecords   extraRecordsKind
 	lastEpoch      metadata.LeaderEpoch // the epoch of the follower's last batch; set with extraRecords
 	fetchedAt      time.Time            // when the follower's fetch request last included this partition
-	session        Session              // nil before the follower's first fetch in this epoch, and after FollowerLeft
-	earlierContact Contact              // the last contact through the follower's earlier sessions
+	session        Session              // nil before the follower's first fetch in this epoch, and after RecordFollowerLeftSession
+	earlierContact FollowerContact      // the last contact through the follower's earlier sessions
 }
 
 // LeaderOptions is the state with which a leadership begins.
 type LeaderOptions struct {
 	Self Member
-	View View
+	View PartitionView
 	// End is the log end offset. Committable is the end that counts for the high watermark: End, or
 	// the synced end with karst.durability=fsync.
 	End, Committable int64
@@ -96,7 +96,7 @@ type LeaderOptions struct {
 	Now              time.Time
 	// Tail records whether the end of this replica's log has been compared with another replica's.
 	// The Leader updates it. Nil counts as verified.
-	Tail      *TailState
+	Tail      *LogTailVerification
 	LastEpoch metadata.LeaderEpoch // the leader epoch of the log's last batch
 	// PowerLoss is set if this broker has started after a power loss or a failed sync.
 	PowerLoss bool
@@ -106,9 +106,9 @@ type LeaderOptions struct {
 }
 
 // NewLeader begins the leadership of o.View.LeaderEpoch.
-func NewLeader(o LeaderOptions) (*Leader, Effects) {
+func NewLeader(o LeaderOptions) (*Leader, LeaderActions) {
 	if o.Tail == nil {
-		o.Tail = &TailState{}
+		o.Tail = &LogTailVerification{}
 	}
 	o.Tail.beginLeadership(EpochEnd{Epoch: o.LastEpoch, End: o.End})
 	l := &Leader{
@@ -121,19 +121,19 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 	return l, l.computeEffects(false, o.Now)
 }
 
-// Effects is what the caller must do after an event of the leader's state machine.
-type Effects struct {
+// LeaderActions is what the caller must do after an event of the leader's state machine.
+type LeaderActions struct {
 	// HighWatermark is the current value. Set it on the log first, then notify waiters.
 	HighWatermark int64
 	Advanced      bool // this event has moved the high watermark
 	// Propose, if set, must be sent to the controller immediately, without blocking under a lock.
 	// Report the outcome with ProposalDone.
-	Propose *Proposal
+	Propose *ISRProposal
 }
 
-// Proposal is a proposed change of the ISR. It is applied only if the partition still has the given
+// ISRProposal is a proposed change of the ISR. It is applied only if the partition still has the given
 // leader epoch and partition epoch.
-type Proposal struct {
+type ISRProposal struct {
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
 	ISR            []Member    // in the order of the replicas
@@ -155,11 +155,11 @@ type ISRChangeReason int
 
 // The reasons for an ISR change. CaughtUp adds a follower, and the others remove one.
 const (
-	CaughtUp            ISRChangeReason = iota
-	Lagging                             // the follower has not caught up for replica.lag.time.max.ms
-	NotFetching                         // the follower has not fetched for replica.lag.time.max.ms
-	LostRecords                         // the follower fetches from below the high watermark
-	NumISRChangeReasons                 // the number of reasons
+	ISRReasonCaughtUp    ISRChangeReason = iota
+	ISRReasonLagging                     // the follower has not caught up for replica.lag.time.max.ms
+	ISRReasonNotFetching                 // the follower has not fetched for replica.lag.time.max.ms
+	ISRReasonLostRecords                 // the follower fetches from below the high watermark
+	NumISRChangeReasons                  // the number of reasons
 )
 
 // String is the reason's name in metrics and logs.
@@ -179,7 +179,7 @@ const (
 
 // Update applies a newer View of the same leader epoch. It ignores a View with an older partition
 // epoch.
-func (l *Leader) Update(v View, now time.Time) Effects {
+func (l *Leader) Update(v PartitionView, now time.Time) LeaderActions {
 	if v.LeaderEpoch != l.view.LeaderEpoch || v.PartitionEpoch < l.view.PartitionEpoch {
 		return l.computeEffects(false, now)
 	}
@@ -212,10 +212,10 @@ func (l *Leader) updateFollowers(now time.Time) {
 		if f.committed && !was && f.end < 0 {
 			f.caughtUp, f.fetchedAt = now, now // the follower gets replica.lag.time.max.ms to fetch
 		}
-		if eligible := l.view.Eligible(id); !eligible && f.extraRecords != committedOnIneligible {
+		if eligible := l.view.IsEligibleLeader(id); !eligible && f.extraRecords != committedOnIneligible {
 			f.extraRecords = noExtraRecords
 		} else if eligible && f.end >= 0 { // an eligible follower has matched this log, which verifies its end
-			*l.verification.tail = TailState{}
+			*l.verification.tail = LogTailVerification{}
 		}
 		f.proposed = l.isProposed(id)
 		next = append(next, f)
@@ -241,15 +241,15 @@ func (l *Leader) follower(id metadata.BrokerID) *follower {
 	return nil
 }
 
-// Appended records the leader's log end, and the end that counts for the high watermark.
-func (l *Leader) Appended(end, committable int64) (hw int64, advanced bool) {
+// RecordAppend records the leader's log end, and the end that counts for the high watermark.
+func (l *Leader) RecordAppend(end, committable int64) (hw int64, advanced bool) {
 	l.end, l.committable = max(l.end, end), max(l.committable, committable)
 	advanced = l.advanceHighWatermark()
 	return l.hw, advanced
 }
 
-// Fetch is the state that a follower reports in a fetch.
-type Fetch struct {
+// FollowerFetchState is the state that a follower reports in a fetch.
+type FollowerFetchState struct {
 	Member
 	// End is the offset that the follower fetches from. It has all records below it, which the
 	// caller has checked against the leader's epochs.
@@ -272,11 +272,11 @@ func (l *Leader) IsRegisteredFollower(m Member) bool {
 	return f != nil && (f.incarnation == m.Incarnation && !m.Incarnation.IsZero())
 }
 
-// Fetched records a follower's fetch. The caller must first call Appended with the log's end. A
+// RecordFetch records a follower's fetch. The caller must first call RecordAppend with the log's end. A
 // fetch changes nothing if IsRegisteredFollower is false for it, or if its offset is beyond the
 // leader's log end. The fetches of one follower must be recorded in the order in which it sent
 // them.
-func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
+func (l *Leader) RecordFetch(x FollowerFetchState, now time.Time) LeaderActions {
 	f := l.follower(x.Broker)
 	if f == nil || !l.IsRegisteredFollower(x.Member) || x.End > l.end {
 		return l.computeEffects(false, now)
@@ -286,8 +286,8 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	l.setSyncTargetForJoin(f, x.LeaderSynced)
 	f.extraRecords, f.fetchedAt = noExtraRecords, now
 	f.setSession(x.Session)
-	if l.view.Eligible(f.broker) {
-		*l.verification.tail = TailState{}
+	if l.view.IsEligibleLeader(f.broker) {
+		*l.verification.tail = LogTailVerification{}
 	}
 	if f.targetSetAt.IsZero() || f.committable >= f.targetEnd {
 		if !f.targetSetAt.IsZero() && f.targetSetAt.After(f.caughtUp) {
@@ -303,7 +303,7 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 
 // Tick checks for followers that have fallen behind. Call it a few times per
 // replica.lag.time.max.ms.
-func (l *Leader) Tick(now time.Time) Effects {
+func (l *Leader) Tick(now time.Time) LeaderActions {
 	for i := range l.followers { // a session does not repeat an idle partition, but its follower is still caught up
 		if f := &l.followers[i]; f.committable >= l.end {
 			f.caughtUp = later(f.caughtUp, f.lastContact().Received)
@@ -313,7 +313,7 @@ func (l *Leader) Tick(now time.Time) Effects {
 }
 
 // ProposalDone records the outcome of the proposal in flight.
-func (l *Leader) ProposalDone(p *Proposal, o ProposalOutcome, now time.Time) Effects {
+func (l *Leader) ProposalDone(p *ISRProposal, o ProposalOutcome, now time.Time) LeaderActions {
 	l.inFlight = false
 	if o != ProposalApplied {
 		l.retryAt = now.Add(proposalBackoff)
@@ -341,8 +341,8 @@ const proposalBackoff = 100 * time.Millisecond
 
 // computeEffects advances the high watermark. If propose is set, it also checks whether the ISR
 // should change.
-func (l *Leader) computeEffects(propose bool, now time.Time) Effects {
-	e := Effects{Advanced: l.advanceHighWatermark()}
+func (l *Leader) computeEffects(propose bool, now time.Time) LeaderActions {
+	e := LeaderActions{Advanced: l.advanceHighWatermark()}
 	if propose {
 		e.Propose = l.proposeISR(now)
 	}

@@ -14,11 +14,11 @@ import (
 // Session is the fetch session through which a follower replicates a partition. An idle partition
 // is not repeated in each fetch, so every fetch of the session counts as a fetch of that partition.
 type Session interface {
-	LastContact() Contact
+	LastContact() FollowerContact
 }
 
-// Contact is the time of a follower's latest fetch.
-type Contact struct {
+// FollowerContact is the time of a follower's latest fetch.
+type FollowerContact struct {
 	// Sent is the earliest time at which the follower can have sent the fetch.
 	Sent time.Time
 	// Received is when the fetch arrived. It equals Sent if the fetch may have waited in a socket
@@ -27,7 +27,7 @@ type Contact struct {
 }
 
 // LastContact implements Session, so that a single fetch can stand for a session.
-func (c Contact) LastContact() Contact { return c }
+func (c FollowerContact) LastContact() FollowerContact { return c }
 
 // confirmWindow returns how long a fetch confirms a leadership, given replica.fetch.wait.max.ms. Two seconds is the time
 // after which the controller fences a silent broker.
@@ -36,7 +36,7 @@ func confirmWindow(fetchWait time.Duration) time.Duration { return max(2*time.Se
 // Confirmed reports whether the followers or the controller have confirmed the leadership recently,
 // that is, within confirmWindow.
 func (l *Leader) Confirmed(now time.Time) bool {
-	if l.Verifying(now) {
+	if l.IsVerifyingLog(now) {
 		return false
 	}
 	return l.followersConfirm(now) || l.controllerConfirms(now.Add(-l.confirmWindow))
@@ -44,9 +44,9 @@ func (l *Leader) Confirmed(now time.Time) bool {
 
 // StaysConfirmed reports whether the fetches received so far confirm the leadership at all times
 // from now to until. The result is valid as long as the process is not paused, and the leader gets
-// no event other than Appended or FollowerLeft.
+// no event other than RecordAppend or RecordFollowerLeftSession.
 func (l *Leader) StaysConfirmed(now, until time.Time) bool {
-	return !l.Verifying(now) && l.followersConfirm(until)
+	return !l.IsVerifyingLog(now) && l.followersConfirm(until)
 }
 
 // ConfirmedSince reports whether no other leader can have committed anything before t.
@@ -57,9 +57,9 @@ func (l *Leader) ConfirmedSince(t time.Time) bool {
 	return l.controllerConfirms(t) || l.othersCannotCommit(func(f *follower) bool { return f.followedAt(t) })
 }
 
-// ControllerConfirmed records that this broker has applied all decisions that the controller made
+// RecordControllerConfirmation records that this broker has applied all decisions that the controller made
 // before t, and is still the leader.
-func (l *Leader) ControllerConfirmed(t time.Time) { l.controllerAt = later(l.controllerAt, t) }
+func (l *Leader) RecordControllerConfirmation(t time.Time) { l.controllerAt = later(l.controllerAt, t) }
 
 func (l *Leader) controllerConfirms(since time.Time) bool {
 	return !l.controllerAt.IsZero() && !l.controllerAt.Before(since)
@@ -85,22 +85,22 @@ func (l *Leader) othersCannotCommit(follows func(*follower) bool) bool {
 	for i := range l.followers {
 		if f := &l.followers[i]; !follows(f) {
 			silent++
-			mayLead = mayLead || f.proposed || l.view.Eligible(f.broker)
+			mayLead = mayLead || f.proposed || l.view.IsEligibleLeader(f.broker)
 		}
 	}
 	return !mayLead || silent < min(l.view.minISR(), len(l.followers))
 }
 
-// ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile, because enough
+// ExpectsConfirmationSoon reports whether waiting for ConfirmedSince(now) is worthwhile, because enough
 // followers are fetching to confirm the leadership.
-func (l *Leader) ConfirmsSoon(now time.Time) bool {
+func (l *Leader) ExpectsConfirmationSoon(now time.Time) bool {
 	since := now.Add(-l.confirmWindow)
 	return l.began.After(since) || l.ConfirmedSince(since)
 }
 
-// FollowerLeft records that a follower no longer fetches the partition through session s. It cannot
+// RecordFollowerLeftSession records that a follower no longer fetches the partition through session s. It cannot
 // join the ISR until it has fetched again, because its log may have failed.
-func (l *Leader) FollowerLeft(id metadata.BrokerID, s Session) {
+func (l *Leader) RecordFollowerLeftSession(id metadata.BrokerID, s Session) {
 	if f := l.follower(id); f != nil && f.session == s {
 		f.setSession(nil)
 	}
@@ -114,12 +114,12 @@ func (f *follower) setSession(s Session) {
 	}
 }
 
-func (f *follower) lastContact() Contact {
+func (f *follower) lastContact() FollowerContact {
 	if f.session == nil {
 		return f.earlierContact
 	}
 	c := f.session.LastContact()
-	return Contact{Sent: later(c.Sent, f.earlierContact.Sent), Received: later(c.Received, f.earlierContact.Received)}
+	return FollowerContact{Sent: later(c.Sent, f.earlierContact.Sent), Received: later(c.Received, f.earlierContact.Received)}
 }
 
 // followedAt reports whether the follower certainly followed this leader at t or later.

@@ -18,16 +18,16 @@ type LeaderLog struct {
 }
 
 // ValidateFetch validates a follower's fetch. If the response has neither Failure nor Diverging,
-// the logs match below From. The caller then calls Fetched, and adds the records, the high
+// the logs match below From. The caller then calls RecordFetch, and adds the records, the high
 // watermark and the log start offset to the response.
 //
 // Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of
 // range (KAFKA-7414).
 //
-// A follower that has records which the leader may have lost gets the failure LeaderUnavailable,
-// and the returned Effects propose that follower as the next leader.
-func (l *Leader) ValidateFetch(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
-	wait := FetchResponse{Request: q, Failure: LeaderUnavailable}
+// A follower that has records which the leader may have lost gets the failure FetchFailureLeaderUnavailable,
+// and the returned LeaderActions propose that follower as the next leader.
+func (l *Leader) ValidateFetch(x FollowerFetchState, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, LeaderActions) {
+	wait := FetchResponse{Request: q, Failure: FetchFailureLeaderUnavailable}
 	if q.Epoch != l.view.LeaderEpoch || !l.IsRegisteredFollower(x.Member) {
 		return wait, l.computeEffects(false, now)
 	}
@@ -37,15 +37,15 @@ func (l *Leader) ValidateFetch(x Fetch, q FetchRequest, log LeaderLog, now time.
 		own := log.EndOf(q.LastEpoch)
 		a.LeaderHasTail = own.Epoch == q.LastEpoch && own.End >= q.From
 	} else {
-		a = log.findDivergence(q, l.view.Eligible(x.Broker))
+		a = log.findDivergence(q, l.view.IsEligibleLeader(x.Broker))
 		a.Unverified = a.Diverging != nil && !l.verification.tail.Verified() && !l.view.Ingesting
 	}
-	if (a.Failure != NoFailure || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, log, now) {
+	if (a.Failure != FetchFailureNone || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, log, now) {
 		return wait, l.computeEffects(true, now)
 	}
 	return a, l.computeEffects(false, now)
 }
 
-// Committed reports whether this epoch's records below end may be acknowledged to acks=all, provided that the ISR is still large
+// IsCommitted reports whether this epoch's records below end may be acknowledged to acks=all, provided that the ISR is still large
 // enough (ISRSize).
-func (l *Leader) Committed(end int64) bool { return l.hw >= end }
+func (l *Leader) IsCommitted(end int64) bool { return l.hw >= end }

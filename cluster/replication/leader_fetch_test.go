@@ -12,7 +12,7 @@ import (
 // The leader has epoch 2 from offset 10 to 20, and epoch 5 from 20 to 30.
 func TestValidateFetchComparesEpochsBeforeOffsets(t *testing.T) {
 	self, other := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
-	l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Committable: 30, View: View{
+	l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Committable: 30, View: PartitionView{
 		Leader: 1, LeaderEpoch: 5, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1, 2}, MinInsync: 1,
 		Peers: []Peer{{self, "", true}, {other, "", true}},
 	}})
@@ -38,15 +38,15 @@ func TestValidateFetchComparesEpochsBeforeOffsets(t *testing.T) {
 		{"older than all", other, FetchRequest{18, 1, 5}, FetchResponse{Diverging: &EpochEnd{-1, 10}}},
 		{"in sync up to what was deleted", other, FetchRequest{10, 1, 5}, FetchResponse{}},
 		{"longer and diverging is not out of range", other, FetchRequest{99, 3, 5}, FetchResponse{Diverging: &EpochEnd{2, 20}}},
-		{"below the start", other, FetchRequest{5, -1, 5}, FetchResponse{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
-		{"above the end without an epoch", other, FetchRequest{31, -1, 5}, FetchResponse{Failure: OutOfRange, LogStart: 10, LeaderEnd: 30}},
-		{"an older leadership", other, FetchRequest{30, 5, 4}, FetchResponse{Failure: LeaderUnavailable}},
-		{"a newer leadership", other, FetchRequest{30, 5, 6}, FetchResponse{Failure: LeaderUnavailable}},
-		{"an earlier start of the broker", Member{Broker: 2, Incarnation: [16]byte{9}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: LeaderUnavailable}},
-		{"not a replica", Member{Broker: 3, Incarnation: [16]byte{3}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: LeaderUnavailable}},
+		{"below the start", other, FetchRequest{5, -1, 5}, FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 10, LeaderEnd: 30}},
+		{"above the end without an epoch", other, FetchRequest{31, -1, 5}, FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 10, LeaderEnd: 30}},
+		{"an older leadership", other, FetchRequest{30, 5, 4}, FetchResponse{Failure: FetchFailureLeaderUnavailable}},
+		{"a newer leadership", other, FetchRequest{30, 5, 6}, FetchResponse{Failure: FetchFailureLeaderUnavailable}},
+		{"an earlier start of the broker", Member{Broker: 2, Incarnation: [16]byte{9}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: FetchFailureLeaderUnavailable}},
+		{"not a replica", Member{Broker: 3, Incarnation: [16]byte{3}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: FetchFailureLeaderUnavailable}},
 	} {
 		c.want.Request = c.q
-		got, _ := l.ValidateFetch(Fetch{Member: c.from, End: c.q.From}, c.q, log, time.Time{})
+		got, _ := l.ValidateFetch(FollowerFetchState{Member: c.from, End: c.q.From}, c.q, log, time.Time{})
 		if d := cmp.Diff(c.want, got); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}

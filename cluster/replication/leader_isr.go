@@ -13,7 +13,7 @@ import (
 //
 // After an uncertain outcome it proposes again, even if the ISR is unchanged. Any applied proposal
 // raises the partition epoch, which resolves the uncertain one.
-func (l *Leader) proposeISR(now time.Time) *Proposal {
+func (l *Leader) proposeISR(now time.Time) *ISRProposal {
 	if l.inFlight || l.applied || now.Before(l.retryAt) {
 		return nil
 	}
@@ -21,7 +21,7 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 		l.inFlight = true
 		return l.proposeSuccessor(to)
 	}
-	if l.Verifying(now) {
+	if l.IsVerifyingLog(now) {
 		return nil
 	}
 	// The ELR is emptied when an ISR of sufficient size is committed. If min.insync.replicas was
@@ -36,7 +36,7 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 	if !emptiesELR && len(changes) == 0 && len(l.open) == 0 {
 		return nil
 	}
-	p := Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Changes: changes}
+	p := ISRProposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Changes: changes}
 	for _, id := range l.view.Replicas {
 		if id == l.self.Broker {
 			p.ISR = append(p.ISR, l.self)
@@ -107,20 +107,20 @@ func (l *Leader) excludedAsImpaired(id metadata.BrokerID) bool {
 	for i, member := range l.view.ISR {
 		isr[i] = replica(member)
 	}
-	return l.impaired().Excludes(l.self.Broker, replica(id), isr, l.view.minISR())
+	return l.impaired().ExcludesFromISR(l.self.Broker, replica(id), isr, l.view.minISR())
 }
 
 // isrChangeReason explains why a follower's membership of the ISR is to change.
 func (l *Leader) isrChangeReason(f *follower, now time.Time) ISRChangeReason {
 	switch {
 	case !f.committed:
-		return CaughtUp
+		return ISRReasonCaughtUp
 	case f.end >= 0 && f.end < l.hw:
-		return LostRecords
+		return ISRReasonLostRecords
 	case f.silentFor(l.maxLag, now):
-		return NotFetching
+		return ISRReasonNotFetching
 	}
-	return Lagging
+	return ISRReasonLagging
 }
 
 // HighWatermark is one past the last offset that is committed, as far as this leadership knows.

@@ -61,8 +61,8 @@ func runScripts(t *testing.T, path string) {
 type leaderScript struct {
 	now      time.Time
 	l        *Leader
-	view     View
-	pending  *Proposal
+	view     PartitionView
+	pending  *ISRProposal
 	hw       int64
 	evidence LeaseState
 	out      strings.Builder
@@ -82,22 +82,22 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		s.lead(a)
 	case "append":
 		s.l.end += int64(a.int("n", 0))
-		s.recordHighWatermark(s.l.Appended(s.l.end, int64(a.int("synced", int(s.l.end)))))
+		s.recordHighWatermark(s.l.RecordAppend(s.l.end, int64(a.int("synced", int(s.l.end)))))
 	case "fetch":
-		s.recordEffects(s.l.Fetched(s.fetch(a), s.now))
+		s.recordEffects(s.l.RecordFetch(s.fetch(a), s.now))
 	case "first-fetch":
 		s.firstFetch(a)
 	case "left":
 		f := s.l.follower(metadata.BrokerID(a.int("from", 0)))
-		s.l.FollowerLeft(f.broker, f.session)
+		s.l.RecordFollowerLeftSession(f.broker, f.session)
 	case "status":
-		fmt.Fprintf(&s.out, "appends=%v confirmed=%v just-now=%v\n", !s.l.Verifying(s.now), s.l.Confirmed(s.now), s.l.ConfirmedSince(s.now))
+		fmt.Fprintf(&s.out, "appends=%v confirmed=%v just-now=%v\n", !s.l.IsVerifyingLog(s.now), s.l.Confirmed(s.now), s.l.ConfirmedSince(s.now))
 	case "check":
 		st := s.l.CheckLeadership(s.evidence, s.now)
 		fmt.Fprintf(&s.out, "unconfirmed=%s expired=%v appends=%v needs-controller=%v\n", st.Reason, st.Expired, st.AllowsAppends(), st.NeedsController)
 	case "controller":
 		s.evidence = LeaseState{Confirmed: s.now, LastControllerContact: s.now}
-		s.l.ControllerConfirmed(s.now)
+		s.l.RecordControllerConfirmation(s.now)
 	case "heartbeat":
 		s.evidence.LastControllerContact = s.now
 	case "reasons":
@@ -142,20 +142,20 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 }
 
 func (s *leaderScript) lead(a args) {
-	s.view = View{
+	s.view = PartitionView{
 		Leader: 1, LeaderEpoch: metadata.LeaderEpoch(a.int("epoch", 5)), PartitionEpoch: 7,
 		Replicas: a.ids("replicas", []metadata.BrokerID{1, 2, 3}), ISR: a.ids("isr", []metadata.BrokerID{1, 2, 3}),
 		MinInsync: a.int("min", 1), ELR: a.ids("elr", nil),
 	}
-	var tail TailState
+	var tail LogTailVerification
 	if a.of["unverified"] == "true" {
-		tail = UnverifiedTail()
+		tail = UnverifiedLogTail()
 	}
 	for _, id := range s.view.Replicas {
 		s.view.Peers = append(s.view.Peers, Peer{Member{Broker: id, Incarnation: incarnation(int(id), 1)}, "", true})
 	}
 	end := int64(a.int("end", 0))
-	var e Effects
+	var e LeaderActions
 	s.l, e = NewLeader(LeaderOptions{
 		Self: Member{Broker: 1, Incarnation: incarnation(1, 1)}, View: s.view, End: end, Committable: end,
 		HighWatermark: int64(a.int("hw", 0)), MaxLag: 30 * time.Second, Now: s.now, Tail: &tail, LastEpoch: 4,
@@ -164,17 +164,17 @@ func (s *leaderScript) lead(a args) {
 	s.recordEffects(e)
 }
 
-func (s *leaderScript) fetch(a args) Fetch {
+func (s *leaderScript) fetch(a args) FollowerFetchState {
 	id, end := a.int("from", 0), a.int("end", 0)
 	sent := s.now.Add(-time.Duration(a.int("age", 0)) * time.Second)
-	var session Session = Contact{sent, sent}
+	var session Session = FollowerContact{sent, sent}
 	if a.of["slow"] == "true" {
-		session = Contact{sent, s.now}
+		session = FollowerContact{sent, s.now}
 	}
 	if a.of["polls"] == "true" {
 		session = s
 	}
-	return Fetch{
+	return FollowerFetchState{
 		Broker: metadata.BrokerID(id), Incarnation: incarnation(id, a.int("incarnation", 1)),
 		End: int64(end), Committable: int64(a.int("synced", end)), LogStart: int64(a.int("start", 0)),
 		HighWatermark: int64(a.int("hw", 0)), Session: session,
@@ -182,7 +182,7 @@ func (s *leaderScript) fetch(a args) Fetch {
 }
 
 // LastContact makes the script a session that keeps fetching.
-func (s *leaderScript) LastContact() Contact { return Contact{s.now, s.now} }
+func (s *leaderScript) LastContact() FollowerContact { return FollowerContact{s.now, s.now} }
 
 func (s *leaderScript) firstFetch(a args) {
 	x := s.fetch(a)
@@ -190,12 +190,12 @@ func (s *leaderScript) firstFetch(a args) {
 	log := LeaderLog{End: s.l.end, EndOf: func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, s.l.epochStart} }}
 	resp, e := s.l.ValidateFetch(x, q, log, s.now)
 	switch {
-	case resp.Failure != NoFailure:
+	case resp.Failure != FetchFailureNone:
 		fmt.Fprintf(&s.out, "%d waits\n", x.Broker)
 	case resp.Diverging != nil:
 		fmt.Fprintf(&s.out, "%d truncates to %d\n", x.Broker, resp.Diverging.End)
 	default:
-		e = s.l.Fetched(x, s.now)
+		e = s.l.RecordFetch(x, s.now)
 	}
 	s.recordEffects(e)
 }
@@ -221,7 +221,7 @@ func (s *leaderScript) recordHighWatermark(hw int64, advanced bool) {
 	}
 }
 
-func (s *leaderScript) recordEffects(e Effects) {
+func (s *leaderScript) recordEffects(e LeaderActions) {
 	s.recordHighWatermark(e.HighWatermark, e.Advanced)
 	if e.Propose == nil {
 		return

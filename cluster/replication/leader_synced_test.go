@@ -9,7 +9,7 @@ import (
 
 func TestSyncedEndIsMinimumAcrossISR(t *testing.T) {
 	var members []Member
-	view := View{Leader: 1, Replicas: []metadata.BrokerID{1, 2, 3, 4}, ISR: []metadata.BrokerID{1, 2, 3}, MinInsync: 1}
+	view := PartitionView{Leader: 1, Replicas: []metadata.BrokerID{1, 2, 3, 4}, ISR: []metadata.BrokerID{1, 2, 3}, MinInsync: 1}
 	for _, id := range view.Replicas {
 		members = append(members, Member{Broker: id, Incarnation: [16]byte{byte(id)}})
 		view.Peers = append(view.Peers, Peer{Member: members[id-1], MayJoinISR: true})
@@ -21,9 +21,9 @@ func TestSyncedEndIsMinimumAcrossISR(t *testing.T) {
 			t.Errorf("%s: %d, want %d", when, got, end)
 		}
 	}
-	l.Fetched(Fetch{Member: members[1], End: 30, Committable: 30, Synced: 20}, time.Time{})
+	l.RecordFetch(FollowerFetchState{Member: members[1], End: 30, Committable: 30, Synced: 20}, time.Time{})
 	want("a member has not fetched", 30, -1)
-	l.Fetched(Fetch{Member: members[2], End: 30, Committable: 30, Synced: 25}, time.Time{})
+	l.RecordFetch(FollowerFetchState{Member: members[2], End: 30, Committable: 30, Synced: 25}, time.Time{})
 	want("a follower is slowest", 30, 20)
 	want("the leader is slowest", 10, 10)
 	view.ISR, view.ELR, view.MinInsync, view.PartitionEpoch = view.ISR[:2], view.ISR[2:], 3, 1

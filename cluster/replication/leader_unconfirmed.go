@@ -25,13 +25,13 @@ const (
 // UnconfirmedReason is the reason why a leadership is unconfirmed.
 type UnconfirmedReason int
 
-// The reasons why a leadership is unconfirmed. LeadershipConfirmed means that there is none.
+// The reasons why a leadership is unconfirmed. UnconfirmedReasonNone means that there is none.
 const (
-	LeadershipConfirmed   UnconfirmedReason = iota
-	ProcessPaused                           // the process was paused, and may have been replaced meanwhile
-	FollowersSilent                         // too few followers fetch, and the controller has not confirmed it instead
-	VerifyingLog                            // see Leader.Verifying
-	NumUnconfirmedReasons                   // the number of values
+	UnconfirmedReasonNone            UnconfirmedReason = iota
+	UnconfirmedReasonProcessPaused                     // the process was paused, and may have been replaced meanwhile
+	UnconfirmedReasonFollowersSilent                   // too few followers fetch, and the controller has not confirmed it instead
+	UnconfirmedReasonVerifyingLog                      // see Leader.IsVerifyingLog
+	NumUnconfirmedReasons                              // the number of values
 )
 
 // String returns the reason's name in metrics and logs.
@@ -43,21 +43,21 @@ func (d UnconfirmedReason) String() string {
 // process pauses, and contact with the controller.
 type LeaseState struct {
 	Resumed               time.Time // when a pause of the process ended; zero once the controller has confirmed this broker
-	Confirmed             time.Time // see Leader.ControllerConfirmed; zero: never
+	Confirmed             time.Time // see Leader.RecordControllerConfirmation; zero: never
 	LastControllerContact time.Time // when this broker last had contact with a controller and was receiving its log
 }
 
 // LeadershipStatus is the status of a leadership at one moment: confirmed, unconfirmed or expired.
 // It determines whether requests are served, wait or are rejected.
 type LeadershipStatus struct {
-	// Reason is why the leadership is unconfirmed. Unless it is LeadershipConfirmed, every response
+	// Reason is why the leadership is unconfirmed. Unless it is UnconfirmedReasonNone, every response
 	// that could be stale must wait.
 	Reason UnconfirmedReason
 	// Expired is set if the leadership is unconfirmed and no confirmation is expected. Requests are
 	// then rejected instead of waiting.
 	Expired bool
 	// NeedsController is set while the followers do not confirm the leadership. The caller must
-	// then ask the controller, even if Reason is LeadershipConfirmed, so that the controller's
+	// then ask the controller, even if Reason is UnconfirmedReasonNone, so that the controller's
 	// confirmation does not expire.
 	NeedsController bool
 }
@@ -65,16 +65,16 @@ type LeadershipStatus struct {
 // AllowsAppends reports whether records may be appended. Silent followers alone do not prevent that,
 // because acks=all waits for them anyway.
 func (s LeadershipStatus) AllowsAppends() bool {
-	return s.Reason == LeadershipConfirmed || s.Reason == FollowersSilent && !s.Expired
+	return s.Reason == UnconfirmedReasonNone || s.Reason == UnconfirmedReasonFollowersSilent && !s.Expired
 }
 
 // CheckLeadership returns the leadership's current status. ConfirmationTimeout counts from the
 // first call that found the leadership unconfirmed.
 func (l *Leader) CheckLeadership(e LeaseState, now time.Time) LeadershipStatus {
-	l.ControllerConfirmed(e.Confirmed)
+	l.RecordControllerConfirmation(e.Confirmed)
 	followed := l.followersConfirm(now)
 	s := LeadershipStatus{Reason: l.unconfirmedReason(followed, e.Resumed, now), NeedsController: !followed}
-	if s.Reason == LeadershipConfirmed {
+	if s.Reason == UnconfirmedReasonNone {
 		l.unconfirmedSince = time.Time{}
 		return s
 	}
@@ -91,14 +91,14 @@ func (l *Leader) CheckLeadership(e LeaseState, now time.Time) LeadershipStatus {
 
 func (l *Leader) unconfirmedReason(followed bool, resumed, now time.Time) UnconfirmedReason {
 	switch {
-	case l.Verifying(now):
-		return VerifyingLog
+	case l.IsVerifyingLog(now):
+		return UnconfirmedReasonVerifyingLog
 	case !resumed.IsZero() && !l.followedSince(resumed):
-		return ProcessPaused
+		return UnconfirmedReasonProcessPaused
 	case !followed && !l.Confirmed(now):
-		return FollowersSilent
+		return UnconfirmedReasonFollowersSilent
 	}
-	return LeadershipConfirmed
+	return UnconfirmedReasonNone
 }
 
 // followedSince reports whether followers have confirmed the leadership at t or later. At least one

@@ -24,10 +24,10 @@ const (
 // logEndVerification is a leader's progress in checking that no records are missing at the end of
 // its log.
 type logEndVerification struct {
-	tail      *TailState // verified by the first matching fetch of an eligible replica
-	initial   TailState  // the value of *tail when the leadership began
-	sawLonger time.Time  // when an ineligible replica first showed a longer log; zero: never
-	powerLoss bool       // see LeaderOptions.PowerLoss
+	tail      *LogTailVerification // verified by the first matching fetch of an eligible replica
+	initial   LogTailVerification  // the value of *tail when the leadership began
+	sawLonger time.Time            // when an ineligible replica first showed a longer log; zero: never
+	powerLoss bool                 // see LeaderOptions.PowerLoss
 
 	lastEpoch metadata.LeaderEpoch // see LeaderOptions.LastEpoch
 }
@@ -44,7 +44,7 @@ const (
 
 // defersTruncation reports whether a follower must keep its log as it is for now. The parameter a
 // is the response that the follower would get otherwise.
-func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log LeaderLog, now time.Time) bool {
+func (l *Leader) defersTruncation(f *follower, x FollowerFetchState, a FetchResponse, log LeaderLog, now time.Time) bool {
 	f.lastEpoch = a.Request.LastEpoch
 	if l.supersedes(f) {
 		f.extraRecords = noExtraRecords
@@ -55,11 +55,11 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log Lea
 	switch {
 	case a.Diverging != nil:
 		agreed = a.Diverging.End
-	case a.Failure == OutOfRange:
+	case a.Failure == FetchFailureOutOfRange:
 		agreed = min(agreed, a.LeaderEnd)
 	}
 	longer := a.Diverging != nil && v.initial.shorterThan(a.Request)
-	if !l.view.Eligible(f.broker) {
+	if !l.view.IsEligibleLeader(f.broker) {
 		f.extraRecords = noExtraRecords
 		if longer && l.shouldTransferTo(f, x, a, log) {
 			f.extraRecords = committedOnIneligible
@@ -92,7 +92,7 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log Lea
 // transactions from this log, and their outcomes must not change. After a metadata recovery, any of
 // the follower's records may have been committed, and the outcomes of transactions are determined
 // from the logs.
-func (l *Leader) shouldTransferTo(f *follower, x Fetch, a FetchResponse, log LeaderLog) bool {
+func (l *Leader) shouldTransferTo(f *follower, x FollowerFetchState, a FetchResponse, log LeaderLog) bool {
 	committed := x.HighWatermark > l.end && !l.verification.powerLoss || recoveredBetween(f.lastEpoch, l.view.LeaderEpoch)
 	return f.mayJoinISR && l.end == l.epochStart && a.Diverging.End == l.end && committed &&
 		x.LogStart >= log.Start && len(l.view.ELR) == 0 && !l.logEndUnverified() && !l.view.Ingesting
@@ -115,10 +115,10 @@ func (l *Leader) followerAhead() *follower {
 	return nil
 }
 
-// Verifying reports whether the leader must not accept appends, because it is transferring the
+// IsVerifyingLog reports whether the leader must not accept appends, because it is transferring the
 // leadership, or because it may be missing records at its log end and is still waiting for other
 // replicas to fetch. The ISR does not change meanwhile.
-func (l *Leader) Verifying(now time.Time) bool {
+func (l *Leader) IsVerifyingLog(now time.Time) bool {
 	if l.followerAhead() != nil {
 		return true
 	}
@@ -133,9 +133,9 @@ func (l *Leader) Verifying(now time.Time) bool {
 // proposeSuccessor proposes a follower as the new leader. The old leader stays in the ISR unless it
 // is known to be missing committed records: the extra records of a longer log are usually just
 // those that were in flight.
-func (l *Leader) proposeSuccessor(to *follower) *Proposal {
+func (l *Leader) proposeSuccessor(to *follower) *ISRProposal {
 	successor := Member{Broker: to.broker, Incarnation: to.incarnation}
-	p := &Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Successor: &successor}
+	p := &ISRProposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Successor: &successor}
 	if to.extraRecords == committedOnIneligible {
 		p.ISR, p.LossReported = []Member{successor}, recoveredBetween(to.lastEpoch, l.view.LeaderEpoch)
 		return p

@@ -18,17 +18,17 @@ import (
 //   - A follower takes over the leadership. If it has been ineligible, it may instead have missed a
 //     DeleteRecords request, so it adopts the leader's offset, but quarantines the records first.
 //
-// From the phase Following on, a follower adopts every log start offset of its leader.
+// From the phase PhaseFollowing on, a follower adopts every log start offset of its leader.
 
 // LogStartInspector examines the oldest records of a replica's own log. Its methods may read the
 // disk.
 type LogStartInspector interface {
-	// Retains reports whether retention would keep any record in the offset range [from, to), in a
+	// RetentionKeepsAny reports whether retention would keep any record in the offset range [from, to), in a
 	// partition that ends at end.
-	Retains(from, to, end int64) (bool, error)
-	// SplitsBatch reports whether an offset lies inside a batch. Only DeleteRecords sets the log
+	RetentionKeepsAny(from, to, end int64) (bool, error)
+	// IsInsideBatch reports whether an offset lies inside a batch. Only DeleteRecords sets the log
 	// start to such an offset.
-	SplitsBatch(offset int64) bool
+	IsInsideBatch(offset int64) bool
 }
 
 // LogStartDecision is a leader's decision about a follower's log start offset. It applies only if
@@ -36,12 +36,12 @@ type LogStartInspector interface {
 type LogStartDecision struct {
 	AdoptOffset int64 // the leader raises its own log start to this offset
 	MustRebuild bool  // the follower must rebuild its log, and its fetch does not count
-	Wait        bool  // the follower gets the failure LeaderUnavailable
+	Wait        bool  // the follower gets the failure FetchFailureLeaderUnavailable
 }
 
 // CheckFollowerLogStart compares a follower's log start offset with that of the leader's log, which
 // ended at epochStart when the leadership began.
-func CheckFollowerLogStart(x Fetch, q FetchRequest, eligible bool, epochStart int64, log LogState, inspector LogStartInspector) (v LogStartDecision) {
+func CheckFollowerLogStart(x FollowerFetchState, q FetchRequest, eligible bool, epochStart int64, log LogState, inspector LogStartInspector) (v LogStartDecision) {
 	// After a metadata recovery, even an ISR member may have deleted offsets that are in use again.
 	eligible = eligible && x.AgreedStart <= epochStart
 	// An empty log matches any other. Its start offset may predate a data loss, after which the
@@ -49,7 +49,7 @@ func CheckFollowerLogStart(x Fetch, q FetchRequest, eligible bool, epochStart in
 	if eligible || q.LastEpoch >= 0 {
 		v.AdoptOffset = x.AgreedStart
 	}
-	if q.LastEpoch >= 0 && x.LogStart > v.AdoptOffset && inspector.SplitsBatch(x.LogStart) { // a trim by Kafka or an earlier release
+	if q.LastEpoch >= 0 && x.LogStart > v.AdoptOffset && inspector.IsInsideBatch(x.LogStart) { // a trim by Kafka or an earlier release
 		v.AdoptOffset = x.LogStart
 	}
 	switch from, to := max(log.Start, v.AdoptOffset), max(x.LogStart, x.AgreedStart); {
@@ -59,18 +59,18 @@ func CheckFollowerLogStart(x Fetch, q FetchRequest, eligible bool, epochStart in
 	case log.RetentionUnknown:
 		v.Wait = true
 	default:
-		retained, err := inspector.Retains(from, to, log.End)
+		retained, err := inspector.RetentionKeepsAny(from, to, log.End)
 		v.MustRebuild = retained && err == nil
 	}
 	return v
 }
 
-// AdoptStart records LogStartDecision.AdoptOffset.
-func (l *Leader) AdoptStart(offset int64) { l.adoptedStart = max(l.adoptedStart, offset) }
+// RecordFollowerLogStart records LogStartDecision.AdoptOffset.
+func (l *Leader) RecordFollowerLogStart(offset int64) { l.adoptedStart = max(l.adoptedStart, offset) }
 
-// AdoptedStart returns the offset to which the caller raises the log start. It can rise with the
+// TargetLogStart returns the offset to which the caller raises the log start. It can rise with the
 // high watermark.
-func (l *Leader) AdoptedStart() int64 { return min(l.adoptedStart, l.hw) }
+func (l *Leader) TargetLogStart() int64 { return min(l.adoptedStart, l.hw) }
 
 // startComparison is the result of comparing a follower's log start offset with the leader's.
 type startComparison struct {
@@ -117,9 +117,9 @@ func (f *Follower) extendQuarantine(quarantine QuarantineRange, missing incomple
 	return quarantine
 }
 
-// OftenTrimmed returns the value of View.OftenTrimmed. A mirror topic follows the log start offset
+// IsTopicOftenTrimmed returns the value of View.OftenTrimmed. A mirror topic follows the log start offset
 // of its source, and Kafka Streams trims its repartition topics, for which it turns retention off.
-func OftenTrimmed(im *metadata.Image, topic string, m *metadata.Partition) bool {
+func IsTopicOftenTrimmed(im *metadata.Image, topic string, m *metadata.Partition) bool {
 	own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	return m.Ingest != nil || own["retention.ms"] == "-1"
 }
@@ -129,19 +129,19 @@ func OftenTrimmed(im *metadata.Image, topic string, m *metadata.Partition) bool 
 // without a check.
 func (f *Follower) oldRecordsMissingOnLeader(a FetchResponse, log LogState) incomplete.Range {
 	r := incomplete.Range{From: max(log.Start, a.AgreedStart), To: min(a.LogStart, log.End)}
-	followed := f.phase == Following || log.LastEpoch == a.Request.Epoch
-	if r.Empty() || followed || log.Archive.Tiered || f.o.StartInspector.SplitsBatch(r.To) {
+	followed := f.phase == PhaseFollowing || log.LastEpoch == a.Request.Epoch
+	if r.Empty() || followed || log.Archive.Tiered || f.o.StartInspector.IsInsideBatch(r.To) {
 		return incomplete.Range{}
 	}
 	return r
 }
 
 func (f *Follower) hasExpired(r incomplete.Range, a FetchResponse) bool {
-	retained, err := f.o.StartInspector.Retains(r.From, r.To, max(a.HighWatermark, a.LeaderEnd))
+	retained, err := f.o.StartInspector.RetentionKeepsAny(r.From, r.To, max(a.HighWatermark, a.LeaderEnd))
 	return err == nil && !retained
 }
 
-// newAgreedStart returns the value of Action.AgreedStart. If the follower has already reached the
+// newAgreedStart returns the value of FollowerAction.AgreedStart. If the follower has already reached the
 // leader's log start offset, that offset counts as agreed only as far as it does on the leader. The
 // exception is an offset inside a batch, which must come from DeleteRecords.
 func (a FetchResponse) newAgreedStart(log LogState) int64 {

@@ -15,8 +15,10 @@ type fakeStartInspector struct {
 	err      error
 }
 
-func (f fakeStartInspector) Retains(_, to, _ int64) (bool, error) { return to > f.keptFrom, f.err }
-func (fakeStartInspector) SplitsBatch(offset int64) bool          { return offset%10 != 0 }
+func (f fakeStartInspector) RetentionKeepsAny(_, to, _ int64) (bool, error) {
+	return to > f.keptFrom, f.err
+}
+func (fakeStartInspector) IsInsideBatch(offset int64) bool { return offset%10 != 0 }
 
 func TestLeaderChecksFollowerLogStart(t *testing.T) {
 	const agreed, oldRecordsMissingOnLeader = 50, 0
@@ -39,7 +41,7 @@ func TestLeaderChecksFollowerLogStart(t *testing.T) {
 		"retention is unknown":   {start: oldRecordsMissingOnLeader, log: LogState{RetentionUnknown: true}, want: LogStartDecision{Wait: true}},
 		"it is tiered":           {start: oldRecordsMissingOnLeader, log: LogState{Archive: ArchivedRange{Tiered: true}}},
 	} {
-		got := CheckFollowerLogStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, 50, c.log, c.front)
+		got := CheckFollowerLogStart(FollowerFetchState{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, 50, c.log, c.front)
 		if got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
@@ -47,7 +49,7 @@ func TestLeaderChecksFollowerLogStart(t *testing.T) {
 }
 
 func TestLeaderAdoptsLogStartInsideBatch(t *testing.T) {
-	if got := CheckFollowerLogStart(Fetch{LogStart: 55}, FetchRequest{}, true, 50, LogState{}, fakeStartInspector{}); got != (LogStartDecision{AdoptOffset: 55}) {
+	if got := CheckFollowerLogStart(FollowerFetchState{LogStart: 55}, FetchRequest{}, true, 50, LogState{}, fakeStartInspector{}); got != (LogStartDecision{AdoptOffset: 55}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -59,8 +61,8 @@ func TestFollowerChecksLeaderLogStart(t *testing.T) {
 		log LogState
 	}
 	both := []metadata.BrokerID{1, 2}
-	inSync := View{LeaderEpoch: 2, Replicas: both, ISR: both, MinInsync: 1}
-	away := func(x *input) { x.Update(View{}); x.Update(inSync) }
+	inSync := PartitionView{LeaderEpoch: 2, Replicas: both, ISR: both, MinInsync: 1}
+	away := func(x *input) { x.Update(PartitionView{}); x.Update(inSync) }
 	emptied := func(x *input) { x.a.LogStart, x.log.Start = 0, 50 }
 	for name, c := range map[string]struct {
 		change         func(*input)
@@ -68,22 +70,22 @@ func TestFollowerChecksLeaderLogStart(t *testing.T) {
 		agreed         int64
 		kept, reported bool
 	}{
-		"an emptied leader":  {change: func(*input) {}, want: TakeOver},
+		"an emptied leader":  {change: func(*input) {}, want: ActionTakeOverLeadership},
 		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = 50 }, agreed: 50},
 		"expired records":    {change: func(x *input) { x.o.StartInspector = fakeStartInspector{keptFrom: 50} }, agreed: 50},
-		"unreadable records": {change: func(x *input) { x.o.StartInspector = fakeStartInspector{50, errors.New("bad")} }, want: TakeOver},
+		"unreadable records": {change: func(x *input) { x.o.StartInspector = fakeStartInspector{50, errors.New("bad")} }, want: ActionTakeOverLeadership},
 		"inside a batch":     {change: func(x *input) { x.a.LogStart = 55 }, agreed: 55},
-		"an accepted leader": {change: func(x *input) { x.phase = Following }, agreed: 50},
+		"an accepted leader": {change: func(x *input) { x.phase = PhaseFollowing }, agreed: 50},
 		"before a restart":   {change: func(x *input) { x.log.LastEpoch = 2 }, agreed: 50},
-		"unknown retention":  {change: func(x *input) { x.log.RetentionUnknown = true }, want: RetryFetch},
+		"unknown retention":  {change: func(x *input) { x.log.RetentionUnknown = true }, want: ActionRetryFetch},
 		"it was away":        {change: away, kept: true, reported: true},
-		"a mirror was away":  {change: func(x *input) { x.Update(View{OftenTrimmed: true}) }, kept: true},
+		"a mirror was away":  {change: func(x *input) { x.Update(PartitionView{OftenTrimmed: true}) }, kept: true},
 		"it was overtaken": {
-			change: func(x *input) { away(x); x.a.Failure, x.a.LogStart = OutOfRange, 200 },
-			want:   TruncateFully, kept: true, reported: true,
+			change: func(x *input) { away(x); x.a.Failure, x.a.LogStart = FetchFailureOutOfRange, 200 },
+			want:   ActionTruncateFully, kept: true, reported: true,
 		},
 		"in the ELR": {
-			change: func(x *input) { x.Update(View{ELR: both}) }, want: TakeOver,
+			change: func(x *input) { x.Update(PartitionView{ELR: both}) }, want: ActionTakeOverLeadership,
 		},
 		"a new copy of a trimmed batch": {
 			change: func(x *input) {
@@ -93,7 +95,7 @@ func TestFollowerChecksLeaderLogStart(t *testing.T) {
 		},
 		"both were emptied":       {change: func(x *input) { x.log.Start = 50 }},
 		"the leader sees no lack": {change: emptied},
-		"the leader sees one":     {change: func(x *input) { x.phase, x.a.MustRebuild = Following, true }, want: StopAndRebuild},
+		"the leader sees one":     {change: func(x *input) { x.phase, x.a.MustRebuild = PhaseFollowing, true }, want: ActionStopAndRebuild},
 	} {
 		x := input{
 			NewFollower(FollowerOptions{Self: 2, StartInspector: fakeStartInspector{}}, inSync),
@@ -105,7 +107,7 @@ func TestFollowerChecksLeaderLogStart(t *testing.T) {
 		got := x.HandleResponse(x.a, x.log, nil)
 		kept, reported := got.Quarantine.Range == incomplete.Range{To: 100}, got.Quarantine.Loss != incomplete.Loss{}
 		if got.Kind != c.want || got.AgreedStart != c.agreed || kept != c.kept || reported != c.reported ||
-			got.Kind == Append && got.LogStart != x.a.LogStart {
+			got.Kind == ActionAppend && got.LogStart != x.a.LogStart {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

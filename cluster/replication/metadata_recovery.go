@@ -67,12 +67,12 @@ type LogSample struct {
 	Rewritten bool // compaction has changed the batch, so its CRC cannot be compared
 }
 
-// Sampler reads a LogSample of one log.
-type Sampler func(offset int64) (LogSample, error)
+// LogSampler reads a LogSample of one log.
+type LogSampler func(offset int64) (LogSample, error)
 
 // batchComparison holds what the samples of a follower and its leader have shown so far.
 type batchComparison struct {
-	own, leader  Sampler
+	own, leader  LogSampler
 	mine, theirs LogSample // the latest ones
 	conflict     bool      // a difference was found that compaction does not explain
 	err          error
@@ -96,10 +96,10 @@ func (c *batchComparison) matches(offset int64) bool {
 }
 
 // CompareBatches compares the last batch that the follower and its leader should share. It returns
-// ComparisonDone if the leader epochs can decide the rest. Otherwise it finds the last equal batch,
+// ActionFinishComparison if the leader epochs can decide the rest. Otherwise it finds the last equal batch,
 // and returns the action that removes the records after it. If those records are merely impossible
 // to compare because of compaction, their stray log expires and no loss is reported.
-func (f *Follower) CompareBatches(log LogState, own, leader Sampler) (Action, error) {
+func (f *Follower) CompareBatches(log LogState, own, leader LogSampler) (FollowerAction, error) {
 	c := batchComparison{own: own, leader: leader}
 	same := c.matches(log.End - 1)
 	low, high := max(log.Start, log.LocalStart, c.theirs.Start, c.theirs.LocalStart), min(log.End, c.theirs.End)
@@ -108,7 +108,7 @@ func (f *Follower) CompareBatches(log LogState, own, leader Sampler) (Action, er
 	}
 	hasNone := c.mine.Batch.Empty() || c.mine.Batch.From >= high
 	if c.err != nil || same || low >= high || hasNone || !c.conflict && log.Eligible {
-		return Action{Kind: ComparisonDone}, c.err
+		return FollowerAction{Kind: ActionFinishComparison}, c.err
 	}
 	to := min(log.Start, c.theirs.Start) // if no batch is shared, then neither is the log start
 	for low < high && c.err == nil {

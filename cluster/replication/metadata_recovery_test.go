@@ -37,23 +37,23 @@ func TestFollowerComparesBatchesAfterMetadataRecovery(t *testing.T) {
 		to, kept    int64
 		reported    bool
 	}{
-		{own: "abc", leader: "abc", kind: ComparisonDone},
-		{own: "abc", leader: "abcd", kind: ComparisonDone},
-		{own: "abc", leader: "a", kind: ComparisonDone},
-		{own: "abc", leader: "", kind: ComparisonDone},
-		{own: "abc", leader: "___d", kind: ComparisonDone},
-		{own: "abc", leader: "..?d", kind: ComparisonDone},
-		{own: "abc", leader: "abx", kind: Truncate, to: 20, kept: 10, reported: true},
-		{own: "abcdefg", leader: "ax", kind: Truncate, to: 10, kept: 60, reported: true},
+		{own: "abc", leader: "abc", kind: ActionFinishComparison},
+		{own: "abc", leader: "abcd", kind: ActionFinishComparison},
+		{own: "abc", leader: "a", kind: ActionFinishComparison},
+		{own: "abc", leader: "", kind: ActionFinishComparison},
+		{own: "abc", leader: "___d", kind: ActionFinishComparison},
+		{own: "abc", leader: "..?d", kind: ActionFinishComparison},
+		{own: "abc", leader: "abx", kind: ActionTruncate, to: 20, kept: 10, reported: true},
+		{own: "abcdefg", leader: "ax", kind: ActionTruncate, to: 10, kept: 60, reported: true},
 		{
 			own: "abcd", leader: "abxyz", log: LogState{Eligible: true, HighWatermark: 40},
-			kind: Truncate, to: 20, kept: 20, reported: true,
+			kind: ActionTruncate, to: 20, kept: 20, reported: true,
 		},
-		{own: "__cd", leader: "axyz", log: LogState{Start: 20}, kind: Truncate, to: 0, kept: 20, reported: true},
-		{own: "abc", leader: "ab.d", kind: Truncate, to: 20, kept: 10},
-		{own: "abc", leader: "ab.d", log: LogState{Eligible: true}, kind: ComparisonDone},
-		{own: "abc", leader: "abx", log: LogState{CompactedBelow: 30}, kind: Rebuild, kept: 10, reported: true},
-		{own: "abc", leader: "abx", log: LogState{CompactedBelow: 30, Eligible: true}, kind: Wait, kept: 10, reported: true},
+		{own: "__cd", leader: "axyz", log: LogState{Start: 20}, kind: ActionTruncate, to: 0, kept: 20, reported: true},
+		{own: "abc", leader: "ab.d", kind: ActionTruncate, to: 20, kept: 10},
+		{own: "abc", leader: "ab.d", log: LogState{Eligible: true}, kind: ActionFinishComparison},
+		{own: "abc", leader: "abx", log: LogState{CompactedBelow: 30}, kind: ActionRebuild, kept: 10, reported: true},
+		{own: "abc", leader: "abx", log: LogState{CompactedBelow: 30, Eligible: true}, kind: ActionWait, kept: 10, reported: true},
 	} {
 		c.log.End, c.log.LastEpoch = 10*int64(len(c.own)), 1
 		a, err := following(afterRecovery).CompareBatches(c.log, c.own.sample, c.leader.sample)
@@ -88,26 +88,26 @@ func TestReplicaWithOldDiskRejoinsAfterMetadataRecovery(t *testing.T) {
 		end, hw, appended int64
 		kind              ActionKind
 	}{
-		"with nothing more":       {3, 30, 15, 5, Append},
-		"with a stale watermark":  {3, 50, 15, 5, Truncate},
-		"a member, before writes": {2, 50, 50, 0, Wait},
-		"a member, after writes":  {2, 50, 50, 5, Truncate},
+		"with nothing more":       {3, 30, 15, 5, ActionAppend},
+		"with a stale watermark":  {3, 50, 15, 5, ActionTruncate},
+		"a member, before writes": {2, 50, 50, 0, ActionWait},
+		"a member, after writes":  {2, 50, 50, 5, ActionTruncate},
 	} {
 		l, f, now := ingestingLeader(afterRecovery, false), following(afterRecovery), time.Unix(1, 0)
 		l.follower(2).mayJoinISR = true
-		l.Appended(30+c.appended, 30+c.appended)
+		l.RecordAppend(30+c.appended, 30+c.appended)
 		endsAt := func(end int64) func(metadata.LeaderEpoch) EpochEnd {
 			return func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{5, end} }
 		}
 		log := LogState{End: c.end, HighWatermark: c.hw, LastEpoch: 5, Eligible: c.broker == 2}
-		x := Fetch{Member: ingestMember(c.broker), End: c.end, HighWatermark: c.hw}
+		x := FollowerFetchState{Member: ingestMember(c.broker), End: c.end, HighWatermark: c.hw}
 		a, effects := l.ValidateFetch(x, f.NextFetch(log), LeaderLog{End: 30 + c.appended, EndOf: endsAt(30)}, now)
 		got, lost := f.HandleResponse(a, log, endsAt(c.end)), incomplete.Range{}
-		if c.kind == Truncate {
+		if c.kind == ActionTruncate {
 			lost = incomplete.Range{From: 30, To: 50}
 		}
 		if got.Kind != c.kind || got.Quarantine.Range != lost || got.Quarantine.Loss.Range != lost ||
-			(effects.Propose != nil) != (c.kind == Wait) {
+			(effects.Propose != nil) != (c.kind == ActionWait) {
 			t.Errorf("%s: %+v, %+v", name, got, effects.Propose)
 		}
 	}
@@ -135,7 +135,7 @@ func TestFollowerQuarantinesRecordsLostInSecondRecovery(t *testing.T) {
 	} {
 		f := following(epoch)
 		a := f.HandleResponse(FetchResponse{Request: f.NextFetch(log), Diverging: &EpochEnd{Epoch: 1, End: 20}}, log, endOf)
-		if a.Kind != Truncate || a.Quarantine.Range != lost || a.Quarantine.Loss.Range != lost {
+		if a.Kind != ActionTruncate || a.Quarantine.Range != lost || a.Quarantine.Loss.Range != lost {
 			t.Errorf("%d epochs later: %+v", epoch-first, a)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 type clusterModel struct {
 	t         *rapid.T
 	now       time.Time
-	image     View
+	image     PartitionView
 	replicas  map[metadata.BrokerID]*modelReplica
 	committed []entry // the records that some leader's high watermark has passed
 	open      []*modelChange
@@ -33,7 +33,7 @@ type modelReplica struct {
 	id     metadata.BrokerID
 	log    []entry
 	hw     int64
-	view   View // may be out of date
+	view   PartitionView // may be out of date
 	lead   *Leader
 	follow *Follower
 	up     bool
@@ -43,7 +43,7 @@ type modelReplica struct {
 type modelChange struct {
 	by *modelReplica
 	l  *Leader
-	p  *Proposal
+	p  *ISRProposal
 }
 
 func (r *modelReplica) state() LogState {
@@ -85,7 +85,7 @@ func (w *clusterModel) check(r *modelReplica) {
 	}
 }
 
-func (w *clusterModel) effects(r *modelReplica, e Effects) {
+func (w *clusterModel) effects(r *modelReplica, e LeaderActions) {
 	w.recordHighWatermark(r, e.HighWatermark)
 	if e.Propose != nil {
 		w.open = append(w.open, &modelChange{r, r.lead, e.Propose})
@@ -102,7 +102,7 @@ func (w *clusterModel) deliverImage(r *modelReplica) {
 		r.lead = nil
 		if moved || r.follow == nil {
 			r.follow = following(r.view.LeaderEpoch)
-			w.act(r, r.follow.Prepare(r.state(), &TailState{}), nil)
+			w.act(r, r.follow.InitialTruncation(r.state(), &LogTailVerification{}), nil)
 		}
 	case r.lead != nil && !moved:
 		w.effects(r, r.lead.Update(r.view, w.now))
@@ -112,7 +112,7 @@ func (w *clusterModel) deliverImage(r *modelReplica) {
 			w.t.Fatalf("broker %d is elected with %d of %d committed", r.id, len(r.log), len(w.committed))
 		}
 		end := int64(len(r.log))
-		var e Effects
+		var e LeaderActions
 		r.lead, e = NewLeader(LeaderOptions{
 			Self: w.member(r.id), View: r.view, End: end, Committable: end, HighWatermark: r.hw, MaxLag: 10 * time.Second, Now: w.now,
 		})
@@ -124,17 +124,17 @@ func (w *clusterModel) member(id metadata.BrokerID) Member {
 	return Member{Broker: id, Incarnation: incarnation(int(id), 1)}
 }
 
-func (w *clusterModel) act(r *modelReplica, a Action, records []entry) {
+func (w *clusterModel) act(r *modelReplica, a FollowerAction, records []entry) {
 	switch a.Kind {
-	case Append:
+	case ActionAppend:
 		r.log = append(r.log, records...)
 		r.hw = max(r.hw, min(a.HighWatermark, int64(len(r.log))))
-	case Truncate:
+	case ActionTruncate:
 		if int(a.To) < len(r.log) {
 			r.log = slices.Clone(r.log[:a.To])
 			r.hw = min(r.hw, a.To)
 		}
-	case TruncateFully:
+	case ActionTruncateFully:
 		w.t.Fatalf("broker %d begins anew", r.id)
 	}
 }
@@ -146,11 +146,11 @@ func (w *clusterModel) fetch(r, from *modelReplica) {
 	}
 	q := r.follow.NextFetch(r.state())
 	end := int64(len(from.log))
-	a, _ := from.lead.ValidateFetch(Fetch{Member: w.member(r.id), End: q.From}, q, LeaderLog{End: end, EndOf: from.endOf}, w.now)
+	a, _ := from.lead.ValidateFetch(FollowerFetchState{Member: w.member(r.id), End: q.From}, q, LeaderLog{End: end, EndOf: from.endOf}, w.now)
 	var records []entry
-	if a.Failure == NoFailure && a.Diverging == nil {
-		from.lead.Appended(end, end)
-		w.effects(from, from.lead.Fetched(Fetch{Session: Contact{w.now, w.now}, Member: w.member(r.id), End: q.From, Committable: q.From}, w.now))
+	if a.Failure == FetchFailureNone && a.Diverging == nil {
+		from.lead.RecordAppend(end, end)
+		w.effects(from, from.lead.RecordFetch(FollowerFetchState{Session: FollowerContact{w.now, w.now}, Member: w.member(r.id), End: q.From, Committable: q.From}, w.now))
 		n := min(end, q.From+int64(rapid.IntRange(0, 3).Draw(w.t, "records")))
 		records = slices.Clone(from.log[q.From:n])
 		a.HighWatermark = from.lead.HighWatermark()
@@ -200,10 +200,10 @@ func TestCommittedRecordsAreNeverLost(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ids := []metadata.BrokerID{1, 2, 3}
 		w := &clusterModel{t: t, now: time.Unix(0, 0), replicas: map[metadata.BrokerID]*modelReplica{}}
-		w.image = View{Leader: 1, LeaderEpoch: 1, Replicas: ids, ISR: ids, MinInsync: rapid.IntRange(1, 2).Draw(t, "min")}
+		w.image = PartitionView{Leader: 1, LeaderEpoch: 1, Replicas: ids, ISR: ids, MinInsync: rapid.IntRange(1, 2).Draw(t, "min")}
 		for _, id := range ids {
 			w.image.Peers = append(w.image.Peers, Peer{w.member(id), "", true})
-			w.replicas[id] = &modelReplica{id: id, up: true, view: View{LeaderEpoch: -1}}
+			w.replicas[id] = &modelReplica{id: id, up: true, view: PartitionView{LeaderEpoch: -1}}
 		}
 		for _, id := range ids {
 			w.deliverImage(w.replicas[id])
@@ -215,7 +215,7 @@ func TestCommittedRecordsAreNeverLost(t *testing.T) {
 					w.next++
 					r.log = append(r.log, entry{r.view.LeaderEpoch, w.next})
 					end := int64(len(r.log))
-					hw, _ := r.lead.Appended(end, end)
+					hw, _ := r.lead.RecordAppend(end, end)
 					w.recordHighWatermark(r, hw)
 				}
 			},

@@ -6,14 +6,14 @@ import "time"
 // any time. It uses two connections, called lanes. TCP delivers in order, so on a single connection
 // a small write would wait behind megabytes of other partitions' records.
 
-// Lane identifies one of the two connections of a follower's fetch session.
-type Lane int8
+// FetchLane identifies one of the two connections of a follower's fetch session.
+type FetchLane int8
 
 // The lanes of a session.
 const (
-	MainLane Lane = iota // all acknowledgements, and the responses that are small
-	BulkLane             // fetches that list no partition, and large responses
-	NumLanes             // the number of lanes
+	MainLane FetchLane = iota // all acknowledgements, and the responses that are small
+	BulkLane                  // fetches that list no partition, and large responses
+	NumLanes                  // the number of lanes
 )
 
 const (
@@ -25,8 +25,8 @@ const (
 	responseGap = 400 * time.Microsecond
 )
 
-// Pipeline tracks the responses that a leader has in flight on one lane.
-type Pipeline struct {
+// ResponsePipeline tracks the responses that a leader has in flight on one lane.
+type ResponsePipeline struct {
 	acked   int64          // responses that the follower has handled
 	ackedAt time.Time      // when the last acknowledged response was begun
 	open    []openResponse // the later ones, oldest first
@@ -38,21 +38,23 @@ type openResponse struct {
 	bytes int
 }
 
-// Begin counts a response that is being built.
-func (p *Pipeline) Begin(now time.Time) { p.open = append(p.open, openResponse{at: now}) }
+// BeginResponse counts a response that is being built.
+func (p *ResponsePipeline) BeginResponse(now time.Time) {
+	p.open = append(p.open, openResponse{at: now})
+}
 
-// Add counts record bytes of the response that is being built.
-func (p *Pipeline) Add(bytes int) {
+// AddBytes counts record bytes of the response that is being built.
+func (p *ResponsePipeline) AddBytes(bytes int) {
 	p.open[len(p.open)-1].bytes += bytes
 	p.bytes += bytes
 }
 
-// Responses returns the number of responses so far.
-func (p *Pipeline) Responses() int64 { return p.acked + int64(len(p.open)) }
+// ResponseCount returns the number of responses so far.
+func (p *ResponsePipeline) ResponseCount() int64 { return p.acked + int64(len(p.open)) }
 
-// Acknowledged records a fetch that the follower sent after it had handled the given number of
+// RecordAck records a fetch that the follower sent after it had handled the given number of
 // responses. It returns a time before which that fetch cannot have been sent, or zero.
-func (p *Pipeline) Acknowledged(responses int64) (earliest time.Time) {
+func (p *ResponsePipeline) RecordAck(responses int64) (earliest time.Time) {
 	n := min(max(responses-p.acked, 0), int64(len(p.open)))
 	for _, r := range p.open[:n] {
 		p.ackedAt, p.bytes = r.at, p.bytes-r.bytes
@@ -67,7 +69,7 @@ func (p *Pipeline) Acknowledged(responses int64) (earliest time.Time) {
 // delay grows with the number of responses in flight, so it needs no estimate of the round-trip
 // time: about 3 are in flight at 2 ms, and 10 at 40 ms. A nearby follower gets one at a time, which
 // saves CPU time.
-func (p *Pipeline) NextSendTime() time.Time {
+func (p *ResponsePipeline) NextSendTime() time.Time {
 	n := len(p.open)
 	if n == 0 {
 		return time.Time{}
@@ -77,6 +79,6 @@ func (p *Pipeline) NextSendTime() time.Time {
 
 // HasRoomFor reports whether the main lane has room for a partition with the given number of bytes
 // to send.
-func (p *Pipeline) HasRoomFor(bytes int64) bool {
+func (p *ResponsePipeline) HasRoomFor(bytes int64) bool {
 	return bytes <= int64(max(mainLaneBytes-p.bytes, 0)/2)
 }

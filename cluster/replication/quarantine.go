@@ -8,7 +8,7 @@ import "github.com/karstlog/karst/storage/incomplete"
 // new to the follower, a metadata recovery, and an unverified log end.
 
 // QuarantineRange is the tail of a follower's log that must be copied into a stray log before an
-// Action is executed. The zero value is empty.
+// FollowerAction is executed. The zero value is empty.
 type QuarantineRange struct {
 	incomplete.Range
 	// Loss is reported to the operator, who decides when to delete the stray log. If it is zero,
@@ -74,7 +74,7 @@ func (a FetchResponse) rangeToQuarantine(end endComparison, log LogState, recove
 	}
 	if holes := a.LossPoint.Holes; isNewLoss && holes != known.Holes {
 		affected = true
-		missing = missing.Span(incomplete.Range{From: max(first, holes.From), To: min(log.End, holes.To)})
+		missing = missing.Union(incomplete.Range{From: max(first, holes.From), To: min(log.End, holes.To)})
 	}
 	quarantine := QuarantineRange{From: missing.From, To: log.End}
 	committed := missing.From < log.HighWatermark

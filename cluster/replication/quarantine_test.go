@@ -28,13 +28,13 @@ func TestFollowerQuarantinesRecordsMissingOnLeader(t *testing.T) {
 	}{
 		"a failover":               {FetchResponse{Diverging: &EpochEnd{2, 40}}, none, false, false},
 		"one after an old loss":    {FetchResponse{Diverging: &EpochEnd{2, 40}, LossPoint: known}, none, false, false},
-		"retention":                {FetchResponse{Failure: OutOfRange, LogStart: 70}, none, false, false},
+		"retention":                {FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 70}, none, false, false},
 		"a trim to its end":        {FetchResponse{Diverging: &EpochEnd{-1, 50}}, none, false, false},
 		"committed records":        {FetchResponse{Diverging: &EpochEnd{2, 20}}, 20, true, true},
 		"those of a compacted log": {FetchResponse{Diverging: &EpochEnd{2, 20}, Removals: CompactionRemovals{Below: 25}}, 20, true, true},
 		"an empty leader":          {FetchResponse{Diverging: &EpochEnd{-1, 0}}, 10, true, true},
 		"a leader that lost some":  {FetchResponse{Diverging: &EpochEnd{2, 40}, LossPoint: shorter}, 40, true, false},
-		"and has deleted more":     {FetchResponse{Failure: OutOfRange, LogStart: 70, LossPoint: shorter}, 40, true, false},
+		"and has deleted more":     {FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 70, LossPoint: shorter}, 40, true, false},
 		"a leader that cannot say": {FetchResponse{Diverging: &EpochEnd{2, 40}, Unverified: true}, 40, false, false},
 		"a repaired start":         {FetchResponse{Diverging: &EpochEnd{-1, 50}, LossPoint: holes(0, 50)}, 10, true, true},
 		"a batch across its end":   {FetchResponse{FirstBase: 20, FirstEnd: 70}, 20, true, true},
@@ -64,13 +64,13 @@ func TestFollowerQuarantinesNothingForEarlierLossPoint(t *testing.T) {
 
 func TestLeaderIsUnverifiedUntilEligibleFollowerMatches(t *testing.T) {
 	view, now := ingestingLeader(9, false).view, time.Unix(1, 0)
-	l, _ := NewLeader(LeaderOptions{Self: ingestMember(1), End: 30, LastEpoch: 5, View: view, Tail: new(UnverifiedTail())})
+	l, _ := NewLeader(LeaderOptions{Self: ingestMember(1), End: 30, LastEpoch: 5, View: view, Tail: new(UnverifiedLogTail())})
 	log := LeaderLog{End: 30, EndOf: func(e metadata.LeaderEpoch) EpochEnd { return EpochEnd{e, 20} }}
 	for _, want := range []bool{true, false} {
-		a, _ := l.ValidateFetch(Fetch{Member: ingestMember(3), End: 25}, FetchRequest{From: 25, LastEpoch: 4, Epoch: 9}, log, now)
+		a, _ := l.ValidateFetch(FollowerFetchState{Member: ingestMember(3), End: 25}, FetchRequest{From: 25, LastEpoch: 4, Epoch: 9}, log, now)
 		if a.Diverging == nil || a.Unverified != want {
 			t.Errorf("want unverified %v: %+v", want, a)
 		}
-		l.Fetched(Fetch{Member: ingestMember(2), End: 30, Committable: 30}, now)
+		l.RecordFetch(FollowerFetchState{Member: ingestMember(2), End: 30, Committable: 30}, now)
 	}
 }

@@ -13,25 +13,25 @@ import (
 // StrayRetention is the decision on how long a broker retains a stray log. DecideStrayRetention
 // makes it as follows:
 //
-//   - StrayKeep applies to a log that contains the file karst.keep. The broker creates this file
+//   - StrayRetentionUntilPruned applies to a log that contains the file karst.keep. The broker creates this file
 //     when the partition loses committed records, unless the topic allows unclean elections.
-//   - StrayPending applies to the old log of a rebuilt replica, until the new log is in sync. It
+//   - StrayRetentionPending applies to the old log of a rebuilt replica, until the new log is in sync. It
 //     also applies to the log of a replica that was reassigned while its broker was fenced, until
 //     all replicas are in sync. An ordinary reassignment leaves no stray log.
-//   - StrayDelete applies after that pending period: to the old log of a rebuilt replica if the
+//   - StrayRetentionDeleteNow applies after that pending period: to the old log of a rebuilt replica if the
 //     leader has lost none of its records, and to the log of a reassigned replica if the leader has
 //     all its records. Both are also deleted with their topic.
-//   - StrayExpire applies to all other stray logs, such as a corrupt log, or a log whose deletion
+//   - StrayRetentionOneWeek applies to all other stray logs, such as a corrupt log, or a log whose deletion
 //     would leave only one replica, which has not been checked for corruption.
 type StrayRetention int
 
 // The retention decisions. The first two are not final.
 const (
-	StrayAskLeader StrayRetention = iota // set StrayInfo.Coverage from the leader's response, and decide again
-	StrayPending                         // retain the log for now, and decide again later
-	StrayKeep                            // retain the log until an operator prunes it
-	StrayExpire                          // delete the log after a week
-	StrayDelete                          // delete the log now
+	StrayRetentionAskLeader   StrayRetention = iota // set StrayLogInfo.Coverage from the leader's response, and decide again
+	StrayRetentionPending                           // retain the log for now, and decide again later
+	StrayRetentionUntilPruned                       // retain the log until an operator prunes it
+	StrayRetentionOneWeek                           // delete the log after a week
+	StrayRetentionDeleteNow                         // delete the log now
 )
 
 // ReassignmentKind indicates whether and how a replica was reassigned away from its broker.
@@ -39,12 +39,12 @@ type ReassignmentKind uint8
 
 // The kinds of reassignment.
 const (
-	NotReassigned ReassignmentKind = iota
-	Reassigned
-	// ReassignedUnchecked means that the reassignment has left a single replica, which existed
+	ReassignmentNone ReassignmentKind = iota
+	ReassignmentCompleted
+	// ReassignmentUnchecked means that the reassignment has left a single replica, which existed
 	// before. Only replicating a log verifies its checksums, so that replica may be corrupt
 	// although it is in sync.
-	ReassignedUnchecked
+	ReassignmentUnchecked
 )
 
 // StrayCoverage is a leader's report on whether the replicas have all records of a stray log. They
@@ -55,14 +55,14 @@ type StrayCoverage string
 
 // The values of StrayCoverage.
 const (
-	Covered              StrayCoverage = "held"
-	CoveragePending      StrayCoverage = "not yet" // replicas are out of sync
-	NotCovered           StrayCoverage = "lacking" // the extra records were probably never acknowledged
-	CommittedRecordsLost StrayCoverage = "lost"    // the partition has lost committed records that the stray log may have
+	CoverageComplete             StrayCoverage = "held"
+	CoveragePending              StrayCoverage = "not yet" // replicas are out of sync
+	CoverageIncomplete           StrayCoverage = "lacking" // the extra records were probably never acknowledged
+	CoverageCommittedRecordsLost StrayCoverage = "lost"    // the partition has lost committed records that the stray log may have
 )
 
-// StrayInfo holds what a broker knows about one of its stray logs.
-type StrayInfo struct {
+// StrayLogInfo holds what a broker knows about one of its stray logs.
+type StrayLogInfo struct {
 	Broker      metadata.BrokerID
 	HasKeepFile bool
 	// ServedInThisRun is set if the log was in service during this run of the broker. The broker
@@ -86,47 +86,47 @@ type StrayInfo struct {
 
 // DecideStrayRetention decides how long a stray log is retained. The reason is a clause that is
 // shown to the operator.
-func DecideStrayRetention(s StrayInfo) (retention StrayRetention, reason string) {
+func DecideStrayRetention(s StrayLogInfo) (retention StrayRetention, reason string) {
 	m, rebuilt := s.Partition, s.RebuildIndex > 0
 	deleted := m == nil && s.TopicDeleted && (s.ServedInThisRun || rebuilt)
 	switch {
 	case s.HasKeepFile:
-		return StrayKeep, "it contains a karst.keep file and may be the last copy of its records"
+		return StrayRetentionUntilPruned, "it contains a karst.keep file and may be the last copy of its records"
 	case rebuilt && s.isOutOfSync() && m.Leader == metadata.NoBroker:
-		return StrayPending, "the partition has no leader to copy from, so this log may be the last copy of its records"
+		return StrayRetentionPending, "the partition has no leader to copy from, so this log may be the last copy of its records"
 	case rebuilt && (s.ImageIndex < s.RebuildIndex || s.isOutOfSync()):
-		return StrayPending, "it is the previous log of a replica that is being rebuilt"
+		return StrayRetentionPending, "it is the previous log of a replica that is being rebuilt"
 	case deleted:
-		return StrayDelete, "its topic was deleted"
+		return StrayRetentionDeleteNow, "its topic was deleted"
 	case m == nil:
-		return StrayExpire, "its topic is not in the cluster metadata, and the broker cannot confirm that the topic " +
+		return StrayRetentionOneWeek, "its topic is not in the cluster metadata, and the broker cannot confirm that the topic " +
 			"was deleted"
-	case !rebuilt && (!s.ServedInThisRun || s.Reassignment == NotReassigned):
-		return StrayExpire, "the records may be missing from the current replicas"
+	case !rebuilt && (!s.ServedInThisRun || s.Reassignment == ReassignmentNone):
+		return StrayRetentionOneWeek, "the records may be missing from the current replicas"
 	case s.Corrupt:
-		return StrayExpire, "the end of the log cannot be read"
+		return StrayRetentionOneWeek, "the end of the log cannot be read"
 	case s.Coverage == "":
-		return StrayAskLeader, "the leader has not confirmed that it has the records in this log"
-	case s.Coverage == CommittedRecordsLost && !s.AllowsUncleanElection:
-		return StrayKeep, lastCopyReason
-	case s.Coverage == CommittedRecordsLost || s.Coverage == NotCovered && !rebuilt:
-		return StrayExpire, lastCopyReason
+		return StrayRetentionAskLeader, "the leader has not confirmed that it has the records in this log"
+	case s.Coverage == CoverageCommittedRecordsLost && !s.AllowsUncleanElection:
+		return StrayRetentionUntilPruned, lastCopyReason
+	case s.Coverage == CoverageCommittedRecordsLost || s.Coverage == CoverageIncomplete && !rebuilt:
+		return StrayRetentionOneWeek, lastCopyReason
 	case rebuilt && len(m.ISR) < 2:
-		return StrayExpire, "it is the previous log of a rebuilt replica, kept because only one replica is in sync"
+		return StrayRetentionOneWeek, "it is the previous log of a rebuilt replica, kept because only one replica is in sync"
 	case rebuilt: // any records missing on the leader were quarantined before the rebuild
-		return StrayDelete, "its replica was rebuilt or reassigned"
-	case s.Coverage != Covered:
-		return StrayPending, "the log will be deleted once all replicas are in sync"
-	case s.Reassignment == ReassignedUnchecked:
-		return StrayExpire, "a reassignment left only one replica, which was not checked for corruption"
+		return StrayRetentionDeleteNow, "its replica was rebuilt or reassigned"
+	case s.Coverage != CoverageComplete:
+		return StrayRetentionPending, "the log will be deleted once all replicas are in sync"
+	case s.Reassignment == ReassignmentUnchecked:
+		return StrayRetentionOneWeek, "a reassignment left only one replica, which was not checked for corruption"
 	}
-	return StrayDelete, "the current replicas have all its records"
+	return StrayRetentionDeleteNow, "the current replicas have all its records"
 }
 
 const lastCopyReason = "it contains records that the leader is missing, so it may be their last copy"
 
 // isOutOfSync reports whether the broker has a replica of the partition outside the ISR.
-func (s StrayInfo) isOutOfSync() bool {
+func (s StrayLogInfo) isOutOfSync() bool {
 	m := s.Partition
 	return m != nil && slices.Contains(m.Replicas, s.Broker) && !slices.Contains(m.ISR, s.Broker)
 }

@@ -11,30 +11,30 @@ import (
 func TestDecideStrayRetention(t *testing.T) {
 	ids := []metadata.BrokerID{1, 2, 3}
 	m, alone := &metadata.Partition{Replicas: ids, ISR: ids[:2]}, &metadata.Partition{Replicas: ids, ISR: ids[:1]}
-	moved := StrayInfo{Broker: 4, Partition: m, ServedInThisRun: true, Reassignment: Reassigned, Coverage: Covered}
-	replaced := StrayInfo{Broker: 1, Partition: m, RebuildIndex: 7, ImageIndex: 7, Coverage: Covered}
+	moved := StrayLogInfo{Broker: 4, Partition: m, ServedInThisRun: true, Reassignment: ReassignmentCompleted, Coverage: CoverageComplete}
+	replaced := StrayLogInfo{Broker: 1, Partition: m, RebuildIndex: 7, ImageIndex: 7, Coverage: CoverageComplete}
 	for name, c := range map[string]struct {
-		change          func(*StrayInfo)
+		change          func(*StrayLogInfo)
 		moved, replaced StrayRetention
 	}{
-		"the leader has it all":  {func(*StrayInfo) {}, StrayDelete, StrayDelete},
-		"it has karst.keep":      {func(s *StrayInfo) { s.HasKeepFile = true }, StrayKeep, StrayKeep},
-		"the image is older":     {func(s *StrayInfo) { s.ImageIndex = 6 }, StrayDelete, StrayPending},
-		"its broker is copying":  {func(s *StrayInfo) { s.Broker, s.Coverage = 3, CoveragePending }, StrayPending, StrayPending},
-		"another broker is":      {func(s *StrayInfo) { s.Coverage = CoveragePending }, StrayPending, StrayDelete},
-		"the replica has moved":  {func(s *StrayInfo) { s.Broker = 4 }, StrayDelete, StrayDelete},
-		"one replica is left":    {func(s *StrayInfo) { s.Partition, s.Reassignment = alone, ReassignedUnchecked }, StrayExpire, StrayExpire},
-		"it has not moved":       {func(s *StrayInfo) { s.Reassignment = NotReassigned }, StrayExpire, StrayDelete},
-		"after a restart":        {func(s *StrayInfo) { s.ServedInThisRun = false }, StrayExpire, StrayDelete},
-		"the topic is forgotten": {func(s *StrayInfo) { s.Partition = nil }, StrayExpire, StrayExpire},
-		"the topic was deleted":  {func(s *StrayInfo) { s.Partition, s.TopicDeleted = nil, true }, StrayDelete, StrayDelete},
-		"nobody was asked":       {func(s *StrayInfo) { s.Coverage = "" }, StrayAskLeader, StrayAskLeader},
-		"it is damaged":          {func(s *StrayInfo) { s.Coverage, s.Corrupt = "", true }, StrayExpire, StrayExpire},
-		"it has diverged":        {func(s *StrayInfo) { s.Coverage = NotCovered }, StrayExpire, StrayDelete},
-		"records were lost":      {func(s *StrayInfo) { s.Coverage = CommittedRecordsLost }, StrayKeep, StrayKeep},
-		"the topic accepts that": {func(s *StrayInfo) { s.Coverage, s.AllowsUncleanElection = CommittedRecordsLost, true }, StrayExpire, StrayExpire},
+		"the leader has it all":  {func(*StrayLogInfo) {}, StrayRetentionDeleteNow, StrayRetentionDeleteNow},
+		"it has karst.keep":      {func(s *StrayLogInfo) { s.HasKeepFile = true }, StrayRetentionUntilPruned, StrayRetentionUntilPruned},
+		"the image is older":     {func(s *StrayLogInfo) { s.ImageIndex = 6 }, StrayRetentionDeleteNow, StrayRetentionPending},
+		"its broker is copying":  {func(s *StrayLogInfo) { s.Broker, s.Coverage = 3, CoveragePending }, StrayRetentionPending, StrayRetentionPending},
+		"another broker is":      {func(s *StrayLogInfo) { s.Coverage = CoveragePending }, StrayRetentionPending, StrayRetentionDeleteNow},
+		"the replica has moved":  {func(s *StrayLogInfo) { s.Broker = 4 }, StrayRetentionDeleteNow, StrayRetentionDeleteNow},
+		"one replica is left":    {func(s *StrayLogInfo) { s.Partition, s.Reassignment = alone, ReassignmentUnchecked }, StrayRetentionOneWeek, StrayRetentionOneWeek},
+		"it has not moved":       {func(s *StrayLogInfo) { s.Reassignment = ReassignmentNone }, StrayRetentionOneWeek, StrayRetentionDeleteNow},
+		"after a restart":        {func(s *StrayLogInfo) { s.ServedInThisRun = false }, StrayRetentionOneWeek, StrayRetentionDeleteNow},
+		"the topic is forgotten": {func(s *StrayLogInfo) { s.Partition = nil }, StrayRetentionOneWeek, StrayRetentionOneWeek},
+		"the topic was deleted":  {func(s *StrayLogInfo) { s.Partition, s.TopicDeleted = nil, true }, StrayRetentionDeleteNow, StrayRetentionDeleteNow},
+		"nobody was asked":       {func(s *StrayLogInfo) { s.Coverage = "" }, StrayRetentionAskLeader, StrayRetentionAskLeader},
+		"it is damaged":          {func(s *StrayLogInfo) { s.Coverage, s.Corrupt = "", true }, StrayRetentionOneWeek, StrayRetentionOneWeek},
+		"it has diverged":        {func(s *StrayLogInfo) { s.Coverage = CoverageIncomplete }, StrayRetentionOneWeek, StrayRetentionDeleteNow},
+		"records were lost":      {func(s *StrayLogInfo) { s.Coverage = CoverageCommittedRecordsLost }, StrayRetentionUntilPruned, StrayRetentionUntilPruned},
+		"the topic accepts that": {func(s *StrayLogInfo) { s.Coverage, s.AllowsUncleanElection = CoverageCommittedRecordsLost, true }, StrayRetentionOneWeek, StrayRetentionOneWeek},
 	} {
-		for s, want := range map[StrayInfo]StrayRetention{moved: c.moved, replaced: c.replaced} {
+		for s, want := range map[StrayLogInfo]StrayRetention{moved: c.moved, replaced: c.replaced} {
 			c.change(&s)
 			if got, reason := DecideStrayRetention(s); got != want {
 				t.Errorf("%s, replaced at %d: %d because %s, want %d", name, s.RebuildIndex, got, reason, want)
@@ -45,8 +45,8 @@ func TestDecideStrayRetention(t *testing.T) {
 
 func TestOldLogOfLeaderlessRebuildIsReportedAsLastCopy(t *testing.T) {
 	m := &metadata.Partition{Leader: metadata.NoBroker, Replicas: []metadata.BrokerID{1, 2}}
-	retention, reason := DecideStrayRetention(StrayInfo{Broker: 1, Partition: m, RebuildIndex: 7, ImageIndex: 7})
-	if retention != StrayPending || !strings.Contains(reason, "last copy") {
+	retention, reason := DecideStrayRetention(StrayLogInfo{Broker: 1, Partition: m, RebuildIndex: 7, ImageIndex: 7})
+	if retention != StrayRetentionPending || !strings.Contains(reason, "last copy") {
 		t.Errorf("%d because %s", retention, reason)
 	}
 }

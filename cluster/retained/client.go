@@ -43,7 +43,7 @@ func (s *Service) callBroker(ctx context.Context, to metadata.BrokerID, q *wire.
 		if to == s.self {
 			a, err = s.serve(limited, q), ctx.Err()
 		} else {
-			a, err = wire.RetainedLogs.Call(limited, s.o.Peers, to, q)
+			a, err = wire.RetainedLogsRPC.Call(limited, s.o.Peers, to, q)
 		}
 		cancel()
 	}
@@ -94,20 +94,20 @@ func request(action wire.PbRetainedRequest_Action, id uuid.UUID, name string) *w
 
 // List returns the deleted topics that have one of the given names or ids, or all of them, ordered
 // by name and time.
-func (s *Service) List(ctx context.Context, wanted []string) ([]*Topic, BrokerErrors) {
+func (s *Service) List(ctx context.Context, wanted []string) ([]*DeletedTopic, BrokerErrors) {
 	q := &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_LIST}
 	for _, name := range wanted {
 		id, _ := uuid.Parse(name) // zero if the string is a name and not an id
 		q.Topics = append(q.Topics, &wire.PbRetainedRequest_Topic{Id: id[:], Name: name})
 	}
 	all, failed := s.callAllBrokers(ctx, q)
-	return slices.DeleteFunc(topicsOf(all), func(t *Topic) bool {
+	return slices.DeleteFunc(topicsOf(all), func(t *DeletedTopic) bool {
 		return len(wanted) > 0 && !slices.Contains(wanted, t.Name) && !slices.Contains(wanted, t.ID.String())
 	}), failed
 }
 
 // Describe returns a deleted topic with its notes and the brokers' free space, or nil.
-func (s *Service) Describe(ctx context.Context, id uuid.UUID) (*Topic, BrokerErrors) {
+func (s *Service) Describe(ctx context.Context, id uuid.UUID) (*DeletedTopic, BrokerErrors) {
 	all, failed := s.callAllBrokers(ctx, request(wire.PbRetainedRequest_DESCRIBE, id, ""))
 	topics := topicsOf(all)
 	if len(topics) == 0 {

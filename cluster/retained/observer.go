@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Observer collects deletions and transaction outcomes from each command of the metadata log. A
+// MetadataObserver collects deletions and transaction outcomes from each command of the metadata log. A
 // subscription would merge commands, and could miss the last change of an ISR or a whole transaction.
-type Observer struct {
+type MetadataObserver struct {
 	self metadata.BrokerID
 	wake chan struct{} // wakes Service.Run
 	mu   struct {
@@ -43,15 +43,15 @@ type outcome struct {
 	txn   *wire.PbRetainedTxn
 }
 
-// NewObserver returns the Observer of the broker self.
-func NewObserver(self metadata.BrokerID) *Observer {
-	o := &Observer{self: self, wake: make(chan struct{}, 1)}
+// NewMetadataObserver returns the Observer of the broker self.
+func NewMetadataObserver(self metadata.BrokerID) *MetadataObserver {
+	o := &MetadataObserver{self: self, wake: make(chan struct{}, 1)}
 	o.mu.deletions, o.mu.lastWithName = map[uuid.UUID]*deletion{}, map[string]uuid.UUID{}
 	return o
 }
 
 // Observe records the effects of one metadata command. Pass it as quorum.Options.OnChange.
-func (o *Observer) Observe(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange) {
+func (o *MetadataObserver) Observe(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange) {
 	if decided, ok := c.(metadata.PrepareTxn); ok {
 		t, _ := after.Txn(decided.ID)
 		o.addOutcomes(after, t)
@@ -66,7 +66,7 @@ func (o *Observer) Observe(before, after *metadata.Image, c metadata.Command, to
 
 // noteNames updates lastWithName. exact is false for a snapshot, which can hide both the creation
 // and the deletion of a topic.
-func (o *Observer) noteNames(topics []metadata.TopicChange, exact bool) {
+func (o *MetadataObserver) noteNames(topics []metadata.TopicChange, exact bool) {
 	const maxNames = 10_000
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -82,7 +82,7 @@ func (o *Observer) noteNames(topics []metadata.TopicChange, exact bool) {
 
 // wasLastWithName reports whether a deleted topic is known to be the last one that had the given
 // name.
-func (o *Observer) wasLastWithName(topic uuid.UUID, name string) bool {
+func (o *MetadataObserver) wasLastWithName(topic uuid.UUID, name string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.mu.lastWithName[name] == topic
@@ -90,15 +90,15 @@ func (o *Observer) wasLastWithName(topic uuid.UUID, name string) bool {
 
 // isWorthRetaining is false for a topic of which the broker has no replica, for an internal topic
 // that a restore replaces, and for the incomplete topic of a restore that is cancelled.
-func (o *Observer) isWorthRetaining(im *metadata.Image, t *metadata.Topic) bool {
+func (o *MetadataObserver) isWorthRetaining(im *metadata.Image, t *metadata.Topic) bool {
 	r := metadata.RestoreOf(im)
-	unfinished := r.InProgress() && r.Phase == metadata.RestoreIngesting &&
+	unfinished := r.InProgress() && r.Phase == metadata.RestorePhaseIngesting &&
 		slices.ContainsFunc(r.Topics, func(restored metadata.RestoredTopic) bool { return restored.ID == t.ID })
 	return !unfinished && !metadata.IsKarstInternal(t.Name) &&
 		slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return slices.Contains(p.Replicas, o.self) })
 }
 
-func (o *Observer) addDeletion(before, after *metadata.Image, t *metadata.Topic, exact bool) {
+func (o *MetadataObserver) addDeletion(before, after *metadata.Image, t *metadata.Topic, exact bool) {
 	for txn := range after.ActiveTxns() {
 		if txn.State.Prepared() {
 			o.addOutcomes(after, txn)
@@ -114,7 +114,7 @@ func (o *Observer) addDeletion(before, after *metadata.Image, t *metadata.Topic,
 }
 
 // addOutcomes notes the outcome of a prepared transaction for each of its topics that is deleted.
-func (o *Observer) addOutcomes(im *metadata.Image, t *metadata.Txn) {
+func (o *MetadataObserver) addOutcomes(im *metadata.Image, t *metadata.Txn) {
 	for i, p := range t.Partitions {
 		if i > 0 && p.Topic == t.Partitions[i-1].Topic {
 			continue
@@ -131,14 +131,14 @@ func (o *Observer) addOutcomes(im *metadata.Image, t *metadata.Txn) {
 	}
 }
 
-func (o *Observer) deletionOf(topic uuid.UUID) *deletion {
+func (o *MetadataObserver) deletionOf(topic uuid.UUID) *deletion {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.mu.deletions[topic]
 }
 
 // take returns the outcomes up to a metadata index, and forgets the deletions up to it.
-func (o *Observer) take(index uint64) (due []outcome) {
+func (o *MetadataObserver) take(index uint64) (due []outcome) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	maps.DeleteFunc(o.mu.deletions, func(_ uuid.UUID, d *deletion) bool { return d.after <= index })
@@ -152,7 +152,7 @@ func (o *Observer) take(index uint64) (due []outcome) {
 }
 
 // newest returns the highest metadata index of anything that take has not taken.
-func (o *Observer) newest() (index uint64) {
+func (o *MetadataObserver) newest() (index uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, d := range o.mu.deletions {

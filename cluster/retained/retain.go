@@ -27,12 +27,12 @@ const maxPartitions = 1 << 24
 // process has applied. A topic that is merely absent from the metadata does not count as deleted,
 // because it may have been lost in a metadata rollback. The caller removes the logs that are not
 // retained.
-func (s *Service) Retain(topic uuid.UUID, logs []storage.FoundLog) {
+func (s *Service) Retain(topic uuid.UUID, logs []storage.StartupLog) {
 	d := s.o.Observer.deletionOf(topic)
 	if d == nil || s.o.Grace() == 0 {
 		return
 	}
-	logs = slices.DeleteFunc(slices.Clone(logs), func(l storage.FoundLog) bool {
+	logs = slices.DeleteFunc(slices.Clone(logs), func(l storage.StartupLog) bool {
 		return int(l.Partition) >= len(d.topic.Partitions)
 	})
 	records, empty := make([]*wire.PbRetainedLog, len(logs)), true
@@ -60,7 +60,7 @@ func (s *Service) Retain(topic uuid.UUID, logs []storage.FoundLog) {
 	}
 }
 
-func (s *Service) recordOf(d *deletion, l storage.FoundLog) *wire.PbRetainedLog {
+func (s *Service) recordOf(d *deletion, l storage.StartupLog) *wire.PbRetainedLog {
 	first := &d.topic.Partitions[0]
 	r := &wire.PbRetainedLog{
 		TopicId: d.topic.ID[:], Topic: d.topic.Name, Partitions: int32(len(d.topic.Partitions)),
@@ -72,7 +72,7 @@ func (s *Service) recordOf(d *deletion, l storage.FoundLog) *wire.PbRetainedLog 
 	intact := s.o.LogsIntact(d.topic.Name)
 	if log, open := s.o.Dirs.Get(l.TopicPartition); open {
 		r.Start, r.LocalStart, r.End = log.Start(), log.LocalStart(), log.End()
-		r.Empty, intact = r.Start == r.End, log.Mark().Causes == 0
+		r.Empty, intact = r.Start == r.End, log.IncompleteMark().Causes == 0
 	}
 	if !intact {
 		r.Role = wire.PbRetainedLog_OUT_OF_SYNC
@@ -101,7 +101,7 @@ func (s *Service) dropEmptyTopics(ctx context.Context) {
 	}
 	for _, t := range topics {
 		if id := idOf(t.Id); !used[id] {
-			_ = s.o.Dirs.DeleteRetained(ctx, id, "the topic was empty") // after an error, the logs expire
+			_ = s.o.Dirs.DeleteRetainedLogs(ctx, id, "the topic was empty") // after an error, the logs expire
 		}
 	}
 }

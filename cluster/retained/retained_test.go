@@ -22,7 +22,7 @@ func TestMergeNotesKeepsTheNewestOffsetAndTheFirstOutcome(t *testing.T) {
 		},
 	}
 	for _, merged := range []*wire.PbRetainedNotes{mergeNotes(a, b), mergeNotes(b, a)} {
-		committed := (&Topic{Notes: merged}).CommittedProducers()
+		committed := (&DeletedTopic{Notes: merged}).ProducersWithCommittedTxns()
 		if len(merged.Offsets) != 1 || merged.Offsets[0].Offset != 3 || fmt.Sprint(committed) != "[2]" {
 			t.Errorf("the merged notes are %v", merged)
 		}
@@ -44,14 +44,14 @@ func TestTopicListsBestLogFirstAndUsesNewestMetadata(t *testing.T) {
 	for _, c := range topic.Logs[0] {
 		order = append(order, c.Broker)
 	}
-	if fmt.Sprint(order) != "[3 2 1]" || topic.IncompletePartitions() != 1 || topic.TimeLeft() != 5*time.Millisecond {
-		t.Errorf("order %v, %d incomplete partitions, %v left", order, topic.IncompletePartitions(), topic.TimeLeft())
+	if fmt.Sprint(order) != "[3 2 1]" || topic.IncompletePartitions() != 1 || topic.TimeUntilExpiry() != 5*time.Millisecond {
+		t.Errorf("order %v, %d incomplete partitions, %v left", order, topic.IncompletePartitions(), topic.TimeUntilExpiry())
 	}
 }
 
 func TestObserverTracksLastTopicOfNameUntilSnapshot(t *testing.T) {
 	first, second := &metadata.Topic{Name: "t", ID: uuid.UUID{1}}, &metadata.Topic{Name: "t", ID: uuid.UUID{2}}
-	o := NewObserver(1)
+	o := NewMetadataObserver(1)
 	for _, step := range []struct {
 		deleted *metadata.Topic
 		exact   bool

@@ -28,10 +28,10 @@ const (
 
 // API returns the handler for the cluster port.
 func (s *Service) API() protocol.API {
-	return wire.RetainedLogs.Route(func(c *protocol.Call, q *wire.PbRetainedRequest) {
+	return wire.RetainedLogsRPC.Handler(func(c *protocol.Call, q *wire.PbRetainedRequest) {
 		ctx, cancel := context.WithTimeout(c.Ctx(), callTimeout)
 		defer cancel()
-		wire.RetainedLogs.Reply(c, s.serve(ctx, q))
+		wire.RetainedLogsRPC.Reply(c, s.serve(ctx, q))
 	})
 }
 
@@ -77,7 +77,7 @@ func (s *Service) handle(ctx context.Context, q *wire.PbRetainedRequest, a *wire
 	case wire.PbRetainedRequest_RESTORE_OFFSETS:
 		err = s.Groups.RestoreOffsets(ctx, topic, name, q.Offsets)
 	case wire.PbRetainedRequest_ASSIGNED_GROUPS:
-		for _, id := range s.Groups.AssignedGroups(name) {
+		for _, id := range s.Groups.GroupsAssignedToTopic(name) {
 			a.Groups = append(a.Groups, []byte(id))
 		}
 	default:
@@ -124,7 +124,7 @@ func (s *Service) describe(ctx context.Context, topic uuid.UUID, a *wire.PbRetai
 // its name matches too.
 func (s *Service) purge(ctx context.Context, topics []*wire.PbRetainedRequest_Topic) error {
 	var ids []uuid.UUID
-	strays := s.o.Dirs.Strays()
+	strays := s.o.Dirs.StrayLogs()
 	for _, t := range topics {
 		id := idOf(t.Id)
 		logs, err := s.logsOf(ctx, id)

@@ -24,17 +24,17 @@ type Replicas interface {
 // Groups is the broker's group coordinator. *coordinator.Coordinator implements it.
 type Groups interface {
 	SaveDeletedTopicOffsets(ctx context.Context, topic uuid.UUID, name string) (shards int32, openProducers []int64, _ error)
-	AssignedGroups(topic string) []string
+	GroupsAssignedToTopic(topic string) []string
 	RestoreOffsets(ctx context.Context, topic uuid.UUID, name string, offsets []*wire.PbRetainedOffset) error
 }
 
 // Options holds the dependencies of a Service.
 type Options struct {
-	Observer *Observer
+	Observer *MetadataObserver
 	Dirs     *storage.Dirs
 	Peers    wire.Caller
 	Image    func() *metadata.Image // the newest one, which the replicas may not have applied yet
-	Levels   func() metadata.LevelSupport
+	Levels   func() metadata.SupportedLevels
 	Grace    func() time.Duration // karst.delete.grace
 	// LogsIntact reports whether the previous run of the broker has left the logs of a topic
 	// complete.
@@ -65,11 +65,11 @@ type Service struct {
 
 // New returns a Service.
 func New(o Options) *Service {
-	return &Service{o: o, self: o.Observer.self, ready: make(chan struct{}), verifiers: tasks.New()}
+	return &Service{o: o, self: o.Observer.self, ready: make(chan struct{}), verifiers: tasks.NewGroup()}
 }
 
-// Grace returns karst.delete.grace.
-func (s *Service) Grace() time.Duration { return s.o.Grace() }
+// GracePeriod returns karst.delete.grace.
+func (s *Service) GracePeriod() time.Duration { return s.o.Grace() }
 
 // RestoreChanged must be called whenever the state of the restore changes in the metadata.
 func (s *Service) RestoreChanged() { timeutil.Wake(s.o.Observer.wake) }
@@ -100,7 +100,7 @@ func (s *Service) Run(ctx context.Context) error {
 // undeletedTopic returns the id of the deleted topic that the last restore has brought back
 // completely, or the zero id.
 func undeletedTopic(im *metadata.Image) uuid.UUID {
-	if r := metadata.RestoreOf(im); r.IsUndelete() && r.Phase == metadata.RestoreDone && !r.SkipUnreadable {
+	if r := metadata.RestoreOf(im); r.IsUndelete() && r.Phase == metadata.RestorePhaseDone && !r.SkipUnreadable {
 		return r.Topics[0].Source
 	}
 	return uuid.UUID{}
@@ -109,13 +109,13 @@ func undeletedTopic(im *metadata.Image) uuid.UUID {
 // dropUndeleted deletes the retained logs of a topic that has been restored.
 func (s *Service) dropUndeleted(ctx context.Context) {
 	if id := undeletedTopic(s.o.Image()); !id.IsZero() {
-		_ = s.o.Dirs.DeleteRetained(ctx, id, "the topic was restored") // after an error, the logs expire
+		_ = s.o.Dirs.DeleteRetainedLogs(ctx, id, "the topic was restored") // after an error, the logs expire
 	}
 }
 
-// Pinned reports whether a running undelete is reading a partition from the retained log of the
+// IsPinnedByUndelete reports whether a running undelete is reading a partition from the retained log of the
 // given broker.
-func Pinned(im *metadata.Image, broker metadata.BrokerID, topic uuid.UUID, partition int32) bool {
+func IsPinnedByUndelete(im *metadata.Image, broker metadata.BrokerID, topic uuid.UUID, partition int32) bool {
 	r := metadata.RestoreOf(im)
 	return r.IsUndelete() && r.InProgress() && r.Topics[0].Source == topic && uint(partition) < uint(len(r.Undeleted)) &&
 		r.Undeleted[partition].Broker == broker

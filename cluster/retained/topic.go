@@ -12,15 +12,15 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Topic is a deleted topic, merged from the retained logs of the brokers that have responded.
-type Topic struct {
+// DeletedTopic is a deleted topic, merged from the retained logs of the brokers that have responded.
+type DeletedTopic struct {
 	ID                uuid.UUID
 	Name              string
 	ReplicationFactor int
 	Settings          map[string]string
 	Deleted           time.Time
 	// Logs holds the retained logs of each partition, the best one first.
-	Logs [][]Log
+	Logs [][]PartitionLog
 
 	// Only Service.Describe sets these. FreeBytes is the space for a restore on each broker, if all
 	// retained logs are evicted.
@@ -28,44 +28,44 @@ type Topic struct {
 	FreeBytes map[metadata.BrokerID]int64
 }
 
-// Log is one broker's retained log of a partition.
-type Log struct {
+// PartitionLog is one broker's retained log of a partition.
+type PartitionLog struct {
 	Broker metadata.BrokerID
 	*wire.PbRetainedLog
 }
 
-// Complete reports whether the log had all committed records at the deletion.
-func (c Log) Complete() bool { return c.Role != wire.PbRetainedLog_OUT_OF_SYNC }
+// HasAllCommittedRecords reports whether the log had all committed records at the deletion.
+func (c PartitionLog) HasAllCommittedRecords() bool { return c.Role != wire.PbRetainedLog_OUT_OF_SYNC }
 
 // topicsOf merges the brokers' logs into topics, ordered by name and time. It omits empty topics.
-func topicsOf(all responses) (topics []*Topic) {
-	byID := map[uuid.UUID][]Log{}
+func topicsOf(all responses) (topics []*DeletedTopic) {
+	byID := map[uuid.UUID][]PartitionLog{}
 	for broker, a := range all {
 		for _, l := range a.Logs {
-			byID[idOf(l.TopicId)] = append(byID[idOf(l.TopicId)], Log{broker, l})
+			byID[idOf(l.TopicId)] = append(byID[idOf(l.TopicId)], PartitionLog{broker, l})
 		}
 	}
 	for id, logs := range byID {
-		if slices.ContainsFunc(logs, func(c Log) bool { return !c.Empty }) {
+		if slices.ContainsFunc(logs, func(c PartitionLog) bool { return !c.Empty }) {
 			topics = append(topics, topicOf(id, logs))
 		}
 	}
-	slices.SortFunc(topics, func(a, b *Topic) int {
+	slices.SortFunc(topics, func(a, b *DeletedTopic) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), a.Deleted.Compare(b.Deleted), a.ID.Compare(b.ID))
 	})
 	return topics
 }
 
-func topicOf(id uuid.UUID, logs []Log) *Topic {
-	slices.SortFunc(logs, func(a, b Log) int {
+func topicOf(id uuid.UUID, logs []PartitionLog) *DeletedTopic {
+	slices.SortFunc(logs, func(a, b PartitionLog) int {
 		return cmp.Or(cmp.Compare(b.Role, a.Role), cmp.Compare(b.End, a.End), cmp.Compare(a.Broker, b.Broker))
 	})
 	// A broker that was far behind describes an older state, and notices the deletion later.
-	newest := slices.MaxFunc(logs, func(a, b Log) int { return cmp.Compare(a.MetadataIndex, b.MetadataIndex) })
-	first := slices.MinFunc(logs, func(a, b Log) int { return cmp.Compare(a.DeletedMillis, b.DeletedMillis) })
-	t := &Topic{
+	newest := slices.MaxFunc(logs, func(a, b PartitionLog) int { return cmp.Compare(a.MetadataIndex, b.MetadataIndex) })
+	first := slices.MinFunc(logs, func(a, b PartitionLog) int { return cmp.Compare(a.DeletedMillis, b.DeletedMillis) })
+	t := &DeletedTopic{
 		ID: id, Name: newest.Topic, ReplicationFactor: int(newest.ReplicationFactor), Settings: newest.Settings,
-		Deleted: time.UnixMilli(first.DeletedMillis), Logs: make([][]Log, newest.Partitions),
+		Deleted: time.UnixMilli(first.DeletedMillis), Logs: make([][]PartitionLog, newest.Partitions),
 	}
 	for _, c := range logs {
 		if uint(c.Partition) < uint(len(t.Logs)) {
@@ -76,7 +76,7 @@ func topicOf(id uuid.UUID, logs []Log) *Topic {
 }
 
 // Bytes returns the total size of the best log of each partition.
-func (t *Topic) Bytes() (n int64) {
+func (t *DeletedTopic) Bytes() (n int64) {
 	for _, logs := range t.Logs {
 		if len(logs) > 0 {
 			n += logs[0].Bytes
@@ -85,8 +85,8 @@ func (t *Topic) Bytes() (n int64) {
 	return n
 }
 
-// TimeLeft returns the time until the best log of any partition expires.
-func (t *Topic) TimeLeft() time.Duration {
+// TimeUntilExpiry returns the time until the best log of any partition expires.
+func (t *DeletedTopic) TimeUntilExpiry() time.Duration {
 	var left []int64
 	for _, logs := range t.Logs {
 		if len(logs) > 0 {
@@ -97,18 +97,18 @@ func (t *Topic) TimeLeft() time.Duration {
 }
 
 // IncompletePartitions counts the partitions of which no log is known to have all records.
-func (t *Topic) IncompletePartitions() (n int) {
+func (t *DeletedTopic) IncompletePartitions() (n int) {
 	for _, logs := range t.Logs {
-		if !slices.ContainsFunc(logs, func(c Log) bool { return c.Complete() && c.LocalStart <= c.Start }) {
+		if !slices.ContainsFunc(logs, func(c PartitionLog) bool { return c.HasAllCommittedRecords() && c.LocalStart <= c.Start }) {
 			n++
 		}
 	}
 	return n
 }
 
-// CommittedProducers returns the producers whose transactions were committed, and may have no
+// ProducersWithCommittedTxns returns the producers whose transactions were committed, and may have no
 // marker in the logs.
-func (t *Topic) CommittedProducers() (ids []int64) {
+func (t *DeletedTopic) ProducersWithCommittedTxns() (ids []int64) {
 	for _, txn := range t.Notes.GetTxns() {
 		if txn.Commit {
 			ids = append(ids, txn.ProducerId)

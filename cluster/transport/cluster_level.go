@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// LevelOf returns the highest cluster level that a broker's process supports, as it reported in the
+// SupportedClusterLevel returns the highest cluster level that a broker's process supports, as it reported in the
 // handshake. It returns metadata.UnknownLevel if the process was never dialled.
-func (l *Transport) LevelOf(m metadata.Member) metadata.Level {
+func (l *Transport) SupportedClusterLevel(m metadata.Member) metadata.ClusterLevel {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if s := l.mu.peers[m.Broker]; s != nil && s.incarnation == m.Incarnation {
@@ -17,16 +17,16 @@ func (l *Transport) LevelOf(m metadata.Member) metadata.Level {
 	return metadata.UnknownLevel
 }
 
-// SetLevelCheck sets the function that rejects peers by their cluster level, on streams of all
+// SetClusterLevelCheck sets the function that rejects peers by their cluster level, on streams of all
 // kinds in both directions. The function must not block.
-func (l *Transport) SetLevelCheck(admit func(peer metadata.Member, supports metadata.Level) error) {
+func (l *Transport) SetClusterLevelCheck(admit func(peer metadata.Member, supports metadata.ClusterLevel) error) {
 	l.levelCheck.Store(&admit)
 }
 
 // checkLevel checks a peer's cluster level. It rejects a level below metadata.MinLevel even without
 // a level check function, because a starting broker opens connections before it can call
-// SetLevelCheck.
-func (l *Transport) checkLevel(own, peer Identity) error {
+// SetClusterLevelCheck.
+func (l *Transport) checkLevel(own, peer BrokerIdentity) error {
 	var err error
 	if peer.Level < metadata.MinLevel {
 		err = tooOldError(peer)
@@ -42,7 +42,7 @@ func (l *Transport) checkLevel(own, peer Identity) error {
 
 // tooOldError returns the error for a peer below the minimum level. It includes the fix, because
 // the old broker may log nothing.
-func tooOldError(peer Identity) error {
+func tooOldError(peer BrokerIdentity) error {
 	who := fmt.Sprint("broker ", peer.Broker)
 	if peer.Incarnation.IsZero() {
 		who = "a starting broker"
@@ -53,7 +53,7 @@ func tooOldError(peer Identity) error {
 
 // ownIdentity returns the result of Options.Identity, with this build's cluster level filled in if
 // it has none.
-func (l *Transport) ownIdentity() Identity {
+func (l *Transport) ownIdentity() BrokerIdentity {
 	h := l.o.Identity()
 	if h.Level == metadata.UnknownLevel {
 		h.Level = metadata.SupportedLevel()

@@ -10,7 +10,7 @@ import (
 )
 
 func TestHandshakeMayHaveExtraFieldsOrNoLevel(t *testing.T) {
-	sent := handshakeMessage{identity: Identity{Broker: 3, Level: 7}, rejected: true, reason: "why"}
+	sent := handshakeMessage{identity: BrokerIdentity{Broker: 3, Level: 7}, rejected: true, reason: "why"}
 	body := sent.append(nil)[2:]
 	if got, err := decodeHandshake(append(body, "added later"...)); err != nil || got != sent {
 		t.Errorf("%+v, %v", got, err)
@@ -21,13 +21,13 @@ func TestHandshakeMayHaveExtraFieldsOrNoLevel(t *testing.T) {
 	}
 }
 
-// SetLevelCheck is never called here, as on a broker that is still waiting for a quorum.
+// SetClusterLevelCheck is never called here, as on a broker that is still waiting for a quorum.
 func TestPeerBelowTheMinimumLevelIsRejected(t *testing.T) {
 	const advice = "broker 2 runs a version of Karst that is too old for a rolling upgrade; stop all brokers"
 	w := &testNetwork{}
 	a := w.start(t, setup{id: 1})
-	old := w.start(t, setup{id: 2, options: Options{Identity: func() Identity {
-		return Identity{ClusterID: cluster, Broker: 2, Incarnation: uuid.UUID{2}, Level: metadata.MinLevel - 1}
+	old := w.start(t, setup{id: 2, options: Options{Identity: func() BrokerIdentity {
+		return BrokerIdentity{ClusterID: cluster, Broker: 2, Incarnation: uuid.UUID{2}, Level: metadata.MinLevel - 1}
 	}}})
 	for _, kind := range []byte{RaftStream, JoinStream, KafkaStream} {
 		_, dialed := a.Dial(within(t), 2, kind)
@@ -38,7 +38,7 @@ func TestPeerBelowTheMinimumLevelIsRejected(t *testing.T) {
 			}
 		}
 	}
-	if reasons := strings.Join(a.Failures(), "\n"); !strings.Contains(reasons, advice) { // for /readyz
+	if reasons := strings.Join(a.DialFailures(), "\n"); !strings.Contains(reasons, advice) { // for /readyz
 		t.Errorf("the reasons are %q", reasons)
 	}
 }

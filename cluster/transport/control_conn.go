@@ -54,8 +54,8 @@ func (c *controlConn) call(ctx context.Context, req kmsg.Request) (kmsg.Response
 	return decodeResponse(body, req)
 }
 
-// NotSent reports whether an error of Call means that nothing was sent.
-func NotSent(err error) bool {
+// IsNotSent reports whether an error of Call means that nothing was sent.
+func IsNotSent(err error) bool {
 	return errors.As(err, new(*ConnRefusedError)) || errors.As(err, new(*UnreachableError)) ||
 		errors.As(err, new(*IdentityError)) || errors.As(err, new(*BusyError))
 }

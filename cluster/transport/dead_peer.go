@@ -113,7 +113,7 @@ func (s *socket) isOpen() bool {
 }
 
 // watchSocket enables dead peer detection for a connection.
-func (l *Transport) watchSocket(c net.Conn, peer Identity) *socket {
+func (l *Transport) watchSocket(c net.Conn, peer BrokerIdentity) *socket {
 	s := &socket{conn: c, peer: metadata.Member{Broker: peer.Broker, Incarnation: peer.Incarnation}}
 	if s.tcp, _ = c.(*net.TCPConn); s.tcp != nil {
 		_ = s.tcp.SetKeepAliveConfig(deadpeer.KeepAlive) // if the system does not support an option, its default applies
@@ -152,8 +152,8 @@ func (l *Transport) watchSockets() {
 	}
 }
 
-// Disconnect resets all streams to and from a process that a newer incarnation has replaced.
-func (l *Transport) Disconnect(old metadata.Member) {
+// DisconnectIncarnation resets all streams to and from a process that a newer incarnation has replaced.
+func (l *Transport) DisconnectIncarnation(old metadata.Member) {
 	for _, s := range l.watchedSockets() {
 		if s.peer == old {
 			l.reset(s, errReplaced)

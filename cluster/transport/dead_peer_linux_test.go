@@ -119,8 +119,8 @@ func TestStaleNameThatResolvesToAnotherBrokerIsSkipped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	moved := &node{hello: Identity{ClusterID: cluster, Broker: 2, Incarnation: cluster}}
-	moved.Transport = New(Options{Listener: listener, Identity: func() Identity { return moved.hello }})
+	moved := &node{hello: BrokerIdentity{ClusterID: cluster, Broker: 2, Incarnation: cluster}}
+	moved.Transport = New(Options{Listener: listener, Identity: func() BrokerIdentity { return moved.hello }})
 	moved.serve(t)
 	w.set(2, "localhost:"+port)
 	streamBetween(t, a, moved)

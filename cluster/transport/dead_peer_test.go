@@ -77,6 +77,6 @@ func TestStreamsEndWhenTheirPeerIsReplaced(t *testing.T) {
 			t.Errorf("a stream to a running process: %v", err)
 		}
 	}
-	a.Disconnect(metadata.Member{Broker: 3, Incarnation: other.hello.Incarnation})
+	a.DisconnectIncarnation(metadata.Member{Broker: 3, Incarnation: other.hello.Incarnation})
 	testkit.Eventually(t, "closed sockets are forgotten", func() bool { return len(a.watchedSockets()) == 2 })
 }

@@ -50,7 +50,7 @@ func (l *Transport) connectBroker(ctx context.Context, to metadata.BrokerID, r r
 		case anonymous:
 			err = errors.Join(errNoBrokerID, s.conn.Close())
 		case s.peer.Broker != to:
-			err = errors.Join(&IdentityError{Want: Identity{Broker: to}, Have: s.peer, Reason: fmt.Sprintf(
+			err = errors.Join(&IdentityError{Want: BrokerIdentity{Broker: to}, Have: s.peer, Reason: fmt.Sprintf(
 				"found broker %d at %s instead of broker %d", s.peer.Broker, r.addr, to)}, s.conn.Close())
 		}
 		return s, err
@@ -71,7 +71,7 @@ func (l *Transport) connectBroker(ctx context.Context, to metadata.BrokerID, r r
 }
 
 // DialAddr opens a stream to addr and returns the peer's identity.
-func (l *Transport) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, Identity, error) {
+func (l *Transport) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, BrokerIdentity, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	s, err := l.connect(ctx, addr, kind, l.dialTCP)
@@ -116,7 +116,7 @@ type dialResult struct {
 	conn   net.Conn
 	socket *socket
 	ip     string
-	peer   Identity
+	peer   BrokerIdentity
 }
 
 // connect dials and performs the handshake. A peer that aborts the TLS handshake, as it may in a
@@ -144,7 +144,7 @@ func (l *Transport) connectOnce(ctx context.Context, addr string, kind byte, dia
 	if secure {
 		c, err = l.dialTLS(nc, addr)
 	}
-	var peer Identity
+	var peer BrokerIdentity
 	if err == nil {
 		peer, err = l.dialHandshake(c, kind)
 	}

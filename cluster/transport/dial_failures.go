@@ -79,8 +79,8 @@ func (l *Transport) noteDial(addr string, err error) {
 	}
 }
 
-// Failures lists "ADDRESS: reason" for each address whose last dial failed.
-func (l *Transport) Failures() (lines []string) {
+// DialFailures lists "ADDRESS: reason" for each address whose last dial failed.
+func (l *Transport) DialFailures() (lines []string) {
 	l.failures.mu.Lock()
 	defer l.failures.mu.Unlock()
 	for addr, f := range l.failures.byAddr {
@@ -92,8 +92,8 @@ func (l *Transport) Failures() (lines []string) {
 	return lines
 }
 
-// TLSFailures returns the TLS error for each address whose last dial failed with one.
-func (l *Transport) TLSFailures() map[string]string {
+// TLSDialFailures returns the TLS error for each address whose last dial failed with one.
+func (l *Transport) TLSDialFailures() map[string]string {
 	l.failures.mu.Lock()
 	defer l.failures.mu.Unlock()
 	reasons := map[string]string{}

@@ -157,8 +157,8 @@ func TestFallbackAddressDoesNotAffectExitDetection(t *testing.T) {
 func TestProcessWithoutIDIsNotMistakenForBroker(t *testing.T) {
 	var w testNetwork
 	a := w.start(t, setup{id: 1})
-	w.start(t, setup{id: 2, options: Options{Identity: func() Identity { return Identity{Broker: -1} }}})
-	if _, err := a.Dial(t.Context(), 2, KafkaStream); !NotSent(err) {
+	w.start(t, setup{id: 2, options: Options{Identity: func() BrokerIdentity { return BrokerIdentity{Broker: -1} }}})
+	if _, err := a.Dial(t.Context(), 2, KafkaStream); !IsNotSent(err) {
 		t.Errorf("got %v, want an error after which callers dial again", err)
 	}
 }

@@ -41,7 +41,7 @@ func (e *UnreachableError) Unwrap() error { return e.Err }
 // IdentityError means that the process which responded is not the expected one, or that one side
 // rejected the other in the handshake.
 type IdentityError struct {
-	Want, Have Identity
+	Want, Have BrokerIdentity
 	Reason     string // explains what the operator must do
 }
 

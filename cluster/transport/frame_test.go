@@ -11,7 +11,7 @@ import (
 )
 
 func TestReusedFrameBufferHasNoStaleData(t *testing.T) {
-	reuse.Check(t, func(t *rapid.T) []byte {
+	reuse.CheckDecoder(t, func(t *rapid.T) []byte {
 		body := rapid.SliceOfN(rapid.Byte(), 4, 99).Draw(t, "body")
 		return reuse.MaybeCorrupt(t, append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
 	}, func() func([]byte) ([]byte, error) {

@@ -12,13 +12,13 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Identity identifies a broker process in the handshake.
-type Identity struct {
-	ClusterID   uuid.UUID         // zero: not known yet
-	Broker      metadata.BrokerID // valid only if Incarnation is not zero
-	Incarnation uuid.UUID         // this run of the process; zero: not known yet
-	Generation  uint64            // raised by each recovery from a lost quorum; 0: not known yet
-	Level       metadata.Level    // the highest cluster level that the process supports
+// BrokerIdentity identifies a broker process in the handshake.
+type BrokerIdentity struct {
+	ClusterID   uuid.UUID             // zero: not known yet
+	Broker      metadata.BrokerID     // valid only if Incarnation is not zero
+	Incarnation uuid.UUID             // this run of the process; zero: not known yet
+	Generation  uint64                // raised by each recovery from a lost quorum; 0: not known yet
+	Level       metadata.ClusterLevel // the highest cluster level that the process supports
 }
 
 // In the handshake, the dialer sends the stream's kind byte and its handshake message. The acceptor
@@ -40,7 +40,7 @@ const (
 // handshakeMessage is one side's message in the handshake. Only the acceptor sets rejected and
 // reason.
 type handshakeMessage struct {
-	identity Identity
+	identity BrokerIdentity
 	rejected bool
 	reason   string
 }
@@ -84,7 +84,7 @@ func decodeHandshake(b []byte) (handshakeMessage, error) {
 	}
 	g.reason = string(b[handshakeFixedBytes : handshakeFixedBytes+n])
 	if rest := b[handshakeFixedBytes+n:]; len(rest) >= levelBytes {
-		g.identity.Level = metadata.Level(binary.BigEndian.Uint16(rest))
+		g.identity.Level = metadata.ClusterLevel(binary.BigEndian.Uint16(rest))
 	}
 	return g, nil
 }
@@ -108,20 +108,20 @@ func readHandshake(r io.Reader) (handshakeMessage, error) {
 }
 
 // acceptHandshake performs the acceptor's side of the handshake.
-func (l *Transport) acceptHandshake(c net.Conn) (net.Conn, Identity, byte, error) {
+func (l *Transport) acceptHandshake(c net.Conn) (net.Conn, BrokerIdentity, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
-		return nil, Identity{}, 0, err
+		return nil, BrokerIdentity{}, 0, err
 	}
 	c, kind, err := l.readStreamKind(c)
 	if err != nil {
-		return nil, Identity{}, 0, err
+		return nil, BrokerIdentity{}, 0, err
 	}
 	if l.kinds[kind] == nil {
-		return nil, Identity{}, 0, fmt.Errorf("unsupported connection type %q on the cluster port", kind)
+		return nil, BrokerIdentity{}, 0, fmt.Errorf("unsupported connection type %q on the cluster port", kind)
 	}
 	g, err := readHandshake(c)
 	if err != nil {
-		return nil, Identity{}, 0, err
+		return nil, BrokerIdentity{}, 0, err
 	}
 	own := l.ownIdentity()
 	rejected := l.checkCompatible(own, g.identity, kind)
@@ -130,26 +130,26 @@ func (l *Transport) acceptHandshake(c net.Conn) (net.Conn, Identity, byte, error
 		reply.reason = rejected.Error()
 	}
 	if _, err := c.Write(reply.append(nil)); err != nil {
-		return nil, Identity{}, 0, errors.Join(rejected, err)
+		return nil, BrokerIdentity{}, 0, errors.Join(rejected, err)
 	}
 	if rejected != nil {
-		return nil, Identity{}, 0, rejected
+		return nil, BrokerIdentity{}, 0, rejected
 	}
 	if err := c.SetDeadline(time.Time{}); err != nil {
-		return nil, Identity{}, 0, err
+		return nil, BrokerIdentity{}, 0, err
 	}
 	return c, g.identity, kind, l.trackTLSConn(c)
 }
 
 // dialHandshake performs the dialer's side of the handshake. The caller enforces the timeout.
-func (l *Transport) dialHandshake(c net.Conn, kind byte) (Identity, error) {
+func (l *Transport) dialHandshake(c net.Conn, kind byte) (BrokerIdentity, error) {
 	own := l.ownIdentity()
 	if _, err := c.Write(handshakeMessage{identity: own}.append([]byte{kind})); err != nil {
-		return Identity{}, err
+		return BrokerIdentity{}, err
 	}
 	g, err := readHandshake(c)
 	if err != nil {
-		return Identity{}, err
+		return BrokerIdentity{}, err
 	}
 	// Run the local check even if the peer has rejected the stream, because the check may find that
 	// this process must stop.
@@ -163,7 +163,7 @@ func (l *Transport) dialHandshake(c net.Conn, kind byte) (Identity, error) {
 }
 
 // checkCompatible returns an error if the two brokers are incompatible.
-func (l *Transport) checkCompatible(own, peer Identity, kind byte) error {
+func (l *Transport) checkCompatible(own, peer BrokerIdentity, kind byte) error {
 	if kind == JoinStream {
 		return l.checkLevel(own, peer)
 	}

@@ -16,10 +16,10 @@ import (
 // broken connection nor ECONNREFUSED is sufficient alone: networks fail, and a port may never have
 // been open.
 type peerState struct {
-	incarnation uuid.UUID      // the incarnation that responded last
-	level       metadata.Level // the highest cluster level that the peer supports
-	broken      bool           // a connection to the broker broke, and none was made since
-	reported    bool           // the OnProcessExit callbacks were called
+	incarnation uuid.UUID             // the incarnation that responded last
+	level       metadata.ClusterLevel // the highest cluster level that the peer supports
+	broken      bool                  // a connection to the broker broke, and none was made since
+	reported    bool                  // the OnProcessExit callbacks were called
 }
 
 // exitProbeDelays is the backoff for redialling a broker whose connection broke, while it neither
@@ -35,7 +35,7 @@ func (l *Transport) OnProcessExit(f func(id metadata.BrokerID, incarnation uuid.
 }
 
 // recordHandshake records a successful handshake.
-func (l *Transport) recordHandshake(id metadata.BrokerID, incarnation uuid.UUID, level metadata.Level) {
+func (l *Transport) recordHandshake(id metadata.BrokerID, incarnation uuid.UUID, level metadata.ClusterLevel) {
 	if incarnation.IsZero() {
 		return
 	}
@@ -51,7 +51,7 @@ func (l *Transport) recordHandshake(id metadata.BrokerID, incarnation uuid.UUID,
 	if old == incarnation || old.IsZero() {
 		return
 	}
-	l.Disconnect(metadata.Member{Broker: id, Incarnation: old})
+	l.DisconnectIncarnation(metadata.Member{Broker: id, Incarnation: old})
 	if !reported {
 		l.notifyProcessExit(id, old)
 	}

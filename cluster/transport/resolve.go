@@ -115,7 +115,7 @@ func asFallback(fallback string, dial dialFunc) dialFunc {
 }
 
 func (l *Transport) dialOne(ctx context.Context, addr string) (net.Conn, error) {
-	return vnet.OrOS(l.o.Net).DialContext(ctx, "tcp", addr)
+	return vnet.OrRealNetwork(l.o.Net).DialContext(ctx, "tcp", addr)
 }
 
 // resolve returns a name's addresses, IPv4 first, as a listener chooses them. If the lookup fails,

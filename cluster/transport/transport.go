@@ -61,10 +61,10 @@ type Options struct {
 	Net      vnet.Net     // nil: the real network
 	Listener net.Listener // closed by Run
 	// Identity returns this process's current identity. It must not block.
-	Identity func() Identity
+	Identity func() BrokerIdentity
 	// Check, if set, may reject a peer that the transport would otherwise accept. It is called on
 	// both sides, except for a JoinStream, and must not block.
-	Check func(peer Identity, kind byte) error
+	Check func(peer BrokerIdentity, kind byte) error
 	// Addr returns the address of a broker's cluster port.
 	Addr func(metadata.BrokerID) (string, bool)
 	// Locate, if set, returns a fallback IP address for HOST:PORT, or "". That address is dialled
@@ -90,7 +90,7 @@ type Transport struct {
 
 	failures   dialFailures
 	tlsConns   tlsConnSet
-	levelCheck atomic.Pointer[func(metadata.Member, metadata.Level) error]
+	levelCheck atomic.Pointer[func(metadata.Member, metadata.ClusterLevel) error]
 
 	mu struct {
 		sync.Mutex

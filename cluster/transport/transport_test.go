@@ -49,7 +49,7 @@ func (w *testNetwork) set(id metadata.BrokerID, addr string) {
 // node is a running Transport with a server for its internal requests.
 type node struct {
 	*Transport
-	hello   Identity
+	hello   BrokerIdentity
 	serving *protocol.Server
 	end     func()
 	blocked chan struct{} // FindCoordinator waits for it
@@ -68,10 +68,10 @@ func (w *testNetwork) start(t testing.TB, s setup) *node {
 		t.Fatal(err)
 	}
 	n := &node{blocked: make(chan struct{})}
-	n.hello = Identity{ClusterID: cluster, Broker: s.id, Incarnation: uuid.UUID{0: byte(s.id), 1: max(1, s.incarnation)}, Generation: 1}
+	n.hello = BrokerIdentity{ClusterID: cluster, Broker: s.id, Incarnation: uuid.UUID{0: byte(s.id), 1: max(1, s.incarnation)}, Generation: 1}
 	s.options.Listener, s.options.Addr = listener, w.addr
 	if s.options.Identity == nil {
-		s.options.Identity = func() Identity { return n.hello }
+		s.options.Identity = func() BrokerIdentity { return n.hello }
 	}
 	w.set(s.id, listener.Addr().String())
 	n.Transport = New(s.options)
@@ -85,12 +85,12 @@ func (n *node) serve(t testing.TB) {
 	n.serving, err = protocol.NewServer(protocol.ServerOptions{
 		Internal: true, NodeID: int32(n.hello.Broker),
 		APIs: []protocol.API{
-			protocol.Route(0, 0, func(c *protocol.Call, r *kmsg.HeartbeatRequest) {
+			protocol.NewAPI(0, 0, func(c *protocol.Call, r *kmsg.HeartbeatRequest) {
 				resp := kmsg.NewPtrHeartbeatResponse()
 				resp.ErrorCode = int16(r.Generation)
 				c.Reply(resp)
 			}),
-			protocol.Route(0, 4, func(c *protocol.Call, r *kmsg.FindCoordinatorRequest) {
+			protocol.NewAPI(0, 4, func(c *protocol.Call, r *kmsg.FindCoordinatorRequest) {
 				go func() {
 					select {
 					case <-n.blocked:
@@ -201,7 +201,7 @@ func TestPendingResponseDoesNotBlockOtherConnections(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	cancel()
-	if err := <-waiting; !errors.Is(err, context.Canceled) || NotSent(err) {
+	if err := <-waiting; !errors.Is(err, context.Canceled) || IsNotSent(err) {
 		t.Errorf("given up: %v", err)
 	}
 	close(b.blocked)
@@ -244,7 +244,7 @@ func TestClientReconnectsAfterError(t *testing.T) {
 	for range 2 {
 		_, unreachable = client.Call(within(t), beat(1))
 	}
-	if !errors.As(unreachable, new(*ConnRefusedError)) || !NotSent(unreachable) {
+	if !errors.As(unreachable, new(*ConnRefusedError)) || !IsNotSent(unreachable) {
 		t.Errorf("gone: %v", unreachable)
 	}
 	if err := client.Close(); err != nil {
@@ -287,16 +287,16 @@ func TestIncompatiblePeersAreRejected(t *testing.T) {
 	var mu sync.Mutex
 	for _, c := range []struct {
 		name    string
-		hello   Identity
+		hello   BrokerIdentity
 		reports string
 	}{
-		{"another cluster", Identity{ClusterID: uuid.UUID{9}, Broker: 2, Incarnation: uuid.UUID{2}}, "the two brokers belong to different clusters"},
-		{"the same id", Identity{ClusterID: cluster, Broker: 1, Incarnation: uuid.UUID{2}}, "two processes are running as broker 1"},
+		{"another cluster", BrokerIdentity{ClusterID: uuid.UUID{9}, Broker: 2, Incarnation: uuid.UUID{2}}, "the two brokers belong to different clusters"},
+		{"the same id", BrokerIdentity{ClusterID: cluster, Broker: 1, Incarnation: uuid.UUID{2}}, "two processes are running as broker 1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			n := w.start(t, setup{id: 2, options: Options{Identity: func() Identity { return c.hello }}})
+			n := w.start(t, setup{id: 2, options: Options{Identity: func() BrokerIdentity { return c.hello }}})
 			_, err := n.Call(within(t), 1, beat(1))
-			if !errors.As(err, new(*IdentityError)) || !NotSent(err) || !strings.Contains(err.Error(), c.reports) {
+			if !errors.As(err, new(*IdentityError)) || !IsNotSent(err) || !strings.Contains(err.Error(), c.reports) {
 				t.Errorf("got %v", err)
 			}
 			_, err = a.Dial(within(t), 2, RaftStream)
@@ -310,7 +310,7 @@ func TestIncompatiblePeersAreRejected(t *testing.T) {
 			n.end()
 		})
 	}
-	checked := w.start(t, setup{id: 3, options: Options{Check: func(peer Identity, kind byte) error {
+	checked := w.start(t, setup{id: 3, options: Options{Check: func(peer BrokerIdentity, kind byte) error {
 		mu.Lock()
 		defer mu.Unlock()
 		notified = append(notified, string(kind))
@@ -351,10 +351,10 @@ func TestWrongBrokerAtAddressIsDetected(t *testing.T) {
 }
 
 // processExits collects the exits that OnProcessExit reports.
-func processExits(n *node) chan Identity {
-	notified := make(chan Identity, 16)
+func processExits(n *node) chan BrokerIdentity {
+	notified := make(chan BrokerIdentity, 16)
 	n.OnProcessExit(func(id metadata.BrokerID, incarnation uuid.UUID) {
-		notified <- Identity{Broker: id, Incarnation: incarnation}
+		notified <- BrokerIdentity{Broker: id, Incarnation: incarnation}
 	})
 	return notified
 }
@@ -408,7 +408,7 @@ func TestProcessExitRightAfterHandshakeIsDetected(t *testing.T) {
 	}
 	defer port.Close()
 	w.set(2, port.Addr().String())
-	other := Identity{ClusterID: cluster, Broker: 2, Incarnation: uuid.UUID{2}, Generation: 1, Level: metadata.MinLevel}
+	other := BrokerIdentity{ClusterID: cluster, Broker: 2, Incarnation: uuid.UUID{2}, Generation: 1, Level: metadata.MinLevel}
 	responded := make(chan net.Conn, 2)
 	go func() {
 		for range 2 {
@@ -576,7 +576,7 @@ func TestCallsBeyondInFlightLimitAreRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := p.addPendingCall(&pendingCall{}); !errors.As(err, new(*BusyError)) || !NotSent(err) {
+	if _, err := p.addPendingCall(&pendingCall{}); !errors.As(err, new(*BusyError)) || !IsNotSent(err) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// PbAgree is an expiry.Message. Times are Unix milliseconds.
+// PbAgree is an expiry.PeerMessage. Times are Unix milliseconds.
 type PbAgree struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Omits the reports that the receiver already has, according to its reports_hash.

@@ -5,5 +5,5 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// AppliedIndex asks a broker for the index of its metadata image.
-var AppliedIndex = Method[emptypb.Empty, wrapperspb.UInt64Value, *emptypb.Empty, *wrapperspb.UInt64Value]{Key: 10114}
+// AppliedIndexRPC asks a broker for the index of its metadata image.
+var AppliedIndexRPC = RPC[emptypb.Empty, wrapperspb.UInt64Value, *emptypb.Empty, *wrapperspb.UInt64Value]{Key: 10114}

@@ -5,9 +5,9 @@ package wire
 // Calls between the controller and the brokers. An unknown key closes the connection that heartbeats share, so a new call
 // needs a new cluster level and may go only to brokers that support it (cluster.Cluster.Support).
 var (
-	Heartbeat        = Method[PbHeartbeat, PbHeartbeatAnswer, *PbHeartbeat, *PbHeartbeatAnswer]{Key: 10110}
-	LogEnds          = Method[PbLogEnds, PbLogEndsAnswer, *PbLogEnds, *PbLogEndsAnswer]{Key: 10111}
-	DescribeQuorum   = Method[PbDescribeQuorum, PbQuorum, *PbDescribeQuorum, *PbQuorum]{Key: 10112}
-	RemoveFromQuorum = Method[PbExpel, PbExpelled, *PbExpel, *PbExpelled]{Key: 10113}
-	Probe            = Method[PbProbe, PbProbeAnswer, *PbProbe, *PbProbeAnswer]{Key: 10116}
+	HeartbeatRPC        = RPC[PbHeartbeat, PbHeartbeatAnswer, *PbHeartbeat, *PbHeartbeatAnswer]{Key: 10110}
+	LogEndOffsetsRPC    = RPC[PbLogEnds, PbLogEndsAnswer, *PbLogEnds, *PbLogEndsAnswer]{Key: 10111}
+	DescribeQuorumRPC   = RPC[PbDescribeQuorum, PbQuorum, *PbDescribeQuorum, *PbQuorum]{Key: 10112}
+	RemoveFromQuorumRPC = RPC[PbExpel, PbExpelled, *PbExpel, *PbExpelled]{Key: 10113}
+	ProbeRPC            = RPC[PbProbe, PbProbeAnswer, *PbProbe, *PbProbeAnswer]{Key: 10116}
 )

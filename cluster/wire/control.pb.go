@@ -228,7 +228,7 @@ func (x *PbHeartbeatAnswer) GetVerdict() *PbVerdict {
 	return nil
 }
 
-// PbMeasured is an impairment.Report.
+// PbMeasured is an impairment.HealthReport.
 type PbMeasured struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Disks         string                 `protobuf:"bytes,1,opt,name=disks" json:"disks,omitempty"`
@@ -744,7 +744,7 @@ func (x *PbProbeAnswer) GetPadding() []byte {
 type PbLogEnds struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replicas      []*PbReplica           `protobuf:"bytes,1,rep,name=replicas" json:"replicas,omitempty"`
-	Behind        bool                   `protobuf:"varint,2,opt,name=behind" json:"behind,omitempty"` // first mark the logs with incomplete.ElectedOutOfSync; if that fails, known is false
+	Behind        bool                   `protobuf:"varint,2,opt,name=behind" json:"behind,omitempty"` // first mark the logs with incomplete.CauseElectedOutOfSync; if that fails, known is false
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

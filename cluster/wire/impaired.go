@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// EncodeReport returns the message for what a broker has measured.
-func EncodeReport(r impairment.Report) *PbMeasured {
+// EncodeImpairmentReport returns the message for what a broker has measured.
+func EncodeImpairmentReport(r impairment.HealthReport) *PbMeasured {
 	m := &PbMeasured{
 		Disks: string(r.DiskFault), BehindNanos: int64(r.MetadataStall), SyncNanos: int64(r.SyncLatency), LateNanos: int64(r.TimerDelay),
 		Written: r.Load.Written, Moved: r.Load.Transferred, Backlog: r.Load.Backlog,
@@ -22,12 +22,12 @@ func EncodeReport(r impairment.Report) *PbMeasured {
 	return m
 }
 
-// Decode is the inverse of EncodeReport.
-func (m *PbMeasured) Decode() impairment.Report {
-	r := impairment.Report{
+// Decode is the inverse of EncodeImpairmentReport.
+func (m *PbMeasured) Decode() impairment.HealthReport {
+	r := impairment.HealthReport{
 		DiskFault: impairment.Cause(m.GetDisks()), MetadataStall: time.Duration(m.GetBehindNanos()),
 		SyncLatency: time.Duration(m.GetSyncNanos()), TimerDelay: time.Duration(m.GetLateNanos()),
-		Load: impairment.Load{Written: m.GetWritten(), Transferred: m.GetMoved(), Backlog: m.GetBacklog()},
+		Load: impairment.BrokerLoad{Written: m.GetWritten(), Transferred: m.GetMoved(), Backlog: m.GetBacklog()},
 	}
 	for _, p := range m.GetPeers() {
 		r.Peers = append(r.Peers, impairment.PeerReport{
@@ -38,19 +38,19 @@ func (m *PbMeasured) Decode() impairment.Report {
 	return r
 }
 
-// SetReport adds a report to a heartbeat.
-func (q *PbHeartbeat) SetReport(r impairment.Report) {
-	q.Measured, q.CannotWrite, q.Stuck = EncodeReport(r), r.DiskFault != "", r.DiskFault == impairment.MetadataUnwritable
+// SetImpairmentReport adds a report to a heartbeat.
+func (q *PbHeartbeat) SetImpairmentReport(r impairment.HealthReport) {
+	q.Measured, q.CannotWrite, q.Stuck = EncodeImpairmentReport(r), r.DiskFault != "", r.DiskFault == impairment.CauseMetadataUnwritable
 }
 
-// Report returns the report in a heartbeat.
-func (q *PbHeartbeat) Report() impairment.Report {
+// ImpairmentReport returns the report in a heartbeat.
+func (q *PbHeartbeat) ImpairmentReport() impairment.HealthReport {
 	r := q.GetMeasured().Decode()
 	switch {
 	case q.GetStuck():
-		r.DiskFault = impairment.MetadataUnwritable
+		r.DiskFault = impairment.CauseMetadataUnwritable
 	case q.GetCannotWrite():
-		r.DiskFault = impairment.LogDirUnwritable
+		r.DiskFault = impairment.CauseLogDirUnwritable
 	}
 	return r
 }
@@ -67,7 +67,7 @@ func EncodeImpairments(s *impairment.State, now time.Time) *PbVerdict {
 	}
 	for _, l := range s.Links {
 		m.Links = append(m.Links, &PbImpairedLink{
-			A: int32(l.A), B: int32(l.B), Lossy: l.Cause == impairment.PacketLoss, Recovering: l.Recovering,
+			A: int32(l.A), B: int32(l.B), Lossy: l.Cause == impairment.CausePacketLoss, Recovering: l.Recovering,
 		})
 	}
 	return m
@@ -83,9 +83,9 @@ func (m *PbVerdict) Decode(controller metadata.BrokerID, now time.Time) impairme
 		})
 	}
 	for _, l := range m.GetLinks() {
-		cause := impairment.Unreachable
+		cause := impairment.CauseUnreachable
 		if l.GetLossy() {
-			cause = impairment.PacketLoss
+			cause = impairment.CausePacketLoss
 		}
 		s.Links = append(s.Links, impairment.Link{
 			A: metadata.BrokerID(l.GetA()), B: metadata.BrokerID(l.GetB()), Cause: cause, Recovering: l.GetRecovering(),

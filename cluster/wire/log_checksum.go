@@ -2,6 +2,6 @@ package wire
 
 //go:generate sh -c "protoc -I. --plugin=protoc-gen-go=$(go tool -modfile=../../internal/tools/go.mod -n protoc-gen-go) --go_out=. --go_opt=paths=source_relative table.proto"
 
-// LogChecksum asks a leader for a checksum of the last value of each key in a compacted log. The
+// LogChecksumRPC asks a leader for a checksum of the last value of each key in a compacted log. The
 // same call also carries the other log queries that PbTable lists, which may go to any broker.
-var LogChecksum = Method[PbTable, PbTableSum, *PbTable, *PbTableSum]{Key: 10170}
+var LogChecksumRPC = RPC[PbTable, PbTableSum, *PbTable, *PbTableSum]{Key: 10170}

@@ -78,7 +78,7 @@ func (x *PbModelPartRequest) GetClients() bool {
 
 type PbModelPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Report        []byte                 `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`            // the report or an error, encoded like the response to kctlmsg.ViewLogEnds
+	Report        []byte                 `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`            // the report or an error, encoded like the response to kctlmsg.ClusterViewLogEnds
 	Connections   int64                  `protobuf:"varint,2,opt,name=connections,proto3" json:"connections,omitempty"` // the number of client connections; 0 in the part with the clients
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -6,10 +6,10 @@ import "google.golang.org/protobuf/types/known/emptypb"
 
 // The calls of the schema registry.
 var (
-	// ReadSchemas asks the leader of the registry's topic for committed batches.
-	ReadSchemas = Method[PbSchemaRead, PbSchemaPage, *PbSchemaRead, *PbSchemaPage]{Key: 10200}
-	// WriteSchemas asks the leader of the registry's topic to validate a change and write it.
-	WriteSchemas = Method[PbSchemaWrite, PbSchemaWritten, *PbSchemaWrite, *PbSchemaWritten]{Key: 10201}
-	// SchemaGroups asks a group coordinator whether another schema registry is running.
-	SchemaGroups = Method[emptypb.Empty, PbSchemaGroups, *emptypb.Empty, *PbSchemaGroups]{Key: 10202}
+	// ReadSchemasRPC asks the leader of the registry's topic for committed batches.
+	ReadSchemasRPC = RPC[PbSchemaRead, PbSchemaPage, *PbSchemaRead, *PbSchemaPage]{Key: 10200}
+	// WriteSchemasRPC asks the leader of the registry's topic to validate a change and write it.
+	WriteSchemasRPC = RPC[PbSchemaWrite, PbSchemaWritten, *PbSchemaWrite, *PbSchemaWritten]{Key: 10201}
+	// SchemaRegistryGroupsRPC asks a group coordinator whether another schema registry is running.
+	SchemaRegistryGroupsRPC = RPC[emptypb.Empty, PbSchemaGroups, *emptypb.Empty, *PbSchemaGroups]{Key: 10202}
 )

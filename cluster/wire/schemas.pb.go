@@ -294,7 +294,7 @@ type PbSchemaWritten struct {
 	Appended      bool                   `protobuf:"varint,2,opt,name=appended" json:"appended,omitempty"` // despite the failure, the change may take effect
 	Code          int32                  `protobuf:"varint,3,opt,name=code" json:"code,omitempty"`         // with message, a state.Error
 	Message       string                 `protobuf:"bytes,4,opt,name=message" json:"message,omitempty"`
-	Result        []byte                 `protobuf:"bytes,5,opt,name=result" json:"result,omitempty"` // a state.Result in JSON
+	Result        []byte                 `protobuf:"bytes,5,opt,name=result" json:"result,omitempty"` // a state.ChangeResult in JSON
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

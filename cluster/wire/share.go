@@ -4,6 +4,6 @@ package wire
 
 // Calls for share groups. The key 10152 is retired.
 var (
-	ShareOps    = Method[PbShareOps, PbShareResults, *PbShareOps, *PbShareResults]{Key: 10150}
-	DeadLetters = Method[PbDeadLetters, PbDeadLettersStored, *PbDeadLetters, *PbDeadLettersStored]{Key: 10151}
+	ShareGroupOpsRPC    = RPC[PbShareOps, PbShareResults, *PbShareOps, *PbShareResults]{Key: 10150}
+	WriteDeadLettersRPC = RPC[PbDeadLetters, PbDeadLettersStored, *PbDeadLetters, *PbDeadLettersStored]{Key: 10151}
 )

@@ -38,8 +38,8 @@ type PbTable struct {
 	// parts.
 	Stray *PbStrayEnd `protobuf:"bytes,8,opt,name=stray,proto3" json:"stray,omitempty"`
 	// Likewise, each of these selects a different request, whose response is a PbSample.
-	Sample        bool   `protobuf:"varint,9,opt,name=sample,proto3" json:"sample,omitempty"`   // a replica.SampleRequest for the offset from
-	Witness       string `protobuf:"bytes,10,opt,name=witness,proto3" json:"witness,omitempty"` // a replica.FormerEndRequest with this incarnation
+	Sample        bool   `protobuf:"varint,9,opt,name=sample,proto3" json:"sample,omitempty"`   // a replica.LogSampleRequest for the offset from
+	Witness       string `protobuf:"bytes,10,opt,name=witness,proto3" json:"witness,omitempty"` // a replica.PreElectionLogEndRequest with this incarnation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -306,7 +306,7 @@ func (x *PbTableSum) GetSample() *PbSample {
 	return nil
 }
 
-// PbSample is a replication.LogSample. The response to a replica.FormerEndRequest sets only end and
+// PbSample is a replication.LogSample. The response to a replica.PreElectionLogEndRequest sets only end and
 // epoch.
 type PbSample struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`

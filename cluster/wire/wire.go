@@ -1,8 +1,8 @@
 // Package wire defines the RPCs that brokers send each other on the cluster port. Each one is a
-// Method with protobuf bodies in Kafka's framing, and has an API key that Apache Kafka will never
+// RPC with protobuf bodies in Kafka's framing, and has an API key that Apache Kafka will never
 // use. They are served only on the cluster port, never to clients.
 //
-// To add a call, define its messages in a .proto file, and declare a Method for it in the Go file
+// To add a call, define its messages in a .proto file, and declare a RPC for it in the Go file
 // that generates them.
 package wire
 
@@ -19,14 +19,14 @@ import (
 
 //go:generate sh -c "protoc -I. --plugin=protoc-gen-go=$(go tool -modfile=../../internal/tools/go.mod -n protoc-gen-go) --go_out=. --go_opt=paths=source_relative wire.proto"
 
-// Propose carries commands to the leader of the metadata log.
-var Propose = Method[PbPropose, PbProposed, *PbPropose, *PbProposed]{Key: 10100}
+// ProposeRPC carries commands to the leader of the metadata log.
+var ProposeRPC = RPC[PbPropose, PbProposed, *PbPropose, *PbProposed]{Key: 10100}
 
-// FormCluster asks a broker to promise to form a new cluster and no other. JoinCluster asks to
+// FormClusterRPC asks a broker to promise to form a new cluster and no other. JoinClusterRPC asks to
 // become a member of an existing cluster. Brokers that are not members may send both calls.
 var (
-	FormCluster = Method[PbForm, PbFormed, *PbForm, *PbFormed]{Key: 10120}
-	JoinCluster = Method[PbJoin, PbJoined, *PbJoin, *PbJoined]{Key: 10121}
+	FormClusterRPC = RPC[PbForm, PbFormed, *PbForm, *PbFormed]{Key: 10120}
+	JoinClusterRPC = RPC[PbJoin, PbJoined, *PbJoin, *PbJoined]{Key: 10121}
 )
 
 // message is a pointer to a generated message.
@@ -35,8 +35,8 @@ type message[M any] interface {
 	proto.Message
 }
 
-// Method is one internal call: request Q, response A.
-type Method[Q, A any, PQ message[Q], PA message[A]] struct{ Key int16 }
+// RPC is one internal call: request Q, response A.
+type RPC[Q, A any, PQ message[Q], PA message[A]] struct{ Key int16 }
 
 // Caller sends a request to a broker; *transport.Transport is one.
 type Caller interface {
@@ -49,7 +49,7 @@ type AddrCaller interface {
 }
 
 // Call sends the request to a broker and returns its response. Errors are those of the Caller.
-func (m Method[Q, A, PQ, PA]) Call(ctx context.Context, c Caller, to metadata.BrokerID, q *Q) (*A, error) {
+func (m RPC[Q, A, PQ, PA]) Call(ctx context.Context, c Caller, to metadata.BrokerID, q *Q) (*A, error) {
 	resp, err := c.Call(ctx, to, m.request(q))
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func (m Method[Q, A, PQ, PA]) Call(ctx context.Context, c Caller, to metadata.Br
 }
 
 // CallAddr is Call for a process of which only the address is known.
-func (m Method[Q, A, PQ, PA]) CallAddr(ctx context.Context, c AddrCaller, addr string, q *Q) (*A, error) {
+func (m RPC[Q, A, PQ, PA]) CallAddr(ctx context.Context, c AddrCaller, addr string, q *Q) (*A, error) {
 	resp, err := c.CallAddr(ctx, addr, m.request(q))
 	if err != nil {
 		return nil, err
@@ -66,10 +66,10 @@ func (m Method[Q, A, PQ, PA]) CallAddr(ctx context.Context, c AddrCaller, addr s
 	return m.decodeResponse(resp)
 }
 
-// Route returns the cluster port's handler for the method. serve must respond with Reply, either
+// Handler returns the cluster port's handler for the method. serve must respond with Reply, either
 // immediately or later.
-func (m Method[Q, A, PQ, PA]) Route(serve func(*protocol.Call, *Q)) protocol.API {
-	return protocol.RouteNew(m.Key, 0, 0, func() *request { return m.request(new(Q)) }, func(c *protocol.Call, r *request) {
+func (m RPC[Q, A, PQ, PA]) Handler(serve func(*protocol.Call, *Q)) protocol.API {
+	return protocol.NewCustomAPI(m.Key, 0, 0, func() *request { return m.request(new(Q)) }, func(c *protocol.Call, r *request) {
 		q, ok := r.body.(PQ)
 		if !ok {
 			panic(fmt.Sprintf("wire: request %d holds a %T", m.Key, r.body))
@@ -79,15 +79,15 @@ func (m Method[Q, A, PQ, PA]) Route(serve func(*protocol.Call, *Q)) protocol.API
 }
 
 // Reply sends the response to a call.
-func (m Method[Q, A, PQ, PA]) Reply(c *protocol.Call, a *A) {
+func (m RPC[Q, A, PQ, PA]) Reply(c *protocol.Call, a *A) {
 	c.Reply(&response{frame{protocol.KarstAPIKey(m.Key), PA(a)}})
 }
 
-func (m Method[Q, A, PQ, PA]) request(q *Q) *request {
+func (m RPC[Q, A, PQ, PA]) request(q *Q) *request {
 	return &request{frame{protocol.KarstAPIKey(m.Key), PQ(q)}, func() proto.Message { return PA(new(A)) }}
 }
 
-func (m Method[Q, A, PQ, PA]) decodeResponse(resp kmsg.Response) (*A, error) {
+func (m RPC[Q, A, PQ, PA]) decodeResponse(resp kmsg.Response) (*A, error) {
 	if r, ok := resp.(*response); ok {
 		if a, ok := r.body.(PA); ok {
 			return (*A)(a), nil

@@ -96,7 +96,7 @@ func (x *PbPropose) GetCommands() [][]byte {
 
 type PbProposed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcome       int32                  `protobuf:"varint,1,opt,name=outcome" json:"outcome,omitempty"`        // quorum.Outcome
+	Outcome       int32                  `protobuf:"varint,1,opt,name=outcome" json:"outcome,omitempty"`        // quorum.ProposalOutcome
 	Term          uint64                 `protobuf:"varint,2,opt,name=term" json:"term,omitempty"`              // of the responder
 	Leader        int32                  `protobuf:"varint,3,opt,name=leader" json:"leader,omitempty"`          // as known to the responder; -1: unknown
 	Index         uint64                 `protobuf:"varint,4,opt,name=index" json:"index,omitempty"`            // the image at this index includes the commands

@@ -63,10 +63,10 @@ func (bs *brokers) addr(id metadata.BrokerID) (string, bool) {
 func (bs *brokers) start(t testing.TB, id metadata.BrokerID, l net.Listener, servers []quorum.Server) *broker {
 	t.Helper()
 	b := &broker{id: id}
-	hello := transport.Identity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: uuid.UUID{6, byte(id)}}
+	hello := transport.BrokerIdentity{ClusterID: uuid.UUID{5}, Broker: id, Incarnation: uuid.UUID{6, byte(id)}}
 	b.link = transport.New(transport.Options{
-		Listener: l, Identity: func() transport.Identity { return hello }, Addr: bs.addr,
-		Check: func(peer transport.Identity, _ byte) error { return b.CheckGeneration(peer.Generation) },
+		Listener: l, Identity: func() transport.BrokerIdentity { return hello }, Addr: bs.addr,
+		Check: func(peer transport.BrokerIdentity, _ byte) error { return b.CheckRecoveryGeneration(peer.Generation) },
 	})
 	b.link.OnProcessExit(func(id metadata.BrokerID, _ uuid.UUID) { b.ReportDead(id) })
 	var err error
@@ -77,14 +77,14 @@ func (bs *brokers) start(t testing.TB, id metadata.BrokerID, l net.Listener, ser
 			Dial: func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
 				return b.link.Dial(ctx, to, transport.RaftStream)
 			},
-			Forward: Forward(b.link, transport.NotSent),
+			Forward: ProposalForwarder(b.link, transport.IsNotSent),
 		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	server, err := protocol.NewServer(protocol.ServerOptions{
-		Internal: true, NodeID: int32(id), APIs: []protocol.API{ServePropose(b.Quorum)},
+		Internal: true, NodeID: int32(id), APIs: []protocol.API{ProposeHandler(b.Quorum)},
 		Listeners: []protocol.ListenerOptions{{Name: "K", Listener: b.link.Listener(transport.KafkaStream), Unlimited: true}},
 	})
 	if err != nil {

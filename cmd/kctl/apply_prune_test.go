@@ -92,7 +92,7 @@ func TestPruningAccessSparesTheCallerAndTheLastAdmin(t *testing.T) {
 		`"User:admin" keeps .*no other admin`, `\* +delete +Read`, `\* +delete +DescribeConfigs`,
 		"!delete +Alter", "!(ci|root|admin) +delete")
 	ci.expect(prune+asCheck, 0, "nothing to change")
-	ci.expect(prune+" -f "+s.file("acls: [{deny: ci, op: alter, cluster: true}]"), exit.Precondition, "lock you out", "!done")
+	ci.expect(prune+" -f "+s.file("acls: [{deny: ci, op: alter, cluster: true}]"), exit.PreconditionFailed, "lock you out", "!done")
 	ci.expect(prune+" --dry-run -f "+s.file("acls: [{allow: misspelt, role: admin}]"), 0, "!admin +delete")
 	ci.expect(prune+" -f "+s.file("acls: [{allow: heir, role: admin}]"), 0, "user admin +delete .*done")
 	s.assertAuthenticates("root", "secret", true, true)

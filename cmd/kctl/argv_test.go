@@ -25,15 +25,15 @@ import (
 // execute runs a command line in this process and returns what it printed and its exit status.
 func execute(t *testing.T, stdin string, argv ...string) (stdout, stderr string, status int) {
 	t.Helper()
-	s, out, errOut := clitest.Session(stdin, nil)
+	s, out, errOut := clitest.NewSession(stdin, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // a command that hangs fails only its test
 	defer cancel()
-	status = s.Exit(run(ctx, s, argv))
+	status = s.ReportError(run(ctx, s, argv))
 	return out.String(), errOut.String(), status
 }
 
 func testTree() []*cli.Command {
-	s, _, _ := clitest.Session("", nil)
+	s, _, _ := clitest.NewSession("", nil)
 	return commands(s)
 }
 
@@ -61,7 +61,7 @@ func TestFlagsMayAppearAnywhere(t *testing.T) {
 			t.Errorf("%s: %v", line, err)
 			continue
 		}
-		if d := cmp.Diff([]string{"topic", "create"}, got.Names()); d != "" {
+		if d := cmp.Diff([]string{"topic", "create"}, got.CommandNames()); d != "" {
 			t.Errorf("%s: %s", line, d)
 		}
 		if d := cmp.Diff(want, got, cmp.AllowUnexported(cmdline.Invocation{}, cmdline.FlagValue{}),
@@ -111,7 +111,7 @@ func drawFlag(t *rapid.T, leaf *cli.Command) []string {
 	if len(name) == 1 {
 		dash = "-"
 	}
-	if !cmdline.TakesValue(f) {
+	if !cmdline.FlagTakesValue(f) {
 		return []string{dash + name}
 	}
 	value := rapid.StringMatching(`-?[a-z0-9=:,/ ]{1,6}`).Draw(t, "value")
@@ -201,8 +201,8 @@ func TestArgumentsAfterDoubleDashAreNotFlags(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if inv.Value("key") != "--" || !slices.Equal(inv.Args, []string{"--weird"}) {
-		t.Errorf("key %q, args %q", inv.Value("key"), inv.Args)
+	if inv.FlagValue("key") != "--" || !slices.Equal(inv.Args, []string{"--weird"}) {
+		t.Errorf("key %q, args %q", inv.FlagValue("key"), inv.Args)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestExamplesParse(t *testing.T) {
 		_, examples := cmdline.SplitDescription(p.leaf)
 		for _, e := range examples {
 			for _, argv := range kctlCalls(t, e) {
-				if inv, err := cmdline.Parse(tree, argv); err != nil || inv.Leaf() == nil || len(inv.Leaf().Subcommands) > 0 {
+				if inv, err := cmdline.Parse(tree, argv); err != nil || inv.LeafCommand() == nil || len(inv.LeafCommand().Subcommands) > 0 {
 					t.Errorf("%s: %v", e, err)
 				}
 			}
@@ -291,7 +291,7 @@ func TestOfflineCommandsStartQuickly(t *testing.T) {
 	for _, argv := range [][]string{
 		{"version"}, {"explain", "error", "3"}, {"completion", "bash"}, {}, {"config", "explain", "retention.ms"},
 	} {
-		s, _, _ := clitest.Session("", nil)
+		s, _, _ := clitest.NewSession("", nil)
 		s.In = failingReader{t}
 		if err := run(context.Background(), s, argv); err != nil {
 			t.Errorf("kctl %s: %v", strings.Join(argv, " "), err)
@@ -313,30 +313,30 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 		status int
 	}{
 		{"nothing", nil, exit.OK},
-		{"unknown topic", ops.MissingTopic("t"), exit.NotFound},
+		{"unknown topic", ops.MissingTopicError("t"), exit.NotFound},
 		{"interrupted", context.Canceled, exit.Interrupted},
 		{"too late", exit.Wrap("x", context.DeadlineExceeded), exit.Timeout},
 		{"exists", exit.Wrap("topic t", exit.KafkaError(36, nil)), exit.Conflict},
 		{"not authorised", exit.KafkaError(29, nil), exit.Denied},
-		{"group not empty", exit.KafkaError(68, nil), exit.Precondition},
+		{"group not empty", exit.KafkaError(68, nil), exit.PreconditionFailed},
 		{"other code", exit.KafkaError(56, nil), exit.Failed},
 		{"plain", errors.New("x"), exit.Failed},
 	} {
-		s, _, errOut := clitest.Session("", nil)
-		if got := s.Exit(tt.err); got != tt.status {
+		s, _, errOut := clitest.NewSession("", nil)
+		if got := s.ReportError(tt.err); got != tt.status {
 			t.Errorf("%s: exit status %d, want %d (%s)", tt.name, got, tt.status, errOut)
 		}
 	}
 	message := "Topic 't' already exists."
-	if got := exit.Text(exit.Wrap("topic t", exit.KafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' "+
+	if got := exit.ErrorText(exit.Wrap("topic t", exit.KafkaError(36, &message))); got != "topic t: TOPIC_ALREADY_EXISTS (36): Topic 't' "+
 		"already exists." {
 		t.Error(got)
 	}
 }
 
 func TestBrokenPipeIsSuccessOnlyOnStdout(t *testing.T) {
-	s, _, _ := clitest.Session("", nil)
-	if stdout, broker := s.Exit(&os.PathError{Err: syscall.EPIPE}), s.Exit(&net.OpError{Err: syscall.EPIPE}); stdout != 0 || broker == 0 {
+	s, _, _ := clitest.NewSession("", nil)
+	if stdout, broker := s.ReportError(&os.PathError{Err: syscall.EPIPE}), s.ReportError(&net.OpError{Err: syscall.EPIPE}); stdout != 0 || broker == 0 {
 		t.Errorf("a broken pipe exits with %d on stdout and with %d on a connection", stdout, broker)
 	}
 }

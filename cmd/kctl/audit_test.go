@@ -56,7 +56,7 @@ func (a *auditedBroker) expectChanges(patterns ...string) {
 	a.Helper()
 	got := ""
 	for _, e := range a.newEvents() {
-		if e.Kind == audit.Change && !strings.Contains(e.Error, "COORDINATOR") {
+		if e.Kind == audit.KindChange && !strings.Contains(e.Error, "COORDINATOR") {
 			got += fmt.Sprintln(e.Outcome, e.Request, e.Resource, e.Detail, e.Error)
 		}
 	}

@@ -94,7 +94,7 @@ func TestBackupCommandOutputMatchesClientView(t *testing.T) {
 	w.expect("backup cancel --yes", exit.NotFound)
 	w.expect("backup restore --topic nosuch", exit.NotFound)
 	w.expect("backup restore --topic orders --as old --at 2001-01-01", exit.NotFound)
-	w.expect("backup restore", exit.Precondition) // the cluster has topics
+	w.expect("backup restore", exit.PreconditionFailed) // the cluster has topics
 
 	w.expect("backup delete "+first, exit.Usage, `--yes`)
 	w.expect("backup delete "+first+" --dry-run", 0)
@@ -203,20 +203,20 @@ func TestMissingObjectStorePermissionIsReported(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
 	s3 := s3test.Start(t)
-	w := startSingleBroker(t, append(withStore(s3.Settings()), karsttest.Setting("karst.store.upload.interval.ms", "20"))...)
+	w := startSingleBroker(t, append(withStore(s3.BrokerSettings()), karsttest.Setting("karst.store.upload.interval.ms", "20"))...)
 	w.expect("topic create clicks -c remote.storage.enable=true -c local.retention.ms=1h", 0)
 	w.fill("clicks", "v", 10)
 	backupName, from := w.backUp(), " --from "+s3test.URL
-	for name, value := range s3.Settings() {
+	for name, value := range s3.BrokerSettings() {
 		if name != "karst.store" {
 			from += " --set " + name + "=" + value
 		}
 	}
 	w.expect("backup list"+from, 0, backupName)
 
-	s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Delete)
+	s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.OpDelete)
 	w.expect("store check", exit.Unhealthy, `put +ok`, `delete +denied .* s3:DeleteObject`, `grant s3:DeleteObject to`)
-	s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put)
+	s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.OpPut)
 	w.fill("clicks", "v", 10)
 	w.awaitOutput("topic describe clicks", "UPLOADS FAIL")
 	w.expect("store status", 0, `warning: broker 1: topic clicks: `)
@@ -240,7 +240,7 @@ func TestBackupCommandsWithoutAStore(t *testing.T) {
 		"backup status", "backup list", "backup create", "backup create --dry-run", "backup verify", "backup delete p --yes",
 		"backup restore", "backup restore --take-over", "store status", "store check", "store claim",
 	} {
-		w.expect(line, exit.Precondition, `no object store`, `--store`)
+		w.expect(line, exit.PreconditionFailed, `no object store`, `--store`)
 	}
 	w.expect("topic describe t -o json", 0, `"archive": null`)
 	for line, want := range map[string]string{

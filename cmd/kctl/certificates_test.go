@@ -31,31 +31,31 @@ func TestCommandsVerifyCertificatesAsABrokerDoes(t *testing.T) {
 	}
 	root, store, caFile := certstest.NewCA("root", year), dir+"/k1/cluster.pem", dir+"/k1/cluster-ca.pem"
 	ca := root.Issue("issuing", certstest.AsCA, year)
-	ended := root.Certify(ca.Key, "issuing", certstest.AsCA, certstest.ValidDays(-9, -1))
+	ended := root.IssueForKey(ca.Key, "issuing", certstest.AsCA, certstest.ValidDays(-9, -1))
 	leaf := ca.Issue("k1", year)
-	certstest.Swap(t, caFile, root.CertPEM)
+	certstest.ReplaceViaSymlink(t, caFile, root.CertPEM)
 	serve := "serve --dry-run --bootstrap --listen 127.0.0.1:0 --config " + dir + "/k1/server.properties --data " + dir
 	for cause, content := range map[string]string{
 		"an intermediate": leaf.KeyStore(),
 		"expired":         leaf.KeyStore(ended),
 		"does not match":  ca.KeyPEM + leaf.CertPEM,
-		"clientAuth":      ca.Issue("k1", year, certstest.OnlyUsage(x509.ExtKeyUsageServerAuth)).KeyStore(ca),
+		"clientAuth":      ca.Issue("k1", year, certstest.WithOnlyKeyUsage(x509.ExtKeyUsageServerAuth)).KeyStore(ca),
 	} {
-		certstest.Swap(t, store, content)
-		expect("check cert "+store, checkcmd.Critical, cause)
-		expect("check cert --for cluster --ca "+caFile+" "+certstest.File(t, content), checkcmd.Critical, cause)
-		expect("cluster rotate ca check -b 127.0.0.1:0 --dir "+dir, exit.Precondition, cause)
+		certstest.ReplaceViaSymlink(t, store, content)
+		expect("check cert "+store, checkcmd.ExitCritical, cause)
+		expect("check cert --for cluster --ca "+caFile+" "+certstest.WriteTempFile(t, content), checkcmd.ExitCritical, cause)
+		expect("cluster rotate ca check -b 127.0.0.1:0 --dir "+dir, exit.PreconditionFailed, cause)
 		expect(serve+"/new", exit.Usage, cause)
 		expect(serve+"/old", 0, cause)
 	}
-	certstest.Swap(t, store, leaf.KeyStore(ended, ca))
-	expect("check cert "+store+" "+certstest.File(t, leaf.CertPEM+ended.CertPEM+ca.CertPEM), 0, "days_left=365")
-	expect("check cert --for listener "+store+" --ca "+dir+"/ca.pem", checkcmd.Warning, "unknown")
-	expect("check cert "+certstest.File(t, ca.Issue("k1", certstest.ValidDays(-75, 15)).KeyStore(ca)), 0, "days_left=15")
-	expect("check cert "+certstest.File(t, ca.Issue("k1", certstest.ValidDays(-77, 13)).KeyStore(ca)), checkcmd.Warning, "")
-	expect("check cert --for nothing "+store, checkcmd.Unknown, "expected cluster")
+	certstest.ReplaceViaSymlink(t, store, leaf.KeyStore(ended, ca))
+	expect("check cert "+store+" "+certstest.WriteTempFile(t, leaf.CertPEM+ended.CertPEM+ca.CertPEM), 0, "days_left=365")
+	expect("check cert --for listener "+store+" --ca "+dir+"/ca.pem", checkcmd.ExitWarning, "unknown")
+	expect("check cert "+certstest.WriteTempFile(t, ca.Issue("k1", certstest.ValidDays(-75, 15)).KeyStore(ca)), 0, "days_left=15")
+	expect("check cert "+certstest.WriteTempFile(t, ca.Issue("k1", certstest.ValidDays(-77, 13)).KeyStore(ca)), checkcmd.ExitWarning, "")
+	expect("check cert --for nothing "+store, checkcmd.ExitUnknown, "expected cluster")
 	expect(serve+"/new --set ssl.key.password=hunter2", 0, "visible to other users")
-	key := certstest.File(t, strings.Repeat("ab", 32))
+	key := certstest.WriteTempFile(t, strings.Repeat("ab", 32))
 	if errText := expect(serve+"/new --set karst.store.key="+key, 0, ""); strings.Contains(errText, "visible to other users") {
 		t.Errorf("a path is taken for a secret: %s", errText)
 	}

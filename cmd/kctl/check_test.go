@@ -34,27 +34,27 @@ func TestCheckPrintsItsResultToStdout(t *testing.T) {
 		wantResult string
 	}{
 		{lag + " g --warn 4", exit.OK, `OK: .* \| lag=3;4;`},
-		{lag + " g --warn 1", checkcmd.Warning, `WARNING: .* \| lag=3;1;`},
-		{lag + " g --crit 2", checkcmd.Critical, `CRITICAL: .* \| lag=3;;2`},
-		{lag + " missing", checkcmd.Unknown, "UNKNOWN: group missing"},
-		{lag, checkcmd.Unknown, "UNKNOWN: missing group"},
-		{lag + " g --nonsense", checkcmd.Unknown, "UNKNOWN: .*--nonsense"},
-		{lag + " g --warn many", checkcmd.Unknown, "UNKNOWN: .*many"},
-		{"check lag g --timeout 100ms -b " + down, checkcmd.Unknown, "UNKNOWN: "},
-		{"check nonsense", checkcmd.Unknown, "UNKNOWN: .*nonsense"},
-		{"check health --http-addr " + notReady.URL, checkcmd.Critical, "CRITICAL: not ready"},
-		{"check health --http-addr " + down, checkcmd.Critical, "CRITICAL: no response"},
-		{"check health --timeout soon --http-addr " + down, checkcmd.Unknown, "UNKNOWN: .*soon"},
-		{"check cert --warn 99999d " + ca, checkcmd.Warning, `WARNING: .* \| days_left=`},
-		{"check cert --crit 99999d " + ca, checkcmd.Critical, `CRITICAL: .* \| days_left=`},
-		{"check cert " + dir + "/missing", checkcmd.Unknown, "UNKNOWN: .*missing"},
+		{lag + " g --warn 1", checkcmd.ExitWarning, `WARNING: .* \| lag=3;1;`},
+		{lag + " g --crit 2", checkcmd.ExitCritical, `CRITICAL: .* \| lag=3;;2`},
+		{lag + " missing", checkcmd.ExitUnknown, "UNKNOWN: group missing"},
+		{lag, checkcmd.ExitUnknown, "UNKNOWN: missing group"},
+		{lag + " g --nonsense", checkcmd.ExitUnknown, "UNKNOWN: .*--nonsense"},
+		{lag + " g --warn many", checkcmd.ExitUnknown, "UNKNOWN: .*many"},
+		{"check lag g --timeout 100ms -b " + down, checkcmd.ExitUnknown, "UNKNOWN: "},
+		{"check nonsense", checkcmd.ExitUnknown, "UNKNOWN: .*nonsense"},
+		{"check health --http-addr " + notReady.URL, checkcmd.ExitCritical, "CRITICAL: not ready"},
+		{"check health --http-addr " + down, checkcmd.ExitCritical, "CRITICAL: no response"},
+		{"check health --timeout soon --http-addr " + down, checkcmd.ExitUnknown, "UNKNOWN: .*soon"},
+		{"check cert --warn 99999d " + ca, checkcmd.ExitWarning, `WARNING: .* \| days_left=`},
+		{"check cert --crit 99999d " + ca, checkcmd.ExitCritical, `CRITICAL: .* \| days_left=`},
+		{"check cert " + dir + "/missing", checkcmd.ExitUnknown, "UNKNOWN: .*missing"},
 	} {
 		stdout, stderr, status := execute(t, "", strings.Fields(c.line)...)
 		if status != c.status || !regexp.MustCompile(`^`+c.wantResult+`.*\n$`).MatchString(stdout) ||
 			strings.Contains(stderr, "error:") {
 			t.Errorf("kctl %s: status %d, stdout %q, stderr %q", c.line, status, stdout, stderr)
 		}
-		if status == checkcmd.Critical {
+		if status == checkcmd.ExitCritical {
 			_, command := commandOf(t, c.line)
 			for _, flag := range regexp.MustCompile(` --?([a-z][a-z-]*)`).FindAllStringSubmatch(stderr, -1) {
 				if cmdline.FindFlag(command.Flags, flag[1]) == nil {
@@ -66,7 +66,7 @@ func TestCheckPrintsItsResultToStdout(t *testing.T) {
 
 	stdout, stderr, status := execute(t, "", strings.Fields(lag+" g --crit 2 -o json")...)
 	var got struct{ Status, Message string }
-	if err := json.Unmarshal([]byte(stdout), &got); err != nil || status != checkcmd.Critical ||
+	if err := json.Unmarshal([]byte(stdout), &got); err != nil || status != checkcmd.ExitCritical ||
 		got.Status != "CRITICAL" || stderr != "error: "+got.Message+"\n" {
 		t.Errorf("with -o json: status %d, stdout %q, stderr %q, %v", status, stdout, stderr, err)
 	}

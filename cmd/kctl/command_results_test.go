@@ -45,7 +45,7 @@ func TestKafkaToolsSelectByTimeAndState(t *testing.T) {
 	w.expect("kafka-configs --describe --entity-type topics", 0, "topic t are:\n  retention.ms=-1")
 	w.expect("cluster members 1", 0, regexp.QuoteMeta(w.addr))
 	w.expect("cluster members --ids-below 2", 0, regexp.QuoteMeta(w.addr))
-	w.expect("cluster members --ids-below 1", exit.Precondition, "broker 1 is still a member")
+	w.expect("cluster members --ids-below 1", exit.PreconditionFailed, "broker 1 is still a member")
 	w.expect("cluster members 7", exit.NotFound, "no broker 7")
 }
 

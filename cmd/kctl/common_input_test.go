@@ -49,9 +49,9 @@ func TestMirrorAcceptsCertificateWithOnlyACommonName(t *testing.T) {
 	testkit.SlowParallel(t)
 	ca := certstest.NewCA("ca")
 	leaf := ca.Issue("localhost", func(c *x509.Certificate) { c.IPAddresses = nil })
-	trusted := certstest.File(t, ca.CertPEM)
+	trusted := certstest.WriteTempFile(t, ca.CertPEM)
 	source := startSecured(t, t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0,SSL://localhost:0",
-		"ssl.keystore.location="+certstest.File(t, leaf.KeyPEM+leaf.CertPEM), "ssl.client.auth=requested")
+		"ssl.keystore.location="+certstest.WriteTempFile(t, leaf.KeyPEM+leaf.CertPEM), "ssl.client.auth=requested")
 	_, port, _ := net.SplitHostPort(source.broker.Addr("SSL"))
 	from := harness{T: t, addr: "localhost:" + port}
 	from.config = from.file("security.protocol=SSL\nssl.truststore.location=" + trusted)
@@ -92,7 +92,7 @@ func TestTombstoneIsWrittenToPartitionsThatHoldItsKey(t *testing.T) {
 			"was written to partition 4, but records with the same key also exist in partition 2; use -p")
 	})
 	w.expect("produce t -k u1 -p 0 -X partitioner=consistent"+value, 0, "partitioner has no effect")
-	w.expect("produce t -k u1 --tombstone -p 1", exit.Precondition, "nothing was erased for 1 key")
+	w.expect("produce t -k u1 --tombstone -p 1", exit.PreconditionFailed, "nothing was erased for 1 key")
 	w.expect("produce t -k u1 --tombstone -p 0", 0, "1 record", "warning: records in another partition .* remain")
 	w.expect("produce t --print -k u1 --tombstone", 0, "2 records", `"partition":2`, `"partition":4`, "!warning")
 	w.expect("produce t -k u1 --tombstone", 0, "1 record", "!warning") // the others have their tombstones

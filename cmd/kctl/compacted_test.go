@@ -20,9 +20,9 @@ func TestFetchSkipsSegmentsEmptiedByCompaction(t *testing.T) {
 		w.check(cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: []byte("k"), Value: value}).FirstErr())
 	}
 	w.expect("topic alter t -c cleanup.policy=compact", 0)
-	logs, err := logread.Leaders(t.Context(), ops.Client{Kafka: cl, Admin: w.adm}, "t")
+	logs, err := logread.PartitionLeaders(t.Context(), ops.Client{Kafka: cl, Admin: w.adm}, "t")
 	w.check(err)
-	reader := logread.Reader{Send: logread.Retrying(cl), MaxBytes: 1 << 20}
+	reader := logread.Reader{Send: logread.TransportWithRetries(cl), MaxBytes: 1 << 20}
 	w.waitUntil("the first fetch has the first record that is left", func() bool {
 		f, err := reader.Fetch(t.Context(), logs[0], 0)
 		w.check(err)

@@ -22,7 +22,7 @@ func TestCompletionOfNames(t *testing.T) {
 		"KCTL_CONFIG": w.file("profiles: {prod: {bootstrap: ['" + w.addr + "']}}"),
 	}
 	complete := func(line string) string {
-		s, out, _ := clitest.Session("", env)
+		s, out, _ := clitest.NewSession("", env)
 		w.check(run(t.Context(), s, strings.Split(helpcmd.CompleteCommandName+" "+line, " ")))
 		var words []string
 		for line := range strings.Lines(out.String()) {

@@ -24,7 +24,7 @@ func TestAConfirmationDoesNotApplyToARecreatedTopic(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 1))
 	w.fill("t", "old", 1)
 	for _, line := range []string{"topic delete t", "topic trim t --before-offset end"} {
-		session, _, _ := clitest.Session("", nil)
+		session, _, _ := clitest.NewSession("", nil)
 		session.InTTY, session.In = true, delayedInput{answer: "t\n", meanwhile: func() {
 			w.expect("topic delete t --yes", 0)
 			w.expect("topic create t -p 1", 0)

@@ -42,7 +42,7 @@ func TestGroupConsumerFailsIfUnreadRecordsAreTrimmed(t *testing.T) {
 	for _, start := range []int{records - 1, records} {
 		w := startSingleBroker(t, karsttest.Topic("t", 1))
 		w.fill("t", string(value), records)
-		s, _, stderr := clitest.Session("", nil)
+		s, _, stderr := clitest.NewSession("", nil)
 		s.Out = bufio.NewWriter(onWrite(sync.OnceFunc(func() {
 			w.expect(fmt.Sprint("topic trim t --yes --before-offset ", start), 0)
 		})))

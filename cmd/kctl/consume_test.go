@@ -34,8 +34,8 @@ func (w harness) expectStdout(line, want string) (stderr string) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 	defer cancel()
-	s, out, errOut := clitest.Session("", nil)
-	status := s.Exit(run(ctx, s, w.argv(line)))
+	s, out, errOut := clitest.NewSession("", nil)
+	status := s.ReportError(run(ctx, s, w.argv(line)))
 	if got := strings.Join(strings.Fields(out.String()), " "); status != 0 || got != want {
 		w.Errorf("kctl %s: status %d and %q, want %q\n%s", line, status, got, want, errOut)
 	}
@@ -105,7 +105,7 @@ func TestOffsetPastAnOpenTransactionIsInRange(t *testing.T) {
 	}
 	w.assertOffsets("g", "3")
 
-	s, out, _ := clitest.Session("", nil)
+	s, out, _ := clitest.NewSession("", nil)
 	s.Stderr = writerFunc(func(b []byte) (int, error) {
 		if strings.Contains(string(b), "blocks reads") {
 			w.check(producer.EndTransaction(t.Context(), kgo.TryCommit))

@@ -283,7 +283,7 @@ type scenarioRun struct {
 func (s *scenarioRun) set(name, value string) { s.vars[name] = func() string { return value } }
 
 func (s *scenarioRun) run(line string) (stdout, stderr string, status int) {
-	session, out, errOut := clitest.Session("", map[string]string{
+	session, out, errOut := clitest.NewSession("", map[string]string{
 		"KCTL_BOOTSTRAP_SERVER": s.addr, "KCTL_COMMAND_CONFIG": s.config, "KCTL_CONFIG": s.dir + "/profiles.yaml",
 	})
 	argv := strings.Fields(line)
@@ -292,7 +292,7 @@ func (s *scenarioRun) run(line string) (stdout, stderr string, status int) {
 	}
 	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
 	defer cancel()
-	status = session.Exit(run(ctx, session, argv))
+	status = session.ReportError(run(ctx, session, argv))
 	return out.String(), errOut.String(), status
 }
 
@@ -335,7 +335,7 @@ func (s *scenarioRun) runCase(u commandCase) {
 	for _, arguments := range u.missing {
 		s.wantNotFound(name + " " + arguments)
 	}
-	if cmdline.KindOf(command) == cmdline.ReadOnly {
+	if cmdline.KindOf(command) == cmdline.KindReadOnly {
 		s.wantJSON(u.line, u.status)
 		return
 	}
@@ -348,7 +348,7 @@ func (s *scenarioRun) runCase(u commandCase) {
 	if strings.Contains(stdout, `"done"`) || strings.TrimSpace(stdout+stderr) == "[]" {
 		s.Errorf("kctl %s --dry-run does not say what it would do:\n%s%s", u.line, stdout, stderr)
 	}
-	if cmdline.KindOf(command) == cmdline.DryRunByDefault {
+	if cmdline.KindOf(command) == cmdline.KindDryRunByDefault {
 		s.wantJSON(u.line, exit.OK)
 	}
 	if d := cmp.Diff(before, s.state()); d != "" {
@@ -408,7 +408,7 @@ func commandOf(t *testing.T, line string) (name string, command *cli.Command) {
 	if err != nil {
 		t.Fatalf("kctl %s: %v", line, err)
 	}
-	return strings.Join(inv.Names(), " "), inv.Leaf()
+	return strings.Join(inv.CommandNames(), " "), inv.LeafCommand()
 }
 
 // takesNames reports whether a command has arguments, or a flag that names something in a cluster.
@@ -429,13 +429,13 @@ func TestEveryCommandHasAKindAndATestCase(t *testing.T) {
 	for _, p := range leafPaths(testTree(), nil) {
 		name, kind := strings.Join(p.names, " "), cmdline.KindOf(p.leaf)
 		has := func(flag string) bool { return cmdline.FindFlag(p.leaf.Flags, flag) != nil }
-		changes := slices.Contains([]cmdline.Kind{cmdline.Mutating, cmdline.Destructive, cmdline.DryRunByDefault}, kind)
+		changes := slices.Contains([]cmdline.CommandKind{cmdline.KindMutating, cmdline.KindDestructive, cmdline.KindDryRunByDefault}, kind)
 		switch {
-		case kind == cmdline.Special:
+		case kind == cmdline.KindSpecial:
 			if specialCommands[name].why == "" && !strings.HasPrefix(name, "kafka-") { // these keep Kafka's flags
 				t.Errorf("kctl %s has rules of its own, but no reason for that", name)
 			}
-		case !changes && kind != cmdline.ReadOnly:
+		case !changes && kind != cmdline.KindReadOnly:
 			t.Errorf("kctl %s declares no cmdline.Kind", name)
 		case !hasRow[name]:
 			t.Errorf("kctl %s has no row in a scene", name)
@@ -518,8 +518,8 @@ func TestWaitFlagsAreConsistentAcrossCommands(t *testing.T) {
 func TestTextOutputIgnoresKctlOutputVariable(t *testing.T) {
 	dir := t.TempDir()
 	must(t, "", "cluster", "certs", "k1", "--dir", dir)
-	s, out, _ := clitest.Session("", map[string]string{"KCTL_OUTPUT": "json"})
-	status := s.Exit(run(t.Context(), s, []string{"check", "cert", dir + "/ca.pem"}))
+	s, out, _ := clitest.NewSession("", map[string]string{"KCTL_OUTPUT": "json"})
+	status := s.ReportError(run(t.Context(), s, []string{"check", "cert", dir + "/ca.pem"}))
 	if status != exit.OK || !strings.HasPrefix(out.String(), "OK: ") {
 		t.Errorf("status %d, %s", status, out)
 	}

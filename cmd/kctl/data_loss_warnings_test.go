@@ -17,9 +17,9 @@ import (
 // expectAtTerminal runs a command at a simulated terminal, where the user types answer.
 func (w harness) expectAtTerminal(line, answer string, status int, pattern string) {
 	w.Helper()
-	s, _, errOut := clitest.Session(answer+"\n", nil)
+	s, _, errOut := clitest.NewSession(answer+"\n", nil)
 	s.InTTY = true
-	got := s.Exit(run(w.Context(), s, w.argv(line)))
+	got := s.ReportError(run(w.Context(), s, w.argv(line)))
 	if got != status || !regexp.MustCompile(pattern).MatchString(errOut.String()) {
 		w.Errorf("kctl %s: status %d, want %d and %s in\n%s", line, got, status, pattern, errOut)
 	}
@@ -163,8 +163,8 @@ func TestProfileCurrentNamesTheClusterThatCommandsReach(t *testing.T) {
 	} {
 		env := map[string]string{"KCTL_CONFIG": profiles}
 		want := func(line, stdout string, warns bool) {
-			s, out, errOut := clitest.Session("", env)
-			status := s.Exit(run(t.Context(), s, strings.Fields(line+" -o name")))
+			s, out, errOut := clitest.NewSession("", env)
+			status := s.ReportError(run(t.Context(), s, strings.Fields(line+" -o name")))
 			warned := strings.Contains(errOut.String(), "overrides profile local, so commands are sent to "+prod.addr)
 			if status != 0 || strings.TrimSpace(out.String()) != stdout || warned != warns {
 				t.Errorf("%v kctl %s: status %d, %s%s", env, line, status, out, errOut)

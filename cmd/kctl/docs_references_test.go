@@ -52,7 +52,7 @@ func unknownCommands(tree []*cli.Command, x text) (errs []error) {
 }
 
 func checkCommand(level []*cli.Command, words []string, isCode bool) error {
-	words = cmdline.ExpandShortForms(words)
+	words = cmdline.ExpandCommandShorthands(words)
 	var command *cli.Command
 	for len(words) > 0 && len(level) > 0 && !strings.HasPrefix(words[0], "-") {
 		word := words[0]

@@ -36,13 +36,13 @@ func TestDocsMatchCommandHelp(t *testing.T) {
 }
 
 func TestDocsListEveryFinding(t *testing.T) {
-	tables := map[doctor.Scope]string{}
-	for _, e := range doctor.Catalog() {
+	tables := map[doctor.CheckScope]string{}
+	for _, e := range doctor.AllChecks() {
 		tables[e.Scope] += fmt.Sprintf("| `%s` | %s |\n", e.ID, e.Doc)
 	}
 	page := readTemplate(t, "testdata/findings.md")
 	for scope, rows := range tables {
-		mark := map[doctor.Scope]string{
+		mark := map[doctor.CheckScope]string{
 			doctor.ScopeCluster: "cluster", doctor.ScopeClient: "client", doctor.ScopeHost: "host", doctor.ScopeProduction: "production",
 		}[scope]
 		before, after, found := strings.Cut(page, "{{"+mark+"}}\n")
@@ -88,7 +88,7 @@ func assertGenerated(t *testing.T, file, want string) {
 }
 
 // commandsOfKind lists the commands of a kind, without Kafka's tools.
-func commandsOfKind(kind cmdline.Kind) string {
+func commandsOfKind(kind cmdline.CommandKind) string {
 	var names []string
 	for _, p := range leafPaths(testTree(), nil) {
 		if cmdline.KindOf(p.leaf) == kind && !strings.HasPrefix(p.names[0], "kafka-") {
@@ -122,10 +122,10 @@ func introduction(t *testing.T, template string, commonRows []string) string {
 	}
 	return strings.NewReplacer(
 		"{{statuses}}\n", strings.Join(statuses, ""),
-		"{{asking}}", commandsOfKind(cmdline.Destructive),
-		"{{planning}}", commandsOfKind(cmdline.DryRunByDefault),
-		"{{special}}", commandsOfKind(cmdline.Special),
-		"{{connection flags}}\n", table(admin.Flags()),
+		"{{asking}}", commandsOfKind(cmdline.KindDestructive),
+		"{{planning}}", commandsOfKind(cmdline.KindDryRunByDefault),
+		"{{special}}", commandsOfKind(cmdline.KindSpecial),
+		"{{connection flags}}\n", table(admin.ConnectionFlags()),
 		"{{output flags}}\n", table(output.Flags()),
 		"{{common flags}}\n", flagsHead+strings.Join(commonRows, ""),
 		"{{properties}}", strings.Join(properties, ", "),

@@ -14,9 +14,9 @@ import (
 func TestDoctorComparesClocks(t *testing.T) {
 	b := karsttest.Start(t)
 	for _, off := range []time.Duration{0, time.Minute, -time.Minute} {
-		s, out, _ := clitest.Session("", nil)
+		s, out, _ := clitest.NewSession("", nil)
 		s.Now = func() time.Time { return time.Now().Add(off) }
-		status := s.Exit(run(t.Context(), s, []string{"doctor", "--only", "clock-skew", "-b", b.Bootstrap()[0], "-o", "jsonl"}))
+		status := s.ReportError(run(t.Context(), s, []string{"doctor", "--only", "clock-skew", "-b", b.Bootstrap()[0], "-o", "jsonl"}))
 		if wrong := off != 0; (status == exit.Unhealthy) != wrong || strings.Contains(out.String(), `"id":"clock-skew"`) != wrong {
 			t.Errorf("%s: status %d, %s", off, status, out)
 		}

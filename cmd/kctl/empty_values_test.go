@@ -17,7 +17,7 @@ func TestAnEmptyFlagSelectsNothingAndTurnsNothingOff(t *testing.T) {
 	selectsOrProtects := strings.Fields(`topic topics groups group regex grep text where only state prefix owner user
 		principal allow deny host partitions start end before at point from to version throttle isolation max-lifetime
 		in ca profile command-config bootstrap-server mirror-config value-schema exclude-topics password-file data`)
-	s, _, _ := clitest.Session("", nil)
+	s, _, _ := clitest.NewSession("", nil)
 	tree, seen := commands(s), map[string]bool{}
 	var walk func(path []string, level []*cli.Command)
 	walk = func(path []string, level []*cli.Command) {
@@ -29,7 +29,7 @@ func TestAnEmptyFlagSelectsNothingAndTurnsNothingOff(t *testing.T) {
 			walk(path, c.Subcommands)
 			for _, f := range c.Flags {
 				name := f.Names()[0]
-				if !cmdline.TakesValue(f) || !slices.Contains(selectsOrProtects, name) {
+				if !cmdline.FlagTakesValue(f) || !slices.Contains(selectsOrProtects, name) {
 					continue
 				}
 				seen[name] = true

@@ -196,8 +196,8 @@ func (e *examples) arrange(line string) (undo func()) {
 		return e.startCluster
 	case has(`--forget-promise`):
 		id := uuid.UUID{1}
-		promise := &bootstrap.Promise{ClusterID: id, Initiator: id, Members: []bootstrap.Candidate{{Directory: id, Node: 1, Addr: e.addr}}}
-		e.check(bootstrap.Save(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"), bootstrap.Membership{Directory: id, Node: 1, Promise: promise}))
+		promise := &bootstrap.FormationPromise{ClusterID: id, Initiator: id, Members: []bootstrap.FoundingBroker{{Directory: id, Node: 1, Addr: e.addr}}}
+		e.check(bootstrap.SaveMembership(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"), bootstrap.Membership{Directory: id, Node: 1, Promise: promise}))
 		return func() { e.stoppedBroker("var/lib/karst") }
 	case has(`storage import`):
 		e.check(os.RemoveAll(filepath.Join(e.dir, "karst-data")))
@@ -352,7 +352,7 @@ func runTyped() int {
 	}
 	s.InTTY, s.ErrTTY, s.Out, s.Stderr = true, true, bufio.NewWriter(watch(os.Stdout)), watch(os.Stderr)
 	_ = os.Setenv("NO_COLOR", "1")
-	return s.Exit(run(ctx, s, os.Args[1:]))
+	return s.ReportError(run(ctx, s, os.Args[1:]))
 }
 
 type writerFunc func([]byte) (int, error)

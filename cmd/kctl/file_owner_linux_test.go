@@ -52,8 +52,8 @@ func TestOfflineCommandsRunAsRootPreserveFileOwner(t *testing.T) {
 	testkit.NeedsRoot(t)
 	promised := func(t *testing.T, dir string) {
 		id := uuid.UUID{1}
-		promise := &bootstrap.Promise{ClusterID: id, Initiator: id, Members: []bootstrap.Candidate{{Directory: id}}}
-		assertNoError(t, bootstrap.Save(vfs.OS(), dir, bootstrap.Membership{Directory: id, Promise: promise}))
+		promise := &bootstrap.FormationPromise{ClusterID: id, Initiator: id, Members: []bootstrap.FoundingBroker{{Directory: id}}}
+		assertNoError(t, bootstrap.SaveMembership(vfs.OS(), dir, bootstrap.Membership{Directory: id, Promise: promise}))
 	}
 	configured := func(t *testing.T, dir string) {
 		assertNoError(t, os.WriteFile(dir+"/config", []byte("karst.data="+dir+"/data\nlog.dirs="+dir+"/disk/log"), 0o600))

@@ -61,7 +61,7 @@ func (s fakeClockCluster) now() time.Time { return time.UnixMilli(s.millis.Load(
 // time.
 func (s fakeClockCluster) measure() {
 	s.waitUntil("all groups are measured", func() bool {
-		lags, err := kctlmsg.GroupLags.Call(s.Context(), s.privateClient.SeedBrokers()[0], kctlmsg.LagsRequest{Progress: true})
+		lags, err := kctlmsg.GroupLags.Call(s.Context(), s.privateClient.SeedBrokers()[0], kctlmsg.GroupLagsRequest{Progress: true})
 		s.check(err)
 		return !lags.Partial && !slices.ContainsFunc(lags.Progress, func(g kctlmsg.GroupProgress) bool {
 			return slices.ContainsFunc(g.Topics, func(t kctlmsg.TopicProgress) bool { return t.Unmeasured > 0 })
@@ -391,9 +391,9 @@ func TestLagDiagnosisRespectsUserPermissions(t *testing.T) {
 	auth := kgo.SASL(scram.Auth{User: "monitor", Pass: "pw"}.AsSha256Mechanism())
 	admin, monitor := s.kctlClient(), s.on("SASL_PLAINTEXT").kctlClient(auth)
 	for cl, want := range map[*kgo.Client]string{admin: "secret", monitor: ""} {
-		var held kctlmsg.WaitingPartition
+		var held kctlmsg.LongestStalledPartition
 		s.waitUntil("the group stands at the transaction", func() bool {
-			lags, err := kctlmsg.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], kctlmsg.LagsRequest{Progress: true})
+			lags, err := kctlmsg.GroupLags.Call(t.Context(), cl.SeedBrokers()[0], kctlmsg.GroupLagsRequest{Progress: true})
 			s.check(err)
 			if len(lags.Progress) == 1 {
 				held = lags.Progress[0].Topics[0].Held
@@ -459,7 +459,7 @@ func TestDeadBrokersYieldOneFindingAndUnknownValues(t *testing.T) {
 	})
 	// A client that does not retry fails immediately, as kctl's client does after a few seconds.
 	_, err := kadm.NewClient(s.client(kgo.RequestRetries(0))).CreateTopic(t.Context(), 1, 1, nil, "new")
-	if status, _ := exit.Classify(err); status != exit.Timeout || exit.Text(err) != "the cluster has no controller" {
+	if status, _ := exit.Classify(err); status != exit.Timeout || exit.ErrorText(err) != "the cluster has no controller" {
 		t.Errorf("a change fails with status %d: %v", status, err)
 	}
 }

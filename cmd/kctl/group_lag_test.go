@@ -73,9 +73,9 @@ func TestChangelogTopicsAreNotCountedInTheLag(t *testing.T) {
 		t.Errorf("the console does not mark the changelog topics:\n%s", page)
 	}
 	s.expect("group wait stuck --lag 0 --timeout 1s", exit.Timeout)
-	s.expect("check lag --crit 1 reader", checkcmd.Critical, "lag=1")
+	s.expect("check lag --crit 1 reader", checkcmd.ExitCritical, "lag=1")
 	for _, group := range []string{"second", "new", "stuck"} {
-		s.expect("check lag --time-lag 10m "+group, checkcmd.Critical, "lag=1")
+		s.expect("check lag --time-lag 10m "+group, checkcmd.ExitCritical, "lag=1")
 	}
 }
 
@@ -91,7 +91,7 @@ func TestPartitionWithoutAnOffsetAddsNoTimeLagToAConsumingGroup(t *testing.T) {
 	s.subscribe("live", "t")
 
 	s.expect("check lag live --time-lag 10m", exit.OK, "lag=1;; time_lag=0.000s")
-	s.expect("check lag stopped --time-lag 10m", checkcmd.Critical)
+	s.expect("check lag stopped --time-lag 10m", checkcmd.ExitCritical)
 	s.expect("group list live -o jsonl", exit.OK, `"lag":1,"time_lag_seconds":0,`)
 	// The group may not have begun to read the partition, so a script must not continue.
 	for _, condition := range []string{"--lag 0", "--time-lag 10m"} {
@@ -114,7 +114,7 @@ func TestTopicWithAnUnreadableCleanupPolicyCountsInTheLag(t *testing.T) {
 	w.subscribe("app", "in", "t-changelog")
 	w.expect("check lag app --crit 1", exit.OK, "lag=0")
 	w.expect("kafka-acls --add --allow-principal User:ANONYMOUS --operation Read --topic t-changelog", 0)
-	w.expect("check lag app --crit 1", checkcmd.Critical, "lag=1")
+	w.expect("check lag app --crit 1", checkcmd.ExitCritical, "lag=1")
 }
 
 // bytesOut returns how many bytes of a topic the first broker has sent to consumers.

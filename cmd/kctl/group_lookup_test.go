@@ -69,7 +69,7 @@ func TestFailedLookupIsNotReportedAsNoOffsets(t *testing.T) {
 		t.Errorf("after a temporary failure: %v, %v", offsets, err)
 	}
 
-	groups, err := new(groupops.LagMeter).Groups(t.Context(), w.breakingClient(isLookup), []string{"g"})
+	groups, err := new(groupops.LagMeter).MeasureGroups(t.Context(), w.breakingClient(isLookup), []string{"g"})
 	if err == nil || exit.IsNotFound(err) {
 		t.Errorf("after a permanent failure: %d groups, %v", len(groups), err)
 	}
@@ -78,7 +78,7 @@ func TestFailedLookupIsNotReportedAsNoOffsets(t *testing.T) {
 	if offsets, err := groupops.CommittedOffsets(t.Context(), typeUnknown, "jobs"); err == nil {
 		t.Errorf("a share group that cannot be described has the offsets %v", offsets)
 	}
-	if groupops.CheckWholeTopics(t.Context(), typeUnknown, "jobs", map[string][]int32{"t": {0}}) == nil {
+	if groupops.CheckShareOffsetDeletion(t.Context(), typeUnknown, "jobs", map[string][]int32{"t": {0}}) == nil {
 		t.Error("a deletion of one partition's offset is accepted, although it would affect the whole topic")
 	}
 }

@@ -63,8 +63,8 @@ func TestOffsetChangesReportTheirOutcome(t *testing.T) {
 	w.expect("group import a --yes --file "+w.file("t,0,1.200\nt,1,9\n"), exit.Usage, `line 1: offset: .*"1.200"`)
 	w.client(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
 	w.expect("group wait busy --state Stable", 0)
-	w.expect("group import --yes --file "+w.file("a,t,0,5\nbusy,t,0,5\n"), exit.Precondition, "busy has members", "!done")
-	w.expect("group delete-offsets busy --topic t --yes", exit.Precondition, "failed", "!done")
+	w.expect("group import --yes --file "+w.file("a,t,0,5\nbusy,t,0,5\n"), exit.PreconditionFailed, "busy has members", "!done")
+	w.expect("group delete-offsets busy --topic t --yes", exit.PreconditionFailed, "failed", "!done")
 	w.assertOffsets("a", "1 1")
 	w.assertOffsets("busy", "1 1")
 
@@ -83,7 +83,7 @@ func TestOffsetChangesReportTheirOutcome(t *testing.T) {
 	w.expect("group reset busy --to 3 --live --yes", 0, "done", "!(did not rejoin|have rejoined)", "!should rejoin")
 	w.assertOffsets("busy", "3 3")
 	w.expect("events", 0, "busy got new offsets by a live reset.*partition 0 from 1 to 3")
-	w.expect("group reset a --to 3 --live", exit.Precondition, "without joining the group")
+	w.expect("group reset a --to 3 --live", exit.PreconditionFailed, "without joining the group")
 }
 
 func TestOffsetResetWarnsWhereItWillNotTakeEffect(t *testing.T) {
@@ -161,7 +161,7 @@ func TestLagCountsPartitionsWithoutAnOffset(t *testing.T) {
 	w.commit("g", "t", 200)
 	w.expect("group list -o jsonl", 0, `"lag":350`)
 	w.expect("group describe g", 0, "total lag 350", `t +2 +no offset +200 +150 +\d`)
-	w.expect("check lag g --crit 300", checkcmd.Critical, "lag=350")
+	w.expect("check lag g --crit 300", checkcmd.ExitCritical, "lag=350")
 	w.expect("group wait g --lag 0 --timeout 500ms", exit.Timeout)
 	w.expect("group reset g --to end", 0, "skipped 2 partitions")
 	w.expect("consume t -g h -s start -n 100", 0)
@@ -179,7 +179,7 @@ func TestUnknownLagIsNotZero(t *testing.T) {
 		_, stderr, status := execute(t, "", w.argv("group list")...)
 		return status == 0 && strings.Contains(stderr, "excludes 1 partition whose")
 	})
-	w.expect("check lag g --crit 1", checkcmd.Unknown)
+	w.expect("check lag g --crit 1", checkcmd.ExitUnknown)
 }
 
 func TestInterruptedConsumerSkipsNothing(t *testing.T) {

@@ -44,7 +44,7 @@ func TestCommandsOnAConsumerProtocolGroup(t *testing.T) {
 	w.expect("kafka-consumer-groups --describe --group app --state --verbose", 0, `uniform +Stable +2 +2 +1\n`)
 	w.expect("kafka-features describe", 0, `group.version .* FinalizedVersionLevel: 1 `)
 	w.commit("aaa", "t", 1)
-	w.expect("group import --yes --file "+w.file("aaa,t,0,4\napp,t,0,4\n"), exit.Precondition, "group app has members")
+	w.expect("group import --yes --file "+w.file("aaa,t,0,4\napp,t,0,4\n"), exit.PreconditionFailed, "group app has members")
 	w.assertOffset("aaa", 1)
 }
 
@@ -101,7 +101,7 @@ func TestCommandsOnAShareGroup(t *testing.T) {
 			t.Errorf("the start offset is %d (%v), want %d", got, err, want)
 		}
 	}
-	w.expect("share-group delete app --yes", exit.Precondition, "is a classic group")
+	w.expect("share-group delete app --yes", exit.PreconditionFailed, "is a classic group")
 	w.expect("kafka-share-groups --delete --group app", 1, "is a classic group")
 	w.assertOffset("app", 2)
 	w.expect("share-group reset jobs --to 1 --topic t --allow-new-topics --yes", 0)
@@ -116,7 +116,7 @@ func TestCommandsOnAShareGroup(t *testing.T) {
 	w.check(member.PollFetches(t.Context()).Err())
 	w.expect("share-group describe jobs --members", 0, `jobs  share  Stable .* members 1 .* time lag`, `t:0,1`)
 	w.expect("kafka-share-groups --describe --group jobs --members", 0, `kgo +2 +t:0,1\n`)
-	w.expect("share-group reset jobs --to end --yes", exit.Precondition, "has members")
+	w.expect("share-group reset jobs --to end --yes", exit.PreconditionFailed, "has members")
 	member.Close()
 	w.expect("group wait jobs --state Empty --timeout 2m", 0)
 

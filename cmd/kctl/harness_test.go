@@ -95,7 +95,7 @@ func (w harness) expect(line string, status int, patterns ...string) (stdout str
 // background starts a command; the function it returns interrupts it.
 func (w harness) background(line string) (interrupt func()) {
 	ctx, cancel := context.WithCancel(w.Context())
-	s, _, _ := clitest.Session("", nil)
+	s, _, _ := clitest.NewSession("", nil)
 	done := make(chan error, 1)
 	go func() { done <- run(ctx, s, w.argv(line)) }()
 	return func() { cancel(); w.Log("interrupted:", <-done) }

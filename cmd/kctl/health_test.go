@@ -41,10 +41,10 @@ func TestDoctorHealthAndConsoleAgree(t *testing.T) {
 	})
 	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
 		karsttest.Setting("karst.console", "true"),
-		karsttest.Setting("karst.cluster.tls.ca", certstest.File(t, ca.CertPEM)),
-		karsttest.Setting("karst.cluster.tls.cert", certstest.File(t, ending.CertPEM)),
-		karsttest.Setting("karst.cluster.tls.key", certstest.File(t, ending.KeyPEM)),
-		karsttest.Setting("karst.gossip.key.file", certstest.File(t, base64.StdEncoding.EncodeToString(make([]byte, 32)))))
+		karsttest.Setting("karst.cluster.tls.ca", certstest.WriteTempFile(t, ca.CertPEM)),
+		karsttest.Setting("karst.cluster.tls.cert", certstest.WriteTempFile(t, ending.CertPEM)),
+		karsttest.Setting("karst.cluster.tls.key", certstest.WriteTempFile(t, ending.KeyPEM)),
+		karsttest.Setting("karst.gossip.key.file", certstest.WriteTempFile(t, base64.StdEncoding.EncodeToString(make([]byte, 32)))))
 	w := newHarness(t, c.Broker(1).Broker().Addr())
 	w.expect("topic create t --assignments 0:1,3", 0)
 	w.expect("cluster health --wait --brokers 3", 0)
@@ -114,7 +114,7 @@ func TestHangingAndLiveTransactionsAreDistinguishedUnderACLs(t *testing.T) {
 	monitor.expect("doctor --only hanging-transaction", 0, "nothing to do", "!not-checked")
 	monitor.expect("txn find-hanging", 0)
 	s.as("reader", "pw").expect("txn find-hanging", exit.Denied, "!hanging transactions")
-	s.expect("txn commit --topic t --partition 1 --start-offset 0 --yes", exit.Precondition, "is not hanging")
+	s.expect("txn commit --topic t --partition 1 --start-offset 0 --yes", exit.PreconditionFailed, "is not hanging")
 
 	startHangingTxn(t, s.addr, "t", 0)
 	monitor.expect("doctor --only hanging-transaction", exit.Unhealthy, "t-0 .*producer 4711", "!t-1")

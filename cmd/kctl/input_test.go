@@ -187,8 +187,8 @@ func TestClientFilesAreParsedLikeJavaAndLibrdkafka(t *testing.T) {
 		env := map[string]string{
 			"KAFKA_OPTS": c.opts, "PW": "a/b", "KCTL_CONFIG": s.file("current: p\nprofiles: {p: {bootstrap: ['" + s.addr + "']}}"),
 		}
-		session, _, stderr := clitest.Session("", env)
-		status := session.Exit(run(t.Context(), session, []string{"topic", "list", "--timeout", "1m", "--command-config", s.file(c.file)}))
+		session, _, stderr := clitest.NewSession("", env)
+		status := session.ReportError(run(t.Context(), session, []string{"topic", "list", "--timeout", "1m", "--command-config", s.file(c.file)}))
 		if (status == 0) != (c.rejected == "") || !strings.Contains(stderr.String(), c.rejected) || strings.Contains(stderr.String(), "a/b") {
 			t.Errorf("%s: status %d\n%s", name, status, stderr)
 		}

@@ -41,9 +41,9 @@ func TestEveryWaitForInputEndsAtAnInterrupt(t *testing.T) {
 	}
 	for _, argv := range lines {
 		ctx, interrupt := context.WithCancel(t.Context())
-		s, _, errOut := clitest.Session("", nil)
+		s, _, errOut := clitest.NewSession("", nil)
 		s.In, s.InTTY = io.MultiReader(strings.NewReader("t"), quietInput{t, interrupt}), true
-		if status := s.Exit(run(ctx, s, argv)); status != exit.Interrupted {
+		if status := s.ReportError(run(ctx, s, argv)); status != exit.Interrupted {
 			t.Errorf("kctl %s: status %d, %s", argv, status, errOut)
 		}
 		interrupt()
@@ -56,9 +56,9 @@ func TestEveryWaitForInputEndsAtAnInterrupt(t *testing.T) {
 func TestRejectedRecordIsReportedWhileStdinIsIdle(t *testing.T) {
 	w := startSingleBroker(t)
 	w.expect("topic create t -c cleanup.policy=compact", 0)
-	s, _, errOut := clitest.Session("", nil)
+	s, _, errOut := clitest.NewSession("", nil)
 	s.In = io.MultiReader(strings.NewReader("no key\n"), quietInput{t, func() {}})
-	if s.Exit(run(t.Context(), s, w.argv("produce t"))) == 0 || !strings.Contains(errOut.String(), "record 1") {
+	if s.ReportError(run(t.Context(), s, w.argv("produce t"))) == 0 || !strings.Contains(errOut.String(), "record 1") {
 		t.Error(errOut)
 	}
 }

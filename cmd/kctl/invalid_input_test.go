@@ -52,7 +52,7 @@ func TestInvalidCommandsExitWithStatusAndReason(t *testing.T) {
 		{"partition reassign t -r 0", exit.Usage, "at least 1"},
 		{"partition reassign t -r=-1", exit.Usage, "at least 1"},
 		{"partition reassign t -r 99999", exit.Usage, "at least 1"},
-		{"partition reassign t -r 2", exit.Precondition, "cannot place"},
+		{"partition reassign t -r 2", exit.PreconditionFailed, "cannot place"},
 		{"partition reassign --status --cancel", exit.Usage, "mutually exclusive"},
 		{"partition reassign t --to 1 --cancel", exit.Usage, "mutually exclusive"},
 		{"partition reassign t -r 1 --yes --dry-run", exit.Usage, "cannot be used"},
@@ -63,10 +63,10 @@ func TestInvalidCommandsExitWithStatusAndReason(t *testing.T) {
 		{"partition rebalance t", exit.Usage, "too many arguments"},
 		{"partition elect", exit.Usage, "--all"},
 		{"partition elect t:9", exit.NotFound, "no partition 9"},
-		{"check lag", checkcmd.Unknown, "UNKNOWN"},
-		{"check lag none", checkcmd.Unknown, "UNKNOWN"},
-		{"check lag none --nonsense", checkcmd.Unknown, "--nonsense"},
-		{"check lag none --time-lag soon", checkcmd.Unknown, "not a duration"},
+		{"check lag", checkcmd.ExitUnknown, "UNKNOWN"},
+		{"check lag none", checkcmd.ExitUnknown, "UNKNOWN"},
+		{"check lag none --nonsense", checkcmd.ExitUnknown, "--nonsense"},
+		{"check lag none --time-lag soon", checkcmd.ExitUnknown, "not a duration"},
 		{"doctor --only leaderless,leaderless", exit.OK, "nothing to do"},
 		{"config get", exit.Usage, "missing resource"},
 		{"config get broker one", exit.Usage, "not a broker id"},
@@ -90,7 +90,7 @@ func TestInvalidCommandsExitWithStatusAndReason(t *testing.T) {
 			t.Errorf("kctl %s: no error on stderr: %q", c.line, stderr)
 		}
 	}
-	if _, stderr, status := execute(t, "", "check", "health", "--timeout", "soon"); status != checkcmd.Unknown {
+	if _, stderr, status := execute(t, "", "check", "health", "--timeout", "soon"); status != checkcmd.ExitUnknown {
 		t.Errorf("check health with a wrong flag: status %d, %s", status, stderr)
 	}
 	if _, stderr, status := execute(t, "", "group", "list", "-b", "127.0.0.1:1", "--timeout", "2s"); status != exit.Timeout ||

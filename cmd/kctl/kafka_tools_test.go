@@ -53,7 +53,7 @@ func TestHealthCheckNeedsOnlyTheBootstrapAddress(t *testing.T) {
 	}()
 	b := karsttest.Start(t, karsttest.Setting("advertised.listeners", "PLAINTEXT://"+dead.Addr().String()))
 	toolAt(t, "kafka-broker-api-versions", b.Bootstrap())("", 0, `\(id: 1 .* -> ERROR: `)
-	brief := "--command-config " + certstest.File(t, "default.api.timeout.ms=500")
+	brief := "--command-config " + certstest.WriteTempFile(t, "default.api.timeout.ms=500")
 	toolAt(t, "kafka-broker-api-versions", []string{dead.Addr().String()})(brief, 1, "(?s)retrying for.*cannot reach")
 	_, stderr, _ := execute(t, "", "topic", "list", "-b", dead.Addr().String())
 	if strings.Contains(stderr, "retrying for") || !strings.Contains(stderr, "kctl cluster health --wait") {

@@ -36,7 +36,7 @@ func TestRemovingTheLastAdministratorNeedsItsOwnConfirmation(t *testing.T) {
 		"user delete root --yes", "acl delete --principal root --cluster --yes", "acl create --deny * --op alter --cluster",
 		"apply --prune --yes -f " + w.file("acls: [{allow: root, op: read, topic: t}]"),
 	} {
-		root.expect(line, exit.Precondition, lockout, "--allow-lockout")
+		root.expect(line, exit.PreconditionFailed, lockout, "--allow-lockout")
 		root.expect(line+" --dry-run", 0, lockout)
 	}
 	root.expectAtTerminal("user delete root", "root", exit.Failed, "(?s)"+lockout+".*Type lockout to confirm")

@@ -114,7 +114,7 @@ func TestCorruptionIsDetectedAndSetsExitStatus(t *testing.T) {
 func TestDataOfARunningBrokerIsNotVerified(t *testing.T) {
 	dir := t.TempDir()
 	b := karsttest.Start(t, karsttest.OnDisk(dir), karsttest.Topic("t", 1))
-	if _, stderr, status := execute(t, "", "storage", "verify", "--data", dir); status != exit.Precondition ||
+	if _, stderr, status := execute(t, "", "storage", "verify", "--data", dir); status != exit.PreconditionFailed ||
 		!strings.Contains(stderr, "in use") {
 		t.Errorf("running: %d %s", status, stderr)
 	}
@@ -133,11 +133,11 @@ func TestProduceTimesOutWhenBrokerIsGone(t *testing.T) {
 		b := karsttest.Start(t, karsttest.Topic("t", 1))
 		w := newHarness(t, b.Bootstrap()[0])
 		in, lines := io.Pipe()
-		s, out, errOut := clitest.Session("", nil)
+		s, out, errOut := clitest.NewSession("", nil)
 		s.In = in
 		status := make(chan int, 1)
 		go func() {
-			status <- s.Exit(run(t.Context(), s, w.argv("produce t --timeout "+timeout.String())))
+			status <- s.ReportError(run(t.Context(), s, w.argv("produce t --timeout "+timeout.String())))
 			_ = in.Close()
 		}()
 		arrived := false

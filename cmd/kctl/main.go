@@ -60,30 +60,30 @@ func runMain() int {
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal kills the process
 	s := ui.NewSession(buildInfo())
-	return s.Exit(run(ctx, s, kafkatools.PrependToolName(os.Args[0], os.Args[1:])))
+	return s.ReportError(run(ctx, s, kafkatools.PrependToolName(os.Args[0], os.Args[1:])))
 }
 
 // commands returns the whole command tree. A new command needs to be registered only here: help,
 // completion, docs/kctl.md and the convention tests all walk this list.
 func commands(s *ui.Session) []*cli.Command {
-	return output.WithSorting(slices.Concat(
-		cmdline.InCategory("Topics and records",
+	return output.WithSortFlags(slices.Concat(
+		cmdline.WithHelpCategory("Topics and records",
 			topiccmd.Command(s), recordcmd.ProduceCommand(s), recordcmd.ConsumeCommand(s), schemacmd.Command(s),
 			groupcmd.Command(s), groupcmd.ShareCommand(s), txncmd.Command(s),
 		),
-		cmdline.InCategory("Cluster",
+		cmdline.WithHelpCategory("Cluster",
 			servecmd.Command(s), clustercmd.Command(s), clustercmd.BrokerCommand(s), partitioncmd.Command(s),
 			configcmd.Command(s), applycmd.Command(s), applycmd.ExportCommand(s),
 		),
-		cmdline.InCategory("Mirroring and backup", mirrorcmd.Command(s), backupcmd.Command(s), backupcmd.StoreCommand(s)),
-		cmdline.InCategory("Access control",
+		cmdline.WithHelpCategory("Mirroring and backup", mirrorcmd.Command(s), backupcmd.Command(s), backupcmd.StoreCommand(s)),
+		cmdline.WithHelpCategory("Access control",
 			securitycmd.UserCommand(s), securitycmd.ACLCommand(s), securitycmd.QuotaCommand(s), securitycmd.TokenCommand(s),
 		),
-		cmdline.InCategory("Monitoring and repair",
+		cmdline.WithHelpCategory("Monitoring and repair",
 			doctor.Command(s), eventscmd.Command(s), checkcmd.Command(s), metricscmd.Command(s), bench.Command(s),
 			storagecmd.LogCommand(s), storagecmd.StorageCommand(s), notifycmd.Command(s, doctor.FindingIDs),
 		),
-		cmdline.InCategory("Help and setup",
+		cmdline.WithHelpCategory("Help and setup",
 			helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)), profilecmd.Command(s), helpcmd.CompletionCommand(s),
 			helpcmd.ManCommand(s, commands), versionCommand(s),
 		),
@@ -96,18 +96,18 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 	s.Interrupt = ctx.Done()
 	tree := commands(s)
 	if len(argv) > 0 && argv[0] == helpcmd.CompleteCommandName {
-		return helpcmd.Complete(ctx, s, tree, argv[1:])
+		return helpcmd.PrintCompletions(ctx, s, tree, argv[1:])
 	}
-	if a := kafkatools.Find(s, argv); a != nil {
+	if a := kafkatools.FindTool(s, argv); a != nil {
 		return a.Execute(ctx, s, argv[1:])
 	}
-	inv, err := cmdline.Parse(tree, cmdline.ExpandShortForms(argv))
+	inv, err := cmdline.Parse(tree, cmdline.ExpandCommandShorthands(argv))
 	if err == nil {
 		err = inv.Validate()
 	}
 	if err == nil {
 		cmdline.ChooseColours(s, inv)
-		if done, err := cmdline.Help(s, tree, inv); done {
+		if done, err := cmdline.PrintHelpIfNeeded(s, tree, inv); done {
 			return err
 		}
 		err = runCommand(ctx, s, inv)
@@ -119,7 +119,7 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 }
 
 func runCommand(ctx context.Context, s *ui.Session, inv cmdline.Invocation) error {
-	if name := inv.Leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
+	if name := inv.LeafCommand().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
 		return exit.Usagef("%s must be the first argument; put all options after it", name)
 	}
 	for _, warning := range slices.Concat(inv.Warnings(), admin.UnusedPropertyWarnings(inv)) {

@@ -21,7 +21,7 @@ func TestMirrorCutoverListsWhatItDeletes(t *testing.T) {
 		m.source.expect("topic trim "+topic+" --yes --before-offset "+offset, 0)
 	}
 	m.expect("mirror cutover old --dry-run", 0, "kept-0 loses 5 offsets starting at offset 0 \\(the entire", "trimmed-0 loses 2")
-	m.expect("mirror cutover old", exit.Precondition, "--keep-records")
+	m.expect("mirror cutover old", exit.PreconditionFailed, "--keep-records")
 	m.expect("mirror cutover old --topics trimmed", 0, "applied: trimmed-0 loses 2 offsets")
 	m.expect("mirror cutover old --topics kept --keep-records", 0, "dropped: kept-0 keeps 5 offsets")
 	m.expect("mirror cutover old --yes", 0, "applied: emptied-0")

@@ -110,10 +110,10 @@ func TestMirrorCommandOutputMatchesClientView(t *testing.T) {
 	m.expect("topic alter orders -c min.insync.replicas=1 --dry-run", 0, "!warning")
 	m.expect("apply --dry-run -f "+m.file("topics: [{name: orders, configs: {retention.ms: 30d}}]"), 0, "mirror old")
 	m.expect("topic delete orders --dry-run", 0, "will recreate orders")
-	m.expect("mirror delete old --yes", exit.Precondition, "cutover")
+	m.expect("mirror delete old --yes", exit.PreconditionFailed, "cutover")
 
 	m.expect("mirror pause old", 0, `orders +pause +done`)
-	m.expect("mirror status old --wait", exit.Precondition, "is paused", "lag unknown")
+	m.expect("mirror status old --wait", exit.PreconditionFailed, "is paused", "lag unknown")
 	m.source.fill("orders", "v", 3)
 	m.expect("mirror resume old", 0, `orders +resume +done`)
 	m.awaitEnd("orders", 33)
@@ -123,7 +123,7 @@ func TestMirrorCommandOutputMatchesClientView(t *testing.T) {
 	open := m.source.client(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	m.check(open.BeginTransaction())
 	m.check(open.ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
-	m.expect("mirror cutover old --timeout 500ms", exit.Precondition, "was not completed", "!made .* writable")
+	m.expect("mirror cutover old --timeout 500ms", exit.PreconditionFailed, "was not completed", "!made .* writable")
 	m.check(open.EndTransaction(t.Context(), kgo.TryCommit))
 
 	m.expect("mirror cutover old --freeze", 0, "2 topics", "bootstrap.servers="+m.addr, `orders +cutover +done`)
@@ -153,8 +153,8 @@ func TestMirrorAsksBeforeItLosesRecords(t *testing.T) {
 	m.source.expect("topic create orders", 0)
 	m.source.check(m.source.write("orders"))
 	m.awaitOutput("mirror status old", "\nfailed:")
-	m.expect("mirror status old --wait", exit.Precondition, "mirror recover old")
-	m.expect("mirror cutover old", exit.Precondition, "has failed")
+	m.expect("mirror status old --wait", exit.PreconditionFailed, "mirror recover old")
+	m.expect("mirror cutover old", exit.PreconditionFailed, "has failed")
 	m.expect("mirror recover old --dry-run", 0, `orders +0 +0 +5 +true .* planned`)
 	m.expect("mirror recover old", exit.Usage, "confirmation")
 	m.expect("kafka-cluster-mirrors --recover --mirror old --topics orders", exit.Failed, "last copy")
@@ -173,7 +173,7 @@ func TestMirrorAsksBeforeItLosesRecords(t *testing.T) {
 	m.expect("mirror failover old --yes", 0, `clicks .*producer \d+ from offset 0 +done`, "2 topics")
 	m.check(m.write("clicks"))
 	m.expect("mirror failover old --yes", 0, "2 topics")
-	m.expect("mirror cutover old --freeze", exit.Precondition, "clicks is not frozen")
+	m.expect("mirror cutover old --freeze", exit.PreconditionFailed, "clicks is not frozen")
 }
 
 func TestMirrorToolOfKIP1279(t *testing.T) {

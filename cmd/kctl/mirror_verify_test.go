@@ -120,7 +120,7 @@ func TestMirrorVerifyReportsMissingPermissions(t *testing.T) {
 		"bootstrap.servers=" + source.broker.Addr("SASL_PLAINTEXT"), "security.protocol=SASL_PLAINTEXT",
 		"sasl.mechanism=SCRAM-SHA-256", "sasl.username=copier", "sasl.password=secret",
 	}, "\n"))
-	here.expect(verify+" --wait 0s", exit.Precondition, `group "billing"; the source user does not have Describe on the group`)
+	here.expect(verify+" --wait 0s", exit.PreconditionFailed, `group "billing"; the source user does not have Describe on the group`)
 
 	source.expect("acl create --allow copier --op describe --group billing", 0)
 	here.expect(verify+" --wait 2m", 0, "identical in both clusters: 20 records",

@@ -17,9 +17,9 @@ func TestNamesCannotInjectRowsOrTerminalEscapes(t *testing.T) {
 	w.fill("t", "x", 2)
 	w.commit(name, "t", 1)
 	kctl := func(terminal bool, line string, more ...string) string {
-		s, stdout, stderr := clitest.Session("", nil)
+		s, stdout, stderr := clitest.NewSession("", nil)
 		s.OutTTY = terminal
-		s.Exit(run(t.Context(), s, append(w.argv(line), more...)))
+		s.ReportError(run(t.Context(), s, append(w.argv(line), more...)))
 		return stdout.String() + stderr.String()
 	}
 	isUnsafe := func(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }

@@ -33,10 +33,10 @@ func TestColoursFollowFlagEnvironmentAndTerminal(t *testing.T) {
 		flag, noColor string
 		tty, want     bool
 	}{{"", "", true, true}, {"", "1", true, false}, {"", "", false, false}, {"always", "1", false, true}, {"never", "", true, false}} {
-		s, _, errOut := clitest.Session("", map[string]string{"NO_COLOR": tt.noColor})
+		s, _, errOut := clitest.NewSession("", map[string]string{"NO_COLOR": tt.noColor})
 		s.ErrTTY = tt.tty
 		cmdline.ChooseColours(s, cmdline.Invocation{Flags: []cmdline.FlagValue{{Name: "color", Value: tt.flag}}})
-		s.Exit(exit.Usagef("x"))
+		s.ReportError(exit.Usagef("x"))
 		if got := strings.Contains(errOut.String(), "\x1b["); got != tt.want {
 			t.Errorf("%+v: %q", tt, errOut)
 		}
@@ -58,9 +58,9 @@ func TestStatesAreColouredOnlyForATerminal(t *testing.T) {
 		{"--color never", "", true, false},
 		{"-o csv", "", true, false},
 	} {
-		s, out, _ := clitest.Session("", map[string]string{"NO_COLOR": tt.noColor})
+		s, out, _ := clitest.NewSession("", map[string]string{"NO_COLOR": tt.noColor})
 		s.OutTTY, s.ErrTTY = tt.tty, !tt.tty
-		s.Exit(run(t.Context(), s, w.argv("doctor --only unclean-elections "+tt.flags)))
+		s.ReportError(run(t.Context(), s, w.argv("doctor --only unclean-elections "+tt.flags)))
 		if got := out.String(); !strings.Contains(got, "warning") || strings.Contains(got, "\x1b[33mwarning\x1b[0m") != tt.want {
 			t.Errorf("%+v: %q", tt, got)
 		}

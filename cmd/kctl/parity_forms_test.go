@@ -143,7 +143,7 @@ func (s consoleHarness) inConsole(c formCase) (got changeOutcome) {
 	s.waitUntil(c.page+" offers "+c.form, func() bool {
 		_, page := s.read(s.browser.Get(s.url + own(c.page)))
 		// A form for a live change shows its warning before it is submitted.
-		got.warnings = captures("("+regexp.QuoteMeta(groupops.LiveEffect)+")", html.UnescapeString(page))
+		got.warnings = captures("("+regexp.QuoteMeta(groupops.LiveResetWarning)+")", html.UnescapeString(page))
 		if c.form == "Apply reset" {
 			got.warnings = captures(`(?s)<p class="note warn".*?<span>(.*?)</span>`, stripResourceNames(pageToText(page)))
 		}
@@ -182,7 +182,7 @@ func (s consoleHarness) inKctl(c formCase) (got changeOutcome) {
 	if hasFile {
 		line += s.file(text)
 	}
-	session, _, errOut := clitest.Session(own(c.word)+"\n", nil)
+	session, _, errOut := clitest.NewSession(own(c.word)+"\n", nil)
 	session.InTTY = true
 	if err := run(s.Context(), session, s.argvWithSpaces(line)); err != nil {
 		got.rejection = stripResourceNames(err.Error())
@@ -274,7 +274,7 @@ func TestConsoleFormsMatchKctlCommands(t *testing.T) {
 			t.Errorf("%+v:\nconsole stored %s\nkctl stored    %s", c, byWeb, byCLI)
 		}
 		// kctl puts the subject and Kafka's name of the error before a broker's message.
-		alike := strings.HasSuffix(operr.WithoutCodes(cli.rejection), web.rejection) &&
+		alike := strings.HasSuffix(operr.TextWithoutErrorCodes(cli.rejection), web.rejection) &&
 			slices.Equal(web.losses, cli.losses) && slices.Equal(web.warnings, cli.warnings)
 		all := web.rejection + strings.Join(slices.Concat(web.losses, web.warnings), "\n")
 		if !alike || (web.rejection != "") != c.rejected || (cli.rejection != "") != c.rejected ||

@@ -171,7 +171,7 @@ func (s fakeClockCluster) checkLagValues(want expectedLag) error {
 // Kafka. The brokers do not offer the coordinator's lag report to the test's ordinary client.
 func (s fakeClockCluster) checkNextRecordSearch(m *groupops.LagMeter, want expectedLag) error {
 	c := ops.Client{Kafka: s.cl, Admin: s.adm, Timeout: time.Minute, Now: s.now}
-	groups, err := m.Groups(s.Context(), c, []string{want.group})
+	groups, err := m.MeasureGroups(s.Context(), c, []string{want.group})
 	if err != nil {
 		return err
 	}
@@ -192,9 +192,9 @@ func (s fakeClockCluster) checkNextRecordSearch(m *groupops.LagMeter, want expec
 func (s fakeClockCluster) checkExitStatuses(want expectedLag) {
 	good := exit.OK
 	if strings.HasPrefix(want.sentence, "The group has lost") {
-		good = checkcmd.Warning
+		good = checkcmd.ExitWarning
 	}
-	status := func(value int) int { return []int{checkcmd.Unknown, good, checkcmd.Critical}[1+min(value, 1)] }
+	status := func(value int) int { return []int{checkcmd.ExitUnknown, good, checkcmd.ExitCritical}[1+min(value, 1)] }
 	s.expect("check lag --crit 1 "+want.group, status(want.behind))
 	s.expect("check lag --time-lag 10s "+want.group, status(want.hours))
 	if want.behind >= 0 {

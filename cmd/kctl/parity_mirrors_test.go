@@ -42,13 +42,13 @@ func TestKctlAndConsoleReportSameMirrorStatus(t *testing.T) {
 		for _, i := range rnd.Perm(len(problems)) {
 			source.fill(name+"-a", "v", rnd.IntN(50))
 			do(name, problems[i].cause)
-			here.awaitSameMirrorStatus(b, name, problems[i].obstacle, exit.Precondition)
+			here.awaitSameMirrorStatus(b, name, problems[i].obstacle, exit.PreconditionFailed)
 			do(name, problems[i].fix)
 			here.awaitSameMirrorStatus(b, name, "", exit.OK)
 		}
 	}
 	do("y", problems[1].cause)
-	here.awaitSameMirrorStatus(b, "y", problems[1].obstacle, exit.Precondition)
+	here.awaitSameMirrorStatus(b, "y", problems[1].obstacle, exit.PreconditionFailed)
 	here.awaitSameFindings("mirror-late-writes", b)
 	from.Stop()
 	here.awaitSameMirrorStatus(b, "x", "the source is not responding", exit.Timeout)

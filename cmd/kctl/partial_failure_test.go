@@ -67,7 +67,7 @@ func TestDoctorWarnsIfNoBrokerDescribesTheCluster(t *testing.T) {
 func TestBrokerWithoutPrivateAPIsIsNotAFailure(t *testing.T) {
 	t.Parallel()
 	cl := startSingleBroker(t).client(kgo.MaxVersions(nil))
-	if _, err := (ops.Client{Kafka: cl}).Survey(t.Context()); !operr.IsUnsupported(err) {
+	if _, err := (ops.Client{Kafka: cl}).SurveyCluster(t.Context()); !operr.IsUnsupported(err) {
 		t.Errorf("survey: %v", err)
 	}
 }
@@ -85,7 +85,7 @@ func TestEveryFailedRequestIsReportedAsNotChecked(t *testing.T) {
 		cl := w.client(kgo.RequestRetries(0), kgo.Dialer(func(context.Context, string, string) (net.Conn, error) {
 			return net.Dial("tcp", proxy)
 		}))
-		s, err := ops.Client{Kafka: cl}.Gather(t.Context(), health.Cluster{}, health.Checks())
+		s, err := ops.Client{Kafka: cl}.GatherHealthSnapshot(t.Context(), health.Cluster{}, health.Checks())
 		w.check(err)
 		if len(s.Gaps) != 1 || s.Gaps[0].What != want || s.Gaps[0].Excused {
 			t.Errorf("without %s: %+v", kmsg.NameForKey(key), s.Gaps)
@@ -96,8 +96,8 @@ func TestEveryFailedRequestIsReportedAsNotChecked(t *testing.T) {
 	late := &health.Snapshot{Topics: []health.Topic{{Partitions: []health.Partition{{Replicas: []int32{0, 1}}}}}}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Nanosecond)
 	defer cancel()
-	ops.Client{Kafka: w.cl}.Recheck(ctx, late, health.Checks())
-	if !slices.ContainsFunc(late.Gaps, func(g health.DataGap) bool { return g.Why == "timed out" }) {
+	ops.Client{Kafka: w.cl}.GatherRecheckSnapshot(ctx, late, health.Checks())
+	if !slices.ContainsFunc(late.Gaps, func(g health.MissingInput) bool { return g.Why == "timed out" }) {
 		t.Errorf("without a second look: %+v", late.Gaps)
 	}
 }

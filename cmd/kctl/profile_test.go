@@ -24,9 +24,9 @@ func TestWritingCommandsNameTheirProfileAtATerminal(t *testing.T) {
 		{"produce t", false, false},
 		{"produce t --profile - -b " + addr, true, false},
 	} {
-		s, _, stderr := clitest.Session("record\n", env)
+		s, _, stderr := clitest.NewSession("record\n", env)
 		s.ErrTTY = c.terminal
-		status := s.Exit(run(t.Context(), s, strings.Fields(c.line)))
+		status := s.ReportError(run(t.Context(), s, strings.Fields(c.line)))
 		if status != 0 || strings.Contains(stderr.String(), "using profile production") != c.named {
 			t.Errorf("%+v: status %d: %s", c, status, stderr)
 		}

@@ -36,7 +36,7 @@ func TestProtobufWithoutASchemaIDIsDecoded(t *testing.T) {
 	w.expect("schema register t-value -f "+money, 0)
 	w.expect("schema register avro --type avro -f "+w.file(`"string"`), 0)
 
-	w.fill("t", recordtest.UnframedOrder, 1)
+	w.fill("t", recordtest.OrderProtoBytes, 1)
 	w.fill("t", "not Protobuf", 1)
 	w.check(w.cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte{}}, &kgo.Record{Topic: "t"}).FirstErr())
 	w.expect("produce t --value-schema latest --file "+w.file(`{"cents":3}`), 0)
@@ -55,15 +55,15 @@ func TestProtobufWithoutASchemaIDIsDecoded(t *testing.T) {
 		w.expect(consume+" --where lines.price.cents=7", 0, "^"+regexp.QuoteMeta(recordtest.OrderJSON)+"\n[^{]*$",
 			`because 2 records could not be decoded`)
 	}
-	w.expect("consume t --decode -n 1", 0, "^"+recordtest.UnframedOrder+"\n$") // nothing is guessed
-	w.fill("lines", recordtest.UnframedLine, 1)
-	w.expect("consume lines -g g --proto-subject orders --message Order.Line", 0, regexp.QuoteMeta(recordtest.LineJSON))
+	w.expect("consume t --decode -n 1", 0, "^"+recordtest.OrderProtoBytes+"\n$") // nothing is guessed
+	w.fill("lines", recordtest.OrderLineProtoBytes, 1)
+	w.expect("consume lines -g g --proto-subject orders --message Order.Line", 0, regexp.QuoteMeta(recordtest.OrderLineJSON))
 
 	first := "consume t -n 1 -o jsonl --proto-subject orders --message Order --where lines.sku=A"
 	decoded := w.expect(first, 0, `"value_unframed":true,"value_message":"shop.Order"`, "!schema_id")
 	w.expect("produce copy --input jsonl --file "+w.file(decoded), exit.Usage, "--decode=false")
 	w.expect("produce copy --input jsonl --file "+w.file(w.expect(first+" --decode=false", 0)), 0)
-	w.expect("consume copy", 0, "^"+recordtest.UnframedOrder+"\n$")
+	w.expect("consume copy", 0, "^"+recordtest.OrderProtoBytes+"\n$")
 
 	cycle := write("cycle.proto", `import "cycle.proto"; message M {}`)
 	write("bad/shop/money.proto", "\nmessage {")

@@ -33,7 +33,7 @@ func TestRecordsAreEncodedAndDecodedByTheirSchemas(t *testing.T) {
 			return err == nil
 		})
 	}
-	for _, x := range recordtest.Examples() {
+	for _, x := range recordtest.SchemaExamples() {
 		topic, quoted := x.Type, regexp.QuoteMeta(x.JSON)
 		register(topic+"-value", x.Type, x.Schema)
 		register(topic+"-key", "AVRO", `"string"`)
@@ -44,9 +44,9 @@ func TestRecordsAreEncodedAndDecodedByTheirSchemas(t *testing.T) {
 		if raw := w.expect("consume "+topic, 0); raw[0] != 0 {
 			t.Errorf("a pipe got %q", raw)
 		}
-		s, out, _ := clitest.Session("", nil)
+		s, out, _ := clitest.NewSession("", nil)
 		s.OutTTY = true
-		if s.Exit(run(t.Context(), s, w.argv("consume "+topic))) != 0 || out.String() != x.JSON+"\n" {
+		if s.ReportError(run(t.Context(), s, w.argv("consume "+topic))) != 0 || out.String() != x.JSON+"\n" {
 			t.Errorf("a terminal got %q", out)
 		}
 		for _, flags := range []string{
@@ -59,7 +59,7 @@ func TestRecordsAreEncodedAndDecodedByTheirSchemas(t *testing.T) {
 
 		lines := w.expect("consume "+topic+" --decode -o jsonl", 0, `"key":"customer-17","key_schema_id":\d.*"value":`+quoted)
 		w.expect("produce "+topic+" --input jsonl --file "+w.file(lines), 0)
-		if got := readAll(t, w.addr, topic, 2)[0]; recordtest.SameRecord(got[0], got[1]) != "" {
+		if got := readAll(t, w.addr, topic, 2)[0]; recordtest.DiffRecords(got[0], got[1]) != "" {
 			t.Errorf("%s was read back as %q, want %q", lines, got[1].Value, got[0].Value)
 		}
 	}

@@ -69,9 +69,9 @@ func TestControlCharactersDoNotReachATerminal(t *testing.T) {
 	for _, line := range []string{
 		"consume t", "consume t -f %v", "consume t -o jsonl", "kafka-console-consumer --topic t --from-beginning --max-messages 1", "group list",
 	} {
-		s, out, _ := clitest.Session("", nil)
+		s, out, _ := clitest.NewSession("", nil)
 		s.OutTTY = true
-		if status := s.Exit(run(t.Context(), s, w.argv(line))); status != 0 || !strings.Contains(out.String(), `ü\u001b[2J\u009b`) {
+		if status := s.ReportError(run(t.Context(), s, w.argv(line))); status != 0 || !strings.Contains(out.String(), `ü\u001b[2J\u009b`) {
 			t.Errorf("%s: status %d, %q", line, status, out)
 		}
 	}

@@ -80,7 +80,7 @@ func TestConsumedRecordsCanBeProducedAgain(t *testing.T) {
 				t.Fatalf("%s-%d has %d records, want %d", topic, p, len(got[p]), len(records))
 			}
 			for i, r := range records {
-				if d := recordtest.SameRecord(r, got[p][i]); d != "" || got[p][i].Offset != first+int64(i) {
+				if d := recordtest.DiffRecords(r, got[p][i]); d != "" || got[p][i].Offset != first+int64(i) {
 					t.Fatalf("%s-%d@%d: %s", topic, p, got[p][i].Offset, d)
 				}
 			}
@@ -130,9 +130,9 @@ func TestDeletePromptsForConfirmationAtATerminal(t *testing.T) {
 		answer string
 		status int
 	}{{"yes\n", exit.Failed}, {"", exit.Failed}, {topic + "\n", exit.OK}} {
-		s, out, errOut := clitest.Session(tt.answer, nil)
+		s, out, errOut := clitest.NewSession(tt.answer, nil)
 		s.InTTY = true
-		status := s.Exit(run(t.Context(), s, []string{"topic", "delete", topic, "-b", bootstrap}))
+		status := s.ReportError(run(t.Context(), s, []string{"topic", "delete", topic, "-b", bootstrap}))
 		if status != tt.status || !strings.Contains(errOut.String(), "Type "+topic) ||
 			!strings.Contains(errOut.String(), "its 1 partition: no records are currently affected") {
 			t.Errorf("%q: %d %s%s", tt.answer, status, out, errOut)
@@ -152,9 +152,9 @@ func TestConsumeShowsLastTenRecordsAtATerminal(t *testing.T) {
 		must(t, fmt.Sprintf("n%d\n", i), "produce", topic, "-p", fmt.Sprint(i%3), "-b", bootstrap, "--timestamp",
 			fmt.Sprint(time.Now().UnixMilli()+int64(i)))
 	}
-	s, out, errOut := clitest.Session("", nil)
+	s, out, errOut := clitest.NewSession("", nil)
 	s.OutTTY = true
-	if status := s.Exit(run(t.Context(), s, []string{"consume", topic, "-b", bootstrap})); status != 0 {
+	if status := s.ReportError(run(t.Context(), s, []string{"consume", topic, "-b", bootstrap})); status != 0 {
 		t.Fatal(status, errOut)
 	}
 	if want := "n2\nn3\nn4\nn5\nn6\nn7\nn8\nn9\nn10\nn11\n"; out.String() != want || !strings.Contains(errOut.String(), "the last 10 of 37") {
@@ -172,7 +172,7 @@ func TestConsumeFollowEndsOnInterrupt(t *testing.T) {
 	must(t, "old\n", "produce", topic, "-b", bootstrap)
 	ctx, interrupt := context.WithTimeout(t.Context(), time.Minute)
 	defer interrupt()
-	s, _, errOut := clitest.Session("", nil)
+	s, _, errOut := clitest.NewSession("", nil)
 	begin := s.Now()
 	calls := 0
 	s.Now = func() time.Time { // each reading of the clock is a second later
@@ -181,7 +181,7 @@ func TestConsumeFollowEndsOnInterrupt(t *testing.T) {
 	}
 	hinted := &waitingWriter{after: "-s start to include 1 earlier record", then: interrupt, out: errOut}
 	s.Stderr = hinted
-	if status := s.Exit(run(ctx, s, []string{"consume", topic, "--follow", "-b", bootstrap})); status != exit.Interrupted {
+	if status := s.ReportError(run(ctx, s, []string{"consume", topic, "--follow", "-b", bootstrap})); status != exit.Interrupted {
 		t.Errorf("status %d: %s", status, errOut)
 	}
 	if !strings.Contains(errOut.String(), hinted.after) {
@@ -233,8 +233,8 @@ func TestConsumeReachesEndAfterAbortedRecords(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for _, isolation := range []string{"read_committed", "read_uncommitted"} {
-		s, out, errOut := clitest.Session("", nil)
-		status := s.Exit(run(ctx, s, []string{"consume", topic, "-b", bootstrap, "-s", "start", "--isolation", isolation}))
+		s, out, errOut := clitest.NewSession("", nil)
+		status := s.ReportError(run(ctx, s, []string{"consume", topic, "-b", bootstrap, "-s", "start", "--isolation", isolation}))
 		want := map[string]string{"read_committed": "seen\n", "read_uncommitted": "seen\na\nb\na\nb\n"}[isolation]
 		if status != 0 || out.String() != want {
 			t.Errorf("%s: %d %q %s", isolation, status, out, errOut)

@@ -71,7 +71,7 @@ func TestSchemaCommands(t *testing.T) {
 	w.expect("schema register orders-value -f "+first, 0, "unchanged")
 	const why = `(?s)READER_FIELD_MISSING_DEFAULT_VALUE.*Order.amount`
 	for _, verb := range []string{"register", "register --dry-run", "check", "check -o json --version 1"} {
-		w.expect("schema "+verb+" orders-value -f "+broken, exit.Precondition, why, `(?i)version\s1`)
+		w.expect("schema "+verb+" orders-value -f "+broken, exit.PreconditionFailed, why, `(?i)version\s1`)
 	}
 	w.expect("schema check orders-value -f "+w.file("{\n\"type\":\"record\",\n\"fields\" []}"), exit.Usage, "line 3")
 	w.expect("schema check orders-value -f "+second, 0, `compatible with orders-value \(compatibility level BACKWARD\)`)
@@ -111,19 +111,19 @@ func TestSchemaCommands(t *testing.T) {
 	w.expect("schema config orders-value --reset", 0, "FULL_TRANSITIVE")
 	w.expect("schema mode orders-value --set readonly", 0, "READONLY")
 	api("/mode/orders-value", "READONLY")
-	w.expect("schema register orders-value --dry-run -f "+broken, exit.Precondition, "READONLY mode")
-	w.expect("schema delete orders-value --version 2 --dry-run", exit.Precondition, "READONLY mode")
-	w.expect("schema config orders-value --policy lenient --dry-run", exit.Precondition, "READONLY mode")
+	w.expect("schema register orders-value --dry-run -f "+broken, exit.PreconditionFailed, "READONLY mode")
+	w.expect("schema delete orders-value --version 2 --dry-run", exit.PreconditionFailed, "READONLY mode")
+	w.expect("schema config orders-value --policy lenient --dry-run", exit.PreconditionFailed, "READONLY mode")
 	w.expect("schema mode orders-value --reset", 0, "READWRITE")
-	w.expect("schema mode orders-value --set import --dry-run", exit.Precondition, "--force")
+	w.expect("schema mode orders-value --set import --dry-run", exit.PreconditionFailed, "--force")
 	w.expect("schema mode orders --set import --dry-run", 0, "planned")
 	w.expect("schema mode moved --set import", 0)
 	w.expect("schema register moved --id 70 --version 7 -f "+broken, 0)
 	api("/subjects/moved/versions/7", `"id":70`)
 
-	w.expect("schema delete orders-value --dry-run", exit.Precondition, "referenced by the schema with id 3")
+	w.expect("schema delete orders-value --dry-run", exit.PreconditionFailed, "referenced by the schema with id 3")
 	w.expect("schema delete refunds-value", exit.Usage, "--yes")
-	w.expect("schema delete refunds-value --permanent --yes", exit.Precondition, "without --permanent first")
+	w.expect("schema delete refunds-value --permanent --yes", exit.PreconditionFailed, "without --permanent first")
 	w.expect("schema delete orders-value --version latest --dry-run", 0, `orders-value +2 .*planned`)
 	api("/subjects/orders-value/versions", "[1,2]")
 	w.expect("schema delete orders-value --version latest --yes", 0, `orders-value +2 .*done`)
@@ -138,11 +138,11 @@ func TestSchemaCommands(t *testing.T) {
 	w.expect("schema release --dry-run", 0, "planned")
 	w.expect("schema adopt", 0, "unchanged")
 	w.expect("schema release", 0, "done")
-	w.expect("schema register other -f "+first, exit.Precondition, "kctl schema adopt")
+	w.expect("schema register other -f "+first, exit.PreconditionFailed, "kctl schema adopt")
 	for _, change := range []string{
 		"register other -f " + first, "delete orders-value", "config --compatibility NONE", "mode --set READONLY",
 	} {
-		w.expect("schema "+change+" --dry-run", exit.Precondition, "kctl schema adopt")
+		w.expect("schema "+change+" --dry-run", exit.PreconditionFailed, "kctl schema adopt")
 	}
 	w.expect("topic delete _schemas --dry-run", 0, "planned")
 	w.expect("schema adopt -o jsonl", 0, `"owned":true,"subjects":2`)

@@ -413,10 +413,10 @@ func TestCommandsNeedOnlyMinimalPermissions(t *testing.T) {
 func TestCertificatesAreIssuedAndChecked(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	s.on("SSL").expect("check cert", 0, `^OK: "CN=127.0.0.1" .* days_left=730`)
-	s.on("SSL").expect("check cert --warn 800d", checkcmd.Warning, "WARNING")
-	s.on("SSL", "ssl.server.name=other").expect("check cert", checkcmd.Critical)
-	s.expect("check cert", checkcmd.Unknown, "TLS handshake failed")
-	s.expect("check cert "+s.file("text"), checkcmd.Unknown)
+	s.on("SSL").expect("check cert --warn 800d", checkcmd.ExitWarning, "WARNING")
+	s.on("SSL", "ssl.server.name=other").expect("check cert", checkcmd.ExitCritical)
+	s.expect("check cert", checkcmd.ExitUnknown, "TLS handshake failed")
+	s.expect("check cert "+s.file("text"), checkcmd.ExitUnknown)
 
 	shared := func() string {
 		return fileText(t, s.certs+"/ca.pem") + fileText(t, s.certs+"/cluster-ca.pem") + fileText(t, s.certs+"/gossip.key")
@@ -425,14 +425,14 @@ func TestCertificatesAreIssuedAndChecked(t *testing.T) {
 	must(t, "", "cluster", "certs", "127.0.0.1", "--valid", "2d", "--dir", s.certs)
 	files := s.certs + "/ca.pem " + s.certs + "/127.0.0.1/cluster.pem"
 	s.expect("check cert "+files, 0, "cluster.pem expires")
-	s.expect("check cert --warn 30d "+files, checkcmd.Critical, "cluster.pem expires")
+	s.expect("check cert --warn 30d "+files, checkcmd.ExitCritical, "cluster.pem expires")
 	for _, name := range []string{"ca.key", "cluster-ca.key", "gossip.key", "127.0.0.1/listener.pem", "clients/app.pem"} {
 		if info, err := os.Stat(filepath.Join(s.certs, name)); err != nil || info.Mode() != 0o600 {
 			t.Errorf("%s: %v, %v", name, info, err)
 		}
 	}
 	s.check(os.Remove(s.certs + "/cluster-ca.key"))
-	for host, want := range map[string]int{"k1:9092": exit.Usage, "../k1": exit.Usage, "0.0.0.0": exit.Usage, "k1": exit.Precondition} {
+	for host, want := range map[string]int{"k1:9092": exit.Usage, "../k1": exit.Usage, "0.0.0.0": exit.Usage, "k1": exit.PreconditionFailed} {
 		if _, stderr, status := execute(t, "", "cluster", "certs", host, "--dir", s.certs); status != want {
 			t.Errorf("%s: status %d, %s", host, status, stderr)
 		}

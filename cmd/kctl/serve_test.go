@@ -19,7 +19,7 @@ func TestMemoryLimitOfServe(t *testing.T) {
 		800 << 20 / 8 * 7: {"--set", "karst.memory.limit=838860800"},
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
-		s, _, errOut := clitest.Session("", nil)
+		s, _, errOut := clitest.NewSession("", nil)
 		ended := make(chan error, 1)
 		go func() {
 			ended <- run(ctx, s, append([]string{"serve", "--data", t.TempDir(), "--listen", "127.0.0.1:0", "--http-addr", ""}, argv...))

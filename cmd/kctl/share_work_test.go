@@ -120,7 +120,7 @@ func TestIdleWorkerReportsDeletedTopic(t *testing.T) {
 	w := startQueue(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	s, _, _ := clitest.Session("", nil)
+	s, _, _ := clitest.NewSession("", nil)
 	s.Stderr = writerFunc(func(b []byte) (int, error) {
 		if strings.Contains(string(b), "cannot receive records") {
 			interrupt()
@@ -143,7 +143,7 @@ func TestWorkerRejectsInvalidInputBeforeAcquiringRecords(t *testing.T) {
 	w.commit("billing", "jobs", 0)
 	for line, want := range map[string]int{
 		"workers --topic jobs no-such-program": exit.Usage, "workers --topic jobs": exit.Usage, "workers cat": exit.Usage,
-		"workers --topic nope cat": exit.NotFound, "billing --topic jobs cat": exit.Precondition,
+		"workers --topic nope cat": exit.NotFound, "billing --topic jobs cat": exit.PreconditionFailed,
 	} {
 		w.expect("share-group work "+line, want)
 	}

@@ -63,7 +63,7 @@ func TestImportOfKafkasDirectory(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(data, "log", "__heartbeats-0")); err != nil {
 		t.Errorf("a topic that starts with two underscores was left behind: %v", err)
 	}
-	if _, stderr, status := execute(t, "", "storage", "import", "--data", data, root); status != exit.Precondition {
+	if _, stderr, status := execute(t, "", "storage", "import", "--data", data, root); status != exit.PreconditionFailed {
 		t.Errorf("twice: %d %s", status, stderr)
 	}
 	must(t, "", "storage", "verify", "--deep", "--strict", "--data", data)

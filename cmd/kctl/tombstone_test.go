@@ -137,7 +137,7 @@ func TestATombstoneErasesNoOtherKey(t *testing.T) {
 	w.assertLiveKeys("long", longKey(1))
 
 	w.store("types", 1, avroKey(2, 7), avroKey(3, 7))
-	w.expect(`produce types --tombstone -k {"id":7}`, exit.Precondition, "different types")
+	w.expect(`produce types --tombstone -k {"id":7}`, exit.PreconditionFailed, "different types")
 	w.assertLiveKeys("types", avroKey(2, 7), avroKey(3, 7))
 	w.expect(fmt.Sprintf("produce types --tombstone --key-enc hex -k %x", avroKey(2, 7)), 0, "!warning")
 	w.assertLiveKeys("types", avroKey(3, 7))
@@ -148,7 +148,7 @@ func TestTombstoneFailsIfKeySearchIsIncomplete(t *testing.T) {
 	w := startSingleBroker(t, compacted("t", 3), compacted("foreign", 1), karsttest.Setting("authorizer.class.name", "karst"),
 		karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
 	w.store("foreign", 1, avroKey(99, 1))
-	w.expect("produce foreign --tombstone -k 1", exit.Precondition, "could not be decoded", "--registry")
+	w.expect("produce foreign --tombstone -k 1", exit.PreconditionFailed, "could not be decoded", "--registry")
 
 	w.store("t", 3, "k")
 	w.expect("acl create --allow ANONYMOUS --op write --topic t --yes", 0)

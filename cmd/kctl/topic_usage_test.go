@@ -129,7 +129,7 @@ func TestUsageAndDiagnosisThroughKafkasProtocol(t *testing.T) {
 	s.joinClassic("late", "live").commitAt(0)
 	groups, err := groupops.DescribeWithLag(t.Context(), c, []string{"late"})
 	s.check(err)
-	groupops.Explain(t.Context(), c, groups)
+	groupops.FillDiagnoses(t.Context(), c, groups)
 	for _, text := range []string{groups[0].RebalancesMissing, groups[0].DiagnosisMissing, warnings} {
 		if !strings.Contains(text, "Apache Kafka") {
 			t.Errorf("%q does not say why the coordinator's report is missing", text)

@@ -60,7 +60,7 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 			}
 			if strings.HasPrefix(own, "-") {
 				line += " " + own
-			} else if !strings.HasPrefix(own, cmdline.UnneededPrefix) {
+			} else if !strings.HasPrefix(own, cmdline.RedundantFlagHintPrefix) {
 				line = own
 			}
 			// The last word is the value of a flag that the hint names without one.
@@ -77,7 +77,7 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 			t.Errorf("%s names no client property", own)
 		}
 	}
-	for _, g := range cmdline.FlagHints {
+	for _, g := range cmdline.ForeignFlagHints {
 		checkProperty(g.Suggestion)
 		leaf := commandOf(g.Command, g.Suggestion)
 		for name := range strings.FieldsSeq(g.Foreign) {
@@ -86,13 +86,13 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 			}
 		}
 	}
-	for _, g := range cmdline.ValueHints {
+	for _, g := range cmdline.ForeignFlagValueHints {
 		checkProperty(g.Suggestion)
 		if f := cmdline.FindFlag(commandOf(g.Command, g.Suggestion).Flags, g.Flag); f == nil || f.Names()[0] != g.Flag {
 			t.Errorf("the command for the hint %q has no flag --%s", g.Suggestion, g.Flag)
 		}
 	}
-	for guess, commands := range cmdline.CommandHints {
+	for guess, commands := range cmdline.CommandSuggestions {
 		for _, command := range commands {
 			if _, err := cmdline.Parse(testTree(), strings.Fields(command)); err != nil {
 				t.Errorf("%s leads to %q: %v", guess, command, err)
@@ -138,9 +138,9 @@ func TestTablesFitTerminalAndKeepAllColumnsInPipes(t *testing.T) {
 		"topic list", "topic describe orders payments --partitions",
 		"partition list", "group list", "group describe billing --members", "group members billing", "txn producers payments",
 	} {
-		s, out, errOut := clitest.Session("", nil)
+		s, out, errOut := clitest.NewSession("", nil)
 		s.OutTTY = true
-		if status := s.Exit(run(t.Context(), s, w.argv(line))); status != 0 {
+		if status := s.ReportError(run(t.Context(), s, w.argv(line))); status != 0 {
 			t.Fatalf("kctl %s: status %d, %s", line, status, errOut)
 		}
 		for l := range strings.SplitSeq(out.String(), "\n") {

@@ -21,19 +21,19 @@ const nextVersion = "0.9.0"
 // that the Go tool embeds is used.
 var version, commit, date string
 
-func buildInfo() ui.Build {
+func buildInfo() ui.BuildInfo {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		info = &debug.BuildInfo{}
 	}
-	return describeBuild(ui.Build{Version: version, Commit: commit, Date: date}, info)
+	return describeBuild(ui.BuildInfo{Version: version, Commit: commit, Date: date}, info)
 }
 
 // pseudoVersion matches the version that Go generates for a commit without a tag.
 var pseudoVersion = lazyregexp.New(`[-.]\d{14}-([0-9a-f]{12})(\+dirty)?$`)
 
 // describeBuild fills in the fields of b that the linker has not set, from Go's build information.
-func describeBuild(b ui.Build, info *debug.BuildInfo) ui.Build {
+func describeBuild(b ui.BuildInfo, info *debug.BuildInfo) ui.BuildInfo {
 	for _, s := range info.Settings {
 		switch s.Key {
 		case "vcs.revision":
@@ -55,30 +55,30 @@ func describeBuild(b ui.Build, info *debug.BuildInfo) ui.Build {
 }
 
 func versionCommand(s *ui.Session) *cli.Command {
-	cols := []output.Column[ui.Build]{
+	cols := []output.Column[ui.BuildInfo]{
 		{
 			Key: "version", Doc: "the release version; for a development build, the next version with the suffix -dev",
-			Value: func(b ui.Build) any { return b.Version },
+			Value: func(b ui.BuildInfo) any { return b.Version },
 		},
-		{Key: "commit", Doc: "the commit that this binary was built from", Value: func(b ui.Build) any { return b.Commit }},
-		{Key: "date", Doc: "the commit time", Value: func(b ui.Build) any { return b.Date }},
+		{Key: "commit", Doc: "the commit that this binary was built from", Value: func(b ui.BuildInfo) any { return b.Commit }},
+		{Key: "date", Doc: "the commit time", Value: func(b ui.BuildInfo) any { return b.Date }},
 		{
 			Key: "modified", Doc: "whether the source tree had uncommitted changes", Wide: true,
-			Value: func(b ui.Build) any { return b.Modified },
+			Value: func(b ui.BuildInfo) any { return b.Modified },
 		},
-		{Key: "go", Doc: "the Go version used for the build", Value: func(ui.Build) any { return runtime.Version() }},
+		{Key: "go", Doc: "the Go version used for the build", Value: func(ui.BuildInfo) any { return runtime.Version() }},
 		{
 			Key: "platform", Doc: "operating system and CPU architecture",
-			Value: func(ui.Build) any { return runtime.GOOS + "/" + runtime.GOARCH },
+			Value: func(ui.BuildInfo) any { return runtime.GOOS + "/" + runtime.GOARCH },
 		},
 	}
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:  "version",
 		Usage: "print version and build information",
-		Description: cmdline.Describe("Prints the version of kctl and details of the build.",
+		Description: cmdline.BuildDescription("Prints the version of kctl and details of the build.",
 			"kctl version",
 			"kctl version -o json"),
 		Flags:  output.Flags(),
-		Action: output.ObjectAction(s, cols, func(*ui.Session, *cli.Context) (ui.Build, error) { return buildInfo(), nil }),
+		Action: output.PrintObjectAction(s, cols, func(*ui.Session, *cli.Context) (ui.BuildInfo, error) { return buildInfo(), nil }),
 	})
 }

@@ -19,7 +19,7 @@ func TestEveryBuildHasAVersion(t *testing.T) {
 		{"v1.2.3", "(devel)", "1.2.3", "unknown"},
 		{"1.2.3", "v0.0.0-20260131140000-" + hash, "1.2.3", hash},
 	} {
-		got := describeBuild(ui.Build{Version: c.linked}, &debug.BuildInfo{Main: debug.Module{Version: c.module}})
+		got := describeBuild(ui.BuildInfo{Version: c.linked}, &debug.BuildInfo{Main: debug.Module{Version: c.module}})
 		if got.Version != c.version || got.Commit != c.commit {
 			t.Errorf("%+v: %+v", c, got)
 		}

@@ -37,7 +37,7 @@ type BackupHeader struct {
 	// Backup.Encode fills the remaining fields. LastCommit is the stamp at which the newest of the
 	// backup's archive pointers was committed. It is later than the stamp in Name if leaders had to
 	// upload records for this backup.
-	LastCommit metadata.Stamp
+	LastCommit metadata.ArchiveVersion
 	// Topics, Partitions, Lagging and Bytes count the partitions that are backed up or have data in
 	// the store. Topics and Partitions leave out the internal topics.
 	Topics, Partitions, Lagging, Bytes int64
@@ -53,22 +53,22 @@ func (h BackupHeader) IsRegular() bool { return !h.Interim && !h.Deletion }
 // randomBits is how much of a backup's name is random. The bits above are its time.
 const randomBits = 20
 
-// NewBackupName is NewName for a backup. An idle cluster's backups all have the same stamp, so the
+// NewBackupName is NewObjectName for a backup. An idle cluster's backups all have the same stamp, so the
 // time is a part of the name. The newest backup can then be found without reading the others.
 func NewBackupName(im *metadata.Image, timeMillis int64, random uint64) metadata.ObjectName {
-	return NewName(im, uint64(timeMillis)<<randomBits|random%(1<<randomBits))
+	return NewObjectName(im, uint64(timeMillis)<<randomBits|random%(1<<randomBits))
 }
 
-// NamedByTime reports whether the backup's name comes from NewBackupName. Earlier releases leave the
+// HasTimeBasedName reports whether the backup's name comes from NewBackupName. Earlier releases leave the
 // time out.
-func (h BackupHeader) NamedByTime() bool {
+func (h BackupHeader) HasTimeBasedName() bool {
 	return h.TimeMillis > 0 && h.Name.Random>>randomBits == uint64(h.TimeMillis)
 }
 
 // CompareBackups orders backups by the ownership generation and Raft index of their metadata. Their
 // wall-clock times only break ties.
 func CompareBackups(a, b BackupHeader) int {
-	return cmp.Or(a.Name.Compare(b.Name.Stamp), cmp.Compare(a.TimeMillis, b.TimeMillis),
+	return cmp.Or(a.Name.Compare(b.Name.ArchiveVersion), cmp.Compare(a.TimeMillis, b.TimeMillis),
 		cmp.Compare(a.Name.Random, b.Name.Random))
 }
 
@@ -107,8 +107,8 @@ type BackupRange struct {
 	Lagging bool
 }
 
-// RangeOf returns the backup's entry for a partition, or false if the partition is not backed up.
-func (p *Backup) RangeOf(id metadata.PartitionID) (BackupRange, bool) {
+// PartitionRange returns the backup's entry for a partition, or false if the partition is not backed up.
+func (p *Backup) PartitionRange(id metadata.PartitionID) (BackupRange, bool) {
 	i, ok := slices.BinarySearchFunc(p.Ranges, id, BackupRange.Compare)
 	if !ok {
 		return BackupRange{}, false
@@ -116,23 +116,23 @@ func (p *Backup) RangeOf(id metadata.PartitionID) (BackupRange, bool) {
 	return p.Ranges[i], true
 }
 
-// Pointer returns the archive pointer that this backup has for a partition: the one in Ranges if
+// ArchivePointer returns the archive pointer that this backup has for a partition: the one in Ranges if
 // the partition is backed up, and otherwise the one in the backup's metadata image.
-func (p *Backup) Pointer(id metadata.PartitionID) metadata.ArchivePointer {
-	if c, ok := p.RangeOf(id); ok {
+func (p *Backup) ArchivePointer(id metadata.PartitionID) metadata.ArchivePointer {
+	if c, ok := p.PartitionRange(id); ok {
 		return c.Pointer
 	}
 	return metadata.ArchivesOf(p.Image).Pointer(id.Topic, id.Partition)
 }
 
-// Pointers yields the archive pointer of each partition that has a catalog, ordered by topic name
+// ArchivePointers yields the archive pointer of each partition that has a catalog, ordered by topic name
 // and partition.
-func (p *Backup) Pointers() iter.Seq2[metadata.PartitionID, metadata.ArchivePointer] {
+func (p *Backup) ArchivePointers() iter.Seq2[metadata.PartitionID, metadata.ArchivePointer] {
 	return func(yield func(metadata.PartitionID, metadata.ArchivePointer) bool) {
 		for t := range p.Image.Topics() {
 			for i := range t.Partitions {
 				id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
-				if pointer := p.Pointer(id); pointer.Exists() && !yield(id, pointer) {
+				if pointer := p.ArchivePointer(id); pointer.Exists() && !yield(id, pointer) {
 					return
 				}
 			}
@@ -142,17 +142,17 @@ func (p *Backup) Pointers() iter.Seq2[metadata.PartitionID, metadata.ArchivePoin
 
 // summarize computes the header's counts and LastCommit from the metadata image and from Ranges.
 func (p *Backup) summarize() {
-	p.LastCommit, p.Topics, p.Partitions, p.Lagging, p.Bytes = metadata.Stamp{}, 0, 0, 0, 0
+	p.LastCommit, p.Topics, p.Partitions, p.Lagging, p.Bytes = metadata.ArchiveVersion{}, 0, 0, 0, 0
 	for t := range p.Image.Topics() {
 		before := p.Partitions
 		for i := range t.Partitions {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
-			pointer := p.Pointer(id)
+			pointer := p.ArchivePointer(id)
 			p.Bytes += pointer.Bytes
 			if pointer.Committed.Compare(p.LastCommit) > 0 {
 				p.LastCommit = pointer.Committed
 			}
-			c, hasRange := p.RangeOf(id)
+			c, hasRange := p.PartitionRange(id)
 			if c.Lagging {
 				p.Lagging++
 			}

@@ -14,7 +14,7 @@ import (
 // The controller gets consistent end offsets without stopping producers. It opens a short window,
 // between two Raft barriers, in which no PrepareTxn and no CompleteTxn takes effect
 // (NoTxnEndedBetween). In that window each leader picks an offset between its high watermark and
-// its log end offset (LogPosition.BackupEnd), first for the internal topics and then for the
+// its log end offset (LeaderLogPosition.BackupEndOffset), first for the internal topics and then for the
 // others. That is sufficient for these reasons:
 //
 //   - A producer requests a commit only when all its records and offsets are acknowledged. So the
@@ -26,7 +26,7 @@ import (
 //     leader chooses no offset until it has rewritten the marker.
 //   - A prepared transaction may be missing some markers. Its producer cannot begin the next
 //     transaction before CompleteTxn, so the open transaction with that producer id is the prepared
-//     one (Backup.ShouldCommit).
+//     one (Backup.ShouldCommitOpenTxn).
 //   - A committed offset or a share group's state in an internal topic refers to records that were
 //     committed before it was written, and so before the end offsets of the other topics were
 //     chosen.
@@ -35,9 +35,9 @@ import (
 //
 // The guarantee does not cover transactions in mirrored partitions, which another cluster decides.
 
-// LogPosition is the state of a leader's log at the moment when the leader chooses a backup's end
+// LeaderLogPosition is the state of a leader's log at the moment when the leader chooses a backup's end
 // offset.
-type LogPosition struct {
+type LeaderLogPosition struct {
 	HighWatermark, End int64
 	// HighWatermarkMayLag indicates that this leader is new, and that a previous leader may have
 	// had a higher high watermark.
@@ -48,10 +48,10 @@ type LogPosition struct {
 	HasTxnOutcome bool
 }
 
-// BackupEnd returns the offset at which the backup ends in this partition. It prefers the high
+// BackupEndOffset returns the offset at which the backup ends in this partition. It prefers the high
 // watermark, because the upload must wait until all records below that offset are replicated, and
 // the tail of the log may stay unreplicated while replicas are down.
-func (p LogPosition) BackupEnd() int64 {
+func (p LeaderLogPosition) BackupEndOffset() int64 {
 	if p.HighWatermarkMayLag || p.HasTxnOutcome {
 		return p.End
 	}
@@ -81,11 +81,11 @@ type UploadReport struct {
 	Failure string // why the leader could not choose an end offset or upload the records
 }
 
-// ToRange converts a leader's report into the partition's entry in a backup. im is the metadata
+// ToBackupRange converts a leader's report into the partition's entry in a backup. im is the metadata
 // image taken right after all leaders chose their offsets. If the entry is Lagging, reason explains
 // why. For a partition whose leader has not reported, use an UploadReport with only the partition's
 // id and a Failure.
-func (r UploadReport) ToRange(im *metadata.Image) (c BackupRange, reason string) {
+func (r UploadReport) ToBackupRange(im *metadata.Image) (c BackupRange, reason string) {
 	p := metadata.ArchivesOf(im).Pointer(r.Topic, r.Partition)
 	if r.Pointer.Committed.Compare(p.Committed) > 0 {
 		p = r.Pointer
@@ -106,16 +106,16 @@ func (r UploadReport) ToRange(im *metadata.Image) (c BackupRange, reason string)
 	return BackupRange{PartitionID: r.PartitionID, Start: p.Start, End: p.End, Pointer: p, Lagging: true}, reason
 }
 
-// ShouldCommit reports whether a restore must commit the transaction that a producer has open in a
+// ShouldCommitOpenTxn reports whether a restore must commit the transaction that a producer has open in a
 // partition at the backup's end. epoch is the producer epoch of the transaction's records. The
 // restore aborts every other open transaction.
-func (p *Backup) ShouldCommit(id metadata.PartitionID, producerID int64, epoch int16) bool {
-	if c, ok := p.RangeOf(id); !ok || c.Lagging { // the log ends early, so it may have an earlier transaction open
+func (p *Backup) ShouldCommitOpenTxn(id metadata.PartitionID, producerID int64, epoch int16) bool {
+	if c, ok := p.PartitionRange(id); !ok || c.Lagging { // the log ends early, so it may have an earlier transaction open
 		return false
 	}
 	for t := range p.Image.ActiveTxns() {
-		if t.State == metadata.TxnPrepareCommit && t.ProducerID == producerID && t.Has(metadata.TxnPartition(id)) {
-			return metadata.UnsyncedTxnsOf(p.Image).Prepared(t).Covers(producerID, epoch)
+		if t.State == metadata.TxnPrepareCommit && t.ProducerID == producerID && t.HasPartition(metadata.TxnPartition(id)) {
+			return metadata.UnsyncedTxnsOf(p.Image).PreparedDecision(t).CoversProducer(producerID, epoch)
 		}
 	}
 	return false

@@ -20,7 +20,7 @@ func inT(partition int32) metadata.PartitionID {
 }
 
 func newTxnFixture(t *testing.T) *txnFixture {
-	r := &txnFixture{t, metadata.Empty()}
+	r := &txnFixture{t, metadata.EmptyImage()}
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 	r.apply(metadata.CreateTopic{ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}, {1}}})
 	r.apply(metadata.InitTxn{ID: "x", ProducerID: 7, Epoch: 3, TimeoutMillis: 1})
@@ -71,10 +71,10 @@ func TestNoTxnEndedBetweenDetectsEachTransactionEnd(t *testing.T) {
 }
 
 func TestBackupEndsAtHighWatermarkUnlessItMayLag(t *testing.T) {
-	for at, want := range map[LogPosition]int64{
+	for at, want := range map[LeaderLogPosition]int64{
 		{HighWatermark: 5, End: 9}: 5, {HighWatermark: 5, End: 9, HighWatermarkMayLag: true}: 9, {HighWatermark: 5, End: 9, HasTxnOutcome: true}: 9,
 	} {
-		if got := at.BackupEnd(); got != want {
+		if got := at.BackupEndOffset(); got != want {
 			t.Errorf("%+v is cut at %d, want %d", at, got, want)
 		}
 	}
@@ -101,7 +101,7 @@ func TestRestoreCommitsOnlyPreparedCommits(t *testing.T) {
 		r.begin()
 		c.end(r)
 		p := Backup{Image: r.im, Ranges: []BackupRange{c.cut}}
-		if got := p.ShouldCommit(c.cut.PartitionID, 7, c.epoch); got != c.want || p.ShouldCommit(c.cut.PartitionID, 8, c.epoch) {
+		if got := p.ShouldCommitOpenTxn(c.cut.PartitionID, 7, c.epoch); got != c.want || p.ShouldCommitOpenTxn(c.cut.PartitionID, 8, c.epoch) {
 			t.Errorf("%s: commits is %v, or another producer's transaction is committed", c.name, got)
 		}
 	}
@@ -110,7 +110,7 @@ func TestRestoreCommitsOnlyPreparedCommits(t *testing.T) {
 func TestRangeIsLaggingUnlessArchiveReachesBackupEnd(t *testing.T) {
 	im := newTxnFixture(t).im
 	pointer := func(start, end int64) metadata.ArchivePointer {
-		return metadata.ArchivePointer{Start: start, End: end, Committed: metadata.Stamp{Generation: 1}}
+		return metadata.ArchivePointer{Start: start, End: end, Committed: metadata.ArchiveVersion{Generation: 1}}
 	}
 	at := UploadTarget{PartitionID: inT(0), End: 20}
 	for _, c := range []struct {
@@ -128,7 +128,7 @@ func TestRangeIsLaggingUnlessArchiveReachesBackupEnd(t *testing.T) {
 		{"failed", UploadReport{UploadTarget: at, Pointer: pointer(0, 20), Failure: "no store"}, 0, 20, "no store"},
 		{"deposed", UploadReport{UploadTarget: UploadTarget{inT(0), 1, 20}, Pointer: pointer(0, 20)}, 0, 20, "leader changed"},
 	} {
-		got, reason := c.report.ToRange(im)
+		got, reason := c.report.ToBackupRange(im)
 		if got.Start != c.start || got.End != c.end || got.Lagging != (c.reason != "") ||
 			!strings.Contains(reason, c.reason) {
 			t.Errorf("%s: %+v because %q", c.name, got, reason)

@@ -37,28 +37,28 @@ type Catalog struct {
 	StableOffset int64
 }
 
-// Find returns the index of the first data object that ends above offset, or len(DataObjects).
-func (c *Catalog) Find(offset int64) int {
+// FindByOffset returns the index of the first data object that ends above offset, or len(DataObjects).
+func (c *Catalog) FindByOffset(offset int64) int {
 	return sort.Search(len(c.DataObjects), func(i int) bool { return c.DataObjects[i].End > offset })
 }
 
-// FindTime returns the index of the first data object that ends above the offset from and has a
+// FindByTimestamp returns the index of the first data object that ends above the offset from and has a
 // timestamp of at least millis, or len(DataObjects). That timestamp may belong to a record below
 // from.
-func (c *Catalog) FindTime(from, millis int64) int {
-	i := c.Find(from)
+func (c *Catalog) FindByTimestamp(from, millis int64) int {
+	i := c.FindByOffset(from)
 	for i < len(c.DataObjects) && c.DataObjects[i].MaxMillis < millis {
 		i++
 	}
 	return i
 }
 
-// WithAbortsIn yields the data objects whose indexes may list an aborted transaction with records
+// ObjectsWithAbortedTxns yields the data objects whose indexes may list an aborted transaction with records
 // in [from, end). A transaction that is still open at c.End is in no index, so if end is above
 // c.StableOffset, the caller must also consult the local log.
-func (c *Catalog) WithAbortsIn(from, end int64) iter.Seq[DataObject] {
+func (c *Catalog) ObjectsWithAbortedTxns(from, end int64) iter.Seq[DataObject] {
 	return func(yield func(DataObject) bool) {
-		for _, p := range c.DataObjects[c.Find(from):] {
+		for _, p := range c.DataObjects[c.FindByOffset(from):] {
 			if p.AbortedFrom >= 0 && p.AbortedFrom < end && !yield(p) {
 				return
 			}
@@ -66,8 +66,8 @@ func (c *Catalog) WithAbortsIn(from, end int64) iter.Seq[DataObject] {
 	}
 }
 
-// SetProducers stores ps, the producer state at End, in Producers and StableOffset.
-func (c *Catalog) SetProducers(ps *producer.State) {
+// SetProducerState stores ps, the producer state at End, in Producers and StableOffset.
+func (c *Catalog) SetProducerState(ps *producer.State) {
 	ps.Txns.AdvanceHighWatermark(c.End)
 	c.Producers, c.StableOffset = producer.EncodeSnapshot(ps), ps.Txns.FirstUnstableOffset()
 	if c.StableOffset < 0 {
@@ -97,11 +97,11 @@ func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]b
 	}
 	e.bytes(c.Producers)
 	object := e.finish()
-	return object, c.Pointer(name, int64(len(object))), nil
+	return object, c.ArchivePointer(name, int64(len(object))), nil
 }
 
-// Pointer returns the metadata's summary of the catalog, given the name and size of its object.
-func (c *Catalog) Pointer(name metadata.ObjectName, objectBytes int64) metadata.ArchivePointer {
+// ArchivePointer returns the metadata's summary of the catalog, given the name and size of its object.
+func (c *Catalog) ArchivePointer(name metadata.ObjectName, objectBytes int64) metadata.ArchivePointer {
 	p := metadata.ArchivePointer{
 		Catalog: name, CatalogBytes: objectBytes, Start: c.Start, End: c.End,
 		LastEpoch: metadata.LeaderEpoch(files.EpochAt(c.Epochs, c.End-1)), OldestMillis: -1, NewestMillis: -1,
@@ -110,7 +110,7 @@ func (c *Catalog) Pointer(name metadata.ObjectName, objectBytes int64) metadata.
 		p.Bytes, p.NewestMillis = p.Bytes+obj.Bytes, max(p.NewestMillis, obj.MaxMillis)
 	}
 	if len(c.DataObjects) > 0 {
-		p.OldestMillis, p.OldestBytes = c.DataObjects[0].AgeMillis(), c.DataObjects[0].Bytes
+		p.OldestMillis, p.OldestBytes = c.DataObjects[0].RetentionBaseMillis(), c.DataObjects[0].Bytes
 	}
 	return p
 }
@@ -170,15 +170,15 @@ func (c *Catalog) brokenInvariant() string {
 	return ""
 }
 
-// Next returns the catalog that replaces c after an upload. c is the zero Catalog if the
+// AfterUpload returns the catalog that replaces c after an upload. c is the zero Catalog if the
 // partition's archive is reset. The result covers the offsets [start, end): it has the data objects
 // of c and the uploaded ones, except those below start. epochs is the log's leader epoch history.
 // Producers and StableOffset are copied from c, so the caller must replace them if the end offset
 // has changed.
-func (c *Catalog) Next(start, end int64, uploaded []DataObject, epochs []files.EpochStart) *Catalog {
+func (c *Catalog) AfterUpload(start, end int64, uploaded []DataObject, epochs []files.EpochStart) *Catalog {
 	next := &Catalog{Start: start, End: end, Producers: c.Producers, StableOffset: c.StableOffset}
 	next.DataObjects = slices.Concat(c.DataObjects, uploaded)
-	next.DataObjects = next.DataObjects[next.Find(start):]
+	next.DataObjects = next.DataObjects[next.FindByOffset(start):]
 
 	// The older leader epochs are taken from the previous catalog, because a log that has lost its
 	// epoch file knows only the epochs of its local batches.

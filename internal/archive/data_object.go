@@ -21,8 +21,8 @@ import (
 // part of an object with one range request. A batch's own checksum would not be enough, because it
 // does not cover the batch's offset and leader epoch.
 
-// BlockBytes is the largest size of a block, unless the block consists of one larger batch.
-const BlockBytes = 1 << 20
+// MaxBlockBytes is the largest size of a block, unless the block consists of one larger batch.
+const MaxBlockBytes = 1 << 20
 
 // DataObject is a catalog's entry for one object with record batches. A data object is never empty.
 type DataObject struct {
@@ -37,16 +37,16 @@ type DataObject struct {
 	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this
 	// object, or -1 if there are none. That offset may lie in an earlier object.
 	AbortedFrom int64
-	Merges      int32 // how often these batches were merged and uploaded again; -1 for a Placeholder
+	Merges      int32 // how often these batches were merged and uploaded again; -1 for a LostDataPlaceholder
 }
 
 // ObjectBytes is the size of the object.
 func (p DataObject) ObjectBytes() int64 { return p.Bytes + p.IndexBytes }
 
-// AgeMillis returns the time from which retention counts the object's age. That is its largest
+// RetentionBaseMillis returns the time from which retention counts the object's age. That is its largest
 // timestamp, or the upload time if the object has no timestamp or one that is later than the
 // upload.
-func (p DataObject) AgeMillis() int64 {
+func (p DataObject) RetentionBaseMillis() int64 {
 	if p.MaxMillis < 0 || p.MaxMillis > p.UploadedMillis {
 		return p.UploadedMillis
 	}
@@ -61,9 +61,9 @@ type Block struct {
 	CRC             uint32 // CRC-32C of the block's bytes
 }
 
-// Check returns a *CorruptionError unless p has the block's size and checksum. key is the key of
+// VerifyChecksum returns a *CorruptionError unless p has the block's size and checksum. key is the key of
 // the block's data object, for the error message.
-func (b Block) Check(key string, p []byte) error {
+func (b Block) VerifyChecksum(key string, p []byte) error {
 	if sum := addChecksum(0, p); int64(len(p)) != b.Bytes || sum != b.CRC {
 		return corruptionErrorf(key, "the block at byte %d (offsets %d to %d) is corrupt: %d bytes with checksum %08x, "+
 			"expected %d with %08x", b.Position, b.Start, b.End-1, len(p), sum, b.Bytes, b.CRC)
@@ -71,15 +71,15 @@ func (b Block) Check(key string, p []byte) error {
 	return nil
 }
 
-// Index is the table of contents that follows a data object's batches. Do not modify a decoded
+// DataObjectIndex is the table of contents that follows a data object's batches. Do not modify a decoded
 // index: readers share it.
-type Index struct {
+type DataObjectIndex struct {
 	Blocks  []Block
 	Aborted []files.AbortedTxn // the transactions aborted in this object, in marker order
 }
 
-// Find returns the position in Blocks of the first block that ends above offset, or len(Blocks).
-func (x *Index) Find(offset int64) int {
+// FindBlock returns the position in Blocks of the first block that ends above offset, or len(Blocks).
+func (x *DataObjectIndex) FindBlock(offset int64) int {
 	return sort.Search(len(x.Blocks), func(i int) bool { return x.Blocks[i].End > offset })
 }
 
@@ -102,7 +102,7 @@ func (w *DataObjectBuilder) Add(b batch.Batch) error {
 	if b.BaseOffset() < 0 || b.NextOffset() <= b.BaseOffset() || n > 0 && b.BaseOffset() < w.blocks[n-1].End {
 		return fmt.Errorf("the batch with offsets %d to %d is out of order", b.BaseOffset(), b.LastOffset())
 	}
-	if n == 0 || w.blocks[n-1].Bytes+size > cmp.Or(w.BlockBytes, BlockBytes) {
+	if n == 0 || w.blocks[n-1].Bytes+size > cmp.Or(w.BlockBytes, MaxBlockBytes) {
 		w.blocks = append(w.blocks, Block{Start: b.BaseOffset(), Position: w.Bytes(), MaxMillis: -1})
 	}
 	last := &w.blocks[len(w.blocks)-1]
@@ -111,11 +111,11 @@ func (w *DataObjectBuilder) Add(b batch.Batch) error {
 	return nil
 }
 
-// Replay applies a batch to the archive's producer state, and records the transaction that the
+// ApplyToProducerState applies a batch to the archive's producer state, and records the transaction that the
 // batch aborts, if any. That transaction may be missing from the log's own transaction index:
 // compaction may have removed its records from the log after they were archived, and an index that
 // is then rebuilt or replicated has no entry for it.
-func (w *DataObjectBuilder) Replay(ps *producer.State, b batch.Batch, nowMillis int64) {
+func (w *DataObjectBuilder) ApplyToProducerState(ps *producer.State, b batch.Batch, nowMillis int64) {
 	if m, ok := producer.ParseMarker(b); ok {
 		if e, aborts := ps.AbortedTxnEntry(m); aborts {
 			w.aborted = append(w.aborted, files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last})
@@ -146,7 +146,7 @@ func (w *DataObjectBuilder) Finish(
 		})
 		aborted = slices.CompactFunc(aborted, func(a, b files.AbortedTxn) bool { return a.Last == b.Last })
 	}
-	x := Index{Blocks: w.blocks, Aborted: aborted}
+	x := DataObjectIndex{Blocks: w.blocks, Aborted: aborted}
 	e := newFrame(magicIndex, DataObjectKey(id, name))
 	e.count(len(x.Blocks))
 	for _, b := range x.Blocks {
@@ -162,7 +162,7 @@ func (w *DataObjectBuilder) Finish(
 
 // fillCatalogEntry returns p with its offsets, size, largest timestamp and AbortedFrom computed from
 // the index.
-func (x *Index) fillCatalogEntry(p DataObject) DataObject {
+func (x *DataObjectIndex) fillCatalogEntry(p DataObject) DataObject {
 	last := x.Blocks[len(x.Blocks)-1]
 	p.Start, p.End, p.Bytes = x.Blocks[0].Start, last.End, last.Position+last.Bytes
 	p.MaxMillis, p.AbortedFrom = -1, -1
@@ -179,7 +179,7 @@ func (x *Index) fillCatalogEntry(p DataObject) DataObject {
 
 // DecodeIndex decodes p, the index that follows a data object's batches. It returns a
 // *CorruptionError unless the index is intact and matches the object's catalog entry.
-func DecodeIndex(id metadata.PartitionID, obj DataObject, p []byte) (*Index, error) {
+func DecodeIndex(id metadata.PartitionID, obj DataObject, p []byte) (*DataObjectIndex, error) {
 	x, d := decodeIndex(id, obj, p)
 	if len(x.Blocks) == 0 || x.fillCatalogEntry(obj) != obj {
 		d.fail("its index differs from its entry in the catalog")
@@ -190,9 +190,9 @@ func DecodeIndex(id metadata.PartitionID, obj DataObject, p []byte) (*Index, err
 	return x, nil
 }
 
-func decodeIndex(id metadata.PartitionID, obj DataObject, p []byte) (*Index, *decoder) {
+func decodeIndex(id metadata.PartitionID, obj DataObject, p []byte) (*DataObjectIndex, *decoder) {
 	d := openFrame(magicIndex, DataObjectKey(id, obj.Name), p)
-	x := &Index{Blocks: make([]Block, d.count(5))}
+	x := &DataObjectIndex{Blocks: make([]Block, d.count(5))}
 	var position, end int64
 	for i := range x.Blocks {
 		start := d.int()

@@ -23,14 +23,14 @@ func TestDataObjectIndexListsAbortOfCompactedTransaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	marker := batch.EndTxnMarker(batch.Marker{ProducerID: 5})
+	marker := batch.EndTxnMarker(batch.TxnMarker{ProducerID: 5})
 	marker.SetBaseOffset(37)
 	want := []files.AbortedTxn{{ProducerID: 5, First: 15, Last: 37}}
 	for _, ofLog := range [][]files.AbortedTxn{nil, want, {{ProducerID: 5, First: 20, Last: 37}}} {
 		var w DataObjectBuilder
 		ps := producer.NewState(10)
 		ps.Replay(archived, 0)
-		w.Replay(ps, marker, 0)
+		w.ApplyToProducerState(ps, marker, 0)
 		if err := w.Add(marker); err != nil {
 			t.Fatal(err)
 		}
@@ -41,8 +41,8 @@ func TestDataObjectIndexListsAbortOfCompactedTransaction(t *testing.T) {
 		}
 	}
 	for abortedFrom, merges := range map[int64]bool{-1: false, 20: false, 15: true} {
-		c := Catalog{DataObjects: slices.Repeat([]DataObject{{AbortedFrom: 15}}, MergeCount)}
-		if c.Merge(0, DataObject{AbortedFrom: abortedFrom}) != merges {
+		c := Catalog{DataObjects: slices.Repeat([]DataObject{{AbortedFrom: 15}}, DataObjectsPerMerge)}
+		if c.ReplaceWithMerged(0, DataObject{AbortedFrom: abortedFrom}) != merges {
 			t.Errorf("a piece that aborts from %d on is merged: %v", abortedFrom, !merges)
 		}
 	}

@@ -28,13 +28,13 @@ type samples struct {
 	obj     DataObject
 	catalog *Catalog
 	backup  *Backup
-	owner   Owner
+	owner   StoreOwner
 	objects map[string][]byte // by kind; for the data object, only its index
 }
 
 // sampleBatch has the size of a header.
 func sampleBatch(from, end, millis int64) batch.Batch {
-	b := batch.NewFiller(from, end, 1)
+	b := batch.NewGapFiller(from, end, 1)
 	b.SetTimestamps(false, millis)
 	return b
 }
@@ -42,8 +42,8 @@ func sampleBatch(from, end, millis int64) batch.Batch {
 func newSamples(t testing.TB) samples {
 	s := samples{
 		id:    metadata.PartitionID{Topic: uuid.UUID{0xfb, 0xff}, Partition: 1},
-		name:  metadata.ObjectName{Stamp: metadata.Stamp{Generation: 2, Index: 300}, Random: 1<<63 + 4},
-		owner: Owner{uuid.UUID{5}, 2}, objects: map[string][]byte{},
+		name:  metadata.ObjectName{ArchiveVersion: metadata.ArchiveVersion{Generation: 2, Index: 300}, Random: 1<<63 + 4},
+		owner: StoreOwner{uuid.UUID{5}, 2}, objects: map[string][]byte{},
 	}
 	w := DataObjectBuilder{BlockBytes: 3*batch.MinSize - 1}
 	for _, b := range []batch.Batch{sampleBatch(10, 12, 70), sampleBatch(12, 15, 50), sampleBatch(20, 21, 60)} {
@@ -61,8 +61,8 @@ func newSamples(t testing.TB) samples {
 		Epochs:      []files.EpochStart{{Epoch: 0, Start: 1}, {Epoch: 3, Start: 20}},
 	}
 	object, pointer, err := s.catalog.Encode(s.id, s.name)
-	s.objects["catalog"], s.objects["owner"], pointer.Committed = object, s.owner.Encode(), s.name.Stamp
-	im, _, _ := metadata.Empty().Apply(300, metadata.SetClusterID{ID: s.owner.Cluster})
+	s.objects["catalog"], s.objects["owner"], pointer.Committed = object, s.owner.Encode(), s.name.ArchiveVersion
+	im, _, _ := metadata.EmptyImage().Apply(300, metadata.SetClusterID{ID: s.owner.Cluster})
 	im, _, _ = im.Apply(300, metadata.CreateTopic{ID: s.id.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}, {1}}})
 	s.backup = &Backup{
 		Name: s.name, Cluster: s.owner.Cluster, TimeMillis: 1, ExpiresMillis: 2, Partial: true,
@@ -123,7 +123,7 @@ func TestObjectsRoundTrip(t *testing.T) {
 		Catalog: s.name, CatalogBytes: 9, Start: 1, End: 22, LastEpoch: 3, Bytes: 100 + 3*batch.MinSize,
 		OldestMillis: 40, OldestBytes: 100, NewestMillis: 90,
 	}
-	if d := cmp.Diff(want, s.catalog.Pointer(s.name, 9)); d != "" {
+	if d := cmp.Diff(want, s.catalog.ArchivePointer(s.name, 9)); d != "" {
 		t.Error(d)
 	}
 	backup, err := DecodeBackup(s.name, s.objects["point"])
@@ -149,17 +149,17 @@ func TestDataObjectIsVerifiedByBlock(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 	for offset, want := range map[int64]int{0: 0, 14: 0, 15: 1, 20: 1, 21: 2} {
-		if got := x.Find(offset); got != want {
+		if got := x.FindBlock(offset); got != want {
 			t.Errorf("offset %d is in block %d, want %d", offset, got, want)
 		}
 	}
 	for _, b := range x.Blocks {
 		p := bytes.Clone(s.batches[b.Position : b.Position+b.Bytes])
-		if err := b.Check("key", p); err != nil {
+		if err := b.VerifyChecksum("key", p); err != nil {
 			t.Error(err)
 		}
 		p[7] ^= 1 // the base offset, which a batch's own checksum leaves out
-		if err := b.Check("key", p); !errors.As(err, new(*CorruptionError)) {
+		if err := b.VerifyChecksum("key", p); !errors.As(err, new(*CorruptionError)) {
 			t.Errorf("a flipped bit: %v", err)
 		}
 	}
@@ -189,7 +189,7 @@ func TestCatalogFindsDataObjects(t *testing.T) {
 		{Start: 25, End: 30, MaxMillis: 300, AbortedFrom: 26},
 		{Start: 30, End: 40, MaxMillis: 200, AbortedFrom: 12},
 	}}
-	got := []int{c.Find(9), c.Find(20), c.Find(40), c.FindTime(0, 300), c.FindTime(10, 300), c.FindTime(10, 301)}
+	got := []int{c.FindByOffset(9), c.FindByOffset(20), c.FindByOffset(40), c.FindByTimestamp(0, 300), c.FindByTimestamp(10, 300), c.FindByTimestamp(10, 301)}
 	if want := []int{0, 2, 4, 0, 2, 4}; !slices.Equal(got, want) {
 		t.Errorf("found %v, want %v", got, want)
 	}
@@ -197,7 +197,7 @@ func TestCatalogFindsDataObjects(t *testing.T) {
 		from, end int64
 		want      []DataObject
 	}{{0, 2, nil}, {0, 12, c.DataObjects[:1]}, {10, 13, c.DataObjects[3:]}, {10, 27, c.DataObjects[2:]}, {40, 50, nil}} {
-		if got := slices.Collect(c.WithAbortsIn(q.from, q.end)); !slices.Equal(got, q.want) {
+		if got := slices.Collect(c.ObjectsWithAbortedTxns(q.from, q.end)); !slices.Equal(got, q.want) {
 			t.Errorf("aborts in [%d, %d): %v", q.from, q.end, got)
 		}
 	}
@@ -256,12 +256,12 @@ func TestParseKeyRejectsForeignKeys(t *testing.T) {
 	s := newSamples(t)
 	const name = "00000002-000000000000012c-8000000000000004"
 	const dir = "topics/-_8AAAAAAAAAAAAAAAAAAA/"
-	for key, want := range map[string]Key{
+	for key, want := range map[string]ObjectKey{
 		dir + "1/" + name + ".piece":   {KindDataObject, s.id, s.name},
 		dir + "1/" + name + ".catalog": {KindCatalog, s.id, s.name},
 		"points/" + name + ".point":    {Kind: KindBackup, Name: s.name},
 	} {
-		if got, ok := ParseKey(key); !ok || got != want {
+		if got, ok := ParseObjectKey(key); !ok || got != want {
 			t.Errorf("%s: %+v, %v", key, got, ok)
 		}
 	}
@@ -270,7 +270,7 @@ func TestParseKeyRejectsForeignKeys(t *testing.T) {
 		dir + "1/" + name + ".point", "topics/x/12/" + name + ".piece", "points/" + strings.ToUpper(name) + ".point",
 		"old/points/" + name + ".point", "points/" + name + ".piece", "points/" + name[1:] + ".point",
 	} {
-		if got, ok := ParseKey(key); ok {
+		if got, ok := ParseObjectKey(key); ok {
 			t.Errorf("%q parses as %+v", key, got)
 		}
 	}
@@ -286,7 +286,7 @@ func FuzzObjects(f *testing.F) {
 	}
 	f.Add([]byte(DataObjectKey(s.id, s.name)))
 	f.Fuzz(func(t *testing.T, p []byte) {
-		if key, ok := ParseKey(string(p)); ok && key.String() != string(p) {
+		if key, ok := ParseObjectKey(string(p)); ok && key.String() != string(p) {
 			t.Errorf("%q parses as %s", p, key)
 		}
 		if len(p) >= frameTail {

@@ -121,10 +121,10 @@ func (e *encoder) flag(b bool) {
 	}
 }
 
-func (e *encoder) stamp(s metadata.Stamp) { e.ints(int64(s.Generation), int64(s.Index)) }
+func (e *encoder) stamp(s metadata.ArchiveVersion) { e.ints(int64(s.Generation), int64(s.Index)) }
 
 func (e *encoder) name(n metadata.ObjectName) {
-	e.stamp(n.Stamp)
+	e.stamp(n.ArchiveVersion)
 	e.p = binary.BigEndian.AppendUint64(e.p, n.Random)
 }
 
@@ -209,10 +209,10 @@ func (d *decoder) text() string  { return string(d.bytes()) }
 func (d *decoder) id() uuid.UUID { return uuid.UUID(d.take(len(uuid.UUID{}))) }
 func (d *decoder) flag() bool    { return d.int() != 0 }
 
-func (d *decoder) stamp() metadata.Stamp {
-	return metadata.Stamp{Generation: uint32(d.int()), Index: uint64(d.int())}
+func (d *decoder) stamp() metadata.ArchiveVersion {
+	return metadata.ArchiveVersion{Generation: uint32(d.int()), Index: uint64(d.int())}
 }
 
 func (d *decoder) name() metadata.ObjectName {
-	return metadata.ObjectName{Stamp: d.stamp(), Random: binary.BigEndian.Uint64(d.take(8))}
+	return metadata.ObjectName{ArchiveVersion: d.stamp(), Random: binary.BigEndian.Uint64(d.take(8))}
 }

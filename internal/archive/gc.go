@@ -31,7 +31,7 @@ type GCPlan struct {
 	// is deleted.
 	Expired []metadata.ObjectName
 	// Horizons and Roots are the backups whose objects must be kept. Pass Horizons to
-	// LiveSet.AddHorizon, which also protects all later uploads, and Roots to LiveSet.AddRoot. If
+	// GCLiveSet.KeepBackupAndLaterUploads, which also protects all later uploads, and Roots to GCLiveSet.KeepBackup. If
 	// one of these backups cannot be read, no archived object may be deleted.
 	Horizons, Roots []metadata.ObjectName
 }
@@ -44,7 +44,7 @@ const maxDeletionRoots = 16
 // controller's metadata image. It must show that the cluster owns the store, and must not be older
 // than the list of backups. PlanGC fails if another cluster has written a backup in this
 // generation, if a backup is newer than im, or if the generation has no backup that can be its
-// horizon; see NeedsInterim. The newest complete backup does not expire, nor do those in protected.
+// horizon; see NeedsInterimBackup. The newest complete backup does not expire, nor do those in protected.
 func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protected map[metadata.ObjectName]bool,
 ) (GCPlan, error) {
 	backups = slices.SortedFunc(slices.Values(backups), CompareBackups)
@@ -53,7 +53,7 @@ func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protect
 	}
 	var plan GCPlan
 	var horizon BackupHeader
-	current := metadata.StampOf(im).Generation
+	current := metadata.ArchiveVersionOf(im).Generation
 	complete, _ := ChooseBackup(backups, 0, false)
 	expires := plausibleExpiries(backups, nowMillis)
 	for i, h := range backups {
@@ -61,7 +61,7 @@ func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protect
 		// becoming a root.
 		stale := !h.NeverExpires() && expires[i] <= nowMillis && (h == complete || !protected[h.Name])
 		// A generation's first backup shows which data objects of earlier generations it has
-		// adopted. If a catalog and the Origin are both lost, nothing else distinguishes those from
+		// adopted. If a catalog and the GenerationOrigin are both lost, nothing else distinguishes those from
 		// abandoned objects.
 		adopts := i > 0 && backups[i-1].Name.Generation != h.Name.Generation
 		switch {
@@ -121,7 +121,7 @@ func plausibleExpiries(backups []BackupHeader, nowMillis int64) []int64 {
 }
 
 func checkBackups(im *metadata.Image, backups []BackupHeader) error {
-	now := metadata.StampOf(im)
+	now := metadata.ArchiveVersionOf(im)
 	for _, h := range backups {
 		switch {
 		case h.Name.Generation == now.Generation && h.Cluster != im.ClusterID():
@@ -143,10 +143,10 @@ func (h BackupHeader) replacedBy(later []BackupHeader) bool {
 	})
 }
 
-// NeedsInterim reports whether garbage collection must first write an interim backup (see
+// NeedsInterimBackup reports whether garbage collection must first write an interim backup (see
 // BackupHeader.Interim). That is the case unless the generation has a regular backup that is
 // younger than maxAgeMillis and expires in the future.
-func NeedsInterim(generation uint32, backups []BackupHeader, nowMillis, maxAgeMillis int64) bool {
+func NeedsInterimBackup(generation uint32, backups []BackupHeader, nowMillis, maxAgeMillis int64) bool {
 	return !slices.ContainsFunc(backups, func(h BackupHeader) bool {
 		age := nowMillis - h.TimeMillis
 		return h.Name.Generation == generation && h.IsRegular() && h.ExpiresMillis > nowMillis &&
@@ -154,40 +154,40 @@ func NeedsInterim(generation uint32, backups []BackupHeader, nowMillis, maxAgeMi
 	})
 }
 
-// LiveSet is the set of data objects and catalogs that garbage collection must keep.
-type LiveSet struct {
+// GCLiveSet is the set of data objects and catalogs that garbage collection must keep.
+type GCLiveSet struct {
 	generation uint32
 	horizons   []*Backup
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
 
-// NewLiveSet returns the set of objects that the running cluster needs. im must be taken before the
+// NewGCLiveSet returns the set of objects that the running cluster needs. im must be taken before the
 // backups are listed, so that the objects of a backup that is too new for the list are protected
 // too.
-func NewLiveSet(im *metadata.Image) *LiveSet {
-	n := &LiveSet{
-		generation: metadata.StampOf(im).Generation, catalogs: map[metadata.PartitionID][]metadata.ObjectName{},
+func NewGCLiveSet(im *metadata.Image) *GCLiveSet {
+	n := &GCLiveSet{
+		generation: metadata.ArchiveVersionOf(im).Generation, catalogs: map[metadata.PartitionID][]metadata.ObjectName{},
 	}
-	n.AddImage(im)
+	n.KeepMetadataImage(im)
 	return n
 }
 
-// AddImage keeps the objects that a metadata image needs, and all later uploads of the same owner.
-// It is AddHorizon for metadata that is not part of a stored backup.
-func (n *LiveSet) AddImage(im *metadata.Image) {
-	n.AddHorizon(&Backup{Name: NewName(im, 0), Image: im})
+// KeepMetadataImage keeps the objects that a metadata image needs, and all later uploads of the same owner.
+// It is KeepBackupAndLaterUploads for metadata that is not part of a stored backup.
+func (n *GCLiveSet) KeepMetadataImage(im *metadata.Image) {
+	n.KeepBackupAndLaterUploads(&Backup{Name: NewObjectName(im, 0), Image: im})
 }
 
-// AddHorizon keeps the objects that a backup needs, and all that later uploads by the same owner of
+// KeepBackupAndLaterUploads keeps the objects that a backup needs, and all that later uploads by the same owner of
 // the store have added or will add.
-func (n *LiveSet) AddHorizon(p *Backup) {
+func (n *GCLiveSet) KeepBackupAndLaterUploads(p *Backup) {
 	n.horizons = append(n.horizons, p)
-	n.AddRoot(p)
+	n.KeepBackup(p)
 }
 
-// AddRoot keeps only the catalogs that a backup references, and their data objects.
-func (n *LiveSet) AddRoot(p *Backup) {
-	for id, pointer := range p.Pointers() {
+// KeepBackup keeps only the catalogs that a backup references, and their data objects.
+func (n *GCLiveSet) KeepBackup(p *Backup) {
+	for id, pointer := range p.ArchivePointers() {
 		if !slices.Contains(n.catalogs[id], pointer.Catalog) {
 			n.catalogs[id] = append(n.catalogs[id], pointer.Catalog)
 		}
@@ -196,7 +196,7 @@ func (n *LiveSet) AddRoot(p *Backup) {
 
 // IsRecent reports whether an object must be kept even if no known catalog lists it: it is a backup,
 // or so new that a later catalog may list it.
-func (n *LiveSet) IsRecent(k Key) bool {
+func (n *GCLiveSet) IsRecent(k ObjectKey) bool {
 	return k.Kind == KindBackup || k.Name.Generation > n.generation ||
 		slices.ContainsFunc(n.horizons, func(h *Backup) bool {
 			return k.Name.Generation == h.Name.Generation && k.Name.Compare(h.lowestNewStamp(k.Partition)) >= 0
@@ -207,40 +207,40 @@ func (n *LiveSet) IsRecent(k Key) bool {
 // have if it is added to a partition's archive after the backup p. For a partition that exists in
 // p, the backup's own stamp would be too high: an upload may have begun before the backup, and be
 // committed after it.
-func (p *Backup) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
+func (p *Backup) lowestNewStamp(id metadata.PartitionID) metadata.ArchiveVersion {
 	if t, ok := p.Image.TopicByID(id.Topic); ok && int(id.Partition) < len(t.Partitions) {
-		return p.Pointer(id).Committed
+		return p.ArchivePointer(id).Committed
 	}
-	return p.Name.Stamp
+	return p.Name.ArchiveVersion
 }
 
 // Catalogs returns the catalogs of a partition that must be kept, along with all their data
 // objects. Do not modify the result.
-func (n *LiveSet) Catalogs(id metadata.PartitionID) []metadata.ObjectName { return n.catalogs[id] }
+func (n *GCLiveSet) Catalogs(id metadata.PartitionID) []metadata.ObjectName { return n.catalogs[id] }
 
-// Garbage returns those of the given objects of a partition that may be deleted. read loads a
-// catalog. If it fails, Garbage returns its error and no objects.
-func (n *LiveSet) Garbage(
-	id metadata.PartitionID, objects []Key, read func(metadata.ObjectName) (*Catalog, error),
-) ([]Key, error) {
-	listed := map[Key]bool{}
+// DeletableObjects returns those of the given objects of a partition that may be deleted. read loads a
+// catalog. If it fails, DeletableObjects returns its error and no objects.
+func (n *GCLiveSet) DeletableObjects(
+	id metadata.PartitionID, objects []ObjectKey, read func(metadata.ObjectName) (*Catalog, error),
+) ([]ObjectKey, error) {
+	listed := map[ObjectKey]bool{}
 	// A catalog that was rebuilt with placeholders may have omitted data objects that it could not
 	// trust. They may be the last copy of their records.
-	var untrustedUpTo metadata.Stamp
+	var untrustedUpTo metadata.ArchiveVersion
 	for _, name := range n.catalogs[id] {
 		c, err := read(name)
 		if err != nil {
 			return nil, err
 		}
-		listed[Key{KindCatalog, id, name}] = true
+		listed[ObjectKey{KindCatalog, id, name}] = true
 		for _, p := range c.DataObjects {
-			listed[Key{KindDataObject, id, p.Name}] = true
+			listed[ObjectKey{KindDataObject, id, p.Name}] = true
 			if p.IsPlaceholder() && p.Name.Compare(untrustedUpTo) > 0 {
-				untrustedUpTo = p.Name.Stamp
+				untrustedUpTo = p.Name.ArchiveVersion
 			}
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(objects), func(k Key) bool {
+	return slices.DeleteFunc(slices.Clone(objects), func(k ObjectKey) bool {
 		return k.Partition != id || listed[k] || n.IsRecent(k) || k.Kind == KindDataObject && k.Name.Compare(untrustedUpTo) <= 0
 	}), nil
 }

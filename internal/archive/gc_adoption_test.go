@@ -9,7 +9,7 @@ import (
 
 func TestGCKeepsFirstBackupOfTakeoverWhileAbandonedObjectsMayExist(t *testing.T) {
 	claim := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}
-	im, _, err := metadata.Empty().Apply(9, metadata.SetStoreOwnership{Next: claim})
+	im, _, err := metadata.EmptyImage().Apply(9, metadata.SetStoreOwnership{Next: claim})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func TestGCKeepsFirstBackupOfTakeoverWhileAbandonedObjectsMayExist(t *testing.T)
 
 func TestDeletedTopicBackupNeitherReplacesNorIsReplaced(t *testing.T) {
 	claim := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}
-	im, _, err := metadata.Empty().Apply(9, metadata.SetStoreOwnership{Next: claim})
+	im, _, err := metadata.EmptyImage().Apply(9, metadata.SetStoreOwnership{Next: claim})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestDeletedTopicBackupNeitherReplacesNorIsReplaced(t *testing.T) {
 			BackupHeader{Name: name, ExpiresMillis: 100, Partial: true, Interim: !deletion, Deletion: deletion})
 	}
 	plan, err := PlanGC(im, heads, 50, nil)
-	if err != nil || len(plan.Expired) > 0 || plan.Horizons[0] != heads[1].Name || !NeedsInterim(1, heads, 50, 100) {
+	if err != nil || len(plan.Expired) > 0 || plan.Horizons[0] != heads[1].Name || !NeedsInterimBackup(1, heads, 50, 100) {
 		t.Errorf("the plan is %+v, %v", plan, err)
 	}
 }

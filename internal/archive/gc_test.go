@@ -9,7 +9,7 @@ import (
 
 func TestBackupDatedByWrongClockExpiresWithItsNeighbours(t *testing.T) {
 	claim := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}
-	im, _, err := metadata.Empty().Apply(9, metadata.SetStoreOwnership{Next: claim})
+	im, _, err := metadata.EmptyImage().Apply(9, metadata.SetStoreOwnership{Next: claim})
 	if err != nil {
 		t.Fatal(err)
 	}

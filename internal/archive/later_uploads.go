@@ -7,19 +7,19 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// LaterUploads describes the records that were uploaded to a store after one of its backups.
-type LaterUploads struct {
+// UploadsAfterBackup describes the records that were uploaded to a store after one of its backups.
+type UploadsAfterBackup struct {
 	// Partitions contains the partitions for which the backup's own generation has uploaded more
 	// records.
-	Partitions map[metadata.PartitionID]LaterPartition
+	Partitions map[metadata.PartitionID]PartitionUploadsAfterBackup
 	// Generations are the later generations that have uploaded data objects.
 	Generations []uint32
 	// UploadedMillis is the time of the last upload that a later catalog records, or 0.
 	UploadedMillis int64
 }
 
-// LaterPartition describes what one partition has uploaded after a backup.
-type LaterPartition struct {
+// PartitionUploadsAfterBackup describes what one partition has uploaded after a backup.
+type PartitionUploadsAfterBackup struct {
 	// Pointer references the newest readable catalog, which may be the backup's own.
 	Pointer metadata.ArchivePointer
 	// HasTransactions indicates that a transaction has records or a marker between the backup and
@@ -34,19 +34,19 @@ type LaterPartition struct {
 	Unreadable bool
 }
 
-// LaterUploadsFrom returns the lowest stamp of the objects that the backup's generation can have
+// FirstStampAfterBackup returns the lowest stamp of the objects that the backup's generation can have
 // added to a partition after the backup.
-func (p *Backup) LaterUploadsFrom(id metadata.PartitionID) metadata.Stamp {
+func (p *Backup) FirstStampAfterBackup(id metadata.PartitionID) metadata.ArchiveVersion {
 	if from := p.lowestNewStamp(id); from.Generation == p.Name.Generation {
 		return from
 	}
-	return metadata.Stamp{Generation: p.Name.Generation}
+	return metadata.ArchiveVersion{Generation: p.Name.Generation}
 }
 
 // ProducerInfos describes the producers at the catalog's end.
 func (c *Catalog) ProducerInfos() []producer.Info {
 	if ps, _, ok := producer.DecodeSnapshot(c.Producers, math.MaxInt); ok {
-		return ps.Infos()
+		return ps.DescribeProducers()
 	}
 	return nil
 }

@@ -14,10 +14,10 @@ import (
 // claim continues the cluster's own last generation. The path from the current owner to the root is
 // the owner's lineage. Backups that are not on that path are abandoned: they contain records that
 // the owner never had, at offsets that it also uses. Their names and times do not reveal that, so
-// each generation writes its Origin to the store.
+// each generation writes its GenerationOrigin to the store.
 
-// Origin records the state from which a generation continues.
-type Origin struct {
+// GenerationOrigin records the state from which a generation continues.
+type GenerationOrigin struct {
 	Generation uint32
 	// Last and LastMillis are the name and the time of the last backup that the generation
 	// continues.
@@ -36,14 +36,14 @@ type Origin struct {
 	Guessed, Unfinished bool
 }
 
-// ContinuationOf returns the origin of a generation that continues from the end of the generation
+// OriginFromParentGeneration returns the origin of a generation that continues from the end of the generation
 // parent.
-func ContinuationOf(generation, parent uint32) Origin {
-	return Origin{Generation: generation, Last: EndOfGeneration(parent)}
+func OriginFromParentGeneration(generation, parent uint32) GenerationOrigin {
+	return GenerationOrigin{Generation: generation, Last: LastNameInGeneration(parent)}
 }
 
-// Adopt records that a partition continues the archive p, if that is an earlier generation's.
-func (o *Origin) Adopt(id metadata.PartitionID, p metadata.ArchivePointer) {
+// RecordInheritedArchive records that a partition continues the archive p, if that is an earlier generation's.
+func (o *GenerationOrigin) RecordInheritedArchive(id metadata.PartitionID, p metadata.ArchivePointer) {
 	if !p.Exists() || p.Catalog.Generation >= o.Generation {
 		return
 	}
@@ -53,12 +53,14 @@ func (o *Origin) Adopt(id metadata.PartitionID, p metadata.ArchivePointer) {
 	o.Adopted[id] = p
 }
 
-// MayBeFromClaim reports whether the generation may have begun with a claim, in which case the
+// MayBeFromStoreClaim reports whether the generation may have begun with a claim, in which case the
 // cluster already had its own logs.
-func (o Origin) MayBeFromClaim() bool { return o.Last == EndOfGeneration(o.Last.Generation) }
+func (o GenerationOrigin) MayBeFromStoreClaim() bool {
+	return o.Last == LastNameInGeneration(o.Last.Generation)
+}
 
-// EndOfGeneration returns a name that sorts after all other names of a generation.
-func EndOfGeneration(generation uint32) metadata.ObjectName {
+// LastNameInGeneration returns a name that sorts after all other names of a generation.
+func LastNameInGeneration(generation uint32) metadata.ObjectName {
 	return metadata.ObjectName{Generation: generation, Index: math.MaxInt64}
 }
 
@@ -66,7 +68,7 @@ func EndOfGeneration(generation uint32) metadata.ObjectName {
 func OriginKey(generation uint32) string { return fmt.Sprint("origins/", generation) }
 
 // Encode returns the object for OriginKey.
-func (o Origin) Encode() []byte {
+func (o GenerationOrigin) Encode() []byte {
 	e := newFrame(magicOrigin, OriginKey(o.Generation))
 	e.name(o.Last)
 	e.ints(o.LastMillis, o.ExactMillis)
@@ -79,59 +81,61 @@ func (o Origin) Encode() []byte {
 
 // DecodeOrigin decodes p. It returns a *CorruptionError unless p is the intact origin of this
 // generation.
-func DecodeOrigin(generation uint32, p []byte) (Origin, error) {
+func DecodeOrigin(generation uint32, p []byte) (GenerationOrigin, error) {
 	d := openFrame(magicOrigin, OriginKey(generation), p)
-	o := Origin{Generation: generation, Last: d.name(), LastMillis: d.int(), ExactMillis: d.int()}
+	o := GenerationOrigin{Generation: generation, Last: d.name(), LastMillis: d.int(), ExactMillis: d.int()}
 	for range d.count(40) {
 		c := d.backupRange()
-		o.Adopt(c.PartitionID, c.Pointer)
+		o.RecordInheritedArchive(c.PartitionID, c.Pointer)
 	}
 	return o, d.finish()
 }
 
-func (o Origin) last() BackupHeader { return BackupHeader{Name: o.Last, TimeMillis: o.LastMillis} }
+func (o GenerationOrigin) last() BackupHeader {
+	return BackupHeader{Name: o.Last, TimeMillis: o.LastMillis}
+}
 
-// Lineage lists the origins of a generation and of its ancestors. With an empty lineage, no backup
+// GenerationLineage lists the origins of a generation and of its ancestors. With an empty lineage, no backup
 // is abandoned.
-type Lineage []Origin
+type GenerationLineage []GenerationOrigin
 
-// IsAbandoned reports whether a backup is not part of the lineage.
-func (l Lineage) IsAbandoned(h BackupHeader) bool {
-	return slices.ContainsFunc(l, func(o Origin) bool {
+// ExcludesBackup reports whether a backup is not part of the lineage.
+func (l GenerationLineage) ExcludesBackup(h BackupHeader) bool {
+	return slices.ContainsFunc(l, func(o GenerationOrigin) bool {
 		return h.Name.Generation < o.Generation && CompareBackups(h, o.last()) > 0
 	})
 }
 
-// IsAbandonedByName reports whether the name alone shows that a backup is abandoned. All later
+// ExcludesBackupName reports whether the name alone shows that a backup is abandoned. All later
 // names of its generation are then abandoned too.
-func (l Lineage) IsAbandonedByName(name metadata.ObjectName) bool {
-	return slices.ContainsFunc(l, func(o Origin) bool {
-		order := name.Compare(o.Last.Stamp)
-		if o.last().NamedByTime() {
+func (l GenerationLineage) ExcludesBackupName(name metadata.ObjectName) bool {
+	return slices.ContainsFunc(l, func(o GenerationOrigin) bool {
+		order := name.Compare(o.Last.ArchiveVersion)
+		if o.last().HasTimeBasedName() {
 			order = cmp.Or(order, cmp.Compare(name.Random, o.Last.Random))
 		}
 		return name.Generation < o.Generation && order > 0
 	})
 }
 
-// IsUncertain reports whether it is unknown if a backup is part of the lineage.
-func (l Lineage) IsUncertain(h BackupHeader) bool {
-	return slices.ContainsFunc(l, func(o Origin) bool { return o.Guessed && h.Name.Generation < o.Generation })
+// MayExcludeBackup reports whether it is unknown if a backup is part of the lineage.
+func (l GenerationLineage) MayExcludeBackup(h BackupHeader) bool {
+	return slices.ContainsFunc(l, func(o GenerationOrigin) bool { return o.Guessed && h.Name.Generation < o.Generation })
 }
 
-// GenerationFinished reports whether the takeover or claim that began a generation is known to have
+// OwnershipChangeFinished reports whether the takeover or claim that began a generation is known to have
 // finished.
-func (l Lineage) GenerationFinished(generation uint32) bool {
-	return slices.ContainsFunc(l, func(o Origin) bool { return o.Generation == generation && !o.Unfinished })
+func (l GenerationLineage) OwnershipChangeFinished(generation uint32) bool {
+	return slices.ContainsFunc(l, func(o GenerationOrigin) bool { return o.Generation == generation && !o.Unfinished })
 }
 
 // ForExactRestore returns the lineage for a restore with --exact to the given time. Such a restore
 // may read an abandoned backup as far as a takeover has read it.
-func (l Lineage) ForExactRestore(millis int64) Lineage {
+func (l GenerationLineage) ForExactRestore(millis int64) GenerationLineage {
 	l = slices.Clone(l)
 	for i, o := range l {
 		if millis <= o.ExactMillis {
-			l[i] = ContinuationOf(o.Generation, o.Last.Generation)
+			l[i] = OriginFromParentGeneration(o.Generation, o.Last.Generation)
 		}
 	}
 	return l

@@ -18,30 +18,30 @@ const (
 	BackupsPrefix = "points/"
 )
 
-// Kind is the type of an object.
-type Kind string
+// ObjectKind is the type of an object.
+type ObjectKind string
 
 // The kinds of objects. Each is the file extension of its object keys.
 const (
-	KindDataObject Kind = "piece"
-	KindCatalog    Kind = "catalog"
-	KindBackup     Kind = "point"
+	KindDataObject ObjectKind = "piece"
+	KindCatalog    ObjectKind = "catalog"
+	KindBackup     ObjectKind = "point"
 )
 
-// NewName returns the name for a new object. im is the metadata image on which the object's content
+// NewObjectName returns the name for a new object. im is the metadata image on which the object's content
 // is based. random must be a new random number for each object.
-func NewName(im *metadata.Image, random uint64) metadata.ObjectName {
-	return metadata.ObjectName{Stamp: metadata.StampOf(im), Random: random}
+func NewObjectName(im *metadata.Image, random uint64) metadata.ObjectName {
+	return metadata.ObjectName{ArchiveVersion: metadata.ArchiveVersionOf(im), Random: random}
 }
 
-// FormatName returns an object's name as text. The texts sort by ownership generation, and then by
+// FormatObjectName returns an object's name as text. The texts sort by ownership generation, and then by
 // Raft index.
-func FormatName(n metadata.ObjectName) string {
+func FormatObjectName(n metadata.ObjectName) string {
 	return fmt.Sprintf("%08x-%016x-%016x", n.Generation, n.Index, n.Random)
 }
 
-// ParseName accepts only what FormatName writes.
-func ParseName(s string) (metadata.ObjectName, bool) {
+// ParseObjectName accepts only what FormatObjectName writes.
+func ParseObjectName(s string) (metadata.ObjectName, bool) {
 	if len(s) != 8+1+16+1+16 {
 		return metadata.ObjectName{}, false
 	}
@@ -50,7 +50,7 @@ func ParseName(s string) (metadata.ObjectName, bool) {
 	index, _ := strconv.ParseUint(s[9:25], 16, 64)
 	random, _ := strconv.ParseUint(s[26:], 16, 64)
 	n := metadata.ObjectName{Generation: uint32(generation), Index: index, Random: random}
-	return n, FormatName(n) == s
+	return n, FormatObjectName(n) == s
 }
 
 // PartitionPrefix returns the common prefix of the keys of a partition's data objects and catalogs.
@@ -60,39 +60,39 @@ func PartitionPrefix(id metadata.PartitionID) string {
 
 // DataObjectKey returns the object key of a data object.
 func DataObjectKey(id metadata.PartitionID, n metadata.ObjectName) string {
-	return Key{KindDataObject, id, n}.String()
+	return ObjectKey{KindDataObject, id, n}.String()
 }
 
 // CatalogKey returns the object key of a catalog.
 func CatalogKey(id metadata.PartitionID, n metadata.ObjectName) string {
-	return Key{KindCatalog, id, n}.String()
+	return ObjectKey{KindCatalog, id, n}.String()
 }
 
 // BackupKey returns the object key of a backup.
-func BackupKey(n metadata.ObjectName) string { return Key{Kind: KindBackup, Name: n}.String() }
+func BackupKey(n metadata.ObjectName) string { return ObjectKey{Kind: KindBackup, Name: n}.String() }
 
-// Key is the parsed object key of a data object, a catalog or a backup.
-type Key struct {
-	Kind      Kind
+// ObjectKey is the parsed object key of a data object, a catalog or a backup.
+type ObjectKey struct {
+	Kind      ObjectKind
 	Partition metadata.PartitionID // zero if Kind is KindBackup
 	Name      metadata.ObjectName
 }
 
-func (k Key) String() string {
+func (k ObjectKey) String() string {
 	prefix := BackupsPrefix
 	if k.Kind != KindBackup {
 		prefix = PartitionPrefix(k.Partition)
 	}
-	return prefix + FormatName(k.Name) + "." + string(k.Kind)
+	return prefix + FormatObjectName(k.Name) + "." + string(k.Kind)
 }
 
-// ParseKey accepts only what Key.String writes. An object with any other key may belong to somebody
+// ParseObjectKey accepts only what Key.String writes. An object with any other key may belong to somebody
 // else, so Karst never deletes it.
-func ParseKey(s string) (Key, bool) {
+func ParseObjectKey(s string) (ObjectKey, bool) {
 	parts := strings.Split(s, "/")
 	name, kind, _ := strings.Cut(parts[len(parts)-1], ".")
-	n, ok := ParseName(name)
-	k := Key{Kind: Kind(kind), Name: n}
+	n, ok := ParseObjectName(name)
+	k := ObjectKey{Kind: ObjectKind(kind), Name: n}
 	switch {
 	case k.Kind == KindBackup:
 	case (k.Kind == KindDataObject || k.Kind == KindCatalog) && len(parts) == 4:

@@ -47,7 +47,7 @@ type UploadPolicy struct {
 	EraseWithin time.Duration
 }
 
-// LeaderState is the input from which a partition's leader decides what to upload to the object
+// UploadPlanner is the input from which a partition's leader decides what to upload to the object
 // store.
 //
 // The decisions are functions of this struct and the time, so a new leader needs nothing from its
@@ -62,14 +62,14 @@ type UploadPolicy struct {
 // Normally an upload appends to the archive. A compacted log is uploaded again from its start if
 // compaction has passed the archive's end, if the archive has grown to more than twice the log's
 // size, or if records that compaction has removed must be erased from the archive (mustErase).
-type LeaderState struct {
+type UploadPlanner struct {
 	UploadPolicy
 	Pointer metadata.ArchivePointer
 
 	Start, LocalStart int64
 	End               int64         // the end of the records that are committed and synced
 	Bytes             int64         // the size of all local segments
-	Pending           []SegmentSpan // the records to upload: the offsets from FirstUnarchived() to End
+	Pending           []SegmentSpan // the records to upload: the offsets from FirstUnarchivedOffset() to End
 	// CompactedUpTo is the offset below which compaction may have removed records in favour of
 	// later ones.
 	CompactedUpTo int64
@@ -124,8 +124,8 @@ type UploadPlan struct {
 	FullLog bool
 }
 
-// FirstUnarchived returns the offset at which the next upload continues the archive.
-func (l *LeaderState) FirstUnarchived() int64 {
+// FirstUnarchivedOffset returns the offset at which the next upload continues the archive.
+func (l *UploadPlanner) FirstUnarchivedOffset() int64 {
 	if l.LossAccepted {
 		return l.LocalStart
 	}
@@ -138,18 +138,18 @@ func (p *UploadPolicy) UploadsEnabled() bool { return p.Backup || p.Tiered && !p
 
 // PlanPeriodicUpload plans the partition's next periodic upload. An error explains why nothing more
 // can be uploaded.
-func (l *LeaderState) PlanPeriodicUpload(now time.Time) (UploadPlan, error) {
+func (l *UploadPlanner) PlanPeriodicUpload(now time.Time) (UploadPlan, error) {
 	switch {
 	case l.shouldDropArchive():
 		return UploadPlan{Clear: true}, nil
 	case l.Diverged:
 		return UploadPlan{}, errDiverged
-	case !l.Tiered && !l.Backup, l.End < l.FirstUnarchived(): // a new leader's high watermark may be behind
+	case !l.Tiered && !l.Backup, l.End < l.FirstUnarchivedOffset(): // a new leader's high watermark may be behind
 		return UploadPlan{}, nil
-	case l.withinMinInterval() && (!l.UploadsEnabled() || SpanBytes(l.uploadableSpans(now)) < l.DataObjectBytes):
+	case l.withinMinInterval() && (!l.UploadsEnabled() || TotalSpanBytes(l.uploadableSpans(now)) < l.DataObjectBytes):
 		return UploadPlan{}, nil
 	case !l.UploadsEnabled():
-		return l.planUpload(l.FirstUnarchived(), l.FirstUnarchived(), false)
+		return l.planUpload(l.FirstUnarchivedOffset(), l.FirstUnarchivedOffset(), false)
 	}
 	due, end := l.due(now)
 	return l.planUpload(due, end, !l.MissingRecords && l.Retention.Compact && l.Pointer.Bytes > 2*l.Bytes)
@@ -158,7 +158,7 @@ func (l *LeaderState) PlanPeriodicUpload(now time.Time) (UploadPlan, error) {
 // withinMinInterval reports whether the last upload is too recent for another one that does not
 // fill a data object. The interval does not apply with a full disk, during a restore, or after a
 // repair has discarded offsets, at which readers would be stuck.
-func (l *LeaderState) withinMinInterval() bool {
+func (l *UploadPlanner) withinMinInterval() bool {
 	return l.SinceUpload < l.MinInterval && !l.DiskFull && !l.Hold && !l.LossAccepted
 }
 
@@ -166,30 +166,32 @@ func (l *LeaderState) withinMinInterval() bool {
 // records that compaction has removed. All of them were removed after the archive's first data
 // object was uploaded. Counting from that upload therefore meets the deadline, and uploads the log
 // at most once per EraseWithin.
-func (l *LeaderState) mustErase() bool { return l.ArchiveHasRemoved && l.MayErase() }
+func (l *UploadPlanner) mustErase() bool {
+	return l.ArchiveHasRemoved && l.ShouldEraseCompactedRecords()
+}
 
-// MayErase reports whether records that compaction has removed, if there are any, must be erased
+// ShouldEraseCompactedRecords reports whether records that compaction has removed, if there are any, must be erased
 // from the archive now.
-func (l *LeaderState) MayErase() bool {
+func (l *UploadPlanner) ShouldEraseCompactedRecords() bool {
 	return l.CatalogOutdated || !l.MissingRecords && !l.Tiered && l.EraseWithin > 0 && l.SinceReset >= l.EraseWithin
 }
 
 // SegmentsPerDataObject returns how many segments one data object may span. Data objects end at
 // segment boundaries where that is cheap, so that retention deletes them as it would delete the
 // segments.
-func (l *LeaderState) SegmentsPerDataObject() int {
+func (l *UploadPlanner) SegmentsPerDataObject() int {
 	return max(1, (len(l.Pending)+maxSmallDataObjects-1)/maxSmallDataObjects)
 }
 
 // PlanRepairUpload plans an upload that replaces lost data objects with new ones, and adds no
 // records. A log that compaction may change is uploaded in full, because a new data object could be
 // missing a tombstone whose record is still in an older one.
-func (l *LeaderState) PlanRepairUpload(lost []DataObject) (UploadPlan, error) {
+func (l *UploadPlanner) PlanRepairUpload(lost []DataObject) (UploadPlan, error) {
 	if l.Diverged {
 		return UploadPlan{}, errDiverged
 	}
-	at := l.FirstUnarchived()
-	replaces := slices.ContainsFunc(lost, func(p DataObject) bool { return l.ReplaceableFrom(p) < p.End })
+	at := l.FirstUnarchivedOffset()
+	replaces := slices.ContainsFunc(lost, func(p DataObject) bool { return l.FirstRepairableOffset(p) < p.End })
 	whole := replaces && l.Start >= l.LocalStart && (l.Retention.Compact || l.CompactedUpTo > l.Start)
 	if l.CompactedUpTo > at && (whole || l.Retention.Compact) {
 		return UploadPlan{}, errors.New("the log was compacted beyond the last uploaded offset, so the next upload will " +
@@ -202,10 +204,10 @@ func (l *LeaderState) PlanRepairUpload(lost []DataObject) (UploadPlan, error) {
 	return p, err
 }
 
-// ReplaceableFrom returns the offset from which the local log can replace a lost data object, or
+// FirstRepairableOffset returns the offset from which the local log can replace a lost data object, or
 // p.End. An object is replaced completely or not at all, because an operator may still recover the
 // original.
-func (l *LeaderState) ReplaceableFrom(p DataObject) int64 {
+func (l *UploadPlanner) FirstRepairableOffset(p DataObject) int64 {
 	from := max(p.Start, l.Start)
 	if from < l.LocalStart && !p.IsPlaceholder() {
 		return p.End
@@ -215,7 +217,7 @@ func (l *LeaderState) ReplaceableFrom(p DataObject) int64 {
 
 // PlanBackupUpload plans an upload that ends exactly at backupEnd, the offset at which a backup
 // ends. If the log starts above that offset, the plan leaves the archive empty.
-func (l *LeaderState) PlanBackupUpload(backupEnd int64) (UploadPlan, error) {
+func (l *UploadPlanner) PlanBackupUpload(backupEnd int64) (UploadPlan, error) {
 	end := max(backupEnd, l.Start)
 	switch {
 	case !l.Backup:
@@ -238,7 +240,7 @@ func (l *LeaderState) PlanBackupUpload(backupEnd int64) (UploadPlan, error) {
 // shouldDropArchive reports whether to drop the partition's archive: it is no longer wanted, the
 // log has diverged from it, or failing uploads hold back compaction. The archive is never dropped
 // while it has the only copy of records that clients can read.
-func (l *LeaderState) shouldDropArchive() bool {
+func (l *UploadPlanner) shouldDropArchive() bool {
 	if !l.Pointer.Exists() || l.Start < l.LocalStart {
 		return false
 	}
@@ -251,8 +253,8 @@ func (l *LeaderState) shouldDropArchive() bool {
 
 // planUpload returns the plan that uploads all records below the offset due, and full data objects
 // up to the offset end. whole requests an upload from the log's start.
-func (l *LeaderState) planUpload(due, end int64, whole bool) (UploadPlan, error) {
-	p := UploadPlan{From: l.FirstUnarchived(), Due: due, End: end, Reset: !l.Pointer.Exists() || l.Start > l.Pointer.End}
+func (l *UploadPlanner) planUpload(due, end int64, whole bool) (UploadPlan, error) {
+	p := UploadPlan{From: l.FirstUnarchivedOffset(), Due: due, End: end, Reset: !l.Pointer.Exists() || l.Start > l.Pointer.End}
 	if whole || l.mustErase() || l.Retention.Compact && (p.Reset || min(l.CompactedUpTo, l.End) > l.Pointer.End) {
 		p = UploadPlan{From: l.Start, Due: end, End: end, Reset: true, FullLog: true}
 		due = end
@@ -274,8 +276,8 @@ func (l *LeaderState) planUpload(due, end int64, whole bool) (UploadPlan, error)
 
 // due returns two offsets. The records below the first must be uploaded now, and those below the
 // second may be.
-func (l *LeaderState) due(now time.Time) (due, end int64) {
-	due, end = l.FirstUnarchived(), l.FirstUnarchived()
+func (l *UploadPlanner) due(now time.Time) (due, end int64) {
+	due, end = l.FirstUnarchivedOffset(), l.FirstUnarchivedOffset()
 	for _, s := range l.uploadableSpans(now) {
 		end = s.End
 		// Local retention rolls and deletes an active segment only once it is archived, so an
@@ -293,11 +295,11 @@ func (l *LeaderState) due(now time.Time) (due, end int64) {
 
 // uploadableSpans returns the pending spans whose upload remote.copy.lag.* does not delay
 // (KIP-1241). Those settings do not apply to a topic that is backed up.
-func (l *LeaderState) uploadableSpans(now time.Time) []SegmentSpan {
+func (l *UploadPlanner) uploadableSpans(now time.Time) []SegmentSpan {
 	if l.Backup || l.Hold || l.CopyLag == 0 && l.CopyLagBytes == 0 {
 		return l.Pending
 	}
-	behind := SpanBytes(l.Pending)
+	behind := TotalSpanBytes(l.Pending)
 	for i, s := range l.Pending {
 		behind -= s.Bytes
 		if !(l.CopyLag > 0 && older(s.TimestampMillis, l.CopyLag, now) || l.CopyLagBytes > 0 && behind >= l.CopyLagBytes) {
@@ -307,8 +309,8 @@ func (l *LeaderState) uploadableSpans(now time.Time) []SegmentSpan {
 	return l.Pending
 }
 
-// SpanBytes returns the total size of the spans.
-func SpanBytes(spans []SegmentSpan) (bytes int64) {
+// TotalSpanBytes returns the total size of the spans.
+func TotalSpanBytes(spans []SegmentSpan) (bytes int64) {
 	for _, s := range spans {
 		bytes += s.Bytes
 	}

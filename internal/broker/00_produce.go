@@ -47,12 +47,12 @@ type produceAPI struct {
 }
 
 func (h *produceAPI) apis() []protocol.API {
-	return []protocol.API{protocol.RouteProduce(0, 13, h.produce)}
+	return []protocol.API{protocol.NewProduceAPI(0, 13, h.produce)}
 }
 
 func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	if len(r.Topics) == 0 && (r.Acks == 0 || c.Version() < firstBatchVersion) {
-		c.Fail(errEmptyProduce) // such a request is more likely garbage than a client's
+		c.CloseWithError(errEmptyProduce) // such a request is more likely garbage than a client's
 		return
 	}
 	p := h.pool.Get().(*produce)
@@ -88,11 +88,11 @@ type produce struct {
 	access topicAccess
 	denied error // the caller may not use the transactional id
 
-	rules     batch.Rules
+	rules     batch.ValidationRules
 	rebuilt   memory.Reservation // memory for a recompressed or converted batch until it is stored
 	opts      replica.AppendOptions
 	seen      map[*replica.Partition]struct{} // only in requests for several partitions
-	wakes     replica.Wakeups                 // followers to be woken when all partitions are appended
+	wakes     replica.DeferredFollowerWakeups // followers to be woken when all partitions are appended
 	firstErr  error                           // with acks=0, the reason to close the connection
 	txnChecks []txnCheck                      // partitions whose transaction needed verification
 
@@ -137,7 +137,7 @@ func (p *produce) prepareResponse(r *protocol.ProduceRequest) {
 	p.firstErr, p.denied = nil, nil
 	p.access = topicAccess{authz: p.api.authz, set: p.api.set, op: acl.Write}
 	p.opts = replica.AppendOptions{
-		Acks: r.Acks, Now: p.api.wall(), Deadline: p.call.Received().Add(r.Timeout), Wakes: &p.wakes,
+		Acks: r.Acks, Now: p.api.wall(), Deadline: p.call.ReceivedAt().Add(r.Timeout), Wakes: &p.wakes,
 	}
 }
 
@@ -219,14 +219,14 @@ func (p *produce) appendPartition(r *protocol.ProduceRequest, w *produceWait) er
 // and retries.
 func (p *produce) storeBatch(
 	r *protocol.ProduceRequest, part *replica.Partition, b batch.Batch,
-) (replica.Appended, error) {
+) (replica.AppendResult, error) {
 	if !b.Transactional() {
 		return part.Append(b, p.opts)
 	}
 	for tries := 1; ; tries++ {
 		guard, err := p.txnGuardOf(part)
 		if err != nil {
-			return replica.Appended{}, err
+			return replica.AppendResult{}, err
 		}
 		o := p.opts
 		o.Guard = guard
@@ -242,7 +242,7 @@ func (p *produce) storeBatch(
 // metadata.
 func (p *produce) endWithoutReply() {
 	if p.firstErr != nil {
-		p.call.FailProduce(&p.resp, p.firstErr)
+		p.call.CloseWithProduceError(&p.resp, p.firstErr)
 	} else {
 		p.call.NoReply()
 	}
@@ -251,7 +251,7 @@ func (p *produce) endWithoutReply() {
 
 // countWrite records a successful batch in the topic's producer statistics.
 func (p *produce) countWrite(w *produceWait) {
-	p.call.CountWrite(errorstats.Write{
+	p.call.CountWrite(errorstats.ProducedBatch{
 		At: p.opts.Now, Topic: w.partition.TopicID(), Partition: w.partition.Index(),
 		Records: int64(w.count), Bytes: int64(w.bytes), Acks: p.opts.Acks,
 	})
@@ -295,7 +295,7 @@ func (p *produce) recycle() {
 	p.txnChecks = slices.Delete(p.txnChecks, 0, len(p.txnChecks))
 	pool := p.api.pool
 	p.call, p.api, p.firstErr = nil, nil, nil
-	p.rules = batch.Rules{}
+	p.rules = batch.ValidationRules{}
 	pool.Put(p)
 }
 
@@ -328,7 +328,7 @@ func (p *produce) onTimeout() {
 func (p *produce) cancelWaits() {
 	waits := p.waits
 	for i := range waits {
-		if w := &waits[i]; w.partition.CancelWait(&w.CommitWait) {
+		if w := &waits[i]; w.partition.CancelCommitWait(&w.CommitWait) {
 			w.err = errTimedOut
 			p.countCompletedWait()
 		}

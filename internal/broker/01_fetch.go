@@ -51,7 +51,7 @@ type fetchAPI struct {
 }
 
 func (h *fetchAPI) apis() []protocol.API {
-	return []protocol.API{protocol.RouteFetch(0, 18, h.fetch)}
+	return []protocol.API{protocol.NewFetchAPI(0, 18, h.fetch)}
 }
 
 func (h *fetchAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
@@ -88,7 +88,7 @@ type fetch struct {
 	topics           []fetchTopic
 	items            []fetchItem
 	reads            []fetchRead // backing array of the items' reads in this attempt
-	wait             replica.Waiter
+	wait             replica.FetchWaiter
 	timer            *time.Timer
 	timerStarted     bool // the timer was started for this request
 	parkedPartitions int  // how many partitions this fetch has added to fetchAPI.parked
@@ -116,8 +116,8 @@ type fetchItem struct {
 	epoch     metadata.LeaderEpoch // part's leader epoch, from before the read
 	seen      int64                // part's counter of readable bytes, from before the read
 	part      *replica.Partition
-	member    *sessionPartition // the partition's entry in the fetch session; nil without a session
-	offsets   replica.Offsets   // of an idle partition
+	member    *sessionPartition            // the partition's entry in the fetch session; nil without a session
+	offsets   replica.IdlePartitionOffsets // of an idle partition
 
 	*fetchRead // nil if the partition is idle, and between attempts
 }
@@ -155,7 +155,7 @@ func (it *fetchItem) snapshotState() {
 
 func newFetch() any {
 	f := &fetch{}
-	f.wait.Wake = func() { f.call.Schedule(f.resume) }
+	f.wait.Wake = func() { f.call.RunAsync(f.resume) }
 	return f
 }
 
@@ -171,10 +171,10 @@ func (f *fetch) initFromRequest(h *fetchAPI, c *protocol.Call, r *protocol.Fetch
 		f.maxBytes = min(allowed, max(int(r.MaxBytes), 0))
 	}
 	if f.version <= lastDownConvertedVersion {
-		f.maxBytes = min(f.maxBytes, maxInMemoryResponseBytes(c.Memory()))
+		f.maxBytes = min(f.maxBytes, maxInMemoryResponseBytes(c.MemoryBudget()))
 	}
 	f.minBytes = min(int(r.MinBytes), f.maxBytes)
-	f.deadline = c.Received().Add(r.MaxWait)
+	f.deadline = c.ReceivedAt().Add(r.MaxWait)
 	f.committed = r.Isolation == 1
 	f.follower = r.ReplicaID >= 0
 	f.allowFollowers, f.rack = f.version >= 11, r.Rack
@@ -196,7 +196,7 @@ func (f *fetch) resume() {
 // readAndRespondOrPark reads the partitions once, and then responds or parks. It reports whether
 // the response was sent and f may be reused.
 func (f *fetch) readAndRespondOrPark() (reuse bool) {
-	f.wait.Unpark()
+	f.wait.RemoveFromPartitions()
 	bytes, due, replay := f.readUnderReplayQuota()
 	if !f.timerStarted && !replay.held && f.awaitPendingWrites() {
 		bytes, due, replay = f.readUnderReplayQuota()
@@ -219,7 +219,7 @@ func (f *fetch) readAndRespondOrPark() (reuse bool) {
 	}
 	resp := f.buildResponse()
 	if f.replayThrottled && replay.onlyReplays {
-		resp.ThrottleTime = min(time.Since(f.call.Received()), maxReplayDelay)
+		resp.ThrottleTime = min(time.Since(f.call.ReceivedAt()), maxColdReadDelay)
 	}
 	f.call.ReplyFetch(resp)
 	return !f.timerStarted || f.timer.Stop()
@@ -252,7 +252,7 @@ func (f *fetch) missingBytes(read int) int {
 // readUnderReplayQuota calls readPartitions under the rate limit for replays (reads from the disk),
 // if there is one.
 func (f *fetch) readUnderReplayQuota() (bytes int, due bool, replay replayOutcome) {
-	r := f.api.quotas.replayLimiter(f.call)
+	r := f.api.quotas.coldReadLimiter(f.call)
 	if r == nil {
 		f.readIdlePartitions()
 		bytes, due = f.readPartitions(nil)
@@ -288,7 +288,7 @@ const idleChunkSize = 32
 // authorize them. Most of their cost is cache misses. The first two loops over a chunk are short
 // and take no lock, so that the CPU can load many partitions concurrently.
 func (f *fetch) readIdlePartitions() {
-	idle := f.api.set.IdleReader(replica.ReadRequest{ReadCommitted: f.committed, AllowFollower: f.allowFollowers, Rack: f.rack})
+	idle := f.api.set.IdlePartitionReader(replica.ReadRequest{ReadCommitted: f.committed, AllowFollower: f.allowFollowers, Rack: f.rack})
 	var found *fetchItem // the last item whose topic was looked up
 	for group := range slices.Chunk(f.items, idleChunkSize) {
 		for i := range group {
@@ -303,7 +303,7 @@ func (f *fetch) readIdlePartitions() {
 		for i := range group {
 			if it := &group[i]; it.part != nil {
 				it.snapshotState()
-				it.part.Prefetch()
+				it.part.WarmCPUCache()
 			}
 		}
 		for i := range group {
@@ -318,7 +318,7 @@ func (f *fetch) readIdlePartitions() {
 
 // readPartitions reads each partition in order, within the remaining byte limits. due means that
 // the response must not wait.
-func (f *fetch) readPartitions(replays *replayLimiter) (bytes int, due bool) {
+func (f *fetch) readPartitions(replays *coldReadLimiter) (bytes int, due bool) {
 	left, held := f.maxBytes, 0
 	whole := f.version >= 3 && !f.throttled
 	// Every attempt authorizes again, so that a revoked permission also stops a session and a
@@ -349,8 +349,8 @@ func (f *fetch) readPartitions(replays *replayLimiter) (bytes int, due bool) {
 			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), ReadCommitted: f.committed,
 			WholeFirst:   whole || bytes == 0 && f.oldClientExceedsBrokerLimit(it),
 			CurrentEpoch: metadata.LeaderEpoch(it.currentEpoch), FetchedEpoch: metadata.LeaderEpoch(it.fetchedEpoch),
-			AllowFollower: f.allowFollowers, Rack: f.rack, ArrivedAt: f.call.Received(), Reader: f.call.Conn().ID,
-			LocalOnly: held > 0 && held >= maxInMemoryResponseBytes(f.call.Memory()),
+			AllowFollower: f.allowFollowers, Rack: f.rack, ArrivedAt: f.call.ReceivedAt(), Reader: f.call.Conn().ID,
+			LocalOnly: held > 0 && held >= maxInMemoryResponseBytes(f.call.MemoryBudget()),
 		})
 		due = due || it.err != nil || it.res.Diverging != nil || it.res.HasPreferred
 		if n := it.res.Slice.Len(); n > 0 {
@@ -425,7 +425,7 @@ func (f *fetch) mayPark() bool {
 	if n > f.api.set.Image().PartitionCount() {
 		return false
 	}
-	bound := min(maxParked, f.call.Memory().ParkedFetchBytes/parkedBytes)
+	bound := min(maxParked, f.call.MemoryBudget().ParkedFetchBytes/parkedBytes)
 	if n > smallFetchPartitions {
 		bound -= bound / 4
 	}
@@ -454,12 +454,12 @@ func (f *fetch) waitForMoreBytes(missing int) {
 	for i := range f.items {
 		it := &f.items[i]
 		if !it.idle() && it.res.Pending != nil {
-			f.wait.FireAfter(it.res.Pending)
+			f.wait.WakeWhenDone(it.res.Pending)
 		}
 		it.dropRead()
-		it.part.Park(&f.wait, it.seen)
+		it.part.AddFetchWaiter(&f.wait, it.seen)
 		if _, epoch := it.part.Leader(); epoch != it.epoch {
-			f.wait.Fire()
+			f.wait.WakeOnce()
 		}
 	}
 	f.reads = clearSlice(f.reads)
@@ -486,13 +486,13 @@ func (f *fetch) onTimer() {
 	}
 	if f.call.Ctx().Err() != nil {
 		f.wait.Disarm()
-		f.wait.Unpark()
+		f.wait.RemoveFromPartitions()
 		f.markFinished()
 		return
 	}
 	left := time.Until(f.deadline)
 	if left <= 0 {
-		f.wait.Fire()
+		f.wait.WakeOnce()
 		left = f.api.checkInterval
 	}
 	f.timer.Reset(min(left, f.api.checkInterval))
@@ -517,14 +517,14 @@ func (f *fetch) awaitPendingWrites() bool {
 	if len(f.reads) == 0 {
 		return false
 	}
-	var pending replica.PendingWrites
+	var pending replica.UnsyncedWrites
 	for i := range f.items {
 		switch it := &f.items[i]; {
 		case it.idle() || it.err != nil:
 		case it.res.Available > it.res.Slice.Len() || it.res.Pending != nil:
 			return false
 		default:
-			pending.AddAfter(it.part, it.res.HighWatermark)
+			pending.AddAboveHighWatermark(it.part, it.res.HighWatermark)
 		}
 	}
 	if len(pending) == 0 {

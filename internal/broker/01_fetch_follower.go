@@ -41,7 +41,7 @@ type followerAPI struct {
 
 func (h *followerAPI) apis() []protocol.API {
 	h.mu.byID = map[int32]*follower{}
-	return []protocol.API{protocol.RouteFetch(protocol.FollowerFetchVersion, protocol.FollowerFetchVersion, h.fetch)}
+	return []protocol.API{protocol.NewFetchAPI(protocol.FollowerFetchVersion, protocol.FollowerFetchVersion, h.fetch)}
 }
 
 // follower is a follower's fetch session.
@@ -53,7 +53,7 @@ type follower struct {
 // followerLane holds the waiting fetches of one connection of a session.
 type followerLane struct {
 	*follower
-	lane  replication.Lane
+	lane  replication.FetchLane
 	first atomic.Pointer[protocol.Call] // any call of the connection, for scheduling serve
 	timer *time.Timer
 	wake  func(due time.Time) // serveAt, bound once
@@ -65,7 +65,7 @@ type followerLane struct {
 		maxWait    time.Duration
 		deadline   time.Time // when the oldest fetch gets a response, even an empty one
 		maxBytes   int
-		reads      []replica.FollowerRead
+		reads      []replica.FollowerPartitionResponse
 		resp       protocol.FetchResponse
 		parts      []protocol.FetchPartitionResult
 	}
@@ -111,7 +111,7 @@ func (h *followerAPI) session(c *protocol.Call, r *protocol.FetchRequest) (*foll
 		return h.startSession(who), nil
 	case s == nil || s.feed.Follower() != who:
 		return nil, errSessionNotFound
-	case s.feed.Ended(): // the follower starts a new session, perhaps on this connection
+	case s.feed.MirroringEnded(): // the follower starts a new session, perhaps on this connection
 		h.endSession(s)
 		return nil, errSessionNotFound
 	}
@@ -153,14 +153,14 @@ func (l *followerLane) fetch(c *protocol.Call, r *protocol.FetchRequest, maxByte
 		return
 	}
 	m.epoch, m.maxBytes, m.maxWait = r.SessionEpoch, maxBytes, r.MaxWait
-	sent := l.feed.Acknowledge(l.lane, r.Pipelining.Handled)
+	sent := l.feed.AcknowledgeResponses(l.lane, r.Pipelining.Handled)
 	if l.lane == replication.MainLane {
 		l.applyRequestToSession(r)
 		l.feed.RecordContact(sent)
 	}
 	c.ReleaseRequest()
 	if len(m.waiting) == 0 {
-		m.deadline = pollDeadline(c.Received(), m.maxWait)
+		m.deadline = pollDeadline(c.ReceivedAt(), m.maxWait)
 	}
 	m.waiting = append(m.waiting, c)
 	l.serveLocked()
@@ -169,7 +169,7 @@ func (l *followerLane) fetch(c *protocol.Call, r *protocol.FetchRequest, maxByte
 func (s *follower) applyRequestToSession(r *protocol.FetchRequest) {
 	for i := range r.Forgotten {
 		for _, p := range r.Forgotten[i].Partitions {
-			s.feed.Forget(r.Forgotten[i].ID, p)
+			s.feed.ForgetPartition(r.Forgotten[i].ID, p)
 		}
 	}
 	for i := range r.Topics {
@@ -179,11 +179,11 @@ func (s *follower) applyRequestToSession(r *protocol.FetchRequest) {
 			if p.HighWatermark == math.MaxInt64 { // not reported
 				p.HighWatermark = 0
 			}
-			s.feed.Fetch(replica.FollowerFetch{
+			s.feed.RecordFetch(replica.FollowerPartitionRequest{
 				TopicID: t.ID, Partition: p.Index, Epoch: metadata.LeaderEpoch(p.CurrentEpoch), From: p.Offset,
 				LastEpoch: metadata.LeaderEpoch(p.LastFetchedEpoch), LogStart: p.LogStart, SyncedEnd: p.SyncedEnd, MaxBytes: p.MaxBytes,
 				AgreedStart:   p.AgreedStart.Offset,
-				HighWatermark: p.HighWatermark, Grant: replication.SendGrant(p.Grant),
+				HighWatermark: p.HighWatermark, Grant: replication.SendAheadWindow(p.Grant),
 			})
 		}
 	}
@@ -195,7 +195,7 @@ func (l *followerLane) serveAt(due time.Time) {
 	if wait := time.Until(due); wait > 0 {
 		l.timer.Reset(wait)
 	} else {
-		l.first.Load().Schedule(l.serve)
+		l.first.Load().RunAsync(l.serve)
 	}
 }
 
@@ -210,11 +210,11 @@ func (l *followerLane) serve() {
 // has accepted this one.
 func (l *followerLane) serveLocked() {
 	m := &l.mu
-	if len(m.waiting) > 0 && l.feed.IsDue(l.lane, m.deadline) {
+	if len(m.waiting) > 0 && l.feed.IsResponseDue(l.lane, m.deadline) {
 		l.respondLocked()
 	}
 	if len(m.waiting) > 0 {
-		l.feed.Wait(l.lane, m.deadline, l.wake)
+		l.feed.NotifyWhenResponseDue(l.lane, m.deadline, l.wake)
 	}
 }
 
@@ -225,7 +225,7 @@ func (l *followerLane) respondLocked() {
 	m.waiting = slices.Delete(m.waiting, 0, 1)
 	m.deadline = pollDeadline(time.Now(), m.maxWait)
 	ahead := protocol.ResponsePipelining{Set: true}
-	m.reads, ahead.After = l.feed.Read(l.lane, m.maxBytes, m.reads[:0])
+	m.reads, ahead.After = l.feed.BuildResponse(l.lane, m.maxBytes, m.reads[:0])
 	m.parts = resize(m.parts, len(m.reads))
 	m.resp = protocol.FetchResponse{SessionID: l.feed.ID(), Pipelining: ahead, Topics: m.resp.Topics[:0]}
 	first := 0
@@ -238,7 +238,7 @@ func (l *followerLane) respondLocked() {
 		}
 		m.resp.Topics[len(m.resp.Topics)-1].Partitions = m.parts[first : i+1 : i+1]
 	}
-	if l.feed.Ended() {
+	if l.feed.MirroringEnded() {
 		m.resp.ErrorCode = codeOf(errSessionNotFound)
 	}
 	c.ReplyFetch(&m.resp)
@@ -250,9 +250,9 @@ func (l *followerLane) respondLocked() {
 
 // fillFollowerResult writes one partition's part of the response. With OFFSET_OUT_OF_RANGE, the
 // stable offset field carries the log end offset.
-func fillFollowerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
+func fillFollowerResult(r *replica.FollowerPartitionResponse, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: r.Partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}
-	out.LossPoint, out.Position = r.LeaderLoss, protocol.FetchPosition(r.Position)
+	out.LossPoint, out.Position = r.LeaderLoss, protocol.FetchStreamPosition(r.Position)
 	out.AgreedStart, out.MustRebuild = r.AgreedStart, r.MustRebuild
 	var outside *commitlog.OffsetRangeError
 	var archived *commitlog.NotLocalError
@@ -284,4 +284,4 @@ func fillFollowerResult(r *replica.FollowerRead, out *protocol.FetchPartitionRes
 // mapping. Mappings save no CPU time there, and raise the p99 latency of producers.
 type unmappedFileRange struct{ *commitlog.Slice }
 
-func (unmappedFileRange) Mapped() []byte { return nil }
+func (unmappedFileRange) MappedBytes() []byte { return nil }

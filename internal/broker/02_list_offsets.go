@@ -55,17 +55,17 @@ type offsetsAPI struct {
 
 func (h *offsetsAPI) apis() []protocol.API {
 	return []protocol.API{
-		protocol.Route(0, 11, h.listOffsets).Sequential(),
-		protocol.Route(0, 2, h.deleteRecords),
-		protocol.Route(0, 4, h.offsetForLeaderEpoch).Sequential(),
-		protocol.Route(0, 0, h.describeProducers).Sequential(),
+		protocol.NewAPI(0, 11, h.listOffsets).Sequential(),
+		protocol.NewAPI(0, 2, h.deleteRecords),
+		protocol.NewAPI(0, 4, h.offsetForLeaderEpoch).Sequential(),
+		protocol.NewAPI(0, 0, h.describeProducers).Sequential(),
 	}
 }
 
 func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 	resp := kmsg.NewPtrListOffsetsResponse()
 	twice := map[fetchKey]int{}
-	var pending replica.PendingWrites
+	var pending replica.UnsyncedWrites
 	for i := range r.Topics {
 		for j := range r.Topics[i].Partitions {
 			topic, q := r.Topics[i].Topic, &r.Topics[i].Partitions[j]
@@ -99,7 +99,7 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 			case l.searchesArchive():
 				slow = append(slow, l)
 			default:
-				*l.out = l.lookUp(c.Ctx(), c.Memory())
+				*l.out = l.lookUp(c.Ctx(), c.MemoryBudget())
 			}
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -125,7 +125,7 @@ func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLo
 	c.ReleaseBody()
 	ctx, cancel := context.WithTimeout(c.Ctx(), timeout)
 	s := &archiveSearches{lookups: lookups, left: len(lookups), ended: cancel}
-	budget := c.Memory()
+	budget := c.MemoryBudget()
 	for i, l := range lookups {
 		l.out = nil // a search may stay queued long after the reply, and must not hold the response
 		if err := l.part.QueueSearch(func() { s.recordResult(ctx, i, l.lookUp(ctx, budget)) }); err != nil {
@@ -171,7 +171,7 @@ type offsetLookup struct {
 	out       *listedOffset
 
 	part    *replica.Partition
-	ends    replica.Ends
+	ends    replica.OffsetBounds
 	visible int64 // the end offset at the client's isolation level
 }
 
@@ -184,8 +184,8 @@ func (l *offsetLookup) resolvePartition(set *replica.Set, r *kmsg.ListOffsetsReq
 	if l.part, err = set.Get(topic, q.Partition); err != nil {
 		return err
 	}
-	_ = l.part.AwaitConfirmed() // ConfirmedEnds reports the same error, in the right order
-	l.ends, err = l.part.ConfirmedEnds(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
+	_ = l.part.AwaitLeadershipConfirmed() // ConfirmedOffsetBounds reports the same error, in the right order
+	l.ends, err = l.part.ConfirmedOffsetBounds(metadata.LeaderEpoch(q.CurrentLeaderEpoch))
 	l.visible = l.ends.HighWatermark
 	if r.IsolationLevel == 1 {
 		l.visible = l.ends.Stable
@@ -207,7 +207,7 @@ func (l *offsetLookup) emptyResult() listedOffset {
 
 func (l *offsetLookup) errorResult(err error) listedOffset {
 	a := l.emptyResult()
-	a.ErrorCode = l.call.ExplainError(l.topic, listOffsetsCode(err, l.version), err)
+	a.ErrorCode = l.call.RecordErrorReason(l.topic, listOffsetsCode(err, l.version), err)
 	return a
 }
 
@@ -292,7 +292,7 @@ func checkSpecialTimestamp(version int16, ts int64) error {
 // oldStyleOffsets returns the result for version 0: the base offsets of segments, newest first. The
 // high watermark comes first if all records are older than the requested time. Kafka uses each
 // file's modification time; Karst uses its largest timestamp.
-func oldStyleOffsets(p *replica.Partition, ends replica.Ends, q *kmsg.ListOffsetsRequestTopicPartition) []int64 {
+func oldStyleOffsets(p *replica.Partition, ends replica.OffsetBounds, q *kmsg.ListOffsetsRequestTopicPartition) []int64 {
 	var list []int64
 	if q.Timestamp == tsEarliest {
 		list = []int64{ends.Start}

@@ -32,7 +32,7 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	resp.ClusterID = &clusterID
 	resp.ControllerID = a.controllerID()
 	resp.AuthorizedOperations = a.authz.authorizedOperations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster,
-		acl.ClusterName)
+		acl.ClusterResourceName)
 	for _, b := range im.Brokers() {
 		if e, ok := endpoint(b, c.Conn().Listener); ok && !b.Fenced {
 			rb := kmsg.NewMetadataResponseBroker()
@@ -102,7 +102,7 @@ func (a *adminAPI) requestedTopics(
 			t = unknownTopic(nil, w.id, responseCode(c, errNoTopicName))
 		default:
 			t = a.topicByName(c, im, req, w.name)
-			if t.ErrorCode == codeUnknownTopic && a.mayAutoCreateTopics(req) && a.quotas.chargeAutoCreate(c, a.admin.View().Defaults.NumPartitions) {
+			if t.ErrorCode == codeUnknownTopic && a.mayAutoCreateTopics(req) && a.quotas.chargeAutoCreate(c, a.admin.ControllerView().Defaults.NumPartitions) {
 				create = append(create, w.name)
 			}
 		}
@@ -110,10 +110,10 @@ func (a *adminAPI) requestedTopics(
 	}
 	if i := slices.Index(create, metadata.OffsetsTopic); i >= 0 { // that topic has its own default settings
 		create = slices.Delete(create, i, i+1)
-		EnsureGroupTopic(a.admin, a.groups)
+		EnsureOffsetsTopic(a.admin, a.groups)
 	}
 	if create = slices.DeleteFunc(create, metadata.IsInternal); len(create) > 0 {
-		a.admin.AutoCreate(create, a.events.onAutoCreate(c))
+		a.admin.AutoCreateTopics(create, a.events.onAutoCreate(c))
 	}
 	return out
 }
@@ -145,7 +145,7 @@ func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.M
 	case a.mayAutoCreateTopics(req):
 		err := a.authz.checkCreateTopic(c, name, "auto-creation")
 		if err == nil { // the topic is created in the background, where no client would see this error
-			_, err = a.admin.View().AdmitTopic(controller.DefaultTopic(name))
+			_, err = a.admin.ControllerView().ApplyTopicPolicy(controller.DefaultTopic(name))
 		}
 		code = cmp.Or(topicResponseCode(c, name, err), code)
 	}

@@ -26,7 +26,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 	}
 	o := &offsetCommit{call: c, resp: kmsg.NewPtrOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 10}}
 	o.set.authz, o.set.denied = h.authz, h.authz.checkCommit(c, req, o.set.im)
-	r := &group.Commit{
+	r := &group.CommitRequest{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, SupportsMemberEpoch: req.Version >= 9,
 		Reset: req.Generation < 0 && isKctlClient(c), ClientID: c.ClientID(), Committer: principalHash(c),
 	}
@@ -46,7 +46,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 // principalHash returns the group.Offset.Committer of a commit.
 func principalHash(c *protocol.Call) uint32 {
 	principal := c.Identity().Principal
-	if principal == protocol.Anonymous {
+	if principal == protocol.AnonymousPrincipal {
 		return 0
 	}
 	hash := fnv.New32a()
@@ -74,7 +74,7 @@ func (o *offsetCommit) queueTopicOffsets(t *kmsg.OffsetCommitRequestTopic) {
 	for _, p := range t.Partitions {
 		a := kmsg.NewOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition
-		a.ErrorCode = o.set.add(o.call, missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
+		a.ErrorCode = o.set.add(o.call, missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.OffsetToCommit{
 			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
 		})
 		out.Partitions = append(out.Partitions, a)
@@ -86,7 +86,7 @@ func (o *offsetCommit) queueTopicOffsets(t *kmsg.OffsetCommitRequestTopic) {
 func (o *offsetCommit) sendResponse(a group.Response, err error) {
 	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
 		t := &o.resp.Topics[at.topic]
-		t.Partitions[at.partition].ErrorCode = o.call.ExplainError(t.Topic, codeForVersion(err, o.call.Version(), 9), err)
+		t.Partitions[at.partition].ErrorCode = o.call.RecordErrorReason(t.Topic, codeForVersion(err, o.call.Version(), 9), err)
 	})
 	o.call.Reply(o.resp)
 }

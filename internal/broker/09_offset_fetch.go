@@ -106,12 +106,12 @@ func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest
 	var fenced error
 	err := h.visitGroupIfAuthorized(c, q.Group, func(g *group.Group) {
 		if version >= 9 {
-			if fenced = g.MayFetch(orEmpty(q.MemberID), q.MemberEpoch); fenced != nil {
+			if fenced = g.CheckOffsetFetch(orEmpty(q.MemberID), q.MemberEpoch); fenced != nil {
 				return
 			}
 		}
 		if version >= 7 && req.RequireStable {
-			f.unstable = g.Unstable
+			f.unstable = g.HasPendingTxnOffset
 		}
 		if q.Topics == nil {
 			f.listAllOffsets(g)
@@ -129,14 +129,14 @@ func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest
 	}
 	if err == nil && f.reset != nil {
 		read := slices.Collect(maps.Keys(f.reset))
-		_, err = h.groups.CallAndWait(q.Group, &group.MarkResetFetched{ClientID: c.ClientID(), Partitions: read})
+		_, err = h.groups.CallAndWait(q.Group, &group.MarkResetFetchedRequest{ClientID: c.ClientID(), Partitions: read})
 	}
 	if err == nil {
 		f.adjustForLostRecords(h.groups)
 		return out
 	}
 	out.Topics = nil
-	out.ErrorCode = c.ExplainError("", offsetFetchCode(err), err)
+	out.ErrorCode = c.RecordErrorReason("", offsetFetchCode(err), err)
 	if !errors.Is(err, errGroupDenied) {
 		h.ensureOffsetsTopic()
 	}
@@ -172,19 +172,19 @@ type offsetFetch struct {
 	newPartitionOffsets map[*metadata.Topic][]group.CommittedOffset
 	missingPartitions   map[*metadata.Topic]bool              // followed topics for which an unknown partition was requested
 	starts              map[group.TopicPartition]group.Offset // offsets that stand for the log start offset
-	reset               map[group.TopicPartition]bool         // see group.Offset.AwaitsFetch
+	reset               map[group.TopicPartition]bool         // see group.Offset.IsUnfetchedReset
 }
 
 func (h *groupAPI) newOffsetFetch(c *protocol.Call, im *metadata.Image) offsetFetch {
-	once := sync.OnceValue(func() error { return h.groups.SyncImage(c.Ctx()) })
+	once := sync.OnceValue(func() error { return h.groups.AwaitCurrentMetadata(c.Ctx()) })
 	return offsetFetch{call: c, image: im, duplicates: new(duplicateLimiter[groupOffset]), sync: once}
 }
 
 // offsetOf finds the offset of a partition that the request names. t is nil for an unknown topic.
 func (f *offsetFetch) offsetOf(g *group.Group, t *metadata.Topic, name string, p int32) (group.Offset, bool) {
 	o, ok := g.Offset(name, p)
-	ok = ok && coordinator.OffsetBelongsTo(t, &o)
-	if !ok && t != nil && g.TracksTopic(t) {
+	ok = ok && coordinator.OffsetBelongsToTopic(t, &o)
+	if !ok && t != nil && g.TracksNewPartitionsOf(t) {
 		if int(p) >= len(t.Partitions) {
 			putLazy(&f.missingPartitions, t, true)
 		}
@@ -200,7 +200,7 @@ func (f *offsetFetch) offsetOf(g *group.Group, t *metadata.Topic, name string, p
 	switch {
 	case ok && o.Origin == group.OriginNewPartition:
 		putLazy(&f.starts, tp, o)
-	case ok && o.AwaitsFetch():
+	case ok && o.IsUnfetchedReset():
 		putLazy(&f.reset, tp, true)
 	}
 	return o, ok
@@ -233,7 +233,7 @@ func (h *groupAPI) checkPartitionCounts(syncImage func() error, topics map[*meta
 func (f *offsetFetch) adjustForLostRecords(groups *coordinator.Coordinator) {
 	var starts map[group.TopicPartition]int64
 	if f.starts != nil {
-		starts = groups.LogStarts(f.call.Ctx(), f.starts)
+		starts = groups.NewPartitionStartOffsets(f.call.Ctx(), f.starts)
 	}
 	for _, t := range f.out.Topics {
 		for i := range t.Partitions {
@@ -262,7 +262,7 @@ func (f *offsetFetch) listAllOffsets(g *group.Group) {
 		}
 		for len(offsets) > 0 && offsets[0].Topic == name {
 			o := &offsets[0]
-			if coordinator.OffsetBelongsTo(now, &o.Offset) {
+			if coordinator.OffsetBelongsToTopic(now, &o.Offset) {
 				t.Partitions = append(t.Partitions, f.resultIfStable(name, o.Partition, &o.Offset))
 			}
 			offsets = offsets[1:]

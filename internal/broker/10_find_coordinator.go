@@ -52,7 +52,7 @@ func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRe
 // withholdsCoordinator reports whether the result k has no coordinator or a possibly stale one
 // because this broker is isolated. Another broker is then likely to know the coordinator.
 func (h *groupAPI) withholdsCoordinator(k kmsg.FindCoordinatorResponseCoordinator) bool {
-	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated() || h.set.IsolatedWithoutLeadership()
+	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.IsolatedFromController() || h.set.IsolatedWithoutLeadership()
 }
 
 func (h *groupAPI) locateCoordinator(c *protocol.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
@@ -100,7 +100,7 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 	// Use the metadata image that the local replicas have applied, so that this broker names itself
 	// as coordinator only once it accepts the group's requests.
 	im := h.set.Image()
-	t, ok := im.Topic(coordinator.Topic)
+	t, ok := im.Topic(coordinator.OffsetsTopic)
 	if !ok {
 		h.ensureOffsetsTopic()
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable

@@ -28,7 +28,7 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 		h.replyJoinError(c, req, err)
 		return
 	}
-	r := &group.Join{
+	r := &group.JoinRequest{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), ClientID: c.ClientID(), ClientHost: clientHost(c),
 		ProtocolType: req.ProtocolType, SessionTimeout: millis(req.SessionTimeoutMillis), RebalanceTimeout: millis(req.RebalanceTimeoutMillis),
 		MemberIDSuffix: uuid.New().String(), RequireKnownMemberID: req.Version >= 4, SkipAssignment: req.Version >= 9,

@@ -16,13 +16,13 @@ func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
 	}
 	respond := func(_ group.Response, err error) {
 		resp := kmsg.NewPtrHeartbeatResponse()
-		resp.ErrorCode = c.ExplainError("", heartbeatCode(err), err)
+		resp.ErrorCode = c.RecordErrorReason("", heartbeatCode(err), err)
 		c.Reply(resp)
 	}
 	if err := h.admitMember(c, req.Group); err != nil {
 		respond(nil, err)
 		return
 	}
-	r := &group.Heartbeat{MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
+	r := &group.HeartbeatRequest{MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
 	h.sendToCoordinator(req.Group, r, respond)
 }

@@ -28,7 +28,7 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 		c.Reply(resp)
 		return
 	}
-	r := &group.Leave{}
+	r := &group.LeaveRequest{}
 	if req.Version < 3 {
 		r.Members = []group.LeavingMember{{MemberID: req.MemberID}}
 	}

@@ -15,7 +15,7 @@ func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
 		orEmpty(req.Protocol)) {
 		return
 	}
-	r := &group.Sync{
+	r := &group.SyncRequest{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
 		ProtocolType: orEmpty(req.ProtocolType), Protocol: orEmpty(req.Protocol), Assignments: make([]group.Assignment, len(req.GroupAssignment)),
 	}

@@ -30,7 +30,7 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 		d := group.Description{State: group.Dead}
 		var missing error
 		err := h.visitGroupIfAuthorized(c, id, func(x *group.Group) {
-			if _, missing = x.MembershipAs(group.Classic); missing == nil {
+			if _, missing = x.MembershipAs(group.TypeClassic); missing == nil {
 				d = x.Describe()
 			}
 		})

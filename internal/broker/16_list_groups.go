@@ -28,7 +28,7 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 		out.Group, out.ProtocolType, out.GroupState, out.GroupType = g.ID(), g.ProtocolType(), state, typ
 		resp.Groups = append(resp.Groups, out)
 	})
-	if !h.authz.allows(c, acl.Describe, acl.Cluster, acl.ClusterName) {
+	if !h.authz.allows(c, acl.Describe, acl.Cluster, acl.ClusterResourceName) {
 		visible := h.authz.filter(c, acl.Describe, acl.Group)
 		resp.Groups = slices.DeleteFunc(resp.Groups, func(g kmsg.ListGroupsResponseGroup) bool { return !visible(g.Group) })
 	}

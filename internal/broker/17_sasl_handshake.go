@@ -21,7 +21,7 @@ import (
 type saslAPI struct{}
 
 func (saslAPI) apis() []protocol.API {
-	return []protocol.API{protocol.Route(0, 1, saslHandshake), protocol.Route(0, 2, saslAuthenticate)}
+	return []protocol.API{protocol.NewAPI(0, 1, saslHandshake), protocol.NewAPI(0, 2, saslAuthenticate)}
 }
 
 func saslHandshake(c *protocol.Call, req *kmsg.SASLHandshakeRequest) {
@@ -34,7 +34,7 @@ func saslHandshake(c *protocol.Call, req *kmsg.SASLHandshakeRequest) {
 func saslAuthenticate(c *protocol.Call, req *kmsg.SASLAuthenticateRequest) {
 	reply, lifetime, err := c.SASLAuthenticate(req.SASLAuthBytes)
 	if ended := c.Ctx().Err(); ended != nil { // clients retry after a disconnect, but not after an error code
-		c.Fail(ended)
+		c.CloseWithError(ended)
 		return
 	}
 	resp := kmsg.NewPtrSASLAuthenticateResponse()

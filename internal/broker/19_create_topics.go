@@ -53,7 +53,7 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 		}
 	}
 	if len(topics) > 0 {
-		results := a.admin.CreateTopics(ctx, topics, cluster.CreateOptions{ValidateOnly: req.ValidateOnly})
+		results := a.admin.CreateTopics(ctx, topics, cluster.CreateTopicsOptions{ValidateOnly: req.ValidateOnly})
 		if !req.ValidateOnly {
 			a.awaitApplied(ctx)
 		}
@@ -75,7 +75,7 @@ func (a *adminAPI) partitionsToCreate(t *kmsg.CreateTopicsRequestTopic) int {
 	if _, exists := a.admin.Image().Topic(t.Topic); exists {
 		return 0
 	}
-	return cmp.Or(len(t.ReplicaAssignment), max(int(t.NumPartitions), 0), int(a.admin.View().Defaults.NumPartitions))
+	return cmp.Or(len(t.ReplicaAssignment), max(int(t.NumPartitions), 0), int(a.admin.ControllerView().Defaults.NumPartitions))
 }
 
 func newTopic(t *kmsg.CreateTopicsRequestTopic) controller.NewTopic {
@@ -108,7 +108,7 @@ func (a *adminAPI) fillCreated(c *protocol.Call, out *kmsg.CreateTopicsResponseT
 		return
 	}
 	out.NumPartitions, out.ReplicationFactor = int32(len(t.Partitions)), int16(len(t.Partitions[0].Replicas))
-	layers := a.admin.View().Layers()
+	layers := a.admin.ControllerView().ConfigLayers()
 	layers.Topic = map[string]string{}
 	for _, s := range asked.Configs {
 		layers.Topic[s.Name] = orEmpty(s.Value)
@@ -130,7 +130,7 @@ func settingsOfNewTopic(t *kmsg.CreateTopicsRequestTopic) string {
 	}
 	ops := make([]controller.ConfigOp, len(t.Configs))
 	for i, s := range t.Configs {
-		ops[i] = controller.ConfigOp{Name: s.Name, Op: controller.OpSet, Value: s.Value}
+		ops[i] = controller.ConfigOp{Name: s.Name, Op: controller.ConfigOpSet, Value: s.Value}
 	}
 	return ", " + auditedSettings(metadata.ResourceTopic, ops)
 }

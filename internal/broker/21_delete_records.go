@@ -18,7 +18,7 @@ import (
 // DeleteRecords, key 21, versions 0-2 (KIP-107): advances log start offsets. Offset -1 is the high watermark; an offset
 // below the start changes nothing. The response waits for all live replicas and carries their lowest log start offset.
 func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsRequest) {
-	var pending replica.PendingWrites
+	var pending replica.UnsyncedWrites
 	for _, t := range r.Topics {
 		for _, q := range t.Partitions {
 			if p, err := h.set.Get(t.Topic, q.Partition); err == nil {
@@ -35,7 +35,7 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 			c.Reply(resp)
 		}
 	}
-	protection := controller.ProtectionOf(h.admin.View().Layers())
+	protection := controller.TopicProtectionOf(h.admin.ControllerView().ConfigLayers())
 	resp.Topics = make([]kmsg.DeleteRecordsResponseTopic, len(r.Topics))
 	for i := range r.Topics {
 		t, out := &r.Topics[i], &resp.Topics[i]

@@ -19,9 +19,9 @@ import (
 // v4 PRODUCER_FENCED (KIP-588)
 // v5 TRANSACTION_ABORTABLE (KIP-890)
 
-// ProducerIDs allocates producer ids that are unique in the cluster. *cluster.Member implements it.
-type ProducerIDs interface {
-	ProducerID(ctx context.Context) (int64, error)
+// ProducerIDAllocator allocates producer ids that are unique in the cluster. *cluster.Member implements it.
+type ProducerIDAllocator interface {
+	NextProducerID(ctx context.Context) (int64, error)
 }
 
 // producerIDWait bounds how long a request waits for the next block of ids.
@@ -36,7 +36,7 @@ func (h *txnAPI) initProducerID(c *protocol.Call, r *kmsg.InitProducerIDRequest)
 	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}
-	resp.ErrorCode = c.ExplainError("", codeForVersion(err, r.Version, 4), err)
+	resp.ErrorCode = c.RecordErrorReason("", codeForVersion(err, r.Version, 4), err)
 	resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch
 	c.Reply(resp)
 }
@@ -57,13 +57,13 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 	case r.TransactionalID != nil:
 		ctx, cancel := txnContext(c)
 		defer cancel()
-		return h.txns.Init(ctx, txn.InitRequest{
+		return h.txns.InitProducerID(ctx, txn.InitProducerIDRequest{
 			ID: *r.TransactionalID, TimeoutMillis: r.TransactionTimeoutMillis, Producer: txn.Producer{ID: r.ProducerID, Epoch: r.ProducerEpoch},
 		})
 	}
 	ctx, cancel := context.WithTimeout(c.Ctx(), producerIDWait)
 	defer cancel()
-	id, err := h.ids.ProducerID(ctx)
+	id, err := h.ids.NextProducerID(ctx)
 	if err != nil { // any failure to get a block of ids is temporary
 		return txn.Producer{}, fmt.Errorf("%w: %v", errNoProducerIDs, err)
 	}
@@ -83,7 +83,7 @@ func (h *txnAPI) authorizeInitProducer(c *protocol.Call, txnID *string) error {
 // logRejectedTimeout logs the requested and the maximum transaction timeout, because the response
 // has no field for them. It logs at most once a second.
 func (h *txnAPI) logRejectedTimeout(c *protocol.Call, r *kmsg.InitProducerIDRequest) {
-	if now := c.Received().Unix(); h.loggedAt.Swap(now) != now {
+	if now := c.ReceivedAt().Unix(); h.loggedAt.Swap(now) != now {
 		h.logger.Warn("rejected a producer because its transaction timeout is out of range",
 			"client", c.ClientID(), "txn", *r.TransactionalID,
 			"transaction.timeout.ms", r.TransactionTimeoutMillis, "transaction.max.timeout.ms", h.conf.MaxTimeout.Milliseconds())

@@ -16,7 +16,7 @@ import (
 // v2 current leader epoch (KIP-320)
 func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLeaderEpochRequest) {
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
-	isBroker := h.authz.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName)
+	isBroker := h.authz.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterResourceName)
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
@@ -51,7 +51,7 @@ func (h *offsetsAPI) leaderEpochEnd(
 	if err != nil {
 		return none, err
 	}
-	e, err := p.EndOf(metadata.LeaderEpoch(q.LeaderEpoch), metadata.LeaderEpoch(q.CurrentLeaderEpoch))
+	e, err := p.EndOffsetForEpoch(metadata.LeaderEpoch(q.LeaderEpoch), metadata.LeaderEpoch(q.CurrentLeaderEpoch))
 	if err != nil {
 		return none, err
 	}

@@ -44,7 +44,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 		out.Topic = t.Topic
 		for j, p := range t.Partitions {
 			each := kmsg.NewAddPartitionsToTxnResponseTopicPartition()
-			each.Partition, each.ErrorCode = p, c.ExplainError(t.Topic, codeForVersion(a.errs[i][j], req.Version, 2), a.errs[i][j])
+			each.Partition, each.ErrorCode = p, c.RecordErrorReason(t.Topic, codeForVersion(a.errs[i][j], req.Version, 2), a.errs[i][j])
 			out.Partitions = append(out.Partitions, each)
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -162,7 +162,7 @@ func (h *txnAPI) addAllOrNone(c *protocol.Call, id string, p txn.Producer, a *tx
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	a.failRemaining(h.txns.Add(ctx, id, p, a.at))
+	a.failRemaining(h.txns.AddPartitions(ctx, id, p, a.at))
 }
 
 // failIfProducerUnknown reports whether the producer is unknown or fenced. If so, it sets that
@@ -170,7 +170,7 @@ func (h *txnAPI) addAllOrNone(c *protocol.Call, id string, p txn.Producer, a *tx
 func (h *txnAPI) failIfProducerUnknown(c *protocol.Call, id string, p txn.Producer, a *txnPartitionsToAdd) bool {
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	err := h.txns.Verify(ctx, id, p, []metadata.TxnPartition{{}})[0]
+	err := h.txns.VerifyPartitions(ctx, id, p, []metadata.TxnPartition{{}})[0]
 	if errors.Is(err, txn.ErrUnknownProducer) || errors.Is(err, txn.ErrFenced) {
 		for _, topic := range a.errs {
 			for i := range topic {
@@ -185,7 +185,7 @@ func (h *txnAPI) failIfProducerUnknown(c *protocol.Call, id string, p txn.Produc
 func (h *txnAPI) verifyOnly(c *protocol.Call, id string, p txn.Producer, a *txnPartitionsToAdd) {
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	errs := h.txns.Verify(ctx, id, p, a.at)
+	errs := h.txns.VerifyPartitions(ctx, id, p, a.at)
 	for _, topic := range a.errs {
 		for i := range topic {
 			if topic[i] == nil {

@@ -18,7 +18,7 @@ func (h *txnAPI) addOffsetsToTxn(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequ
 	}
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()
 	err := h.addOffsets(c, req)
-	resp.ErrorCode = c.ExplainError("", codeForVersion(err, req.Version, 2), err)
+	resp.ErrorCode = c.RecordErrorReason("", codeForVersion(err, req.Version, 2), err)
 	c.Reply(resp)
 }
 
@@ -35,5 +35,5 @@ func (h *txnAPI) addOffsets(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequest) 
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	return h.txns.Add(ctx, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, []metadata.TxnPartition{at})
+	return h.txns.AddPartitions(ctx, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, []metadata.TxnPartition{at})
 }

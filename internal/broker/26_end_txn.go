@@ -19,7 +19,7 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
 	p, err := h.commitOrAbort(c, req)
-	resp.ErrorCode = c.ExplainError("", endTxnCode(err, req.Version), err)
+	resp.ErrorCode = c.RecordErrorReason("", endTxnCode(err, req.Version), err)
 	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}
@@ -36,7 +36,7 @@ func (h *txnAPI) commitOrAbort(c *protocol.Call, req *kmsg.EndTxnRequest) (txn.P
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	return h.txns.End(ctx, req.TransactionalID, txn.EndRequest{
+	return h.txns.EndTxn(ctx, req.TransactionalID, txn.EndTxnRequest{
 		Producer: txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, Commit: req.Commit, BumpEpoch: req.Version >= 5,
 	})
 }

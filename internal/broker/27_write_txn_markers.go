@@ -26,7 +26,7 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 	}
 	w.open.Store(n)
 	op := acl.Alter
-	if h.authz.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterName) {
+	if h.authz.allows(c, acl.ClusterAction, acl.Cluster, acl.ClusterResourceName) {
 		op = acl.ClusterAction
 	}
 	for i := range req.Markers {
@@ -36,12 +36,12 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 				at := &w.resp.Markers[i].Topics[j].Partitions[k]
 				detail := fmt.Sprintf("%.249s-%d: producer %d, commit %t", t.Topic, p, m.ProducerID, m.Committed)
 				h.authz.setAuditEntry(c, entryOfPartition(t.Topic, p))
-				if err := h.authz.checkChange(c, op, acl.Cluster, acl.ClusterName, detail); err != nil {
+				if err := h.authz.checkChange(c, op, acl.Cluster, acl.ClusterResourceName, detail); err != nil {
 					at.ErrorCode = topicResponseCode(c, t.Topic, err)
 					w.countMarkerDone()
 					continue
 				}
-				h.txns.WriteAdminMarker(t.Topic, p, batch.Marker{
+				h.txns.WriteAdminMarker(t.Topic, p, batch.TxnMarker{
 					ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
 				}, func(err error) {
 					at.ErrorCode = topicResponseCode(c, t.Topic, err)

@@ -25,7 +25,7 @@ func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequ
 	o := &txnOffsetCommit{call: c, resp: kmsg.NewPtrTxnOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 6}}
 	o.set.authz, o.set.denied = h.authz, h.mayCommitOffsets(c, req.TransactionalID, req.Group)
 	p := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
-	r := &group.TxnCommit{Producer: group.Producer(p), MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
+	r := &group.TxnCommitRequest{Producer: group.Producer(p), MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
 	r.Committer = principalHash(c)
 	if req.Version < 3 {
 		r.Generation = -1
@@ -89,7 +89,7 @@ func (o *txnOffsetCommit) queueTopicOffsets(t *kmsg.TxnOffsetCommitRequestTopic)
 	for _, p := range t.Partitions {
 		a := kmsg.NewTxnOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition
-		a.ErrorCode = o.set.add(o.call, missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
+		a.ErrorCode = o.set.add(o.call, missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.OffsetToCommit{
 			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
 		})
 		out.Partitions = append(out.Partitions, a)
@@ -101,7 +101,7 @@ func (o *txnOffsetCommit) queueTopicOffsets(t *kmsg.TxnOffsetCommitRequestTopic)
 func (o *txnOffsetCommit) sendResponse(a group.Response, err error) {
 	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
 		t := &o.resp.Topics[at.topic]
-		t.Partitions[at.partition].ErrorCode = o.call.ExplainError(t.Topic, txnOffsetCommitCode(err, o.call.Version()), err)
+		t.Partitions[at.partition].ErrorCode = o.call.RecordErrorReason(t.Topic, txnOffsetCommitCode(err, o.call.Version()), err)
 	})
 	o.call.Reply(o.resp)
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// ACLStore keeps ACLs in the metadata log. cluster.Security implements it.
+// ACLStore keeps ACLs in the metadata log. cluster.SecurityAdmin implements it.
 type ACLStore interface {
-	Sync(ctx context.Context) error
+	WaitForLatest(ctx context.Context) error
 	CreateACLs(ctx context.Context, acls []acl.Binding) error
 	Alter(ctx context.Context, decide func(*metadata.Security) (metadata.AlterSecurity, error)) error
 }
@@ -25,7 +25,7 @@ type aclAPI struct{ authz *Authorizer }
 var errNoAuthorizer = errors.New("no authorizer is configured on the broker")
 
 func (h aclAPI) apis() []protocol.API {
-	return []protocol.API{protocol.Route(0, 3, h.describeACLs), protocol.Route(0, 3, h.createACLs), protocol.Route(0, 3, h.deleteACLs)}
+	return []protocol.API{protocol.NewAPI(0, 3, h.describeACLs), protocol.NewAPI(0, 3, h.createACLs), protocol.NewAPI(0, 3, h.deleteACLs)}
 }
 
 // syncMetadata waits until this broker has applied the ACL changes that other brokers have
@@ -35,7 +35,7 @@ func (h aclAPI) syncMetadata(c *protocol.Call) {
 	const timeoutMillis = 3000
 	ctx, cancel := adminContext(c, timeoutMillis)
 	defer cancel()
-	_ = h.authz.Store.Sync(ctx)
+	_ = h.authz.Store.WaitForLatest(ctx)
 }
 
 // authorizeACLRequest checks that ACLs are enabled and that the caller has the given permission on
@@ -44,7 +44,7 @@ func (h aclAPI) authorizeACLRequest(c *protocol.Call, op acl.Operation, detail s
 	if !h.authz.enforcesACLs() {
 		return errNoAuthorizer
 	}
-	return h.authz.checkChange(c, op, acl.Cluster, acl.ClusterName, detail)
+	return h.authz.checkChange(c, op, acl.Cluster, acl.ClusterResourceName, detail)
 }
 
 // DescribeAcls, key 29, versions 0-3 (KIP-140).

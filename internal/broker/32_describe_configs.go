@@ -43,7 +43,7 @@ func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRe
 		out.ErrorCode, out.ErrorMessage = codeOf(err), errorMessage(err)
 		size, err := resp.add(out)
 		if err != nil {
-			c.Fail(err)
+			c.CloseWithError(err)
 			return
 		}
 		again.countResultSize(0, size)
@@ -62,7 +62,7 @@ func aclResourceOfConfig(r metadata.Resource) (acl.ResourceType, string) {
 	case metadata.ResourceGroup:
 		return acl.Group, r.Name
 	}
-	return acl.Cluster, acl.ClusterName
+	return acl.Cluster, acl.ClusterResourceName
 }
 
 // topicOptions lists the options of topics. The list is built once, because a request may name
@@ -72,8 +72,8 @@ var topicOptions = sync.OnceValue(func() []config.Option { return config.Options
 type configEntry = kmsg.DescribeConfigsResponseResourceConfig
 
 func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.DescribeConfigsRequest) ([]configEntry, error) {
-	view := a.admin.View()
-	layers := view.Layers()
+	view := a.admin.ControllerView()
+	layers := view.ConfigLayers()
 	resource := metadata.Resource{Type: metadata.ResourceType(r.ResourceType), Name: r.ResourceName}
 	own := view.Image.Configs(resource)
 	switch int8(r.ResourceType) {
@@ -124,12 +124,12 @@ func policyEntries(view controller.View, r *kmsg.DescribeConfigsRequestResource)
 			ConfigType: kmsg.ConfigType(t),
 		})
 	}
-	if slices.Contains(r.ConfigNames, config.ProtectedTopics) {
-		protects := controller.ProtectionOf(view.Layers())
-		add(config.ProtectedTopics, strconv.FormatBool(protects(r.ResourceName)), config.TypeBoolean)
+	if slices.Contains(r.ConfigNames, config.ProtectedTopicsKey) {
+		protects := controller.TopicProtectionOf(view.ConfigLayers())
+		add(config.ProtectedTopicsKey, strconv.FormatBool(protects(r.ResourceName)), config.TypeBoolean)
 	}
-	if slices.Contains(r.ConfigNames, config.MinReplicationFactor) {
-		add(config.MinReplicationFactor, strconv.Itoa(view.MinReplicationFactor(r.ResourceName)), config.TypeShort)
+	if slices.Contains(r.ConfigNames, config.MinReplicationFactorKey) {
+		add(config.MinReplicationFactorKey, strconv.Itoa(view.MinReplicationFactor(r.ResourceName)), config.TypeShort)
 	}
 	return entries
 }
@@ -152,7 +152,7 @@ func (a *adminAPI) withDerivedSettings(static map[string]string, im *metadata.Im
 	id := strconv.Itoa(int(a.id))
 	out := map[string]string{}
 	if _, set := static["log.dir"]; !set {
-		_, dirs := config.Directories(static)
+		_, dirs := config.DataAndLogDirs(static)
 		out["log.dirs"] = strings.Join(dirs, ",")
 	}
 	if self, ok := im.Broker(a.id); ok {
@@ -175,14 +175,14 @@ func configEntries(options []config.Option, names []string, req *kmsg.DescribeCo
 			continue
 		}
 		v, ok := value(o.Name)
-		if !ok || v.Source == config.SourceDefault && slices.Contains(config.ThrottleRates(), o.Name) {
+		if !ok || v.Source == config.SourceDefault && slices.Contains(config.ThrottleRateOptionNames(), o.Name) {
 			continue
 		}
 		o.Sensitive = o.Sensitive || v.Option.Sensitive || isOversized(v.Text)
 		e := newConfigEntry(o, req)
 		e.Value, e.Source, e.IsDefault = visibleConfigValue(o, v), kmsg.ConfigSource(v.Source),
 			v.Source == config.SourceDefault
-		e.ReadOnly = o.Update == config.ReadOnly
+		e.ReadOnly = o.Update == config.UpdateReadOnly
 		if req.IncludeSynonyms {
 			for _, s := range v.Synonyms {
 				e.ConfigSynonyms = append(e.ConfigSynonyms, synonym(o, s))

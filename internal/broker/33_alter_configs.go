@@ -47,10 +47,10 @@ func changedSettings(c controller.ConfigChange) string {
 // value cannot push later names out of the audit log line.
 func auditedSettings(t metadata.ResourceType, ops []controller.ConfigOp) string {
 	const valueBytes = 500
-	signs := map[controller.Op]string{controller.OpAppend: "+=", controller.OpSubtract: "-="}
+	signs := map[controller.ConfigOpType]string{controller.ConfigOpAppend: "+=", controller.ConfigOpSubtract: "-="}
 	all := make([]string, len(ops))
 	for i, op := range ops {
-		if op.Op == controller.OpDelete || op.Value == nil {
+		if op.Op == controller.ConfigOpDelete || op.Value == nil {
 			all[i] = op.Name + " (reset)"
 			continue
 		}
@@ -86,11 +86,11 @@ func (a *adminAPI) checkRegistryRelease(call *protocol.Call, c *controller.Confi
 	if c.Resource.Type != metadata.ResourceTopic {
 		return nil
 	}
-	c.MayRelease = a.authz.allows(call, acl.Alter, acl.Cluster, acl.ClusterName)
-	if !controller.ReleasesRegistryTopic(a.admin.View(), *c) {
+	c.MayRelease = a.authz.allows(call, acl.Alter, acl.Cluster, acl.ClusterResourceName)
+	if !controller.ReleasesRegistryTopic(a.admin.ControllerView(), *c) {
 		return nil
 	}
-	return a.authz.checkChange(call, acl.Alter, acl.Cluster, acl.ClusterName, detail)
+	return a.authz.checkChange(call, acl.Alter, acl.Cluster, acl.ClusterResourceName, detail)
 }
 
 // checkDeadLetterTopic requires a user who configures a dead-letter topic to have the permissions
@@ -98,7 +98,7 @@ func (a *adminAPI) checkRegistryRelease(call *protocol.Call, c *controller.Confi
 func (a *adminAPI) checkDeadLetterTopic(call *protocol.Call, topic string, created bool, detail string) error {
 	err := a.authz.checkChange(call, acl.Write, acl.Topic, topic, detail)
 	// Only a denial is audited, because the topic is not created yet.
-	if err == nil && created && !a.authz.allows(call, acl.Create, acl.Cluster, acl.ClusterName) &&
+	if err == nil && created && !a.authz.allows(call, acl.Create, acl.Cluster, acl.ClusterResourceName) &&
 		!a.authz.allows(call, acl.Create, acl.Topic, topic) {
 		err = a.authz.checkCreateTopic(call, topic, detail)
 	}
@@ -115,7 +115,7 @@ func (a *adminAPI) checkOwnSettings(c controller.ConfigChange) error {
 	if a.checkSettings == nil || c.Resource.Type != metadata.ResourceBroker || c.Resource.Name == "" {
 		return nil
 	}
-	view := a.admin.View()
+	view := a.admin.ControllerView()
 	if cmd, invalid := view.AlterConfigs(c); invalid == nil {
 		if err := a.checkSettings(view.Image, cmd); err != nil {
 			return &controller.ConfigError{Reason: err.Error()}
@@ -176,7 +176,7 @@ func configReplacements(req *kmsg.AlterConfigsRequest) []controller.ConfigChange
 	for i, r := range req.Resources {
 		changes[i] = controller.ConfigChange{Resource: resourceOf(r.ResourceType, r.ResourceName), Replace: true}
 		for _, s := range r.Configs {
-			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.OpSet, Value: s.Value})
+			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.ConfigOpSet, Value: s.Value})
 		}
 	}
 	return changes

@@ -44,7 +44,7 @@ func (h *logDirsAPI) moveLog(c *protocol.Call, topic string, partition int32, di
 	if err := h.authz.checkAlterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
 		return err
 	}
-	err := h.dirs.Move(files.TopicPartition{Topic: topic, Partition: partition}, dir)
+	err := h.dirs.MoveLog(files.TopicPartition{Topic: topic, Partition: partition}, dir)
 	if codeOf(err) != codeReplicaNotHere {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 // LogDirs gives access to the log directories. storage.Dirs implements it.
 type LogDirs interface {
 	Describe() []storage.DirInfo
-	Move(tp files.TopicPartition, path string) error
+	MoveLog(tp files.TopicPartition, path string) error
 }
 
 type logDirsAPI struct {
@@ -31,7 +31,7 @@ type logDirsAPI struct {
 }
 
 func (h *logDirsAPI) apis() []protocol.API {
-	return []protocol.API{protocol.Route(0, 2, h.alterReplicaLogDirs), protocol.Route(0, 5, h.describeLogDirs)}
+	return []protocol.API{protocol.NewAPI(0, 2, h.alterReplicaLogDirs), protocol.NewAPI(0, 5, h.describeLogDirs)}
 }
 
 func (h *logDirsAPI) describeLogDirs(c *protocol.Call, r *kmsg.DescribeLogDirsRequest) {

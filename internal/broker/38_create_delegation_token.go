@@ -92,10 +92,10 @@ func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime
 // checkNotRevoked rejects a token if the caller's credentials have been revoked, or if the token is
 // for another owner who has been deleted.
 func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) error {
-	if err := c.Revoked(); err != nil {
+	if err := c.RevocationError(); err != nil {
 		return fmt.Errorf("%w: %w", errTokenDenied, err)
 	}
-	if l := h.store.Revocations(); t.Owner != t.Requester && l.DeletedAt(t.Owner) != 0 && !l.HasUser(t.Owner) {
+	if l := h.store.Revocations(); t.Owner != t.Requester && l.UserDeletedAt(t.Owner) != 0 && !l.HasUser(t.Owner) {
 		return fmt.Errorf("%w: the requested token owner is a deleted user", errTokenDenied)
 	}
 	return nil

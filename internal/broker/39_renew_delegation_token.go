@@ -43,7 +43,7 @@ func (h *accountsAPI) changeToken(c *protocol.Call, mac []byte, verb string,
 		return err
 	}
 	return h.alterSecurity(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
-		t, err := h.tokens.Find(s.AllTokens(), mac, c.Identity().Principal)
+		t, err := h.tokens.FindByHMAC(s.AllTokens(), mac, c.Identity().Principal)
 		if errors.Is(err, delegation.ErrNotRenewer) && h.mayExpireAnyToken(c) {
 			err = nil
 		}

@@ -21,7 +21,7 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 		}
 		// An administrator, or a principal with group claims, can only shorten the token's
 		// lifetime, and does so permanently.
-		if who := c.Identity(); !t.MayChange(who.Principal) || who.Groups != nil {
+		if who := c.Identity(); !t.IsOwnerOrRenewer(who.Principal) || who.Groups != nil {
 			t.MaxMillis = now + min(req.ExpiryPeriodMillis, t.ExpiresMillis-now)
 		}
 		t, err := delegation.ExpireAfter(t, now, req.ExpiryPeriodMillis)
@@ -30,7 +30,7 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 	}
 	resp.ErrorCode = responseCode(c, h.changeToken(c, req.HMAC, "expire", expire))
 	if resp.ErrorCode == codeNone && req.ExpiryPeriodMillis <= 0 {
-		c.CloseRevoked()
+		c.CloseRevokedConns()
 		h.store.ConfirmRevocations(c.Ctx())
 	}
 	c.Reply(resp)
@@ -40,5 +40,5 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 // disabled, nobody may.
 func (h *accountsAPI) mayExpireAnyToken(c *protocol.Call) bool {
 	return c.Key() == int16(kmsg.ExpireDelegationToken) && h.authz.enforcesACLs() &&
-		h.authz.allows(c, acl.Alter, acl.Cluster, acl.ClusterName)
+		h.authz.allows(c, acl.Alter, acl.Cluster, acl.ClusterResourceName)
 }

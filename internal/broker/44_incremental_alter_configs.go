@@ -27,7 +27,7 @@ func configAlterations(req *kmsg.IncrementalAlterConfigsRequest) []controller.Co
 	for i, r := range req.Resources {
 		changes[i] = controller.ConfigChange{Resource: resourceOf(r.ResourceType, r.ResourceName)}
 		for _, s := range r.Configs {
-			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.Op(s.Op), Value: s.Value})
+			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.ConfigOpType(s.Op), Value: s.Value})
 		}
 	}
 	return changes

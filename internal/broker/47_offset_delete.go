@@ -28,7 +28,7 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 		c.Reply(resp)
 		return
 	}
-	r := &group.DeleteOffsets{}
+	r := &group.DeleteOffsetsRequest{}
 	type place struct{ topic, partition int }
 	var at []place // for each of r.Partitions, its position in resp
 	for i, t := range req.Topics {

@@ -26,7 +26,7 @@ func (h *accountsAPI) describeQuotas(c *protocol.Call, req *kmsg.DescribeClientQ
 		}
 		if len(entries) == 0 || q.Entity != last {
 			var e kmsg.DescribeClientQuotasResponseEntry
-			for _, p := range quota.Parts(q.Entity) {
+			for _, p := range quota.EntityParts(q.Entity) {
 				e.Entity = append(e.Entity, kmsg.DescribeClientQuotasResponseEntryEntity{Type: p.Type, Name: p.Name})
 			}
 			entries, last = append(entries, e), q.Entity
@@ -41,7 +41,7 @@ func (h *accountsAPI) quotaFilter(c *protocol.Call, req *kmsg.DescribeClientQuot
 	if err := h.authz.checkCluster(c, acl.DescribeConfigs); err != nil {
 		return nil, err
 	}
-	var components []quota.Component
+	var components []quota.FilterComponent
 	for _, r := range req.Components {
 		if r.MatchType < kmsg.QuotasMatchTypeExact || r.MatchType > kmsg.QuotasMatchTypeAny {
 			return nil, fmt.Errorf("%w: unknown match type %d in the filter", quota.ErrInvalid, r.MatchType)
@@ -50,9 +50,9 @@ func (h *accountsAPI) quotaFilter(c *protocol.Call, req *kmsg.DescribeClientQuot
 			return nil, fmt.Errorf("%w: an exact match requires a name, and other match types must not specify one",
 				quota.ErrInvalid)
 		}
-		components = append(components, quota.Component{
+		components = append(components, quota.FilterComponent{
 			Type: r.EntityType, Name: r.Match, AnyName: r.MatchType == kmsg.QuotasMatchTypeAny,
 		})
 	}
-	return quota.Filter(components, req.Strict)
+	return quota.NewEntityFilter(components, req.Strict)
 }

@@ -62,7 +62,7 @@ type quotaChange struct {
 
 func (ch quotaChange) addTo(cmd *metadata.AlterSecurity, s *metadata.Security) {
 	cmd.Put = append(cmd.Put, ch.set...)
-	for k := quota.Produce; k <= quota.Connection; k++ {
+	for k := quota.KindProduce; k <= quota.KindConnection; k++ {
 		if q, exists := s.Quotas.Get(metadata.Quota{Entity: ch.entity, Key: k.String()}); exists && ch.remove[q.Key] {
 			cmd.Delete = append(cmd.Delete, q)
 		}
@@ -74,8 +74,8 @@ func (h *accountsAPI) readQuotaChange(c *protocol.Call, e kmsg.AlterClientQuotas
 	for _, p := range e.Entity {
 		parts = append(parts, quota.Part{Type: p.Type, Name: p.Name})
 	}
-	detail := markIfDryRun(dry, quota.Describe(parts)+": "+describeQuotaOps(e.Ops))
-	if err := h.authz.checkChange(c, acl.AlterConfigs, acl.Cluster, acl.ClusterName, detail); err != nil {
+	detail := markIfDryRun(dry, quota.FormatEntity(parts)+": "+describeQuotaOps(e.Ops))
+	if err := h.authz.checkChange(c, acl.AlterConfigs, acl.Cluster, acl.ClusterResourceName, detail); err != nil {
 		return ch, err
 	}
 	if ch.entity, err = quota.NewEntity(parts); err != nil {
@@ -91,7 +91,7 @@ func (h *accountsAPI) readQuotaChange(c *protocol.Call, e kmsg.AlterClientQuotas
 			continue
 		}
 		q := metadata.Quota{Entity: ch.entity, Key: op.Key, Value: op.Value}
-		if err := quota.Check(quota.Rule(q)); err != nil {
+		if err := quota.ValidateRule(quota.Rule(q)); err != nil {
 			return ch, err
 		}
 		ch.set = append(ch.set, q)

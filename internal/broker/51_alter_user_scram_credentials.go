@@ -70,7 +70,7 @@ func (h *accountsAPI) revokeDeletedUsers(c *protocol.Call, changes []*userChange
 		return nil
 	}
 	err := h.store.RevokeDeletedUsers(ctx, h.wall(), gone...)
-	c.CloseRevoked()
+	c.CloseRevokedConns()
 	h.store.ConfirmRevocations(ctx)
 	return err
 }
@@ -128,9 +128,9 @@ func (h *accountsAPI) readUserChanges(c *protocol.Call, req *kmsg.AlterUserSCRAM
 func checkUser(user string, m scram.Mechanism) error {
 	switch {
 	case user == "" || len(user) > math.MaxInt16:
-		return fmt.Errorf("%w: a user name must be 1 to %d bytes long", scram.ErrUnacceptable, math.MaxInt16)
+		return fmt.Errorf("%w: a user name must be 1 to %d bytes long", scram.ErrUnacceptableCredential, math.MaxInt16)
 	case !m.Valid():
-		return scram.ErrMechanism
+		return scram.ErrUnknownMechanism
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func (h *offsetsAPI) producers(topic string, partition int32, denied error) kmsg
 }
 
 func fillProducers(p *replica.Partition, out *kmsg.DescribeProducersResponseTopicPartition) error {
-	list, err := p.ProducersOfReplica()
+	list, err := p.LocalProducers()
 	for _, s := range list {
 		a := kmsg.NewDescribeProducersResponseTopicPartitionActiveProducer()
 		a.ProducerID, a.ProducerEpoch = s.ID, int32(s.Epoch)

@@ -31,7 +31,7 @@ func (h *txnAPI) listTransactions(c *protocol.Call, req *kmsg.ListTransactionsRe
 	im, err := h.txns.CurrentImage(ctx)
 	if err != nil {
 		if code := codeOf(err); code != codeNotCoordinator { // clients ask every broker
-			resp.ErrorCode = c.ExplainError("", code, err)
+			resp.ErrorCode = c.RecordErrorReason("", code, err)
 		}
 		c.Reply(resp)
 		return

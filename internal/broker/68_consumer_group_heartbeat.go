@@ -66,23 +66,23 @@ func (h *groupAPI) admitConsumer(c *protocol.Call, req *kmsg.ConsumerGroupHeartb
 		}
 		req.MemberID = id.String()
 	}
-	return h.consumerHeartbeat(c, req).Request(&h.groups.Config(req.Group).Consumer)
+	return h.consumerHeartbeat(c, req).ToMembershipRequest(&h.groups.GroupConfig(req.Group).Consumer)
 }
 
 func (h *groupAPI) servesConsumerGroups() error {
-	if !h.groups.Config("").Consumer.Enabled {
+	if !h.groups.GroupConfig("").Consumer.Enabled {
 		return fmt.Errorf("%w: the consumer group protocol is disabled; add \"consumer\" to the broker setting "+
 			"group.coordinator.rebalance.protocols", errVersionTooOld)
 	}
 	return nil
 }
 
-func (h *groupAPI) consumerHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *consumer.Heartbeat {
-	r := &consumer.Heartbeat{
+func (h *groupAPI) consumerHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *consumer.HeartbeatRequest {
+	r := &consumer.HeartbeatRequest{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Epoch: req.MemberEpoch,
 		RackID: orEmpty(req.RackID), ClientID: c.ClientID(), ClientHost: clientHost(c), Connection: c.Conn().Remote.String(),
 		RebalanceTimeout: millis(req.RebalanceTimeoutMillis), Topics: req.SubscribedTopicNames, Regex: req.SubscribedTopicRegex,
-		Assignor: req.ServerAssignor, Permissions: consumer.Permissions{MayDescribe: h.authz.filter(c, acl.Describe, acl.Topic)},
+		Assignor: req.ServerAssignor, Permissions: consumer.MemberTopicPermissions{MayDescribe: h.authz.filter(c, acl.Describe, acl.Topic)},
 	}
 	if h.authz.enforcesACLs() {
 		who := c.Identity() // a re-authentication can change the groups

@@ -44,11 +44,11 @@ func (h *groupAPI) describeConsumerGroup(c *protocol.Call, id string) (out kmsg.
 		return out, group.ErrInvalidGroupID
 	}
 	var members []consumer.MemberDescription
-	unavailable := h.groups.View(id, func(g *group.Group) {
+	unavailable := h.groups.WithGroup(id, func(g *group.Group) {
 		var m group.Membership
-		if m, err = g.MembershipAs(group.Consumer); err == nil {
+		if m, err = g.MembershipAs(group.TypeConsumer); err == nil {
 			cg := m.(*consumer.Group)
-			out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = cg.State().String(), cg.Epoch, cg.TargetEpoch, cg.Assignor()
+			out.State, out.Epoch, out.AssignmentEpoch, out.AssignorName = cg.State().String(), cg.Epoch, cg.TargetEpoch, cg.PreferredAssignor()
 			members = cg.Describe()
 		}
 	})

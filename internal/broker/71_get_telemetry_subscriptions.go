@@ -15,7 +15,7 @@ import (
 type telemetryAPI struct{ receiver *telemetry.Receiver }
 
 func (h telemetryAPI) apis() []protocol.API {
-	return []protocol.API{protocol.Route(0, 0, h.getSubscriptions), protocol.Route(0, 0, h.push)}
+	return []protocol.API{protocol.NewAPI(0, 0, h.getSubscriptions), protocol.NewAPI(0, 0, h.push)}
 }
 
 func telemetryClient(c *protocol.Call, instance uuid.UUID) telemetry.Client {

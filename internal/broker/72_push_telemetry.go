@@ -11,15 +11,15 @@ import (
 // PushTelemetry, key 72, version 0 (KIP-714).
 func (h telemetryAPI) push(c *protocol.Call, req *kmsg.PushTelemetryRequest) {
 	if req.CompressionType != 0 {
-		need := batch.StoredDecodeBytes + c.Memory().RecordBytes
-		reservation, err := c.Memory().Validation.WaitWeighted(c.Ctx(), need, len(req.Metrics))
+		need := batch.MaxStoredDecodeMemory + c.MemoryBudget().RecordBytes
+		reservation, err := c.MemoryBudget().Validation.ReserveWeighted(c.Ctx(), need, len(req.Metrics))
 		if err != nil {
-			c.Fail(err)
+			c.CloseWithError(err)
 			return
 		}
 		defer reservation.Release()
 	}
-	err := h.receiver.Accept(c.Received(), telemetryClient(c, req.ClientInstanceID), telemetry.Request{
+	err := h.receiver.AcceptPush(c.ReceivedAt(), telemetryClient(c, req.ClientInstanceID), telemetry.PushRequest{
 		Subscription: req.SubscriptionID, Terminating: req.Terminating, Compression: req.CompressionType, Data: req.Metrics,
 	})
 	c.Reply(&kmsg.PushTelemetryResponse{ErrorCode: responseCode(c, err)})

@@ -15,7 +15,7 @@ func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHea
 	if !checkNameLengths(c, req.MemberID, orEmpty(req.RackID)) || !checkNameLengths(c, req.SubscribedTopicNames...) {
 		return
 	}
-	beat := &share.Heartbeat{
+	beat := &share.HeartbeatRequest{
 		MemberID: req.MemberID, Epoch: req.MemberEpoch, RackID: req.RackID, Topics: req.SubscribedTopicNames,
 		ClientID: c.ClientID(), ClientHost: "/" + c.Conn().Remote.Addr().Unmap().String(),
 	}
@@ -26,12 +26,12 @@ func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHea
 			resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
 			resp.Assignment = shareAssignment(a.Assignment)
 			if a.NeedsSync {
-				h.share.Admin.SyncInBackground(req.GroupID)
+				h.share.Admin.SyncStatesInBackground(req.GroupID)
 			}
 		}
 		c.Reply(resp)
 	}
-	r := &group.MembershipRequest{Type: group.Share, Create: beat.Epoch == membership.JoinEpoch, Body: beat}
+	r := &group.MembershipRequest{Type: group.TypeShare, Create: beat.Epoch == membership.JoinEpoch, Body: beat}
 	err := h.admitHeartbeat(c, req.GroupID, beat)
 	if err != nil {
 		reply(nil, err)
@@ -40,7 +40,7 @@ func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHea
 	h.sendToCoordinator(req.GroupID, r, reply)
 }
 
-func (h *shareAPI) admitHeartbeat(c *protocol.Call, id string, beat *share.Heartbeat) error {
+func (h *shareAPI) admitHeartbeat(c *protocol.Call, id string, beat *share.HeartbeatRequest) error {
 	if err := h.authorizeShareGroup(c, acl.Read, id); err != nil {
 		return err
 	}

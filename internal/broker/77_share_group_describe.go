@@ -36,13 +36,13 @@ func (h *shareAPI) describeShareGroup(c *protocol.Call, id string) (out kmsg.Sha
 		return out, err
 	}
 	var topics []string
-	viewErr := h.groups.View(id, func(v *group.Group) {
+	viewErr := h.groups.WithGroup(id, func(v *group.Group) {
 		var members group.Membership
-		if members, err = v.MembershipAs(group.Share); err != nil {
+		if members, err = v.MembershipAs(group.TypeShare); err != nil {
 			return
 		}
 		g := members.(*share.Group)
-		out.GroupState, out.GroupEpoch, out.AssignmentEpoch, out.Assignor = g.State().String(), g.Epoch, g.TargetEpoch, share.Assignor
+		out.GroupState, out.GroupEpoch, out.AssignmentEpoch, out.Assignor = g.State().String(), g.Epoch, g.TargetEpoch, share.AssignorName
 		topics = g.Subscriptions()
 		for _, m := range g.Members() {
 			out.Members = append(out.Members, h.describeShareMember(m))

@@ -22,11 +22,11 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 	maxBytes, throttled := h.quotas.fetchAllowance(c, min(int(req.MaxBytes), h.maxBytes))
 	r := delivery.Request{
 		Group: orEmpty(req.GroupID), Member: orEmpty(req.MemberID), Epoch: req.ShareSessionEpoch, Renewing: req.IsRenewAck,
-		Fetch: &delivery.Fetch{
-			Deadline: c.Received().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond),
+		Fetch: &delivery.FetchParams{
+			Deadline: c.ReceivedAt().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond),
 			MinBytes: min(int(req.MinBytes), maxBytes), MaxBytes: maxBytes,
 			MaxRecords: int64(req.MaxRecords), BatchSize: int64(req.BatchSize), HardLimit: req.ShareAcquireMode == 1,
-			Memory: c.Memory().Reading,
+			Memory: c.MemoryBudget().Reading,
 		},
 	}
 	c.MayWaitUntil(r.Fetch.Deadline)
@@ -41,7 +41,7 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 				named.Acks = append(named.Acks, share.Ack{First: b.FirstOffset, Last: b.LastOffset, Types: b.AcknowledgeTypes})
 			}
 			r.Partitions = append(r.Partitions, named)
-			if len(named.Acks) > 0 && r.Epoch == delivery.OpenSession {
+			if len(named.Acks) > 0 && r.Epoch == delivery.OpenSessionEpoch {
 				fault = "the request that opens a share session cannot acknowledge records"
 			}
 		}
@@ -91,13 +91,13 @@ func (h *shareAPI) serveSession(c *protocol.Call, r delivery.Request, fault stri
 
 func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) (*kmsg.ShareFetchResponse, [][]protocol.FileRange) {
 	resp := &kmsg.ShareFetchResponse{AcquisitionLockTimeoutMillis: int32(done.LockDuration.Milliseconds())}
-	slices.SortStableFunc(done.Results, func(a, b *delivery.Result) int { return bytes.Compare(a.Topic[:], b.Topic[:]) })
+	slices.SortStableFunc(done.Results, func(a, b *delivery.PartitionResult) int { return bytes.Compare(a.Topic[:], b.Topic[:]) })
 	hint := leaderHint{set: h.set}
 	var endpoints []protocol.Endpoint
 	records := make([][]protocol.FileRange, len(done.Results))
 	for i, r := range done.Results {
 		p := kmsg.ShareFetchResponseTopicPartition{
-			Partition: r.Partition, ErrorCode: c.ExplainError("", shareFetchCode(r.Err), r.Err),
+			Partition: r.Partition, ErrorCode: c.RecordErrorReason("", shareFetchCode(r.Err), r.Err),
 			ErrorMessage:         errorMessage(r.Err),
 			AcknowledgeErrorCode: codeOf(r.AckErr), AcknowledgeErrorMessage: errorMessage(r.AckErr),
 		}

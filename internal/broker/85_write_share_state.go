@@ -14,8 +14,8 @@ func (h *shareAPI) writeShareState(c *protocol.Call, req *kmsg.WriteShareGroupSt
 		for _, p := range t.Partitions {
 			s := share.State{StateEpoch: p.StateEpoch, LeaderEpoch: p.LeaderEpoch, Start: p.StartOffset}
 			for _, b := range p.StateBatches {
-				s.Batches = append(s.Batches, share.Batch{
-					First: b.FirstOffset, Last: b.LastOffset, Status: share.Status(b.DeliveryState), Deliveries: b.DeliveryCount,
+				s.Batches = append(s.Batches, share.StateBatch{
+					First: b.FirstOffset, Last: b.LastOffset, Status: share.RecordState(b.DeliveryState), Deliveries: b.DeliveryCount,
 				})
 			}
 			r.add(t.TopicID, p.Partition, s)

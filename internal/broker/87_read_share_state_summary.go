@@ -9,7 +9,7 @@ import (
 
 // ReadShareGroupStateSummary, key 87, versions 0-1: returns states without their batches.
 func (h *shareAPI) summarizeShareState(c *protocol.Call, req *kmsg.ReadShareGroupStateSummaryRequest) {
-	r := stateRequest{kind: share.OpSummary, group: req.GroupID}
+	r := stateRequest{kind: share.OpReadSummary, group: req.GroupID}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			r.add(t.TopicID, p.Partition, share.State{})

@@ -63,12 +63,12 @@ func (h streamsAPI) admitHeartbeat(
 		beat.Check()); err != nil {
 		return nil, err
 	}
-	r := &group.MembershipRequest{Type: group.Streams, Create: beat.Topology != nil, Body: beat}
+	r := &group.MembershipRequest{Type: group.TypeStreams, Create: beat.Topology != nil, Body: beat}
 	return r, nil
 }
 
 func (h streamsAPI) checkEnabled() error {
-	if !h.groups.Config("").Streams.Enabled {
+	if !h.groups.GroupConfig("").Streams.Enabled {
 		return fmt.Errorf("%w: the streams group protocol is disabled; add \"streams\" to the broker setting "+
 			"group.coordinator.rebalance.protocols", errVersionTooOld)
 	}
@@ -93,7 +93,7 @@ func (h streamsAPI) checkTopics(c *protocol.Call, t *streams.Topology) error {
 	return nil
 }
 
-// checkStreamsFields rejects a request with fields that a streams.Heartbeat cannot represent, such
+// checkStreamsFields rejects a request with fields that a streams.HeartbeatRequest cannot represent, such
 // as an empty id or a topic pattern.
 func checkStreamsFields(req *kmsg.StreamsGroupHeartbeatRequest) error {
 	for _, id := range []*string{&req.Group, req.InstanceID, req.RackID} {
@@ -123,10 +123,10 @@ func (h streamsAPI) fillResponse(
 	resp.TaskOffsetIntervalMillis = taskOffsetIntervalMillis
 	resp.AcceptableRecoveryLag, resp.AcceptableRecoveryLagLegacy = acceptableRecoveryLag, acceptableRecoveryLag
 	for _, s := range a.Statuses {
-		if s.Code == streams.MissingInternalTopics {
+		if s.Code == streams.StatusMissingInternalTopics {
 			s.Detail += failure
 		}
-		if s.Code != streams.MissingClientTags || req.Version >= 1 {
+		if s.Code != streams.StatusMissingClientTags || req.Version >= 1 {
 			resp.Status = append(resp.Status, kmsg.StreamsGroupHeartbeatResponseStatus{StatusCode: int8(s.Code), StatusDetail: s.Detail})
 		}
 	}
@@ -155,16 +155,16 @@ func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []s
 		for _, p := range t.Configs {
 			topic.Configs = append(topic.Configs, controller.ConfigValue{Name: p.Key, Value: &p.Value})
 		}
-		view := h.admin.View()
-		topic, err := view.AdmitTopic(topic)
+		view := h.admin.ControllerView()
+		topic, err := view.ApplyTopicPolicy(topic)
 		if err == nil {
-			_, err = view.CreateTopic(topic, controller.RandomInputs{})
+			_, err = view.CreateTopic(topic, controller.TopicRandomness{})
 		}
 		if err == nil {
 			if !h.quotas.chargeAutoCreate(c, t.Partitions) {
 				return "; " + errMutationQuota.Error()
 			}
-			h.admin.CreateLater(topic)
+			h.admin.CreateTopicAsync(topic)
 		} else if !errors.As(err, new(*metadata.TopicExistsError)) {
 			return fmt.Sprintf("; %s cannot be created: %.1000s", t.Name, err.Error())
 		}

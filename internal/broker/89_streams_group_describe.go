@@ -33,7 +33,7 @@ func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGrou
 		d, err := h.describe(c, id)
 		g.Group, g.ErrorCode, g.ErrorMessage = id, codeOf(err), errorMessage(err)
 		if err == nil {
-			g.State, g.Epoch, g.AssignmentEpoch, g.AssignorName = d.State.String(), d.Epoch, d.TargetEpoch, new(streams.Assignor)
+			g.State, g.Epoch, g.AssignmentEpoch, g.AssignorName = d.State.String(), d.Epoch, d.TargetEpoch, new(streams.AssignorName)
 			g.Topology, g.Members = wireTopology(&d.Topology), convertAll(d.Members, wireStreamsMember)
 			g.AuthorizedOperations = h.authz.authorizedOperations(c, req.IncludeAuthorizedOperations, acl.Group, id)
 			if req.IncludeTopologyDescription {
@@ -50,7 +50,7 @@ func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGrou
 func (h streamsAPI) describe(c *protocol.Call, id string) (d streams.Description, err error) {
 	viewErr := h.visitGroupIfAuthorized(c, id, func(g *group.Group) {
 		var m group.Membership
-		if m, err = g.MembershipAs(group.Streams); err == nil {
+		if m, err = g.MembershipAs(group.TypeStreams); err == nil {
 			d = m.(*streams.Group).Describe()
 		}
 	})

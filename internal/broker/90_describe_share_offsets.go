@@ -38,11 +38,11 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 		return nil, err
 	}
 	var stored []share.PartitionOffset
-	if err := h.groups.View(id, func(g *group.Group) { stored = coordinator.SharePartitions(g) }); err != nil {
+	if err := h.groups.WithGroup(id, func(g *group.Group) { stored = coordinator.SharePartitions(g) }); err != nil {
 		return nil, err
 	}
 	stored = slices.DeleteFunc(stored, func(p share.PartitionOffset) bool { return !h.authz.allows(c, acl.Describe, acl.Topic, p.Name) })
-	lags, err := h.groups.ShareLags(c.Ctx(), id, stored)
+	lags, err := h.groups.ShareStartOffsets(c.Ctx(), id, stored)
 	if err != nil {
 		return nil, err
 	}

@@ -49,7 +49,7 @@ func (h *shareAPI) resetShareGroup(c *protocol.Call, req *kmsg.AlterShareGroupOf
 		return topics, nil
 	}
 	h.ensureOffsetsTopic()
-	if err := h.share.Admin.Reset(c.Ctx(), req.GroupID, positions); err != nil {
+	if err := h.share.Admin.ResetStartOffsets(c.Ctx(), req.GroupID, positions); err != nil {
 		return nil, err
 	}
 	return topics, nil

@@ -14,7 +14,7 @@ import (
 
 // accountsAPI serves SCRAM users, delegation tokens and the definitions of quotas.
 type accountsAPI struct {
-	store  cluster.Security
+	store  cluster.SecurityAdmin
 	authz  *Authorizer
 	tokens delegation.Issuer
 	wall   func() time.Time
@@ -26,15 +26,15 @@ func newAccountsAPI(o Options) *accountsAPI {
 
 func (h *accountsAPI) apis() []protocol.API {
 	return []protocol.API{
-		protocol.Route(0, 3, h.createToken),
-		protocol.Route(0, 2, h.renewToken),
-		protocol.Route(0, 2, h.expireToken),
-		protocol.Route(0, 3, h.describeTokens),
-		protocol.Route(0, 1, h.describeQuotas),
-		protocol.Route(0, 1, h.alterQuotas),
-		protocol.Route(0, 0, h.describeUsers),
-		protocol.Route(0, 0, h.alterUsers),
-		kctlmsg.CheckPassword.Route(h.checkPassword),
+		protocol.NewAPI(0, 3, h.createToken),
+		protocol.NewAPI(0, 2, h.renewToken),
+		protocol.NewAPI(0, 2, h.expireToken),
+		protocol.NewAPI(0, 3, h.describeTokens),
+		protocol.NewAPI(0, 1, h.describeQuotas),
+		protocol.NewAPI(0, 1, h.alterQuotas),
+		protocol.NewAPI(0, 0, h.describeUsers),
+		protocol.NewAPI(0, 0, h.alterUsers),
+		kctlmsg.CheckPassword.API(h.checkPassword),
 	}
 }
 
@@ -46,7 +46,7 @@ const syncMillis = 2000
 func (h *accountsAPI) currentSecurity(c *protocol.Call) *metadata.Security {
 	ctx, cancel := adminContext(c, syncMillis)
 	defer cancel()
-	_ = h.store.Sync(ctx)
+	_ = h.store.WaitForLatest(ctx)
 	return h.store.State()
 }
 
@@ -67,11 +67,11 @@ func (h *accountsAPI) alterSecurity(
 // the proof.
 func (h *accountsAPI) checkPassword(c *protocol.Call, q kctlmsg.CheckPasswordRequest) {
 	if err := h.authz.checkAlterCluster(c, validateOnlyMark+"compare the password of user %s", q.User); err != nil {
-		kctlmsg.Deny(c, err)
+		kctlmsg.ReplyDenied(c, err)
 		return
 	}
 	m := scram.Mechanism(q.Mechanism)
-	resp := kctlmsg.CheckPasswordResponse{Failure: KctlFailure(errNoSuchUser)}
+	resp := kctlmsg.CheckPasswordResponse{Failure: ToKctlFailure(errNoSuchUser)}
 	if stored, ok := h.currentSecurity(c).Credential(q.User, m); ok {
 		resp = kctlmsg.CheckPasswordResponse{Salt: stored.Salt, Matches: hmac.Equal(q.Proof, m.Sum(stored.StoredKey))}
 	}

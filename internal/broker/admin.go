@@ -18,7 +18,7 @@ import (
 
 // Admin changes the cluster. *cluster.Cluster implements it.
 type Admin interface {
-	CreateTopics(ctx context.Context, topics []controller.NewTopic, o cluster.CreateOptions) []cluster.CreateResult
+	CreateTopics(ctx context.Context, topics []controller.NewTopic, o cluster.CreateTopicsOptions) []cluster.CreateTopicResult
 	DeleteTopics(ctx context.Context, ids []uuid.UUID) []error
 	CreatePartitions(ctx context.Context, more []controller.NewPartitions, validateOnly bool) []error
 	AlterConfigs(ctx context.Context, changes []controller.ConfigChange, validateOnly bool) []error
@@ -27,16 +27,16 @@ type Admin interface {
 	// RemoveBroker takes a broker out of the cluster and its quorum.
 	RemoveBroker(ctx context.Context, id metadata.BrokerID) error
 	DescribeQuorum(ctx context.Context) (cluster.QuorumInfo, error)
-	// AutoCreate creates topics in the background with the default settings; names that cannot be created are dropped.
-	AutoCreate(names []string, created func(name string))
-	// CreateLater creates one topic in the background, with the partitions and settings that t
+	// AutoCreateTopics creates topics in the background with the default settings; names that cannot be created are dropped.
+	AutoCreateTopics(names []string, created func(name string))
+	// CreateTopicAsync creates one topic in the background, with the partitions and settings that t
 	// gives.
-	CreateLater(t controller.NewTopic)
-	// View returns the controller's input: the current state of the cluster.
-	View() controller.View
+	CreateTopicAsync(t controller.NewTopic)
+	// ControllerView returns the controller's input: the current state of the cluster.
+	ControllerView() controller.View
 	Leader() (metadata.BrokerID, bool)
 	Image() *metadata.Image
-	Security() cluster.Security
+	Security() cluster.SecurityAdmin
 }
 
 // adminAPI holds the handlers that describe or change the cluster.
@@ -70,22 +70,22 @@ func newAdminAPI(o Options) *adminAPI {
 
 func (a *adminAPI) apis() []protocol.API {
 	return []protocol.API{
-		protocol.Route(0, 13, a.metadata),
-		protocol.Route(0, 7, a.createTopics),
-		protocol.Route(0, 6, a.deleteTopics),
-		protocol.Route(0, 4, a.describeConfigs),
-		protocol.Route(0, 2, a.alterConfigs),
-		protocol.Route(0, 3, a.createPartitions),
-		protocol.Route(0, 1, a.incrementalAlterConfigs),
-		protocol.Route(0, 2, a.electLeaders),
-		protocol.Route(0, 1, a.alterReassignments),
-		protocol.Route(0, 0, a.listReassignments),
-		protocol.Route(0, 2, a.describeQuorum),
-		protocol.Route(0, 2, a.updateFeatures),
-		protocol.Route(0, 2, a.describeCluster),
-		protocol.Route(0, 0, a.unregisterBroker),
-		protocol.Route(0, 1, a.listConfigResources),
-		protocol.Route(0, 0, a.describeTopicPartitions),
+		protocol.NewAPI(0, 13, a.metadata),
+		protocol.NewAPI(0, 7, a.createTopics),
+		protocol.NewAPI(0, 6, a.deleteTopics),
+		protocol.NewAPI(0, 4, a.describeConfigs),
+		protocol.NewAPI(0, 2, a.alterConfigs),
+		protocol.NewAPI(0, 3, a.createPartitions),
+		protocol.NewAPI(0, 1, a.incrementalAlterConfigs),
+		protocol.NewAPI(0, 2, a.electLeaders),
+		protocol.NewAPI(0, 1, a.alterReassignments),
+		protocol.NewAPI(0, 0, a.listReassignments),
+		protocol.NewAPI(0, 2, a.describeQuorum),
+		protocol.NewAPI(0, 2, a.updateFeatures),
+		protocol.NewAPI(0, 2, a.describeCluster),
+		protocol.NewAPI(0, 0, a.unregisterBroker),
+		protocol.NewAPI(0, 1, a.listConfigResources),
+		protocol.NewAPI(0, 0, a.describeTopicPartitions),
 	}
 }
 

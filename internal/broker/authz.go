@@ -56,7 +56,7 @@ const HealthCheckPrincipal = protocol.HealthCheckPrincipal
 // Decide evaluates a request against the current ACLs. It writes nothing to the audit log.
 func (g *Authorizer) Decide(q acl.Request) acl.Decision {
 	if !g.enforcesACLs() {
-		return acl.Decision{Allowed: true, Reason: acl.NoAuthorizer}
+		return acl.Decision{Allowed: true, Reason: acl.ReasonNoAuthorizer}
 	}
 	if q.Principal == HealthCheckPrincipal {
 		describes := q.Operation == acl.Describe || q.Operation == acl.DescribeConfigs
@@ -65,18 +65,18 @@ func (g *Authorizer) Decide(q acl.Request) acl.Decision {
 	return g.Policy.Decide(g.ACLs(), q)
 }
 
-// AllowsAny reports whether Decide allows a request for some resource name.
-func (g *Authorizer) AllowsAny(q acl.Request) bool {
-	return !g.enforcesACLs() || g.Policy.AllowsAny(g.ACLs(), q)
+// AllowsAnyResource reports whether Decide allows a request for some resource name.
+func (g *Authorizer) AllowsAnyResource(q acl.Request) bool {
+	return !g.enforcesACLs() || g.Policy.AllowsAnyResource(g.ACLs(), q)
 }
 
-// NewReaders returns the principals that may read the topic to, but not the topic from. It never
+// PrincipalsGainingRead returns the principals that may read the topic to, but not the topic from. It never
 // returns nil.
-func (g *Authorizer) NewReaders(from, to string) []string {
+func (g *Authorizer) PrincipalsGainingRead(from, to string) []string {
 	if !g.enforcesACLs() {
 		return []string{}
 	}
-	return g.Policy.NewReaders(g.ACLs(), from, to)
+	return g.Policy.PrincipalsGainingRead(g.ACLs(), from, to)
 }
 
 func aclRequestOf(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name string) acl.Request {
@@ -105,7 +105,7 @@ func (g *Authorizer) check(c *protocol.Call, op acl.Operation, t acl.ResourceTyp
 
 // checkCluster calls check for the cluster resource.
 func (g *Authorizer) checkCluster(c *protocol.Call, op acl.Operation) error {
-	return g.check(c, op, acl.Cluster, acl.ClusterName)
+	return g.check(c, op, acl.Cluster, acl.ClusterResourceName)
 }
 
 // checkAlterCluster requires Alter on the cluster, and describes the change for the audit log.
@@ -113,7 +113,7 @@ func (g *Authorizer) checkAlterCluster(c *protocol.Call, format string, args ...
 	if g == nil {
 		return nil
 	}
-	return g.checkChange(c, acl.Alter, acl.Cluster, acl.ClusterName, fmt.Sprintf(format, args...))
+	return g.checkChange(c, acl.Alter, acl.Cluster, acl.ClusterResourceName, fmt.Sprintf(format, args...))
 }
 
 // checkChange is check with a description of the change for the audit log.
@@ -137,7 +137,7 @@ func (g *Authorizer) checkCreateTopic(c *protocol.Call, name, detail string) err
 
 func (g *Authorizer) decideCreateTopic(q acl.Request) acl.Decision {
 	onCluster := q
-	onCluster.Type, onCluster.Name = acl.Cluster, acl.ClusterName
+	onCluster.Type, onCluster.Name = acl.Cluster, acl.ClusterResourceName
 	if d := g.Decide(onCluster); d.Allowed {
 		return d
 	}
@@ -147,7 +147,7 @@ func (g *Authorizer) decideCreateTopic(q acl.Request) acl.Decision {
 // checkIdempotentWrite authorizes an idempotent producer. It accepts IdempotentWrite on the cluster
 // or Write on any topic (KIP-679).
 func (g *Authorizer) checkIdempotentWrite(c *protocol.Call) error {
-	q := aclRequestOf(c.Identity(), acl.IdempotentWrite, acl.Cluster, acl.ClusterName)
+	q := aclRequestOf(c.Identity(), acl.IdempotentWrite, acl.Cluster, acl.ClusterResourceName)
 	if g.Decide(q).Allowed || g.writesAnyTopic(q) {
 		return nil
 	}
@@ -157,7 +157,7 @@ func (g *Authorizer) checkIdempotentWrite(c *protocol.Call) error {
 // writesAnyTopic reports whether the sender of q may write to at least one topic.
 func (g *Authorizer) writesAnyTopic(q acl.Request) bool {
 	q.Operation, q.Type = acl.Write, acl.Topic
-	return g.AllowsAny(q)
+	return g.AllowsAnyResource(q)
 }
 
 // checkAppChange is checkChange for a change that needs only a permission that ordinary

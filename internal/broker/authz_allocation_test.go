@@ -37,7 +37,7 @@ func TestAllowedTopicAccessDoesNotAllocate(t *testing.T) {
 	defer call.NoReply()
 
 	acls := new(acl.Set).With(acl.Binding{
-		Type: acl.Topic, Name: "a", Pattern: acl.Prefixed, Principal: acl.Everyone, Host: "127.0.0.0/8",
+		Type: acl.Topic, Name: "a", Pattern: acl.Prefixed, Principal: acl.WildcardPrincipal, Host: "127.0.0.0/8",
 		Operation: acl.All, Permission: acl.Allow,
 	})
 	guard := &Authorizer{Policy: &acl.Policy{}, ACLs: func() *acl.Set { return acls }, Audit: audit.New(io.Discard, nil, time.Now)}

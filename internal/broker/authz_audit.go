@@ -52,7 +52,7 @@ func (g *Authorizer) auditDecision(c *protocol.Call, q acl.Request, d acl.Decisi
 	}
 	e := decisionEvent(c, q, d, detail)
 	if !change || e.ValidateOnly {
-		e.Kind = audit.Access
+		e.Kind = audit.KindAccess
 	}
 	g.record(c, e, q.Type)
 }
@@ -75,10 +75,10 @@ func (g *Authorizer) auditResult(c *protocol.Call, t acl.ResourceType, name, det
 
 func (g *Authorizer) record(c *protocol.Call, e audit.Event, t acl.ResourceType) {
 	switch key := kmsg.Key(c.Key()); {
-	case e.Kind != audit.Change || !e.Allowed:
+	case e.Kind != audit.KindChange || !e.Allowed:
 		g.Audit.Log(e)
 	case key == kmsg.Metadata || key == kmsg.StreamsGroupHeartbeat: // these create topics in the background
-		e.Outcome = audit.Started
+		e.Outcome = audit.OutcomeStarted
 		g.Audit.Log(e)
 	default:
 		o := g.pendingAuditOf(c)
@@ -95,11 +95,11 @@ func decisionEvent(c *protocol.Call, q acl.Request, d acl.Decision, detail strin
 func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) audit.Event {
 	who := c.Identity()
 	return audit.Event{
-		Kind: audit.Change, Allowed: allowed, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
+		Kind: audit.KindChange, Allowed: allowed, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
 		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: permissions[c.Key()].name,
 		ResourceType: t.String(), Resource: name,
 		Detail: detail, ValidateOnly: strings.HasPrefix(detail, validateOnlyMark),
-		Call: audit.CallID{Conn: c.Conn().ID, Received: c.Received().UnixNano()},
+		Call: audit.CallID{Conn: c.Conn().ID, Received: c.ReceivedAt().UnixNano()},
 	}
 }
 
@@ -107,7 +107,7 @@ func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allow
 func (o *pendingAudit) OnComplete(req kmsg.Request, resp kmsg.Response, results []protocol.ResponseError) {
 	inProgress := false
 	if req == nil || resp == nil {
-		results = []protocol.ResponseError{{Code: protocol.CodeClosed}}
+		results = []protocol.ResponseError{{Code: protocol.CodeConnectionClosed}}
 	} else {
 		results, inProgress = kctlResults(req, resp, results)
 	}
@@ -121,9 +121,9 @@ func (o *pendingAudit) OnComplete(req kmsg.Request, resp kmsg.Response, results 
 		case l.sampleDetails != nil:
 			o.logSample(l)
 		case inProgress || o.intent.FirstRequest != nil:
-			o.log.LogRecurring(l.Event)
+			o.log.LogUnlessRecent(l.Event)
 		case o.intent.Async:
-			o.log.LogFirst(l.Event)
+			o.log.LogAndSuppressRepeats(l.Event)
 		default:
 			o.log.Log(l.Event)
 		}

@@ -72,15 +72,15 @@ func (o *pendingAudit) setOutcome(e *audit.Event, t resultSummary) {
 	asynchronous := key == int16(kmsg.AlterPartitionAssignments) || key == int16(kmsg.AlterReplicaLogDirs)
 	switch {
 	case t.failure == nil && (asynchronous || o.intent.Async):
-		e.Outcome = audit.Started
+		e.Outcome = audit.OutcomeStarted
 	case t.failure == nil:
-		e.Outcome = audit.Done
+		e.Outcome = audit.OutcomeDone
 	case mayStillTakeEffect(o.call, t.failure.Code) || o.call.Ctx().Err() != nil:
-		e.Outcome = audit.Unknown
+		e.Outcome = audit.OutcomeUnknown
 	case t.succeeded:
-		e.Outcome = audit.Partial
+		e.Outcome = audit.OutcomePartial
 	default:
-		e.Outcome = audit.Failed
+		e.Outcome = audit.OutcomeFailed
 	}
 	if t.failure == nil {
 		return
@@ -94,9 +94,9 @@ func (o *pendingAudit) setOutcome(e *audit.Event, t resultSummary) {
 }
 
 // mayStillTakeEffect reports whether an error code only indicates a timeout, after which the change
-// may still be applied. KctlFailure reports a timeout as NOT_CONTROLLER.
+// may still be applied. ToKctlFailure reports a timeout as NOT_CONTROLLER.
 func mayStillTakeEffect(c *protocol.Call, code int16) bool {
-	return code == codeRequestTimedOut || code == codeNotController && time.Since(c.Received()) >= kctlmsg.Timeout
+	return code == codeRequestTimedOut || code == codeNotController && time.Since(c.ReceivedAt()) >= kctlmsg.WorkerTimeout
 }
 
 // kctlResults adds the results that responses to kctl's requests report outside their Failure
@@ -105,26 +105,26 @@ func kctlResults(req kmsg.Request, resp kmsg.Response, results []protocol.Respon
 ) (_ []protocol.ResponseError, inProgress bool) {
 	switch req.Key() {
 	case kctlmsg.StartReassignments.Key():
-		_, a, _ := kctlmsg.StartReassignments.Bodies(req, resp)
+		_, a, _ := kctlmsg.StartReassignments.DecodeBodies(req, resp)
 		for _, f := range a.Reassignments {
 			results = append(results, protocol.ResponseError{Code: f.Code, Reason: f.Reason})
 		}
-	case kctlmsg.Remove.Key():
-		if _, a, _ := kctlmsg.Remove.Bodies(req, resp); a.Cancelled {
+	case kctlmsg.RemoveBroker.Key():
+		if _, a, _ := kctlmsg.RemoveBroker.DecodeBodies(req, resp); a.Cancelled {
 			return []protocol.ResponseError{{Code: kerr.InvalidRequest.Code, Reason: "the decommission was cancelled"}}, false
 		}
-	case kctlmsg.Prune.Key():
-		if _, a, _ := kctlmsg.Prune.Bodies(req, resp); len(a.Strays) > 0 {
+	case kctlmsg.PruneStrayLogs.Key():
+		if _, a, _ := kctlmsg.PruneStrayLogs.DecodeBodies(req, resp); len(a.Strays) > 0 {
 			results = append(results, protocol.ResponseError{})
 		}
 	case kctlmsg.CreateBackup.Key():
-		_, a, _ := kctlmsg.CreateBackup.Bodies(req, resp)
+		_, a, _ := kctlmsg.CreateBackup.DecodeBodies(req, resp)
 		if a.Backup != nil && a.Backup.Partial {
 			return []protocol.ResponseError{{}, {Code: codeUnknown, Reason: "the backup is partial"}}, false
 		}
 		return results, a.Backup == nil && len(results) == 0
 	case kctlmsg.StartRestore.Key():
-		if _, a, _ := kctlmsg.StartRestore.Bodies(req, resp); a.Busy() {
+		if _, a, _ := kctlmsg.StartRestore.DecodeBodies(req, resp); a.InProgress() {
 			return nil, true
 		}
 	}

@@ -20,31 +20,31 @@ type Caller struct {
 // Caller returns the sender of a call.
 func (g *Authorizer) Caller(c *protocol.Call) Caller { return Caller{g, c} }
 
-// May reports whether the caller has a permission, without writing to the audit log. It is for
+// HasPermission reports whether the caller has a permission, without writing to the audit log. It is for
 // resources that the request does not name.
-func (c Caller) May(op acl.Operation, t acl.ResourceType, name string) bool {
+func (c Caller) HasPermission(op acl.Operation, t acl.ResourceType, name string) bool {
 	return c.authz.allows(c.call, op, t, name)
 }
 
 // MayDescribe reports whether the caller may describe a resource.
 func (c Caller) MayDescribe(t acl.ResourceType, name string) bool {
-	return c.May(acl.Describe, t, name)
+	return c.HasPermission(acl.Describe, t, name)
 }
 
-// Denied reports whether an ACL denies a permission, as opposed to none allowing it.
-func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {
+// IsExplicitlyDenied reports whether an ACL denies a permission, as opposed to none allowing it.
+func (c Caller) IsExplicitlyDenied(op acl.Operation, t acl.ResourceType, name string) bool {
 	d := c.Decide(op, t, name)
-	return !d.Allowed && d.Reason == acl.MatchingACL
+	return !d.Allowed && d.Reason == acl.ReasonMatchingACL
 }
 
-// Require returns an error, and audits the denial, unless the caller has a permission. It is for a
+// Authorize returns an error, and audits the denial, unless the caller has a permission. It is for a
 // resource that the request names.
-func (c Caller) Require(op acl.Operation, t acl.ResourceType, name string) error {
+func (c Caller) Authorize(op acl.Operation, t acl.ResourceType, name string) error {
 	return c.authz.check(c.call, op, t, name)
 }
 
-// RequireForChange is Require for a change. It writes one audit log line for each detail.
-func (c Caller) RequireForChange(op acl.Operation, t acl.ResourceType, name string, details ...string) error {
+// AuthorizeChange is Authorize for a change. It writes one audit log line for each detail.
+func (c Caller) AuthorizeChange(op acl.Operation, t acl.ResourceType, name string, details ...string) error {
 	return c.authz.checkAppChange(c.call, op, t, name, details...)
 }
 
@@ -56,19 +56,19 @@ func (c Caller) DecideForReader(op acl.Operation, t acl.ResourceType, name strin
 	return c.authz.Decide(q)
 }
 
-// Decide is like May, but returns the decision with its reason.
+// Decide is like HasPermission, but returns the decision with its reason.
 func (c Caller) Decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 	return c.authz.Decide(aclRequestOf(c.call.Identity(), op, t, name))
 }
 
-// RequireUndelete authorizes the restore of a deleted topic, which needs Read on its old name and
+// AuthorizeUndelete authorizes the restore of a deleted topic, which needs Read on its old name and
 // Create on its new one. A request for the status is not audited as a change.
-func (c Caller) RequireUndelete(q kctlmsg.UndeleteRequest) error {
-	if err := c.Require(acl.Read, acl.Topic, q.Topic.Name); err != nil {
+func (c Caller) AuthorizeUndelete(q kctlmsg.UndeleteRequest) error {
+	if err := c.Authorize(acl.Read, acl.Topic, q.Topic.Name); err != nil {
 		return fmt.Errorf("topic %.249s: %w", q.Topic.Name, err)
 	}
 	name := cmp.Or(q.As, q.Topic.Name)
-	if q.Status && (c.May(acl.Create, acl.Cluster, acl.ClusterName) || c.May(acl.Create, acl.Topic, name)) {
+	if q.Status && (c.HasPermission(acl.Create, acl.Cluster, acl.ClusterResourceName) || c.HasPermission(acl.Create, acl.Topic, name)) {
 		return nil
 	}
 	if err := c.authz.checkCreateTopic(c.call, name, markIfDryRun(q.DryRun, "undelete of "+q.Topic.Name)); err != nil {
@@ -77,7 +77,7 @@ func (c Caller) RequireUndelete(q kctlmsg.UndeleteRequest) error {
 	return nil
 }
 
-// RequirePurge authorizes the permanent removal of a deleted topic's retained logs.
-func (c Caller) RequirePurge(t kctlmsg.TopicRef, dryRun bool) error {
+// AuthorizePurge authorizes the permanent removal of a deleted topic's retained logs.
+func (c Caller) AuthorizePurge(t kctlmsg.TopicRef, dryRun bool) error {
 	return c.authz.checkChange(c.call, acl.Delete, acl.Topic, t.Name, markIfDryRun(dryRun, "purge"))
 }

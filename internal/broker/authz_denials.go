@@ -50,13 +50,13 @@ func (g *Authorizer) denialError(c *protocol.Call, q acl.Request, d acl.Decision
 	}
 	topicResponseCode(c, topic, err)
 	if request := permissions[c.Key()].name; q.Principal != HealthCheckPrincipal && !isToolProbe(c, request) {
-		g.ErrorStats.AddDenial(errorstats.Denial{Caller: c.Caller(), Groups: q.Groups, Request: request, Permission: err.missing})
+		g.ErrorStats.AddDenial(errorstats.ACLDenial{Caller: c.Caller(), Groups: q.Groups, Request: request, Permission: err.missing})
 	}
 	return err
 }
 
-// Denials lists the recent authorization failures that the current ACLs would cause again.
-func (g *Authorizer) Denials() (open []errorstats.Denial) {
+// UnresolvedDenials lists the recent authorization failures that the current ACLs would cause again.
+func (g *Authorizer) UnresolvedDenials() (open []errorstats.ACLDenial) {
 	if !g.enforcesACLs() {
 		return nil
 	}

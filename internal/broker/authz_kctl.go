@@ -11,10 +11,10 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// KctlAPIs wraps kctl's own APIs so that each checks its permission on the cluster, and adds
+// WithKctlAuthorization wraps kctl's own APIs so that each checks its permission on the cluster, and adds
 // kctlmsg.CheckACL.
-func (g *Authorizer) KctlAPIs(apis []protocol.API) []protocol.API {
-	apis = append(slices.Clone(apis), kctlmsg.CheckACL.Route(aclAPI{g}.checkACL))
+func (g *Authorizer) WithKctlAuthorization(apis []protocol.API) []protocol.API {
+	apis = append(slices.Clone(apis), kctlmsg.CheckACL.API(aclAPI{g}.checkACL))
 	for i, api := range apis {
 		op, ok := mustHavePermissions(api.Key)[acl.Cluster]
 		if !ok { // the handler authorizes each group and topic
@@ -22,7 +22,7 @@ func (g *Authorizer) KctlAPIs(apis []protocol.API) []protocol.API {
 		}
 		apis[i].Serve = func(c *protocol.Call) {
 			if err := g.checkKctlRequest(c, op); err != nil {
-				kctlmsg.Deny(c, err)
+				kctlmsg.ReplyDenied(c, err)
 				return
 			}
 			api.Serve(c)
@@ -36,26 +36,26 @@ func (g *Authorizer) KctlAPIs(apis []protocol.API) []protocol.API {
 func (g *Authorizer) checkKctlRequest(c *protocol.Call, op acl.Operation) error {
 	const maxDetail = 512
 	body := kctlmsg.RedactForAudit(c.Key(), c.Body())
-	if len(body) <= maxDetail && kctlmsg.IsStatusPoll(c.Key(), body) {
+	if len(body) <= maxDetail && kctlmsg.IsDecommissionPoll(c.Key(), body) {
 		op = acl.Describe
 	}
 	var intent kctlmsg.RequestEffect
 	// Do not spend time decoding a long request that will be denied.
-	if g.audits() && op == acl.Alter && (len(body) <= maxDetail || g.allows(c, op, acl.Cluster, acl.ClusterName)) {
-		intent = kctlmsg.EffectOf(c.Key(), c.Body())
+	if g.audits() && op == acl.Alter && (len(body) <= maxDetail || g.allows(c, op, acl.Cluster, acl.ClusterResourceName)) {
+		intent = kctlmsg.RequestEffectOf(c.Key(), c.Body())
 		g.pendingAuditOf(c).intent = intent
 	}
 	if intent.FirstRequest != nil {
 		body = intent.FirstRequest
 	}
 	detail := markIfDryRun(intent.ReadOnly, string(body[:min(len(body), maxDetail)]))
-	return g.checkChange(c, op, acl.Cluster, acl.ClusterName, detail)
+	return g.checkChange(c, op, acl.Cluster, acl.ClusterResourceName, detail)
 }
 
 func (h aclAPI) checkACL(c *protocol.Call, question kctlmsg.CheckACLRequest) {
 	q, err := parseACLQuery(question)
 	if err != nil {
-		kctlmsg.CheckACL.Reply(c, kctlmsg.ACLDecision{Failure: KctlFailure(err)})
+		kctlmsg.CheckACL.Reply(c, kctlmsg.ACLDecision{Failure: ToKctlFailure(err)})
 		return
 	}
 	if h.authz.enforcesACLs() {
@@ -67,7 +67,7 @@ func (h aclAPI) checkACL(c *protocol.Call, question kctlmsg.CheckACLRequest) {
 	}
 	d := h.authz.Decide(q)
 	resp := kctlmsg.ACLDecision{
-		Allowed: d.Allowed, Basis: string(d.Reason), Group: d.Group(),
+		Allowed: d.Allowed, Basis: string(d.Reason), Group: d.GroupPrincipal(),
 		HasGroupClaims: readsGroups,
 	}
 	if h.authz != nil && h.authz.AuthMethods != nil {
@@ -77,10 +77,10 @@ func (h aclAPI) checkACL(c *protocol.Call, question kctlmsg.CheckACLRequest) {
 		resp.ACL = d.ACL.String()
 	}
 	if h.authz.enforcesACLs() {
-		me := aclRequestOf(c.Identity(), acl.Alter, acl.Cluster, acl.ClusterName)
+		me := aclRequestOf(c.Identity(), acl.Alter, acl.Cluster, acl.ClusterResourceName)
 		resp.Caller = &kctlmsg.Caller{
 			Principal: me.Principal, Groups: me.Groups, Host: me.Host,
-			SuperUser: h.authz.Decide(me).Reason == acl.SuperUser, AllowIfNoACL: h.authz.Policy.AllowIfNoACL,
+			SuperUser: h.authz.Decide(me).Reason == acl.ReasonSuperUser, AllowIfNoACL: h.authz.Policy.AllowIfNoACL,
 		}
 	}
 	kctlmsg.CheckACL.Reply(c, resp)
@@ -91,11 +91,11 @@ func parseACLQuery(in kctlmsg.CheckACLRequest) (q acl.Request, err error) {
 		Principal: in.Principal, Operation: acl.Operation(in.Operation), Type: acl.ResourceType(in.ResourceType), Name: in.Resource,
 	}
 	q.Groups = in.Groups
-	if slices.ContainsFunc(q.Groups, func(g string) bool { return !strings.HasPrefix(g, acl.GroupPrefix) }) {
+	if slices.ContainsFunc(q.Groups, func(g string) bool { return !strings.HasPrefix(g, acl.GroupPrincipalPrefix) }) {
 		return q, fmt.Errorf("%w: a group must have the form Group:NAME", errInvalidRequest)
 	}
-	if strings.HasPrefix(q.Principal, acl.GroupPrefix) { // any member who has no ACLs of their own
-		q.Principal, q.Groups = acl.Everyone, append(q.Groups, q.Principal)
+	if strings.HasPrefix(q.Principal, acl.GroupPrincipalPrefix) { // any member who has no ACLs of their own
+		q.Principal, q.Groups = acl.WildcardPrincipal, append(q.Groups, q.Principal)
 	}
 	if q.Host, err = netip.ParseAddr(in.Host); err != nil && in.Host != "" && in.Host != acl.Wildcard {
 		return q, fmt.Errorf("%w: host %q is not an IP address", errInvalidRequest, in.Host)

@@ -76,8 +76,8 @@ func committedOffsets(req *kmsg.OffsetCommitRequest, im *metadata.Image) []strin
 	return list.lines()
 }
 
-// RequireReset authorizes a live reset on its group, and audits it.
-func (c Caller) RequireReset(q kctlmsg.ResetGroupRequest) error {
+// AuthorizeOffsetReset authorizes a live reset on its group, and audits it.
+func (c Caller) AuthorizeOffsetReset(q kctlmsg.ResetGroupRequest) error {
 	var list auditDetails
 	for _, o := range q.Offsets {
 		list.addOffset(o.Topic, o.Partition, o.Offset)
@@ -89,5 +89,5 @@ func (c Caller) RequireReset(q kctlmsg.ResetGroupRequest) error {
 	for i := range details {
 		details[i] = markIfDryRun(q.DryRun, "live: "+details[i])
 	}
-	return c.RequireForChange(acl.Read, acl.Group, q.Group, details...)
+	return c.AuthorizeChange(acl.Read, acl.Group, q.Group, details...)
 }

@@ -245,7 +245,7 @@ func TestAutoCreationNeedsCreate(t *testing.T) {
 	s.grantOnly(describe)
 	s.expect("without Create", metadataOf(s.alice, 1, "refused").Topics[0].ErrorCode, 29)
 	for name, b := range map[string]acl.Binding{
-		"a": allow(acl.Create, acl.Topic, "a"), "b": allow(acl.Create, acl.Cluster, acl.ClusterName),
+		"a": allow(acl.Create, acl.Topic, "a"), "b": allow(acl.Create, acl.Cluster, acl.ClusterResourceName),
 	} {
 		s.grantOnly(describe, b)
 		testkit.Eventually(t, "topic "+name, func() bool { return metadataOf(s.alice, 1, name).Topics[0].ErrorCode == 0 })
@@ -257,7 +257,7 @@ func TestIdempotentProducerNeedsWriteOnAnyTopic(t *testing.T) {
 	s := startSecured(t)
 	for b, want := range map[acl.Binding]int{
 		allow(acl.Read, acl.Topic, "t"): 31, allow(acl.Write, acl.Topic, "t"): 0,
-		allow(acl.IdempotentWrite, acl.Cluster, acl.ClusterName): 0,
+		allow(acl.IdempotentWrite, acl.Cluster, acl.ClusterResourceName): 0,
 	} {
 		s.grantOnly(b)
 		s.expect(b.String(), ask[*kmsg.InitProducerIDResponse](s.alice, 4, kmsg.NewPtrInitProducerIDRequest()).ErrorCode, want)
@@ -305,7 +305,7 @@ func TestAuthorizedOperationsFollowACLs(t *testing.T) {
 	s := startSecured(t)
 	s.ensureTopic("t")
 	awaitCoordinator(s.admin, "g")
-	s.grantOnly(allow(acl.Write, acl.Topic, "t"), allow(acl.Read, acl.Group, "g"), allow(acl.Alter, acl.Cluster, acl.ClusterName))
+	s.grantOnly(allow(acl.Write, acl.Topic, "t"), allow(acl.Read, acl.Group, "g"), allow(acl.Alter, acl.Cluster, acl.ClusterResourceName))
 	m := ask[*kmsg.MetadataResponse](s.alice, 9,
 		&kmsg.MetadataRequest{IncludeClusterAuthorizedOperations: true, IncludeTopicAuthorizedOperations: true})
 	s.expect("cluster", m.AuthorizedOperations, 1<<acl.Alter|1<<acl.Describe)
@@ -330,18 +330,18 @@ func deniedToAlice[Q, A any](s *securedBroker, m kctlmsg.Method[Q, A], q Q) bool
 func TestKctlRequestsNeedClusterPermissions(t *testing.T) {
 	s := startSecured(t)
 	for _, op := range []acl.Operation{acl.Create, acl.Describe, acl.Alter} {
-		s.grantOnly(allow(op, acl.Cluster, acl.ClusterName))
+		s.grantOnly(allow(op, acl.Cluster, acl.ClusterResourceName))
 		reads := []bool{
-			deniedToAlice(s, kctlmsg.DescribeCluster, kctlmsg.Empty{}), deniedToAlice(s, kctlmsg.DescribeNode, kctlmsg.Empty{}),
-			deniedToAlice(s, kctlmsg.DescribeLogs, kctlmsg.Empty{}),
+			deniedToAlice(s, kctlmsg.DescribeCluster, kctlmsg.EmptyRequest{}), deniedToAlice(s, kctlmsg.DescribeNode, kctlmsg.EmptyRequest{}),
+			deniedToAlice(s, kctlmsg.DescribeLogs, kctlmsg.EmptyRequest{}),
 			deniedToAlice(s, kctlmsg.CheckACL, kctlmsg.CheckACLRequest{}),
 			deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{Status: true}),
 		}
 		changes := []bool{
-			deniedToAlice(s, kctlmsg.Drain, kctlmsg.DrainRequest{}), deniedToAlice(s, kctlmsg.Remove, kctlmsg.RemoveRequest{}),
-			deniedToAlice(s, kctlmsg.TransferRaft, kctlmsg.Empty{}), deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{}),
+			deniedToAlice(s, kctlmsg.DrainBroker, kctlmsg.DrainRequest{}), deniedToAlice(s, kctlmsg.RemoveBroker, kctlmsg.RemoveBrokerRequest{}),
+			deniedToAlice(s, kctlmsg.TransferRaftLeadership, kctlmsg.EmptyRequest{}), deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{}),
 			deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{Status: true, Cancel: true}),
-			deniedToAlice(s, kctlmsg.Prune, kctlmsg.PruneRequest{}),
+			deniedToAlice(s, kctlmsg.PruneStrayLogs, kctlmsg.PruneStrayLogsRequest{}),
 		}
 		if slices.Contains(reads, op != acl.Create) || slices.Contains(changes, op == acl.Alter) {
 			t.Errorf("with %s: reads denied %v, changes denied %v", op, reads, changes)
@@ -355,7 +355,7 @@ func TestAPIWithoutPermissionsRowCannotBeRegistered(t *testing.T) {
 			t.Errorf("recovered %v", r)
 		}
 	}()
-	new(broker.Authorizer).KctlAPIs([]protocol.API{{Key: 19999}})
+	new(broker.Authorizer).WithKctlAuthorization([]protocol.API{{Key: 19999}})
 }
 
 func TestCheckACLReportsTheMatchingRule(t *testing.T) {

@@ -38,11 +38,11 @@ import (
 type Options struct {
 	ID     metadata.BrokerID
 	Set    *replica.Set
-	IDs    ProducerIDs
+	IDs    ProducerIDAllocator
 	Dirs   LogDirs
 	Admin  Admin
 	Groups *coordinator.Coordinator
-	Share  *Share
+	Share  *ShareGroupServices
 	Txns   *txncoordinator.Coordinator
 
 	Authorizer   *Authorizer // nil: everything is allowed and nothing is audited
@@ -155,8 +155,8 @@ func InternalAPIs(o InternalOptions) []protocol.API {
 	return (&followerAPI{set: o.Set, maxBytes: o.FetchMaxBytes}).apis()
 }
 
-// SetVerification changes transaction.partition.verification.enable for later requests.
-func (b *Broker) SetVerification(on bool) { b.verify.Store(on) }
+// SetTxnPartitionVerification changes transaction.partition.verification.enable for later requests.
+func (b *Broker) SetTxnPartitionVerification(on bool) { b.verify.Store(on) }
 
 // APIs returns the routes of all handlers, for protocol.NewServer.
 func (b *Broker) APIs() []protocol.API {

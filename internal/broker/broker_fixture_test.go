@@ -61,7 +61,7 @@ type brokerOptions struct {
 
 func newTestBroker(t testing.TB, o brokerOptions) *testBroker {
 	t.Helper()
-	r := &testBroker{t: t, im: metadata.Empty()}
+	r := &testBroker{t: t, im: metadata.EmptyImage()}
 	var fs vfs.FS = vfs.NewMem(1)
 	path := "/log"
 	if o.faulty {
@@ -126,9 +126,9 @@ func newTestBroker(t testing.TB, o brokerOptions) *testBroker {
 // noAdmin is a stub Admin for tests that send no admin request.
 type noAdmin struct{ Admin }
 
-func (noAdmin) Security() cluster.Security { return cluster.Security{} }
+func (noAdmin) Security() cluster.SecurityAdmin { return cluster.SecurityAdmin{} }
 
-func (noAdmin) View() controller.View { return controller.View{Image: metadata.Empty()} }
+func (noAdmin) ControllerView() controller.View { return controller.View{Image: metadata.EmptyImage()} }
 
 // fixedQuorum is a metadata log that is only read.
 type fixedQuorum struct {
@@ -141,8 +141,8 @@ func (q fixedQuorum) Image() *metadata.Image { return q.im }
 // noIDs in testBroker.ids makes ProducerID fail.
 const noIDs = -5
 
-// ProducerID counts up.
-func (r *testBroker) ProducerID(context.Context) (int64, error) {
+// NextProducerID counts up.
+func (r *testBroker) NextProducerID(context.Context) (int64, error) {
 	if r.ids.Load() == noIDs {
 		return 0, context.DeadlineExceeded
 	}
@@ -361,7 +361,7 @@ func offsets(t testing.TB, p []byte) []int64 {
 	t.Helper()
 	var list []int64
 	for {
-		b, rest, err := batch.Next(p)
+		b, rest, err := batch.SplitFirst(p)
 		if err != nil {
 			return list
 		}

@@ -70,7 +70,7 @@ type testNode struct {
 func newTestCluster(t testing.TB, n int, o clusterOptions) *testCluster {
 	t.Helper()
 	c := &testCluster{t: t, o: o, nodes: map[metadata.BrokerID]*testNode{}}
-	c.mu.im, c.mu.unreachable, c.mu.conns = metadata.Empty(), map[metadata.BrokerID]bool{}, map[net.Conn]metadata.BrokerID{}
+	c.mu.im, c.mu.unreachable, c.mu.conns = metadata.EmptyImage(), map[metadata.BrokerID]bool{}, map[net.Conn]metadata.BrokerID{}
 	if o.disk {
 		t.TempDir() // registers the directory's removal, which must follow the shutdown
 	}
@@ -133,7 +133,7 @@ func (n *testNode) start() {
 	}
 	n.starts = append(n.starts, inc)
 	n.c.apply(metadata.RegisterBroker{
-		Broker: metadata.Broker{ID: n.id, Incarnation: inc, Rack: fmt.Sprintf("rack-%d", n.id)}, KnownIncarnations: n.starts, Completeness: metadata.CompletenessFull,
+		Broker: metadata.Broker{ID: n.id, Incarnation: inc, Rack: fmt.Sprintf("rack-%d", n.id)}, KnownIncarnations: n.starts, Completeness: metadata.LogCompletenessFull,
 	})
 }
 
@@ -205,7 +205,7 @@ func (c *testCluster) resign(self metadata.BrokerID, of []controller.TopicPartit
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range of {
-		ch, ok := controller.View{Image: c.mu.im, Self: self}.Resign(self, p)
+		ch, ok := controller.View{Image: c.mu.im, Self: self}.ResignReplica(self, p)
 		if !ok {
 			continue
 		}
@@ -464,7 +464,7 @@ func (c *testCluster) contents(id metadata.BrokerID, topic string) []byte {
 		}
 		for rest := all[had:]; len(rest) > 0; {
 			var b batch.Batch
-			if b, rest, err = batch.Next(rest); err != nil {
+			if b, rest, err = batch.SplitFirst(rest); err != nil {
 				c.t.Fatal(err)
 			}
 			at = b.NextOffset()

@@ -29,7 +29,7 @@ func responseCode(c *protocol.Call, err error) int16 { return topicResponseCode(
 
 // topicResponseCode is responseCode for an error that concerns one of the request's topics.
 func topicResponseCode(c *protocol.Call, topic string, err error) int16 {
-	return c.ExplainError(topic, codeOf(err), err)
+	return c.RecordErrorReason(topic, codeOf(err), err)
 }
 
 // ErrorRecorder classifies the errors in Kafka responses and adds them to the error statistics,
@@ -51,7 +51,7 @@ func (h ErrorRecorder) Record(c *protocol.Call, found []protocol.ResponseError) 
 	if c.Identity().Principal == HealthCheckPrincipal {
 		return
 	}
-	request, waited := cmp.Or(permissions[c.Key()].name, kmsg.NameForKey(c.Key())), time.Since(c.Received())
+	request, waited := cmp.Or(permissions[c.Key()].name, kmsg.NameForKey(c.Key())), time.Since(c.ReceivedAt())
 	for _, f := range found {
 		r := errorstats.ClientError{
 			Caller: c.Caller(), Request: request, Error: errorName(f.Code), Reason: reasonOf(f), Waited: waited,
@@ -63,7 +63,7 @@ func (h ErrorRecorder) Record(c *protocol.Call, found []protocol.ResponseError) 
 		}
 		r.Class = errorstats.ClassOf(request, errorName(h.effectiveCode(c, f, waited)))
 		if !r.Class.IsClusterFault() && isToolProbe(c, request) {
-			r.Class = errorstats.Expected
+			r.Class = errorstats.ClassExpected
 		}
 		if t, ok := h.Image().Topic(f.Topic); ok && c.Key() == kmsg.Produce.Int16() {
 			r.WritesTo = t.ID
@@ -73,17 +73,17 @@ func (h ErrorRecorder) Record(c *protocol.Call, found []protocol.ResponseError) 
 }
 
 func errorName(code int16) string {
-	if code == protocol.CodeClosed {
-		return errorstats.BadRequest
+	if code == protocol.CodeConnectionClosed {
+		return errorstats.NameBadRequest
 	}
-	return errorstats.KafkaError(code)
+	return errorstats.KafkaErrorName(code)
 }
 
 func reasonOf(f protocol.ResponseError) string {
 	if late, ok := errors.AsType[*batch.TimestampError](f.Err); ok && len(late.Records) > 0 {
 		f.Reason = late.Records[0].Message
 	}
-	return validation.RedactRecord(cmp.Or(f.Reason, kerr.TypedErrorForCode(f.Code).Description))
+	return validation.RedactRecordFromError(cmp.Or(f.Reason, kerr.TypedErrorForCode(f.Code).Description))
 }
 
 // minClusterTimeout is how long a client must have waited for a timeout to count as a failure of
@@ -99,13 +99,13 @@ func (h ErrorRecorder) effectiveCode(c *protocol.Call, f protocol.ResponseError,
 		return codeNotAttempted // the client has disconnected
 	case errors.Is(err, errLeaderUnknown):
 		return codeLeaderNotAvailable
-	case f.Code == protocol.CodeClosed:
+	case f.Code == protocol.CodeConnectionClosed:
 		return f.Code
 	case c.Key() == kmsg.InitProducerID.Int16() && errors.As(err, new(*metadata.PreconditionError)):
 		return codeUnknown // the request was valid, so a fixed limit was reached
 	case f.Code == codeNoCoordinator && h.coordinatorTopicMissing(kmsg.Key(c.Key())):
 		return codeNotCoordinator
-	case errors.Is(err, txn.ErrBusy), errors.Is(err, errVerifyLater), errors.As(err, new(*producer.OpenTxnError)):
+	case errors.Is(err, txn.ErrConcurrentTransactions), errors.Is(err, errVerifyLater), errors.As(err, new(*producer.OpenTxnError)):
 		return codeConcurrentTxns
 	case errors.As(err, new(*batch.TooLargeError)): // also for the members that wait for such a write
 		return codeMessageTooLarge
@@ -128,7 +128,7 @@ func (h ErrorRecorder) effectiveCode(c *protocol.Call, f protocol.ResponseError,
 func (h ErrorRecorder) coordinatorTopicMissing(key kmsg.Key) bool {
 	topic := metadata.OffsetsTopic
 	if key >= kmsg.InitializeShareGroupState && key <= kmsg.ReadShareGroupStateSummary || key == kmsg.ShareFetch {
-		topic = store.Topic
+		topic = store.ShareStateTopic
 	} else if _, ofGroup := permissions[key.Int16()].needs[acl.Group]; !ofGroup || key == kmsg.FindCoordinator {
 		return false
 	}

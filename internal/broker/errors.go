@@ -206,7 +206,7 @@ var errorTable = []errorRow{
 
 	rowForErrorValue(telemetry.ErrInvalidInstance, codeInvalidRequest),
 	rowForErrorValue(telemetry.ErrSubscriptionChanged, codeUnknownSubscription),
-	rowForErrorValue(telemetry.ErrTooEarly, codeThrottled),
+	rowForErrorValue(telemetry.ErrPushTooEarly, codeThrottled),
 	rowForErrorValue(telemetry.ErrTooLarge, codeTelemetryTooLarge),
 	rowForErrorValue(telemetry.ErrUnknownCodec, codeUnsupportedCodec),
 	rowForErrorValue(telemetry.ErrMalformed, codeInvalidRecord),
@@ -217,46 +217,46 @@ var errorTable = []errorRow{
 	rowForErrorValue(coordinator.ErrNotCoordinator, codeNotCoordinator),
 	rowForErrorValue(coordinator.ErrLoading, codeLoading),
 	rowForErrorValue(coordinator.ErrNotAvailable, codeNoCoordinator),
-	rowForErrorValue(group.ErrDismissalPending, codeNoCoordinator),
+	rowForErrorValue(group.ErrDismissBlockedByCommit, codeNoCoordinator),
 
 	rowForErrorValue(txncoordinator.ErrNotCoordinator, codeNotCoordinator),
 	rowForErrorValue(txncoordinator.ErrNotAvailable, codeNoCoordinator),
-	rowForErrorValue(txncoordinator.ErrNotCommitted, codeRequestTimedOut),
-	rowForErrorValue(txncoordinator.ErrTermTooLarge, codeUnknown),
+	rowForErrorValue(txncoordinator.ErrMarkerNotReplicated, codeRequestTimedOut),
+	rowForErrorValue(txncoordinator.ErrRaftTermTooLarge, codeUnknown),
 	rowForErrorValue(txn.ErrUnknownProducer, codeProducerIDMapping),
 	rowForErrorValue(txn.ErrFenced, codeProducerFenced).withOldCode(codeInvalidProducerEpoch),
-	rowForErrorValue(txn.ErrState, codeInvalidTxnState),
+	rowForErrorValue(txn.ErrInvalidState, codeInvalidTxnState),
 	rowForErrorValue(txn.ErrNotInTxn, codeTransactionAbortable).withOldCode(codeInvalidTxnState),
 	rowForErrorValue(txn.ErrRecordsLost, codeTransactionAbortable).withOldCode(codeUnknownProducerID),
-	rowForErrorValue(txn.ErrBusy, codeConcurrentTxns),
+	rowForErrorValue(txn.ErrConcurrentTransactions, codeConcurrentTxns),
 	rowForErrorValue(txn.ErrTooManyIDs, codeNoCoordinator),
 	rowForErrorValue(txn.ErrNotFound, codeTxnIDNotFound),
 
 	rowForErrorValue(group.ErrInvalidGroupID, codeInvalidGroupID),
-	rowForErrorValue(group.ErrTooLong, codeInvalidRequest),
+	rowForErrorValue(group.ErrNameTooLong, codeInvalidRequest),
 	rowForErrorValue(group.ErrUnknownMember, codeUnknownMember),
 	rowForErrorValue(group.ErrIllegalGeneration, codeIllegalGeneration),
 	rowForErrorValue(group.ErrGenerationWithoutGroup, codeGroupNotFound).withOldCode(codeIllegalGeneration),
-	rowForErrorValue(group.ErrInvalidSession, codeInvalidSession),
+	rowForErrorValue(group.ErrInvalidSessionTimeout, codeInvalidSession),
 	rowForErrorValue(group.ErrRebalanceInProgress, codeRebalance),
 	rowForErrorValue(group.ErrInconsistentProtocol, codeInconsistentProtocol),
 	rowForErrorValue(group.ErrMetadataTooLarge, codeOffsetMetadata),
 	rowForErrorValue(group.ErrNonEmpty, codeNonEmptyGroup),
 	rowForErrorValue(group.ErrLiveResetUnsupported, codeNonEmptyGroup),
 	rowForErrorValue(group.ErrResetBlockedByTxn, codeUnstableOffset),
-	rowForErrorValue(group.ErrResetting, codeLoading),
+	rowForErrorValue(group.ErrResetInProgress, codeLoading),
 	rowForErrorValue(group.ErrOffsetChanged, codeInvalidRequest),
 	rowForErrorValue(group.ErrNotFound, codeGroupNotFound),
-	rowForErrorValue(group.ErrMaxSize, codeGroupMaxSize),
+	rowForErrorValue(group.ErrMaxSizeReached, codeGroupMaxSize),
 	rowForErrorValue(group.ErrFencedInstance, codeFencedInstance),
-	rowForErrorValue(group.ErrSubscribed, codeGroupSubscribed),
+	rowForErrorValue(group.ErrSubscribedToTopic, codeGroupSubscribed),
 	rowForErrorValue(group.ErrInvalidRequest, codeInvalidRequest),
 	rowForErrorValue(group.ErrFencedEpoch, codeFencedMemberEpoch),
 	rowForErrorValue(group.ErrStaleEpoch, codeStaleMemberEpoch).withOldCode(codeIllegalGeneration),
 	rowForErrorValue(group.ErrUnreleasedInstance, codeUnreleasedInstance),
 	rowForErrorValue(group.ErrUnsupportedAssignor, codeUnsupportedAssignor),
 	rowForErrorValue(group.ErrInvalidRegex, codeInvalidRegex),
-	rowForErrorValue(group.ErrCommitVersion, codeUnsupportedVersion),
+	rowForErrorValue(group.ErrCommitVersionTooOld, codeUnsupportedVersion),
 	rowForErrorType[group.NotFoundError](codeGroupNotFound),
 	rowForErrorValue(streams.ErrInvalidTopology, codeInvalidTopology),
 	rowForErrorType[*group.MemberIDRequiredError](codeMemberIDRequired),
@@ -267,15 +267,15 @@ var errorTable = []errorRow{
 	rowForErrorValue(store.ErrNotAvailable, codeNoCoordinator),
 	rowForErrorValue(share.ErrNoState, codeInvalidRequest),
 	rowForErrorValue(share.ErrInvalidState, codeInvalidRequest),
-	rowForErrorValue(share.ErrStateEpoch, codeFencedStateEpoch),
-	rowForErrorValue(share.ErrLeaderEpoch, codeFencedLeaderEpoch),
+	rowForErrorValue(share.ErrFencedStateEpoch, codeFencedStateEpoch),
+	rowForErrorValue(share.ErrFencedLeaderEpoch, codeFencedLeaderEpoch),
 	rowForErrorValue(share.ErrInvalidAck, codeInvalidRequest),
 	rowForErrorValue(share.ErrNotAcquired, codeInvalidRecordState),
-	rowForErrorValue(share.ErrNoRenewal, codeInvalidRecordState),
+	rowForErrorValue(share.ErrLockRenewalDisabled, codeInvalidRecordState),
 	rowForErrorValue(delivery.ErrNoSession, codeNoShareSession),
-	rowForErrorValue(delivery.ErrSessionEpoch, codeShareSessionEpoch),
+	rowForErrorValue(delivery.ErrInvalidSessionEpoch, codeShareSessionEpoch),
 	rowForErrorValue(delivery.ErrSessionLimit, codeShareSessionLimit),
-	rowForErrorValue(delivery.ErrSessionSize, codeInvalidRequest),
+	rowForErrorValue(delivery.ErrSessionTooLarge, codeInvalidRequest),
 	rowForErrorValue(errNoShareOffsets, codeUnknownTopic),
 
 	rowForErrorType[*replica.RemoteError](codeStorage).withOldCode(codeNotLeader),
@@ -319,7 +319,7 @@ var errorTable = []errorRow{
 	rowForErrorType[*commitlog.ContinuityError](codeUnknown), // only followers get it
 
 	rowForErrorValue(commitlog.ErrSegmentReplaced, codeUnknown), // only background work gets it
-	rowForErrorValue(commitlog.ErrHeld, codeNotLeader),          // Partition.Append waits instead of returning it
+	rowForErrorValue(commitlog.ErrAppendsOnHold, codeNotLeader), // Partition.Append waits instead of returning it
 	rowForErrorValue(commitlog.ErrClosed, codeStorage).withOldCode(codeNotLeader),
 	rowForErrorValue(storage.ErrClosed, codeStorage).withOldCode(codeNotLeader),
 	rowForErrorValue(storage.ErrCordoned, codeInvalidAssignment),
@@ -340,9 +340,9 @@ var errorTable = []errorRow{
 	rowForErrorType[*batch.TooLargeError](codeMessageTooLarge),
 	rowForErrorType[*batch.UnsupportedCodecError](codeUnsupportedCodec),
 
-	rowForErrorValue(batch.ErrProducerEpoch, codeInvalidProducerEpoch),
-	rowForErrorValue(batch.ErrShort, codeCorruptMessage),
-	rowForErrorValue(batch.ErrUndecided, codeNotEnoughReplicas), // every client retries it
+	rowForErrorValue(batch.ErrMissingProducerEpoch, codeInvalidProducerEpoch),
+	rowForErrorValue(batch.ErrTruncated, codeCorruptMessage),
+	rowForErrorValue(batch.ErrValidationUnavailable, codeNotEnoughReplicas), // every client retries it
 
 	rowForErrorType[*metadata.UnknownTopicError](codeUnknownTopic),
 	rowForErrorType[*metadata.UnknownTopicIDError](codeUnknownTopicID),
@@ -364,7 +364,7 @@ var errorTable = []errorRow{
 	rowForErrorType[*config.ValueError](codeInvalidConfig),
 	rowForErrorType[*config.UnknownError](codeInvalidConfig),
 	rowForErrorType[*config.ConflictError](codeInvalidConfig),
-	rowForErrorType[config.Outdated](codeInvalidConfig),
+	rowForErrorType[config.ProblematicSetting](codeInvalidConfig),
 	rowForErrorType[*config.ReadOnlyError](codeInvalidRequest),
 
 	rowForErrorType[*quorum.NotLeaderError](codeNotController),
@@ -383,7 +383,7 @@ var errorTable = []errorRow{
 	rowForErrorType[*quorum.RemovedError](codeUnknown),
 	rowForErrorType[*quorum.StaleGenerationError](codeUnknown),
 	rowForErrorType[*quorum.RollbackError](codeUnknown),
-	rowForErrorValue(replica.ErrUndetermined, codeUnknown), // only between brokers
+	rowForErrorValue(replica.ErrLogInfoUnavailable, codeUnknown), // only between brokers
 	rowForErrorType[*quorum.CorruptionError](codeUnknown),
 	rowForErrorType[*quorum.IdentityError](codeUnknown),
 	rowForErrorType[*quorum.LockedError](codeUnknown),
@@ -444,13 +444,13 @@ var errorTable = []errorRow{
 	rowForErrorValue(delegation.ErrNotFound, codeTokenNotFound),
 	rowForErrorValue(delegation.ErrNotRenewer, codeTokenOwnerMismatch),
 	rowForErrorValue(delegation.ErrExpired, codeTokenExpired),
-	rowForErrorValue(delegation.ErrPrincipalType, codeInvalidPrincipalType),
-	rowForErrorValue(delegation.ErrLimit, codePolicyViolation),
+	rowForErrorValue(delegation.ErrInvalidPrincipalType, codeInvalidPrincipalType),
+	rowForErrorValue(delegation.ErrTooManyTokens, codePolicyViolation),
 	rowForErrorValue(quota.ErrInvalid, codeInvalidRequest),
 	rowForErrorValue(quota.ErrFilterType, codeUnsupportedVersion),
 	rowForErrorValue(errMutationQuota, codeThrottled),
-	rowForErrorValue(scram.ErrMechanism, codeUnsupportedMechanism),
-	rowForErrorValue(scram.ErrUnacceptable, codeBadCredential),
+	rowForErrorValue(scram.ErrUnknownMechanism, codeUnsupportedMechanism),
+	rowForErrorValue(scram.ErrUnacceptableCredential, codeBadCredential),
 	rowForErrorValue(errDuplicateUser, codeDuplicateResource),
 	rowForErrorValue(errNoSuchUser, codeResourceNotFound),
 	rowForErrorValue(errTxnTimeout, codeTxnTimeout),
@@ -516,9 +516,9 @@ func recordErrors(list []batch.RecordError) []protocol.RecordError {
 	return out
 }
 
-// KctlFailure converts an error into the failure of one of kctl's own requests, using the same
+// ToKctlFailure converts an error into the failure of one of kctl's own requests, using the same
 // error table as Kafka's requests.
-func KctlFailure(err error) kctlmsg.Failure {
+func ToKctlFailure(err error) kctlmsg.Failure {
 	switch {
 	case err == nil:
 		return kctlmsg.Failure{}

@@ -185,7 +185,7 @@ func TestWrappedErrorsMapToTheirCodes(t *testing.T) {
 		{fmt.Errorf("append: %w", &files.OfflineError{}), codeStorage, codeNotLeader},
 		{&replica.NotLeaderError{}, codeNotLeader, codeNotLeader},
 		{&metadata.UnknownTopicIDError{}, codeUnknownTopicID, codeUnknownTopicID},
-		{fmt.Errorf("x: %w", batch.ErrProducerEpoch), codeInvalidProducerEpoch, codeInvalidProducerEpoch},
+		{fmt.Errorf("x: %w", batch.ErrMissingProducerEpoch), codeInvalidProducerEpoch, codeInvalidProducerEpoch},
 		{errNotInTxnAbortable, codeTransactionAbortable, codeInvalidTxnState},
 	} {
 		if got := codeOf(c.err); got != c.new {
@@ -214,10 +214,10 @@ func TestOldVersionsGetRetriableCodes(t *testing.T) {
 		"Produce v4, stalled disk":       {produceCode(&files.StallError{}, 4), 56},
 		"ListOffsets v4":                 {listOffsetsCode(behind, 4), 5},
 		"ListOffsets v5":                 {listOffsetsCode(behind, 5), 78},
-		"TxnOffsetCommit v1":             {txnOffsetCommitCode(txn.ErrBusy, 1), 15},
-		"TxnOffsetCommit v4":             {txnOffsetCommitCode(txn.ErrBusy, 4), 14},
+		"TxnOffsetCommit v1":             {txnOffsetCommitCode(txn.ErrConcurrentTransactions, 1), 15},
+		"TxnOffsetCommit v4":             {txnOffsetCommitCode(txn.ErrConcurrentTransactions, 4), 14},
 		"TxnOffsetCommit v4, guard lost": {txnOffsetCommitCode(moved, 4), 14},
-		"TxnOffsetCommit v5":             {txnOffsetCommitCode(txn.ErrBusy, 5), 51},
+		"TxnOffsetCommit v5":             {txnOffsetCommitCode(txn.ErrConcurrentTransactions, 5), 51},
 		"EndTxn v3, records lost":        {endTxnCode(txn.ErrRecordsLost, 3), 59},
 		"EndTxn v4, records lost":        {endTxnCode(txn.ErrRecordsLost, 4), 120},
 		"EndTxn v2, fenced":              {endTxnCode(txn.ErrFenced, 2), 90},

@@ -27,8 +27,8 @@ type EventRecorder struct {
 // eventBuilder adds an event to the list for each change that a request has made.
 type eventBuilder func(*eventList, kmsg.Request, kmsg.Response)
 
-// Watch installs an observer that records events on each of the APIs that change something.
-func (ch *EventRecorder) Watch(apis []protocol.API) {
+// ObserveAPIs installs an observer that records events on each of the APIs that change something.
+func (ch *EventRecorder) ObserveAPIs(apis []protocol.API) {
 	all := eventBuilders()
 	for i, api := range apis {
 		if describe := all[api.Key]; describe != nil {

@@ -195,7 +195,7 @@ func alterLogDirsEvents(l *eventList, q *kmsg.AlterReplicaLogDirsRequest, a *kms
 	for _, t := range a.Topics {
 		for dir, p := range pairEntries(dirs[t.Topic], t.Partitions) {
 			e := withResources(topicEvent("move-started", t.Topic, "began to move between log directories"),
-				acl.Cluster, acl.ClusterName)
+				acl.Cluster, acl.ClusterResourceName)
 			l.add(p.ErrorCode, e, fmt.Sprintf("partition %d to %.512s", p.Partition, dir))
 		}
 	}
@@ -311,7 +311,7 @@ func alterQuotasEvents(l *eventList, q *kmsg.AlterClientQuotasRequest, a *kmsg.A
 		for _, p := range in.Entity {
 			parts = append(parts, quota.Part{Type: p.Type, Name: p.Name})
 		}
-		e := subjectEvent("quota-changed", quota.Describe(parts), "got new quotas")
+		e := subjectEvent("quota-changed", quota.FormatEntity(parts), "got new quotas")
 		l.add(r.ErrorCode, withSettings(e), describeQuotaOps(in.Ops))
 	}
 }

@@ -18,16 +18,16 @@ import (
 // addKctlEventBuilders registers the event builders for kctl's requests. kctl repeats several of
 // them while it waits, and only the request that starts the work is recorded.
 func addKctlEventBuilders(all map[int16]eventBuilder) {
-	registerKctl(all, kctlmsg.Drain, drainEvents)
+	registerKctl(all, kctlmsg.DrainBroker, drainEvents)
 	registerKctl(all, kctlmsg.Decommission, decommissionEvents)
-	registerKctl(all, kctlmsg.Remove, removeBrokerEvents)
-	registerKctl(all, kctlmsg.TransferRaft, transferRaftEvents)
+	registerKctl(all, kctlmsg.RemoveBroker, removeBrokerEvents)
+	registerKctl(all, kctlmsg.TransferRaftLeadership, transferRaftEvents)
 	registerKctl(all, kctlmsg.StartReassignments, startReassignmentEvents)
-	registerKctl(all, kctlmsg.Prune, pruneEvents)
+	registerKctl(all, kctlmsg.PruneStrayLogs, pruneEvents)
 	registerKctl(all, kctlmsg.DismissLosses, dismissLossEvents)
 	registerKctl(all, kctlmsg.DismissGroupLosses, dismissGroupLossEvents)
 	registerKctl(all, kctlmsg.ResetGroup, liveResetEvents)
-	registerKctl(all, kctlmsg.Revoke, revokeEvents)
+	registerKctl(all, kctlmsg.RevokePrincipal, revokeEvents)
 	registerKctl(all, kctlmsg.CreateMirror, createMirrorEvents)
 	registerKctl(all, kctlmsg.ChangeMirror, changeMirrorEvents)
 	registerKctl(all, kctlmsg.MirrorFailback, mirrorFailbackEvents)
@@ -36,13 +36,13 @@ func addKctlEventBuilders(all map[int16]eventBuilder) {
 	registerKctl(all, kctlmsg.DeleteBackup, deleteBackupEvents)
 	registerKctl(all, kctlmsg.StartRestore, startRestoreEvents)
 	registerKctl(all, kctlmsg.CancelRestore, cancelRestoreEvents)
-	registerKctl(all, kctlmsg.Undelete, undeleteEvents)
-	registerKctl(all, kctlmsg.Purge, purgeEvents)
+	registerKctl(all, kctlmsg.UndeleteTopic, undeleteEvents)
+	registerKctl(all, kctlmsg.PurgeDeletedTopics, purgeEvents)
 }
 
 func registerKctl[Q, A any](all map[int16]eventBuilder, m kctlmsg.Method[Q, A], describe func(*eventList, Q, A)) {
 	all[m.Key()] = func(l *eventList, req kmsg.Request, resp kmsg.Response) {
-		if q, a, ok := m.Bodies(req, resp); ok {
+		if q, a, ok := m.DecodeBodies(req, resp); ok {
 			describe(l, q, a)
 		}
 	}
@@ -93,13 +93,13 @@ func decommissionEvents(l *eventList, q kctlmsg.DecommissionRequest, a kctlmsg.D
 	}
 }
 
-func removeBrokerEvents(l *eventList, q kctlmsg.RemoveRequest, a kctlmsg.ChangeResponse) {
+func removeBrokerEvents(l *eventList, q kctlmsg.RemoveBrokerRequest, a kctlmsg.ChangeResponse) {
 	if !q.DryRun && !a.Cancelled {
 		l.add(l.failureCode(a.Failure), brokerRemovedEvent(q.Broker), "")
 	}
 }
 
-func transferRaftEvents(l *eventList, _ kctlmsg.Empty, a kctlmsg.ChangeResponse) {
+func transferRaftEvents(l *eventList, _ kctlmsg.EmptyRequest, a kctlmsg.ChangeResponse) {
 	l.add(l.failureCode(a.Failure), subjectEvent("controller-moved", theCluster, "got another controller"), "")
 }
 
@@ -110,7 +110,7 @@ func startReassignmentEvents(l *eventList, q kctlmsg.ReassignRequest, a kctlmsg.
 	}
 }
 
-func pruneEvents(l *eventList, q kctlmsg.PruneRequest, a kctlmsg.PruneResponse) {
+func pruneEvents(l *eventList, q kctlmsg.PruneStrayLogsRequest, a kctlmsg.PruneStrayLogsResponse) {
 	if len(q.Paths) == 0 {
 		return
 	}
@@ -131,7 +131,7 @@ func dismissGroupLossEvents(l *eventList, q kctlmsg.DismissGroupLossesRequest, a
 	l.add(l.failureCode(a.Failure), groupEvent("group-loss-dismissed", q.Group, "", "had its lost records dismissed"), "")
 }
 
-func revokeEvents(l *eventList, q kctlmsg.RevokeRequest, a kctlmsg.RevokeResponse) {
+func revokeEvents(l *eventList, q kctlmsg.RevokePrincipalRequest, a kctlmsg.RevokePrincipalResponse) {
 	name, what := "user-revoked", "had all logins revoked"
 	if q.Delete {
 		name, what = "user-deleted", "was deleted"
@@ -148,7 +148,7 @@ func mirrorEvent(name, mirror, what string) kctlmsg.Event {
 }
 
 func mirrorSettings(settings map[string]string) string {
-	shown := kctlmsg.RedactSettings(settings)
+	shown := kctlmsg.RedactMirrorSettings(settings)
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(shown)) {
 		pairs = append(pairs, name+"="+shown[name])
@@ -175,14 +175,14 @@ func createMirrorEvents(l *eventList, q kctlmsg.CreateMirrorRequest, a kctlmsg.M
 
 func changeMirrorEvents(l *eventList, q kctlmsg.ChangeMirrorRequest, a kctlmsg.ChangeMirrorResponse) {
 	e := mirrorEvent("mirror-"+string(q.Action), q.Name, map[kctlmsg.MirrorAction]string{
-		kctlmsg.MirrorAlter: "got new settings", kctlmsg.MirrorPause: "was paused", kctlmsg.MirrorResume: "was resumed",
-		kctlmsg.MirrorCutover: "began a cut-over", kctlmsg.MirrorCancel: "had its cut-over cancelled",
-		kctlmsg.MirrorFailover: "was failed over", kctlmsg.MirrorRecover: "began a recovery",
-		kctlmsg.MirrorDelete: "was deleted",
+		kctlmsg.MirrorActionAlter: "got new settings", kctlmsg.MirrorActionPause: "was paused", kctlmsg.MirrorActionResume: "was resumed",
+		kctlmsg.MirrorActionCutover: "began a cut-over", kctlmsg.MirrorActionCancel: "had its cut-over cancelled",
+		kctlmsg.MirrorActionFailover: "was failed over", kctlmsg.MirrorActionRecover: "began a recovery",
+		kctlmsg.MirrorActionDelete: "was deleted",
 	}[q.Action])
 	switch {
 	case q.DryRun:
-	case q.Action == kctlmsg.MirrorAlter:
+	case q.Action == kctlmsg.MirrorActionAlter:
 		l.add(l.failureCode(a.Failure), withSettings(e), mirrorSettings(q.Settings))
 	default:
 		l.addTopics(a.Failure, e, a.Topics)
@@ -191,8 +191,8 @@ func changeMirrorEvents(l *eventList, q kctlmsg.ChangeMirrorRequest, a kctlmsg.C
 
 func mirrorFailbackEvents(l *eventList, q kctlmsg.FailbackRequest, a kctlmsg.FailbackState) {
 	what, counts := map[kctlmsg.FailbackStep]string{
-		kctlmsg.FailbackBegin: "began to return topics to its source", kctlmsg.FailbackDone: "has returned topics to its source",
-		kctlmsg.FailbackCancel: "had the return of topics cancelled",
+		kctlmsg.FailbackStepBegin: "began to return topics to its source", kctlmsg.FailbackStepDone: "has returned topics to its source",
+		kctlmsg.FailbackStepCancel: "had the return of topics cancelled",
 	}[q.Step]
 	if counts {
 		l.addTopics(a.Failure, mirrorEvent("mirror-back-"+string(q.Step), q.Name, what), q.Topics)

@@ -20,25 +20,25 @@ import (
 const httpClientID = "karst-http"
 
 // resetIf returns the condition under which a commit counts as an offset reset.
-func (ch *EventRecorder) resetIf(c *protocol.Call, id string, r *group.Commit) group.ResetCondition {
+func (ch *EventRecorder) resetIf(c *protocol.Call, id string, r *group.CommitRequest) group.ResetCondition {
 	switch {
 	case ch == nil || r.Generation >= 0 || r.MemberID != "" || c.ClientID() == httpClientID:
-		return group.NoReset
+		return group.ResetNever
 	case r.Reset:
-		return group.AlwaysReset
+		return group.ResetAlways
 	case ch.commits.continuesSeries(c, id):
-		return group.NoReset
+		return group.ResetNever
 	case isAdminTool(c):
-		return group.AlwaysReset
+		return group.ResetAlways
 	}
 	return group.ResetIfHadMembers
 }
 
 // watchCommit wraps reply, the callback for the coordinator's response, so that it records an event
 // if the commit was an offset reset.
-func (ch *EventRecorder) watchCommit(c *protocol.Call, id string, r *group.Commit, reply func(group.Response, error),
+func (ch *EventRecorder) watchCommit(c *protocol.Call, id string, r *group.CommitRequest, reply func(group.Response, error),
 ) func(group.Response, error) {
-	if r.ResetIf = ch.resetIf(c, id, r); r.ResetIf == group.NoReset {
+	if r.ResetIf = ch.resetIf(c, id, r); r.ResetIf == group.ResetNever {
 		return reply
 	}
 	return func(result group.Response, err error) {
@@ -48,7 +48,7 @@ func (ch *EventRecorder) watchCommit(c *protocol.Call, id string, r *group.Commi
 			code, from := codeOf(err), int64(-1)
 			if err == nil && a.Replaced != nil {
 				code, from = codeOf(a.Errs[i]), a.Replaced[i]
-			} else if r.ResetIf != group.AlwaysReset {
+			} else if r.ResetIf != group.ResetAlways {
 				break
 			}
 			l.add(code, groupEvent("group-reset", id, o.Topic, "got new offsets"), describeOffsetChange(o.Partition, from, o.Offset))
@@ -98,7 +98,7 @@ func (r *recentCommits) add(c *protocol.Call, group string) {
 	if r.last == nil || len(r.last) >= most {
 		r.last = map[committer]time.Time{}
 	}
-	r.last[committerOf(c, group)] = c.Received()
+	r.last[committerOf(c, group)] = c.ReceivedAt()
 }
 
 // continuesSeries reports whether the connection has recently committed for the same group. If so,
@@ -108,9 +108,9 @@ func (r *recentCommits) continuesSeries(c *protocol.Call, group string) bool {
 	key := committerOf(c, group)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if last, ok := r.last[key]; !ok || c.Received().Sub(last) > maxGap {
+	if last, ok := r.last[key]; !ok || c.ReceivedAt().Sub(last) > maxGap {
 		return false
 	}
-	r.last[key] = c.Received()
+	r.last[key] = c.ReceivedAt()
 	return true
 }

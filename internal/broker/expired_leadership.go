@@ -34,7 +34,7 @@ type leaderlessConnections struct{ since sync.Map } // by protocol.ConnInfo.ID
 // instead.
 func (d *leaderlessConnections) replyOrDisconnect(c *protocol.Call, resp kmsg.Response, withholds bool) {
 	if withholds && d.isDueToClose(c) {
-		c.Fail(errLeaderUnknown)
+		c.CloseWithError(errLeaderUnknown)
 		return
 	}
 	c.Reply(resp)
@@ -42,11 +42,11 @@ func (d *leaderlessConnections) replyOrDisconnect(c *protocol.Call, resp kmsg.Re
 
 func (d *leaderlessConnections) isDueToClose(c *protocol.Call) bool {
 	id := c.Conn().ID
-	first, known := d.since.LoadOrStore(id, c.Received())
+	first, known := d.since.LoadOrStore(id, c.ReceivedAt())
 	if !known {
 		context.AfterFunc(c.Ctx(), func() { d.since.Delete(id) })
 	}
-	return c.Received().Sub(first.(time.Time)) >= disconnectAfter
+	return c.ReceivedAt().Sub(first.(time.Time)) >= disconnectAfter
 }
 
 // hideExpiredLeaderships removes this broker as leader from a Metadata response, for partitions

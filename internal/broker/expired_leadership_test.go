@@ -17,7 +17,7 @@ func TestExpiredLeaderFailsPendingWritesAndRecovers(t *testing.T) {
 	lease := &fakeLease{}
 	c := newTestCluster(t, 2, clusterOptions{maxLag: time.Hour, lease: lease})
 	c.topic("t", nil, 1, 2)
-	c.topic(coordinator.Topic, nil, 1, 2)
+	c.topic(coordinator.OffsetsTopic, nil, 1, 2)
 	producer := c.nodes[1].serveClients()
 	commit := &kmsg.OffsetCommitRequest{Version: 6, Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
 		{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{LeaderEpoch: -1}}},

@@ -51,13 +51,13 @@ func maxInMemoryResponseBytes(b *memory.Budget) int {
 // batches to convert, and recordBytes the size of the largest record that is expected.
 func (f *fetch) beginConversion(raw, recordBytes int) {
 	f.endConversion()
-	budget := f.call.Memory()
+	budget := f.call.MemoryBudget()
 	short := func() bool { return raw > smallConversionBytes && budget.Clients.Responses.Full() }
 	if short() {
 		return
 	}
 	need := raw + 2*max(raw, f.maxBytes) + 3*recordBytes + max(codecBytes, snappyRatio*min(raw, typicalRecordBytes))
-	reservation, err := budget.Reading.WaitWeighted(f.call.Ctx(), need, raw)
+	reservation, err := budget.Reading.ReserveWeighted(f.call.Ctx(), need, raw)
 	if err != nil || short() {
 		reservation.Release()
 		return
@@ -105,7 +105,7 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 // next has the same meaning as in batch.DownConvert.
 func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
 	set, next, err = f.convertWithinReservation(it, slice)
-	largest := max(f.call.Memory().RecordBytes, it.part.BatchRules().MaxBytes)
+	largest := max(f.call.MemoryBudget().RecordBytes, it.part.BatchRules().MaxBytes)
 	if _, large := errors.AsType[*batch.TooLargeError](err); !large || f.converting.recordBytes >= largest {
 		return set, next, err
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // karst.replay.bytes.per.second is a fetch quota on replays, which are reads of records that are
-// not in the page cache; see commitlog.ReplayLimit. All connections share the quota and take turns. A
+// not in the page cache; see commitlog.ColdReadLimit. All connections share the quota and take turns. A
 // connection gets its next portion of bytes once the rate has covered everything that was sent up
 // to its last portion. The portion goes to those of its partitions that have waited longest, and
 // holds at least one batch, so every partition makes progress.
@@ -28,13 +28,13 @@ import (
 // for that time.
 
 const (
-	// maxReplayDelay is the longest that a fetch with held-back partitions waits, and therefore the
+	// maxColdReadDelay is the longest that a fetch with held-back partitions waits, and therefore the
 	// longest throttle time. A portion is the number of bytes that the rate allows in that time.
-	maxReplayDelay = 100 * time.Millisecond
-	// shortReplayDelay replaces maxReplayDelay for a fetch that omits the other partitions which
+	maxColdReadDelay = 100 * time.Millisecond
+	// shortColdReadDelay replaces maxColdReadDelay for a fetch that omits the other partitions which
 	// its connection reads. The Java client omits partitions for which it has buffered records, and
 	// has only one fetch in flight.
-	shortReplayDelay = 10 * time.Millisecond
+	shortColdReadDelay = 10 * time.Millisecond
 	// growthCreditFactor lets readers catch up despite the replay quota: for each byte appended to
 	// a partition, each of its readers may read this many bytes without being charged.
 	growthCreditFactor = 2
@@ -44,22 +44,22 @@ const (
 	// recentFetchWindow is how long after a fetch the connection still counts as a reader of that
 	// fetch's partitions.
 	recentFetchWindow = time.Second
-	// replayStateTTL is how long a connection keeps its quota-free bytes for a partition that it no
+	// coldReadStateTTL is how long a connection keeps its quota-free bytes for a partition that it no
 	// longer fetches. It equals the default of max.poll.interval.ms.
-	replayStateTTL = 5 * time.Minute
+	coldReadStateTTL = 5 * time.Minute
 )
 
-// replayQuota holds the broker's state for karst.replay.bytes.per.second.
-type replayQuota struct {
+// coldReadQuota holds the broker's state for karst.replay.bytes.per.second.
+type coldReadQuota struct {
 	rateLimiter ratelimit.Limiter
 	portion     atomic.Int64 // bytes
-	readers     sync.Map     // *replayLimiter, by connection id
+	readers     sync.Map     // *coldReadLimiter, by connection id
 	throttled   prometheus.Counter
 }
 
-func newReplayQuota() *replayQuota {
-	return &replayQuota{
-		rateLimiter: ratelimit.Limiter{Burst: 2 * maxReplayDelay}, // covers the fetch's wait and the client's backoff
+func newColdReadQuota() *coldReadQuota {
+	return &coldReadQuota{
+		rateLimiter: ratelimit.Limiter{Burst: 2 * maxColdReadDelay}, // covers the fetch's wait and the client's backoff
 		throttled: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_replay_throttle_seconds_total",
 			Help: "Time that consumers were delayed by the rate limit on reading old records, summed over all connections.",
@@ -67,62 +67,62 @@ func newReplayQuota() *replayQuota {
 	}
 }
 
-// SetReplayRate changes karst.replay.bytes.per.second, the limit on reads from the disk. 0 is no
+// SetColdReadRate changes karst.replay.bytes.per.second, the limit on reads from the disk. 0 is no
 // limit.
-func (q *Quotas) SetReplayRate(perSecond int64) { q.replays.setRate(perSecond) }
+func (q *Quotas) SetColdReadRate(perSecond int64) { q.replays.setRate(perSecond) }
 
-func (all *replayQuota) setRate(perSecond int64) {
+func (all *coldReadQuota) setRate(perSecond int64) {
 	if perSecond <= 0 {
 		perSecond = ratelimit.Unlimited
 	}
-	all.portion.Store(min(max(1, perSecond/int64(time.Second/maxReplayDelay)), 1<<30))
+	all.portion.Store(min(max(1, perSecond/int64(time.Second/maxColdReadDelay)), 1<<30))
 	all.rateLimiter.SetRate(float64(perSecond))
 }
 
-// replayLimiter returns the limiter of the call's connection, or nil if no limit applies. No limit
+// coldReadLimiter returns the limiter of the call's connection, or nil if no limit applies. No limit
 // applies to the console and the HTTP API, whose requests share connections and need an immediate
 // response.
-func (q *Quotas) replayLimiter(c *protocol.Call) *replayLimiter {
-	if q == nil || !q.replays.rateLimiter.IsLimited() || c.Relayed() {
+func (q *Quotas) coldReadLimiter(c *protocol.Call) *coldReadLimiter {
+	if q == nil || !q.replays.rateLimiter.IsLimited() || c.IsRelayed() {
 		return nil
 	}
 	all, id := q.replays, c.Conn().ID
 	r, known := all.readers.Load(id)
 	if !known {
-		r, _ = all.readers.LoadOrStore(id, all.newReplayLimiter(time.Now()))
+		r, _ = all.readers.LoadOrStore(id, all.newColdReadLimiter(time.Now()))
 		context.AfterFunc(c.Ctx(), func() { all.readers.Delete(id) })
 	}
-	return r.(*replayLimiter)
+	return r.(*coldReadLimiter)
 }
 
-func (all *replayQuota) newReplayLimiter(now time.Time) *replayLimiter {
-	return &replayLimiter{all: all, turn: all.rateLimiter.Enqueue(0, now), parts: map[*replica.Partition]*replayedPartition{}}
+func (all *coldReadQuota) newColdReadLimiter(now time.Time) *coldReadLimiter {
+	return &coldReadLimiter{all: all, turn: all.rateLimiter.Enqueue(0, now), parts: map[*replica.Partition]*coldPartition{}}
 }
 
-// replayLimiter applies the replay quota to one connection. A fetch calls beginFetchAttempt, then
+// coldReadLimiter applies the replay quota to one connection. A fetch calls beginFetchAttempt, then
 // readLimitFor and countBytesRead for each partition, and then endFetchAttempt. It holds mu
 // meanwhile, since a connection may have several fetches in flight.
-type replayLimiter struct {
-	all *replayQuota
+type coldReadLimiter struct {
+	all *coldReadQuota
 
 	mu       sync.Mutex
-	turn     ratelimit.Position
-	parts    map[*replica.Partition]*replayedPartition // the partitions that the connection has replayed
+	turn     ratelimit.QueuePosition
+	parts    map[*replica.Partition]*coldPartition // the partitions that the connection has replayed
 	prunedAt time.Time
 	othersAt time.Time // the connection's last fetch of a partition without cold reads
 	heldAt   time.Time // time of the last attempt, if that held a partition back
 
 	// The remaining fields describe the current attempt of a fetch.
 	now                  time.Time
-	unassigned           int                   // unassigned bytes of the portion, for newly found replays
-	limit                commitlog.ReplayLimit // of the current read
+	unassigned           int                     // unassigned bytes of the portion, for newly found replays
+	limit                commitlog.ColdReadLimit // of the current read
 	charged              int64
 	held, served, others bool
 }
 
-// replayedPartition is the quota state of a partition that a connection reads from the disk, or has
+// coldPartition is the quota state of a partition that a connection reads from the disk, or has
 // read from it.
-type replayedPartition struct {
+type coldPartition struct {
 	readable  int64     // the partition's readable bytes at the last read
 	credit    int64     // quota-free bytes earned by growth; negative after a larger batch
 	share     int       // bytes that the partition may read in the current turn
@@ -135,24 +135,24 @@ type replayedPartition struct {
 
 // beginFetchAttempt starts one read of a fetch's partitions. If the quota grants the connection its
 // next portion of bytes, it divides that portion among the partitions.
-func (r *replayLimiter) beginFetchAttempt(items []fetchItem, now time.Time) {
+func (r *coldReadLimiter) beginFetchAttempt(items []fetchItem, now time.Time) {
 	r.now, r.unassigned, r.charged, r.held, r.served, r.others = now, 0, 0, false, false, false
-	if now.Sub(r.prunedAt) > replayStateTTL {
+	if now.Sub(r.prunedAt) > coldReadStateTTL {
 		r.prunedAt = now
-		maps.DeleteFunc(r.parts, func(_ *replica.Partition, p *replayedPartition) bool {
-			return now.Sub(p.probedAt) > replayStateTTL
+		maps.DeleteFunc(r.parts, func(_ *replica.Partition, p *coldPartition) bool {
+			return now.Sub(p.probedAt) > coldReadStateTTL
 		})
 	}
 	if r.all.rateLimiter.DelayUntil(r.turn, now) > 0 {
 		return
 	}
-	var waiting []*replayedPartition
+	var waiting []*coldPartition
 	for i := range items {
 		if p := r.parts[items[i].part]; p != nil && p.wanted > 0 {
 			waiting = append(waiting, p)
 		}
 	}
-	slices.SortStableFunc(waiting, func(a, b *replayedPartition) int { return a.grantedAt.Compare(b.grantedAt) })
+	slices.SortStableFunc(waiting, func(a, b *coldPartition) int { return a.grantedAt.Compare(b.grantedAt) })
 	r.unassigned = int(r.all.portion.Load())
 	for _, p := range waiting {
 		if r.unassigned > 0 {
@@ -164,10 +164,10 @@ func (r *replayLimiter) beginFetchAttempt(items []fetchItem, now time.Time) {
 
 // readLimitFor returns the limit for a read of the item, or nil if the item is held back and must
 // not be read.
-func (r *replayLimiter) readLimitFor(it *fetchItem) *commitlog.ReplayLimit {
+func (r *coldReadLimiter) readLimitFor(it *fetchItem) *commitlog.ColdReadLimit {
 	p := r.parts[it.part]
 	if p == nil {
-		r.limit = commitlog.ReplayLimit{Allowed: r.unassigned}
+		r.limit = commitlog.ColdReadLimit{Allowed: r.unassigned}
 		return &r.limit
 	}
 	p.credit += growthCreditFactor * (it.seen - p.readable)
@@ -175,7 +175,7 @@ func (r *replayLimiter) readLimitFor(it *fetchItem) *commitlog.ReplayLimit {
 	if p.wanted == 0 {
 		p.share = r.unassigned
 	}
-	r.limit = commitlog.ReplayLimit{Allowed: int(min(max(p.credit, 0), 1<<29)) + p.share, Ongoing: p.wanted > 0}
+	r.limit = commitlog.ColdReadLimit{Allowed: int(min(max(p.credit, 0), 1<<29)) + p.share, Ongoing: p.wanted > 0}
 	if r.limit.Ongoing && r.limit.Allowed == 0 && p.from == it.from && r.now.Sub(p.probedAt) < pageCacheProbeInterval {
 		r.held = true
 		return nil
@@ -185,16 +185,16 @@ func (r *replayLimiter) readLimitFor(it *fetchItem) *commitlog.ReplayLimit {
 
 // countBytesRead counts the n bytes that a read returned under the limit from readLimitFor. It
 // reports whether the limit has been slowing that partition down for a while.
-func (r *replayLimiter) countBytesRead(it *fetchItem, n int) (slowed bool) {
+func (r *coldReadLimiter) countBytesRead(it *fetchItem, n int) (slowed bool) {
 	p, wanted := r.parts[it.part], r.limit.Wanted
 	if p == nil && wanted > 0 {
-		p = &replayedPartition{readable: it.seen, share: r.unassigned}
+		p = &coldPartition{readable: it.seen, share: r.unassigned}
 		r.parts[it.part] = p
 	}
 	if wanted == 0 {
 		r.others = true
 		if p != nil {
-			*p = replayedPartition{readable: it.seen, since: p.since, probedAt: r.now}
+			*p = coldPartition{readable: it.seen, since: p.since, probedAt: r.now}
 		}
 		return false
 	}
@@ -224,7 +224,7 @@ type replayOutcome struct {
 }
 
 // endFetchAttempt finishes an attempt and charges the bytes that it has read to the quota.
-func (r *replayLimiter) endFetchAttempt() replayOutcome {
+func (r *coldReadLimiter) endFetchAttempt() replayOutcome {
 	if r.charged > 0 {
 		r.turn = r.all.rateLimiter.Enqueue(r.charged, r.now)
 	}
@@ -239,9 +239,9 @@ func (r *replayLimiter) endFetchAttempt() replayOutcome {
 		r.othersAt = r.now
 	}
 	o := replayOutcome{served: r.served, held: r.held, onlyReplays: r.now.Sub(r.othersAt) >= recentFetchWindow}
-	longest := maxReplayDelay
+	longest := maxColdReadDelay
 	if !o.onlyReplays && !r.others {
-		longest = shortReplayDelay
+		longest = shortColdReadDelay
 	}
 	if o.held {
 		o.maxDelay = min(r.all.rateLimiter.DelayUntil(r.turn, r.now), longest)
@@ -249,8 +249,8 @@ func (r *replayLimiter) endFetchAttempt() replayOutcome {
 	return o
 }
 
-// read reads one partition of a fetch. A nil replayLimiter limits nothing.
-func (r *replayLimiter) read(it *fetchItem, q replica.ReadRequest) (replica.ReadResult, error) {
+// read reads one partition of a fetch. A nil coldReadLimiter limits nothing.
+func (r *coldReadLimiter) read(it *fetchItem, q replica.ReadRequest) (replica.ReadResult, error) {
 	if r == nil {
 		return it.part.Read(q)
 	}
@@ -260,7 +260,7 @@ func (r *replayLimiter) read(it *fetchItem, q replica.ReadRequest) (replica.Read
 	}
 	res, err := it.part.Read(q)
 	if r.countBytesRead(it, res.Slice.Len()) {
-		it.part.NoteThrottled(it.from)
+		it.part.RecordThrottledFetch(it.from)
 	}
 	return res, err
 }

@@ -20,7 +20,7 @@ type fakeLog struct {
 
 // fakeReader is a connection that fetches 1 MiB of each log, always in the same order.
 type fakeReader struct {
-	*replayLimiter
+	*coldReadLimiter
 	logs []*fakeLog
 	last replayOutcome
 }
@@ -53,10 +53,10 @@ func (r *fakeReader) fetch(began time.Time, at time.Duration) {
 
 // replayFor lets each reader fetch every 10 ms, and returns the bytes that all have read.
 func replayFor(d time.Duration, rate int64, readers ...*fakeReader) (read int64) {
-	all, began := newReplayQuota(), time.Unix(1e9, 0)
+	all, began := newColdReadQuota(), time.Unix(1e9, 0)
 	all.setRate(rate)
 	for _, r := range readers {
-		r.replayLimiter = all.newReplayLimiter(began)
+		r.coldReadLimiter = all.newColdReadLimiter(began)
 	}
 	for at := time.Duration(0); at < d; at += 10 * time.Millisecond {
 		for _, r := range readers {
@@ -123,11 +123,11 @@ func TestCachedRecordsDoNotWaitForReplays(t *testing.T) {
 	// The client omits the cached partition, first briefly and then permanently.
 	r.logs = r.logs[:4]
 	r.fetch(r.now, time.Millisecond)
-	if r.last.onlyReplays || r.last.maxDelay != shortReplayDelay {
+	if r.last.onlyReplays || r.last.maxDelay != shortColdReadDelay {
 		t.Errorf("after a moment: %+v", r.last)
 	}
 	r.fetch(r.now, recentFetchWindow)
-	if !r.last.onlyReplays || r.last.maxDelay != maxReplayDelay {
+	if !r.last.onlyReplays || r.last.maxDelay != maxColdReadDelay {
 		t.Errorf("later: %+v", r.last)
 	}
 }

@@ -13,7 +13,7 @@ import (
 type fetchResponse struct {
 	resp           protocol.FetchResponse
 	parts          []protocol.FetchPartitionResult // backing array of the partitions in resp
-	idle           []protocol.IdlePartition        // backing array of the idle partitions
+	idle           []protocol.IdlePartitionResult  // backing array of the idle partitions
 	convertedBytes int                             // bytes produced by down-conversion
 }
 
@@ -72,7 +72,7 @@ func (it *fetchItem) recordSent(f *fetch) bool {
 			m.sentState = nothingSent // so that the next response includes all fields again
 			return true
 		}
-		o = replica.Offsets{HighWatermark: it.res.HighWatermark, StableOffset: it.res.StableOffset, LogStart: it.res.LogStart}
+		o = replica.IdlePartitionOffsets{HighWatermark: it.res.HighWatermark, StableOffset: it.res.StableOffset, LogStart: it.res.LogStart}
 		records := it.res.Slice.Len() > 0
 		if records {
 			f.session.moveToEndLocked(m)
@@ -123,7 +123,7 @@ func (f *fetch) fillPartitionError(it *fetchItem, out *protocol.FetchPartitionRe
 	if f.version < 6 {
 		out.ErrorCode = codeForOldClients(it.err)
 	}
-	f.call.ExplainError(f.topicName(it), out.ErrorCode, it.err)
+	f.call.RecordErrorReason(f.topicName(it), out.ErrorCode, it.err)
 	if f.version < 16 {
 		return
 	}
@@ -204,7 +204,7 @@ func (f *fetch) createSession() {
 	if slices.ContainsFunc(targets, fetchTarget.topicNameTooLong) {
 		return
 	}
-	s := f.api.sessions.create(targets, f.version >= 13, f.call.Received())
+	s := f.api.sessions.create(targets, f.version >= 13, f.call.ReceivedAt())
 	if s == nil {
 		return
 	}
@@ -217,7 +217,7 @@ func (f *fetch) continueSession(r *protocol.FetchRequest) error {
 	if !ok {
 		return errSessionNotFound
 	}
-	u := sessionUpdate{epoch: r.SessionEpoch, byIDs: f.version >= 13, now: f.call.Received()}
+	u := sessionUpdate{epoch: r.SessionEpoch, byIDs: f.version >= 13, now: f.call.ReceivedAt()}
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		for j := range t.Partitions {

@@ -166,7 +166,7 @@ func TestFetchDoesNotWaitWhenRecordsAreAvailable(t *testing.T) {
 		}
 	}
 	c.send(fetchReq(11, never, 700_000, from{topic: "t", offset: 1, max: 2 << 20}))
-	testkit.Eventually(t, "a fetch of the last segment waits", func() bool { return r.mustGet("t", 0).ParkedFetches() == 1 })
+	testkit.Eventually(t, "a fetch of the last segment waits", func() bool { return r.mustGet("t", 0).WaitingFetchCount() == 1 })
 }
 
 func TestFetchReturnsAvailableRecordsAfterMaxWait(t *testing.T) {
@@ -274,7 +274,7 @@ func TestFetchSeesAChangeWhileItReadsAnotherPartition(t *testing.T) {
 		c.put("t", 1, 2)
 		var changed atomic.Bool
 		r.faults.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Read && !changed.Swap(true) {
+			if op.Kind == vfs.OpRead && !changed.Swap(true) {
 				change(idle)
 			}
 			return nil
@@ -414,9 +414,9 @@ func (r *testBroker) awaitParked(topic string, index int32, n int) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	for end := time.Now().Add(time.Minute); p.ParkedFetches() != n; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); p.WaitingFetchCount() != n; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			r.t.Fatalf("%d fetches are parked, want %d", p.ParkedFetches(), n)
+			r.t.Fatalf("%d fetches are parked, want %d", p.WaitingFetchCount(), n)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func (c *client) heartbeatCode() int16 {
 
 func TestOffsetFetchHandlesPartitionUnknownToTheCoordinator(t *testing.T) {
 	c := newTestCluster(t, 1, clusterOptions{})
-	c.topic(coordinator.Topic, nil, 1)
+	c.topic(coordinator.OffsetsTopic, nil, 1)
 	c.topic("t", nil, 1)
 	topic, _ := c.image().Topic("t")
 	var syncs atomic.Int32
@@ -107,11 +107,11 @@ func TestOffsetFetchHandlesPartitionUnknownToTheCoordinator(t *testing.T) {
 func TestUnconfirmedCoordinatorRejectsGroupRequests(t *testing.T) {
 	testkit.Slow(t)
 	c := newTestCluster(t, 2, clusterOptions{maxLag: time.Hour})
-	c.topic(coordinator.Topic, nil, 1, 2)
+	c.topic(coordinator.OffsetsTopic, nil, 1, 2)
 	cl := c.nodes[1].serveClients()
 	c.until("the coordinator answers", func() bool { return cl.offsetFetchCode() == codeNone })
 	c.isolate(1, true)
-	c.until("the confirmation ends", func() bool { return !c.part(1, coordinator.Topic).Confirmed() })
+	c.until("the confirmation ends", func() bool { return !c.part(1, coordinator.OffsetsTopic).IsLeadershipConfirmed() })
 	for api, code := range map[string]int16{
 		"OffsetFetch":    cl.offsetFetchCode(),
 		"Heartbeat":      cl.heartbeatCode(),
@@ -130,7 +130,7 @@ func TestUnconfirmedCoordinatorRejectsGroupRequests(t *testing.T) {
 	if code := cl.ask(kmsg.NewPtrListGroupsRequest()).(*kmsg.ListGroupsResponse).ErrorCode; code != codeLoading {
 		t.Errorf("ListGroups: code %d", code)
 	}
-	if code := cl.listOffset(5, 0, coordinator.Topic, 0, -1, tsLatest).ErrorCode; code != codeNotLeader {
+	if code := cl.listOffset(5, 0, coordinator.OffsetsTopic, 0, -1, tsLatest).ErrorCode; code != codeNotLeader {
 		t.Errorf("ListOffsets: code %d", code)
 	}
 	c.isolate(1, false)
@@ -139,10 +139,10 @@ func TestUnconfirmedCoordinatorRejectsGroupRequests(t *testing.T) {
 
 func TestHeartbeatSucceedsWhileTheCoordinatorLoads(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour})
-	c.topic(coordinator.Topic, map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
-	c.mustCommit(1, coordinator.Topic, 1)
+	c.topic(coordinator.OffsetsTopic, map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)
+	c.mustCommit(1, coordinator.OffsetsTopic, 1)
 	c.nodes[3].stop() // holds back the high watermark, and with it the load
-	if _, err := c.append(1, coordinator.Topic, 1); err != nil {
+	if _, err := c.append(1, coordinator.OffsetsTopic, 1); err != nil {
 		t.Fatal(err)
 	}
 	cl := c.nodes[1].serveClients()
@@ -173,12 +173,12 @@ func TestCoordinatorLoadsALogThatOpensLate(t *testing.T) {
 	cl := c.nodes[1].serveClients()
 	var attempts atomic.Int32
 	disk.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Mkdir && strings.Contains(op.Path, coordinator.Topic) && attempts.Add(1) <= 2 {
+		if op.Kind == vfs.OpMkdir && strings.Contains(op.Path, coordinator.OffsetsTopic) && attempts.Add(1) <= 2 {
 			return &vfs.Fault{Err: syscall.ENOSPC}
 		}
 		return nil
 	})
-	c.topic(coordinator.Topic, nil, 1)
+	c.topic(coordinator.OffsetsTopic, nil, 1)
 	c.until("the coordinator answers", func() bool { return cl.offsetFetchCode() == codeNone })
 	if attempts.Load() <= 2 {
 		t.Error("the disk was never full")

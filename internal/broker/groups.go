@@ -20,7 +20,7 @@ import (
 type groupAPI struct {
 	id     metadata.BrokerID
 	groups *coordinator.Coordinator
-	share  *Share
+	share  *ShareGroupServices
 	set    *replica.Set
 	admin  Admin
 	authz  *Authorizer
@@ -39,24 +39,24 @@ func newGroupAPI(o Options) *groupAPI {
 }
 
 func (h *groupAPI) apis() []protocol.API {
-	join, sync := protocol.Route(0, 9, h.joinGroup), protocol.Route(0, 5, h.syncGroup)
+	join, sync := protocol.NewAPI(0, 9, h.joinGroup), protocol.NewAPI(0, 5, h.syncGroup)
 	join.MaxBodyBytes, sync.MaxBodyBytes = maxGroupBody, maxGroupBody
 	return []protocol.API{
 		join, sync,
-		protocol.Route(0, 10, h.offsetCommit),
-		protocol.Route(0, 10, h.offsetFetch).Sequential(),
-		protocol.Route(0, 6, h.findCoordinator),
-		protocol.Route(0, 4, h.heartbeat),
-		protocol.Route(0, 5, h.leaveGroup),
-		protocol.Route(0, 6, h.describeGroups),
-		protocol.Route(0, 5, h.listGroups),
-		protocol.Route(0, 3, h.deleteGroups),
-		protocol.Route(0, 0, h.offsetDelete),
-		protocol.Route(0, 1, streamsAPI{h}.streamsGroupHeartbeat),
-		protocol.Route(0, 1, streamsAPI{h}.streamsGroupDescribe),
-		protocol.Route(0, 0, streamsAPI{h}.updateTopologyDescription),
-		protocol.Route(0, 1, h.consumerGroupHeartbeat),
-		protocol.Route(0, 1, h.consumerGroupDescribe),
+		protocol.NewAPI(0, 10, h.offsetCommit),
+		protocol.NewAPI(0, 10, h.offsetFetch).Sequential(),
+		protocol.NewAPI(0, 6, h.findCoordinator),
+		protocol.NewAPI(0, 4, h.heartbeat),
+		protocol.NewAPI(0, 5, h.leaveGroup),
+		protocol.NewAPI(0, 6, h.describeGroups),
+		protocol.NewAPI(0, 5, h.listGroups),
+		protocol.NewAPI(0, 3, h.deleteGroups),
+		protocol.NewAPI(0, 0, h.offsetDelete),
+		protocol.NewAPI(0, 1, streamsAPI{h}.streamsGroupHeartbeat),
+		protocol.NewAPI(0, 1, streamsAPI{h}.streamsGroupDescribe),
+		protocol.NewAPI(0, 0, streamsAPI{h}.updateTopologyDescription),
+		protocol.NewAPI(0, 1, h.consumerGroupHeartbeat),
+		protocol.NewAPI(0, 1, h.consumerGroupDescribe),
 	}
 }
 
@@ -89,7 +89,7 @@ const maxName = 1<<15 - 1
 func checkNameLengths(c *protocol.Call, names ...string) bool {
 	for _, n := range names {
 		if len(n) > maxName {
-			c.Fail(errNameTooLong)
+			c.CloseWithError(errNameTooLong)
 			return false
 		}
 	}
@@ -98,20 +98,20 @@ func checkNameLengths(c *protocol.Call, names ...string) bool {
 
 func (h *groupAPI) ensureOffsetsTopic() {
 	if h.groups.PartitionCount() == 0 {
-		EnsureGroupTopic(h.admin, h.conf)
+		EnsureOffsetsTopic(h.admin, h.conf)
 	}
 }
 
-// EnsureGroupTopic starts creating __consumer_offsets if it does not exist. Clients get a retriable
+// EnsureOffsetsTopic starts creating __consumer_offsets if it does not exist. Clients get a retriable
 // error meanwhile.
-func EnsureGroupTopic(admin Admin, conf config.Groups) {
+func EnsureOffsetsTopic(admin Admin, conf config.Groups) {
 	im := admin.Image()
-	if _, ok := im.Topic(coordinator.Topic); ok {
+	if _, ok := im.Topic(coordinator.OffsetsTopic); ok {
 		return
 	}
 	value := func(v string) *string { return &v }
-	admin.CreateLater(controller.NewTopic{
-		Name: coordinator.Topic, Partitions: conf.Partitions, ReplicationFactor: conf.Replicas(len(im.Brokers())),
+	admin.CreateTopicAsync(controller.NewTopic{
+		Name: coordinator.OffsetsTopic, Partitions: conf.Partitions, ReplicationFactor: conf.OffsetsTopicReplicationFactor(len(im.Brokers())),
 		Configs: []controller.ConfigValue{
 			{Name: "cleanup.policy", Value: value("compact")},
 			{Name: "compression.type", Value: value("producer")},
@@ -131,7 +131,7 @@ func (h *groupAPI) visitGroupIfAuthorized(c *protocol.Call, id string, visit fun
 	if err := h.authz.check(c, acl.Describe, acl.Group, id); err != nil {
 		return err
 	}
-	return h.groups.View(id, visit)
+	return h.groups.WithGroup(id, visit)
 }
 
 // clientHost returns the caller's IP address in the form that Kafka reports, such as /10.0.0.1.

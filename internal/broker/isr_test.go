@@ -11,7 +11,7 @@ import (
 // If the broker of the last ISR member is down, clients see an empty ISR and that replica as
 // eligible, as in Kafka. Replicas on fenced brokers are reported as offline.
 func TestReportedISRAndELRAccountForFencedBrokers(t *testing.T) {
-	im := metadata.Empty()
+	im := metadata.EmptyImage()
 	for id := metadata.BrokerID(1); id <= 3; id++ {
 		im, _, _ = im.Apply(uint64(id), metadata.RegisterBroker{Broker: metadata.Broker{
 			ID: id, Incarnation: uuid.UUID{byte(id)}, Fenced: id > 1,

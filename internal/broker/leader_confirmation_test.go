@@ -60,7 +60,7 @@ func clusterWithPausedLeader(t *testing.T) *testCluster {
 	lease := &fakeLease{}
 	c := newTestCluster(t, 2, clusterOptions{maxLag: time.Hour, lease: lease})
 	c.topic("t", nil, 1, 2)
-	c.topic(coordinator.Topic, nil, 1, 2)
+	c.topic(coordinator.OffsetsTopic, nil, 1, 2)
 	c.mustCommit(1, "t", 1)
 	c.isolate(1, true)
 	// The resume time is later than any fetch that is still in flight.
@@ -137,7 +137,7 @@ func TestControllerConfirmsALeaderWithoutFollowers(t *testing.T) {
 	c.nodes[3].stop()
 	c.change("t", func(ch *metadata.PartitionChange) { ch.ISR, ch.MinInsync = ch.ISR[:2], 2 })
 	c.isolate(1, true)
-	c.until("the confirmation ends", func() bool { return !c.part(1, "t").Confirmed() })
+	c.until("the confirmation ends", func() bool { return !c.part(1, "t").IsLeadershipConfirmed() })
 	cl := c.nodes[1].serveClients()
 	req := &kmsg.ListOffsetsRequest{Version: 1, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{
 		{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: tsLatest}}},

@@ -14,18 +14,18 @@ import (
 type leaderHint struct{ set *replica.Set }
 
 // leader returns the leader hint for err, or nil if err is not a leadership error or the partition has no leader.
-func (h leaderHint) leader(err error) *protocol.Leader {
+func (h leaderHint) leader(err error) *protocol.LeaderHint {
 	if not, ok := errors.AsType[*replica.NotLeaderError](err); ok && not.Leader >= 0 {
-		return &protocol.Leader{ID: int32(not.Leader), Epoch: int32(not.Epoch)}
+		return &protocol.LeaderHint{ID: int32(not.Leader), Epoch: int32(not.Epoch)}
 	}
 	if fenced, ok := errors.AsType[*replica.FencedEpochError](err); ok && fenced.Leader >= 0 {
-		return &protocol.Leader{ID: int32(fenced.Leader), Epoch: int32(fenced.Current)}
+		return &protocol.LeaderHint{ID: int32(fenced.Leader), Epoch: int32(fenced.Current)}
 	}
 	return nil
 }
 
 // addEndpoint adds the leader's address on the client's listener, unless it is already listed.
-func (h leaderHint) addEndpoint(to []protocol.Endpoint, l *protocol.Leader, listener string) []protocol.Endpoint {
+func (h leaderHint) addEndpoint(to []protocol.Endpoint, l *protocol.LeaderHint, listener string) []protocol.Endpoint {
 	if slices.ContainsFunc(to, func(e protocol.Endpoint) bool { return e.NodeID == l.ID }) {
 		return to
 	}

@@ -50,9 +50,9 @@ func (a *adminAPI) alterLoggers(c controller.ConfigChange, validateOnly bool) er
 		switch {
 		case a.level == nil || op.Name != rootLogger:
 			return &config.ValueError{Name: op.Name, Value: value, Reason: "No such logger; only the root logger exists"}
-		case op.Op == controller.OpDelete:
+		case op.Op == controller.ConfigOpDelete:
 			return &controller.RequestError{Reason: "The level of the root logger cannot be removed."}
-		case op.Op != controller.OpSet:
+		case op.Op != controller.ConfigOpSet:
 			return &controller.RequestError{Reason: "APPEND and SUBTRACT are not allowed for log levels."}
 		case !known:
 			return &config.ValueError{Name: op.Name, Value: value, Reason: "Expected TRACE, DEBUG, INFO, WARN, ERROR or FATAL"}

@@ -23,7 +23,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 		}
 		return *es[0].Value
 	}
-	change := func(broker, logger string, op controller.Op, value string) controller.ConfigChange {
+	change := func(broker, logger string, op controller.ConfigOpType, value string) controller.ConfigChange {
 		return controller.ConfigChange{
 			Resource: metadata.Resource{Type: metadata.ResourceType(resourceBrokerLogger), Name: broker},
 			Ops:      []controller.ConfigOp{{Name: logger, Op: op, Value: &value}},
@@ -35,28 +35,28 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 	if got := described(); got != "INFO" {
 		t.Errorf("at first: %s", got)
 	}
-	if err := alter(change("1", "root", controller.OpSet, "DEBUG"), true); err != nil || level.Level() != slog.LevelInfo {
+	if err := alter(change("1", "root", controller.ConfigOpSet, "DEBUG"), true); err != nil || level.Level() != slog.LevelInfo {
 		t.Errorf("only asked: %v, %s", err, level.Level())
 	}
 	for _, to := range []string{"DEBUG", "ERROR", "WARN", "INFO"} {
-		if err := a.alterLoggers(change("1", "root", controller.OpSet, to), false); err != nil || described() != to {
+		if err := a.alterLoggers(change("1", "root", controller.ConfigOpSet, to), false); err != nil || described() != to {
 			t.Errorf("%s: %v, %s", to, err, described())
 		}
 	}
 	var request *controller.RequestError
 	var value *config.ValueError
-	replace := change("1", "root", controller.OpSet, "DEBUG")
+	replace := change("1", "root", controller.ConfigOpSet, "DEBUG")
 	replace.Replace = true
 	for _, tt := range []struct {
 		name string
 		c    controller.ConfigChange
 		is   func(error) bool
 	}{
-		{"another broker", change("2", "root", controller.OpSet, "DEBUG"), func(err error) bool { return errors.Is(err, errOtherBroker) }},
-		{"another logger", change("1", "kafka", controller.OpSet, "DEBUG"), func(err error) bool { return errors.As(err, &value) }},
-		{"no level", change("1", "root", controller.OpSet, "LOUD"), func(err error) bool { return errors.As(err, &value) }},
-		{"removed", change("1", "root", controller.OpDelete, ""), func(err error) bool { return errors.As(err, &request) }},
-		{"appended", change("1", "root", controller.OpAppend, "DEBUG"), func(err error) bool { return errors.As(err, &request) }},
+		{"another broker", change("2", "root", controller.ConfigOpSet, "DEBUG"), func(err error) bool { return errors.Is(err, errOtherBroker) }},
+		{"another logger", change("1", "kafka", controller.ConfigOpSet, "DEBUG"), func(err error) bool { return errors.As(err, &value) }},
+		{"no level", change("1", "root", controller.ConfigOpSet, "LOUD"), func(err error) bool { return errors.As(err, &value) }},
+		{"removed", change("1", "root", controller.ConfigOpDelete, ""), func(err error) bool { return errors.As(err, &request) }},
+		{"appended", change("1", "root", controller.ConfigOpAppend, "DEBUG"), func(err error) bool { return errors.As(err, &request) }},
 		{"replaced", replace, func(err error) bool { return errors.As(err, &request) }},
 	} {
 		if err := alter(tt.c, true); !tt.is(err) {

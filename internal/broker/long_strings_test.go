@@ -17,7 +17,7 @@ import (
 func (w *wire) sendWithString(req kmsg.Request, text string) {
 	w.t.Helper()
 	req.SetVersion(req.MaxVersion())
-	if _, err := w.conn.Write(longstring.Insert(w.frame(req), text)); err != nil {
+	if _, err := w.conn.Write(longstring.ReplacePlaceholder(w.frame(req), text)); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -55,7 +55,7 @@ func TestOversizedConfigValuesAreRejected(t *testing.T) {
 		{kmsg.ConfigResourceTypeTopic, "t", throttled},
 		{kmsg.ConfigResourceTypeBroker, "", "plugin.setting"},
 		{kmsg.ConfigResourceTypeBroker, "1", "plugin.setting"},
-		{kmsg.ConfigResourceTypeGroupConfig, "g", config.DeadLetterTopic},
+		{kmsg.ConfigResourceTypeGroupConfig, "g", config.DeadLetterTopicKey},
 		{kmsg.ConfigResourceTypeClientMetrics, "s", "metrics"},
 	} {
 		incremental := askWithString[*kmsg.IncrementalAlterConfigsResponse](w, &kmsg.IncrementalAlterConfigsRequest{

@@ -12,7 +12,7 @@ import (
 
 // occupy reserves all memory of a pool, to simulate other clients.
 func occupy(t *testing.T, p *memory.Pool) *memory.Reservation {
-	reservation := p.Force(int(p.Size()))
+	reservation := p.ForceReserve(int(p.Size()))
 	t.Cleanup(reservation.Release)
 	return &reservation
 }
@@ -34,7 +34,7 @@ func TestOnlyLargeDecompressionsWaitForMemory(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	r.topic("recompressed", 1, map[string]string{"compression.type": "zstd"})
-	budget := r.srv.Memory()
+	budget := r.srv.MemoryBudget()
 	others := occupy(t, budget.Validation)
 	var waiting []*client
 	req := produceReq(9, 1)
@@ -44,7 +44,7 @@ func TestOnlyLargeDecompressionsWaitForMemory(t *testing.T) {
 		waiting = append(waiting, c)
 	}
 	testkit.Eventually(t, "the large ones wait", func() bool {
-		if ends, _ := r.mustGet("t", 0).Ends(-1); ends.End > 0 {
+		if ends, _ := r.mustGet("t", 0).OffsetBounds(-1); ends.End > 0 {
 			t.Fatal("a large batch was validated without memory")
 		}
 		return budget.Validation.Waiting() == len(waiting)
@@ -72,7 +72,7 @@ func TestReadsIntoMemoryWaitForTheBudget(t *testing.T) {
 	r := newTestBroker(t, brokerOptions{})
 	r.topic("t", 1, nil)
 	r.dial().produce(9, 1, part{"t", 0, zeros(t, batch.Gzip, 2<<20)}) // more than a conversion expects
-	pool := r.srv.Memory().Reading
+	pool := r.srv.MemoryBudget().Reading
 	others := occupy(t, pool)
 	old, searcher := r.dial(), r.dial()
 	fetch := fetchReq(3, 0, 1, from{topic: "t"})
@@ -104,7 +104,7 @@ func TestOldConsumersGetLessWhileResponsesAreUnread(t *testing.T) {
 	bytes := func(partition int32) int {
 		return len(c.fetch(3, 0, 1, from{topic: "t", index: partition})[0].RecordBatches)
 	}
-	others := occupy(t, r.srv.Memory().Clients.Responses)
+	others := occupy(t, r.srv.MemoryBudget().Clients.Responses)
 	if small, large := bytes(0), bytes(1); small == 0 || large != 0 {
 		t.Errorf("while memory is short: %d and %d bytes", small, large)
 	}

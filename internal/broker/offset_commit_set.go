@@ -17,7 +17,7 @@ type commitSet struct {
 	authz   *Authorizer
 	denied  error // the caller may not use the group or the transactional id
 	at      []commitIndex
-	offsets []group.CommitOffset
+	offsets []group.OffsetToCommit
 }
 
 type commitIndex struct{ topic, partition int }
@@ -43,7 +43,7 @@ func (s *commitSet) reserve(n int) {
 
 // add accepts an offset if its topic and partition exist, and otherwise returns an error code. missing is the error of the
 // topic lookup.
-func (s *commitSet) add(c *protocol.Call, missing error, at commitIndex, o group.CommitOffset) int16 {
+func (s *commitSet) add(c *protocol.Call, missing error, at commitIndex, o group.OffsetToCommit) int16 {
 	err := missing
 	if err == nil {
 		o.TopicID, err = topicIDOfPartition(s.im, o.Topic, o.Partition)

@@ -89,7 +89,7 @@ type permissionCase struct {
 }
 
 func permissionCases(needs map[acl.ResourceType]acl.Operation) []permissionCase {
-	names := map[acl.ResourceType]string{acl.Topic: "t", acl.Group: "*", acl.TransactionalID: "x", acl.Cluster: acl.ClusterName}
+	names := map[acl.ResourceType]string{acl.Topic: "t", acl.Group: "*", acl.TransactionalID: "x", acl.Cluster: acl.ClusterResourceName}
 	var needed, everything []acl.Binding
 	for _, kind := range slices.Sorted(maps.Keys(needs)) {
 		needed, everything = append(needed, allow(needs[kind], kind, names[kind])), append(everything, allow(acl.All, kind, names[kind]))
@@ -97,7 +97,7 @@ func permissionCases(needs map[acl.ResourceType]acl.Operation) []permissionCase 
 	cases := []permissionCase{{name: "no rights", topic: "t"}}
 	for _, b := range needed {
 		b.Permission = acl.Deny
-		granted := append(slices.Clone(everything), b, deny(acl.ClusterAction, acl.Cluster, acl.ClusterName))
+		granted := append(slices.Clone(everything), b, deny(acl.ClusterAction, acl.Cluster, acl.ClusterResourceName))
 		cases = append(cases, permissionCase{name: fmt.Sprintf("no %s %s", b.Operation, b.Type), topic: "t", granted: granted})
 		if b.Type == acl.Topic {
 			cases = append(cases, permissionCase{name: "missing topic", topic: "missing", granted: needed})

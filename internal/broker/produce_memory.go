@@ -16,23 +16,23 @@ const (
 	smallDecompressedBytes = 1 << 20
 )
 
-// admitFunc is batch.Admit or batch.AdmitLegacy.
-type admitFunc func([]byte, *batch.Rules) (batch.Admitted, error)
+// admitFunc is batch.ValidateProduced or batch.ValidateProducedLegacy.
+type admitFunc func([]byte, *batch.ValidationRules) (batch.Validated, error)
 
 // validateWithinBudget validates records once the budget has room for their decoder. If it makes a
 // new batch, p.rebuilt holds the memory reservation for that batch.
-func (p *produce) validateWithinBudget(records []byte, admit admitFunc) (batch.Admitted, error) {
-	budget := p.call.Memory()
+func (p *produce) validateWithinBudget(records []byte, admit admitFunc) (batch.Validated, error) {
+	budget := p.call.MemoryBudget()
 	p.rules.MaxRecordBytes = max(budget.RecordBytes, p.rules.MaxBytes)
-	need := batch.AdmitMemory(records, &p.rules)
+	need := batch.ValidationMemory(records, &p.rules)
 	if need == 0 {
 		return admit(records, &p.rules)
 	}
 	var ok bool
-	if p.rebuilt, ok = budget.Validation.Try(need); ok {
+	if p.rebuilt, ok = budget.Validation.TryReserve(need); ok {
 		return p.validateInReservedMemory(records, admit)
 	}
-	p.wakes.Fire() // the request's earlier batches need not wait
+	p.wakes.WakeAll() // the request's earlier batches need not wait
 	if len(records) <= smallBatchBytes {
 		p.rules.MaxDecompressedBytes = smallDecompressedBytes
 		a, err := p.waitForMemoryAndValidate(budget.SmallValidation, records, admit)
@@ -46,8 +46,8 @@ func (p *produce) validateWithinBudget(records []byte, admit admitFunc) (batch.A
 
 func (p *produce) waitForMemoryAndValidate(
 	pool *memory.Pool, records []byte, admit admitFunc,
-) (a batch.Admitted, err error) {
-	if p.rebuilt, err = pool.WaitWeighted(p.call.Ctx(), batch.AdmitMemory(records, &p.rules), len(records)); err != nil {
+) (a batch.Validated, err error) {
+	if p.rebuilt, err = pool.ReserveWeighted(p.call.Ctx(), batch.ValidationMemory(records, &p.rules), len(records)); err != nil {
 		return a, errTimedOut // the connection or the broker has ended; a client may retry
 	}
 	return p.validateInReservedMemory(records, admit)
@@ -55,7 +55,7 @@ func (p *produce) waitForMemoryAndValidate(
 
 // validateInReservedMemory validates records within reserved memory. It releases the decoder's
 // memory before the append, which may wait.
-func (p *produce) validateInReservedMemory(records []byte, admit admitFunc) (batch.Admitted, error) {
+func (p *produce) validateInReservedMemory(records []byte, admit admitFunc) (batch.Validated, error) {
 	a, err := admit(records, &p.rules)
 	if a.Rebuilt {
 		p.rebuilt.Shrink(cap(a.Batch))

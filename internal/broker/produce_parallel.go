@@ -24,14 +24,14 @@ func (p *produce) appendInParallel(r *protocol.ProduceRequest) {
 	p.nextWait.Store(0)
 	// A transactional request gets no helpers, because only one goroutine may use its
 	// verifications.
-	if len(p.waits) < 3 || r.HasTransactionalID || p.call.Timed() {
+	if len(p.waits) < 3 || r.HasTransactionalID || p.call.IsTimedForQuota() {
 		p.appendRemainingPartitions(r, p)
 		return
 	}
 	var took time.Duration
 	for began := time.Now(); took < slowAfter; took = time.Since(began) {
 		if !p.appendNextPartition(r, p) {
-			p.wakes.Fire()
+			p.wakes.WakeAll()
 			return
 		}
 	}
@@ -66,7 +66,7 @@ func (p *produce) startHelper(r *protocol.ProduceRequest) {
 func (p *produce) appendRemainingPartitions(r *protocol.ProduceRequest, of *produce) {
 	for p.appendNextPartition(r, of) {
 	}
-	p.wakes.Fire()
+	p.wakes.WakeAll()
 }
 
 // appendNextPartition appends the next partition of a request. It returns false if none is left.

@@ -23,7 +23,7 @@ func TestSlowProduceAppendsInParallelAndPreservesOrder(t *testing.T) {
 	r.topic("synced", 2, map[string]string{"karst.durability": "fsync"})
 	meet := make(chan struct{})
 	r.faults.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind != vfs.Write || !strings.HasSuffix(op.Path, ".log") {
+		if op.Kind != vfs.OpWrite || !strings.HasSuffix(op.Path, ".log") {
 			return nil
 		}
 		if strings.Contains(op.Path, "/t-1/") || strings.Contains(op.Path, "/t-2/") {
@@ -61,7 +61,7 @@ func TestSlowProduceAppendsInParallelAndPreservesOrder(t *testing.T) {
 			}
 		}
 		for index := range int32(2) {
-			if ends, err := r.mustGet("synced", index).Ends(-1); err != nil || ends.HighWatermark <= int64(i) {
+			if ends, err := r.mustGet("synced", index).OffsetBounds(-1); err != nil || ends.HighWatermark <= int64(i) {
 				t.Fatalf("request %d was answered before its sync: %+v, %v", i, ends, err)
 			}
 		}

@@ -58,7 +58,7 @@ func TestOversizedBatchIsRecordedWithItsCause(t *testing.T) {
 	r.topic("t", 1, map[string]string{"max.message.bytes": "1000"})
 	r.dial().produce(9, -1, part{"t", 0, plainBatch(t, 100)})
 	testkit.Eventually(t, "the ledger has the cause", func() bool {
-		streaks := r.errorStats.Pending()
+		streaks := r.errorStats.PendingStreaks()
 		return len(streaks) > 0 && streaks[0].BatchTooLarge
 	})
 }
@@ -234,7 +234,7 @@ func TestLogAppendTime(t *testing.T) {
 		t.Errorf("error %d, log append time %d", p.ErrorCode, p.LogAppendTime)
 	}
 	res := c.fetch(11, 0, 0, from{topic: "t"})
-	if b, _, err := batch.Next(res[0].RecordBatches); err != nil || !b.LogAppendTime() || b.MaxTimestamp() != testTime.UnixMilli() {
+	if b, _, err := batch.SplitFirst(res[0].RecordBatches); err != nil || !b.LogAppendTime() || b.MaxTimestamp() != testTime.UnixMilli() {
 		t.Errorf("stored with %d, %v", b.MaxTimestamp(), err)
 	}
 }
@@ -320,7 +320,7 @@ func TestFailedSyncIsAStorageError(t *testing.T) {
 	wait := fetchReq(11, longWait, 1, from{topic: "t", index: 1})
 	other.send(wait)
 	r.awaitParked("t", 1, 1)
-	r.faults.FailNth(1, syscall.EIO, vfs.Sync)
+	r.faults.FailNth(1, syscall.EIO, vfs.OpSync)
 	if p := c.produce(9, -1, part{"t", 0, plainBatch(t, 1)}); p.ErrorCode != codeStorage {
 		t.Errorf("the produce whose sync failed: error %d", p.ErrorCode)
 	}

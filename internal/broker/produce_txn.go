@@ -73,7 +73,7 @@ func producerOf(records []byte) txn.Producer {
 // change of the transaction. It does nothing if the partition's log already has the transaction
 // open.
 func (p *produce) addTxnCheck(a txnCheck) {
-	a.guard, a.err = a.part.TxnGuard(a.producer.ID)
+	a.guard, a.err = a.part.ProducerTxnState(a.producer.ID)
 	if a.err == nil && a.verifier.isOpen(a.id, a.producer, a.txnPartition(), a.guard) {
 		return
 	}

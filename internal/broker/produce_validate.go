@@ -15,7 +15,7 @@ import (
 // Produce can reject a partition in four places, listed by precedence:
 //  1. writablePartition and checkDuplicate: ACLs, acks, and partitions that are unknown, internal,
 //     duplicated or being filled by a mirror or a restore.
-//  2. validateRecords, through batch.Admit: size, CRC, format, timestamps, keys and schemas.
+//  2. validateRecords, through batch.ValidateProduced: size, CRC, format, timestamps, keys and schemas.
 //  3. verifyTxns: the partition is not in the producer's transaction, or the producer is fenced.
 //  4. replica.Partition.Append: leadership, min.insync.replicas, sequence numbers and the disk.
 //
@@ -62,13 +62,13 @@ func (p *produce) checkDuplicate(part *replica.Partition) error {
 }
 
 // validateRecords checks the records against the topic's rules and returns the batch to append.
-func (p *produce) validateRecords(r *protocol.ProduceRequest, part *replica.Partition, records []byte) (batch.Admitted, error) {
+func (p *produce) validateRecords(r *protocol.ProduceRequest, part *replica.Partition, records []byte) (batch.Validated, error) {
 	if records == nil {
-		return batch.Admitted{}, errNullRecords
+		return batch.Validated{}, errNullRecords
 	}
 	version := p.call.Version()
 	if err := checkTransaction(r, records); err != nil {
-		return batch.Admitted{}, err
+		return batch.Validated{}, err
 	}
 	p.rules = *part.BatchRules()
 	p.rules.Now = p.opts.Now.UnixMilli()
@@ -76,11 +76,11 @@ func (p *produce) validateRecords(r *protocol.ProduceRequest, part *replica.Part
 	if version < firstBatchVersion {
 		return p.validateMessageSet(part, records)
 	}
-	return p.admitWithSchemas(part, records, batch.Admit)
+	return p.admitWithSchemas(part, records, batch.ValidateProduced)
 }
 
-func (p *produce) validateMessageSet(part *replica.Partition, records []byte) (batch.Admitted, error) {
-	a, err := p.admitWithSchemas(part, records, batch.AdmitLegacy)
+func (p *produce) validateMessageSet(part *replica.Partition, records []byte) (batch.Validated, error) {
+	a, err := p.admitWithSchemas(part, records, batch.ValidateProducedLegacy)
 	if err == nil && a.Rebuilt {
 		p.api.metrics.countProduceConversion(records)
 	}
@@ -109,7 +109,7 @@ func (p *produce) setPartitionError(err error, part *replica.Partition, out *pro
 	if p.firstErr == nil {
 		p.firstErr = err
 	}
-	out.ErrorCode = p.call.ExplainError(topicOf(part), code, err)
+	out.ErrorCode = p.call.RecordErrorReason(topicOf(part), code, err)
 	out.ErrorMessage, out.RecordErrors = produceErrorDetails(err)
 	if out.Leader = p.api.hint.leader(err); out.Leader != nil {
 		p.resp.Endpoints = p.api.hint.addEndpoint(p.resp.Endpoints, out.Leader, p.call.Conn().Listener)
@@ -120,7 +120,7 @@ func (p *produce) setPartitionError(err error, part *replica.Partition, out *pro
 // copy of the registry may be out of date, it first catches up, holding no lock and no memory for a
 // decoder. If a record needs more memory than was reserved, the validation likewise starts again,
 // with a larger reservation.
-func (p *produce) admitWithSchemas(part *replica.Partition, records []byte, admit admitFunc) (batch.Admitted, error) {
+func (p *produce) admitWithSchemas(part *replica.Partition, records []byte, admit admitFunc) (batch.Validated, error) {
 	rules := &part.Settings().Topic.Schemas
 	if !rules.Key.Validate && !rules.Value.Validate {
 		return p.validateWithinBudget(records, admit)
@@ -129,9 +129,9 @@ func (p *produce) admitWithSchemas(part *replica.Partition, records []byte, admi
 	p.rules.Check = check
 	before := p.rules // the validation may lower a limit
 	a, err := p.validateWithinBudget(records, admit)
-	for errors.Is(err, batch.ErrUndecided) {
-		p.wakes.Fire() // the request's earlier batches need not wait
-		if !check.CatchUp(p.call.Ctx()) {
+	for errors.Is(err, batch.ErrValidationUnavailable) {
+		p.wakes.WakeAll() // the request's earlier batches need not wait
+		if !check.RefreshRegistry(p.call.Ctx()) {
 			break
 		}
 		p.rules = before

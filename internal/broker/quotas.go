@@ -40,7 +40,7 @@ type Quotas struct {
 	limiter         *quota.Limiter
 	connectionRates atomic.Pointer[map[string]int32]
 	throttled       *prometheus.CounterVec
-	replays         *replayQuota
+	replays         *coldReadQuota
 
 	index    atomic.Pointer[quotaIndex]
 	indexing sync.Mutex
@@ -58,7 +58,7 @@ func NewQuotas(c config.Quotas, state func() *metadata.Security, r prometheus.Re
 	}, []string{"quota"})}
 	q.index.Store(&quotaIndex{rules: quota.NewRules(nil)})
 	q.SetConnectionRates(c.ConnectionRates)
-	q.replays = newReplayQuota()
+	q.replays = newColdReadQuota()
 	r.MustRegister(q.throttled, q.replays.throttled)
 	return q
 }
@@ -88,7 +88,7 @@ func (q *Quotas) limit(c *protocol.Call, k quota.Kind) (quota.Limit, bool) {
 	if q.hasNoClientQuotas() {
 		return quota.Limit{}, false
 	}
-	return q.rules().ForClient(k, strings.TrimPrefix(c.Identity().Principal, "User:"), c.ClientID())
+	return q.rules().ClientLimit(k, strings.TrimPrefix(c.Identity().Principal, "User:"), c.ClientID())
 }
 
 // charge records usage if a quota applies, and returns the delay that is due.
@@ -110,13 +110,13 @@ func (q *Quotas) throttle(c *protocol.Call, k quota.Kind, d time.Duration) {
 // Admit rejects a connection that exceeds its address's quota, and delays one that exceeds the
 // connection rate of its listener or of the broker.
 func (q *Quotas) Admit(ctx context.Context, listener string, host netip.Addr) bool {
-	if limit, ok := q.rules().ForHost(host); ok && !q.admitConnection(ctx, limit, 0) {
+	if limit, ok := q.rules().HostLimit(host); ok && !q.admitConnection(ctx, limit, 0) {
 		return false
 	}
 	for _, name := range [...]string{listener, ""} {
 		// With a rate of 0 Kafka still admits one connection a second.
 		rate, ok := (*q.connectionRates.Load())[name]
-		if ok && !q.admitConnection(ctx, quota.ForListener(name, float64(max(rate, 1))), maxAdmissionDelay) {
+		if ok && !q.admitConnection(ctx, quota.ListenerLimit(name, float64(max(rate, 1))), maxAdmissionDelay) {
 			return false
 		}
 	}
@@ -147,11 +147,11 @@ func (q *Quotas) Begin(c *protocol.Call) (timed bool) {
 	case kmsg.ApiVersions, kmsg.SASLHandshake, kmsg.SASLAuthenticate:
 		return false // unauthenticated clients share one user, so one could block the others
 	case kmsg.Produce:
-		delay, _ := q.charge(c, quota.Produce, float64(c.Size()))
-		q.throttle(c, quota.Produce, delay)
+		delay, _ := q.charge(c, quota.KindProduce, float64(c.RequestSize()))
+		q.throttle(c, quota.KindProduce, delay)
 	}
-	delay, timed := q.charge(c, quota.Request, 0)
-	q.throttle(c, quota.Request, delay)
+	delay, timed := q.charge(c, quota.KindRequest, 0)
+	q.throttle(c, quota.KindRequest, delay)
 	return timed
 }
 
@@ -162,24 +162,24 @@ func (q *Quotas) RecordHandlerTime(c *protocol.Call, d time.Duration) {
 	default:
 		d = min(d, maxControlCharge)
 	}
-	q.charge(c, quota.Request, 100*d.Seconds())
+	q.charge(c, quota.KindRequest, 100*d.Seconds())
 }
 
 // fetchAllowance lowers the size limit of a fetch to the client's quota. A throttled fetch must get
 // an immediate response without records.
 func (q *Quotas) fetchAllowance(c *protocol.Call, maxBytes int) (allowed int, throttled bool) {
-	limit, ok := q.limit(c, quota.Fetch)
+	limit, ok := q.limit(c, quota.KindFetch)
 	if !ok {
 		return maxBytes, false
 	}
 	allowed, delay := q.limiter.FetchAllowance(time.Now(), limit, c.Conn().ID)
-	q.throttle(c, quota.Fetch, delay)
+	q.throttle(c, quota.KindFetch, delay)
 	return min(allowed, maxBytes), delay > 0
 }
 
 // chargeFetchedBytes charges the record bytes of a fetch response.
 func (q *Quotas) chargeFetchedBytes(c *protocol.Call, bytes int) {
-	q.charge(c, quota.Fetch, float64(bytes))
+	q.charge(c, quota.KindFetch, float64(bytes))
 }
 
 // mutationQuota applies controller_mutation_rate to one request (KIP-599). Partitions are reserved
@@ -202,7 +202,7 @@ func (q *Quotas) mutations(c *protocol.Call, strictFrom int16, validateOnly bool
 // reserve charges the partitions of one topic's change. It admits a change of any size while some
 // budget is left.
 func (m *mutationQuota) reserve(topic string, partitions int) error {
-	delay, applies := m.quotas.charge(m.call, quota.Mutation, 0)
+	delay, applies := m.quotas.charge(m.call, quota.KindMutation, 0)
 	switch {
 	case !applies || partitions <= 0:
 		return nil
@@ -211,7 +211,7 @@ func (m *mutationQuota) reserve(topic string, partitions int) error {
 		return errMutationQuota
 	}
 	m.reserved[topic] = float64(min(partitions, controller.MaxPartitionsPerRequest))
-	m.quotas.charge(m.call, quota.Mutation, m.reserved[topic])
+	m.quotas.charge(m.call, quota.KindMutation, m.reserved[topic])
 	return nil
 }
 
@@ -230,9 +230,9 @@ func (m *mutationQuota) finish() {
 	for _, partitions := range m.reserved {
 		refund += partitions
 	}
-	delay, _ := m.quotas.charge(m.call, quota.Mutation, -refund)
+	delay, _ := m.quotas.charge(m.call, quota.KindMutation, -refund)
 	if m.rejected || !m.strict {
-		m.quotas.throttle(m.call, quota.Mutation, delay)
+		m.quotas.throttle(m.call, quota.KindMutation, delay)
 	}
 }
 

@@ -13,7 +13,7 @@ func TestThrottleAppliesOnlyToItsReassignment(t *testing.T) {
 	c := newTestCluster(t, 3, clusterOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})
 	throttle := func(topic string, target ...metadata.BrokerID) {
 		meta, _ := c.image().Topic(topic)
-		c.apply(metadata.SetConfigs{Resource: metadata.ReassignmentThrottles, Set: map[string]string{
+		c.apply(metadata.SetConfigs{Resource: metadata.ReassignmentThrottlesResource, Set: map[string]string{
 			metadata.ThrottleKey(metadata.PartitionID{Topic: meta.ID}): metadata.ReassignmentThrottle{BytesPerSecond: 1, Target: target}.String(),
 		}})
 	}

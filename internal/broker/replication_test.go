@@ -237,7 +237,7 @@ func TestFsyncIsAwaitedOnEveryReplica(t *testing.T) {
 	for range 20 {
 		c.mustCommit(1, "t", 1)
 		hw := c.part(1, "t")
-		ends, err := hw.Ends(-1)
+		ends, err := hw.OffsetBounds(-1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -334,7 +334,7 @@ func TestNewLeaderWithholdsHighWatermarkBelowEpochStart(t *testing.T) {
 	}
 	c.elect("t", 2)
 	p := c.part(2, "t")
-	ends, err := p.Ends(-1)
+	ends, err := p.OffsetBounds(-1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -343,7 +343,7 @@ func TestNewLeaderWithholdsHighWatermarkBelowEpochStart(t *testing.T) {
 	}
 	c.isolate(2, false)
 	c.until("high watermark", func() bool {
-		ends, err := p.Ends(-1)
+		ends, err := p.OffsetBounds(-1)
 		return err == nil && ends.HighWatermarkErr == nil && ends.HighWatermark == 10
 	})
 }
@@ -441,20 +441,20 @@ func TestConsumersReadInTheirRack(t *testing.T) {
 	}
 	woken := make(chan struct{}, 1)
 	p := c.part(3, "t")
-	w := &replica.Waiter{Wake: func() { woken <- struct{}{} }, AllowFollower: true}
+	w := &replica.FetchWaiter{Wake: func() { woken <- struct{}{} }, AllowFollower: true}
 	c.until("high watermark on the follower", func() bool {
 		r, err := read(3, "rack-3", 10)
 		return err == nil && r.HighWatermark == 10
 	})
 	w.Arm(1, 1)
-	p.Park(w, p.ReadableBytes())
+	p.AddFetchWaiter(w, p.ReadableBytes())
 	c.mustCommit(1, "t", 1)
 	select {
 	case <-woken:
 	case <-time.After(time.Minute):
 		t.Error("a fetch that waits at a follower is not woken")
 	}
-	w.Unpark()
+	w.RemoveFromPartitions()
 }
 
 // Uncommitted records are sent only to registered replicas with their current broker epoch.
@@ -476,8 +476,8 @@ func TestUncommittedRecordsGoToReplicasOnly(t *testing.T) {
 		{"a broker that does not exist", replica.Follower{Broker: 9, Epoch: 1}, new(*replica.NotReplicaError)},
 	} {
 		feed := c.nodes[1].set.OpenFollowerSession(q.who)
-		feed.Fetch(replica.FollowerFetch{TopicID: id, LastEpoch: -1, SyncedEnd: -1, MaxBytes: 1 << 20})
-		reads, _ := feed.Read(replication.MainLane, 1<<20, nil)
+		feed.RecordFetch(replica.FollowerPartitionRequest{TopicID: id, LastEpoch: -1, SyncedEnd: -1, MaxBytes: 1 << 20})
+		reads, _ := feed.BuildResponse(replication.MainLane, 1<<20, nil)
 		if len(reads) != 1 {
 			t.Fatalf("%s: %d answers", q.name, len(reads))
 		}

@@ -11,7 +11,7 @@ import (
 // An API has the same name in the audit log, in the Kafka-compatible metrics and in Kafka's tools.
 func TestAPINamesMatchKafka(t *testing.T) {
 	for key, row := range permissions {
-		if got := protocol.KafkaName(kmsg.NameForKey(key)); key <= kmsg.MaxKey && got != row.name {
+		if got := protocol.KafkaAPIName(kmsg.NameForKey(key)); key <= kmsg.MaxKey && got != row.name {
 			t.Errorf("API %d is called %s and %s", key, row.name, got)
 		}
 	}
@@ -21,7 +21,7 @@ func TestKctlRequestsHaveNames(t *testing.T) {
 	for label, want := range map[string]string{
 		"Private10070": "KarstDescribeArchive", "Fetch": "Fetch", "Private19999": "Private19999",
 	} {
-		if got := RequestName(label); got != want {
+		if got := AuditNameOfAPI(label); got != want {
 			t.Errorf("%s is called %s, want %s", label, got, want)
 		}
 	}

@@ -23,7 +23,7 @@ func TestPooledProduceLeaksNoState(t *testing.T) {
 		topic := rapid.SampledFrom([]string{"t", "stamped", "missing"}).Draw(t, "topic")
 		return part{topic, rapid.Int32Range(0, 2).Draw(t, "partition"), reuse.MaybeCorrupt(t, records)}
 	}), 0, 4)
-	reuse.Check(t, func(t *rapid.T) kmsg.Request {
+	reuse.CheckDecoder(t, func(t *rapid.T) kmsg.Request {
 		acks := rapid.SampledFrom([]int16{1, -1, 5}).Draw(t, "acks")
 		return produceReq(rapid.Int16Range(3, 12).Draw(t, "version"), acks, parts.Draw(t, "parts")...)
 	}, c.jsonRequester)
@@ -42,7 +42,7 @@ func TestPooledFetchLeaksNoState(t *testing.T) {
 			rapid.Int64Range(0, 3).Draw(t, "offset"), rapid.Int32Range(0, 100).Draw(t, "bytes"),
 		}
 	}), 0, 4)
-	reuse.Check(t, func(t *rapid.T) kmsg.Request {
+	reuse.CheckDecoder(t, func(t *rapid.T) kmsg.Request {
 		req := fetchReq(12-rapid.Int16Range(0, 12).Draw(t, "older versions"), 0, 0, parts.Draw(t, "parts")...)
 		req.IsolationLevel = rapid.Int8Range(0, 1).Draw(t, "isolation")
 		req.SessionEpoch = rapid.Int32Range(-1, 1).Draw(t, "session epoch")
@@ -54,7 +54,7 @@ func TestPooledFetchLeaksNoState(t *testing.T) {
 // jsonRequester returns a function that sends a request and returns the response as JSON, in which
 // a null list differs from an empty one.
 func (c *client) jsonRequester() func(kmsg.Request) (string, error) {
-	reuse.EmptyPools()
+	reuse.EmptySyncPools()
 	return func(req kmsg.Request) (string, error) {
 		text, err := json.Marshal(c.ask(req))
 		return neverRepeated.ReplaceAllString(string(text), ""), err

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Share holds the components that serve share groups (KIP-932).
-type Share struct {
+// ShareGroupServices holds the components that serve share groups (KIP-932).
+type ShareGroupServices struct {
 	Store    *store.Store
 	Delivery *delivery.Service
 	Admin    *admin.Admin
@@ -31,18 +31,18 @@ type shareAPI struct {
 
 func (h *shareAPI) apis() []protocol.API {
 	return []protocol.API{
-		protocol.Route(1, 1, h.shareGroupHeartbeat),
-		protocol.Route(1, 1, h.shareGroupDescribe),
-		protocol.Route(1, 2, h.shareFetch),
-		protocol.Route(1, 2, h.shareAcknowledge),
-		protocol.Route(0, 0, h.initializeShareState),
-		protocol.Route(0, 0, h.readShareState),
-		protocol.Route(0, 1, h.writeShareState),
-		protocol.Route(0, 0, h.deleteShareState),
-		protocol.Route(0, 1, h.summarizeShareState),
-		protocol.Route(0, 1, h.describeShareOffsets),
-		protocol.Route(0, 0, h.alterShareOffsets),
-		protocol.Route(0, 0, h.deleteShareOffsets),
+		protocol.NewAPI(1, 1, h.shareGroupHeartbeat),
+		protocol.NewAPI(1, 1, h.shareGroupDescribe),
+		protocol.NewAPI(1, 2, h.shareFetch),
+		protocol.NewAPI(1, 2, h.shareAcknowledge),
+		protocol.NewAPI(0, 0, h.initializeShareState),
+		protocol.NewAPI(0, 0, h.readShareState),
+		protocol.NewAPI(0, 1, h.writeShareState),
+		protocol.NewAPI(0, 0, h.deleteShareState),
+		protocol.NewAPI(0, 1, h.summarizeShareState),
+		protocol.NewAPI(0, 1, h.describeShareOffsets),
+		protocol.NewAPI(0, 0, h.alterShareOffsets),
+		protocol.NewAPI(0, 0, h.deleteShareOffsets),
 	}
 }
 
@@ -70,14 +70,14 @@ func (h *shareAPI) authorizeShareGroup(c *protocol.Call, op acl.Operation, id st
 // of its partitions.
 func (h *groupAPI) deleteGroup(c *protocol.Call, id string, done coordinator.ReplyFunc) {
 	var kind group.Type
-	switch err := h.groups.View(id, func(g *group.Group) { kind = g.Type() }); {
+	switch err := h.groups.WithGroup(id, func(g *group.Group) { kind = g.Type() }); {
 	case err != nil:
 		h.ensureOffsetsTopic()
 		done(nil, err)
-	case kind == group.Share:
+	case kind == group.TypeShare:
 		done(nil, h.share.Admin.DeleteGroup(c.Ctx(), id))
 	default:
-		h.sendToCoordinator(id, &group.Delete{}, done)
+		h.sendToCoordinator(id, &group.DeleteRequest{}, done)
 	}
 }
 
@@ -86,7 +86,7 @@ func (h *groupAPI) shareCoordinator(key string) (metadata.BrokerID, error) {
 	if err := checkShareKey(key); err != nil {
 		return metadata.NoBroker, err
 	}
-	_, leader, err := h.share.Store.Locate(key)
+	_, leader, err := h.share.Store.FindCoordinator(key)
 	return leader, err
 }
 
@@ -124,7 +124,7 @@ func (h *shareAPI) applyState(c *protocol.Call, r stateRequest) (next func() (sh
 			valid = append(valid, op)
 		}
 	}
-	results := h.share.Store.DoLocal(valid)
+	results := h.share.Store.ApplyLocalOps(valid)
 	return func() (share.State, error) {
 		result := store.Result{Err: errs[0]}
 		errs = errs[1:]

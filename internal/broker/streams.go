@@ -26,14 +26,14 @@ func convertAll[A, B any](in []A, convert func(A) B) []B {
 	return out
 }
 
-func streamsHeartbeat(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) *streams.Heartbeat {
+func streamsHeartbeat(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) *streams.HeartbeatRequest {
 	offset := func(o kmsg.TaskOffset) streams.TaskOffset {
 		return streams.TaskOffset{Subtopology: o.SubtopologyID, Partition: o.Partition, Offset: o.Offset}
 	}
 	tag := func(t kmsg.StreamsGroupHeartbeatRequestClientTag) streams.KeyValue {
 		return streams.KeyValue{Key: t.Key, Value: t.Value}
 	}
-	h := &streams.Heartbeat{
+	h := &streams.HeartbeatRequest{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Epoch: req.MemberEpoch,
 		ProcessID: orEmpty(req.ProcessID), Tags: convertAll(req.ClientTags, tag),
 		Offsets: convertAll(req.TaskOffsets, offset), EndOffsets: convertAll(req.TaskEndOffsets, offset),
@@ -64,7 +64,7 @@ func subtopologyOf(s kmsg.StreamsGroupHeartbeatRequestTopologySubtopology) strea
 		Changelogs: convertAll(s.StateChangelogTopics, topic), RepartitionSources: convertAll(s.RepartitionSourceTopics, topic),
 	}
 	for _, g := range s.CopartitionGroups {
-		out.Copartitions = append(out.Copartitions, streams.Copartition{Sources: g.SourceTopics, RepartitionSources: g.RepartitionSourceTopics})
+		out.Copartitions = append(out.Copartitions, streams.CopartitionGroup{Sources: g.SourceTopics, RepartitionSources: g.RepartitionSourceTopics})
 	}
 	return out
 }
@@ -95,7 +95,7 @@ func wireAssignment(a streams.Assignment) kmsg.StreamsAssignment {
 	return kmsg.StreamsAssignment{ActiveTasks: list(a.Active), StandbyTasks: list(a.Standby), WarmupTasks: list(nil)}
 }
 
-func wireHosts(hosts []streams.Host) []kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpoint {
+func wireHosts(hosts []streams.EndpointPartitions) []kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpoint {
 	type (
 		active  = kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpointActivePartition
 		standby = kmsg.StreamsGroupHeartbeatResponsePartitionsByUserEndpointStandbyPartition

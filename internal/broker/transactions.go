@@ -26,7 +26,7 @@ import (
 // on the call's result.
 type txnAPI struct {
 	txns               *txncoordinator.Coordinator
-	ids                ProducerIDs
+	ids                ProducerIDAllocator
 	authz              *Authorizer
 	set                *replica.Set
 	groups             *coordinator.Coordinator
@@ -41,7 +41,7 @@ type txnAPI struct {
 func newTxnAPI(o Options, verify *atomic.Bool) *txnAPI {
 	return &txnAPI{
 		txns: o.Txns, ids: o.IDs, set: o.Set, groups: o.Groups, conf: o.Transactions, verify: verify,
-		ensureOffsetsTopic: func() { EnsureGroupTopic(o.Admin, o.GroupConfig) }, logger: o.Logger, authz: o.Authorizer,
+		ensureOffsetsTopic: func() { EnsureOffsetsTopic(o.Admin, o.GroupConfig) }, logger: o.Logger, authz: o.Authorizer,
 	}
 }
 
@@ -64,14 +64,14 @@ func (h *txnAPI) groupPartition(group string) (metadata.TxnPartition, error) {
 
 func (h *txnAPI) apis() []protocol.API {
 	return []protocol.API{
-		protocol.Route(0, 5, h.initProducerID),
-		protocol.Route(0, 5, h.addPartitionsToTxn),
-		protocol.Route(0, 5, h.endTxn),
-		protocol.Route(0, 2, h.writeTxnMarkers),
-		protocol.Route(0, 0, h.describeTransactions),
-		protocol.Route(0, 2, h.listTransactions),
-		protocol.Route(0, 4, h.addOffsetsToTxn),
-		protocol.Route(0, 6, h.txnOffsetCommit),
+		protocol.NewAPI(0, 5, h.initProducerID),
+		protocol.NewAPI(0, 5, h.addPartitionsToTxn),
+		protocol.NewAPI(0, 5, h.endTxn),
+		protocol.NewAPI(0, 2, h.writeTxnMarkers),
+		protocol.NewAPI(0, 0, h.describeTransactions),
+		protocol.NewAPI(0, 2, h.listTransactions),
+		protocol.NewAPI(0, 4, h.addOffsetsToTxn),
+		protocol.NewAPI(0, 6, h.txnOffsetCommit),
 	}
 }
 
@@ -108,9 +108,9 @@ func (g txnVerifier) addOrVerify(ctx context.Context, id string, p txn.Producer,
 	errs := make([]error, len(at))
 	switch {
 	case begin:
-		errs = slices.Repeat([]error{g.txns.Begin(ctx, id, p, at)}, len(at))
+		errs = slices.Repeat([]error{g.txns.AddPartitionsOnFirstWrite(ctx, id, p, at)}, len(at))
 	case g.verify.Load():
-		errs = g.txns.Verify(ctx, id, p, at)
+		errs = g.txns.VerifyPartitions(ctx, id, p, at)
 	}
 	for i := range errs {
 		if errs[i] == nil {
@@ -139,9 +139,9 @@ func txnVerifyError(err error, version int16) error {
 		return errNotInTxnAbortable
 	case errors.Is(err, txn.ErrUnknownProducer):
 		return err
-	case errors.Is(err, txn.ErrBusy) && version >= 12:
+	case errors.Is(err, txn.ErrConcurrentTransactions) && version >= 12:
 		return err
-	case errors.Is(err, txn.ErrBusy):
+	case errors.Is(err, txn.ErrConcurrentTransactions):
 		return errVerifyLater
 	}
 	return errNotVerified

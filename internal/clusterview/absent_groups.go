@@ -82,7 +82,7 @@ func expiringOffsets(g *group.Group, term group.RetentionPolicy, retention time.
 	}
 	soon := term.CutoffFor(retention - min(expiryHorizon, retention/2)).UnixMilli()
 	g.VisitOffsets(func(o group.CommittedOffset) {
-		if margin, ok := g.ExpiryMarginMs(&o, term); ok && term.CutoffMs+margin < soon {
+		if margin, ok := g.MillisUntilOffsetExpiry(&o, term); ok && term.CutoffMs+margin < soon {
 			if expiring == nil {
 				expiring = map[group.TopicPartition]int64{}
 			}
@@ -101,7 +101,7 @@ var generatedPart = lazyregexp.New(`[0-9a-f-]{8,}|[0-9]{5,}`)
 // differs only in a generated part.
 func markReplaced(groups []Group) {
 	gone := func(g Group) bool {
-		return !g.Progress.LeftOut && !g.Progress.Replaced && g.Members == 0 && g.Progress.Activity.ExpectedToReturn()
+		return !g.Progress.LeftOut && !g.Progress.Replaced && g.Members == 0 && g.Progress.Activity.ExpectedToRestart()
 	}
 	if !slices.ContainsFunc(groups, gone) {
 		return

@@ -43,9 +43,9 @@ type call[Q, A any] struct {
 }
 
 var (
-	endsCall    = call[[]uuid.UUID, leaderLogStats]{kctlmsg.ViewLogEnds, 2 * time.Second, (*Service).serveLogEnds}
-	groupCall   = call[string, *GroupDetail]{kctlmsg.ViewGroup, 8 * time.Second, (*Service).serveGroup}
-	historyCall = call[historyQuery, [][]Count]{kctlmsg.ViewHistory, 400 * time.Millisecond, (*Service).serveHistory}
+	endsCall    = call[[]uuid.UUID, leaderLogStats]{kctlmsg.ClusterViewLogEnds, 2 * time.Second, (*Service).serveLogEnds}
+	groupCall   = call[string, *GroupDetail]{kctlmsg.ClusterViewGroup, 8 * time.Second, (*Service).serveGroup}
+	historyCall = call[historyQuery, [][]Count]{kctlmsg.ClusterViewHistory, 400 * time.Millisecond, (*Service).serveHistory}
 )
 
 // PeerAPIs returns the routes for the cluster port. Their handlers block, so each call needs a
@@ -86,7 +86,7 @@ func decode[T any](b []byte) (T, error) {
 }
 
 func (c call[Q, A]) route(m *Service) protocol.API {
-	return c.method.Route(func(from *protocol.Call, body []byte) {
+	return c.method.API(func(from *protocol.Call, body []byte) {
 		var a A
 		q, err := decode[Q](body)
 		if !m.running.Load() {

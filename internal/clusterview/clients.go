@@ -61,7 +61,7 @@ func (m *Service) reportClients(context.Context, time.Time) (*report, time.Time)
 			ThrottledMs: u.Throttled.Milliseconds(), APIs: u.Versions,
 		})
 	})
-	return &report{Clients: all.sorted(), Telemetry: m.o.Telemetry.Pushes(now)}, now
+	return &report{Clients: all.sorted(), Telemetry: m.o.Telemetry.LatestPushes(now)}, now
 }
 
 // ClientSoftware is the client library of the connections to a listener.
@@ -110,7 +110,7 @@ func (all clients) add(c Client) {
 func (all clients) sorted() []Client {
 	list := make([]Client, 0, len(all))
 	for _, c := range all {
-		c.Telemetry = telemetry.Combine(c.Telemetry)
+		c.Telemetry = telemetry.MergeByName(c.Telemetry)
 		list = append(list, *c)
 	}
 	slices.SortFunc(list, func(a, b Client) int {
@@ -123,7 +123,7 @@ func (all clients) sorted() []Client {
 // joinClients merges the clients of all brokers' reports. A client instance may have pushed metrics
 // to several brokers; only its newest push counts.
 func joinClients(reports map[metadata.BrokerID]*report) []Client {
-	all, newest := clients{}, map[uuid.UUID]telemetry.Push{}
+	all, newest := clients{}, map[uuid.UUID]telemetry.PushedMetrics{}
 	for _, r := range reports {
 		for _, c := range r.Clients {
 			all.add(c)

@@ -42,8 +42,8 @@ func (m *Service) Group(ctx context.Context, id string) (*GroupDetail, error) {
 func (m *Service) serveGroup(ctx context.Context, id string) (*GroupDetail, error) {
 	d, im := &GroupDetail{}, m.o.Set.Image()
 	var state *groupState
-	err := m.o.Groups.View(id, func(g *group.Group) {
-		d.MemberList, d.Rebalances = members(g, im), g.History()
+	err := m.o.Groups.WithGroup(id, func(g *group.Group) {
+		d.MemberList, d.Rebalances = members(g, im), g.RebalanceHistory()
 		state = m.readGroup(g, im, d.MemberList)
 	})
 	if err != nil {
@@ -61,7 +61,7 @@ func (m *Service) measureLocalGroups(ctx context.Context, ids []string) (own []*
 	for im := m.o.Set.Image(); len(ids) > 0 && ctx.Err() == nil; {
 		var batch []*groupState
 		for cost := 0; len(ids) > 0 && cost < batchCost; ids = ids[1:] {
-			err := m.o.Groups.View(ids[0], func(g *group.Group) {
+			err := m.o.Groups.WithGroup(ids[0], func(g *group.Group) {
 				if g.State() != group.Dead {
 					batch, cost = append(batch, m.readGroup(g, im, members(g, im))), cost+budgetEntryOf(g, im, 0).cost
 				}
@@ -105,7 +105,7 @@ func (m *Service) unmeasuredGroup(g *group.Group) Group {
 	return Group{
 		ID: g.ID(), Type: g.Type().String(), State: g.State().String(), ProtocolType: g.ProtocolType(),
 		Assignor: assignor(g), Coordinator: int32(m.o.ID), Members: g.MemberCount(), Commits: g.CommitCount(),
-		Lag: Unknown, TimeLagMs: Unknown, Progress: kctlmsg.GroupProgress{Activity: g.Activity(), LeftOut: true},
+		Lag: UnknownCount, TimeLagMs: UnknownCount, Progress: kctlmsg.GroupProgress{Activity: g.Activity(), LeftOut: true},
 	}
 }
 
@@ -132,8 +132,8 @@ func (m *Service) readGroup(g *group.Group, im *metadata.Image, members []Member
 	s := &groupState{sharePartitions: coordinator.SharePartitions(g), Group: m.unmeasuredGroup(g)}
 	s.Lag, s.TimeLagMs, s.Progress.LeftOut = 0, 0, false
 	term, retention := m.o.Groups.RetentionPolicy()
-	s.Progress.Dormant = g.Dormant(term)
-	former := g.FormerTopics(term)
+	s.Progress.Dormant = g.IsDormant(term)
+	former := g.NoLongerConsumedTopics(term)
 	topics := map[string]*TopicLag{}
 	var last *TopicLag // cached, because the offsets arrive grouped by topic
 	topic := func(name string) *TopicLag {
@@ -143,7 +143,7 @@ func (m *Service) readGroup(g *group.Group, im *metadata.Image, members []Member
 		if last = topics[name]; last == nil {
 			last = &TopicLag{Group: s.ID, Topic: name}
 			if t, ok := im.Topic(name); ok {
-				unmeasured := Position{Committed: Unknown, End: Unknown, Lag: Unknown, TimeLagMs: Unknown}
+				unmeasured := Position{Committed: UnknownCount, End: UnknownCount, Lag: UnknownCount, TimeLagMs: UnknownCount}
 				last.Positions = slices.Repeat([]Position{unmeasured}, len(t.Partitions))
 			}
 			topics[name] = last
@@ -163,12 +163,12 @@ func (m *Service) readGroup(g *group.Group, im *metadata.Image, members []Member
 		if t == nil || t.Name != o.Topic {
 			t, _ = im.Topic(o.Topic)
 		}
-		if t == nil || !o.BelongsTo(t) || slices.Contains(former, o.Topic) {
+		if t == nil || !o.BelongsToTopic(t) || slices.Contains(former, o.Topic) {
 			return
 		}
 		topic(o.Topic).setCommitted(o.Partition, o.Offset.Offset)
 		s.addMissed(o.Topic, o.Lost)
-		unseen := coordinator.UnseenEpochOf(&o.Offset)
+		unseen := coordinator.UnreadLeaderEpoch(&o.Offset)
 		if unseen == 0 {
 			return
 		}
@@ -212,9 +212,9 @@ func (t *TopicLag) setCommitted(partition int32, offset int64) {
 func assignor(g *group.Group) string {
 	switch kind, _ := g.MembershipAs(g.Type()); kind := kind.(type) {
 	case *consumer.Group:
-		return kind.Assignor()
+		return kind.PreferredAssignor()
 	case *share.Group:
-		return share.Assignor
+		return share.AssignorName
 	}
 	if g.State() != group.Stable {
 		return ""
@@ -234,7 +234,7 @@ func members(g *group.Group, im *metadata.Image) (all []Member) {
 		}
 	case *streams.Group:
 		for _, m := range kind.Members() {
-			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, kind.Inputs(m)})
+			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, kind.InputPartitions(m)})
 		}
 	default:
 		for _, m := range g.Describe().Members {

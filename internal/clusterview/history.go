@@ -18,11 +18,11 @@ type recorder struct {
 	last  *View
 }
 
-func (s Series) key() history.Key {
+func (s Series) key() history.SeriesKey {
 	if s.Cluster {
-		return history.Key{Kind: ^int8(s.Of)}
+		return history.SeriesKey{Kind: ^int8(s.Of)}
 	}
-	return history.Key{Kind: int8(s.Of), Name: s.Name}
+	return history.SeriesKey{Kind: int8(s.Of), Name: s.Name}
 }
 
 func minuteOf(t time.Time) int32 { return int32(t.Unix() / 60) }
@@ -57,10 +57,10 @@ func (m *Service) RecordHistory(minute time.Time, v *View) {
 
 // historyValues returns the history values that a broker records for the minute between two views.
 // before may be nil.
-func historyValues(self int32, before, v *View) map[history.Key]int64 {
-	values := map[history.Key]int64{Series{Of: Lag, Cluster: true}.key(): int64(v.Lag)}
+func historyValues(self int32, before, v *View) map[history.SeriesKey]int64 {
+	values := map[history.SeriesKey]int64{Series{Of: SeriesLag, Cluster: true}.key(): int64(v.Lag)}
 	put := func(name string, cluster bool, r Rates) {
-		values[Series{BytesIn, name, cluster}.key()], values[Series{BytesOut, name, cluster}.key()] = int64(r.BytesIn), int64(r.BytesOut)
+		values[Series{SeriesBytesIn, name, cluster}.key()], values[Series{SeriesBytesOut, name, cluster}.key()] = int64(r.BytesIn), int64(r.BytesOut)
 	}
 	var total Rates
 	for _, t := range v.Topics {
@@ -69,14 +69,14 @@ func historyValues(self int32, before, v *View) map[history.Key]int64 {
 			rates = v.ratesSince(before, t.Name)
 		}
 		total = total.plus(rates)
-		if v.Owner(t.Name) == self {
+		if v.TopicMetricsBroker(t.Name) == self {
 			put(t.Name, false, rates)
 		}
 	}
 	put("", true, total)
 	for _, g := range v.Groups {
 		if g.Coordinator == self && !g.Progress.LeftOut {
-			values[Series{Of: Lag, Name: g.ID}.key()] = int64(g.Lag)
+			values[Series{Of: SeriesLag, Name: g.ID}.key()] = int64(g.Lag)
 		}
 	}
 	return values
@@ -109,8 +109,8 @@ func (m *Service) serveHistory(_ context.Context, q historyQuery) ([][]Count, er
 	defer m.history.mu.Unlock()
 	all := make([][]Count, len(q.Series))
 	for i, s := range q.Series {
-		for j := range min(q.Minutes, history.Minutes) {
-			all[i] = append(all[i], Count(m.history.store.At(s.key(), q.First+j)))
+		for j := range min(q.Minutes, history.RetentionMinutes) {
+			all[i] = append(all[i], Count(m.history.store.ValueAt(s.key(), q.First+j)))
 		}
 		if !slices.ContainsFunc(all[i], Count.Known) {
 			all[i] = nil
@@ -123,12 +123,12 @@ func (m *Service) serveHistory(_ context.Context, q historyQuery) ([][]Count, er
 // brokers, because a series can change owners, and each former owner still holds the data points
 // that it recorded.
 func (m *Service) History(ctx context.Context, span time.Duration, series ...Series) History {
-	n := int32(min(max(span/time.Minute, 1), history.Minutes))
+	n := int32(min(max(span/time.Minute, 1), history.RetentionMinutes))
 	q := historyQuery{First: minuteOf(time.Now()) - n + 1, Minutes: n, Series: series}
 	parts, _ := historyCall.broadcast(ctx, m, m.o.Set.Image(), q)
 	h := History{Start: time.Unix(int64(q.First)*60, 0)}
 	for i := range series {
-		points := slices.Repeat([]Count{Unknown}, int(n))
+		points := slices.Repeat([]Count{UnknownCount}, int(n))
 		for _, part := range parts {
 			if i >= len(part) || len(part[i]) != len(points) {
 				continue

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// DescribeImpairments combines the impairments that the controller has detected with the metadata.
+// ImpairmentsToMessage combines the impairments that the controller has detected with the metadata.
 // It omits the brokers that are simply down, and their links.
-func DescribeImpairments(s impairment.State, im *metadata.Image, now time.Time) *kctlmsg.Impairments {
+func ImpairmentsToMessage(s impairment.State, im *metadata.Image, now time.Time) *kctlmsg.Impairments {
 	out := &kctlmsg.Impairments{NamedOnly: s.ReportOnly}
 	serves := func(id metadata.BrokerID) bool {
 		b, ok := im.Broker(id)
@@ -22,7 +22,7 @@ func DescribeImpairments(s impairment.State, im *metadata.Image, now time.Time) 
 	}
 	causes := map[metadata.BrokerID]impairment.Cause{}
 	for _, b := range s.Brokers {
-		if serves(b.ID) || b.Cause == impairment.Unreachable && !b.Recovering {
+		if serves(b.ID) || b.Cause == impairment.CauseUnreachable && !b.Recovering {
 			causes[b.ID] = b.Cause
 			out.Brokers = append(out.Brokers, kctlmsg.ImpairedBroker{
 				ID: int32(b.ID), Cause: string(b.Cause), Evidence: b.Evidence, Recovering: b.Recovering,
@@ -43,9 +43,9 @@ func DescribeImpairments(s impairment.State, im *metadata.Image, now time.Time) 
 }
 
 // blamedEnd returns the broker whose own impairment best explains an impaired link, or
-// kctlmsg.NeitherBroker. A disk problem never explains one.
+// kctlmsg.BlamedOnNetwork. A disk problem never explains one.
 func blamedEnd(l impairment.Link, causes map[metadata.BrokerID]impairment.Cause) int32 {
-	for _, cause := range []impairment.Cause{impairment.Unreachable, impairment.PacketLoss, impairment.MetadataBehind, impairment.CPUStarved} {
+	for _, cause := range []impairment.Cause{impairment.CauseUnreachable, impairment.CausePacketLoss, impairment.CauseMetadataBehind, impairment.CauseCPUStarved} {
 		switch cause {
 		case causes[l.A]:
 			return int32(l.A)
@@ -53,11 +53,11 @@ func blamedEnd(l impairment.Link, causes map[metadata.BrokerID]impairment.Cause)
 			return int32(l.B)
 		}
 	}
-	return kctlmsg.NeitherBroker
+	return kctlmsg.BlamedOnNetwork
 }
 
 func countBlocked(l impairment.Link, im *metadata.Image) (n int) {
-	if l.Cause != impairment.Unreachable || l.Recovering {
+	if l.Cause != impairment.CauseUnreachable || l.Recovering {
 		return 0
 	}
 	for t := range im.Topics() {
@@ -81,12 +81,12 @@ var (
 
 // impairmentGauges exports the impaired brokers and links as gauges.
 func impairmentGauges(s impairment.State, im *metadata.Image, gauge func(*prometheus.Desc, float64, ...string)) {
-	ofLinks := []impairment.Cause{impairment.Unreachable, impairment.PacketLoss}
+	ofLinks := []impairment.Cause{impairment.CauseUnreachable, impairment.CausePacketLoss}
 	ofBrokers := []impairment.Cause{
-		impairment.LogDirUnwritable, impairment.MetadataUnwritable, impairment.ClockSkew,
-		impairment.Unreachable, impairment.PacketLoss, impairment.MetadataBehind, impairment.SlowDisk, impairment.SlowNetwork, impairment.CPUStarved,
+		impairment.CauseLogDirUnwritable, impairment.CauseMetadataUnwritable, impairment.CauseClockSkew,
+		impairment.CauseUnreachable, impairment.CausePacketLoss, impairment.CauseMetadataBehind, impairment.CauseSlowDisk, impairment.CauseSlowNetwork, impairment.CauseCPUStarved,
 	}
-	described := DescribeImpairments(s, im, time.Time{})
+	described := ImpairmentsToMessage(s, im, time.Time{})
 	for _, b := range im.Brokers() {
 		found, _ := described.Broker(int32(b.ID))
 		for _, cause := range ofBrokers {
@@ -95,7 +95,7 @@ func impairmentGauges(s impairment.State, im *metadata.Image, gauge func(*promet
 		for _, cause := range ofLinks {
 			n := 0
 			for _, l := range described.Links {
-				n += oneIf(l.Blamed == kctlmsg.NeitherBroker && l.Involves(int32(b.ID)) && l.Cause == string(cause))
+				n += oneIf(l.Blamed == kctlmsg.BlamedOnNetwork && l.Involves(int32(b.ID)) && l.Cause == string(cause))
 			}
 			gauge(linksDesc, float64(n), fmt.Sprint(b.ID), string(cause))
 		}

@@ -34,13 +34,13 @@ func threeBrokers(t *testing.T) *metadata.Image {
 
 // A leader whose leadership has expired, or that cannot reach its ISR, fails `cluster health`.
 func TestImpairedLinksReportCauseAndBlockedPartitions(t *testing.T) {
-	got := DescribeImpairments(impairment.State{
-		Brokers: []impairment.Broker{{ID: 1, Cause: impairment.SlowDisk}, {ID: 3, Cause: impairment.Unreachable}},
+	got := ImpairmentsToMessage(impairment.State{
+		Brokers: []impairment.Broker{{ID: 1, Cause: impairment.CauseSlowDisk}, {ID: 3, Cause: impairment.CauseUnreachable}},
 		Links: []impairment.Link{
-			{A: 1, B: 2, Cause: impairment.Unreachable},
-			{A: 1, B: 3, Cause: impairment.Unreachable},
-			{A: 2, B: 3, Cause: impairment.Unreachable, Recovering: true},
-			{A: 2, B: 4, Cause: impairment.Unreachable},
+			{A: 1, B: 2, Cause: impairment.CauseUnreachable},
+			{A: 1, B: 3, Cause: impairment.CauseUnreachable},
+			{A: 2, B: 3, Cause: impairment.CauseUnreachable, Recovering: true},
+			{A: 2, B: 4, Cause: impairment.CauseUnreachable},
 		},
 	}, threeBrokers(t), time.Time{})
 	const want = "[{1 2 unreachable false -1 2} {1 3 unreachable false 3 1} {2 3 unreachable true 3 0}]"
@@ -74,8 +74,8 @@ func TestEachImpairmentCauseHasMetricAndOneAlert(t *testing.T) {
 	}
 	excluded := regexp.MustCompile("^(" + string(selector[1]) + ")$")
 	for cause, isDisk := range map[impairment.Cause]bool{
-		impairment.Unreachable: false, impairment.MetadataBehind: false, impairment.PacketLoss: false, impairment.SlowDisk: false,
-		impairment.SlowNetwork: false, impairment.CPUStarved: false, impairment.MetadataUnwritable: true, impairment.LogDirUnwritable: true,
+		impairment.CauseUnreachable: false, impairment.CauseMetadataBehind: false, impairment.CausePacketLoss: false, impairment.CauseSlowDisk: false,
+		impairment.CauseSlowNetwork: false, impairment.CauseCPUStarved: false, impairment.CauseMetadataUnwritable: true, impairment.CauseLogDirUnwritable: true,
 	} {
 		s := impairment.State{Brokers: []impairment.Broker{{ID: 2, Cause: cause}}}
 		got := gaugesOf(s, threeBrokers(t), impairedDesc)
@@ -87,8 +87,8 @@ func TestEachImpairmentCauseHasMetricAndOneAlert(t *testing.T) {
 		}
 	}
 	got := gaugesOf(impairment.State{
-		Brokers: []impairment.Broker{{ID: 3, Cause: impairment.PacketLoss}},
-		Links:   []impairment.Link{{A: 1, B: 2, Cause: impairment.PacketLoss}, {A: 1, B: 3, Cause: impairment.PacketLoss}},
+		Brokers: []impairment.Broker{{ID: 3, Cause: impairment.CausePacketLoss}},
+		Links:   []impairment.Link{{A: 1, B: 2, Cause: impairment.CausePacketLoss}, {A: 1, B: 3, Cause: impairment.CausePacketLoss}},
 	}, threeBrokers(t), linksDesc)
 	if got["1 packet-loss"] != 1 || got["2 packet-loss"] != 1 || got["3 packet-loss"] != 0 {
 		t.Errorf("links: %v", got)

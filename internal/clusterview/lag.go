@@ -102,7 +102,7 @@ type probeKey struct {
 	partition   int32
 	epoch       metadata.LeaderEpoch
 	offset      int64
-	unseenEpoch int32 // see coordinator.UnseenEpochOf; 0 if the log has no such records
+	unseenEpoch int32 // see coordinator.UnreadLeaderEpoch; 0 if the log has no such records
 
 	shareGroup  string // see kctlmsg.LagQuery
 	resetMs     int64
@@ -137,7 +137,7 @@ func (p *probe) isValid(log *replica.LogStats) bool {
 		return false
 	case next.Found:
 		return next.Offset < p.stable || log.Stable == p.stable
-	case p.found.Searching(): // a search that has reached its limit is expensive to repeat
+	case p.found.NeedsNextRecordSearch(): // a search that has reached its limit is expensive to repeat
 		return next.Offset > p.offset && log.Size == p.size
 	}
 	return next.Offset >= log.HighWatermark
@@ -194,7 +194,7 @@ func (m *Service) readShareOffsets(ctx context.Context, groups []*groupState) {
 		if len(g.sharePartitions) == 0 {
 			continue
 		}
-		lags, err := m.o.Groups.ShareLags(ctx, g.ID, g.sharePartitions)
+		lags, err := m.o.Groups.ShareStartOffsets(ctx, g.ID, g.sharePartitions)
 		g.unreadable, g.shareStates = err != nil, map[group.TopicPartition]coordinator.Lag{}
 		for _, l := range lags {
 			g.setCommitted(l.Topic, l.Partition, l.Offset)
@@ -214,7 +214,7 @@ func (m *Service) resumeOffsets(s *lagMeasurement, g *groupState) map[group.Topi
 	unseen := map[group.TopicPartition]int32{}
 	for _, o := range g.oldEpochOffsets {
 		t, _ := s.im.Topic(o.Topic)
-		log, epoch := s.leaderLogs(t)[o.Partition], coordinator.UnseenEpochOf(&o.Offset)
+		log, epoch := s.leaderLogs(t)[o.Partition], coordinator.UnreadLeaderEpoch(&o.Offset)
 		if log.LastEpoch >= epoch {
 			unseen[o.TopicPartition] = epoch
 		} else if log.HighWatermark == o.Offset.Offset {
@@ -267,10 +267,10 @@ func (s *lagMeasurement) probeFor(leader metadata.BrokerID, log *replica.LogStat
 // positionOf combines a group's committed offset with the leader's log statistics and the probe,
 // which may be nil. It returns false if the leader has not responded.
 func positionOf(committed Count, log *replica.LogStats, p *probe) (lag.Position, bool) {
-	at := lag.At(int64(committed), log.Start, log.HighWatermark)
+	at := lag.NewPosition(int64(committed), log.Start, log.HighWatermark)
 	switch {
 	case p == nil || !p.completed:
-		return at, log.Leads && (p == nil || at.Searching() && p.shareGroup == "")
+		return at, log.Leads && (p == nil || at.NeedsNextRecordSearch() && p.shareGroup == "")
 	case !log.Leads:
 		return p.found, true
 	}
@@ -333,7 +333,7 @@ func (m *Service) markChangelogs(s *lagMeasurement, g *groupState) {
 	}
 	for i := range g.Topics {
 		t := &g.Topics[i]
-		use := lag.TopicUse{
+		use := lag.TopicUsage{
 			Name: t.Topic, Compacted: true, Share: len(g.sharePartitions) > 0, OffsetsInTopic: t.Offsets, OffsetsInGroup: inGroup,
 		}
 		t.Changelog = use.IsChangelog() && m.retentionOf(s, t.Topic).Compact // last, because it is costly
@@ -346,7 +346,7 @@ func (g *Group) totalLag() {
 		if t.Changelog {
 			continue
 		}
-		var offsets, ages lag.Total
+		var offsets, ages lag.Aggregate
 		for _, p := range t.Positions {
 			t.Lag = t.Lag.Plus(p.Lag)
 			offsets.Add(int64(p.Lag))

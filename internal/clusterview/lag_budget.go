@@ -40,15 +40,15 @@ func budgetEntryOf(g *group.Group, im *metadata.Image, nowMs int64) budgetEntry 
 	a := g.Activity()
 	c := budgetEntry{
 		id: g.ID(), usedMs: g.LastUsedMs(), cost: len(coordinator.SharePartitions(g)),
-		live:    g.MemberCount() > 0 || !a.Joined && a.RanLong() && nowMs-a.LastMs <= kctlmsg.CommitGapMs,
-		mayWarn: a.Established() || a.ExpectedToReturn() || g.HasLostRecords() || g.Type() == group.Share,
+		live:    g.MemberCount() > 0 || !a.Joined && a.HasRunLong() && nowMs-a.LastMs <= kctlmsg.ActiveAfterCommitMs,
+		mayWarn: a.IsEstablishedGroup() || a.ExpectedToRestart() || g.HasMissedRecords() || g.Type() == group.TypeShare,
 	}
 	count := func(topic string) {
 		if t, ok := im.Topic(topic); ok {
 			c.cost += topicCost + len(t.Partitions)
 		}
 	}
-	if g.MemberCount() > 0 && g.Type() != group.Share {
+	if g.MemberCount() > 0 && g.Type() != group.TypeShare {
 		for _, topic := range g.Subscriptions() {
 			count(topic)
 		}

@@ -17,7 +17,7 @@ func (m *Service) watchMetadata(ctx context.Context) {
 			return
 		}
 		if slices.ContainsFunc(delta.Configs, func(r metadata.Resource) bool { return r.Type == metadata.ResourceClientMetrics }) {
-			m.o.Telemetry.Configure(im)
+			m.o.Telemetry.UpdateSubscriptions(im)
 		}
 		for _, t := range delta.Topics {
 			m.isrs.count(m.o.ID, t)

@@ -48,9 +48,9 @@ var (
 	historyDesc = desc("karst_console_history_bytes", "Memory used by the metric history for the console's charts.")
 )
 
-// LabelValue converts a string from a client into a valid Prometheus label value. Invalid UTF-8 is
+// SanitizeLabelValue converts a string from a client into a valid Prometheus label value. Invalid UTF-8 is
 // escaped, so that different names remain distinct.
-func LabelValue(text string) string {
+func SanitizeLabelValue(text string) string {
 	if utf8.ValidString(text) {
 		return text
 	}
@@ -89,7 +89,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	out <- prometheus.MustNewConstMetric(isrDesc, prometheus.CounterValue, float64(c.isrs.shrinks.Load()), "shrink")
 	out <- prometheus.MustNewConstMetric(isrDesc, prometheus.CounterValue, float64(c.isrs.expands.Load()), "expand")
 	c.history.mu.Lock()
-	bytes := c.history.store.Bytes()
+	bytes := c.history.store.MemoryBytes()
 	c.history.mu.Unlock()
 	gauge(historyDesc, float64(bytes))
 
@@ -131,7 +131,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		}
 		leftOut += oneIf(len(seen)+len(g.Topics) > maxLagSeries)
 		for _, t := range g.Topics {
-			if labels := [2]string{LabelValue(g.ID), t.Topic}; !t.Changelog && len(seen) < maxLagSeries && !seen[labels] {
+			if labels := [2]string{SanitizeLabelValue(g.ID), t.Topic}; !t.Changelog && len(seen) < maxLagSeries && !seen[labels] {
 				seen[labels] = true
 				gauge(lagDesc, float64(t.MeasuredLag), labels[:]...)
 				gauge(timeLagDesc, float64(t.MeasuredTimeLagMs)/1000, labels[:]...)

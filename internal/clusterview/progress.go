@@ -181,10 +181,10 @@ func (m *Service) fillProgress(s *lagMeasurement, g *groupState) {
 	}
 	var delays time.Duration
 	if len(g.sharePartitions) > 0 {
-		delays = share.LongestWait(&m.o.Groups.Config(g.ID).Share)
+		delays = share.MaxTotalDeliveryDelay(&m.o.Groups.GroupConfig(g.ID).Share)
 		g.Progress.Letters = m.checkDeadLetters(s.im, g)
 	}
-	occupied := len(g.sharePartitions) > 0 && g.locks().KeepMembersBusy(g.Members)
+	occupied := len(g.sharePartitions) > 0 && g.locks().AllMembersBusy(g.Members)
 	topics := make([]observation, 0, len(g.Topics))
 	for i, read := range g.Topics {
 		t := g.metadata[i]
@@ -231,7 +231,7 @@ func (s *groupState) subscribes(topic string) bool {
 }
 
 // locks sums up the record locks of a share group across all its topics.
-func (s *groupState) locks() (all kctlmsg.LockStats) {
+func (s *groupState) locks() (all kctlmsg.AcquisitionLockStats) {
 	for _, p := range slices.Concat(s.probes...) {
 		if p != nil {
 			all.Add(p.found.Queue.Locks)
@@ -242,13 +242,13 @@ func (s *groupState) locks() (all kctlmsg.LockStats) {
 
 // checkDeadLetters returns the problem with a share group's dead-letter topic, if there is one.
 func (m *Service) checkDeadLetters(im *metadata.Image, g *groupState) kctlmsg.DeadLetterTopic {
-	conf := m.o.Groups.Config(g.ID).Share.DeadLetters
+	conf := m.o.Groups.GroupConfig(g.ID).Share.DeadLetters
 	if conf.Topic == "" {
 		return kctlmsg.DeadLetterTopic{}
 	}
 	_, exists := im.Topic(conf.Topic)
 	read := slices.ContainsFunc(g.metadata, func(t *metadata.Topic) bool { return t.Name == conf.Topic })
-	return share.CheckDeadLetterTopic(conf, m.o.Set.Layers(im, conf.Topic), exists, read)
+	return share.CheckDeadLetterTopic(conf, m.o.Set.ConfigLayers(im, conf.Topic), exists, read)
 }
 
 // observe fills in a group's positions in one of its Topics, and summarizes them in o.
@@ -264,7 +264,7 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 		at, measured := positionOf(p.Committed, log, g.probes[topic][i])
 		if stored, ok := g.shareStates[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok {
 			at.Done, at.Queue.Discarded = stored.Complete, stored.Discarded
-			lost := at.Discarded(s.now).Deleted
+			lost := at.DiscardedRecords(s.now).Deleted
 			g.addMissed(t.Name, kctlmsg.MissedRecords{Records: lost.Records, LastMs: lost.LastMs})
 		}
 		if !measured || g.unreadable {
@@ -273,19 +273,19 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 		}
 		p.End, p.Lag, p.TimeLagMs = Count(at.End), Count(at.OffsetLag()), Count(at.TimeLagMs(s.now))
 		// A mirrored or restored partition may get its offsets before its records.
-		at.AddTo(&o.TopicProgress, int32(i), s.now, at.Committed <= log.End || t.Partitions[i].Ingest != nil)
+		at.AddToProgress(&o.TopicProgress, int32(i), s.now, at.Committed <= log.End || t.Partitions[i].Ingest != nil)
 		o.sample.end += at.End - at.Queue.Delayed // a delayed record arrives when it is due
-		o.sample.lag += int64(p.Lag) - at.Waiting()
+		o.sample.lag += int64(p.Lag) - at.DelayedCount()
 		readsUncommitted = readsUncommitted || log.Stable < log.HighWatermark && at.Committed > log.Stable
-		if left, ok := g.expiring[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok && at.Unread() > 0 {
+		if left, ok := g.expiring[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok && at.UnreadCount() > 0 {
 			o.ExpiresAtMs = min(s.now+left, cmp.Or(o.ExpiresAtMs, s.now+left))
 		}
-		if at.Unread() > 0 {
+		if at.UnreadCount() > 0 {
 			s.observeUnread(o, metadata.TxnPartition{Topic: t.ID, Partition: int32(i)}, log, at)
 		}
 	}
 	if readsUncommitted {
-		o.Held = kctlmsg.WaitingPartition{}
+		o.Held = kctlmsg.LongestStalledPartition{}
 		for i := range positions {
 			positions[i].Held = false
 		}
@@ -310,13 +310,13 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 	if at.Committed < 0 {
 		return
 	}
-	needed, offset := at.Unread(), at.Committed
+	needed, offset := at.UnreadCount(), at.Committed
 	if at.Queue.Retries > 0 { // records under retry hold back the start offset, however far delivery gets
 		needed, offset = at.End-at.Committed, at.Next.Offset
 	}
 	o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(needed)/float64(max(1, log.End-log.Start)))
-	deliverable := at.NextIsDue() && (!at.Queue.Full || at.Queue.Paused == 0)
-	if deliverable || at.Queue.OverdueMs >= lag.UnusualDelayMs(kctlmsg.TypicalCommitDelay{}) {
+	deliverable := at.IsNextRecordDue() && (!at.Queue.Full || at.Queue.Paused == 0)
+	if deliverable || at.Queue.OverdueMs >= lag.LateCommitThresholdMs(kctlmsg.TypicalCommitDelay{}) {
 		if o.waiting == nil {
 			o.waiting = map[int32]pendingOffset{}
 		}
@@ -331,14 +331,14 @@ func (o *observation) findSlowest(positions []Position) {
 		return
 	}
 	var lags []int64
-	var slowest kctlmsg.WaitingPartition
+	var slowest kctlmsg.LongestStalledPartition
 	for i, p := range positions {
 		if !p.Committed.Known() || !p.TimeLagMs.Known() {
 			continue
 		}
 		lags = append(lags, int64(p.TimeLagMs))
 		if int64(p.TimeLagMs) == o.TimeLagMs && slowest.Partitions == 0 {
-			slowest = kctlmsg.WaitingPartition{Partitions: 1, Partition: int32(i), Offset: int64(p.Committed)}
+			slowest = kctlmsg.LongestStalledPartition{Partitions: 1, Partition: int32(i), Offset: int64(p.Committed)}
 		}
 	}
 	if others := len(lags) - 1; others > 0 {
@@ -350,15 +350,15 @@ func (o *observation) findSlowest(positions []Position) {
 // describeOpenTxn describes the open transaction that begins at a record. Its start is the later of
 // the record's timestamp and the transaction's start time: a producer may set any timestamp, and
 // the transaction may have begun in another partition.
-func (s *lagMeasurement) describeOpenTxn(in metadata.TxnPartition, first lag.NextRecord) kctlmsg.WaitingPartition {
-	held := kctlmsg.WaitingPartition{Partition: in.Partition, Offset: first.Offset, SinceMs: first.Timestamp}
+func (s *lagMeasurement) describeOpenTxn(in metadata.TxnPartition, first lag.NextRecord) kctlmsg.LongestStalledPartition {
+	held := kctlmsg.LongestStalledPartition{Partition: in.Partition, Offset: first.Offset, SinceMs: first.Timestamp}
 	if s.openTxns == nil {
 		s.openTxns = map[int64]*metadata.Txn{}
 		for t := range s.im.ActiveTxns() {
 			s.openTxns[t.ProducerID] = t
 		}
 	}
-	if t := s.openTxns[first.Producer]; t != nil && t.Has(in) {
+	if t := s.openTxns[first.Producer]; t != nil && t.HasPartition(in) {
 		held.Txn, held.SinceMs = t.ID, max(t.StartedMillis, first.Timestamp)
 	}
 	return held
@@ -372,7 +372,7 @@ func (m *Service) retentionOf(s *lagMeasurement, topic string) config.Retention 
 	}
 	r, ok := s.limits[own]
 	if !ok {
-		c, err := config.ParseTopic(m.o.Set.Layers(s.im, topic))
+		c, err := config.ParseTopic(m.o.Set.ConfigLayers(s.im, topic))
 		if r = c.Retention; err != nil || !r.Delete {
 			r.Age, r.Bytes = -1, -1
 		} else if c.Archive.Tiered {
@@ -402,20 +402,20 @@ func (o *observation) setRetentionRisk(limit config.Retention, waits time.Durati
 }
 
 // rebalancesWithMemberLoss returns the recent rebalances in which the group lost a member.
-func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []kctlmsg.Rebalance) {
-	for _, r := range g.History() {
-		left := r.Cause == group.CauseLeft && g.Type() != group.Share // leaving a share group does not interrupt other members
+func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []kctlmsg.GroupRebalance) {
+	for _, r := range g.RebalanceHistory() {
+		left := r.Cause == group.CauseMemberLeft && g.Type() != group.TypeShare // leaving a share group does not interrupt other members
 		lost := r.Late != "" || left || r.Cause == group.CauseSessionTimeout
 		if lost && now.Sub(time.UnixMilli(r.Started)) < recentRebalances {
-			all = append(all, DescribeRebalance(r))
+			all = append(all, RebalanceToMessage(r))
 		}
 	}
 	return all
 }
 
-// DescribeRebalance converts a rebalance for kctl.
-func DescribeRebalance(r group.Rebalance) kctlmsg.Rebalance {
-	return kctlmsg.Rebalance{
+// RebalanceToMessage converts a rebalance for kctl.
+func RebalanceToMessage(r group.Rebalance) kctlmsg.GroupRebalance {
+	return kctlmsg.GroupRebalance{
 		Generation: r.Generation, Cause: string(r.Cause), Member: r.Member, Reason: r.Reason, StartedMs: r.Started,
 		TookMs: r.Took.Milliseconds(), Members: r.Members, Removed: r.Removed, Late: r.Late,
 	}

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// MaxDetailedPartitions is the partition count above which a cluster has no per-partition
+	// MaxPartitionsWithMetrics is the partition count above which a cluster has no per-partition
 	// metrics.
-	MaxDetailedPartitions = 2000
+	MaxPartitionsWithMetrics = 2000
 	// maxPositions is the maximum number of positions (a group's progress in one partition) in a
 	// report. If there are more, the report includes none.
 	maxPositions = 100_000
@@ -39,7 +39,7 @@ type report struct {
 	Groups    []Group
 	Loading   bool     // some groups are missing from the report
 	Clients   []Client // this field and Telemetry are a separate part; see partQuery
-	Telemetry []telemetry.Push
+	Telemetry []telemetry.PushedMetrics
 	Requests  []RequestStats
 	Security  Security
 
@@ -100,7 +100,7 @@ func (r *reporter) groups(ctx context.Context, out *report) {
 	out.Groups = make([]Group, 0, r.listed)
 	term, _ := r.o.Groups.RetentionPolicy()
 	out.Loading = r.o.Groups.EachGroup(func(g *group.Group) {
-		c, dormant := budgetEntryOf(g, im, nowMs), g.Dormant(term)
+		c, dormant := budgetEntryOf(g, im, nowMs), g.IsDormant(term)
 		c.index, c.mayWarn = len(entries), c.mayWarn && !dormant
 		entries, out.Groups = append(entries, c), append(out.Groups, r.unmeasuredGroup(g))
 		out.Groups[c.index].Progress.Dormant = dormant
@@ -110,7 +110,7 @@ func (r *reporter) groups(ctx context.Context, out *report) {
 	var states []*groupState
 	positions := 0
 	for _, c := range allocateBudget(entries, lagBudget, idleBudget) {
-		err := r.o.Groups.View(c.id, func(g *group.Group) {
+		err := r.o.Groups.WithGroup(c.id, func(g *group.Group) {
 			s := r.readGroup(g, im, members(g, im))
 			states, out.measured = append(states, s), append(out.measured, &out.Groups[c.index])
 			for _, t := range s.Topics {
@@ -122,7 +122,7 @@ func (r *reporter) groups(ctx context.Context, out *report) {
 	r.probes = r.measureLag(ctx, im, states, r.probes)
 	r.tracks.dropUnmeasured()
 	for i, s := range states {
-		if im.PartitionCount() > MaxDetailedPartitions || positions > maxPositions {
+		if im.PartitionCount() > MaxPartitionsWithMetrics || positions > maxPositions {
 			s.dropPositions()
 		}
 		*out.measured[i] = s.Group

@@ -11,7 +11,7 @@ import (
 
 // A report has two parts: the clients with their telemetry, and everything else. Every broker
 // builds a view once a minute, so a view must not include the clients, or each broker would hold a
-// row for every connection in the cluster. wire.ClusterViewPart returns one part.
+// row for every connection in the cluster. wire.ClusterViewPartRPC returns one part.
 
 const reportTimeout = 8 * time.Second
 
@@ -31,7 +31,7 @@ func (m *Service) servePart(ctx context.Context, q partQuery) (*report, error) {
 }
 
 func (m *Service) partRoute() protocol.API {
-	return wire.ClusterViewPart.Route(func(from *protocol.Call, q *wire.PbModelPartRequest) {
+	return wire.ClusterViewPartRPC.Handler(func(from *protocol.Call, q *wire.PbModelPartRequest) {
 		r, err := &report{}, errStarting
 		if m.running.Load() {
 			ctx, cancel := context.WithTimeout(from.Ctx(), reportTimeout)
@@ -42,7 +42,7 @@ func (m *Service) partRoute() protocol.API {
 		if err == nil {
 			a.Connections = int64(r.connections)
 		}
-		wire.ClusterViewPart.Reply(from, a)
+		wire.ClusterViewPartRPC.Reply(from, a)
 	})
 }
 
@@ -64,7 +64,7 @@ func (m *Service) fetchParts(ctx context.Context, im *metadata.Image, q partQuer
 }
 
 func fetchPart(ctx context.Context, b *metadata.Broker, to peer, q partQuery) (*report, error) {
-	a, err := wire.ClusterViewPart.Call(ctx, to, b.ID, &wire.PbModelPartRequest{MaxAge: int64(q.maxAge), Clients: q.clients})
+	a, err := wire.ClusterViewPartRPC.Call(ctx, to, b.ID, &wire.PbModelPartRequest{MaxAge: int64(q.maxAge), Clients: q.clients})
 	if err != nil {
 		return nil, err
 	}

@@ -19,7 +19,7 @@ func TestClientListIsReportedSeparatelyAndExpires(t *testing.T) {
 			go c.run(t.Context())
 		}
 		returns(m.report, &report{Groups: make([]Group, 1)})
-		returns(m.localClients, &report{Clients: make([]Client, 2), Telemetry: make([]telemetry.Push, 3)})
+		returns(m.localClients, &report{Clients: make([]Client, 2), Telemetry: make([]telemetry.PushedMetrics, 3)})
 		m.allClients.compute = func(context.Context, time.Time) (*ClientList, time.Time) {
 			return &ClientList{}, time.Now()
 		}

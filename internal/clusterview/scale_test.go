@@ -11,7 +11,7 @@ import (
 
 // largeCluster returns the metadata and the reports of brokers with topics of ten partitions.
 func largeCluster(t testing.TB, brokers, partitions int) (*metadata.Image, map[metadata.BrokerID]*report) {
-	im, reports := metadata.Empty(), map[metadata.BrokerID]*report{}
+	im, reports := metadata.EmptyImage(), map[metadata.BrokerID]*report{}
 	apply := func(c metadata.Command) {
 		var err error
 		if im, _, err = im.Apply(im.Index()+1, c); err != nil {

@@ -4,7 +4,7 @@
 // Each broker's Service builds a report of its own replicas and groups. A View joins the reports of
 // all brokers with the metadata. Reports and views are computed on demand and shared between
 // callers; without callers, they are computed once a minute for the history. Any value that depends
-// on a broker that did not report is Unknown. A View only counts the client connections;
+// on a broker that did not report is UnknownCount. A View only counts the client connections;
 // Service.Clients lists the clients.
 //
 // To explain why a group lags, its coordinator compares the measurements that are taken anyway. The
@@ -53,7 +53,7 @@ type Options struct {
 	Node      func() kctlmsg.Node
 	Security  func() Security
 	Server    func() *protocol.Server // of the client listeners
-	// Impairments is cluster.Member.Impairments.
+	// Impairments is cluster.Member.ImpairmentStatus.
 	Impairments func() (impairment.State, bool)
 	// Peer returns a client for another broker.
 	Peer         func(metadata.BrokerID) kctlmsg.Requester
@@ -109,9 +109,9 @@ func (m *Service) Run(ctx context.Context) error {
 // View returns a view that is a few seconds old at most. If a refresh is slow, it returns the previous view.
 func (m *Service) View(ctx context.Context) (*View, error) {
 	if m.lastViewIfLarge() != nil {
-		return m.ViewWithin(ctx, largePageWait)
+		return m.ViewWithTimeout(ctx, largePageWait)
 	}
-	return m.ViewWithin(ctx, pageWait)
+	return m.ViewWithTimeout(ctx, pageWait)
 }
 
 // ViewAllowStale is like View, but in a large cluster it returns the last view without refreshing
@@ -131,8 +131,8 @@ func (m *Service) lastViewIfLarge() *View {
 	return nil
 }
 
-// ViewWithin is like View, but waits up to the given time for a refresh.
-func (m *Service) ViewWithin(ctx context.Context, wait time.Duration) (*View, error) {
+// ViewWithTimeout is like View, but waits up to the given time for a refresh.
+func (m *Service) ViewWithTimeout(ctx context.Context, wait time.Duration) (*View, error) {
 	return m.view.recentOrNext(ctx, wait)
 }
 
@@ -147,7 +147,7 @@ func (m *Service) buildView(ctx context.Context, since time.Time) (*View, time.T
 	age := min(at.Sub(since), maxReportAge)
 	reports, failures := m.fetchParts(ctx, im, partQuery{maxAge: age})
 	v := joinReports(im, reports, failures, func(topic string) int {
-		c, err := config.ParseTopic(m.o.Set.Layers(im, topic))
+		c, err := config.ParseTopic(m.o.Set.ConfigLayers(im, topic))
 		if err != nil {
 			return 1
 		}
@@ -166,13 +166,13 @@ func (m *Service) buildView(ctx context.Context, since time.Time) (*View, time.T
 	return v, at.Add(-age)
 }
 
-// Lags returns freshly measured consumer lag for kctl. The caller must remove from each group's
+// MeasureConsumerLags returns freshly measured consumer lag for kctl. The caller must remove from each group's
 // Progress whatever the user's ACLs hide.
-func (m *Service) Lags(ctx context.Context, q kctlmsg.LagsRequest, seesGroup, seesTopic func(string) bool) kctlmsg.Lags {
+func (m *Service) MeasureConsumerLags(ctx context.Context, q kctlmsg.GroupLagsRequest, seesGroup, seesTopic func(string) bool) kctlmsg.GroupLagsResponse {
 	groups, complete := m.freshGroups(ctx, q, seesGroup)
-	a := kctlmsg.Lags{Groups: map[string]kctlmsg.TotalLag{}, Partial: !complete}
+	a := kctlmsg.GroupLagsResponse{Groups: map[string]kctlmsg.TotalLag{}, Partial: !complete}
 	for _, g := range groups {
-		if !g.Progress.Dormant && (g.Progress.Unsure || lag.StallUndecided(&g.Progress)) {
+		if !g.Progress.Dormant && (g.Progress.Unsure || lag.IsStallUndetermined(&g.Progress)) {
 			a.Unsure = append(a.Unsure, g.ID)
 		}
 		if g.Progress.LeftOut {
@@ -205,7 +205,7 @@ const largeClusterPartitions = 10_000
 
 // freshGroups measures the lag of the groups that the request names. If it names none, it returns
 // all groups, some of which may be unmeasured.
-func (m *Service) freshGroups(ctx context.Context, q kctlmsg.LagsRequest, sees func(string) bool) ([]*Group, bool) {
+func (m *Service) freshGroups(ctx context.Context, q kctlmsg.GroupLagsRequest, sees func(string) bool) ([]*Group, bool) {
 	if len(q.Groups) > 0 {
 		ids := slices.Compact(slices.Sorted(slices.Values(q.Groups)))
 		named := len(ids)

@@ -44,10 +44,10 @@ func (ws *stallDetector) observe(p *kctlmsg.GroupProgress, o *observation) {
 			w.sinceMs = min(w.sinceMs, before.sinceMs)
 		}
 		o.waiting[partition] = w
-		one := kctlmsg.WaitingPartition{Partition: partition, Offset: w.offset, SinceMs: w.sinceMs}
+		one := kctlmsg.LongestStalledPartition{Partition: partition, Offset: w.offset, SinceMs: w.sinceMs}
 		addWaitingPartition(&o.Waiting, one)
 		o.positions[partition].Waiting = true
-		if o.Subscribed && !w.held && p.AtMs-max(w.sinceMs, p.Activity.BackMs) >= lag.UnusualDelayMs(p.Activity.Habit) {
+		if o.Subscribed && !w.held && p.AtMs-max(w.sinceMs, p.Activity.BackMs) >= lag.LateCommitThresholdMs(p.Activity.Habit) {
 			addWaitingPartition(&o.Stuck, one)
 			o.positions[partition].Stuck = true
 		}
@@ -65,7 +65,7 @@ func (ws *stallDetector) updateStalled(p *kctlmsg.GroupProgress, o *observation)
 	o.Stalled = o.Waiting.Partitions > 0 && o.Waiting.SinceMs <= ws.stalledMs
 	switch {
 	case o.Stalled:
-	case lag.Stalled(p, &o.TopicProgress):
+	case lag.IsStalled(p, &o.TopicProgress):
 		o.Stalled, ws.stalledMs = true, p.AtMs
 	case o.Unmeasured == 0:
 		ws.stalledMs = 0
@@ -74,7 +74,7 @@ func (ws *stallDetector) updateStalled(p *kctlmsg.GroupProgress, o *observation)
 
 // addWaitingPartition counts a partition in all, and keeps the details of the partition that has
 // been waiting the longest.
-func addWaitingPartition(all *kctlmsg.WaitingPartition, one kctlmsg.WaitingPartition) {
+func addWaitingPartition(all *kctlmsg.LongestStalledPartition, one kctlmsg.LongestStalledPartition) {
 	one.Partitions = all.Partitions + 1
 	if all.Partitions == 0 || one.SinceMs < all.SinceMs {
 		*all = one

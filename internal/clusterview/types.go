@@ -11,32 +11,32 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Count is a non-negative value that may be Unknown.
+// Count is a non-negative value that may be UnknownCount.
 type Count int64
 
-// Unknown is the value of a Count that depends on a broker which did not report.
-const Unknown Count = -1
+// UnknownCount is the value of a Count that depends on a broker which did not report.
+const UnknownCount Count = -1
 
 // Known reports whether c has a value.
 func (c Count) Known() bool { return c >= 0 }
 
-// Plus returns the sum, which is Unknown if either operand is.
+// Plus returns the sum, which is UnknownCount if either operand is.
 func (c Count) Plus(d Count) Count {
 	if !c.Known() || !d.Known() {
-		return Unknown
+		return UnknownCount
 	}
 	return c + d
 }
 
-// Max returns the larger value, which is Unknown if either operand is.
+// Max returns the larger value, which is UnknownCount if either operand is.
 func (c Count) Max(d Count) Count {
 	if !c.Known() || !d.Known() {
-		return Unknown
+		return UnknownCount
 	}
 	return max(c, d)
 }
 
-// MarshalJSON writes Unknown as null.
+// MarshalJSON writes UnknownCount as null.
 func (c Count) MarshalJSON() ([]byte, error) {
 	if !c.Known() {
 		return []byte("null"), nil
@@ -189,10 +189,10 @@ type TopicLag struct {
 	Assigned  int    `json:"assigned_partitions"`
 
 	// Changelog indicates that the topic is excluded from the group's lag; see
-	// lag.TopicUse.IsChangelog. Lag and TimeLagMs are then 0, but the Positions keep their values.
+	// lag.TopicUsage.IsChangelog. Lag and TimeLagMs are then 0, but the Positions keep their values.
 	Changelog bool `json:"-"`
 	// MeasuredLag and MeasuredTimeLagMs omit the partitions that could not be measured. They are
-	// Unknown if some were omitted and the remainder is 0; see lag.Total.
+	// UnknownCount if some were omitted and the remainder is 0; see lag.Aggregate.
 	MeasuredLag, MeasuredTimeLagMs Count `json:"-"`
 	// Offsets counts the partitions with a committed offset. OffsetSum and CommittedLag cover only those.
 	Offsets                 int   `json:"-"`
@@ -253,9 +253,9 @@ type SeriesKind int8
 
 // The metrics that have a history. The first two are measured per topic, and the last per group.
 const (
-	BytesIn SeriesKind = iota
-	BytesOut
-	Lag
+	SeriesBytesIn SeriesKind = iota
+	SeriesBytesOut
+	SeriesLag
 )
 
 // Series identifies one time series in the history.

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-var unknownRates = Rates{Unknown, Unknown, Unknown}
+var unknownRates = Rates{UnknownCount, UnknownCount, UnknownCount}
 
 func (r Rates) plus(o Rates) Rates {
 	return Rates{r.BytesIn.Plus(o.BytesIn), r.BytesOut.Plus(o.BytesOut), r.RecordsIn.Plus(o.RecordsIn)}
@@ -67,7 +67,7 @@ func joinBroker(b *metadata.Broker, r *report) Broker {
 		out.State = "draining"
 	}
 	if r == nil {
-		out.Rates, out.Size, out.Connections = unknownRates, Unknown, Unknown
+		out.Rates, out.Size, out.Connections = unknownRates, UnknownCount, UnknownCount
 		return out
 	}
 	out.Node, out.Requests, out.Security, out.Connections = &r.Node, r.Requests, r.Security, r.connections
@@ -105,7 +105,7 @@ func (v *View) joinTopic(t *metadata.Topic, partitions []Partition, brokers map[
 		if out.Size = out.Size.Plus(p.Size); out.Size.Known() {
 			out.Records += max(0, p.HighWatermark-p.Start)
 		} else {
-			out.Records = Unknown
+			out.Records = UnknownCount
 		}
 		for _, id := range p.Replicas {
 			b := brokers[id]
@@ -115,7 +115,7 @@ func (v *View) joinTopic(t *metadata.Topic, partitions []Partition, brokers map[
 			b.Replicas, b.Leaders = b.Replicas+1, b.Leaders+oneIf(id == p.Leader)
 			b.OutOfSync += oneIf(!slices.Contains(p.ISR, id))
 			if b.Node == nil && b.State != "fenced" {
-				out.DiskSize = Unknown
+				out.DiskSize = UnknownCount
 			}
 			if b.Node == nil && id == p.Leader {
 				out.Rates = unknownRates
@@ -129,7 +129,7 @@ func (v *View) joinGroups() {
 	v.GroupsComplete = true
 	for _, p := range v.Partitions(metadata.OffsetsTopic) {
 		if !p.Size.Known() || v.reports[p.Leader].Loading {
-			v.GroupsComplete, v.Lag = false, Unknown
+			v.GroupsComplete, v.Lag = false, UnknownCount
 		}
 	}
 	var groups []*Group // sort pointers, because a Group is large
@@ -193,7 +193,7 @@ func (v *View) Partitions(topic string) []Partition {
 // appendPartitions appends a topic's partitions to all, which must be empty.
 func (v *View) appendPartitions(all []Partition, t *metadata.Topic) []Partition {
 	for i := range t.Partitions {
-		all = append(all, Partition{int32(i), &t.Partitions[i], Unknown, Unknown, Unknown, Unknown})
+		all = append(all, Partition{int32(i), &t.Partitions[i], UnknownCount, UnknownCount, UnknownCount, UnknownCount})
 	}
 	for _, id := range v.holders[t.ID] {
 		for l := range ledBy(id, t, v.reports[id].Topics[t.ID].Stats.Logs) {
@@ -205,9 +205,9 @@ func (v *View) appendPartitions(all []Partition, t *metadata.Topic) []Partition 
 	return all
 }
 
-// Owner returns the broker that records a topic's history and exports its totals: the leader of
+// TopicMetricsBroker returns the broker that records a topic's history and exports its totals: the leader of
 // partition 0, or the controller if that partition has no leader.
-func (v *View) Owner(topic string) int32 {
+func (v *View) TopicMetricsBroker(topic string) int32 {
 	if t, ok := v.Image.Topic(topic); ok && t.Partitions[0].Leader != metadata.NoBroker {
 		return int32(t.Partitions[0].Leader)
 	}

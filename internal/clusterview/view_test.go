@@ -21,7 +21,7 @@ var near, both = uuid.UUID{1}, uuid.UUID{2}
 // viewOf returns a view in which broker 1 reports that it has received some bytes, and broker 2
 // does not report.
 func viewOf(t testing.TB, bytesIn int64) *View {
-	im := metadata.Empty()
+	im := metadata.EmptyImage()
 	for i, c := range []metadata.Command{
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}},
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: uuid.UUID{2}}},
@@ -83,12 +83,12 @@ func TestHistoryRecordsMinuteAverageOfOwnedSeries(t *testing.T) {
 	before, after := viewOf(t, 1000), viewOf(t, 7000)
 	after.At = before.At.Add(time.Minute)
 	got := historyValues(1, before, after)
-	for s, want := range map[Series]int64{{BytesIn, "near", false}: 100, {Lag, "g", false}: 3, {BytesIn, "", true}: -1} {
+	for s, want := range map[Series]int64{{SeriesBytesIn, "near", false}: 100, {SeriesLag, "g", false}: 3, {SeriesBytesIn, "", true}: -1} {
 		if got[s.key()] != want {
 			t.Errorf("%v: got %d, want %d", s, got[s.key()], want)
 		}
 	}
-	if _, ok := got[Series{BytesIn, "both", false}.key()]; ok {
+	if _, ok := got[Series{SeriesBytesIn, "both", false}.key()]; ok {
 		t.Error("broker 1 records a topic of broker 2")
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Store holds the location of the object store and the credentials for it. The options begin with
+// ObjectStore holds the location of the object store and the credentials for it. The options begin with
 // karst.store.
-type Store struct {
+type ObjectStore struct {
 	URL                  string // s3://bucket/prefix or file:///directory; empty: there is no store
 	Endpoint, Region     string // empty: from the environment, else those of AWS
 	AccessKey, SecretKey string
@@ -33,7 +33,7 @@ type Archive struct {
 	TaskInterval    time.Duration // remote.log.manager.task.interval.ms
 	GCInterval      time.Duration // karst.store.sweep.interval.ms
 
-	// The following fields may change at run time; see ArchiveOf.
+	// The following fields may change at run time; see ResolveArchive.
 	CopyBytesPerSecond  int64         // remote.log.manager.copy.max.bytes.per.second; MaxInt64: no limit
 	FetchBytesPerSecond int64         // remote.log.manager.fetch.max.bytes.per.second; MaxInt64: no limit
 	BackupInterval      time.Duration // karst.backup.interval.ms; 0: only on request
@@ -56,12 +56,12 @@ type TopicArchive struct {
 	CopyLagBytes int64
 }
 
-// ArchiveOf returns the effective settings for tiering and backup. Each value was validated when it
+// ResolveArchive returns the effective settings for tiering and backup. Each value was validated when it
 // was set.
-func ArchiveOf(l Layers) Archive { return (&parser{layers: &l, scope: ScopeBroker}).archive() }
+func ResolveArchive(l Layers) Archive { return (&parser{layers: &l, scope: ScopeBroker}).archive() }
 
-// StoreOf reads the settings of an object store, for a program that is not a broker.
-func StoreOf(static map[string]string) (Store, error) {
+// ParseObjectStore reads the settings of an object store, for a program that is not a broker.
+func ParseObjectStore(static map[string]string) (ObjectStore, error) {
 	p := parser{layers: &Layers{Static: static}, scope: ScopeBroker}
 	s := p.store()
 	return s, p.err
@@ -84,8 +84,8 @@ func (p *parser) archive() Archive {
 
 const storeOption, tieredOption, backupOption = "karst.store", "remote.storage.enable", "karst.backup"
 
-func (p *parser) store() Store {
-	s := Store{
+func (p *parser) store() ObjectStore {
+	s := ObjectStore{
 		URL:       p.string(storeOption),
 		Endpoint:  p.string("karst.store.endpoint"),
 		Region:    p.string("karst.store.region"),

@@ -69,9 +69,9 @@ func (p *parser) checkLocalRetention(unit string) error {
 	return nil
 }
 
-// CheckTieringOff rejects a change of a topic's settings that would delete its tiered records,
+// CheckDisablingTiering rejects a change of a topic's settings that would delete its tiered records,
 // unless the settings explicitly ask for that deletion (KIP-950).
-func CheckTieringOff(before, after map[string]string) error {
+func CheckDisablingTiering(before, after map[string]string) error {
 	was := parser{layers: &Layers{Topic: before}, scope: ScopeTopic}
 	is := parser{layers: &Layers{Topic: after}, scope: ScopeTopic}
 	if !was.bool(tieredOption) || is.bool(tieredOption) || is.bool("remote.log.delete.on.disable") {

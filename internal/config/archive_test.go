@@ -77,7 +77,7 @@ func TestDisablingTieringRequiresDeleteOnDisable(t *testing.T) {
 	for after, allowed := range map[string]bool{
 		tiered: true, "": false, "remote.storage.enable=false": false, "remote.log.delete.on.disable=true": true,
 	} {
-		if err := CheckTieringOff(pairs(tiered), pairs(after)); (err == nil) != allowed {
+		if err := CheckDisablingTiering(pairs(tiered), pairs(after)); (err == nil) != allowed {
 			t.Errorf("%q: %v", after, err)
 		}
 	}

@@ -8,13 +8,13 @@ type Authorization struct {
 	SuperUsers   []string // super.users
 	AllowIfNoACL bool     // allow.everyone.if.no.acl.found
 	Groups       bool     // karst.sasl.oauthbearer.groups.claim.name is set
-	AuditLog     string   // karst.audit.log: a path, AuditStderr or AuditOff; empty for the default
+	AuditLog     string   // karst.audit.log: a path, AuditLogStderr or AuditLogOff; empty for the default
 }
 
 // The values of karst.audit.log that are not paths.
 const (
-	AuditStderr = "stderr"
-	AuditOff    = "off"
+	AuditLogStderr = "stderr"
+	AuditLogOff    = "off"
 )
 
 func (p *brokerParser) authorization() Authorization {
@@ -26,7 +26,7 @@ func (p *brokerParser) authorization() Authorization {
 		Groups:       p.readsGroups(),
 	}
 	switch word := strings.ToLower(a.AuditLog); word {
-	case AuditStderr, AuditOff:
+	case AuditLogStderr, AuditLogOff:
 		a.AuditLog = word
 	case "on", "true", "false", "none", "stdout":
 		p.conflict("karst.audit.log: expected a path, stderr or off, not "+a.AuditLog, "karst.audit.log")

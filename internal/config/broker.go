@@ -23,7 +23,7 @@ type Broker struct {
 	ConsoleWrite   bool     // karst.console.write
 	HTTPHosts      []string // karst.http.hosts
 	HTTPOrigins    []string // karst.http.origins, as browsers write them
-	// HTTPPlain is set if HTTPAddr has no TLS although another HTTP port has; see HTTPS.
+	// HTTPPlain is set if HTTPAddr has no TLS although another HTTP port has; see UsesHTTPS.
 	HTTPPlain bool
 
 	RESTPort      HTTPPort // karst.rest.addr
@@ -64,17 +64,17 @@ type Broker struct {
 	Cluster      Cluster
 
 	Authorization    Authorization
-	FirstUsers       []FirstUser // karst.admin.user, karst.client.users
+	FirstUsers       []InitialUser // karst.admin.user, karst.client.users
 	DelegationTokens DelegationTokens
 	Quotas           Quotas
 	Mirror           Mirror
-	Store            Store
+	Store            ObjectStore
 	Archive          Archive
 
 	// Outdated lists the static settings that are still interpreted as an earlier release did.
 	// Package internal/node/configload fills it in, and sets BootstrapError if a new cluster must not be
 	// created with those settings.
-	Outdated       []Outdated
+	Outdated       []ProblematicSetting
 	BootstrapError error
 	// Ephemeral describes which of the broker's directories will be lost with its container, and
 	// why. Package internal/node/configload fills it in.
@@ -100,16 +100,16 @@ type Network struct {
 type Topics struct {
 	AutoCreate        bool  // auto.create.topics.enable
 	NumPartitions     int32 // num.partitions
-	ReplicationFactor int16 // default.replication.factor; 0: not set, see Topics.Replicas
+	ReplicationFactor int16 // default.replication.factor; 0: not set, see Topics.DefaultReplicationFactor
 	DeleteEnable      bool  // delete.topic.enable
 	// MaxDescribePartitions limits the partitions in a DescribeTopicPartitions response
 	// (max.request.partition.size.limit).
 	MaxDescribePartitions int32
 }
 
-// Replicas is how many replicas a topic gets when neither its creator nor default.replication.factor specifies a number: one
+// DefaultReplicationFactor is how many replicas a topic gets when neither its creator nor default.replication.factor specifies a number: one
 // on each broker, at most three.
-func (t Topics) Replicas(brokers int) int16 {
+func (t Topics) DefaultReplicationFactor(brokers int) int16 {
 	if t.ReplicationFactor > 0 {
 		return t.ReplicationFactor
 	}
@@ -186,15 +186,15 @@ type Groups struct {
 	Partitions       int32         // offsets.topic.num.partitions; used only at creation
 	SegmentBytes     int32         // offsets.topic.segment.bytes, at least 1 MiB; used only at creation
 	// ReplicationFactor is offsets.topic.replication.factor. It applies only when
-	// __consumer_offsets is created; see Groups.Replicas.
+	// __consumer_offsets is created; see Groups.OffsetsTopicReplicationFactor.
 	ReplicationFactor int16
 	Codec             int8 // offsets.topic.compression.codec, by Kafka's number
 
 	NewPartitionsFromStart bool // karst.group.new.partitions.from.start
 }
 
-// Replicas returns the replication factor of __consumer_offsets: the configured one, capped at the number of brokers.
-func (g Groups) Replicas(brokers int) int16 {
+// OffsetsTopicReplicationFactor returns the replication factor of __consumer_offsets: the configured one, capped at the number of brokers.
+func (g Groups) OffsetsTopicReplicationFactor(brokers int) int16 {
 	return int16(max(1, min(int(g.ReplicationFactor), brokers)))
 }
 
@@ -214,7 +214,7 @@ type Cluster struct {
 	ClusterAddr, ClusterAdvertise string   // karst.cluster.addr, karst.cluster.advertise; the first one is never empty
 	GossipAddr, GossipAdvertise   string   // karst.gossip.addr, karst.gossip.advertise; the first one is never empty
 	GossipKeyFile                 string   // karst.gossip.key.file
-	TLS                           string   // karst.cluster.tls: TLSOff, TLSAllow, TLSRequire, or empty if neither it nor a certificate is set
+	TLS                           string   // karst.cluster.tls: ClusterTLSOff, ClusterTLSAllow, ClusterTLSRequire, or empty if neither it nor a certificate is set
 	TLSCert, TLSKey, TLSCA        string   // karst.cluster.tls.*: all or none
 	TLSCRL                        string   // karst.cluster.tls.crl
 	Bootstrap                     bool     // karst.bootstrap
@@ -255,7 +255,7 @@ func ParseBroker(static map[string]string) (*Broker, []Warning, error) {
 
 // The values of karst.cluster.tls.
 const (
-	TLSOff     = "off"
-	TLSAllow   = "allow"
-	TLSRequire = "require"
+	ClusterTLSOff     = "off"
+	ClusterTLSAllow   = "allow"
+	ClusterTLSRequire = "require"
 )

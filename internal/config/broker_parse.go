@@ -86,7 +86,7 @@ func (p *brokerParser) conflict(reason string, names ...string) {
 func (p *brokerParser) checkAll(static map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(static)) {
 		o, ok := Lookup(ScopeBroker, name)
-		if ok && o.Treatment != Hidden {
+		if ok && o.Treatment != SupportHidden {
 			p.fail(o.Check(static[name]))
 		}
 	}
@@ -339,8 +339,8 @@ func (p *brokerParser) cluster(listeners []Listener) Cluster {
 	}
 	switch {
 	case t.TLS == "" && t.TLSCert != "":
-		t.TLS = TLSRequire
-	case t.TLS != "" && t.TLS != TLSOff && t.TLSCert == "":
+		t.TLS = ClusterTLSRequire
+	case t.TLS != "" && t.TLS != ClusterTLSOff && t.TLSCert == "":
 		p.conflict("karst.cluster.tls="+t.TLS+" requires karst.cluster.tls.cert; generate the files with kctl "+
 			"cluster certs", "karst.cluster.tls")
 	}
@@ -351,9 +351,9 @@ func (p *brokerParser) cluster(listeners []Listener) Cluster {
 	return t
 }
 
-// Directories returns the data directory and the log directories that static settings name. It
+// DataAndLogDirs returns the data directory and the log directories that static settings name. It
 // works even if other settings are invalid.
-func Directories(static map[string]string) (data string, logs []string) {
+func DataAndLogDirs(static map[string]string) (data string, logs []string) {
 	p := &brokerParser{layers: &Layers{Static: static}, scope: ScopeBroker}
 	b := Broker{Data: p.string("karst.data")}
 	p.directories(&b)

@@ -42,7 +42,7 @@ func TestParseBrokerDefaults(t *testing.T) {
 			MaxResponseBytes: 10 << 20, Backoff: time.Second, Timeout: 30 * time.Second,
 		},
 		DelegationTokens: DelegationTokens{Expiry: 24 * time.Hour, MaxLifetime: 7 * 24 * time.Hour, CheckInterval: time.Hour},
-		Store:            Store{Timeout: 20 * time.Second},
+		Store:            ObjectStore{Timeout: 20 * time.Second},
 		Archive: Archive{
 			CacheBytes: 128 << 20, DataObjectBytes: 64 << 20, BlockBytes: 1 << 20, UploadInterval: time.Hour,
 			TaskInterval: 5 * time.Second, GCInterval: time.Hour, CopyBytesPerSecond: 1<<63 - 1,
@@ -287,7 +287,7 @@ func TestGroupSettingsAreCheckedTogether(t *testing.T) {
 	}
 	g := Groups{ReplicationFactor: 3}
 	for brokers, want := range []int16{1, 1, 2, 3, 3} {
-		if got := g.Replicas(brokers); got != want {
+		if got := g.OffsetsTopicReplicationFactor(brokers); got != want {
 			t.Errorf("%d brokers: %d replicas, want %d", brokers, got, want)
 		}
 	}

@@ -34,8 +34,8 @@ func CheckTopic(l Layers, set map[string]string) error {
 func checkKnown(s Scope, set map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		o, ok := find(s, name)
-		if !ok || o.Treatment == Hidden && s != ScopeGroup { // Kafka accepts its internal group options
-			return &UnknownError{Scope: s, Name: name, Suggest: Suggest(s, name)}
+		if !ok || o.Treatment == SupportHidden && s != ScopeGroup { // Kafka accepts its internal group options
+			return &UnknownError{Scope: s, Name: name, Suggest: SuggestOptionName(s, name)}
 		}
 		if err := o.Check(set[name]); err != nil {
 			return err
@@ -51,8 +51,8 @@ func CheckGroup(l Layers, set map[string]string) error {
 		return err
 	}
 	const assignor = "streams.assignor.name"
-	if strings.HasPrefix(strings.TrimSpace(set[DeadLetterTopic]), "__") {
-		return &ValueError{Name: DeadLetterTopic, Value: set[DeadLetterTopic], Reason: "The name must not start with __"}
+	if strings.HasPrefix(strings.TrimSpace(set[DeadLetterTopicKey]), "__") {
+		return &ValueError{Name: DeadLetterTopicKey, Value: set[DeadLetterTopicKey], Reason: "The name must not start with __"}
 	}
 	if name, ok := set[assignor]; ok && strings.TrimSpace(name) != "sticky" {
 		return &ValueError{Name: assignor, Value: name, Reason: "Only the sticky assignor is supported"}
@@ -116,11 +116,11 @@ func (l *Layers) checkBounds(name string) error {
 	return nil
 }
 
-// CheckBroker validates one dynamic setting for a broker, or for the whole cluster. As in Kafka, an
+// CheckDynamicBrokerSetting validates one dynamic setting for a broker, or for the whole cluster. As in Kafka, an
 // unknown name is accepted, since it may be meant for a later version. For a *ReadOnlyError or a
 // *ValueError, Kafka responds with INVALID_REQUEST, and for a *ConflictError with INVALID_CONFIG.
-func CheckBroker(name, value string, wholeCluster bool) error {
-	if err := CheckBrokerName(name, wholeCluster); err != nil {
+func CheckDynamicBrokerSetting(name, value string, wholeCluster bool) error {
+	if err := CheckDynamicBrokerOption(name, wholeCluster); err != nil {
 		return err
 	}
 	o, ok := Lookup(ScopeBroker, name)
@@ -135,7 +135,7 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 		}
 	}
 	shared := strings.HasPrefix(name, backupOption) || strings.HasPrefix(name, "karst.balance") ||
-		name == AcceptedFindings || IsTopicPolicy(name)
+		name == AcceptedFindingsKey || IsTopicPolicy(name)
 	if shared && !wholeCluster {
 		// Any broker may become a leader or the controller, so all must agree on the settings for
 		// backups, balancing, findings and the topic policy.
@@ -150,17 +150,17 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 	return o.Check(value)
 }
 
-// CheckBrokerName returns an error if an option cannot be set or deleted at run time.
-func CheckBrokerName(name string, wholeCluster bool) error {
+// CheckDynamicBrokerOption returns an error if an option cannot be set or deleted at run time.
+func CheckDynamicBrokerOption(name string, wholeCluster bool) error {
 	o, ok := Lookup(ScopeBroker, name)
 	if !ok {
 		return nil
 	}
 	_, ofListener := baseName(name)
 	switch {
-	case o.Update == ReadOnly:
+	case o.Update == UpdateReadOnly:
 		return &ReadOnlyError{Name: name, Reason: "Cannot update these configs dynamically"}
-	case o.Update == PerBroker && wholeCluster:
+	case o.Update == UpdatePerBroker && wholeCluster:
 		return &ReadOnlyError{
 			Name:   name,
 			Reason: "Cannot update these configs at default cluster level, broker id must be specified",

@@ -10,8 +10,8 @@ import (
 // that controls what is deleted, Layers returns the value of the broker that retains the most. A
 // line that is missing from one broker's file therefore deletes no data.
 
-// ComparedDefault is a default that should be the same on all brokers.
-type ComparedDefault struct {
+// UniformDefault is a default that should be the same on all brokers.
+type UniformDefault struct {
 	Scope Scope
 	Name  string
 	// ControlsDeletion is set if the value determines what is deleted, so that the longest
@@ -22,7 +22,7 @@ type ComparedDefault struct {
 
 const policyOption = "cleanup.policy"
 
-var compared = []ComparedDefault{
+var compared = []UniformDefault{
 	{ScopeTopic, policyOption, true},
 	{ScopeTopic, "retention.ms", true},
 	{ScopeTopic, "retention.bytes", true},
@@ -37,9 +37,9 @@ var compared = []ComparedDefault{
 	{ScopeBroker, "log.cleaner.enable", true},
 	{ScopeBroker, "karst.mirror.delete.delay.ms", true},
 	{ScopeBroker, "karst.delete.grace", true},
-	{ScopeBroker, MinReplicationFactor, true},
-	{ScopeBroker, MaxTopicPartitions, true},
-	{ScopeBroker, ProtectedTopics, true},
+	{ScopeBroker, MinReplicationFactorKey, true},
+	{ScopeBroker, MaxTopicPartitionsKey, true},
+	{ScopeBroker, ProtectedTopicsKey, true},
 	{ScopeTopic, "min.insync.replicas", false},
 	{ScopeTopic, "unclean.leader.election.enable", false},
 	{ScopeTopic, "karst.durability", false},
@@ -63,12 +63,12 @@ var compared = []ComparedDefault{
 	{ScopeBroker, "karst.backup.interval.ms", false},
 }
 
-// ComparedDefaults lists the defaults that should be the same on all brokers.
-func ComparedDefaults() []ComparedDefault { return slices.Clone(compared) }
+// UniformDefaults lists the defaults that should be the same on all brokers.
+func UniformDefaults() []UniformDefault { return slices.Clone(compared) }
 
-// BrokerNames returns the names under which a broker can set the default. The first name has the
+// BrokerOptionNames returns the names under which a broker can set the default. The first name has the
 // unit in which Value returns it.
-func (c ComparedDefault) BrokerNames() []string {
+func (c UniformDefault) BrokerOptionNames() []string {
 	if c.Scope == ScopeBroker {
 		return []string{c.Name}
 	}
@@ -77,7 +77,7 @@ func (c ComparedDefault) BrokerNames() []string {
 
 // Value returns the effective value of the default in l, and the layer that sets it. The value is
 // normalized, so that equivalent values compare equal.
-func (c ComparedDefault) Value(l Layers) (string, Source) {
+func (c UniformDefault) Value(l Layers) (string, Source) {
 	o := mustFind(c.Scope, c.Name)
 	value, _, source := l.effectiveValue(o)
 	switch {
@@ -89,12 +89,12 @@ func (c ComparedDefault) Value(l Layers) (string, Source) {
 	return value, source
 }
 
-// ComparedSettings returns the subset of a broker's static settings that other brokers need to
+// UniformDefaultSettings returns the subset of a broker's static settings that other brokers need to
 // compare their defaults.
-func ComparedSettings(static map[string]string) map[string]string {
+func UniformDefaultSettings(static map[string]string) map[string]string {
 	part := map[string]string{}
 	for _, c := range compared {
-		for _, name := range c.BrokerNames() {
+		for _, name := range c.BrokerOptionNames() {
 			if value, set := static[name]; set {
 				part[name] = value
 			}
@@ -103,16 +103,16 @@ func ComparedSettings(static map[string]string) map[string]string {
 	return part
 }
 
-// Peer holds another broker's own layers: its dynamic per-broker settings and its static settings.
-type Peer struct{ Broker, Static map[string]string }
+// PeerSettings holds another broker's own layers: its dynamic per-broker settings and its static settings.
+type PeerSettings struct{ Broker, Static map[string]string }
 
 // longerRetentionAtPeer returns the effective value of an option if another broker's value retains
 // more data than this broker's.
 func (l *Layers) longerRetentionAtPeer(o *Option) (value string, src Source, found bool) {
-	if l.Peers == nil || !slices.ContainsFunc(compared, func(c ComparedDefault) bool { return c.ControlsDeletion && c.Name == o.Name }) {
+	if l.Peers == nil || !slices.ContainsFunc(compared, func(c UniformDefault) bool { return c.ControlsDeletion && c.Name == o.Name }) {
 		return "", 0, false
 	}
-	if o.Name == ProtectedTopics {
+	if o.Name == ProtectedTopicsKey {
 		return l.protectedAtPeers(o)
 	}
 	best := *l
@@ -127,23 +127,23 @@ func (l *Layers) longerRetentionAtPeer(o *Option) (value string, src Source, fou
 			}
 		} else if other.retentionRank(o) > best.retentionRank(o) {
 			best, found = other, true
-			value, src = ComparedDefault{o.Scope, o.Name, true}.Value(other)
+			value, src = UniformDefault{o.Scope, o.Name, true}.Value(other)
 		}
 	}
 	return value, src, found
 }
 
-// SetOnAllBrokers reports whether every broker sets a compared broker option. If the built-in
+// IsSetOnAllBrokers reports whether every broker sets a compared broker option. If the built-in
 // default retains more than any value, it stays in effect as long as one broker leaves the option
 // unset.
-func (l *Layers) SetOnAllBrokers(name string) bool {
+func (l *Layers) IsSetOnAllBrokers(name string) bool {
 	o := mustFind(ScopeBroker, name)
-	isDefault := func(p Peer) bool {
+	isDefault := func(p PeerSettings) bool {
 		other := Layers{Broker: p.Broker, ClusterDefault: l.ClusterDefault, Static: p.Static}
 		_, _, source := other.inheritedValue(o)
 		return source == SourceDefault
 	}
-	return !isDefault(Peer{l.Broker, l.Static}) && (l.Peers == nil || !slices.ContainsFunc(l.Peers(), isDefault))
+	return !isDefault(PeerSettings{l.Broker, l.Static}) && (l.Peers == nil || !slices.ContainsFunc(l.Peers(), isDefault))
 }
 
 // unlimitedRank is the retentionRank of a setting without a limit.
@@ -159,7 +159,7 @@ func (l *Layers) retentionRank(o *Option) uint64 {
 		return 0
 	}
 	n := p.int64(o.Name)
-	if o.Name == MaxTopicPartitions && n > 0 { // a lower limit is stricter, and 0 is none
+	if o.Name == MaxTopicPartitionsKey && n > 0 { // a lower limit is stricter, and 0 is none
 		n = math.MaxInt64 - n
 	}
 	if n < 0 || n == 0 && strings.HasPrefix(o.Name, "retention.") && p.hasLegacyZeros() {

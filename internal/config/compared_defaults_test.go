@@ -37,10 +37,10 @@ func TestLongestRetentionAppliesOnAllBrokers(t *testing.T) {
 		for _, statics := range [][2]string{{c.a, c.b}, {c.b, c.a}} {
 			l := Layers{
 				Topic: pairs(c.topic), ClusterDefault: pairs(c.cluster), Static: pairs(statics[0]),
-				Peers: func() []Peer { return []Peer{{Static: ComparedSettings(pairs(statics[1]))}} },
+				Peers: func() []PeerSettings { return []PeerSettings{{Static: UniformDefaultSettings(pairs(statics[1]))}} },
 			}
 			wanted := pairs(c.want)
-			for _, setting := range ComparedDefaults() {
+			for _, setting := range UniformDefaults() {
 				got, _ := setting.Value(l)
 				if want, ok := wanted[setting.Name]; ok && got == want {
 					delete(wanted, setting.Name)
@@ -58,8 +58,8 @@ func TestOptionStaysUnsetUnlessAllBrokersSetIt(t *testing.T) {
 	set := map[string]string{name: "10080"}
 	for _, own := range []map[string]string{nil, set} {
 		for _, other := range []map[string]string{nil, set} {
-			l := Layers{Static: own, Peers: func() []Peer { return []Peer{{Static: set}, {Static: other}} }}
-			if got := l.SetOnAllBrokers(name); got != (own != nil && other != nil) {
+			l := Layers{Static: own, Peers: func() []PeerSettings { return []PeerSettings{{Static: set}, {Static: other}} }}
+			if got := l.IsSetOnAllBrokers(name); got != (own != nil && other != nil) {
 				t.Errorf("%v beside %v gives %t", own, other, got)
 			}
 		}
@@ -68,7 +68,7 @@ func TestOptionStaysUnsetUnlessAllBrokersSetIt(t *testing.T) {
 
 func TestABrokerDescribesItsOwnValue(t *testing.T) {
 	const name = "offsets.retention.minutes"
-	l := Layers{Peers: func() []Peer { return []Peer{{Static: map[string]string{name: "99999"}}} }}
+	l := Layers{Peers: func() []PeerSettings { return []PeerSettings{{Static: map[string]string{name: "99999"}}} }}
 	if v, _ := l.BrokerValue(name); v.Value != "10080" || l.BrokerInt(name) != 99999 {
 		t.Errorf("it shows %s, and goes by %d", v.Value, l.BrokerInt(name))
 	}

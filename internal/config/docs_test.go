@@ -45,9 +45,9 @@ func docs() string {
 		switch {
 		case strings.HasPrefix(o.Name, "karst."):
 			own = append(own, o)
-		case o.Treatment == Honour:
+		case o.Treatment == SupportFull:
 			kafka = append(kafka, o)
-		case o.Treatment == NotImplemented:
+		case o.Treatment == SupportNotImplemented:
 			later = append(later, o)
 		default:
 			none = append(none, o)
@@ -67,7 +67,7 @@ func docs() string {
 	byReason(&b, none)
 	b.WriteString("\nThe following options are accepted in a configuration file, but are not displayed.\n")
 	byReason(&b, slices.DeleteFunc(slices.Clone(table().all), func(o Option) bool {
-		return o.Scope != ScopeBroker || o.Treatment != Hidden
+		return o.Scope != ScopeBroker || o.Treatment != SupportHidden
 	}))
 	b.WriteString("\nThe same applies to `zookeeper.*`, `confluent.*`, `log4j.*` and options that Kafka has removed.\n")
 	return b.String()
@@ -103,14 +103,14 @@ func section(b *strings.Builder, title, text string, list []Option) {
 		}
 		doc := o.Doc
 		switch {
-		case o.Treatment == NotImplemented:
+		case o.Treatment == SupportNotImplemented:
 			doc += " *Not implemented yet: " + o.Reason + ".*"
 		case o.Sensitive:
 			doc += " Secret."
 		}
-		if o.Scope == ScopeTopic && o.carry.WithDefault() {
+		if o.Scope == ScopeTopic && o.carry.IncludesBrokerDefault() {
 			doc += " *Mirrored even if inherited from the broker default.*"
-		} else if o.Scope == ScopeTopic && !o.carry.Mirrored() {
+		} else if o.Scope == ScopeTopic && !o.carry.AppliesToMirror() {
 			doc += " *Not mirrored.*"
 		}
 		if o.Scope != ScopeBroker && len(o.Synonyms) > 0 {
@@ -131,11 +131,11 @@ func valid(o Option) string {
 
 func change(o Option) string {
 	switch o.Update {
-	case ReadOnly:
+	case UpdateReadOnly:
 		return "restart"
-	case PerBroker:
+	case UpdatePerBroker:
 		return "per broker"
-	case ClusterWide:
+	case UpdateClusterWide:
 		return "at run time"
 	}
 	return "at run time"

@@ -55,16 +55,16 @@ type ShareGroup struct {
 
 // The settings that delay the delivery of records to a share group.
 const (
-	ShareBackoff    = "karst.share.retry.backoff.ms"
-	ShareMaxBackoff = "karst.share.retry.backoff.max.ms"
-	ShareDelay      = "karst.share.delivery.delay.ms"
+	ShareRetryBackoffKey    = "karst.share.retry.backoff.ms"
+	ShareMaxRetryBackoffKey = "karst.share.retry.backoff.max.ms"
+	ShareDeliveryDelayKey   = "karst.share.delivery.delay.ms"
 )
 
 // The group setting that names a dead-letter topic, and the topic setting that allows dead-letter
 // records to be written to it.
 const (
-	DeadLetterTopic  = "errors.deadletterqueue.topic.name"
-	DeadLetterEnable = "errors.deadletterqueue.group.enable"
+	DeadLetterTopicKey  = "errors.deadletterqueue.topic.name"
+	DeadLetterEnableKey = "errors.deadletterqueue.group.enable"
 )
 
 // DeadLetters configures the dead-letter topic of a share group (KIP-1191).
@@ -148,11 +148,11 @@ func (p *groupParser) share() ShareGroup {
 		ReadCommitted: p.group.string("share.isolation.level") == "read_committed",
 		OffsetReset:   reset,
 		ResetDuration: age,
-		Backoff:       p.group.duration(ShareBackoff),
-		MaxBackoff:    p.group.duration(ShareMaxBackoff),
-		Delay:         p.group.duration(ShareDelay),
+		Backoff:       p.group.duration(ShareRetryBackoffKey),
+		MaxBackoff:    p.group.duration(ShareMaxRetryBackoffKey),
+		Delay:         p.group.duration(ShareDeliveryDelayKey),
 		DeadLetters: DeadLetters{
-			Topic:      p.group.string(DeadLetterTopic),
+			Topic:      p.group.string(DeadLetterTopicKey),
 			CopyRecord: p.group.bool("errors.deadletterqueue.copy.record.enable"),
 			Prefix:     p.broker.string("errors.deadletterqueue.topic.name.prefix"),
 			AutoCreate: p.broker.bool("errors.deadletterqueue.auto.create.topics.enable"),

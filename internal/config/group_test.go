@@ -87,7 +87,7 @@ func TestHonouredGroupSettingsAreParsed(t *testing.T) {
 		"group.consumer.migration.policy": "disabled", "group.coordinator.rebalance.protocols": "classic",
 	}
 	for _, o := range slices.Concat(Options(ScopeGroup), Options(ScopeBroker)) {
-		if o.Treatment != Honour || o.Scope == ScopeBroker && (!configuresGroups(o.Name) || isGroupBound(o.Name)) {
+		if o.Treatment != SupportFull || o.Scope == ScopeBroker && (!configuresGroups(o.Name) || isGroupBound(o.Name)) {
 			continue
 		}
 		value := values[o.Name]

@@ -58,8 +58,8 @@ func checkOrigins(value string) string {
 	return ""
 }
 
-// HTTPS reports whether the HTTP port uses TLS.
-func (b *Broker) HTTPS() bool { return b.Security[HTTPListener].TLS != nil && !b.HTTPPlain }
+// UsesHTTPS reports whether the HTTP port uses TLS.
+func (b *Broker) UsesHTTPS() bool { return b.Security[HTTPListener].TLS != nil && !b.HTTPPlain }
 
 // http reads the addresses and the security settings of the HTTP ports. b.Listeners must have been
 // read before.

@@ -56,7 +56,7 @@ func describedBy(v Value) described {
 	o := v.Option
 	return described{
 		Name: o.Name, Value: v.Value, Null: v.Null, Source: v.Source, Sensitive: o.Sensitive, Type: o.Type,
-		ReadOnly: o.Scope == ScopeBroker && o.Update == ReadOnly, Synonyms: strings.Join(syn, " "),
+		ReadOnly: o.Scope == ScopeBroker && o.Update == UpdateReadOnly, Synonyms: strings.Join(syn, " "),
 	}
 }
 
@@ -153,7 +153,7 @@ func compareResource(t *testing.T, file string, got []Value, except ...string) {
 		want, ok := kafka[v.Option.Name]
 		delete(kafka, v.Option.Name)
 		got := describedBy(v)
-		if v.Option.Treatment == Ignore { // the hidden broker options behind them are not shown as synonyms
+		if v.Option.Treatment == SupportIgnored { // the hidden broker options behind them are not shown as synonyms
 			want.Synonyms, got.Synonyms = "", ""
 		}
 		if d := cmp.Diff(want, got); ok && d != "" {

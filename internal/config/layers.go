@@ -36,15 +36,15 @@ type Layers struct {
 	// DefaultMinISR is the default of min.insync.replicas, which depends on the replication factor
 	// of the topic asked about. If it is 0, the default is 1.
 	DefaultMinISR int
-	// Peers returns the other brokers' layers; see ComparedDefault. It may be nil.
-	Peers func() []Peer
+	// Peers returns the other brokers' layers; see UniformDefault. It may be nil.
+	Peers func() []PeerSettings
 }
 
 // Value is an option's effective value and where it came from.
 type Value struct {
 	Option   Option
 	Value    string // canonical; empty when Null
-	Text     string // Option.Text of a value set under this exact name; otherwise Value
+	Text     string // Option.DisplayText of a value set under this exact name; otherwise Value
 	Null     bool
 	Source   Source
 	Synonyms []Synonym // most specific first, each with its own name and unit
@@ -93,7 +93,7 @@ func (l *Layers) ClientMetricsValue(name string) (v Value, ok bool) {
 // so reports a value from the file as a default. Karst reports the real source.
 func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	o, ok := find(s, name)
-	if !ok || o.Treatment == Hidden {
+	if !ok || o.Treatment == SupportHidden {
 		return Value{}, false
 	}
 	v := Value{Option: *o}
@@ -108,7 +108,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 		behind = nil
 	}
 	v.Synonyms = append(v.Synonyms, behind...)
-	if as := ParseStored(l.resourceLayer(s)[name]).Origin; !as.ChosenByUser() {
+	if as := ParseStoredValue(l.resourceLayer(s)[name]).Origin; !as.ChosenByUser() {
 		v.Synonyms = append(v.Synonyms, Synonym{Name: OriginSynonym, Value: string(as), Source: ownSource(s)})
 	}
 	if s != ScopeTopic && len(o.Synonyms) == 0 {
@@ -121,7 +121,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 // TopicValue it does not fall back to synonyms: log.retention.ms stays without a value while log.retention.hours has one.
 func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	o, ok := Lookup(ScopeBroker, name)
-	if !ok || o.Treatment == Hidden {
+	if !ok || o.Treatment == SupportHidden {
 		return Value{}, false
 	}
 	v = Value{Option: o}
@@ -185,7 +185,7 @@ func (l *Layers) brokerSynonyms(names []string) []Synonym {
 		}
 	}
 	for _, n := range names {
-		if o, ok := Lookup(ScopeBroker, n); ok && o.Treatment != Hidden && !o.Null && n == o.tableName() {
+		if o, ok := Lookup(ScopeBroker, n); ok && o.Treatment != SupportHidden && !o.Null && n == o.tableName() {
 			out = append(out, Synonym{Name: n, Value: l.defaultOf(&o), Null: o.Sensitive, Source: SourceDefault})
 		}
 	}
@@ -283,7 +283,7 @@ func ownSource(s Scope) Source {
 // defaultOf returns the option's default. Default replication factors follow the number of brokers, so that topics are
 // replicated without configuration.
 func (l *Layers) defaultOf(o *Option) string {
-	if o.Name == ConfluentJSON && l.ClusterDefault[InitialLevelKey] == "" {
+	if o.Name == ConfluentJSONKey && l.ClusterDefault[InitialClusterLevelKey] == "" {
 		return "false"
 	}
 	if o.Name == MinInsyncReplicas && l.DefaultMinISR > 0 {
@@ -309,7 +309,7 @@ func (o *Option) canonicalOrRaw(raw string) string {
 
 // convertUnit converts a time between units. It preserves "no limit" and saturates on overflow.
 func convertUnit(v string, from, to Unit) string {
-	if from == to || from <= Bytes || to <= Bytes {
+	if from == to || from <= UnitBytes || to <= UnitBytes {
 		return v
 	}
 	n, err := strconv.ParseInt(v, 10, 64)

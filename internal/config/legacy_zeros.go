@@ -25,9 +25,9 @@ func hasExactZero(name string) bool {
 	}, name)
 }
 
-// Outdated is a setting whose value is still interpreted as an earlier release did, although Kafka
+// ProblematicSetting is a setting whose value is still interpreted as an earlier release did, although Kafka
 // interprets it differently or users mean something else by it.
-type Outdated struct {
+type ProblematicSetting struct {
 	Name   string // the option that holds the value
 	Source Source
 	Reason string // how Karst interprets the value: a lower-case clause without secrets
@@ -36,14 +36,14 @@ type Outdated struct {
 }
 
 // Error names the option, explains how its value is interpreted, and suggests a replacement.
-func (o Outdated) Error() string { return o.Name + ": " + o.Reason + "; " + o.Fix }
+func (o ProblematicSetting) Error() string { return o.Name + ": " + o.Reason + "; " + o.Fix }
 
 // storedSetting returns the setting that gives an option its value, as it is stored.
 func (p *parser) storedSetting(name string) Synonym {
 	names := []string{name}
 	if p.scope != ScopeBroker {
 		if raw, set := p.layers.resourceLayer(p.scope)[name]; set {
-			return Synonym{Name: name, Value: ParseStored(raw).Value, Source: ownSource(p.scope)}
+			return Synonym{Name: name, Value: ParseStoredValue(raw).Value, Source: ownSource(p.scope)}
 		}
 		names = p.option(name).Synonyms
 	}
@@ -101,17 +101,17 @@ func (p *parser) maxConnectionsPerIP() int32 {
 
 const perIPOption, overridesOption = "max.connections.per.ip", "max.connections.per.ip.overrides"
 
-// Outdated lists the effective settings whose value 0 is still interpreted as earlier releases did.
+// LegacyZeroSettings lists the effective settings whose value 0 is still interpreted as earlier releases did.
 // It includes a topic's settings if l.Topic is set; Outdated.Source distinguishes those from the
 // broker's.
-func (l *Layers) Outdated() (found []Outdated) {
+func (l *Layers) LegacyZeroSettings() (found []ProblematicSetting) {
 	topic, broker := &parser{layers: l, scope: ScopeTopic}, &parser{layers: l, scope: ScopeBroker}
 	add := func(s Synonym, reason, fix string) {
 		set := s.Name + "=2147483647"
 		if prefix, _, both := strings.Cut(s.Name, "retention."); both {
 			set = prefix + "retention.bytes=-1 " + prefix + "retention.ms=-1"
 		}
-		found = append(found, Outdated{Name: s.Name, Source: s.Source, Reason: reason, Fix: fix, Set: set})
+		found = append(found, ProblematicSetting{Name: s.Name, Source: s.Source, Reason: reason, Fix: fix, Set: set})
 	}
 	const noLimit = "set it to 2147483647 for no limit"
 	if topic.isLegacyZero("max.message.bytes") {

@@ -51,7 +51,7 @@ func TestNewZeroIsLiteralAndLegacyZeroIsUnlimited(t *testing.T) {
 			t.Errorf("%s: %d, %+v, %v", name, got.Records.MaxBatchBytes, got.Retention, err)
 		}
 		var names []string
-		for _, o := range c.l.Outdated() {
+		for _, o := range c.l.LegacyZeroSettings() {
 			names = append(names, o.Name)
 		}
 		if strings.Join(names, " ") != c.outdated {
@@ -98,7 +98,7 @@ func TestCapitalMIsRejectedInEveryDuration(t *testing.T) {
 		for _, o := range Options(s) {
 			for _, value := range []string{"60M", " 60 M ", "60.0M"} {
 				err := o.Check(value)
-				if rejected := err != nil && strings.Contains(err.Error(), "1800d for months"); rejected != (o.Unit > Bytes) {
+				if rejected := err != nil && strings.Contains(err.Error(), "1800d for months"); rejected != (o.Unit > UnitBytes) {
 					t.Errorf("%s=%s: %v", o.Name, value, err)
 				}
 			}

@@ -66,9 +66,9 @@ type OAuth struct {
 	UnverifiedAddress            bool
 }
 
-// Authenticates reports whether any listener authenticates clients, with SASL or with a
+// AuthenticatesClients reports whether any listener authenticates clients, with SASL or with a
 // certificate.
-func (b *Broker) Authenticates() bool {
+func (b *Broker) AuthenticatesClients() bool {
 	return b.anySecureListener(func(l ListenerSecurity) bool { return l.SASL != nil || l.TLS.ClientAuth != "none" })
 }
 
@@ -90,9 +90,9 @@ func CutListenerPrefix(name string) (prefix, option string, ok bool) {
 	return strings.TrimSuffix(name, option), option, ok
 }
 
-// ThrottleRates names the broker's options that DescribeConfigs lists only while they are set, as in
+// ThrottleRateOptionNames names the broker's options that DescribeConfigs lists only while they are set, as in
 // Kafka. Tools that remove a throttle wait until it is no longer listed.
-func ThrottleRates() []string {
+func ThrottleRateOptionNames() []string {
 	return []string{
 		"follower.replication.throttled.rate", "leader.replication.throttled.rate",
 		"replica.alter.log.dirs.io.max.bytes.per.second",

@@ -13,8 +13,8 @@ type Mirror struct {
 	AWSHosts      []string      // karst.mirror.aws.allowed.hosts
 }
 
-// MirrorOf returns the effective settings for mirrors. Each value was validated when it was set.
-func MirrorOf(l Layers) Mirror { return (&parser{layers: &l, scope: ScopeBroker}).mirror() }
+// ResolveMirror returns the effective settings for mirrors. Each value was validated when it was set.
+func ResolveMirror(l Layers) Mirror { return (&parser{layers: &l, scope: ScopeBroker}).mirror() }
 
 func (p *parser) mirror() Mirror {
 	return Mirror{

@@ -10,12 +10,12 @@ import (
 
 // The settings for the URLs of the alert webhook and of the heartbeat.
 const (
-	NotifyURL    = "karst.notify.url"
-	HeartbeatURL = "karst.notify.heartbeat.url"
+	NotifyURLKey    = "karst.notify.url"
+	HeartbeatURLKey = "karst.notify.heartbeat.url"
 )
 
-// AcceptedFindings is the setting that lists the findings whose warnings are silenced.
-const AcceptedFindings = "karst.findings.accepted"
+// AcceptedFindingsKey is the setting that lists the findings whose warnings are silenced.
+const AcceptedFindingsKey = "karst.findings.accepted"
 
 // Notify configures alerts about findings. Both URLs are secrets.
 type Notify struct {
@@ -24,11 +24,11 @@ type Notify struct {
 	After        time.Duration // karst.notify.after.ms
 }
 
-// HasAddress reports whether a webhook or heartbeat URL is set.
-func (n Notify) HasAddress() bool { return n.URL != "" || n.HeartbeatURL != "" }
+// HasURL reports whether a webhook or heartbeat URL is set.
+func (n Notify) HasURL() bool { return n.URL != "" || n.HeartbeatURL != "" }
 
 func (p *parser) notify() Notify {
-	return Notify{p.secretURL(NotifyURL), p.secretURL(HeartbeatURL), p.duration("karst.notify.after.ms")}
+	return Notify{p.secretURL(NotifyURLKey), p.secretURL(HeartbeatURLKey), p.duration("karst.notify.after.ms")}
 }
 
 func (p *parser) secretURL(name string) string {

@@ -13,7 +13,7 @@ func TestNotifyURLsAreValidatedAndHiddenInErrors(t *testing.T) {
 		"https://chat.test/s3cret%zz": false, "https://chat.test/s3cret/${TOKEN}": false,
 		"https://a.test/s3cret,https://b.test/": false, "https://a.test/s3cret\nhttps://b.test/": false,
 	} {
-		for _, name := range []string{NotifyURL, HeartbeatURL} {
+		for _, name := range []string{NotifyURLKey, HeartbeatURLKey} {
 			p := parser{layers: &Layers{Static: map[string]string{name: address}}, scope: ScopeBroker}
 			p.notify()
 			if (p.err == nil) != valid || !valid && strings.Contains(p.err.Error(), "s3cret") {

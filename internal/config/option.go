@@ -6,7 +6,7 @@
 // The options are the rows of options.tsv; see Option and Lookup. Layers resolves an option's
 // effective value from the settings of a topic or group, the dynamic broker settings, the static
 // settings and the default. ParseBroker, ParseTopic and ParseGroup convert the effective values to
-// typed structs, and CheckBroker, CheckTopic and CheckGroup validate changes.
+// typed structs, and CheckDynamicBrokerSetting, CheckTopic and CheckGroup validate changes.
 //
 // The package reads no files. Package internal/node/configload reads files, flags and the environment, and
 // package broker handles DescribeConfigs.
@@ -52,42 +52,42 @@ func (s Scope) String() string { return scopeNames[s] }
 
 var scopeNames = [...]string{"", "topic", "broker", "group", "client-metrics"}
 
-// Update is an option's dynamic update mode: whether, and at which level, it may be changed while
+// UpdateMode is an option's dynamic update mode: whether, and at which level, it may be changed while
 // the broker runs (KIP-226).
-type Update int8
+type UpdateMode int8
 
 // The update modes.
 const (
-	ReadOnly    Update = iota // file, environment or flag only; needs a restart
-	PerBroker                 // for one broker, dynamically
-	ClusterWide               // for one broker or for all, dynamically
-	PerResource               // for one topic, group or subscription: the resource it belongs to
+	UpdateReadOnly    UpdateMode = iota // file, environment or flag only; needs a restart
+	UpdatePerBroker                     // for one broker, dynamically
+	UpdateClusterWide                   // for one broker or for all, dynamically
+	UpdatePerResource                   // for one topic, group or subscription: the resource it belongs to
 )
 
 // String returns Kafka's word for the mode.
-func (u Update) String() string { return updateNames[u] }
+func (u UpdateMode) String() string { return updateNames[u] }
 
 var updateNames = [...]string{"read-only", "per-broker", "cluster-wide", "per-resource"}
 
-// Treatment is the extent to which Karst supports an option.
-type Treatment int8
+// SupportLevel is the extent to which Karst supports an option.
+type SupportLevel int8
 
 const (
-	// Honour: the option has the same effect as in Kafka.
-	Honour Treatment = iota + 1
-	// NotImplemented: the option is validated, stored and listed, but takes effect only once Karst
+	// SupportFull: the option has the same effect as in Kafka.
+	SupportFull SupportLevel = iota + 1
+	// SupportNotImplemented: the option is validated, stored and listed, but takes effect only once Karst
 	// implements the feature that Option.Reason names.
-	NotImplemented
-	// Ignore: the option is validated, stored and listed, but has no effect; Option.Reason explains
+	SupportNotImplemented
+	// SupportIgnored: the option is validated, stored and listed, but has no effect; Option.Reason explains
 	// why.
-	Ignore
-	// Hidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins). Accepted
+	SupportIgnored
+	// SupportHidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins). Accepted
 	// in a file without effect, and at run time where Kafka accepts it; not listed, not shown.
-	Hidden
+	SupportHidden
 )
 
 // String returns the word used in the documentation.
-func (t Treatment) String() string { return treatmentNames[t] }
+func (t SupportLevel) String() string { return treatmentNames[t] }
 
 var treatmentNames = [...]string{"", "honoured", "later", "no effect", "hidden"}
 
@@ -97,12 +97,12 @@ type Unit int8
 
 // The units. A value is always stored and returned as a bare number in its option's unit.
 const (
-	NoUnit Unit = iota
-	Bytes
-	Milliseconds
-	Seconds
-	Minutes
-	Hours
+	UnitNone Unit = iota
+	UnitBytes
+	UnitMilliseconds
+	UnitSeconds
+	UnitMinutes
+	UnitHours
 )
 
 // Option describes one setting: it is a row of options.tsv. Callers must not modify an Option or
@@ -117,18 +117,18 @@ type Option struct {
 	Null    bool
 	// Valid describes the accepted values as Kafka's documentation does, "[0,...]" for example; empty: any of the type.
 	Valid  string
-	Update Update
+	Update UpdateMode
 	// Synonyms are the broker options that give a topic or group option its default. For a broker
 	// option, they are all names of the same setting in different units, including its own. Within
 	// one layer, the first that is set wins.
 	Synonyms []string
 	// Sensitive values never leave the process: not in DescribeConfigs, logs or reports.
 	Sensitive bool
-	Treatment Treatment
+	Treatment SupportLevel
 	Reason    string // the missing feature, or why the option has no effect
 	Doc       string // one sentence
 
 	check  validator
-	carry  CarryPolicy // see CarryPolicyOf
-	weaker string      // see Option.WeakeningEffect
+	carry  CopyPolicy // see CopyPolicyOf
+	weaker string     // see Option.DescribeLostGuarantee
 }

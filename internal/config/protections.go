@@ -10,7 +10,7 @@ import (
 // Some protections, such as ACLs or encryption, are off unless a setting has a value. They are
 // therefore also off if that value was lost, for example in a template whose variable was not set,
 // or in a Secret that nobody has filled in. So such a setting is never silently accepted if it is
-// present but empty. Both startup and dynamic changes call CheckEmpty, and karst.allow.empty
+// present but empty. Both startup and dynamic changes call CheckEmptySetting, and karst.allow.empty
 // permits an empty value.
 //
 // This check is not part of each option's valid values, because other settings determine whether an
@@ -18,13 +18,13 @@ import (
 // setting. Settings that are not listed here either allow less when they are empty, or are rejected
 // for another reason.
 //
-// Removing a setting can also turn a protection off. Commands call DescribeWeakening before they
+// Removing a setting can also turn a protection off. Commands call DescribeRemovalRisk before they
 // remove one.
 
 // protection is a safeguard that is turned off if its setting is empty or removed.
 type protection struct {
 	// effect describes the consequence. It is empty if the option has several levels of protection,
-	// which Option.WeakeningEffect then describes.
+	// which Option.DescribeLostGuarantee then describes.
 	effect string
 	// isOff reports whether an empty value has that effect, given the broker's other settings. It
 	// is nil if only a removal matters.
@@ -50,7 +50,7 @@ var (
 // provider. The entry of a topic setting also covers the broker defaults for it.
 var protections = map[string]protection{
 	"authorizer.class.name": {"ACLs are not enforced", func(b *Broker) bool {
-		return b.Authenticates() || len(b.Authorization.SuperUsers) > 0 || b.Authorization.AllowIfNoACL
+		return b.AuthenticatesClients() || len(b.Authorization.SuperUsers) > 0 || b.Authorization.AllowIfNoACL
 	}},
 	"listeners":                      securedListeners,
 	"listener.security.protocol.map": securedListeners,
@@ -70,7 +70,7 @@ var protections = map[string]protection{
 		anyTLS(func(t *TLS) bool { return t.ClientAuth != "none" && t.CRL == "" }),
 	},
 	"karst.cluster.tls.cert": {"brokers communicate with each other without TLS", func(b *Broker) bool {
-		return b.Cluster.Enabled && b.Cluster.TLS != TLSOff
+		return b.Cluster.Enabled && b.Cluster.TLS != ClusterTLSOff
 	}},
 	"karst.cluster.tls.crl": {"revoked broker certificates are accepted", func(b *Broker) bool {
 		return b.Cluster.TLSCert != ""
@@ -81,20 +81,20 @@ var protections = map[string]protection{
 		return strings.HasPrefix(b.Store.URL, "s3:")
 	}},
 	groupsClaimOption:                        {"Deny ACLs for user groups do not apply", (*Broker).acceptsTokens},
-	"karst.http.passwords":                   {"the HTTP ports accept passwords", (*Broker).Authenticates},
+	"karst.http.passwords":                   {"the HTTP ports accept passwords", (*Broker).AuthenticatesClients},
 	"karst.sasl.oauthbearer.max.lifetime.ms": {"OAuth tokens with any lifetime are accepted", (*Broker).acceptsTokens},
 	"karst.sasl.oauthbearer.truststore.location": {
 		"the OAuth issuer's certificate can be signed by any CA that the system trusts", (*Broker).acceptsTokens,
 	},
 	"karst.backup":            {"no backups are made", hasStore},
-	NotifyURL:                 {"no alerts are sent", always},
-	HeartbeatURL:              {"no monitoring heartbeat is sent", always},
+	NotifyURLKey:              {"no alerts are sent", always},
+	HeartbeatURLKey:           {"no monitoring heartbeat is sent", always},
 	"param.allowed.paths":     providerAllowList,
 	"param.allowlist.pattern": providerAllowList,
 
-	MinReplicationFactor: {"topics can have any replication factor", always},
-	MaxTopicPartitions:   {"topics can have any number of partitions", always},
-	ProtectedTopics:      {"no topic is protected from deletion", always},
+	MinReplicationFactorKey: {"topics can have any replication factor", always},
+	MaxTopicPartitionsKey:   {"topics can have any number of partitions", always},
+	ProtectedTopicsKey:      {"no topic is protected from deletion", always},
 
 	"min.insync.replicas":            {},
 	"unclean.leader.election.enable": {},
@@ -133,9 +133,9 @@ func anyTLS(holds func(*TLS) bool) func(*Broker) bool {
 	}
 }
 
-// CheckEmpty checks a setting for which source has given an empty value. If that turns a protection
+// CheckEmptySetting checks a setting for which source has given an empty value. If that turns a protection
 // off, it returns the effect and the fix.
-func (b *Broker) CheckEmpty(name, source string) (problem Outdated, found bool) {
+func (b *Broker) CheckEmptySetting(name, source string) (problem ProblematicSetting, found bool) {
 	option, concerned := name, *b
 	if prefix, base, ok := CutListenerPrefix(name); ok {
 		option, concerned.Security = base, nil
@@ -149,25 +149,25 @@ func (b *Broker) CheckEmpty(name, source string) (problem Outdated, found bool) 
 	}
 	p := protections[option]
 	if p.isOff == nil || !p.isOff(&concerned) || slices.Contains(b.AllowEmpty, name) {
-		return Outdated{}, false
+		return ProblematicSetting{}, false
 	}
-	return Outdated{
+	return ProblematicSetting{
 		Name: name, Reason: "the value from " + source + " is empty, which means that " + p.effect,
 		Fix: "set a value. If you want this behavior, remove the setting or set karst.allow.empty=" +
 			strings.Join(append(slices.Clip(b.AllowEmpty), name), ","),
 	}, true
 }
 
-// TopicProtections returns the names of the topic settings that protect something, sorted.
-func TopicProtections() []string {
+// ProtectiveTopicSettings returns the names of the topic settings that protect something, sorted.
+func ProtectiveTopicSettings() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(protections)), func(name string) bool {
 		_, ofTopics := find(ScopeTopic, name)
 		return !ofTopics
 	})
 }
 
-// Protects reports whether the removal of a setting can weaken a protection.
-func Protects(s Scope, name string) bool {
+// IsProtectiveSetting reports whether the removal of a setting can weaken a protection.
+func IsProtectiveSetting(s Scope, name string) bool {
 	_, _, protects := protectionOf(s, name)
 	return protects
 }
@@ -175,7 +175,7 @@ func Protects(s Scope, name string) bool {
 // protectionOf returns the protection that a setting controls, and the option through which the
 // setting takes effect.
 func protectionOf(s Scope, name string) (_ protection, _ Option, protects bool) {
-	for _, ofTopics := range TopicProtections() {
+	for _, ofTopics := range ProtectiveTopicSettings() {
 		if o := mustFind(ScopeTopic, ofTopics); s == ScopeBroker && slices.Contains(o.Synonyms, name) {
 			return protections[ofTopics], *o, true
 		}
@@ -185,9 +185,9 @@ func protectionOf(s Scope, name string) (_ protection, _ Option, protects bool) 
 	return p, o, known && protects
 }
 
-// DescribeWeakening compares a setting before and after its removal. It returns a clause such as "changes it
+// DescribeRemovalRisk compares a setting before and after its removal. It returns a clause such as "changes it
 // from 2 to 1, so ...", or "" if no protection gets weaker.
-func DescribeWeakening(s Scope, name string, was, is Layers) string {
+func DescribeRemovalRisk(s Scope, name string, was, is Layers) string {
 	p, o, protects := protectionOf(s, name)
 	if !protects {
 		return ""
@@ -197,7 +197,7 @@ func DescribeWeakening(s Scope, name string, was, is Layers) string {
 	weaker := after != before && after == o.Default
 	switch {
 	case p.effect == "":
-		p.effect = o.WeakeningEffect(after, before)
+		p.effect = o.DescribeLostGuarantee(after, before)
 		weaker = p.effect != ""
 	case o.Name == "cleanup.policy":
 		weaker = strings.Contains(after, "delete") && !strings.Contains(before, "delete")

@@ -5,31 +5,31 @@ import (
 	"strings"
 )
 
-// RegistryOwner is the topic option that marks the topic of the built-in schema registry.
-const RegistryOwner = "karst.registry.owner"
+// RegistryOwnerKey is the topic option that marks the topic of the built-in schema registry.
+const RegistryOwnerKey = "karst.registry.owner"
 
 // DefaultSchemasTopic is the topic in which schema registries store their state by default.
 const DefaultSchemasTopic = "_schemas"
 
-// ConfluentJSON is the setting by which JSON keys, patterns and the REST Proxy's fields are treated
+// ConfluentJSONKey is the setting by which JSON keys, patterns and the REST Proxy's fields are treated
 // as Confluent does, and not as releases before 0.4.0 did.
-const ConfluentJSON = "karst.json.confluent"
+const ConfluentJSONKey = "karst.json.confluent"
 
-// InitialLevelKey is the key, among the cluster-wide defaults, of the cluster level at which the
+// InitialClusterLevelKey is the key, among the cluster-wide defaults, of the cluster level at which the
 // cluster was created. It is absent in clusters created before 0.4.0. It is not an option, so that
-// a tool which replaces all settings does not change the default of ConfluentJSON, and with it the
+// a tool which replaces all settings does not change the default of ConfluentJSONKey, and with it the
 // partitioning of keys.
-const InitialLevelKey = "karst.cluster.founded"
+const InitialClusterLevelKey = "karst.cluster.founded"
 
 // TopicSchemas holds a topic's settings about schemas. The zero value is the default.
 type TopicSchemas struct {
 	Owner      bool // karst.registry.owner
-	Key, Value SchemaRule
+	Key, Value SchemaValidation
 	Payload    bool // karst.schema.validation=payload
 }
 
-// SchemaRule is the validation of keys or of values.
-type SchemaRule struct {
+// SchemaValidation is the validation of keys or of values.
+type SchemaValidation struct {
 	Validate bool            // confluent.{key,value}.schema.validation
 	Strategy SubjectStrategy // confluent.{key,value}.subject.name.strategy
 }
@@ -60,15 +60,15 @@ func checkStrategy(value string) string {
 }
 
 func (p *parser) topicSchemas() TopicSchemas {
-	rule := func(validation, strategy string) SchemaRule {
-		r := SchemaRule{Validate: p.bool(validation)}
+	rule := func(validation, strategy string) SchemaValidation {
+		r := SchemaValidation{Validate: p.bool(validation)}
 		if p.isSet(strategy) {
 			r.Strategy = strategyOf(p.string(strategy))
 		}
 		return r
 	}
 	return TopicSchemas{
-		Owner:   p.bool(RegistryOwner),
+		Owner:   p.bool(RegistryOwnerKey),
 		Key:     rule("confluent.key.schema.validation", "confluent.key.subject.name.strategy"),
 		Value:   rule("confluent.value.schema.validation", "confluent.value.subject.name.strategy"),
 		Payload: p.string("karst.schema.validation") == "payload",

@@ -12,8 +12,8 @@ import (
 // collide with an option's name.
 const providedMark = " provided "
 
-// MarkProvided records that a static setting is a secret.
-func MarkProvided(static map[string]string, name string) { static[providedMark+name] = "" }
+// MarkSecret records that a static setting is a secret.
+func MarkSecret(static map[string]string, name string) { static[providedMark+name] = "" }
 
 func isProvidedMark(name string) bool { return strings.HasPrefix(name, providedMark) }
 
@@ -38,5 +38,5 @@ func (l *Layers) RedactedBrokerValue(name string) (Value, bool) {
 // brokers do not describe, because it may be a plug-in's password or a misspelt one.
 func MayBeSecret(name, value string) bool {
 	o, known := Lookup(ScopeBroker, name)
-	return !known || o.Treatment == Hidden || o.IsSecretValue(value) || properties.ContainsSecret(value)
+	return !known || o.Treatment == SupportHidden || o.IsSecretValue(value) || properties.ContainsSecret(value)
 }

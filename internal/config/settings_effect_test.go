@@ -50,7 +50,7 @@ var nonDefaultValues = map[string]string{
 
 	"karst.store": "s3://acme", "karst.store.endpoint": "http://127.0.0.1:1", "karst.store.credentials": "role",
 	"karst.store.sse": "AES256", "local.retention.bytes": "5", "log.local.retention.bytes": "5",
-	NotifyURL: "https://chat.test/hook", HeartbeatURL: "https://watch.test/ping",
+	NotifyURLKey: "https://chat.test/hook", HeartbeatURLKey: "https://watch.test/ping",
 	"local.retention.ms": "5", "log.local.retention.ms": "5", "remote.copy.lag.bytes": "5",
 	"log.remote.copy.lag.bytes": "5", "remote.copy.lag.ms": "5", "log.remote.copy.lag.ms": "5",
 }
@@ -126,14 +126,14 @@ func TestHonouredTopicSettingsAreParsed(t *testing.T) {
 		}
 	}
 	for _, o := range Options(ScopeTopic) {
-		if o.Treatment != Honour || readElsewhere[o.Name] != "" {
+		if o.Treatment != SupportFull || readElsewhere[o.Name] != "" {
 			continue
 		}
 		v := nonDefaultValue(t, &o)
 		differs(o.Name, Layers{Topic: map[string]string{o.Name: v}})
 		for _, s := range o.Synonyms {
 			b, ok := Lookup(ScopeBroker, s)
-			if !ok || b.Treatment != Honour {
+			if !ok || b.Treatment != SupportFull {
 				continue
 			}
 			if strings.HasSuffix(s, ".hours") || strings.HasSuffix(s, ".minutes") {
@@ -142,7 +142,7 @@ func TestHonouredTopicSettingsAreParsed(t *testing.T) {
 				v = nonDefaultValue(t, &b)
 			}
 			differs("the broker's "+s, Layers{Static: map[string]string{s: v}})
-			if b.Update != ReadOnly {
+			if b.Update != UpdateReadOnly {
 				differs("the cluster's "+s, Layers{ClusterDefault: map[string]string{s: v}})
 			}
 		}
@@ -158,7 +158,7 @@ func TestHonouredBrokerSettingsAreParsed(t *testing.T) {
 		}
 	}
 	for _, o := range Options(ScopeBroker) {
-		if o.Treatment != Honour || ofTopics[o.Name] || configuresGroups(o.Name) || readElsewhere[o.Name] != "" {
+		if o.Treatment != SupportFull || ofTopics[o.Name] || configuresGroups(o.Name) || readElsewhere[o.Name] != "" {
 			continue
 		}
 		static := map[string]string{}
@@ -189,7 +189,7 @@ var readElsewhere = map[string]string{
 	"follower.replication.throttled.rate":     "cluster/replica, from the image",
 	"auto.leader.rebalance.enable":            "cluster, from the layers",
 	"karst.impaired.avoid.enable":             "cluster, from the layers",
-	AcceptedFindings:                          "internal/node/kctlapi, from the layers",
+	AcceptedFindingsKey:                       "internal/node/kctlapi, from the layers",
 	"karst.leader.return.delay.ms":            "cluster, from the layers",
 	"leader.imbalance.check.interval.seconds": "cluster, from the layers",
 	"controlled.shutdown.enable":              "cluster, from the layers",
@@ -200,8 +200,8 @@ var readElsewhere = map[string]string{
 	"remote.log.delete.on.disable":            "CheckTieringOff",
 	"remote.log.storage.system.enable":        "internal/node/configload",
 
-	MinReplicationFactor: "cluster/controller", MaxTopicPartitions: "cluster/controller",
-	ProtectedTopics: "cluster/controller",
+	MinReplicationFactorKey: "cluster/controller", MaxTopicPartitionsKey: "cluster/controller",
+	ProtectedTopicsKey: "cluster/controller",
 
 	"karst.balance": "cluster/autobalance", "karst.balance.dead.ms": "cluster/autobalance",
 	"karst.balance.interval.ms": "cluster/autobalance", "karst.balance.throttle.bytes": "cluster/autobalance",
@@ -281,7 +281,7 @@ var dynamicUpdateTests = map[string]string{
 	"replica.alter.log.dirs.io.max.bytes.per.second": "TestMoveRespectsItsRateLimit",
 	"transaction.partition.verification.enable":      "TestVerificationOfTransactionsIsSwitchedOff",
 
-	AcceptedFindings:               "TestAcceptedClientErrorsAreShownButRaiseNoAlert",
+	AcceptedFindingsKey:            "TestAcceptedClientErrorsAreShownButRaiseNoAlert",
 	"karst.impaired.avoid.enable":  "TestSlowControllerIsOnlyReportedUntilAvoidanceIsEnabled",
 	"karst.balance":                "TestAutomaticRebalanceFromThreeBrokersToFive",
 	"karst.json.confluent":         "TestTopicOfAnotherRegistryIsAdoptedAfterAnUpgrade",
@@ -289,9 +289,9 @@ var dynamicUpdateTests = map[string]string{
 	"karst.balance.interval.ms":    "TestAutomaticRebalanceFromThreeBrokersToFive",
 	"karst.balance.throttle.bytes": "TestBalancingSurvivesKillsAndReplacesADeadBroker",
 
-	MinReplicationFactor: "TestTopicLimitsApplyToEveryRequest",
-	MaxTopicPartitions:   "TestTopicLimitsApplyToEveryRequest",
-	ProtectedTopics:      "TestProtectedTopicKeepsItsRecords",
+	MinReplicationFactorKey: "TestTopicLimitsApplyToEveryRequest",
+	MaxTopicPartitionsKey:   "TestTopicLimitsApplyToEveryRequest",
+	ProtectedTopicsKey:      "TestProtectedTopicKeepsItsRecords",
 
 	"karst.backup.interval.ms":                      "TestBackupIntervalAndRetentionChangeAtRunTime",
 	"karst.backup.retention.ms":                     "TestBackupIntervalAndRetentionChangeAtRunTime",
@@ -327,10 +327,10 @@ func TestEveryDynamicSettingHasARuntimeTest(t *testing.T) {
 	all, _ := allTestSources(t)
 	for _, o := range Options(ScopeBroker) {
 		by := dynamicUpdateTests[o.Name]
-		if configuresGroups(o.Name) && o.Treatment == Honour && o.Update != ReadOnly {
+		if configuresGroups(o.Name) && o.Treatment == SupportFull && o.Update != UpdateReadOnly {
 			by = "TestGroupDefaultsChangeAtRunTime" // all are applied through ParseGroup
 		}
-		switch wanted := o.Treatment == Honour && o.Update != ReadOnly && !ofTopics[o.Name]; {
+		switch wanted := o.Treatment == SupportFull && o.Update != UpdateReadOnly && !ofTopics[o.Name]; {
 		case wanted && by == "":
 			t.Errorf("%s is said to take effect at run time, and no test sees it", o.Name)
 		case by != "" && (!wanted || !strings.Contains(all, "\nfunc "+by+"(")):
@@ -350,7 +350,7 @@ func TestEveryHonouredSettingHasATest(t *testing.T) {
 		words[strings.Trim(w, ".")] = true
 	}
 	for _, o := range table().all {
-		if o.Treatment != Honour {
+		if o.Treatment != SupportFull {
 			continue
 		}
 		by := cmp.Or(testedElsewhere[o.Name], testOfGroupOption(o, words))

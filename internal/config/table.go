@@ -36,7 +36,7 @@ func Scopes() []Scope { return []Scope{ScopeTopic, ScopeBroker, ScopeGroup, Scop
 func Options(s Scope) []Option {
 	var out []Option
 	for _, o := range table().all {
-		if o.Scope == s && o.Treatment != Hidden {
+		if o.Scope == s && o.Treatment != SupportHidden {
 			out = append(out, o)
 		}
 	}
@@ -163,15 +163,15 @@ func parseOption(f []string) (Option, error) {
 		Name:      f[colName],
 		Scope:     Scope(slices.Index(scopeNames[:], f[colScope])),
 		Type:      Type(slices.Index(typeNames[:], f[colType])),
-		Update:    Update(slices.Index(updateNames[:], f[colUpdate])),
-		Treatment: Treatment(slices.Index(treatmentWords[:], f[colTreatment])),
+		Update:    UpdateMode(slices.Index(updateNames[:], f[colUpdate])),
+		Treatment: SupportLevel(slices.Index(treatmentWords[:], f[colTreatment])),
 		Default:   f[colDefault],
 		Valid:     f[colValid],
 		Sensitive: f[colSensitive] == "yes",
 		Reason:    f[colReason],
 		Doc:       f[colDoc],
 	}
-	if o.Scope < ScopeTopic || o.Type < TypeBoolean || o.Update < ReadOnly || o.Treatment < Honour {
+	if o.Scope < ScopeTopic || o.Type < TypeBoolean || o.Update < UpdateReadOnly || o.Treatment < SupportFull {
 		return o, fmt.Errorf("unknown value in one of these columns: scope %q, type %q, update %q, treatment %q",
 			f[colScope], f[colType], f[colUpdate], f[colTreatment])
 	}
@@ -184,7 +184,7 @@ func parseOption(f []string) (Option, error) {
 	if f[colSynonyms] != "" {
 		o.Synonyms = strings.Split(f[colSynonyms], ",")
 	}
-	if o.Doc == "" && o.Treatment == Ignore {
+	if o.Doc == "" && o.Treatment == SupportIgnored {
 		o.Doc = "Has no effect in Karst: " + o.Reason + "."
 	}
 	o.Unit = unitOf(o.Name, o.Type)
@@ -202,19 +202,19 @@ var treatmentWords = [...]string{"", "honour", "later", "ignore", "hidden"}
 // unitOf derives the unit from the name, following Kafka's naming convention.
 func unitOf(name string, t Type) Unit {
 	if t != TypeInt && t != TypeLong && t != TypeShort && t != TypeDouble {
-		return NoUnit
+		return UnitNone
 	}
 	switch {
 	case strings.HasSuffix(name, ".ms"), name == "karst.delete.grace":
-		return Milliseconds
+		return UnitMilliseconds
 	case strings.HasSuffix(name, ".seconds"), strings.HasSuffix(name, ".secs"):
-		return Seconds
+		return UnitSeconds
 	case strings.HasSuffix(name, ".minutes"):
-		return Minutes
+		return UnitMinutes
 	case strings.HasSuffix(name, ".hours"):
-		return Hours
+		return UnitHours
 	case strings.Contains(name, "bytes"), strings.HasSuffix(name, "buffer.size"), strings.HasSuffix(name, "receive.size"):
-		return Bytes
+		return UnitBytes
 	}
-	return NoUnit
+	return UnitNone
 }

@@ -8,7 +8,7 @@ import (
 
 func TestEveryDefaultIsValid(t *testing.T) {
 	for _, o := range table().all {
-		if o.Null || o.Treatment == Hidden {
+		if o.Null || o.Treatment == SupportHidden {
 			continue
 		}
 		v, err := o.Canonical(o.Default)
@@ -29,26 +29,26 @@ func TestOptionTableIsConsistent(t *testing.T) {
 		t.Error("not sorted by scope and name")
 	}
 	for _, o := range all {
-		if o.Treatment == Hidden {
+		if o.Treatment == SupportHidden {
 			continue
 		}
 		if o.Doc == "" {
 			t.Errorf("%s %s: no description", o.Scope, o.Name)
 		}
-		if (o.Treatment == Honour) == (o.Reason != "") {
+		if (o.Treatment == SupportFull) == (o.Reason != "") {
 			t.Errorf("%s %s: %s, reason %q", o.Scope, o.Name, o.Treatment, o.Reason)
 		}
 		if o.Type == TypePassword && !o.Sensitive {
 			t.Errorf("%s is a password and not sensitive", o.Name)
 		}
 		for _, s := range o.Synonyms {
-			if b, ok := find(ScopeBroker, s); !ok || b.Treatment == Hidden {
+			if b, ok := find(ScopeBroker, s); !ok || b.Treatment == SupportHidden {
 				t.Errorf("%s %s: synonym %s is no broker option", o.Scope, o.Name, s)
-			} else if b.Unit == NoUnit != (o.Unit == NoUnit) {
+			} else if b.Unit == UnitNone != (o.Unit == UnitNone) {
 				t.Errorf("%s has unit %d, its synonym %s %d", o.Name, o.Unit, s, b.Unit)
 			}
 		}
-		if (o.Update == PerResource) != (o.Scope != ScopeBroker) {
+		if (o.Update == UpdatePerResource) != (o.Scope != ScopeBroker) {
 			t.Errorf("%s %s: update mode %s", o.Scope, o.Name, o.Update)
 		}
 	}
@@ -57,12 +57,12 @@ func TestOptionTableIsConsistent(t *testing.T) {
 func TestHiddenOptionsAreNotListed(t *testing.T) {
 	for _, scope := range Scopes() {
 		for _, o := range Options(scope) {
-			if o.Treatment == Hidden {
+			if o.Treatment == SupportHidden {
 				t.Errorf("%s is listed", o.Name)
 			}
 		}
 	}
-	if o, ok := Lookup(ScopeBroker, "process.roles"); !ok || o.Treatment != Hidden {
+	if o, ok := Lookup(ScopeBroker, "process.roles"); !ok || o.Treatment != SupportHidden {
 		t.Error("process.roles is not known as hidden")
 	}
 	l := Layers{Static: map[string]string{"process.roles": "broker"}}
@@ -117,7 +117,7 @@ func TestSuggest(t *testing.T) {
 		{ScopeBroker, "retention.ms", "log.retention.ms"},
 		{ScopeBroker, "num.partition", "num.partitions"},
 	} {
-		if got := Suggest(c.scope, c.name); got != c.want {
+		if got := SuggestOptionName(c.scope, c.name); got != c.want {
 			t.Errorf("%s %q: %q, want %q", c.scope, c.name, got, c.want)
 		}
 	}

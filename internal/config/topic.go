@@ -86,7 +86,7 @@ func ParseTopic(l Layers) (TopicConfig, error) {
 		Compaction:  p.compaction(),
 		Replication: p.replication(),
 		Schemas:     p.topicSchemas(),
-		DeadLetters: p.bool(DeadLetterEnable),
+		DeadLetters: p.bool(DeadLetterEnableKey),
 	}
 	c.Archive = p.topicArchive(&c.Retention)
 	if p.err == nil && c.Compaction.MinLag > c.Compaction.MaxLag {

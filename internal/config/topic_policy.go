@@ -11,14 +11,14 @@ import (
 // The settings of the topic policy, which package controller enforces. Any broker accepts admin
 // requests, so if the brokers' files differ, all brokers use the strictest combination of them.
 const (
-	MinReplicationFactor = "karst.topic.min.replication.factor"
-	MaxTopicPartitions   = "karst.topic.max.partitions"
-	ProtectedTopics      = "karst.topic.protected"
+	MinReplicationFactorKey = "karst.topic.min.replication.factor"
+	MaxTopicPartitionsKey   = "karst.topic.max.partitions"
+	ProtectedTopicsKey      = "karst.topic.protected"
 )
 
 // IsTopicPolicy reports whether a broker setting belongs to the topic policy.
 func IsTopicPolicy(name string) bool {
-	return name == MinReplicationFactor || name == MaxTopicPartitions || name == ProtectedTopics
+	return name == MinReplicationFactorKey || name == MaxTopicPartitionsKey || name == ProtectedTopicsKey
 }
 
 // TopicPatterns are regular expressions for whole topic names.
@@ -32,7 +32,7 @@ func (p TopicPatterns) Match(topic string) bool {
 // ProtectedTopics returns the effective patterns. It skips an invalid pattern, which a release that
 // did not know the setting may have stored.
 func (l *Layers) ProtectedTopics() (patterns TopicPatterns) {
-	list, _, _ := l.effectiveValue(mustFind(ScopeBroker, ProtectedTopics))
+	list, _, _ := l.effectiveValue(mustFind(ScopeBroker, ProtectedTopicsKey))
 	for _, expr := range SplitList(list) {
 		if re, err := lazyregexp.CompileBounded(expr); err == nil {
 			re.Longest()

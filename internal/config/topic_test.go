@@ -215,16 +215,16 @@ func TestDynamicUpdateModesMatchKafka(t *testing.T) {
 		"leader.replication.throttled.rate", "follower.replication.throttled.rate",
 		"replica.alter.log.dirs.io.max.bytes.per.second", "remote.log.manager.copy.max.bytes.per.second",
 	} {
-		if err := errors.Join(CheckBroker(name, "1000", true), CheckBroker(name, "1000", false)); err != nil {
+		if err := errors.Join(CheckDynamicBrokerSetting(name, "1000", true), CheckDynamicBrokerSetting(name, "1000", false)); err != nil {
 			t.Error(err)
 		}
 	}
 	const minISR = "min.insync.replicas"
-	if err := CheckBroker(minISR, "2", false); !errors.As(err, new(*ConflictError)) {
+	if err := CheckDynamicBrokerSetting(minISR, "2", false); !errors.As(err, new(*ConflictError)) {
 		t.Errorf("%s for one broker: %v", minISR, err)
 	}
 	// A value that is already stored for one broker can be deleted.
-	if err := errors.Join(CheckBroker(minISR, "2", true), CheckBrokerName(minISR, false)); err != nil {
+	if err := errors.Join(CheckDynamicBrokerSetting(minISR, "2", true), CheckDynamicBrokerOption(minISR, false)); err != nil {
 		t.Error(err)
 	}
 }
@@ -258,7 +258,7 @@ func TestCheckBroker(t *testing.T) {
 		{"no.such.broker", "1", true, ""},
 	} {
 		got := ""
-		if err := CheckBroker(c.name, c.value, c.whole); err != nil {
+		if err := CheckDynamicBrokerSetting(c.name, c.value, c.whole); err != nil {
 			got = err.Error()
 		}
 		if got != c.want {
@@ -279,7 +279,7 @@ func TestDefaultReplicationFactorFollowsBrokerCount(t *testing.T) {
 	if v, _ := l.BrokerValue("default.replication.factor"); v.Value != "1" || v.Source != SourceStatic {
 		t.Errorf("set: %s from %d", v.Value, v.Source)
 	}
-	if got := (Topics{}).Replicas(5); got != 3 {
+	if got := (Topics{}).DefaultReplicationFactor(5); got != 3 {
 		t.Error(got)
 	}
 }

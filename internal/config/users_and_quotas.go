@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// FirstUser is a user that the broker creates at startup, unless it exists.
-type FirstUser struct {
+// InitialUser is a user that the broker creates at startup, unless it exists.
+type InitialUser struct {
 	Name, Password string
 	Admin          bool // the user gets ACLs that allow everything
 }
@@ -63,8 +63,8 @@ func (p *brokerParser) usersAndQuotas(b *Broker) {
 	}
 }
 
-func (p *brokerParser) firstUsers(listeners []Listener) (users []FirstUser) {
-	admin := FirstUser{p.string("karst.admin.user"), p.string("karst.admin.password"), true}
+func (p *brokerParser) firstUsers(listeners []Listener) (users []InitialUser) {
+	admin := InitialUser{p.string("karst.admin.user"), p.string("karst.admin.password"), true}
 	if (admin.Name == "") != (admin.Password == "") {
 		p.conflict("karst.admin.user and karst.admin.password (KARST_ADMIN_USER, KARST_ADMIN_PASSWORD) must be set together",
 			"karst.admin.user", "karst.admin.password")
@@ -84,7 +84,7 @@ func (p *brokerParser) firstUsers(listeners []Listener) (users []FirstUser) {
 		return nil
 	}
 	for i, name := range names {
-		users = append(users, FirstUser{Name: name, Password: passwords[i]})
+		users = append(users, InitialUser{Name: name, Password: passwords[i]})
 	}
 	return users
 }

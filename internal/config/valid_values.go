@@ -217,8 +217,8 @@ type DiskReserve struct {
 // a broker needs in order to stop writing.
 const maxReserveBytes = 10 << 30
 
-// Of returns the bytes to keep free on a volume of total bytes.
-func (r DiskReserve) Of(total int64) int64 {
+// ReservedBytes returns the bytes to keep free on a volume of total bytes.
+func (r DiskReserve) ReservedBytes(total int64) int64 {
 	if r.Percent == 0 {
 		return r.Bytes
 	}
@@ -243,7 +243,7 @@ func ParseBytes(v string) (int64, error) {
 	if n, err := strconv.ParseInt(v, 10, 64); err == nil && n >= 0 {
 		return n, nil
 	}
-	return parseUnit(v, Bytes)
+	return parseUnit(v, UnitBytes)
 }
 
 func checkReserve(v string) string {

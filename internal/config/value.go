@@ -18,9 +18,9 @@ import (
 // nor receive a longer value.
 const MaxValueBytes = 1<<15 - 1
 
-// CheckSize rejects a new value that is longer than MaxValueBytes. It is not part of Option.Check,
+// CheckValueSize rejects a new value that is longer than MaxValueBytes. It is not part of Option.Check,
 // because values that earlier releases stored, and those in a broker's file, remain valid.
-func CheckSize(name, value string) error {
+func CheckValueSize(name, value string) error {
 	if len(value) <= MaxValueBytes {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (o Option) Check(value string) error {
 func (o Option) Canonical(value string) (string, error) {
 	v := strings.TrimSpace(value)
 	out, reason := o.parse(v)
-	if o.IsAmbiguous(v) {
+	if o.IsAmbiguousDuration(v) {
 		reason = "The unit M is ambiguous in a duration; " + AmbiguousUnitHint(v)
 	}
 	if reason == "" && o.check != nil {
@@ -95,7 +95,7 @@ func parseList(v string) (out, reason string) {
 
 func (o Option) parseInt(v string, bits int) (out, reason string) {
 	n, err := strconv.ParseInt(v, 10, bits)
-	if err != nil && o.Unit != NoUnit {
+	if err != nil && o.Unit != UnitNone {
 		n, err = parseUnit(v, o.Unit)
 		if limit := int64(1)<<(bits-1) - 1; n > limit || n < -limit-1 {
 			err = strconv.ErrRange
@@ -109,7 +109,7 @@ func (o Option) parseInt(v string, bits int) (out, reason string) {
 
 func (o Option) parseDouble(v string) (out, reason string) {
 	f, err := strconv.ParseFloat(v, 64)
-	if err != nil && o.Unit != NoUnit {
+	if err != nil && o.Unit != UnitNone {
 		var n int64
 		n, err = parseUnit(v, o.Unit)
 		f = float64(n)
@@ -117,15 +117,15 @@ func (o Option) parseDouble(v string) (out, reason string) {
 	if err != nil || math.IsNaN(f) || math.IsInf(f, 0) {
 		return "", "Not a number of type DOUBLE" + o.unitHint()
 	}
-	return javanum.Double(f), ""
+	return javanum.FormatDouble(f), ""
 }
 
 // unitHint returns the hint about units that is appended to the error for an invalid number.
 func (o Option) unitHint() string {
 	switch o.Unit {
-	case NoUnit:
+	case UnitNone:
 		return ""
-	case Bytes:
+	case UnitBytes:
 		return " (expected a number of bytes, or a size with the unit KiB, MiB, GiB or TiB)"
 	}
 	return " (expected a number of " + unitNames[o.Unit] + ", or a duration with the unit ms, s, m, h or d)"
@@ -134,20 +134,20 @@ func (o Option) unitHint() string {
 var unitNames = [...]string{"", "bytes", "milliseconds", "seconds", "minutes", "hours"}
 
 // unitSize is the size of a unit in bytes or milliseconds.
-var unitSize = [...]int64{NoUnit: 1, Bytes: 1, Milliseconds: 1, Seconds: 1000, Minutes: 60_000, Hours: 3_600_000}
+var unitSize = [...]int64{UnitNone: 1, UnitBytes: 1, UnitMilliseconds: 1, UnitSeconds: 1000, UnitMinutes: 60_000, UnitHours: 3_600_000}
 
-// IsAmbiguous reports whether value is a duration with a capital M, which some read as minutes and
+// IsAmbiguousDuration reports whether value is a duration with a capital M, which some read as minutes and
 // others as months.
-func (o Option) IsAmbiguous(value string) bool {
+func (o Option) IsAmbiguousDuration(value string) bool {
 	number, ok := strings.CutSuffix(strings.TrimSpace(value), "M")
-	return ok && o.Unit > Bytes && isDecimal(strings.TrimSpace(number))
+	return ok && o.Unit > UnitBytes && isDecimal(strings.TrimSpace(number))
 }
 
-// CheckAmbiguous rejects an ambiguous duration for an option of any scope. Clients call it before
+// CheckAmbiguousDuration rejects an ambiguous duration for an option of any scope. Clients call it before
 // they send a request.
-func CheckAmbiguous(name, value string) error {
+func CheckAmbiguousDuration(name, value string) error {
 	for _, s := range Scopes() {
-		if o, _ := Lookup(s, name); o.IsAmbiguous(value) {
+		if o, _ := Lookup(s, name); o.IsAmbiguousDuration(value) {
 			return o.Check(value)
 		}
 	}
@@ -165,7 +165,7 @@ var errUnit = errors.New("not a number with a unit")
 // ("1500ms" in seconds) is an error.
 func parseUnit(v string, u Unit) (n int64, err error) {
 	var ok bool
-	if u != Bytes {
+	if u != UnitBytes {
 		n, ok = timeparse.DurationIn(v, time.Duration(unitSize[u])*time.Millisecond)
 	} else if suffix := strings.TrimLeft(v, "0123456789."); suffix != "" && suffix != v {
 		n, ok, _ = humanize.ParseSize(v)
@@ -231,10 +231,10 @@ func millis(n int64) time.Duration {
 	return time.Duration(n) * time.Millisecond
 }
 
-// Text validates a value and returns the text that clients see. It is the canonical form, which
+// DisplayText validates a value and returns the text that clients see. It is the canonical form, which
 // Kafka returns too, except that a decimal number keeps its digits. Kafka turns 0.50 into 0.5,
 // which Terraform and Strimzi would mistake for a change.
-func (o Option) Text(value string) (string, error) {
+func (o Option) DisplayText(value string) (string, error) {
 	canonical, err := o.Canonical(value)
 	if value = strings.TrimSpace(value); err == nil && o.Type == TypeDouble && isDecimal(value) {
 		return value, nil
@@ -252,16 +252,16 @@ func isDecimal(v string) bool {
 // StoredText validates a value and returns the text to store. That is the result of Text, except that
 // a 0 becomes exactZero for the options in which earlier releases gave 0 another meaning.
 func (o Option) StoredText(value string) (string, error) {
-	text, err := o.Text(value)
+	text, err := o.DisplayText(value)
 	if text == "0" && hasExactZero(o.Name) {
 		return exactZero, err
 	}
 	return text, err
 }
 
-// displayText is Option.Text for a value that was checked when it was set.
+// displayText is Option.DisplayText for a value that was checked when it was set.
 func (o *Option) displayText(raw string) string {
-	if v, err := o.Text(raw); err == nil {
+	if v, err := o.DisplayText(raw); err == nil {
 		return v
 	}
 	return raw

@@ -18,15 +18,15 @@ type ValueOrigin string
 
 // The origins of a value.
 const (
-	OriginUser            ValueOrigin = ""          // also every value that a release before 0.5.0 has stored
-	OriginMirrorSource    ValueOrigin = "copied"    // a user has set it on a mirror's source topic
-	OriginInherited       ValueOrigin = "inherited" // it was a broker default in the cluster that the topic came from
-	OriginMirrorGuard     ValueOrigin = "guard"     // set by a mirror to retain records that the source's value may delete
-	OriginRaisedByRestore ValueOrigin = "raised"    // a restore has raised a retention, so that restored records do not expire
+	OriginUser                     ValueOrigin = ""          // also every value that a release before 0.5.0 has stored
+	OriginMirrorSource             ValueOrigin = "copied"    // a user has set it on a mirror's source topic
+	OriginInherited                ValueOrigin = "inherited" // it was a broker default in the cluster that the topic came from
+	OriginMirrorGuard              ValueOrigin = "guard"     // set by a mirror to retain records that the source's value may delete
+	OriginRetentionRaisedByRestore ValueOrigin = "raised"    // a restore has raised a retention, so that restored records do not expire
 )
 
 // origins is indexed by the number of tabs that end a stored value.
-var origins = []ValueOrigin{OriginUser, OriginMirrorSource, OriginInherited, OriginMirrorGuard, OriginRaisedByRestore}
+var origins = []ValueOrigin{OriginUser, OriginMirrorSource, OriginInherited, OriginMirrorGuard, OriginRetentionRaisedByRestore}
 
 // OriginSynonym is the name of an additional last synonym in DescribeConfigs. Its value is the
 // ValueOrigin of a topic setting that no user has chosen.
@@ -39,19 +39,19 @@ func (s ValueOrigin) ChosenByUser() bool { return s == OriginUser || s == Origin
 type StoredValue struct {
 	Value  string
 	Origin ValueOrigin
-	// Before is the number that a value with OriginRaisedByRestore has replaced, or "" if the topic
+	// Before is the number that a value with OriginRetentionRaisedByRestore has replaced, or "" if the topic
 	// had none stored. It is encoded before the tabs, in binary, with a space for 0 and a line feed
 	// for 1.
 	Before string
 }
 
-// ParseStored is the inverse of StoredValue.Text.
-func ParseStored(text string) StoredValue {
+// ParseStoredValue is the inverse of StoredValue.Text.
+func ParseStoredValue(text string) StoredValue {
 	s, rest := StoredValue{Value: strings.TrimSpace(text)}, strings.TrimRight(text, "\t")
 	if tabs := len(text) - len(rest); tabs < len(origins) {
 		s.Origin = origins[tabs]
 	}
-	if s.Origin == OriginRaisedByRestore {
+	if s.Origin == OriginRetentionRaisedByRestore {
 		bits := strings.NewReplacer(" ", "0", "\n", "1").Replace(strings.TrimPrefix(rest, s.Value))
 		if n, err := strconv.ParseUint(bits, 2, 64); err == nil {
 			s.Before = strconv.FormatUint(n, 10)
@@ -75,7 +75,7 @@ func (l *Layers) WithoutRedundantDefaults(topic map[string]string) map[string]st
 	defaults := *l
 	defaults.Topic, topic = nil, maps.Clone(topic)
 	maps.DeleteFunc(topic, func(name, text string) bool {
-		return ParseStored(text).Origin == OriginInherited && defaults.TopicValueEquals(name, text)
+		return ParseStoredValue(text).Origin == OriginInherited && defaults.TopicValueEquals(name, text)
 	})
 	return topic
 }

@@ -11,10 +11,10 @@ func TestOriginSuffixDoesNotChangeAStoredValue(t *testing.T) {
 		marked := Layers{Topic: map[string]string{o.Name: s.Text()}}
 		want, _ := ParseTopic(plain)
 		got, err := ParseTopic(marked)
-		if err != nil || !reflect.DeepEqual(got, want) || ParseStored(s.Text()) != s {
-			t.Errorf("%s: %+v is read as %+v, and gives %+v: %v", o.Name, s, ParseStored(s.Text()), got, err)
+		if err != nil || !reflect.DeepEqual(got, want) || ParseStoredValue(s.Text()) != s {
+			t.Errorf("%s: %+v is read as %+v, and gives %+v: %v", o.Name, s, ParseStoredValue(s.Text()), got, err)
 		}
-		if typed, _ := o.StoredText(s.Text()); ParseStored(typed).Origin != OriginUser {
+		if typed, _ := o.StoredText(s.Text()); ParseStoredValue(typed).Origin != OriginUser {
 			t.Errorf("%s: a user can store %q", o.Name, typed)
 		}
 		v, _ := marked.TopicValue(o.Name)
@@ -29,6 +29,6 @@ func TestOriginSuffixDoesNotChangeAStoredValue(t *testing.T) {
 	}
 	retention, _ := Lookup(ScopeTopic, "retention.ms")
 	for _, before := range []string{"0", "6", "9223372036854775807"} {
-		check(retention, StoredValue{Value: exactZero, Origin: OriginRaisedByRestore, Before: before})
+		check(retention, StoredValue{Value: exactZero, Origin: OriginRetentionRaisedByRestore, Before: before})
 	}
 }

@@ -125,7 +125,7 @@ func TestCanonical(t *testing.T) {
 func TestDurationsAreStoredAsBareNumbers(t *testing.T) {
 	for _, s := range Scopes() {
 		for _, o := range Options(s) {
-			if text, err := o.StoredText("1h60m"); o.Unit > Bytes && err == nil && !isDecimal(text) {
+			if text, err := o.StoredText("1h60m"); o.Unit > UnitBytes && err == nil && !isDecimal(text) {
 				t.Errorf("%s is stored as %q", o.Name, text)
 			}
 		}
@@ -173,7 +173,7 @@ func TestParseDiskReserve(t *testing.T) {
 		{"20GiB", 10 << 40, 20 << 30},
 	} {
 		r, err := ParseDiskReserve(c.value)
-		if got := r.Of(c.total); err != nil || got != c.want {
+		if got := r.ReservedBytes(c.total); err != nil || got != c.want {
 			t.Errorf("%s of %d: %d, %v; want %d", c.value, c.total, got, err, c.want)
 		}
 	}

@@ -66,7 +66,7 @@ func TestPagesCauseNoACLDenialsAndShowNoRawErrorCodes(t *testing.T) {
 	ops.post(200, "/acls", "do=Add ACL&principal=viewer&operation=DESCRIBE&type=GROUP&resource=shop-*")
 
 	denied := func() (n int) {
-		node, err := kctlmsg.DescribeNode.Call(t.Context(), client, kctlmsg.Empty{})
+		node, err := kctlmsg.DescribeNode.Call(t.Context(), client, kctlmsg.EmptyRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}

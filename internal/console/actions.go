@@ -26,7 +26,7 @@ type planFunc func() (ops.Change, error)
 // do so before it adds forms.
 func (v *request) addAction(f page.Form, plan planFunc) {
 	if !v.featureAllowed(v.site.Write) {
-		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {
+		if note := (page.Note{Tone: page.ToneInfo, Text: readOnly}); !slices.Contains(v.Notes, note) {
 			v.Notes = append(v.Notes, note)
 		}
 		return
@@ -110,18 +110,18 @@ func (v *request) run(f *page.Form, ch ops.Change) error {
 			return err
 		}
 	}
-	status, err := ops.Runner{
+	status, err := ops.ChangeRunner{
 		NoWait: ch.Confirm == nil,
 		Prompt: func(losses []string) error { return v.confirmLosses(f, losses, ch) },
 	}.Run(v.ctx, ch)
 	switch {
-	case status == ops.Unchanged:
+	case status == ops.ChangeUnchanged:
 		v.setNeutralMessage("There was nothing to change.")
-	case status == ops.Unconfirmed:
+	case status == ops.ChangeUnconfirmed:
 		v.setNeutralMessage("%s The change was saved, but not every broker has confirmed it.", v.resultMessage)
-	case status == ops.Started && (err == nil || late):
+	case status == ops.ChangeStarted && (err == nil || late):
 		v.setNeutralMessage("%s", cmp.Or(v.resultMessage, "The operation has started and continues in the background."))
-	case errors.Is(err, context.DeadlineExceeded) || err != nil && ops.IsBrokerLost(err):
+	case errors.Is(err, context.DeadlineExceeded) || err != nil && ops.IsBrokerUnreachable(err):
 		return fmt.Errorf("the change was not confirmed, but may have taken effect: %w", err)
 	case err != nil:
 		return err

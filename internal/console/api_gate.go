@@ -10,11 +10,11 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Gate controls access to the APIs for programs: the HTTP API and the schema registry. These APIs
+// APIAuthMiddleware controls access to the APIs for programs: the HTTP API and the schema registry. These APIs
 // use no cookies, but browsers still send certificates and passwords automatically, and a
 // development broker requires no authentication at all. So the gate also rejects requests from the
 // web pages of other sites.
-type Gate struct {
+type APIAuthMiddleware struct {
 	// Ready reports whether the broker has started.
 	Ready func() bool
 	// Authenticator is nil if security is off.
@@ -34,27 +34,27 @@ type Gate struct {
 	Origins []string
 	// WriteError writes an error response in the API's format.
 	WriteError func(w http.ResponseWriter, r *http.Request, status int, message string)
-	// OnReject is called for each request that Admit rejects. It may be nil.
+	// OnReject is called for each request that AuthenticateRequest rejects. It may be nil.
 	OnReject func(r *http.Request, status int, message string)
 	// EndStream appends an error in the API's format to a streaming response that has already
 	// begun. It reports whether it did, and does nothing for other responses. It may be nil.
 	EndStream func(w http.ResponseWriter, r *http.Request, status int, message string) bool
 }
 
-// Handler serves the requests that Admit accepts, and aborts a request if its credentials expire or
+// Handler serves the requests that AuthenticateRequest accepts, and aborts a request if its credentials expire or
 // are revoked.
-func (g Gate) Handler(serve func(http.ResponseWriter, *http.Request, AuthInfo)) http.Handler {
+func (g APIAuthMiddleware) Handler(serve func(http.ResponseWriter, *http.Request, AuthInfo)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if auth, ok := g.Admit(w, r); ok {
+		if auth, ok := g.AuthenticateRequest(w, r); ok {
 			handle := func(w http.ResponseWriter, r *http.Request) { serve(w, r, auth) }
 			auth.serve(w, r, handle, authEndResponder{g.WriteError, g.EndStream})
 		}
 	})
 }
 
-// Admit checks a request and returns its authenticated user. If ok is false, Admit has already
+// AuthenticateRequest checks a request and returns its authenticated user. If ok is false, AuthenticateRequest has already
 // written the response.
-func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ AuthInfo, ok bool) {
+func (g APIAuthMiddleware) AuthenticateRequest(w http.ResponseWriter, r *http.Request) (_ AuthInfo, ok bool) {
 	h, origin := w.Header(), r.Header.Get("Origin")
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -92,7 +92,7 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ AuthInfo, ok bool
 		return reject(http.StatusMisdirectedRequest,
 			"the API is not served under this host name; to allow it, set karst.http.hosts=%s", hostName(r.Host))
 	}
-	auth := AuthInfo{Principal: protocol.Anonymous}
+	auth := AuthInfo{Principal: protocol.AnonymousPrincipal}
 	if g.Authenticator != nil {
 		var err error
 		if auth, err = g.Authenticator.AuthenticateRequest(r); err != nil {
@@ -105,7 +105,7 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ AuthInfo, ok bool
 				"client certificate")
 		}
 	}
-	preauth.Admit(r.Context())
+	preauth.AdmitRequest(r.Context())
 	return auth, true
 }
 
@@ -123,7 +123,7 @@ func crossOrigin(r *http.Request) bool {
 // on a loopback port. Without security it is also so for browsers on any port, because a
 // container's port may be published on loopback. Other programs may use any name for such a
 // port.
-func (g Gate) checksHost(r *http.Request) bool {
+func (g APIAuthMiddleware) checksHost(r *http.Request) bool {
 	return g.Loopback || g.Authenticator == nil && isBrowser(r)
 }
 

@@ -9,6 +9,6 @@ func TestAPIsAcceptBearerTokensButNotCookies(t *testing.T) {
 	for _, path := range []string{"/v1/topics", "/registry/schemas/types"} {
 		u.expect(401, path, "")
 		u.expect(401, path, "", "Authorization", "Bearer canary")
-		u.expect(200, path, "", "Authorization", "Bearer "+c.provider.Token("JWT", "ann", nil))
+		u.expect(200, path, "", "Authorization", "Bearer "+c.provider.AccessToken("JWT", "ann", nil))
 	}
 }

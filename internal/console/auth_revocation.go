@@ -10,7 +10,7 @@ import (
 )
 
 // An HTTP request is aborted when its credentials expire or are revoked, like a Kafka connection
-// and by the same checks (protocol.Server.WatchSession). A revocation is therefore confirmed only after it
+// and by the same checks (protocol.Server.WatchForRevocation). A revocation is therefore confirmed only after it
 // has aborted the requests in progress. From then on a request's context is cancelled, its body
 // cannot be read, and its response cannot be written. Every authenticated route runs in
 // AuthInfo.serve. Checks in the handlers would have to follow every wait and precede every side
@@ -20,9 +20,9 @@ import (
 const authEndedText = "the credentials expired or were revoked during the request; a change that was in progress " +
 	"may have taken effect"
 
-// WatchFunc calls end when the credentials of a request expire or are revoked. The caller calls
+// RevocationWatchFunc calls end when the credentials of a request expire or are revoked. The caller calls
 // stop after the request, and passes the cause if the request was aborted for that reason.
-type WatchFunc func(r *http.Request, end func(cause error)) (stop func(cause error))
+type RevocationWatchFunc func(r *http.Request, end func(cause error)) (stop func(cause error))
 
 // authEndResponder responds to a request whose credentials became invalid while it was being
 // served.

@@ -27,7 +27,7 @@ func TestRelayedConnectionIsClosedByALaterRevocation(t *testing.T) {
 	server := certstest.Must(protocol.NewServer(protocol.ServerOptions{Internal: true}))
 	var revokedAt atomic.Int64
 	r := userconn.New(userconn.Options{
-		ID: 1, Server: server, Image: metadata.Empty, RevokedAt: func(string) int64 { return revokedAt.Load() },
+		ID: 1, Server: server, Image: metadata.EmptyImage, RevokedAt: func(string) int64 { return revokedAt.Load() },
 	})
 	testkit.Run(t, r.Run)
 	revokedAt.Store(20)
@@ -39,7 +39,7 @@ func TestRelayedConnectionIsClosedByALaterRevocation(t *testing.T) {
 		serves    bool
 	}{{20, true}, {10, true}, {0, true}, {30, false}} { // the serving broker may be behind
 		revokedAt.Store(step.revokedAt)
-		server.CloseRevoked()
+		server.CloseRevokedConns()
 		var size uint32
 		_, err := conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, &kmsg.ApiVersionsRequest{}, 1))
 		err = cmp.Or(err, binary.Read(conn, binary.BigEndian, &size))
@@ -85,7 +85,7 @@ func TestUndoingARevocationRestoresNoSession(t *testing.T) {
 	bySignOn.expect(200, bySignOn.signOn("/topics", "name=ann"), "")
 	for _, undo := range []bool{false, true} {
 		retry(t, func() error { // until the cluster's level has risen
-			done, err := kctlmsg.Revoke.Call(t.Context(), admin, kctlmsg.RevokeRequest{Principal: "User:ann", Undo: undo})
+			done, err := kctlmsg.RevokePrincipal.Call(t.Context(), admin, kctlmsg.RevokePrincipalRequest{Principal: "User:ann", Undo: undo})
 			return cmp.Or(err, done.Err())
 		})
 	}

@@ -38,7 +38,7 @@ func backupTab(tab string, show func(*request, *archiveops.Client, health.Archiv
 		}
 		backupTabs(v, tab)
 		status := v.archiveStatus()
-		if status.Store() == "" {
+		if status.StoreURL() == "" {
 			return toHTTPError(archiveops.ErrNoStore)
 		}
 		cluster, err := archiveops.Open(v.ops())
@@ -56,20 +56,20 @@ func createBackupPage(v *request, cluster *archiveops.Client, status health.Arch
 			"or on the brokers.")
 	}
 	v.Command = "kctl backup create"
-	v.Headline(page.Info, "The brokers will back up all topics with karst.backup=true.",
-		"The backup will be written to the object store `"+status.Store()+"`.",
+	v.SetHeadline(page.ToneInfo, "The brokers will back up all topics with karst.backup=true.",
+		"The backup will be written to the object store `"+status.StoreURL()+"`.",
 		"Producers and consumers are not interrupted.")
-	v.Tile("Last good backup", health.LastBackupText(status.Backups(), time.Now()))
+	v.AddTile("Last good backup", health.LastBackupText(status.Backups(), time.Now()))
 	var rows [][]any
 	for _, t := range status.Topics() {
 		if t.Backup && v.seesTopic(t.Name) {
 			rows = append(rows, []any{topicLink(t.Name), t.PartitionCount, page.Bytes(t.LocalBytes), t.Error})
 		}
 	}
-	v.Table("Topics", "Topic, Partitions, Local, Error", rows)
+	v.AddTable("Topics", "Topic, Partitions, Local, Error", rows)
 	v.addPlannedAction(page.Form{Title: "Start backup", Fields: []page.Field{
 		{Name: "keep", Label: "Keep this backup until it is deleted manually", Type: "checkbox"},
-	}}, status.Store(), func() (ops.Change, error) { return createBackup(v, cluster), nil })
+	}}, status.StoreURL(), func() (ops.Change, error) { return createBackup(v, cluster), nil })
 	return nil
 }
 
@@ -127,7 +127,7 @@ func restorePage(v *request, cluster *archiveops.Client, status health.ArchiveRe
 		page.Field{Name: "exact", Label: "Stop exactly at that time (--exact)", Type: "checkbox"},
 		page.Field{Name: "partial", Label: "Accept missing data (--partial)", Type: "checkbox"})
 	if v.param("topic")+v.param("as") == "" {
-		v.Headline(page.Info, "A restore creates a new topic from a backup and does not overwrite any data.",
+		v.SetHeadline(page.ToneInfo, "A restore creates a new topic from a backup and does not overwrite any data.",
 			"You can also restore a topic that was deleted after the backup.")
 		return nil
 	}
@@ -216,21 +216,21 @@ func restoreRequest(v *request) (q kctlmsg.RestoreRequest, err error) {
 }
 
 func showRestorePlan(v *request, q kctlmsg.RestoreRequest, plan kctlmsg.RestorePlan) {
-	notes := backupNoteTexts(v, append(plan.Notes, archiveops.UncheckedNote(plan.Backup.Name, "")))
+	notes := backupNoteTexts(v, append(plan.Notes, archiveops.RestoreLimitationsNote(plan.Backup.Name, "")))
 	if plan.Resumed {
 		notes = append(notes, "This restore was already started by an earlier request. Submitting the form does not "+
 			"start a second restore. It tracks the existing restore, and resumes it if it has failed.")
 	}
-	v.Headline(page.Info, fmt.Sprintf("The topic %s will be restored as %s.", q.Topic, cmp.Or(q.As, q.Topic)),
+	v.SetHeadline(page.ToneInfo, fmt.Sprintf("The topic %s will be restored as %s.", q.Topic, cmp.Or(q.As, q.Topic)),
 		append([]string{"The data will be read from backup `" + plan.Backup.Name + "`."}, notes...)...)
 	if q.AtMs != 0 {
-		v.TitledTile("Asked for", "Requested time", time.UnixMilli(q.AtMs))
+		v.AddTileWithTitle("Asked for", "Requested time", time.UnixMilli(q.AtMs))
 	}
-	v.TitledTile("Time of the backup", "Backup time", time.UnixMilli(plan.Backup.TimeMs))
+	v.AddTileWithTitle("Time of the backup", "Backup time", time.UnixMilli(plan.Backup.TimeMs))
 	for _, t := range plan.Topics { // the plan has exactly one topic
-		v.Tile("Partitions", t.Partitions)
-		v.Tile("Replicas", t.Replicas)
-		v.Tile("Size", page.Bytes(t.Bytes))
-		v.TitledTile("To copy", "Data to copy", page.Bytes(t.CopyBytes))
+		v.AddTile("Partitions", t.Partitions)
+		v.AddTile("Replicas", t.Replicas)
+		v.AddTile("Size", page.Bytes(t.Bytes))
+		v.AddTileWithTitle("To copy", "Data to copy", page.Bytes(t.CopyBytes))
 	}
 }

@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	backupTones  = map[string]page.Tone{"complete": page.Good, "partial": page.Warn, "unreadable": page.Bad}
-	restoreTones = map[string]page.Tone{kctlmsg.RestoreDone: page.Good, kctlmsg.RestoreFailed: page.Bad}
+	backupTones  = map[string]page.Tone{"complete": page.ToneGood, "partial": page.ToneWarn, "unreadable": page.ToneBad}
+	restoreTones = map[string]page.Tone{kctlmsg.RestoreDone: page.ToneGood, kctlmsg.RestoreFailed: page.ToneBad}
 )
 
 // archiveStatus asks the brokers for the status that `kctl store status` shows. It sends no
@@ -21,7 +21,7 @@ var (
 func (v *request) archiveStatus() health.ArchiveReports {
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	status, gaps := v.ops().ArchiveOf(ctx, v.healthCluster())
+	status, gaps := v.ops().QueryClusterArchive(ctx, v.healthCluster())
 	for _, g := range gaps {
 		v.MarkIncomplete("Status is unavailable for " + g.What + ": " + g.Why)
 	}
@@ -30,8 +30,8 @@ func (v *request) archiveStatus() health.ArchiveReports {
 
 func backupsPage(v *request) error {
 	status, now := v.archiveStatus(), time.Now()
-	if status.Store() == "" && status.Restore() == nil {
-		v.Note(page.Info, "This cluster has no object store. Tiered storage and backups require a bucket or a shared "+
+	if status.StoreURL() == "" && status.Restore() == nil {
+		v.AddNote(page.ToneInfo, "This cluster has no object store. Tiered storage and backups require a bucket or a shared "+
 			"directory. To configure one, start every broker with --store.")
 		v.Command = "kctl serve --help"
 		return nil
@@ -39,11 +39,11 @@ func backupsPage(v *request) error {
 	v.Command = "kctl store status"
 	backupTabs(v, "Status")
 	archived, upload := status.Total()
-	v.Tile("Last good backup", health.LastBackupText(status.Backups(), now))
-	v.Tile("Backups", archiveops.ScheduleText(status.Backups()))
-	v.Tile("Local", page.Bytes(upload.LocalBytes))
+	v.AddTile("Last good backup", health.LastBackupText(status.Backups(), now))
+	v.AddTile("Backups", archiveops.BackupScheduleText(status.Backups()))
+	v.AddTile("Local", page.Bytes(upload.LocalBytes))
 	uploadTiles(v, archived, upload)
-	showFindingsAbout(v, health.PartStore, func(f health.Finding) bool { return f.Inputs()&health.PartStore != 0 })
+	showFindingsAbout(v, health.SnapshotArchive, func(f health.Finding) bool { return f.RequiredSnapshotParts()&health.SnapshotArchive != 0 })
 	showRestore(v, status.Restore(), now)
 	var topics [][]any
 	for _, t := range status.Topics() {
@@ -54,17 +54,17 @@ func backupsPage(v *request) error {
 			})
 		}
 	}
-	v.Table("Topics", "Topic, Use, Local, Archived, To upload, Due for, Error", topics)
-	if status.Store() != "" {
-		v.Note(page.Info, "The object store is "+status.Store()+".")
+	v.AddTable("Topics", "Topic, Use, Local, Archived, To upload, Due for, Error", topics)
+	if status.StoreURL() != "" {
+		v.AddNote(page.ToneInfo, "The object store is "+status.StoreURL()+".")
 		showBackups(v)
 	}
 	return nil
 }
 
 func uploadTiles(v *request, archivedBytes int64, u kctlmsg.UploadStatus) {
-	v.Tile("Archived", page.Bytes(archivedBytes))
-	v.Tile("To upload", page.Bytes(u.LagBytes))
+	v.AddTile("Archived", page.Bytes(archivedBytes))
+	v.AddTile("To upload", page.Bytes(u.LagBytes))
 }
 
 func showRestore(v *request, r *kctlmsg.RestoreStatus, now time.Time) {
@@ -75,12 +75,12 @@ func showRestore(v *request, r *kctlmsg.RestoreStatus, now time.Time) {
 			shown.Topic = kctlmsg.HiddenName
 		}
 		row := []any{
-			archiveops.RestoreSubject(shown), badge(cmp.Or(restoreTones[r.State], page.Info), r.State), r.Backup,
+			archiveops.RestoreDescription(shown), badge(cmp.Or(restoreTones[r.State], page.ToneInfo), r.State), r.Backup,
 			time.UnixMilli(r.StartedMs), page.Bytes(r.Bytes), nil, nil, nil,
 		}
 		p := archiveops.RestoreProgress(*r, now)
 		if r.State == kctlmsg.RestoreRunning {
-			row[5], row[6], row[7] = r.Step, page.Progress(p.Percent()), page.Millis(p.LeftMs())
+			row[5], row[6], row[7] = r.Step, page.Progress(p.Percent()), page.Millis(p.RemainingMs())
 		}
 		rows = append(rows, row)
 	}
@@ -110,9 +110,9 @@ func showBackups(v *request) {
 		rows = append(rows, row)
 	}
 	// The table's key in exports is "points".
-	v.Table("Points", "Point, State, Time, Topics, Size, Expires, Error", rows).Title = "Backups"
+	v.AddTable("Points", "Point, State, Time, Topics, Size, Expires, Error", rows).Title = "Backups"
 	if list.Next != "" {
-		v.Note(page.Info, "Only the most recent backups are shown. Run `kctl backup list` to see all of them.")
+		v.AddNote(page.ToneInfo, "Only the most recent backups are shown. Run `kctl backup list` to see all of them.")
 	}
 }
 
@@ -130,7 +130,7 @@ func showArchivedTopic(v *request, name string) {
 	}
 	uploadTiles(v, t.ArchivedBytes, t.UploadStatus)
 	if t.Error != "" {
-		v.Note(page.Warn, "Uploads are failing: "+t.Error)
+		v.AddNote(page.ToneWarn, "Uploads are failing: "+t.Error)
 	}
 	var rows [][]any
 	for _, p := range t.Partitions {
@@ -139,5 +139,5 @@ func showArchivedTopic(v *request, name string) {
 			page.Bytes(p.ArchivedBytes), page.Bytes(p.LagBytes), page.Millis(p.LagMs), p.Error,
 		})
 	}
-	v.Table("Archive", "Partition, Local start, Archived end, Local, Archived, To upload, Due for, Error", rows)
+	v.AddTable("Archive", "Partition, Local start, Archived end, Local, Archived, To upload, Due for, Error", rows)
 }

@@ -39,15 +39,15 @@ func brokerStateCell(v *request, id int32, state string) page.DisplayValue {
 	if !slices.Contains(v.view.Unreported, id) {
 		c.Nodes[id] = kctlmsg.Node{}
 	}
-	shown := badge(page.Bad, c.Members()[0].State)
+	shown := badge(page.ToneBad, c.RegisteredBrokers()[0].State)
 	switch shown.Text {
 	case "alive":
-		shown.Tone = page.Good
+		shown.Tone = page.ToneGood
 	case "draining":
-		shown.Tone = page.Warn
+		shown.Tone = page.ToneWarn
 	}
 	if b, ok := v.impairment(id); ok {
-		shown = badge(page.Bad, "impaired: "+b.Cause)
+		shown = badge(page.ToneBad, "impaired: "+b.Cause)
 	}
 	return page.DisplayValue{As: shown, Export: state}
 }
@@ -77,11 +77,11 @@ func warnOfUnavailableBrokers(v *request) {
 		return
 	}
 	if v.Leading == nil && v.mayDescribeCluster() {
-		v.Headline(page.Bad, health.Headline(v.healthCluster(), v.firstLeaderlessPartition(), time.Now()))
+		v.SetHeadline(page.ToneBad, health.SummarizeOutages(v.healthCluster(), v.firstLeaderlessPartition(), time.Now()))
 	}
-	missing := "No report from " + health.BrokerList(v.view.Unreported) +
+	missing := "No report from " + health.FormatBrokerIDs(v.view.Unreported) +
 		", so the sizes, rates, groups and clients shown here may be incomplete."
-	if v.Format() == "" && v.Leading != nil && strings.HasPrefix(v.Leading.Text, "Broker") {
+	if v.ExportFormat() == "" && v.Leading != nil && strings.HasPrefix(v.Leading.Text, "Broker") {
 		v.Leading.Details = append(v.Leading.Details, missing)
 	} else {
 		v.MarkIncomplete(missing)
@@ -104,18 +104,18 @@ func brokersPage(v *request) error {
 	}
 	var rows [][]any
 	for _, b := range v.view.Brokers {
-		name := page.Hinted{Value: brokerLink(b.ID)}
+		name := page.ValueWithHint{Value: brokerLink(b.ID)}
 		if b.ID == v.view.Controller {
 			name.Hint = "controller"
 		}
 		impaired, _ := v.impairment(b.ID)
 		rows = append(rows, []any{
 			name, brokerStateCell(v, b.ID, b.State), v.addressesOf(b.ID), b.Rack, lastKnownCell(v, b.Leaders), b.Replicas,
-			page.Bar{Value: page.Bytes(b.Size), Of: largest},
+			page.BarGauge{Value: page.Bytes(b.Size), Of: largest},
 			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections, impaired.Cause,
 		})
 	}
-	t := v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections, Impaired",
+	t := v.AddTable("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections, Impaired",
 		rows)
 	t.HideColumns("Impaired") // the page shows it as the state
 	if !slices.ContainsFunc(v.view.Brokers, func(b clusterview.Broker) bool { return b.Rack != "" }) {
@@ -132,13 +132,13 @@ func brokerPage(v *request) error {
 	}
 	b := v.view.Brokers[i]
 	v.Title = fmt.Sprint("Broker ", b.ID)
-	v.Tile("State", brokerStateCell(v, b.ID, b.State))
-	v.Tile("Address", v.addressesOf(b.ID))
+	v.AddTile("State", brokerStateCell(v, b.ID, b.State))
+	v.AddTile("Address", v.addressesOf(b.ID))
 	if b.Rack != "" {
-		v.Tile("Rack", b.Rack)
+		v.AddTile("Rack", b.Rack)
 	}
-	v.Tile("Leaders", lastKnownCell(v, b.Leaders))
-	v.Tile("Replicas", b.Replicas)
+	v.AddTile("Leaders", lastKnownCell(v, b.Leaders))
+	v.AddTile("Replicas", b.Replicas)
 	if b.Node == nil {
 		showUnavailableBroker(v, b)
 		return nil
@@ -148,22 +148,22 @@ func brokerPage(v *request) error {
 	} else {
 		defer showFindingsOfBroker(v, b.ID) // last, because CSV exports only the first table
 	}
-	v.Tile("Connections", b.Connections)
-	v.Tile("Uptime", page.Millis(b.Node.UptimeMs))
-	v.Tile("Version", b.Node.Version)
+	v.AddTile("Connections", b.Connections)
+	v.AddTile("Uptime", page.Millis(b.Node.UptimeMs))
+	v.AddTile("Version", b.Node.Version)
 	settingForm(v, "The change applies to this broker. ", ops.BrokerResource(b.ID))
 	drainForms(v, b)
 	directoriesTable(v, b)
 	certificatesTable(v, b)
 	var rows [][]any
 	for _, r := range b.Requests {
-		if v.Format() == "" { // exports keep the label of the metrics
+		if v.ExportFormat() == "" { // exports keep the label of the metrics
 			r.API = v.RequestName(r.API)
 		}
 		rows = append(rows, []any{r.API, r.Total, latencyCell(r.P50), latencyCell(r.P99)})
 	}
-	v.Table("Requests", "API, Total, p50, p99", rows).Empty = "No client has sent a request yet."
-	v.Live = v.Live && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) // every denial would be audited
+	v.AddTable("Requests", "API, Total, p50, p99", rows).Empty = "No client has sent a request yet."
+	v.Live = v.Live && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterResourceName) // every denial would be audited
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	described, err := v.admin.DescribeBrokerConfigs(ctx, b.ID)
@@ -202,10 +202,10 @@ func drainForms(v *request, b clusterview.Broker) {
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	var details []string
-	for _, obstacle := range brokerops.DrainObstacles(ctx, v.ops(), b.ID) {
+	for _, obstacle := range brokerops.DrainBlockers(ctx, v.ops(), b.ID) {
 		details = append(details, asSentence(obstacle))
 	}
-	v.Headline(page.Warn, drainState(b.ID, b.Leaders),
+	v.SetHeadline(page.ToneWarn, drainState(b.ID, b.Leaders),
 		append(details, "When each of its partitions has another in-sync replica, select Drain again.")...)
 }
 
@@ -217,14 +217,14 @@ func drainState(id int32, leaders int) string {
 }
 
 func showFindingsOfBroker(v *request, id int32) {
-	showFindingsAbout(v, health.PartLogs, func(f health.Finding) bool { return f.IsAboutBroker(id) })
+	showFindingsAbout(v, health.SnapshotLogs, func(f health.Finding) bool { return f.IsAboutBroker(id) })
 }
 
 // showUnavailableBroker fills the page of a broker that has sent no report. It shows what the other
 // brokers know: the findings about the broker, and the partitions that have a replica on it.
 func showUnavailableBroker(v *request, b clusterview.Broker) {
 	if b.State != "fenced" {
-		v.Note(page.Warn, "This broker did not report its status: "+operr.Reword(b.ReportError))
+		v.AddNote(page.ToneWarn, "This broker did not report its status: "+operr.ReplaceLibraryPhrases(b.ReportError))
 	}
 	showFindingsOfBroker(v, b.ID)
 	var offline, others, internal [][]any
@@ -243,6 +243,6 @@ func showUnavailableBroker(v *request, b clusterview.Broker) {
 		}
 	}
 	// The table's key in exports is "partitions_that_miss_it".
-	v.Table("Partitions that miss it", "Topic, Partition, Leader, Replicas", slices.Concat(offline, others, internal)).
+	v.AddTable("Partitions that miss it", "Topic, Partition, Leader, Replicas", slices.Concat(offline, others, internal)).
 		Title = "Affected partitions"
 }

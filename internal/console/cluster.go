@@ -80,8 +80,8 @@ func certificatesTable(v *request, brokers ...clusterview.Broker) {
 			rows = append(rows, []any{brokerLink(b.ID), c.Listener, c.Subject, c.Expires, certificateState(c)})
 		}
 	}
-	if len(rows) > 0 || v.Format() != "" {
-		v.Table("Certificates", "Broker, Listener, Subject, Expires, State", rows)
+	if len(rows) > 0 || v.ExportFormat() != "" {
+		v.AddTable("Certificates", "Broker, Listener, Subject, Expires, State", rows)
 	}
 }
 
@@ -92,10 +92,10 @@ func directoriesTable(v *request, brokers ...clusterview.Broker) {
 			continue
 		}
 		for _, d := range b.Node.Dirs {
-			state := badge(page.Good, "online")
+			state := badge(page.ToneGood, "online")
 			for _, problem := range b.Node.DirProblems {
 				if problem.Path == d.Path {
-					state = badge(page.Bad, problem.Kind)
+					state = badge(page.ToneBad, problem.Kind)
 				}
 			}
 			rows = append(rows, []any{
@@ -104,7 +104,7 @@ func directoriesTable(v *request, brokers ...clusterview.Broker) {
 			})
 		}
 	}
-	v.Table("Log directories", "Broker, Path, State, Used, Free, Capacity", rows)
+	v.AddTable("Log directories", "Broker, Path, State, Used, Free, Capacity", rows)
 }
 
 func storagePage(v *request) error {
@@ -115,55 +115,55 @@ func storagePage(v *request) error {
 	for _, t := range slices.SortedStableFunc(slices.Values(v.view.Topics), bySize) {
 		if v.seesTopic(t.Name) {
 			largest = max(largest, int64(t.DiskSize))
-			onDisks := page.DisplayValue{As: page.Bar{Value: page.Bytes(t.DiskSize), Of: largest}, Export: t.DiskSize}
+			onDisks := page.DisplayValue{As: page.BarGauge{Value: page.Bytes(t.DiskSize), Of: largest}, Export: t.DiskSize}
 			if !t.Size.Known() { // a whole partition is missing from the sum
-				onDisks.As = clusterview.Unknown
+				onDisks.As = clusterview.UnknownCount
 			}
 			rows = append(rows, []any{topicLink(t.Name), t.Records, page.Bytes(t.Size), onDisks, page.Rate(t.BytesIn)})
 		}
 	}
-	v.Table("Topics by size", "Topic, Records, Size, On all disks, In", rows)
+	v.AddTable("Topics by size", "Topic, Records, Size, On all disks, In", rows)
 	return nil
 }
 
 func quorumPage(v *request) error {
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	c, err := kctlmsg.DescribeCluster.Call(ctx, v.controller(), kctlmsg.Empty{})
+	c, err := kctlmsg.DescribeCluster.Call(ctx, v.controller(), kctlmsg.EmptyRequest{})
 	if err != nil {
 		v.warnIfIncomplete(fmt.Errorf("the controller did not respond: %w", err))
-		c, err = kctlmsg.DescribeCluster.Call(v.ctx, v.brokerHandle(v.ID), kctlmsg.Empty{})
+		c, err = kctlmsg.DescribeCluster.Call(v.ctx, v.brokerHandle(v.ID), kctlmsg.EmptyRequest{})
 	}
 	if err != nil {
 		return err
 	}
 	if c.Controller < 0 {
-		v.Headline(page.Bad, "The cluster has no controller. A majority of the voters below must be running and able to "+
+		v.SetHeadline(page.ToneBad, "The cluster has no controller. A majority of the voters below must be running and able to "+
 			"reach each other.")
 	}
-	v.Tile("Controller", toneIf(c.Controller < 0, page.Bad, brokerLink(c.Controller)))
-	v.Tile("Term", int64(c.Term))
-	v.Tile("Commit index", int64(c.Commit))
-	v.Tile("Cluster level", int64(v.Image().Level()))
+	v.AddTile("Controller", toneIf(c.Controller < 0, page.ToneBad, brokerLink(c.Controller)))
+	v.AddTile("Term", int64(c.Term))
+	v.AddTile("Commit index", int64(c.Commit))
+	v.AddTile("Cluster level", int64(v.Image().Level()))
 	var servers, members [][]any
 	for _, s := range c.Servers {
-		role := badge(page.Info, "nonvoter")
+		role := badge(page.ToneInfo, "nonvoter")
 		if s.Leader {
-			role = badge(page.Good, "leader")
+			role = badge(page.ToneGood, "leader")
 		} else if s.Voter {
 			role.Text = "voter"
 		}
-		contact := toneIf(slices.Contains(v.view.Unreported, s.Broker), page.Bad, page.Millis(s.ContactMs))
+		contact := toneIf(slices.Contains(v.view.Unreported, s.Broker), page.ToneBad, page.Millis(s.ContactMs))
 		servers = append(servers, []any{brokerLink(s.Broker), role, s.Addr, s.Match, s.Lag, contact})
 	}
 	for _, b := range c.Brokers {
 		members = append(members, []any{
 			brokerLink(b.ID), stateBadge(b.Gossip), brokerStateCell(v, b.ID, b.State), b.ClusterAddr,
-			problemCountCell(v, b.OutOfSync, page.Warn),
+			problemCountCell(v, b.OutOfSync, page.ToneWarn),
 		})
 	}
-	v.Table("Raft", "Broker, Role, Address, Match index, Lag, Last contact", servers)
-	v.Table("Members", "Broker, Gossip, State, Cluster address, Replicas out of sync", members)
+	v.AddTable("Raft", "Broker, Role, Address, Match index, Lag, Last contact", servers)
+	v.AddTable("Members", "Broker, Gossip, State, Cluster address, Replicas out of sync", members)
 	return nil
 }
 
@@ -175,7 +175,7 @@ func clientsPage(v *request) error {
 	v.Measured = list.At
 	// warnOfUnavailableBrokers covers the brokers that are also missing from the view.
 	if slices.ContainsFunc(list.Unreported, func(id int32) bool { return !slices.Contains(v.view.Unreported, id) }) {
-		v.MarkIncomplete("No report from " + health.BrokerList(list.Unreported) + ", so the list may be incomplete.")
+		v.MarkIncomplete("No report from " + health.FormatBrokerIDs(list.Unreported) + ", so the list may be incomplete.")
 	}
 	var clients, metrics, versions [][]any
 	for _, c := range list.Clients {
@@ -195,7 +195,7 @@ func clientsPage(v *request) error {
 			metrics = append(metrics, []any{c.ClientID, c.Host, m.Name, m.Value})
 		}
 	}
-	v.Table("Clients", "Client, Software, Principal, Host, Connections, Requests, Throttled", clients).
+	v.AddTable("Clients", "Client, Software, Principal, Host, Connections, Requests, Throttled", clients).
 		Empty = "No clients are connected."
 	if v.site.secured() {
 		var failures [][]any

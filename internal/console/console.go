@@ -129,16 +129,16 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 				"karst.metrics.public=true")
 			return
 		}
-		preauth.Admit(r.Context())
+		preauth.AdmitRequest(r.Context())
 	} else if o.Authorize != nil && hasCredentials(r) { // credentials add security findings and user metrics
 		if as, its, status := o.Authorize(r, acl.Describe); status == http.StatusOK {
-			r, auth = exporter.ClearHidden(as), its
+			r, auth = exporter.WithoutHiddenResources(as), its
 		}
 	}
 	auth.serve(w, r, o.Metrics.ServeHTTP, authEndResponder{writeError: o.writeTextError})
 }
 
-// isMisdirected applies the rule of Gate.checksHost to browsers that need not authenticate.
+// isMisdirected applies the rule of APIAuthMiddleware.checksHost to browsers that need not authenticate.
 // Scrapers and probes may use any host name.
 func (o Options) isMisdirected(r *http.Request) bool {
 	return (o.Loopback || o.Authorize == nil) && !o.needsAuth(r) && o.mayBeRebinding(r)
@@ -181,7 +181,7 @@ func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 			o.deny(w, status, "authenticate as a user with the Alter permission on the cluster")
 			return
 		}
-		preauth.Admit(r.Context())
+		preauth.AdmitRequest(r.Context())
 		if r.ContentLength < 0 || r.ContentLength > maxSymbolBytes {
 			http.Error(w, "the request must have a Content-Length of at most 256 KiB", http.StatusRequestEntityTooLarge)
 			return

@@ -20,8 +20,10 @@ const (
 )
 
 // events reads the part of the event history that the user may see.
-func (v *request) events(since, until time.Time, maxPages int) kctlmsg.Events {
-	read := func(q kctlmsg.EventQuery) (kctlmsg.Events, error) { return v.Events(v.ctx, q, v.decideForReader), nil }
+func (v *request) events(since, until time.Time, maxPages int) kctlmsg.EventPage {
+	read := func(q kctlmsg.EventQuery) (kctlmsg.EventPage, error) {
+		return v.Events(v.ctx, q, v.decideForReader), nil
+	}
 	history, _ := ops.ReadEvents(since, until, maxPages, read) // read has no errors, only gaps
 	return history
 }
@@ -47,7 +49,7 @@ func eventsPage(v *request) error {
 	history := v.events(since, until, maxEventPages)
 	for _, n := range health.HistoryGapNotes(history.Gaps) {
 		if n.Expected {
-			v.Note(page.Info, asSentence(n.Text))
+			v.AddNote(page.ToneInfo, asSentence(n.Text))
 		} else {
 			v.MarkIncomplete(asSentence(n.Text))
 		}
@@ -56,7 +58,7 @@ func eventsPage(v *request) error {
 		v.MarkIncomplete("There are too many events for one page. To see older events, enter " +
 			history.Next.Time.Add(time.Second).Format(time.RFC3339) + " in the Until field.")
 	}
-	v.Table("Events", eventColumns, eventRows(v, history.Events)).Empty = "No events were found in this time range."
+	v.AddTable("Events", eventColumns, eventRows(v, history.Events)).Empty = "No events were found in this time range."
 	v.Command = "kctl events --since " + humanize.ShellQuote(since.UTC().Format(time.RFC3339))
 	if !until.IsZero() {
 		v.Command += " --until " + until.UTC().Format(time.RFC3339)
@@ -71,13 +73,13 @@ func eventsTable(v *request) {
 	var rows [][]any
 	unknown := slices.DeleteFunc(history.Gaps, func(g kctlmsg.EventGap) bool { return !g.Reason.CoversAllEvents() })
 	for _, n := range health.HistoryGapNotes(unknown) {
-		rows = append(rows, []any{time.Now(), badge(page.Warn, "gap"), asSentence(n.Text), nil})
+		rows = append(rows, []any{time.Now(), badge(page.ToneWarn, "gap"), asSentence(n.Text), nil})
 	}
 	rows = append(rows, eventRows(v, history.Events)...)
-	if v.Format() == "" {
+	if v.ExportFormat() == "" {
 		rows = rows[:min(len(rows), recentEvents)]
 	}
-	t := v.Table("Recent events", eventColumns, rows)
+	t := v.AddTable("Recent events", eventColumns, rows)
 	t.Empty, t.All = "No recent events were found.", "/events"
 }
 
@@ -91,7 +93,7 @@ func eventRows(v *request, events []kctlmsg.Event) (rows [][]any) {
 		}
 		rows = append(rows, []any{e.Time, badge(eventTone(e), eventKind(e)), text, by})
 	}
-	if v.Format() != "" {
+	if v.ExportFormat() != "" {
 		for _, e := range events {
 			add(e, health.EventText(e))
 		}
@@ -103,7 +105,7 @@ func eventRows(v *request, events []kctlmsg.Event) (rows [][]any) {
 			effects = append(effects, e.Name+" ("+e.Subject+")")
 		}
 		text := health.EventText(in.Event)
-		cell := page.Hinted{Value: text}
+		cell := page.ValueWithHint{Value: text}
 		if len(effects) > 0 {
 			cell.Hint = page.Truncate("Related events: "+strings.Join(effects, "; "), 1000)
 		}
@@ -123,19 +125,19 @@ func eventKind(e kctlmsg.Event) string {
 
 func eventTone(e kctlmsg.Event) page.Tone {
 	switch {
-	case e.Kind == kctlmsg.EventFindingEnded:
-		return page.Good
+	case e.Kind == kctlmsg.EventKindFindingEnded:
+		return page.ToneGood
 	case e.Severity == string(health.Critical):
-		return page.Bad
+		return page.ToneBad
 	case e.Severity == string(health.Warning) || e.Unconfirmed:
-		return page.Warn
+		return page.ToneWarn
 	}
-	return page.Info
+	return page.ToneInfo
 }
 
 // chartMarks returns the events to mark on the chart of a series, because they may explain its
 // shape.
-func chartMarks(v *request, of clusterview.Series, start time.Time) (all []page.EventMark) {
+func chartMarks(v *request, of clusterview.Series, start time.Time) (all []page.ChartEventMarker) {
 	if !v.mayDescribeCluster() {
 		return nil
 	}
@@ -143,7 +145,7 @@ func chartMarks(v *request, of clusterview.Series, start time.Time) (all []page.
 		return !mayExplain(e, of)
 	})
 	for _, in := range health.MergeEvents(events) {
-		all = append(all, page.EventMark{At: in.Time, Tone: eventTone(in.Event), Text: health.EventText(in.Event)})
+		all = append(all, page.ChartEventMarker{At: in.Time, Tone: eventTone(in.Event), Text: health.EventText(in.Event)})
 	}
 	return all
 }
@@ -154,7 +156,7 @@ func mayExplain(e kctlmsg.Event, of clusterview.Series) bool {
 		return false
 	case of.Cluster || e.Topic == "" && e.Group == "":
 		return slices.Contains([]string{"finding", "broker", "config", "quota"}, eventKind(e))
-	case of.Of == clusterview.Lag:
+	case of.Of == clusterview.SeriesLag:
 		return e.Group == of.Name
 	}
 	return e.Topic == of.Name

@@ -23,17 +23,17 @@ import (
 func changesIn(t *testing.T, seeds []string) (texts []string) {
 	t.Helper()
 	cl := connect(t, seeds, kgo.SoftwareNameAndVersion("kctl", "1"), kgo.MaxVersions(nil))
-	var history kctlmsg.Events
+	var history kctlmsg.EventPage
 	retry(t, func() (err error) { // on a busy machine, a broker can miss the timeout for its part
 		history, err = ops.Client{Kafka: cl, Timeout: time.Minute}.Events(t.Context(), time.Time{}, time.Time{})
-		if slices.ContainsFunc(history.Gaps, func(g kctlmsg.EventGap) bool { return g.Reason == kctlmsg.GapUnreachable }) {
+		if slices.ContainsFunc(history.Gaps, func(g kctlmsg.EventGap) bool { return g.Reason == kctlmsg.EventGapUnreachable }) {
 			t.Logf("the history is incomplete: %v", history.Gaps)
 			return errors.New("a broker did not respond")
 		}
 		return err
 	})
 	for _, e := range slices.Backward(history.Events) {
-		if e.Kind == kctlmsg.EventChange {
+		if e.Kind == kctlmsg.EventKindUserChange {
 			texts = append(texts, e.Text)
 		}
 	}

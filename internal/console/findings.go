@@ -16,10 +16,10 @@ import (
 // share. The check runs with more permissions than a user may have, so its findings must be
 // redacted.
 type HealthChecker interface {
-	// Last returns the latest result immediately, and requests the next health check.
-	Last() health.Result
-	// Await waits for a health check that is due, until the context ends.
-	Await(context.Context) health.Result
+	// LastResult returns the latest result immediately, and requests the next health check.
+	LastResult() health.Result
+	// AwaitResult waits for a health check that is due, until the context ends.
+	AwaitResult(context.Context) health.Result
 }
 
 const (
@@ -40,12 +40,12 @@ func (v *request) healthResult() (r health.Result) {
 		return r
 	}
 	outage := v.view.Controller < 0 || len(v.view.Unreported) > 0 // a health check may then be slow
-	if v.Live && v.Format() == "" || outage || v.posted() {
-		r = v.Findings.Last()
+	if v.Live && v.ExportFormat() == "" || outage || v.posted() {
+		r = v.Findings.LastResult()
 	} else {
 		ctx, cancel := context.WithTimeout(v.ctx, healthCheckWait)
 		defer cancel()
-		r = v.Findings.Await(ctx)
+		r = v.Findings.AwaitResult(ctx)
 	}
 	age := time.Since(r.Began)
 	v.Soon = age > staleFindings
@@ -53,18 +53,18 @@ func (v *request) healthResult() (r health.Result) {
 		v.Examined = "Health checks last ran " + humanize.Duration(max(time.Second, age.Round(time.Second))) + " ago."
 	}
 	cluster := v.healthCluster()
-	if current := r.WithoutRecovered(cluster); len(current) < len(r.Findings) && v.view.At.After(r.Began) {
+	if current := r.WithoutRecoveredBrokers(cluster); len(current) < len(r.Findings) && v.view.At.After(r.Began) {
 		r.Findings, v.Soon = current, true
 	}
-	r.Findings = v.redact(r.WithQuickCheck(health.QuickCheck(cluster, time.Now())))
+	r.Findings = v.redact(r.MergeQuickCheckFindings(health.QuickCheck(cluster, time.Now())))
 	const unchecked = "logs, topics, transactions, groups, mirrors and backups"
 	if r.Err != nil {
-		gap := health.DataGap{What: unchecked, Why: "the health checks failed to run: " + operr.Reword(r.Err.Error())}
+		gap := health.MissingInput{What: unchecked, Why: "the health checks failed to run: " + operr.ReplaceLibraryPhrases(r.Err.Error())}
 		r.Findings = append(r.Findings, gap.Finding())
 	} else if !r.Succeeded() {
 		const note = "Not checked yet: " + unchecked + ". This broker is checking them now."
-		if v.Format() == "" {
-			v.Note(page.Info, note)
+		if v.ExportFormat() == "" {
+			v.AddNote(page.ToneInfo, note)
 		} else {
 			v.MarkIncomplete(note)
 		}
@@ -74,7 +74,7 @@ func (v *request) healthResult() (r health.Result) {
 
 func (v *request) redact(found []health.Finding) (visible []health.Finding) {
 	for _, f := range found {
-		if f, shown := health.Redact(f, v.decideForReader); shown {
+		if f, shown := health.RedactFinding(f, v.decideForReader); shown {
 			visible = append(visible, f)
 		}
 	}
@@ -84,7 +84,7 @@ func (v *request) redact(found []health.Finding) (visible []health.Finding) {
 // hiddenResourceFindings returns the findings that report what `kctl doctor` could not check with
 // this user's permissions.
 func (v *request) hiddenResourceFindings() (out []health.Finding) {
-	partitions, settings := 0, !v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+	partitions, settings := 0, !v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterResourceName)
 	for _, t := range v.view.Topics {
 		if !v.seesTopic(t.Name) {
 			partitions += t.Partitions
@@ -93,10 +93,10 @@ func (v *request) hiddenResourceFindings() (out []health.Finding) {
 		}
 	}
 	if partitions > 0 {
-		out = append(out, health.HiddenPartitionsFinding(partitions))
+		out = append(out, health.UnauthorizedPartitionsFinding(partitions))
 	}
 	if settings {
-		out = append(out, health.DataGap{
+		out = append(out, health.MissingInput{
 			What: "some settings", Why: "you do not have the DescribeConfigs permission",
 			Excused: true,
 		}.Finding())
@@ -109,7 +109,7 @@ func (v *request) hiddenResourceFindings() (out []health.Finding) {
 func findingsByTopic(r health.Result) map[string][]health.Finding {
 	all := map[string][]health.Finding{}
 	for _, f := range r.Findings {
-		if f.Group != "" || f.ID == health.NotCheckedID {
+		if f.Group != "" || f.ID == health.FindingIDNotChecked {
 			continue
 		}
 		all[f.Topic] = append(all[f.Topic], f)
@@ -126,6 +126,6 @@ func findingsByTopic(r health.Result) map[string][]health.Finding {
 // has prevented the checks of the given parts.
 func showFindingsAbout(v *request, parts health.SnapshotParts, about func(health.Finding) bool) {
 	showSomeFindings(v, slices.DeleteFunc(v.healthResult().Findings, func(f health.Finding) bool {
-		return !about(f) && !f.LeavesUnchecked(parts)
+		return !about(f) && !f.IsAboutMissingInput(parts)
 	}))
 }

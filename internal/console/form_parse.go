@@ -50,7 +50,7 @@ func (v *request) largeFormPermission() (_ acl.Operation, _ acl.ResourceType, na
 	case "/group/reset":
 		return acl.Read, acl.Group, v.idParam(), true
 	case "/config", "/broker":
-		return acl.AlterConfigs, acl.Cluster, acl.ClusterName, true
+		return acl.AlterConfigs, acl.Cluster, acl.ClusterResourceName, true
 	case "/schemas", "/schemas/subject": // the subject is in the form, or may be an alias
 		return acl.Describe, acl.Topic, "", true
 	}
@@ -79,7 +79,7 @@ func (v *request) readForm(maxBytes int) error {
 		return httpErrorf(http.StatusForbidden, "The form was rejected because it was submitted from another site.")
 	}
 	_ = http.NewResponseController(v.w).SetReadDeadline(time.Now().Add(pageTimeout))
-	v.form = slowclient.Body{Pool: v.HTTP.Bodies, MaxBytes: maxBytes, Copies: formMemoryFactor}
+	v.form = slowclient.BodyReader{Pool: v.HTTP.Bodies, MaxBytes: maxBytes, Copies: formMemoryFactor}
 	text, err := v.form.Read(v.w, v.r)
 	switch {
 	case errors.Is(err, slowclient.ErrTooLarge):

@@ -24,15 +24,15 @@ import (
 // may not describe. It is the input of health.DiagnoseGroup.
 func (v *request) visibleProgress(g clusterview.Group) kctlmsg.GroupProgress {
 	seesTxn := func(id string) bool { return v.may(acl.Describe, acl.TransactionalID, id) }
-	return health.RedactProgress(g.Progress, v.seesTopic, seesTxn)
+	return health.RedactGroupProgress(g.Progress, v.seesTopic, seesTxn)
 }
 
 func sentenceTone(s health.Diagnosis) page.Tone {
 	switch {
-	case s.Reason == health.ReasonLost || s.Reason == health.ReasonDiscarded:
-		return page.Bad
+	case s.Reason == health.ReasonRecordsLost || s.Reason == health.ReasonRecordsDiscarded:
+		return page.ToneBad
 	case s.Severity == "":
-		return page.Good
+		return page.ToneGood
 	}
 	return tones[s.Severity]
 }
@@ -45,11 +45,11 @@ func setProgressHeadline(v *request, why []health.Diagnosis) {
 			lines = append(lines, "Recommendation: "+s.Advice+".")
 		}
 	}
-	v.Headline(sentenceTone(why[0]), lines[0], lines[1:]...)
+	v.SetHeadline(sentenceTone(why[0]), lines[0], lines[1:]...)
 }
 
 func rateTiles(v *request, p kctlmsg.GroupProgress) {
-	var read, arrive, left any = clusterview.Unknown, clusterview.Unknown, clusterview.Unknown
+	var read, arrive, left any = clusterview.UnknownCount, clusterview.UnknownCount, clusterview.UnknownCount
 	if rates, ok := health.GroupRatesOf(p); ok {
 		read = page.DisplayValue{As: health.FormatRate(rates.ConsumeRate), Export: rates.ConsumeRate}
 		arrive = page.DisplayValue{As: health.FormatRate(rates.ProduceRate), Export: rates.ProduceRate}
@@ -60,25 +60,25 @@ func rateTiles(v *request, p kctlmsg.GroupProgress) {
 			left = page.DisplayValue{As: "never"}
 		}
 		if rates.ConsumeRate > 0 && !hasConsumers(p) { // a reset moves the offsets too
-			read, left = clusterview.Unknown, clusterview.Unknown
+			read, left = clusterview.UnknownCount, clusterview.UnknownCount
 		}
 	}
-	v.TitledTile("Reads", "Consume rate", read)
-	v.TitledTile("Arriving", "Produce rate", arrive)
-	v.Tile("Catches up in", left)
+	v.AddTileWithTitle("Reads", "Consume rate", read)
+	v.AddTileWithTitle("Arriving", "Produce rate", arrive)
+	v.AddTile("Catches up in", left)
 }
 
 // hasConsumers reports whether a group has members, or consumers with manual partition assignment.
 // Those differ from a tool that resets offsets only in that they keep committing.
 func hasConsumers(p kctlmsg.GroupProgress) bool {
 	a := p.Activity
-	return p.Members > 0 || !a.Joined && a.LastMs-a.BackMs > kctlmsg.CommitGapMs
+	return p.Members > 0 || !a.Joined && a.LastMs-a.BackMs > kctlmsg.ActiveAfterCommitMs
 }
 
 // shareGroupTiles adds the tiles for a share group's pending and discarded records, and for its
 // dead-letter topic.
 func shareGroupTiles(v *request, g clusterview.Group, p kctlmsg.GroupProgress) {
-	var waiting, discarded lag.Total
+	var waiting, discarded lag.Aggregate
 	unmeasured, atMost := 0, false
 	for _, t := range g.Topics {
 		unmeasured += len(t.Positions)
@@ -93,9 +93,9 @@ func shareGroupTiles(v *request, g clusterview.Group, p kctlmsg.GroupProgress) {
 		waiting.Add(lag.Unknown)
 		discarded.Add(lag.Unknown)
 	}
-	v.Tile("Waiting", clusterview.Count(waiting.Sum()))
+	v.AddTile("Waiting", clusterview.Count(waiting.Sum()))
 	n := discarded.Sum()
-	count := page.Hinted{Value: clusterview.Count(n)}
+	count := page.ValueWithHint{Value: clusterview.Count(n)}
 	if atMost {
 		count.Value = page.DisplayValue{As: "at most " + humanize.Number(n), Export: n}
 	}
@@ -103,14 +103,14 @@ func shareGroupTiles(v *request, g clusterview.Group, p kctlmsg.GroupProgress) {
 	if n > 0 {
 		count.Hint = discardedRecordsHint(p, topic, known)
 	}
-	v.Tile("Given up", count)
+	v.AddTile("Given up", count)
 	switch {
 	case !known:
-		v.Tile("Dead-letter topic", clusterview.Unknown)
+		v.AddTile("Dead-letter topic", clusterview.UnknownCount)
 	case topic == "":
-		v.Tile("Dead-letter topic", page.DisplayValue{As: page.Hinted{Value: "none", Hint: "failed records are dropped"}, Export: ""})
+		v.AddTile("Dead-letter topic", page.DisplayValue{As: page.ValueWithHint{Value: "none", Hint: "failed records are dropped"}, Export: ""})
 	default:
-		v.Tile("Dead-letter topic", topicLink(topic))
+		v.AddTile("Dead-letter topic", topicLink(topic))
 	}
 }
 
@@ -120,8 +120,8 @@ func deadLetterTopic(v *request, group string) (topic string, known bool) {
 	}
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	r := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: group}
-	rows, err := v.ops().ConfigRows(ctx, r, []string{config.DeadLetterTopic})
+	r := ops.ConfigResource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: group}
+	rows, err := v.ops().ConfigRows(ctx, r, []string{config.DeadLetterTopicKey})
 	for _, row := range rows {
 		topic = strings.TrimSpace(*cmp.Or(row.Value, new("")))
 	}
@@ -163,7 +163,7 @@ func offsetsTable(v *request, g clusterview.Group, members []clusterview.Member)
 			}
 		}
 	}
-	if g.Type == groupops.Share {
+	if g.Type == groupops.TypeShare {
 		clear(owners)
 	}
 	var most clusterview.Count
@@ -179,22 +179,22 @@ func offsetsTable(v *request, g clusterview.Group, members []clusterview.Member)
 		reads := v.may(acl.Read, acl.Topic, t.Topic)
 		for i, p := range t.Positions {
 			at := ops.TopicPartition{Topic: t.Topic, Partition: int32(i)}
-			committed, bar := offsetCell(int64(p.Committed)), page.Bar{Value: p.Lag, Of: int64(most)}
+			committed, bar := offsetCell(int64(p.Committed)), page.BarGauge{Value: p.Lag, Of: int64(most)}
 			if reads && p.Committed.Known() && p.Committed < p.End {
 				query := fmt.Sprintf("&partition=%d&offset=%d", i, p.Committed)
 				committed = link(committed, urlByName("/topic/record", t.Topic)+query)
 			}
 			if marks[at] != "" {
-				committed, bar.Tone = page.Hinted{Value: committed, Hint: string(marks[at])}, page.Warn
+				committed, bar.Tone = page.ValueWithHint{Value: committed, Hint: string(marks[at])}, page.ToneWarn
 			} else if t.Changelog {
-				committed = page.Hinted{Value: committed, Hint: "changelog, excluded from group lag"}
+				committed = page.ValueWithHint{Value: committed, Hint: "changelog, excluded from group lag"}
 			}
 			rows = append(rows, []any{
 				topicLink(t.Topic), page.ID(i), committed, page.ID(p.End), bar, page.Millis(p.TimeLagMs), owners[at],
 			})
 		}
 	}
-	table := v.Table("Offsets", "Topic, Partition, Committed, End, Lag, Time lag, Member", rows)
+	table := v.AddTable("Offsets", "Topic, Partition, Committed, End, Lag, Time lag, Member", rows)
 	table.AboveCharts = true
 	if v.maySkip(g) && suggestsBadRecord(progress, marks) {
 		table.AddColumn("Skip", func(row []any) any {

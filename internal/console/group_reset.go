@@ -39,8 +39,8 @@ func resetPage(v *request, detail *clusterview.GroupDetail) error {
 		return toHTTPError(err)
 	}
 	moves, err := r.Plan(v.ctx, v.ops())
-	if f, ok := errors.AsType[*operr.Error](err); ok && f.Kind == operr.Precondition && !r.AllowNew {
-		v.Note(page.Info, "Select other partitions, or include the partitions without an offset.")
+	if f, ok := errors.AsType[*operr.Error](err); ok && f.Kind == operr.KindPrecondition && !r.AllowNew {
+		v.AddNote(page.ToneInfo, "Select other partitions, or include the partitions without an offset.")
 	}
 	if err != nil {
 		return toHTTPError(err)
@@ -54,10 +54,10 @@ func resetPage(v *request, detail *clusterview.GroupDetail) error {
 
 // resetFromParams translates the page's parameters into the request that kctl builds from its
 // flags.
-func resetFromParams(v *request, group string) (groupops.Reset, error) {
+func resetFromParams(v *request, group string) (groupops.ResetRequest, error) {
 	target, badTarget := resetTarget(v)
 	partition, badPartition := parseNumber[int32]("Partition", v.param("partition"))
-	r := groupops.Reset{Group: group, Target: target, Only: map[string][]int32{}, AllowNew: v.param("new") != ""}
+	r := groupops.ResetRequest{Group: group, Target: target, Only: map[string][]int32{}, AllowNew: v.param("new") != ""}
 	topic := cmp.Or(v.param("topic"), allTopics)
 	switch err := cmp.Or(badTarget, badPartition); {
 	case err != nil || topic == allTopics && partition < 0:
@@ -81,7 +81,7 @@ func resetFromParams(v *request, group string) (groupops.Reset, error) {
 	return r, nil
 }
 
-// resetTarget translates the form into groupops.TargetGrammar.
+// resetTarget translates the form into groupops.ResetTargetSyntax.
 func resetTarget(v *request) (string, error) {
 	switch to, at := v.param("to"), strings.TrimSpace(v.param("at")); {
 	case at != "" && (to == "newest" || to == "oldest"):
@@ -116,19 +116,19 @@ func previewReset(v *request, g clusterview.Group, moves []groupops.OffsetChange
 		}
 	}
 	var rows [][]any
-	tone, adjusted := page.Info, 0
+	tone, adjusted := page.ToneInfo, 0
 	for _, m := range moves {
 		from := offsetCell(*cmp.Or(m.From, new(int64(-1))))
 		rows = append(rows, []any{
 			m.Topic, page.ID(m.Partition), from, page.ID(m.To), lags[m.TopicPartition], m.End - m.To,
-			m.Replayed(), m.Skipped(),
-			page.Toned{Tone: page.Warn, Value: m.Note},
+			m.ReplayedRecords(), m.SkippedRecords(),
+			page.ColouredValue{Tone: page.ToneWarn, Value: m.Note},
 		})
 		if m.Note != "" {
 			adjusted++
 		}
-		if m.Note != "" || m.Skipped() > 0 {
-			tone = page.Warn
+		if m.Note != "" || m.SkippedRecords() > 0 {
+			tone = page.ToneWarn
 		}
 	}
 	var details []string
@@ -136,14 +136,14 @@ func previewReset(v *request, g clusterview.Group, moves []groupops.OffsetChange
 		details = append(details, fmt.Sprintf("In %s, the requested offset is outside the log, so the group moves "+
 			"to the start or the end instead.", humanize.Count(adjusted, "partition")))
 	}
-	v.Headline(tone, "After this reset, the group "+resetEffect(moves)+".", details...)
-	v.Table("Preview", "Topic, Partition, Committed, New offset, Lag, New lag, Read again, Skipped, Note", rows)
+	v.SetHeadline(tone, "After this reset, the group "+resetEffect(moves)+".", details...)
+	v.AddTable("Preview", "Topic, Partition, Committed, New offset, Lag, New lag, Read again, Skipped, Note", rows)
 }
 
 func resetEffect(moves []groupops.OffsetChange) string {
 	var again, skipped int64
 	for _, m := range moves {
-		again, skipped = again+m.Replayed(), skipped+m.Skipped()
+		again, skipped = again+m.ReplayedRecords(), skipped+m.SkippedRecords()
 	}
 	return fmt.Sprintf("will read %s again and skip %s, in %s", humanize.Count(again, "record"),
 		humanize.Count(skipped, "record"), humanize.Count(len(moves), "partition"))
@@ -166,11 +166,11 @@ func resetForm(v *request, g clusterview.Group, moves []groupops.OffsetChange) {
 		Help: "Nothing has changed yet. Submitting this form commits all the new offsets shown in the preview.",
 	}
 	live := v.wantsLive(g, liveReset)
-	if live && !v.prepareLiveForm(&f, liveReset, groupops.CommitLive(v.ops(), g.ID, moves)) {
+	if live && !v.prepareLiveForm(&f, liveReset, groupops.LiveResetChange(v.ops(), g.ID, moves)) {
 		return
 	}
 	if !live && !v.posted() {
-		v.warnIfIncomplete(groupops.Commit(v.ops(), moves).DryRun(v.ctx))
+		v.warnIfIncomplete(groupops.CommitOffsetsChange(v.ops(), moves).DryRun(v.ctx))
 	}
 	v.addAction(f, func() (ops.Change, error) { return applyReset(v, g.ID, moves, live) })
 }
@@ -189,9 +189,9 @@ func applyReset(v *request, group string, planned []groupops.OffsetChange, live 
 	if err != nil {
 		return ops.Change{}, err
 	}
-	ch := groupops.Commit(v.ops(), moves)
+	ch := groupops.CommitOffsetsChange(v.ops(), moves)
 	if live {
-		ch = v.withRejoinWait(group, groupops.CommitLive(v.ops(), group, moves))
+		ch = v.withRejoinWait(group, groupops.LiveResetChange(v.ops(), group, moves))
 	}
 	v.redirect = urlByID("/group", group)
 	ch.Apply = ch.Apply.Then(ops.ProgressStep(func() { // a live reset reads the members' last commits
@@ -207,7 +207,7 @@ const liveReset, liveSkip = "Reset while running", "Skip while running"
 // because only prepareLiveForm knows that.
 func noteMembers(v *request, g clusterview.Group) {
 	if g.Members > 0 {
-		v.Note(page.Info, fmt.Sprintf("The group has %s, so its consumers are running.", humanize.Count(g.Members, "member")))
+		v.AddNote(page.ToneInfo, fmt.Sprintf("The group has %s, so its consumers are running.", humanize.Count(g.Members, "member")))
 	}
 }
 
@@ -221,13 +221,13 @@ func (v *request) wantsLive(g clusterview.Group, title string) bool {
 // prepareLiveForm turns f into the form that changes the offsets of a running group. If the
 // coordinator would reject that change, it adds a warning with the reason and returns false.
 func (v *request) prepareLiveForm(f *page.Form, title string, ch ops.Change) bool {
-	f.Title, f.Help = title, f.Help+" "+groupops.LiveEffect
+	f.Title, f.Help = title, f.Help+" "+groupops.LiveResetWarning
 	if v.input("do") == title { // the change itself reports a rejection
 		return true
 	}
 	err := ch.DryRun(v.ctx)
 	if err != nil {
-		v.Note(page.Warn, "The offsets cannot be changed while the group is running: "+toHTTPError(err).Error()+
+		v.AddNote(page.ToneWarn, "The offsets cannot be changed while the group is running: "+toHTTPError(err).Error()+
 			". Stop the consumers, then reload this page.")
 	}
 	return err == nil

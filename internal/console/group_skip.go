@@ -22,7 +22,7 @@ const (
 )
 
 func (v *request) maySkip(g clusterview.Group) bool {
-	return g.Type != groupops.Share && v.may(acl.Read, acl.Group, g.ID)
+	return g.Type != groupops.TypeShare && v.may(acl.Read, acl.Group, g.ID)
 }
 
 func skipURL(group string, at ops.TopicPartition) string {
@@ -44,7 +44,7 @@ func skipPage(v *request, detail *clusterview.GroupDetail) error {
 		page.Field{Name: "partition", Label: "Partition"},
 		page.Field{Name: "level", Label: "Consumer isolation.level", Options: levels})
 	if v.param("topic") == "" {
-		v.Headline(page.Info, "Select the partition on which the group is stuck. The preview shows the next record that "+
+		v.SetHeadline(page.ToneInfo, "Select the partition on which the group is stuck. The preview shows the next record that "+
 			"the group will read from it.")
 		return nil
 	}
@@ -52,25 +52,25 @@ func skipPage(v *request, detail *clusterview.GroupDetail) error {
 	if err != nil {
 		return err
 	}
-	level := groupops.Isolation(v.param("level"))
+	level := groupops.IsolationLevel(v.param("level"))
 	if level == unknownIsolation {
 		level = ""
 	}
 	at := ops.TopicPartition{Topic: r.Name, Partition: r.OnlyPartition}
-	skip, err := groupops.PlanSkip(v.ctx, v.ops(), g.ID, at, level, r.next)
+	skip, err := groupops.PlanRecordSkip(v.ctx, v.ops(), g.ID, at, level, r.next)
 	if err != nil {
 		return toHTTPError(err)
 	}
 	setSkipHeadline(v, skip)
 	noteMembers(v, g)
 	skipForm(v, r.Reader.Topic, skip, v.wantsLive(g, liveSkip))
-	if v.redirect != "" || v.Format() != "" {
+	if v.redirect != "" || v.ExportFormat() != "" {
 		return nil
 	}
 	return r.show(skip.Record)
 }
 
-func setSkipHeadline(v *request, s groupops.Skip) {
+func setSkipHeadline(v *request, s groupops.RecordSkip) {
 	details := []string{
 		"The record remains in the topic, and other groups can still consume it.",
 		"If the consumers commit offsets in batches, they may be failing on a later record. Check that this offset " +
@@ -80,14 +80,14 @@ func setSkipHeadline(v *request, s groupops.Skip) {
 		details = append(details, fmt.Sprintf("The offsets from %d up to this record contain only transaction "+
 			"markers, aborted records or gaps, which consumers do not receive.", s.Committed))
 	}
-	v.Headline(page.Info, fmt.Sprintf("The group will skip the record at offset %d in partition %d of %s.",
+	v.SetHeadline(page.ToneInfo, fmt.Sprintf("The group will skip the record at offset %d in partition %d of %s.",
 		s.Record, s.Partition, s.Topic), details...)
-	v.Tile("Committed", page.ID(s.Committed))
-	v.Tile("Record to skip", page.ID(s.Record))
-	v.Tile("New offset", page.ID(s.To()))
+	v.AddTile("Committed", page.ID(s.Committed))
+	v.AddTile("Record to skip", page.ID(s.Record))
+	v.AddTile("New offset", page.ID(s.TargetOffset()))
 }
 
-func skipForm(v *request, t *metadata.Topic, s groupops.Skip, live bool) {
+func skipForm(v *request, t *metadata.Topic, s groupops.RecordSkip, live bool) {
 	f := page.Form{
 		Title: "Skip this record", Danger: true,
 		Help: "First stop any consumers that assign partitions manually, because they do not appear as group members.",
@@ -99,7 +99,7 @@ func skipForm(v *request, t *metadata.Topic, s groupops.Skip, live bool) {
 	v.addPlannedAction(f, fmt.Sprintln(t.ID, s.Partition, s.Committed, s.Record), func() (ops.Change, error) {
 		v.redirect = urlByID("/group", s.Group)
 		v.setSuccessMessage("The record at offset %d in partition %d of %s was skipped. The group continues at offset %d.",
-			s.Record, s.Partition, s.Topic, s.To())
+			s.Record, s.Partition, s.Topic, s.TargetOffset())
 		if live {
 			return v.withRejoinWait(s.Group, change), nil
 		}
@@ -133,10 +133,10 @@ func newSkipReader(v *request) (r skipReader, err error) {
 	return r, err
 }
 
-// next implements groupops.NextRecord.
-func (r skipReader) next(from int64, level groupops.Isolation) (int64, error) {
+// next implements groupops.NextRecordFinder.
+func (r skipReader) next(from int64, level groupops.IsolationLevel) (int64, error) {
 	r.ReadCommitted = level == groupops.ReadCommitted
-	bounds, err := r.Bounds(r.v.ctx)
+	bounds, err := r.OffsetRanges(r.v.ctx)
 	if err != nil {
 		return -1, err
 	}
@@ -159,10 +159,10 @@ func (r skipReader) next(from int64, level groupops.Isolation) (int64, error) {
 // show adds a record that next has found, unless the console hides records.
 func (r skipReader) show(offset int64) error {
 	if err := r.v.requireRecordAccess(r.Reader.Topic); err != nil {
-		r.v.Note(page.Info, err.Error())
+		r.v.AddNote(page.ToneInfo, err.Error())
 		return nil
 	}
 	record := r.found[offset]
 	r.style.Whole = true
-	return r.style.Record(record, r.codec.View(r.v.ctx, &record.Record)).AddTo(r.v.Page)
+	return r.style.FormatRecord(record, r.codec.DecodeLazily(r.v.ctx, &record.Record)).AddToPage(r.v.Page)
 }

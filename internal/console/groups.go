@@ -21,13 +21,13 @@ import (
 func stateBadge(state string) page.Badge {
 	switch state {
 	case "Stable", "alive":
-		return badge(page.Good, state)
+		return badge(page.ToneGood, state)
 	case "Empty", "Ongoing":
-		return badge(page.Info, state)
+		return badge(page.ToneInfo, state)
 	case "Dead", "fenced":
-		return badge(page.Bad, state)
+		return badge(page.ToneBad, state)
 	}
-	return badge(page.Warn, state)
+	return badge(page.ToneWarn, state)
 }
 
 // withVisibleTopics returns a group without the topics that the user may not describe, and without
@@ -53,7 +53,7 @@ func noteMissingGroups(v *request) {
 func groupsPage(v *request) error {
 	noteMissingGroups(v)
 	if v.view.UnmeasuredGroups > 0 {
-		v.Note(page.Info, "Lag is missing for some groups, because the cluster has too many groups to measure. "+
+		v.AddNote(page.ToneInfo, "Lag is missing for some groups, because the cluster has too many groups to measure. "+
 			"The totals exclude those groups. Open a group to measure its lag.")
 	}
 	state := v.param("state")
@@ -71,7 +71,7 @@ func groupsPage(v *request) error {
 			why := health.DiagnoseGroup(v.visibleProgress(g))[0]
 			var topics any = len(g.Topics)
 			if g.Progress.LeftOut {
-				topics = clusterview.Unknown
+				topics = clusterview.UnknownCount
 			}
 			rows = append(rows, []any{
 				groupLink(g.ID), stateBadge(g.State), g.Type, g.Members, topics, g.Lag, page.Millis(g.TimeLagMs),
@@ -82,15 +82,15 @@ func groupsPage(v *request) error {
 	for _, s := range slices.Sorted(maps.Keys(states)) {
 		v.Tabs = append(v.Tabs, link(s, "/groups?state="+s))
 	}
-	t := v.Table("Groups", "Group, State, Type, Members, Topics, Lag, Time lag, Progress, Why", rows)
+	t := v.AddTable("Groups", "Group, State, Type, Members, Topics, Lag, Time lag, Progress, Why", rows)
 	t.HideColumns("Why")
 	t.Empty = emptyGroupsText(v, "None.")
-	if v.Format() != "" {
+	if v.ExportFormat() != "" {
 		return nil
 	}
 	var series []clusterview.Series
 	for _, row := range t.Rows {
-		series = append(series, clusterview.Series{Of: clusterview.Lag, Name: row[0].(page.Link).Value.(string)})
+		series = append(series, clusterview.Series{Of: clusterview.SeriesLag, Name: row[0].(page.Link).Value.(string)})
 	}
 	_, trends := v.history(30*time.Minute, series...)
 	t.Heads = append(t.Heads, page.ColumnHeader{Title: "Last 30 minutes"})
@@ -129,23 +129,23 @@ func groupPage(v *request, detail *clusterview.GroupDetail) error {
 	why := health.DiagnoseGroup(progress)
 	setProgressHeadline(v, why)
 	state := stateBadge(g.State)
-	if why[0].Severity == health.Warning && state.Tone == page.Good {
-		state.Tone = page.Info // a stable group with a warning is not healthy
+	if why[0].Severity == health.Warning && state.Tone == page.ToneGood {
+		state.Tone = page.ToneInfo // a stable group with a warning is not healthy
 	}
-	v.Tile("State", page.Hinted{Value: state, Hint: fmt.Sprintf("%s, coordinated by broker %d", g.Type, g.Coordinator)})
-	v.Tile("Members", g.Members)
-	v.Tile("Lag", toneIf(why[0].Severity == health.Warning, page.Warn, g.Lag))
-	v.Tile("Time lag", page.Millis(g.TimeLagMs))
+	v.AddTile("State", page.ValueWithHint{Value: state, Hint: fmt.Sprintf("%s, coordinated by broker %d", g.Type, g.Coordinator)})
+	v.AddTile("Members", g.Members)
+	v.AddTile("Lag", toneIf(why[0].Severity == health.Warning, page.ToneWarn, g.Lag))
+	v.AddTile("Time lag", page.Millis(g.TimeLagMs))
 	rateTiles(v, progress)
-	if v.Format() != "" {
-		v.Tile("Type", g.Type)
-		v.Tile("Coordinator", brokerLink(g.Coordinator))
+	if v.ExportFormat() != "" {
+		v.AddTile("Type", g.Type)
+		v.AddTile("Coordinator", brokerLink(g.Coordinator))
 	}
-	if g.Type == groupops.Share {
+	if g.Type == groupops.TypeShare {
 		shareGroupTiles(v, g, progress)
 	}
 	if whole {
-		v.addCharts([]clusterview.Series{{Of: clusterview.Lag, Name: g.ID}}, g.Lag)
+		v.addCharts([]clusterview.Series{{Of: clusterview.SeriesLag, Name: g.ID}}, g.Lag)
 	}
 	offsetsTable(v, g, detail.MemberList)
 	var members, rebalances [][]any
@@ -166,9 +166,9 @@ func groupPage(v *request, detail *clusterview.GroupDetail) error {
 			time.UnixMilli(r.Started), r.Generation, r.Cause, r.Reason, r.Members, page.Millis(r.Took.Milliseconds()),
 		})
 	}
-	v.Table("Members", "Member, Instance, Client, Host, Assignment", members)
-	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
-	showFindingsAbout(v, health.PartGroups, func(f health.Finding) bool { return f.Group == g.ID })
+	v.AddTable("Members", "Member, Instance, Client, Host, Assignment", members)
+	v.AddTable("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
+	showFindingsAbout(v, health.SnapshotGroups, func(f health.Finding) bool { return f.Group == g.ID })
 	deletion := page.Form{Title: "Delete group", Danger: true, Button: reviewButton, Help: "The group's committed offsets " +
 		"will be deleted."}
 	// A group has no id. Its last rebalance shows whether consumers have used it since the review.
@@ -185,7 +185,7 @@ func groupPage(v *request, detail *clusterview.GroupDetail) error {
 		}
 		v.redirect = "/groups"
 		v.setSuccessMessage("Group %s was deleted.", g.ID)
-		ch := groupops.Deletion(v.ops(), []string{g.ID}, false, func(string, bool) {})
+		ch := groupops.DeleteGroupsChange(v.ops(), []string{g.ID}, false, func(string, bool) {})
 		ch.ApprovalWord = "delete" // not every id can be typed
 		return ch, nil
 	})

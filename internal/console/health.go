@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-var tones = map[health.Severity]page.Tone{health.Critical: page.Bad, health.Warning: page.Warn, health.Info: page.Info}
+var tones = map[health.Severity]page.Tone{health.Critical: page.ToneBad, health.Warning: page.ToneWarn, health.Info: page.ToneInfo}
 
 // showFindings shows the findings about the whole cluster, the most urgent first, below a headline
 // about its health. Exports have the additional column ID.
@@ -30,13 +30,13 @@ func showFindings(v *request, c health.Cluster, r health.Result) {
 // showSomeFindings adds the table of findings to a page about one subject, such as a broker. A
 // warning replaces a headline that reports no problem.
 func showSomeFindings(v *request, found []health.Finding) {
-	if worst, ok := health.MostSevere(found); ok && v.Leading != nil && v.Leading.Tone == page.Good {
-		v.Headline(tones[worst.Severity], findingHeadline(worst), append([]string{v.Leading.Text}, v.Leading.Details...)...)
+	if worst, ok := health.MostSevere(found); ok && v.Leading != nil && v.Leading.Tone == page.ToneGood {
+		v.SetHeadline(tones[worst.Severity], findingHeadline(worst), append([]string{v.Leading.Text}, v.Leading.Details...)...)
 	}
 	var rows [][]any
 	causeShown := false
 	for _, f := range v.mergeFindings(found) {
-		causeShown = causeShown || f.IsRoot()
+		causeShown = causeShown || f.IsRootCause()
 		if !causeShown { // do not label it a consequence of a hidden cause
 			f.Cause = ""
 		}
@@ -46,7 +46,7 @@ func showSomeFindings(v *request, found []health.Finding) {
 }
 
 func findingHeadline(f health.Finding) string {
-	if f.ID == health.NotCheckedID {
+	if f.ID == health.FindingIDNotChecked {
 		return fmt.Sprintf("Not checked: %s.", f.Subject)
 	}
 	return fmt.Sprintf("Problem with %s: %s.", f.Subject, strings.TrimSuffix(f.Evidence, "."))
@@ -56,7 +56,7 @@ const searchFindings = "findings.q"
 
 // mergeFindings merges equal findings, except in an export and in a search.
 func (v *request) mergeFindings(found []health.Finding) (out []health.MergedFinding) {
-	if v.Format() == "" && v.param(searchFindings) == "" {
+	if v.ExportFormat() == "" && v.param(searchFindings) == "" {
 		return health.MergeFindings(found)
 	}
 	for _, f := range found {
@@ -72,13 +72,13 @@ func findingRow(v *request, f health.MergedFinding) []any {
 	}
 	var severity any = badge(tones[f.Severity], string(f.Severity))
 	if f.Accepted {
-		severity = page.DisplayValue{As: badge(page.Info, f.Label()), Export: string(f.Severity)}
-	} else if f.IsNested() {
-		severity = page.DisplayValue{As: page.Toned{Tone: tones[f.Severity], Value: "↳ consequence"}, Export: string(f.Severity)}
+		severity = page.DisplayValue{As: badge(page.ToneInfo, f.Label()), Export: string(f.Severity)}
+	} else if f.IsListedUnderCause() {
+		severity = page.DisplayValue{As: page.ColouredValue{Tone: tones[f.Severity], Value: "↳ consequence"}, Export: string(f.Severity)}
 	}
 	evidence := f.Evidence
-	if f.ID == health.NotCheckedID { // other findings name the error codes that clients receive
-		evidence = operr.WithoutCodes(evidence)
+	if f.ID == health.FindingIDNotChecked { // other findings name the error codes that clients receive
+		evidence = operr.TextWithoutErrorCodes(evidence)
 	}
 	return []any{
 		severity,
@@ -90,7 +90,7 @@ func findingRow(v *request, f health.MergedFinding) []any {
 }
 
 func findingsTable(v *request, moreColumns string, rows [][]any) {
-	t := v.Table("Findings", "Severity, Finding, Subject, Evidence, Fix"+moreColumns, rows)
+	t := v.AddTable("Findings", "Severity, Finding, Subject, Evidence, Fix"+moreColumns, rows)
 	t.AboveCharts, t.ExportOnly = true, len(rows) == 0
 	t.HideColumns("ID")
 }
@@ -149,11 +149,11 @@ func (v *request) healthCluster() health.Cluster {
 func certificateState(c clusterview.Certificate) page.Badge {
 	switch state := health.CertificateState(kctlmsg.Certificate(c), time.Now()); state {
 	case health.CertValid:
-		return badge(page.Good, state)
+		return badge(page.ToneGood, state)
 	case health.CertExpired, health.CertInvalid:
-		return badge(page.Bad, state)
+		return badge(page.ToneBad, state)
 	default:
-		return badge(page.Warn, state)
+		return badge(page.ToneWarn, state)
 	}
 }
 
@@ -172,16 +172,16 @@ func doctorPage(v *request) error {
 		}}
 		c := v.healthCluster()
 		r := health.Result{Findings: slices.DeleteFunc(v.healthResult().Findings, func(f health.Finding) bool {
-			return f.Inputs()&(health.PartMirrors|health.PartStore) == 0 && !f.LeavesUnchecked(health.PartMirrors|health.PartStore)
+			return f.RequiredSnapshotParts()&(health.SnapshotMirrors|health.SnapshotArchive) == 0 && !f.IsAboutMissingInput(health.SnapshotMirrors|health.SnapshotArchive)
 		})}
-		r.Findings = r.WithQuickCheck(v.redact(health.QuickCheck(c, time.Now())))
+		r.Findings = r.MergeQuickCheckFindings(v.redact(health.QuickCheck(c, time.Now())))
 		showFindings(v, c, r)
-		v.Note(page.Info, "Only the quick checks were run. The full checks also inspect every partition, transaction "+
+		v.AddNote(page.ToneInfo, "Only the quick checks were run. The full checks also inspect every partition, transaction "+
 			"and group.")
 		return nil
 	}
 	client := v.ops()
-	cluster, err := client.Survey(v.ctx)
+	cluster, err := client.SurveyCluster(v.ctx)
 	if err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func doctorPage(v *request) error {
 	}
 	r.Findings = v.redact(r.Findings)
 	showFindings(v, cluster, r)
-	v.Note(page.Info, "The command below reports the same findings. It also checks the machine that it runs on, and "+
+	v.AddNote(page.ToneInfo, "The command below reports the same findings. It also checks the machine that it runs on, and "+
 		"checks broker addresses and clocks from that machine.")
 	return nil
 }

@@ -38,7 +38,7 @@ var errStreamed = errors.New("the response was already sent as a stream")
 // tailStream sends a topic's newest records at intervals, as server-sent events. If too many
 // records arrive, it skips the older ones instead of falling behind, and reports the gap.
 func tailStream(v *request, t *metadata.Topic) error {
-	if v.Format() != "" {
+	if v.ExportFormat() != "" {
 		return invalid("A live tail cannot be exported.")
 	}
 	if err := v.requireRecordAccess(t); err != nil {
@@ -132,7 +132,7 @@ func (t *tail) poll(now time.Time) *tailUpdate {
 	if now.Sub(t.periodStart) >= time.Second {
 		t.periodStart, t.displayed = now, 0
 	}
-	ends, failure := t.Offsets(t.v.ctx, records.End)
+	ends, failure := t.OffsetsForTimestamp(t.v.ctx, records.LatestTimestamp)
 	if unread := t.unreadUntil(ends, u); len(unread) > 0 {
 		failure = cmp.Or(t.readNewest(unread, u), failure)
 	}
@@ -140,7 +140,7 @@ func (t *tail) poll(now time.Time) *tailUpdate {
 		u.Status = fmt.Sprintf("Not live: waiting for partition %d", p.Partition)
 	} else if failure != nil {
 		u.Status = "Not live: " + failure.Error()
-	} else if warning := cmp.Or(t.filter.Uncertainty(), t.filter.MissingFields()); warning != "" {
+	} else if warning := cmp.Or(t.filter.MissedMatchesWarning(), t.filter.DescribeMissingFields()); warning != "" {
 		u.Status = "Live, but " + warning
 	}
 	position := url.Values{"cursor": {t.formatCursor(t.read)}, "partitions": {fmt.Sprint(t.partitions)}}.Encode()
@@ -151,7 +151,7 @@ func (t *tail) poll(now time.Time) *tailUpdate {
 }
 
 func (t *tail) seekTo(partition int32, offset int64) {
-	t.read[partition] = records.Range{From: offset, To: offset}
+	t.read[partition] = records.OffsetRange{From: offset, To: offset}
 }
 
 // unreadUntil returns the offsets between the tail's position and the ends of the partitions.
@@ -170,7 +170,7 @@ func (t *tail) unreadUntil(ends map[int32]int64, u *tailUpdate) records.Cursor {
 			u.gaps = append(u.gaps, fmt.Sprintf("Partition %d was truncated by %s. The tail continues at offset %d.",
 				p, humanize.Count(at.To-ends[p], "offset"), ends[p]))
 		case at.To < ends[p]:
-			unread[p] = records.Range{From: at.To, To: ends[p]}
+			unread[p] = records.OffsetRange{From: at.To, To: ends[p]}
 		}
 	}
 	return unread
@@ -188,7 +188,7 @@ func (t *tail) readNewest(unread records.Cursor, u *tailUpdate) (failure error) 
 	failed := map[int32]error{}
 	s := b.newScan(scanLimits{backward: true, records: tailRate - t.displayed, time: scanTime}, bytes)
 	fetch := s.Fetch
-	s.Fetch = func(ctx context.Context, p int32, r records.Range) (records.Chunk, error) {
+	s.Fetch = func(ctx context.Context, p int32, r records.OffsetRange) (records.FetchResult, error) {
 		chunk, err := fetch(ctx, p, r)
 		if err != nil {
 			failed[p] = err
@@ -199,7 +199,7 @@ func (t *tail) readNewest(unread records.Cursor, u *tailUpdate) (failure error) 
 	for p, err := range failed {
 		if errors.As(err, new(records.DecodeError)) {
 			u.addGap(rest[p].To-rest[p].From, "offset", "Skipped %s of partition %d: %s.", p,
-				page.Truncate(operr.Reword(err.Error()), 1000))
+				page.Truncate(operr.ReplaceLibraryPhrases(err.Error()), 1000))
 		} else {
 			found = slices.DeleteFunc(found, func(r *records.Record) bool { return r.Partition == p })
 			delete(unread, p)
@@ -219,7 +219,7 @@ func (t *tail) readNewest(unread records.Cursor, u *tailUpdate) (failure error) 
 func (t *tail) skipDeleted(p int32, u *tailUpdate) bool {
 	log := t.Reader
 	log.OnlyPartition = p
-	starts, _ := log.Offsets(t.v.ctx, logread.Start) // after a failure, the position stays
+	starts, _ := log.OffsetsForTimestamp(t.v.ctx, logread.EarliestTimestamp) // after a failure, the position stays
 	deleted := starts[p] - t.read[p].To
 	if deleted > 0 {
 		u.addGap(deleted, "offset", "Skipped %s of partition %d, deleted before the tail could read them.", p)
@@ -251,7 +251,7 @@ func (b recordBrowser) countExcess(rest records.Cursor, u *tailUpdate) {
 }
 
 func sendEvent(w http.ResponseWriter, u *tailUpdate) (err error) {
-	if u.Rows, err = recordview.RenderLines(u.lines, u.gaps); err != nil {
+	if u.Rows, err = recordview.RenderRecordRows(u.lines, u.gaps); err != nil {
 		return err
 	}
 	data, _ := json.Marshal(u) // strings and numbers always encode

@@ -33,8 +33,8 @@ type Authenticator interface {
 	AcceptsPasswords() bool
 	// StartSignOn returns the URL of the identity provider's login page, and FinishSignOn redeems
 	// the authorization code that the provider has issued.
-	StartSignOn(*http.Request, sso.Attempt) (string, error)
-	FinishSignOn(r *http.Request, a sso.Attempt, code string) (AuthInfo, error)
+	StartSignOn(*http.Request, sso.LoginAttempt) (string, error)
+	FinishSignOn(r *http.Request, a sso.LoginAttempt, code string) (AuthInfo, error)
 }
 
 // AuthInfo describes an authenticated user, and provides the checks of whether the credentials are
@@ -50,7 +50,7 @@ type AuthInfo struct {
 	// Revoked and Watch are used to abort the requests in progress. They are nil if security is
 	// off.
 	Revoked protocol.RevocationCheck
-	Watch   WatchFunc
+	Watch   RevocationWatchFunc
 	// OnRevoked registers end to be called when the credentials are revoked, until stop is called.
 	// It is used to end an idle session, which would otherwise miss a revocation that is undone
 	// before its next request.
@@ -125,7 +125,7 @@ func (v *request) newCookie() {
 
 func (v *request) authenticate() bool {
 	if !v.site.secured() {
-		v.principal = protocol.Anonymous
+		v.principal = protocol.AnonymousPrincipal
 		return true
 	}
 	auth, ok := v.site.sessions.find(v.cookie)
@@ -204,13 +204,13 @@ func loginPage(v *request) {
 		}
 	case v.posted() && browser:
 		v.fail(httpErrorf(http.StatusUnauthorized, "Nothing was changed, because your session has expired. Log in again."))
-	case v.Format() != "" || !browser:
+	case v.ExportFormat() != "" || !browser:
 		if !browser && len(v.r.Cookies()) == 0 { // a browser would open a dialog of its own
 			v.w.Header().Set("WWW-Authenticate", challenge(passwords))
 		}
 		v.fail(httpErrorf(http.StatusUnauthorized, "Log in first."))
 	case !passwords && !v.site.SignOn:
-		v.Note(page.Info, noPasswords+" Log in with a client certificate.")
+		v.AddNote(page.ToneInfo, noPasswords+" Log in with a client certificate.")
 	}
 }
 

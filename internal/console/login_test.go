@@ -31,23 +31,23 @@ type authFixture struct {
 	t        *testing.T
 	broker   *karsttest.Broker
 	provider *ssotest.Provider
-	ca       *certstest.Pair
+	ca       *certstest.KeyPair
 
 	audit, crl string // paths
 }
 
 func startAuthFixture(t *testing.T, more ...string) *authFixture {
 	t.Parallel()
-	c := &authFixture{t: t, provider: ssotest.Start(t), audit: certstest.File(t, "")}
+	c := &authFixture{t: t, provider: ssotest.Start(t), audit: certstest.WriteTempFile(t, "")}
 	c.ca = c.ca.Issue("ca", func(root *x509.Certificate) {
 		root.IsCA, root.BasicConstraintsValid, root.KeyUsage = true, true, x509.KeyUsageCertSign|x509.KeyUsageCRLSign
 	})
-	c.crl = certstest.File(t, c.revocationList())
+	c.crl = certstest.WriteTempFile(t, c.revocationList())
 	server := c.ca.Issue("broker")
-	c.broker = karsttest.Start(t, append(settings(slices.Concat(secured, c.provider.Settings(t), []string{
+	c.broker = karsttest.Start(t, append(settings(slices.Concat(secured, c.provider.BrokerSettings(t), []string{
 		"karst.http.addr=https://127.0.0.1:0", "karst.metrics.public=false", "karst.audit.log=" + c.audit,
-		"ssl.keystore.location=" + certstest.File(t, server.KeyPEM+server.CertPEM),
-		"ssl.truststore.location=" + certstest.File(t, c.ca.CertPEM), "listener.name.http.ssl.client.auth=requested",
+		"ssl.keystore.location=" + certstest.WriteTempFile(t, server.KeyPEM+server.CertPEM),
+		"ssl.truststore.location=" + certstest.WriteTempFile(t, c.ca.CertPEM), "listener.name.http.ssl.client.auth=requested",
 		"ssl.principal.mapping.rules=RULE:^CN=([a-z]+)$/$1/", "super.users=User:ANONYMOUS;User:ann;User:ops",
 		"karst.admin.user=ann", "karst.admin.password=canary", "karst.ssl.crl.location=" + c.crl,
 		"karst.sasl.oauthbearer.shared.users=User:ann",
@@ -56,7 +56,7 @@ func startAuthFixture(t *testing.T, more ...string) *authFixture {
 }
 
 // browser trusts the broker and the provider, and presents a certificate if it has one.
-func (c *authFixture) browser(own ...*certstest.Pair) user {
+func (c *authFixture) browser(own ...*certstest.KeyPair) user {
 	config := &tls.Config{RootCAs: c.ca.Pool()}
 	config.RootCAs.AddCert(c.provider.Certificate())
 	for _, p := range own {
@@ -210,7 +210,7 @@ func TestClientCertificateAuthentication(t *testing.T) {
 
 func TestBearerTokenAuthentication(t *testing.T) {
 	c := startAuthFixture(t, "karst.sasl.oauthbearer.max.lifetime.ms=7200000")
-	u, token := c.browser(), c.provider.Token
+	u, token := c.browser(), c.provider.AccessToken
 	for _, typ := range []string{"JWT", "at+jwt", "application/okta-internal-at+jwt", ""} {
 		u.expect(200, "/users?format=json", "", "Authorization", "bearer "+token(typ, "ann", nil))
 	}
@@ -235,7 +235,7 @@ func TestLiveTailEndsWhenItsTokenExpires(t *testing.T) {
 	u.client.Timeout = 2 * time.Minute
 	testkit.Eventually(t, "a tail begins before its token expires", func() bool {
 		r := certstest.Must(http.NewRequest(http.MethodGet, u.base+"/topic/tail?name=t", nil))
-		r.Header.Set("Authorization", "Bearer "+c.provider.Token("JWT", "ann", ssotest.Claims{"exp": time.Now().Unix() + 2}))
+		r.Header.Set("Authorization", "Bearer "+c.provider.AccessToken("JWT", "ann", ssotest.Claims{"exp": time.Now().Unix() + 2}))
 		resp := certstest.Must(u.client.Do(r))
 		defer func() { _ = resp.Body.Close() }()
 		return strings.Contains(c.awaitEnd(resp.Body), `"status":"Live"`)
@@ -269,7 +269,7 @@ func TestRevocationAppliesToEveryAuthenticationMethod(t *testing.T) {
 	byProvider, byPassword, byCertificate := c.browser(), c.browser(), c.browser(c.ca.Issue("ann"))
 	byProvider.expect(200, byProvider.signOn("/topics", "name=ann"), "")
 	byPassword.post(200, "/topics", "do=Log in&user=ann&password=canary")
-	token := "Bearer " + c.provider.Token("JWT", "ann", nil)
+	token := "Bearer " + c.provider.AccessToken("JWT", "ann", nil)
 	c.browser().expect(200, "/topics", "", "Authorization", token)
 	tails := []io.Reader{byProvider.tail(), byPassword.tail(), byCertificate.tail()}
 
@@ -298,7 +298,7 @@ func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 	reading, idle := c.browser(own), c.browser(own)
 	idle.expect(200, "/topics", "")
 	tail := reading.tail()
-	certstest.Swap(t, c.crl, c.revocationList(own))
+	certstest.ReplaceViaSymlink(t, c.crl, c.revocationList(own))
 	c.awaitEnd(tail)
 	if resp, err := idle.client.Get(idle.base + "/topics"); err == nil { // a new connection fails the TLS handshake
 		_ = resp.Body.Close()
@@ -312,7 +312,7 @@ func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 }
 
 // revocationList returns a CRL that revokes the certificates.
-func (c *authFixture) revocationList(all ...*certstest.Pair) string {
+func (c *authFixture) revocationList(all ...*certstest.KeyPair) string {
 	list := &x509.RevocationList{
 		Number: big.NewInt(int64(len(all) + 1)), ThisUpdate: time.Now().Add(-time.Minute),
 		NextUpdate: time.Now().Add(time.Hour),

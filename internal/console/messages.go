@@ -47,11 +47,11 @@ func messagesPage(v *request, t *metadata.Topic) error {
 		v.warnIfIncomplete(err)
 		err = nil
 	}
-	if warning := b.filter.Uncertainty(); warning != "" {
+	if warning := b.filter.MissedMatchesWarning(); warning != "" {
 		v.warnIfIncomplete(errors.New(warning))
 	}
-	if missing := b.filter.MissingFields(); missing != "" {
-		v.Note(page.Warn, "Fields: "+missing+".")
+	if missing := b.filter.DescribeMissingFields(); missing != "" {
+		v.AddNote(page.ToneWarn, "Fields: "+missing+".")
 	}
 	return cmp.Or(err, s.show(err != nil))
 }
@@ -60,12 +60,12 @@ func messagesPage(v *request, t *metadata.Topic) error {
 type search struct {
 	recordBrowser
 	newestFirst bool
-	mode        string                // the query parameter "read"
-	start       string                // the parameter "at", with a relative time resolved
-	bounds      records.Cursor        // the current start and end offsets
-	list        records.Cursor        // the offsets of all pages
-	cursor      records.Cursor        // what is to be read
-	place       recordops.KeyLocation // of the key that is searched for
+	mode        string                  // the query parameter "read"
+	start       string                  // the parameter "at", with a relative time resolved
+	bounds      records.Cursor          // the current start and end offsets
+	list        records.Cursor          // the offsets of all pages
+	cursor      records.Cursor          // what is to be read
+	place       recordops.KeyPartitions // of the key that is searched for
 
 	found      []*records.Record
 	page       records.Cursor // the offsets that this page covers, in every partition of the list
@@ -76,9 +76,9 @@ func (b recordBrowser) planSearch() (s *search, err error) {
 	v := b.v
 	from := cmp.Or(v.param("from"), "newest")
 	if v.param("at") != "" && (from == "newest" || from == "oldest") {
-		v.Note(page.Warn, "The offset or time was ignored. To use it, set the From field to offset or time.")
+		v.AddNote(page.ToneWarn, "The offset or time was ignored. To use it, set the From field to offset or time.")
 	}
-	bounds, missing := b.Bounds(v.ctx)
+	bounds, missing := b.OffsetRanges(v.ctx)
 	s = &search{
 		recordBrowser: b, newestFirst: from == "newest", mode: v.param("read"), start: v.param("at"),
 		bounds: bounds, list: maps.Clone(bounds),
@@ -114,7 +114,7 @@ func (s *search) run() (err error) {
 		limits.records, limits.time, limits.eager = 2*page.RowsPerPage, 3*scanTime, false
 	}
 	first, others := maps.Clone(s.cursor), records.Cursor{}
-	for p, r := range s.cursor.NonEmpty() {
+	for p, r := range s.cursor.NonEmptyRanges() {
 		if s.place.Partitions != nil && !slices.Contains(s.place.Partitions, p) {
 			delete(first, p)
 			others[p] = r
@@ -129,7 +129,7 @@ func (s *search) run() (err error) {
 		found, others, err = append(found, more...), unread, cmp.Or(err, failure)
 	}
 	maps.Copy(others, rest)
-	s.found = records.Merge(found, s.newestFirst)
+	s.found = records.MergeByTimestamp(found, s.newestFirst)
 	s.locatePage(others)
 	if s.mode == readPage && len(others) > 0 && err == nil {
 		s.v.warnIfIncomplete(errors.New("some of its offsets were not read, and are now part of the next page"))
@@ -147,7 +147,7 @@ func (s *search) summary() string {
 	}
 	all := s.list.OffsetCount()
 	count := page.FormatCount
-	if s.v.Format() != "" {
+	if s.v.ExportFormat() != "" {
 		count = func(n int64) string { return fmt.Sprint(n) }
 	}
 	text := fmt.Sprintf("Searched %s of %s offsets. Matching records: %d.", count(all-s.next.OffsetCount()), count(all),
@@ -160,15 +160,15 @@ func (s *search) summary() string {
 
 func (s *search) show(failed bool) error {
 	v := s.v
-	if shown := s.page.NonEmpty(); len(shown) > 0 {
+	if shown := s.page.NonEmptyRanges(); len(shown) > 0 {
 		v.Command = s.kctlCommand(rangeFlags(shown), s.wantsUncommitted())
 	}
 	latest := v.With("range", "", "cursor", "", "read", "")
 	defer s.pinURL()()
 	v.More = s.cursorURL("", s.next)
-	if v.Format() != "" {
+	if v.ExportFormat() != "" {
 		if s.filter.IsSet() {
-			v.Note(page.Info, s.summary())
+			v.AddNote(page.ToneInfo, s.summary())
 		}
 		s.exportMessages(s.found)
 		return nil
@@ -181,18 +181,18 @@ func (s *search) show(failed bool) error {
 	if s.newestFirst {
 		l.Pager.Older, l.Pager.Newer = l.Pager.Newer, l.Pager.Older
 	}
-	if len(s.bounds.Beyond(s.list, false)) > 0 {
+	if len(s.bounds.RangesAfterPage(s.list, false)) > 0 {
 		l.Latest = latest
 	}
 	l.Subjects = s.suggestSubjects(l.Records)
 	var newest []byte
 	if i := slices.IndexFunc(s.found, func(r *records.Record) bool { return r.Value != nil }); i >= 0 {
-		view := s.codec.View(v.ctx, &s.found[i].Record)
+		view := s.codec.DecodeLazily(v.ctx, &s.found[i].Record)
 		newest = view.Value().DisplayValue()
 		suggestSchemas(v, view)
 	}
 	l.SuggestColumns(v.Page, s.style.Columns, newest)
-	return l.AddTo(v.Page)
+	return l.AddToPage(v.Page)
 }
 
 func (s *search) emptyText(failed bool) string {
@@ -224,7 +224,7 @@ func (s *search) seek(kind, at string) (err error) {
 	case "time":
 		var when time.Time
 		if when, err = v.timeParam("at"); err == nil {
-			byTime, err = s.Offsets(v.ctx, when.UnixMilli())
+			byTime, err = s.OffsetsForTimestamp(v.ctx, when.UnixMilli())
 		}
 		s.start = when.Format("2006-01-02 15:04:05.999 -07:00")
 	default:
@@ -239,7 +239,7 @@ func (s *search) seek(kind, at string) (err error) {
 		if from < 0 { // no record is that new
 			from = r.To
 		}
-		c[p] = records.Range{From: min(max(from, r.From), r.To), To: r.To}
+		c[p] = records.OffsetRange{From: min(max(from, r.From), r.To), To: r.To}
 	}
 	return err
 }
@@ -251,10 +251,10 @@ func recordPage(v *request, t *metadata.Topic) error {
 	v.addQueryForm("Show", nameField,
 		page.Field{Name: "partition", Label: "Partition"}, page.Field{Name: "offset", Label: "Offset"},
 		page.Field{Name: "as", Label: "Show as", Options: []string{"json", "text", "hex"}},
-		page.Field{Name: recordview.ProtoSubject, Label: "Protobuf subject", Hint: "none", Folded: true},
-		page.Field{Name: recordview.ProtoMessage, Label: "Protobuf message", Folded: true},
-		page.Field{Name: recordview.KeyProtoSubject, Label: "Key Protobuf subject", Hint: "none", Folded: true},
-		page.Field{Name: recordview.KeyProtoMessage, Label: "Key Protobuf message", Folded: true})
+		page.Field{Name: recordview.ParamProtoSubject, Label: "Protobuf subject", Hint: "none", Folded: true},
+		page.Field{Name: recordview.ParamProtoMessage, Label: "Protobuf message", Folded: true},
+		page.Field{Name: recordview.ParamKeyProtoSubject, Label: "Key Protobuf subject", Hint: "none", Folded: true},
+		page.Field{Name: recordview.ParamKeyProtoMessage, Label: "Key Protobuf message", Folded: true})
 	v.Query.Fold = "Decode Protobuf without a schema id"
 	b, err := newRecordBrowser(v, t)
 	_, badPartition := requiredNumber[int32]("Partition", v.param("partition"))
@@ -262,7 +262,7 @@ func recordPage(v *request, t *metadata.Topic) error {
 	if err := cmp.Or(err, badPartition, badOffset); err != nil {
 		return err
 	}
-	bounds, err := b.Bounds(v.ctx)
+	bounds, err := b.OffsetRanges(v.ctx)
 	if err != nil {
 		return err
 	}
@@ -272,31 +272,31 @@ func recordPage(v *request, t *metadata.Topic) error {
 		found, _, err = b.scan(records.Cursor{b.OnlyPartition: {From: offset, To: offset + 1}},
 			scanLimits{records: 1, time: scanTime})
 	}
-	if err == nil && v.Format() == "" {
+	if err == nil && v.ExportFormat() == "" {
 		pager := recordview.Pager{Older: b.neighbour(bounds, offset, true), Newer: b.neighbour(bounds, offset, false)}
-		err = pager.AddTo(v.Page)
+		err = pager.AddToPage(v.Page)
 	}
 	if len(found) == 0 || err != nil {
 		return cmp.Or(err, noRecordError(b.OnlyPartition, offset, log))
 	}
 	r := found[0]
 	resendForm(v, t, &r.Record)
-	v.Tile("Time", r.Timestamp)
-	v.Tile("Compression", batch.Codec(r.Attrs.CompressionType()))
-	v.Tile("Producer", offsetCell(r.ProducerID))
-	v.Tile("Leader epoch", offsetCell(int64(r.LeaderEpoch)))
-	v.Tile("Transactional", r.Attrs.IsTransactional())
+	v.AddTile("Time", r.Timestamp)
+	v.AddTile("Compression", batch.Codec(r.Attrs.CompressionType()))
+	v.AddTile("Producer", offsetCell(r.ProducerID))
+	v.AddTile("Leader epoch", offsetCell(int64(r.LeaderEpoch)))
+	v.AddTile("Transactional", r.Attrs.IsTransactional())
 	if r.State != "" {
-		v.Tile("State", badge(page.Warn, string(r.State)))
+		v.AddTile("State", badge(page.ToneWarn, string(r.State)))
 	}
 	v.Command = b.kctlCommand(fmt.Sprintf("--start %d --num 1 --partitions %d", offset, b.OnlyPartition), r.State != "")
-	view := b.codec.View(v.ctx, &r.Record)
-	if v.Format() != "" {
+	view := b.codec.DecodeLazily(v.ctx, &r.Record)
+	if v.ExportFormat() != "" {
 		b.exportRecord(view)
 		return nil
 	}
 	b.style.Whole = true
-	return b.style.Record(r, view).AddTo(v.Page)
+	return b.style.FormatRecord(r, view).AddToPage(v.Page)
 }
 
 // neighbour returns the URL of the record before or after an offset, or "" if there is none. If the
@@ -304,7 +304,7 @@ func recordPage(v *request, t *metadata.Topic) error {
 func (b recordBrowser) neighbour(log records.Cursor, offset int64, backward bool) string {
 	passed := records.Cursor{b.OnlyPartition: {From: offset, To: min(offset, log[b.OnlyPartition].To) + 1}}
 	limits := scanLimits{backward: backward, records: 1, time: shortScanTime}
-	found, rest, _ := b.scan(log.Beyond(passed, backward), limits) // the linked page reports a failure
+	found, rest, _ := b.scan(log.RangesAfterPage(passed, backward), limits) // the linked page reports a failure
 	switch {
 	case len(found) > 0:
 		offset = found[0].Offset
@@ -318,7 +318,7 @@ func (b recordBrowser) neighbour(log records.Cursor, offset int64, backward bool
 	return b.v.With("offset", fmt.Sprint(offset), "resend", "")
 }
 
-func noRecordError(partition int32, offset int64, log records.Range) error {
+func noRecordError(partition int32, offset int64, log records.OffsetRange) error {
 	reason := "The offset belongs to a transaction marker, or compaction has removed its record."
 	switch {
 	case log.From == log.To:

@@ -19,7 +19,7 @@ import (
 // the page labels as aborted or pending are exported only on request.
 func (b recordBrowser) exportMessages(found []*records.Record) {
 	if !b.wantsUncommitted() {
-		if slices.ContainsFunc(found, func(r *records.Record) bool { return r.State == records.Pending }) {
+		if slices.ContainsFunc(found, func(r *records.Record) bool { return r.State == records.TxnPending }) {
 			b.v.MarkIncomplete("Records that may belong to an open transaction are omitted. To include them, add " +
 				"isolation=uncommitted.")
 		}
@@ -28,7 +28,7 @@ func (b recordBrowser) exportMessages(found []*records.Record) {
 	asHex := b.style.Format == "hex"
 	var rows [][]any
 	for _, r := range found {
-		view := b.codec.View(b.v.ctx, &r.Record)
+		view := b.codec.DecodeLazily(b.v.ctx, &r.Record)
 		hexKey, hexValue := asHex || !utf8.Valid(r.Key), asHex || !utf8.Valid(r.Value)
 		row := slices.Concat([]any{
 			page.ID(r.Partition), page.ID(r.Offset), r.Timestamp, encode(r.Key, hexKey), encode(r.Value, hexValue),
@@ -44,15 +44,15 @@ func (b recordBrowser) exportMessages(found []*records.Record) {
 	for _, path := range b.style.Columns {
 		chosen = append(chosen, "column."+path.String())
 	}
-	b.v.Table("Messages", "Partition, Offset, Time, Key, Value, Headers, Encoding, State, Key schema id, "+
+	b.v.AddTable("Messages", "Partition, Offset, Time, Key, Value, Headers, Encoding, State, Key schema id, "+
 		"Key decoded, Key error, Value schema id, Value decoded, Value error, Key encoding", rows).SetExtraExportKeys(chosen)
 }
 
 func (b recordBrowser) wantsUncommitted() bool { return b.v.param("isolation") == "uncommitted" }
 
-func (b recordBrowser) exportRecord(view *recordops.View) {
+func (b recordBrowser) exportRecord(view *recordops.LazyRecord) {
 	var rows [][]any
-	add := func(part string, f *recordops.Field) {
+	add := func(part string, f *recordops.KeyOrValue) {
 		binary := b.style.Format == "hex" || !utf8.Valid(f.Raw)
 		row := []any{part, page.Bytes(len(f.Raw)), encodingName(binary), encode(f.Raw, binary)}
 		rows = append(rows, append(row, exportDecoded(f)...))
@@ -60,12 +60,12 @@ func (b recordBrowser) exportRecord(view *recordops.View) {
 	add("Key", view.Key())
 	add("Value", view.Value())
 	for _, h := range view.Record().Headers {
-		add("Header "+h.Key, &recordops.Field{Raw: h.Value})
+		add("Header "+h.Key, &recordops.KeyOrValue{Raw: h.Value})
 	}
-	b.v.Table("Record", "Part, Size, Encoding, Content, Schema id, Decoded, Error", rows)
+	b.v.AddTable("Record", "Part, Size, Encoding, Content, Schema id, Decoded, Error", rows)
 }
 
-func exportDecoded(f *recordops.Field) []any {
+func exportDecoded(f *recordops.KeyOrValue) []any {
 	switch {
 	case f.Err != nil:
 		return []any{nil, nil, f.Err.Error()}

@@ -63,7 +63,7 @@ func (s *search) resume() (err error) {
 			}
 		}
 	}
-	for _, p := range slices.Sorted(maps.Keys(s.cursor.NonEmpty())) {
+	for _, p := range slices.Sorted(maps.Keys(s.cursor.NonEmptyRanges())) {
 		r := s.cursor[p]
 		now, known := s.bounds[p]
 		if known && r.To > now.To {
@@ -73,9 +73,9 @@ func (s *search) resume() (err error) {
 		if end := min(now.From, r.To); r.From < end {
 			problems = append(problems,
 				fmt.Errorf("offsets %d to %d of partition %d were deleted after this list was opened", r.From, end-1, p))
-			s.cursor[p] = records.Range{From: end, To: r.To}
+			s.cursor[p] = records.OffsetRange{From: end, To: r.To}
 			if s.newestFirst && s.mode != readBack { // the following pages need not repeat the warning
-				s.list[p] = records.Range{From: end, To: s.list[p].To}
+				s.list[p] = records.OffsetRange{From: end, To: s.list[p].To}
 			}
 		}
 	}
@@ -88,12 +88,12 @@ func (s *search) locatePage(unread records.Cursor) {
 	// A link to the next page omits the partitions that have been read to the end of the list. The
 	// other links omit those that are at its beginning.
 	s.page = s.list.ScanStart(s.newestFirst == (s.mode == readBack || s.mode == readPage))
-	maps.Copy(s.page, s.cursor.Scanned(unread, s.readsBackward()))
-	s.list.Include(s.page)
+	maps.Copy(s.page, s.cursor.ScannedRanges(unread, s.readsBackward()))
+	s.list.ExtendToCover(s.page)
 	if s.mode != readBack {
-		s.list.Include(unread)
+		s.list.ExtendToCover(unread)
 	}
-	s.next, s.prev = s.list.Beyond(s.page, s.newestFirst), s.bounds.Beyond(s.page, !s.newestFirst)
+	s.next, s.prev = s.list.RangesAfterPage(s.page, s.newestFirst), s.bounds.RangesAfterPage(s.page, !s.newestFirst)
 }
 
 // pinURL replaces the page's URL with one that always shows the same records, so that the links
@@ -101,7 +101,7 @@ func (s *search) locatePage(unread records.Cursor) {
 func (s *search) pinURL() (restore func()) {
 	requested := s.v.URL
 	shown, edge := maps.Clone(s.page), s.list.ScanStart(s.newestFirst)
-	maps.DeleteFunc(shown, func(p int32, r records.Range) bool { return r == edge[p] })
+	maps.DeleteFunc(shown, func(p int32, r records.OffsetRange) bool { return r == edge[p] })
 	address := s.v.With("at", s.start, "range", s.formatCursor(s.list), "read", readPage, "cursor", s.formatCursor(shown))
 	if pinned, err := url.Parse(address); err == nil {
 		s.v.URL = pinned

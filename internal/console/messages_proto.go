@@ -29,28 +29,28 @@ type protoPart struct {
 }
 
 var (
-	protoValues = protoPart{"Protobuf", recordview.ProtoSubject, recordview.ProtoMessage, "--proto-subject", "--message"}
+	protoValues = protoPart{"Protobuf", recordview.ParamProtoSubject, recordview.ParamProtoMessage, "--proto-subject", "--message"}
 	protoKeys   = protoPart{
-		"Key Protobuf", recordview.KeyProtoSubject, recordview.KeyProtoMessage, "--key-proto-subject", "--key-message",
+		"Key Protobuf", recordview.ParamKeyProtoSubject, recordview.ParamKeyProtoMessage, "--key-proto-subject", "--key-message",
 	}
 	protoParts = []protoPart{protoValues, protoKeys}
 )
 
 // choose looks up a Protobuf message in a subject, or returns nil if subject is empty. It returns
 // the names of the subject's messages even if the chosen message is missing or wrong.
-func (p protoPart) choose(v *request, subject, message string) (_ *recordops.Unframed, messages []string, _ error) {
+func (p protoPart) choose(v *request, subject, message string) (_ *recordops.RawProtobufCodec, messages []string, _ error) {
 	if subject == "" {
 		return nil, nil, nil
 	}
-	chosen, err := recordops.LatestProtobuf(v.ctx, schemaops.New(v.ops()), subject)
+	chosen, err := recordops.LatestProtobufSchema(v.ctx, schemaops.New(v.ops()), subject)
 	if err != nil {
 		return nil, nil, toHTTPError(operr.Wrap(p.label+" subject", err))
 	}
-	unframed, err := chosen.Message(message)
+	unframed, err := chosen.CodecForMessage(message)
 	if err != nil {
 		err = invalid("%s message: %v", p.label, err)
 	}
-	return unframed, chosen.Messages(), err
+	return unframed, chosen.MessageNames(), err
 }
 
 // protoParams returns the query parameters that choose plain Protobuf.
@@ -70,7 +70,7 @@ func protoParams(v *request) url.Values {
 // values without a schema id.
 func (b *recordBrowser) chooseProtobuf() error {
 	b.style.Proto = protoParams(b.v)
-	for i, to := range []**recordops.Unframed{&b.codec.Unframed, &b.codec.UnframedKey} {
+	for i, to := range []**recordops.RawProtobufCodec{&b.codec.Unframed, &b.codec.UnframedKey} {
 		p := protoParts[i]
 		subject, message := b.style.Proto.Get(p.subject), b.style.Proto.Get(p.message)
 		if subject == "" && message != "" {

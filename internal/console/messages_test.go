@@ -188,7 +188,7 @@ func TestNextPageRejectsARecreatedTopic(t *testing.T) {
 	u.await(400, first.Continue, "was recreated")
 }
 
-func registerSchema(t *testing.T, u user, subject string, x recordtest.Example) (id int32) {
+func registerSchema(t *testing.T, u user, subject string, x recordtest.SchemaExample) (id int32) {
 	v := state.Version{Subject: subject, Type: schema.Type(x.Type), Text: x.Schema}
 	retry(t, func() error {
 		registered, err := schemaops.NewHTTP(u.base+"/registry", http.DefaultClient).Register(t.Context(), v, false)
@@ -212,7 +212,7 @@ func TestTheConsoleEncodesAndDecodesBySchemas(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
 	u := newUser(t, b)
-	registerSchema(t, u, "t-key", recordtest.Example{Schema: `"string"`})
+	registerSchema(t, u, "t-key", recordtest.SchemaExample{Schema: `"string"`})
 	tail, err := u.client.Get(u.base + "/topic/tail?name=t&where=status=REFUNDED")
 	if err != nil {
 		t.Fatal(err)
@@ -220,7 +220,7 @@ func TestTheConsoleEncodesAndDecodesBySchemas(t *testing.T) {
 	defer tail.Body.Close()
 	events := bufio.NewScanner(tail.Body)
 	events.Scan() // from now on it sees new records
-	for i, x := range recordtest.Examples() {
+	for i, x := range recordtest.SchemaExamples() {
 		id := registerSchema(t, u, x.Type, x)
 		form := fmt.Sprintf("do=Produce&key=%s&key_schema=latest&value_schema=id:%d&message=%s&value=", x.Type, id, x.Message)
 		status, body := u.send(messages, u.signed(form+`{"id":true}`))
@@ -250,7 +250,7 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 	t.Parallel()
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
 	u := newUser(t, b)
-	registerSchema(t, u, "money", recordtest.Example{Type: "PROTOBUF", Schema: recordtest.MoneyProto})
+	registerSchema(t, u, "money", recordtest.SchemaExample{Type: "PROTOBUF", Schema: recordtest.MoneyProto})
 	orders := state.Version{
 		Subject: "my orders",
 		Type:    schema.Protobuf, Text: recordtest.OrderProto,
@@ -259,7 +259,7 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 	if _, err := schemaops.NewHTTP(u.base+"/registry", http.DefaultClient).Register(t.Context(), orders, false); err != nil {
 		t.Fatal(err)
 	}
-	b.Produce(t, "t", kgo.StringRecord("not Protobuf"), kgo.StringRecord(recordtest.UnframedOrder))
+	b.Produce(t, "t", kgo.StringRecord("not Protobuf"), kgo.StringRecord(recordtest.OrderProtoBytes))
 
 	u.await(200, messages, `<option value="my orders">`)
 	u.showsRecords(messages, "0a 07 0a 01 41", "!cents")
@@ -279,7 +279,7 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 	u.showsRecords(messages+choice+keys, `name="value_subject" value="my orders"`, `name="key_message" value="Money"`)
 	const form = `do=Produce&value_subject=my orders&message=Order&key_subject=my orders&key_message=Money&key={"cents":7}`
 	u.expectResult(200, messages+choice+keys, form+"&value="+recordtest.OrderJSON, "Wrote the record", "Protobuf shop.Money")
-	if r := b.WaitForRecords(t, "t", 3)[2]; string(r.Key) != "\x08\x07" || string(r.Value) != recordtest.UnframedOrder {
+	if r := b.WaitForRecords(t, "t", 3)[2]; string(r.Key) != "\x08\x07" || string(r.Value) != recordtest.OrderProtoBytes {
 		t.Errorf("the record has the key %q and the value %q", r.Key, r.Value)
 	}
 	u.showsRecords(messages+keys+`&key={"cents":7}`, "Matching records: 1.", "--key-proto-subject 'my orders'")

@@ -41,7 +41,7 @@ type mirrorChange struct {
 
 func pausePage(v *request) error {
 	return mirrorChange{
-		action: kctlmsg.MirrorPause, state: metadata.MirrorPaused, tab: "Pause",
+		action: kctlmsg.MirrorActionPause, state: metadata.MirrorStatePaused, tab: "Pause",
 		will: "will stop copying", already: "is already paused", done: "is paused",
 		details: []string{
 			"The mirror topics remain read-only, and fall behind the source cluster until you resume the mirror.",
@@ -52,7 +52,7 @@ func pausePage(v *request) error {
 
 func resumePage(v *request) error {
 	return mirrorChange{
-		action: kctlmsg.MirrorResume, state: metadata.MirrorMirroring, tab: "Resume",
+		action: kctlmsg.MirrorActionResume, state: metadata.MirrorStateMirroring, tab: "Resume",
 		will: "will resume copying", already: "has nothing to resume", done: "was resumed",
 		details: []string{
 			"Matching topics that were created on the source cluster while the mirror was paused will also be copied.",
@@ -75,18 +75,18 @@ func (c mirrorChange) show(v *request) error {
 	}
 	mirrorTabs(v, name, c.tab)
 	q := kctlmsg.ChangeMirrorRequest{Name: name, Action: c.action, DryRun: true}
-	plan, err := mirrorops.Client{Client: v.ops()}.Change(v.ctx, q)
+	plan, err := mirrorops.Client{Client: v.ops()}.ApplyAction(v.ctx, q)
 	if err != nil {
 		return toHTTPError(err)
 	}
 	if len(plan.Topics) == 0 && c.isApplied(v.Image(), name, nil) {
-		v.Headline(page.Info, fmt.Sprintf("Mirror %s %s.", name, c.already), noteTexts(v, plan.Notes)...)
+		v.SetHeadline(page.ToneInfo, fmt.Sprintf("Mirror %s %s.", name, c.already), noteTexts(v, plan.Notes)...)
 		return nil
 	}
 	v.Command = fmt.Sprintf("kctl mirror %s %s", c.action, humanize.ShellQuote(name))
-	v.Headline(page.Info, fmt.Sprintf("Mirror %s %s %s.", name, c.will, humanize.Count(len(plan.Topics), "topic")),
+	v.SetHeadline(page.ToneInfo, fmt.Sprintf("Mirror %s %s %s.", name, c.will, humanize.Count(len(plan.Topics), "topic")),
 		slices.Concat(c.details, noteTexts(v, plan.Notes))...)
-	if c.action == kctlmsg.MirrorResume {
+	if c.action == kctlmsg.MirrorActionResume {
 		showPendingDeletions(v, mirrorops.Client{Client: v.ops()}.WarnOfPendingDeletions(v.ctx, name))
 	}
 	var rows [][]any
@@ -128,7 +128,7 @@ func (c mirrorChange) change(v *request, q kctlmsg.ChangeMirrorRequest) ops.Chan
 // it is paused.
 func (c mirrorChange) isApplied(im *metadata.Image, name string, topics []string) bool {
 	m, ok := metadata.MirrorsOf(im).Get(name)
-	if !ok || (m.State == metadata.MirrorPaused) != (c.state == metadata.MirrorPaused) {
+	if !ok || (m.State == metadata.MirrorStatePaused) != (c.state == metadata.MirrorStatePaused) {
 		return false
 	}
 	return !slices.ContainsFunc(topics, func(topic string) bool {

@@ -20,7 +20,7 @@ import (
 )
 
 var mirrorTones = map[string]page.Tone{
-	kctlmsg.StateMirroring: page.Good, kctlmsg.StatePaused: page.Warn, kctlmsg.StateStopping: page.Warn, kctlmsg.StateFailed: page.Bad,
+	kctlmsg.MirrorStateMirroring: page.ToneGood, kctlmsg.MirrorStatePaused: page.ToneWarn, kctlmsg.MirrorStateStopping: page.ToneWarn, kctlmsg.MirrorStateFailed: page.ToneBad,
 }
 
 // progressInfo is the mirroring progress of a mirror, a topic or a partition.
@@ -28,31 +28,31 @@ type progressInfo struct {
 	kctlmsg.MirrorLag
 	state     string
 	ended     bool
-	obstacles []mirror.Obstacle
+	obstacles []mirror.CatchUpBlocker
 }
 
 func mirrorProgress(m kctlmsg.Mirror) progressInfo {
-	return progressInfo{m.MirrorLag, m.State, mirror.HasEnded(m.State), mirror.Obstacles(m, 0)}
+	return progressInfo{m.MirrorLag, m.State, mirror.IsEndedState(m.State), mirror.CatchUpBlockers(m, 0)}
 }
 
 func partProgress(state string, l kctlmsg.MirrorLag, ended bool) progressInfo {
-	return progressInfo{l, state, ended, mirror.LagObstacles(l, 0)}
+	return progressInfo{l, state, ended, mirror.LagBlockers(l, 0)}
 }
 
 // badge shows the state. A running mirror gets the colour of a warning while its lag is unknown, as
 // when its source cluster does not respond.
 func (p progressInfo) badge() page.Badge {
-	if p.state == kctlmsg.StateMirroring && mirror.PercentCopied(p.MirrorLag, p.obstacles) < 0 {
-		return badge(page.Warn, p.state)
+	if p.state == kctlmsg.MirrorStateMirroring && mirror.PercentCopied(p.MirrorLag, p.obstacles) < 0 {
+		return badge(page.ToneWarn, p.state)
 	}
-	return badge(cmp.Or(mirrorTones[p.state], page.Info), p.state)
+	return badge(cmp.Or(mirrorTones[p.state], page.ToneInfo), p.state)
 }
 
 func lagCell(l kctlmsg.MirrorLag) any {
 	if l.Last == nil {
 		return l.LagRecords
 	}
-	unknown := page.Hinted{Value: toneIf(true, page.Warn, clusterview.Unknown), Hint: mirrorops.LastLagText(*l.Last)}
+	unknown := page.ValueWithHint{Value: toneIf(true, page.ToneWarn, clusterview.UnknownCount), Hint: mirrorops.FormatLastKnownLag(*l.Last)}
 	return page.DisplayValue{As: unknown, Export: l.LagRecords}
 }
 
@@ -62,7 +62,7 @@ func mirrorLink(text, name string) page.Link {
 
 // mirrorStatus asks for the status that `kctl mirror status` shows. It sends no request if the
 // cluster has no mirrors.
-func (v *request) mirrorStatus(q kctlmsg.MirrorsRequest) ([]kctlmsg.Mirror, error) {
+func (v *request) mirrorStatus(q kctlmsg.DescribeMirrorsRequest) ([]kctlmsg.Mirror, error) {
 	all := metadata.MirrorsOf(v.Image())
 	if _, ok := all.Get(q.Name); all.Len() == 0 || q.Name != "" && !ok {
 		return nil, nil
@@ -75,7 +75,7 @@ func (v *request) mirrorStatus(q kctlmsg.MirrorsRequest) ([]kctlmsg.Mirror, erro
 
 func mirrorsPage(v *request) error {
 	name := v.param("mirror")
-	mirrors, err := v.mirrorStatus(kctlmsg.MirrorsRequest{Name: name, Partitions: name != ""})
+	mirrors, err := v.mirrorStatus(kctlmsg.DescribeMirrorsRequest{Name: name, Partitions: name != ""})
 	switch {
 	case err != nil:
 		return err
@@ -85,7 +85,7 @@ func mirrorsPage(v *request) error {
 		showMirror(v, mirrors[0])
 		return nil
 	case len(mirrors) == 0:
-		v.Note(page.Info, "A mirror continuously copies topics from another cluster and preserves their offsets. The "+
+		v.AddNote(page.ToneInfo, "A mirror continuously copies topics from another cluster and preserves their offsets. The "+
 			"command below shows how to create one.")
 		v.Command = "kctl mirror create --help"
 	default:
@@ -98,7 +98,7 @@ func mirrorsPage(v *request) error {
 			[]any{mirrorLink(m.Name, m.Name), p.badge(), m.Settings["bootstrap.servers"], len(m.Topics)},
 			p.cells(), []any{p.caughtUpCell()}))
 	}
-	v.Table("Mirrors", "Mirror, State, Source, Topics, "+progressColumns+", Caught up", rows)
+	v.AddTable("Mirrors", "Mirror, State, Source, Topics, "+progressColumns+", Caught up", rows)
 	showMirrorFindings(v, mirrors)
 	return nil
 }
@@ -128,7 +128,7 @@ func (p progressInfo) caughtUpCell() any {
 }
 
 func showMirrorFindings(v *request, mirrors []kctlmsg.Mirror) {
-	showFindingsAbout(v, health.PartMirrors, func(f health.Finding) bool {
+	showFindingsAbout(v, health.SnapshotMirrors, func(f health.Finding) bool {
 		return slices.ContainsFunc(mirrors, func(m kctlmsg.Mirror) bool { return m.Name == f.Mirror }) &&
 			(f.Severity != health.Info || v.param("mirror") == "") // a mirror's page has the whole lists
 	})
@@ -136,10 +136,10 @@ func showMirrorFindings(v *request, mirrors []kctlmsg.Mirror) {
 
 // tableIfAny leaves an empty table out of the page, but not out of an export.
 func tableIfAny(v *request, title, columns string, rows [][]any) *page.Table {
-	if len(rows) == 0 && v.Format() == "" {
+	if len(rows) == 0 && v.ExportFormat() == "" {
 		return &page.Table{}
 	}
-	return v.Table(title, columns, rows)
+	return v.AddTable(title, columns, rows)
 }
 
 func showMirror(v *request, m kctlmsg.Mirror) {
@@ -147,20 +147,20 @@ func showMirror(v *request, m kctlmsg.Mirror) {
 	v.Command = "kctl mirror status " + humanize.ShellQuote(m.Name)
 	p := mirrorProgress(m)
 	progress := p.cells()
-	v.Tile("State", p.badge())
+	v.AddTile("State", p.badge())
 	for i, label := range []string{"Copied", "Lag", "Time lag", "Rate", "Time left"} {
-		v.Tile(label, progress[i])
+		v.AddTile(label, progress[i])
 	}
-	v.Tile("Groups", m.Groups)
-	v.Tile("ACLs", m.ACLs)
-	v.Tile("Quotas", m.Quotas)
+	v.AddTile("Groups", m.Groups)
+	v.AddTile("ACLs", m.ACLs)
+	v.AddTile("Quotas", m.Quotas)
 	for _, o := range p.obstacles {
-		v.Note(page.Info, "The mirror has not caught up: "+o.Reason+".")
+		v.AddNote(page.ToneInfo, "The mirror has not caught up: "+o.Reason+".")
 	}
 	showMirrorFindings(v, []kctlmsg.Mirror{m})
 	waits := tableIfAny(v, "Cut-over waits for", "Reason", noteRows(v, m.Waiting))
 	waits.Title = "Why the cutover is waiting" // its key in exports is "cut_over_waits_for"
-	if !m.Ending() {
+	if !m.IsStopping() {
 		waits.Title = "Why the last cutover did not complete"
 	}
 	showMirrorTopics(v, m)
@@ -175,7 +175,7 @@ func showMirror(v *request, m kctlmsg.Mirror) {
 		settings = append(settings, []any{name, m.Settings[name]})
 	}
 	tableIfAny(v, "Users to create", "User", users)
-	v.Table("Settings", "Setting, Value", settings)
+	v.AddTable("Settings", "Setting, Value", settings)
 }
 
 func showMirrorTopics(v *request, m kctlmsg.Mirror) {
@@ -184,11 +184,11 @@ func showMirrorTopics(v *request, m kctlmsg.Mirror) {
 		if t.Name == kctlmsg.HiddenName || !v.seesTopic(t.Name) {
 			continue
 		}
-		progress := partProgress(t.State, t.MirrorLag, t.Ended())
+		progress := partProgress(t.State, t.MirrorLag, t.MirroringEnded())
 		row := []any{topicLink(t.Name), progress.badge(), t.PartitionCount}
 		topics = append(topics, append(row, progress.cells()...))
 		for _, p := range t.Partitions {
-			if t.Ended() {
+			if t.MirroringEnded() {
 				break
 			}
 			partitions = append(partitions, []any{
@@ -197,7 +197,7 @@ func showMirrorTopics(v *request, m kctlmsg.Mirror) {
 			})
 		}
 	}
-	v.Table("Topics", "Topic, State, Partitions, "+progressColumns, topics)
+	v.AddTable("Topics", "Topic, State, Partitions, "+progressColumns, topics)
 	tableIfAny(v, "Partitions", "Topic, Partition, State, Leader, End, Source end, Lag, Time lag, Error", partitions)
 	showPendingDeletions(v, m)
 }

@@ -15,7 +15,7 @@ import (
 func TestVisiblePartOfAGroupKeepsUnknownLag(t *testing.T) {
 	v := &request{Backend: &Backend{Decide: func(r acl.Request) acl.Decision { return acl.Decision{Allowed: r.Name != "hidden"} }}}
 	g, _ := v.withVisibleTopics(clusterview.Group{Topics: []clusterview.TopicLag{
-		{Topic: "hidden"}, {Topic: "read"}, {Topic: "away", Lag: clusterview.Unknown, TimeLagMs: clusterview.Unknown},
+		{Topic: "hidden"}, {Topic: "read"}, {Topic: "away", Lag: clusterview.UnknownCount, TimeLagMs: clusterview.UnknownCount},
 	}})
 	if g.Lag.Known() || g.TimeLagMs.Known() {
 		t.Errorf("%+v", g)
@@ -27,9 +27,9 @@ func TestGroupPageNamesNoHiddenTransaction(t *testing.T) {
 		return acl.Decision{Allowed: r.Type != acl.TransactionalID && r.Name != "hidden"}
 	}}}
 	p := v.visibleProgress(clusterview.Group{Progress: kctlmsg.GroupProgress{Topics: []kctlmsg.TopicProgress{
-		{Topic: "hidden"}, {Topic: "read", Held: kctlmsg.WaitingPartition{Partitions: 1, Txn: "secret"}},
+		{Topic: "hidden"}, {Topic: "read", Held: kctlmsg.LongestStalledPartition{Partitions: 1, Txn: "secret"}},
 	}}})
-	if len(p.Topics) != 1 || p.Topics[0].Held != (kctlmsg.WaitingPartition{Partitions: 1}) {
+	if len(p.Topics) != 1 || p.Topics[0].Held != (kctlmsg.LongestStalledPartition{Partitions: 1}) {
 		t.Errorf("%+v", p)
 	}
 }
@@ -37,7 +37,7 @@ func TestGroupPageNamesNoHiddenTransaction(t *testing.T) {
 func TestExportsReportMissingData(t *testing.T) {
 	for format, want := range map[string]string{"json": `[{"idle":null}]`, "csv": "karst-values-incomplete.csv"} {
 		p, w := page.Page{URL: &url.URL{RawQuery: "format=" + format}, Status: 200}, httptest.NewRecorder()
-		p.Table("Values", "Idle", [][]any{{latencyCell(0)}})
+		p.AddTable("Values", "Idle", [][]any{{latencyCell(0)}})
 		p.MarkIncomplete("A broker is away.")
 		p.Write(w)
 		if got := w.Header().Get("Content-Disposition") + w.Body.String(); !strings.Contains(got, want) {
@@ -49,7 +49,7 @@ func TestExportsReportMissingData(t *testing.T) {
 func TestPartialCSVExportIsNamedIncomplete(t *testing.T) {
 	for more, want := range map[string]string{"": "karst-values.csv", "?cursor=1": "karst-values-incomplete.csv"} {
 		p, w := page.Page{URL: &url.URL{RawQuery: "format=csv"}, Status: 200, More: more}, httptest.NewRecorder()
-		p.Table("Values", "Offset", [][]any{{1}})
+		p.AddTable("Values", "Offset", [][]any{{1}})
 		p.Write(w)
 		if got := w.Header().Get("Content-Disposition"); !strings.Contains(got, want) {
 			t.Errorf("got %s, want %s", got, want)
@@ -64,7 +64,7 @@ func TestPagesWarnWhileBrokersAreUnresponsive(t *testing.T) {
 		t.Errorf("groups: %q, %v", v.Tables[0].Empty, err)
 	}
 	setRebalanceHeadline(v, 0, "")
-	if v.Leading.Tone != page.Warn {
+	if v.Leading.Tone != page.ToneWarn {
 		t.Errorf("rebalance: %+v", v.Leading)
 	}
 }

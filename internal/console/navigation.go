@@ -97,9 +97,9 @@ func jumpPage(v *request) error {
 	var rows [][]any
 	for _, m := range found[:min(len(found), maxMatches)] {
 		to := m.link(m.name)
-		rows = append(rows, []any{link(page.EscapeControls(page.Truncate(m.name, 200)), to.Href), m.kind, to.Href})
+		rows = append(rows, []any{link(page.EscapeControlChars(page.Truncate(m.name, 200)), to.Href), m.kind, to.Href})
 	}
-	t := v.Table("Matches", "Name, Kind, Address", rows)
+	t := v.AddTable("Matches", "Name, Kind, Address", rows)
 	t.HideColumns("Address")
 	t.Empty = "Nothing matches."
 	return nil

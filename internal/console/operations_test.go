@@ -213,7 +213,7 @@ func TestConsoleShowsSecurityAndIsAudited(t *testing.T) {
 	})
 	b := karsttest.Start(t, append(settings(secured...), settings(
 		"karst.audit.log="+trail, "delegation.token.secret.key=key", "listener.security.protocol.map=PLAINTEXT:SASL_SSL",
-		"ssl.keystore.type=PEM", "ssl.keystore.location="+certstest.File(t, server.KeyPEM+server.CertPEM), "sasl.enabled.mechanisms=PLAIN",
+		"ssl.keystore.type=PEM", "ssl.keystore.location="+certstest.WriteTempFile(t, server.KeyPEM+server.CertPEM), "sasl.enabled.mechanisms=PLAIN",
 		"listener.name.plaintext.plain.sasl.jaas.config="+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="first-secret" user_app="second-secret";`,
 	)...)...)

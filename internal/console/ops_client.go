@@ -29,9 +29,9 @@ func (v *request) ops() ops.Client {
 // warn adds a warning, unless the page already shows it in the message of the action that led here.
 // The warnings of a posted form are all kept, because they become that message.
 func (v *request) warn(format string, args ...any) {
-	text := operr.WithoutCodes(fmt.Sprintf(format, args...))
+	text := operr.TextWithoutErrorCodes(fmt.Sprintf(format, args...))
 	if v.posted() || !slices.ContainsFunc(v.Notes, func(n page.Note) bool { return strings.Contains(n.Text, text) }) {
-		v.Note(page.Warn, text)
+		v.AddNote(page.ToneWarn, text)
 	}
 }
 
@@ -52,7 +52,7 @@ func (v *request) connect(more ...kgo.Opt) (*kgo.Client, error) {
 // detachFromSession wraps a step that may revoke the user's own credentials, so that the revocation
 // does not cancel the step halfway. A revocation by somebody else still closes the step's
 // connections.
-func detachFromSession(step ops.Step) ops.Step {
+func detachFromSession(step ops.ChangeStep) ops.ChangeStep {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pageTimeout)
 		defer cancel()
@@ -61,8 +61,8 @@ func detachFromSession(step ops.Step) ops.Step {
 }
 
 var statusByErrorKind = map[operr.Kind]int{
-	operr.Invalid: http.StatusBadRequest, operr.NotFound: http.StatusNotFound, operr.Conflict: http.StatusConflict,
-	operr.Precondition: http.StatusConflict, operr.Timeout: http.StatusServiceUnavailable,
+	operr.KindInvalid: http.StatusBadRequest, operr.KindNotFound: http.StatusNotFound, operr.KindConflict: http.StatusConflict,
+	operr.KindPrecondition: http.StatusConflict, operr.KindTimeout: http.StatusServiceUnavailable,
 }
 
 // toHTTPError turns the error of an operation into an error with an HTTP status and a text for the

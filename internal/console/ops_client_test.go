@@ -11,7 +11,7 @@ import (
 )
 
 func TestOperationErrorsMapToHTTPStatuses(t *testing.T) {
-	busy := &operr.Error{Kind: operr.Precondition, Text: "busy"}
+	busy := &operr.Error{Kind: operr.KindPrecondition, Text: "busy"}
 	denied := operr.WithMessage(kerr.TopicAuthorizationFailed, "not you")
 	for want, err := range map[string]error{
 		"409 group g: busy":               operr.Wrap("group g", busy),

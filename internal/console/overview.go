@@ -24,7 +24,7 @@ const (
 // toneIf colours a value with the tone if the condition is true.
 func toneIf(cond bool, tone page.Tone, value any) any {
 	if cond {
-		return page.Toned{Tone: tone, Value: value}
+		return page.ColouredValue{Tone: tone, Value: value}
 	}
 	return value
 }
@@ -37,7 +37,7 @@ func problemCountCell(v *request, n int, tone page.Tone) any {
 		return lastKnownCell(v, n)
 	}
 	if !v.view.Size.Known() && n == 0 {
-		return toneIf(true, page.Warn, clusterview.Unknown)
+		return toneIf(true, page.ToneWarn, clusterview.UnknownCount)
 	}
 	return toneIf(n > 0, tone, n)
 }
@@ -47,9 +47,9 @@ func problemCountCell(v *request, n int, tone page.Tone) any {
 func leaderlessCell(v *request) any {
 	leadsSilently := func(b clusterview.Broker) bool { return b.Node == nil && b.Leaders > 0 }
 	if v.view.Controller < 0 || slices.ContainsFunc(v.view.Brokers, leadsSilently) {
-		return problemCountCell(v, v.view.Leaderless, page.Bad)
+		return problemCountCell(v, v.view.Leaderless, page.ToneBad)
 	}
-	return toneIf(v.view.Leaderless > 0, page.Bad, v.view.Leaderless)
+	return toneIf(v.view.Leaderless > 0, page.ToneBad, v.view.Leaderless)
 }
 
 // lastKnownCell returns the cell for a count that comes from the metadata. Without a controller the
@@ -58,7 +58,7 @@ func lastKnownCell(v *request, n int) any {
 	if v.view.Controller >= 0 {
 		return n
 	}
-	shown := page.Hinted{Value: toneIf(true, page.Warn, clusterview.Unknown), Hint: fmt.Sprint("was ", n)}
+	shown := page.ValueWithHint{Value: toneIf(true, page.ToneWarn, clusterview.UnknownCount), Hint: fmt.Sprint("was ", n)}
 	if n == 0 {
 		return shown
 	}
@@ -69,7 +69,7 @@ func lastKnownCell(v *request, n int) any {
 // not respond, a hint indicates that their share is missing.
 func totalSizeCell(v *request, size clusterview.Count) any {
 	if size.Known() && len(v.view.Unreported) > 0 {
-		return page.Hinted{Value: page.Bytes(size), Hint: "on live brokers"}
+		return page.ValueWithHint{Value: page.Bytes(size), Hint: "on live brokers"}
 	}
 	return page.Bytes(size)
 }
@@ -80,24 +80,24 @@ func overviewPage(v *request) error {
 	r.Findings = append(r.Findings, v.hiddenResourceFindings()...)
 	showFindings(v, v.healthCluster(), r)
 	up, all := len(v.reportingBrokers()), len(view.Brokers)
-	v.Tile("Brokers", toneIf(up < all, page.Bad, fmt.Sprintf("%d of %d", up, all)))
-	v.Tile("Partitions", view.Health.Partitions)
-	v.Tile("Leaderless", leaderlessCell(v))
-	v.Tile("Under-replicated", problemCountCell(v, view.UnderReplicated, page.Warn))
-	groups := clusterview.Unknown
+	v.AddTile("Brokers", toneIf(up < all, page.ToneBad, fmt.Sprintf("%d of %d", up, all)))
+	v.AddTile("Partitions", view.Health.Partitions)
+	v.AddTile("Leaderless", leaderlessCell(v))
+	v.AddTile("Under-replicated", problemCountCell(v, view.UnderReplicated, page.ToneWarn))
+	groups := clusterview.UnknownCount
 	if view.GroupsComplete {
 		groups = clusterview.Count(len(view.Groups))
 	}
-	v.Tile("Groups", groups)
-	v.Tile("Stored", totalSizeCell(v, view.Size))
-	if archive := v.archiveStatus(); archive.Store() != "" {
-		v.Tile("Last good backup", link(health.LastBackupText(archive.Backups(), time.Now()), "/backups"))
+	v.AddTile("Groups", groups)
+	v.AddTile("Stored", totalSizeCell(v, view.Size))
+	if archive := v.archiveStatus(); archive.StoreURL() != "" {
+		v.AddTile("Last good backup", link(health.LastBackupText(archive.Backups(), time.Now()), "/backups"))
 	}
 	if v.hasNoTopics() {
 		showGettingStarted(v)
-	} else if v.Format() == "" {
+	} else if v.ExportFormat() == "" {
 		v.addCharts([]clusterview.Series{
-			{Of: clusterview.BytesIn, Cluster: true}, {Of: clusterview.BytesOut, Cluster: true}, {Of: clusterview.Lag, Cluster: true},
+			{Of: clusterview.SeriesBytesIn, Cluster: true}, {Of: clusterview.SeriesBytesOut, Cluster: true}, {Of: clusterview.SeriesLag, Cluster: true},
 		}, view.BytesIn, view.BytesOut, view.Lag)
 		slowestGroups(v)
 		busiestTopics(v)
@@ -114,21 +114,21 @@ func setHealthHeadline(v *request, c health.Cluster, r health.Result) {
 	const healthyText = "brokers are responding, every partition has a leader, and all replicas are in sync"
 	first, bad := health.MostSevere(r.Findings)
 	if !bad {
-		isGap := func(f health.Finding) bool { return f.ID == health.NotCheckedID }
+		isGap := func(f health.Finding) bool { return f.ID == health.FindingIDNotChecked }
 		if r.Succeeded() && !slices.ContainsFunc(r.Findings, isGap) {
-			v.Headline(page.Good, "Healthy: all "+healthyText+".")
+			v.SetHeadline(page.ToneGood, "Healthy: all "+healthyText+".")
 		} else {
-			v.Headline(page.Info, "All "+healthyText+", but some health checks have not run or could not be completed.")
+			v.SetHeadline(page.ToneInfo, "All "+healthyText+", but some health checks have not run or could not be completed.")
 		}
 		return
 	}
-	v.Headline(tones[first.Severity], cmp.Or(health.Headline(c, v.firstLeaderlessPartition(), time.Now()), findingHeadline(first)))
+	v.SetHeadline(tones[first.Severity], cmp.Or(health.SummarizeOutages(c, v.firstLeaderlessPartition(), time.Now()), findingHeadline(first)))
 	switch { // scripts match these notes in exports
-	case v.Format() == "":
+	case v.ExportFormat() == "":
 	case first.Severity == health.Critical:
-		v.Note(page.Bad, "Critical: data or service is at risk now. See the findings.")
+		v.AddNote(page.ToneBad, "Critical: data or service is at risk now. See the findings.")
 	default:
-		v.Note(page.Warn, "Degraded: the cluster needs attention. See the findings.")
+		v.AddNote(page.ToneWarn, "Degraded: the cluster needs attention. See the findings.")
 	}
 }
 
@@ -167,10 +167,10 @@ func setGroupHeadline(v *request, g clusterview.Group) {
 	if g.TimeLagMs <= 0 {
 		behind = page.Truncate(g.ID, 200) + " needs attention."
 	}
-	if v.Leading.Tone == page.Good {
-		v.Headline(page.Warn, "The brokers are healthy, but group "+behind, groupSentence(v, g).Text)
-	} else if v.Leading.Tone == page.Info {
-		v.Headline(page.Warn, "The group "+behind, groupSentence(v, g).Text, v.Leading.Text)
+	if v.Leading.Tone == page.ToneGood {
+		v.SetHeadline(page.ToneWarn, "The brokers are healthy, but group "+behind, groupSentence(v, g).Text)
+	} else if v.Leading.Tone == page.ToneInfo {
+		v.SetHeadline(page.ToneWarn, "The group "+behind, groupSentence(v, g).Text, v.Leading.Text)
 	} else {
 		v.Leading.Details = append(v.Leading.Details, "The group "+behind)
 	}
@@ -215,12 +215,12 @@ func slowestGroups(v *request) {
 	}
 	var rows [][]any
 	for _, g := range groups {
-		behind := toneIf(g.TimeLagMs >= highTimeLag, page.Warn, page.Millis(g.TimeLagMs))
-		name := page.Hinted{Value: groupLink(g.ID), Hint: groupSentence(v, *g).Text}
-		rows = append(rows, []any{name, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
+		behind := toneIf(g.TimeLagMs >= highTimeLag, page.ToneWarn, page.Millis(g.TimeLagMs))
+		name := page.ValueWithHint{Value: groupLink(g.ID), Hint: groupSentence(v, *g).Text}
+		rows = append(rows, []any{name, page.BarGauge{Value: g.Lag, Of: int64(most)}, behind})
 	}
 	empty := emptyGroupsText(v, "No consumer group is lagging.")
-	showAsExcerpt(v.Table("Slowest groups", "Group, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
+	showAsExcerpt(v.AddTable("Slowest groups", "Group, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
 }
 
 func busiestTopics(v *request) {
@@ -235,10 +235,10 @@ func busiestTopics(v *request) {
 	})
 	var rows [][]any
 	for _, t := range topics[:min(len(topics), excerptRows)] {
-		in := page.Bar{Value: page.Rate(t.BytesIn), Of: int64(topics[0].BytesIn)}
+		in := page.BarGauge{Value: page.Rate(t.BytesIn), Of: int64(topics[0].BytesIn)}
 		rows = append(rows, []any{topicLink(t.Name), in, page.Rate(t.BytesOut), page.Bytes(t.Size)})
 	}
-	t := v.Table("Busiest topics", "Topic, In, Out, Size", rows)
+	t := v.AddTable("Busiest topics", "Topic, In, Out, Size", rows)
 	showAsExcerpt(t, "/topics?topics.sort=-in", "No topics are visible to you.")
 }
 
@@ -267,9 +267,9 @@ func findListener(v *request, prefix string) (protocol, addresses string) {
 // showGettingStarted shows how to create a topic and connect a client. A cluster without topics
 // shows this in place of the charts.
 func showGettingStarted(v *request) {
-	if v.Leading.Tone == page.Good && v.Format() == "" {
-		v.Headline(page.Good, "The cluster is ready and has no topics yet. Create a topic, or connect a client.")
-	} else if v.Format() == "" {
+	if v.Leading.Tone == page.ToneGood && v.ExportFormat() == "" {
+		v.SetHeadline(page.ToneGood, "The cluster is ready and has no topics yet. Create a topic, or connect a client.")
+	} else if v.ExportFormat() == "" {
 		v.Leading.Details = append(v.Leading.Details, "The cluster has no topics yet. Create a topic, or connect a client.")
 	}
 	createTopicForm(v)
@@ -287,11 +287,11 @@ func showConnectInstructions(v *request) {
 	if protocol == "PLAINTEXT" {
 		target += " --profile -" // a profile would add its TLS and credentials
 	}
-	shell := v.Code("Produce and consume", strings.ReplaceAll("kctl topic create hello -b ADDR\n"+
+	shell := v.AddCodeBlock("Produce and consume", strings.ReplaceAll("kctl topic create hello -b ADDR\n"+
 		"echo 'first record' | kctl produce hello -b ADDR\n"+
 		"kctl consume hello --start start --num 1 -b ADDR", "ADDR", target))
 	shell.Half, shell.Help = true, "Run these commands in a shell. The record then appears under Topics."
-	client := v.Code("Connect a client", "bootstrap.servers="+addresses+"\nsecurity.protocol="+protocol)
+	client := v.AddCodeBlock("Connect a client", "bootstrap.servers="+addresses+"\nsecurity.protocol="+protocol)
 	client.Half, client.Help = true, "Any Kafka client works without changes."
 	if protocol != "PLAINTEXT" {
 		shell.Help = "This listener requires authentication or TLS. See `kctl profile --help` for how to configure kctl."

@@ -53,7 +53,7 @@ type Backend struct {
 	// Findings provides the results of the cluster health checks.
 	Findings HealthChecker
 	// Events reads a page of the event history.
-	Events func(context.Context, kctlmsg.EventQuery, health.AuthorizeFunc) kctlmsg.Events
+	Events func(context.Context, kctlmsg.EventQuery, health.AuthorizeFunc) kctlmsg.EventPage
 	// FencedFor returns how long this broker has known another broker to be fenced.
 	FencedFor func(metadata.BrokerID) time.Duration
 	// RequestName returns the readable name of the API that has this label in the metrics.
@@ -135,8 +135,8 @@ func routes() []route {
 	}, schemaRoutes()...)
 }
 
-// Pages serves the web console and leaves all other paths to next.
-func Pages(o PageOptions, next http.Handler) http.Handler {
+// NewPagesHandler serves the web console and leaves all other paths to next.
+func NewPagesHandler(o PageOptions, next http.Handler) http.Handler {
 	s := &site{PageOptions: o, sessions: newSessions(), tails: &fairshare.Slots{Limit: maxTails}}
 	s.scans, s.exports = make(chan struct{}, maxScans), make(chan struct{}, maxExports)
 	s.submissions.known = map[submissionKey]*submission{}
@@ -147,7 +147,7 @@ func Pages(o PageOptions, next http.Handler) http.Handler {
 
 func (s *site) endpoints() endpoints {
 	all := endpoints{
-		"GET /assets/{file}": page.Assets().ServeHTTP,
+		"GET /assets/{file}": page.AssetsHandler().ServeHTTP,
 		"POST /logout":       s.handler(route{section: "Log out", show: logOut}),
 	}
 	for _, rt := range routes() {
@@ -182,7 +182,7 @@ func (s *site) handler(rt route) http.HandlerFunc {
 			v.respond(err)
 			return
 		}
-		preauth.Admit(r.Context())
+		preauth.AdmitRequest(r.Context())
 		if v.posted() {
 			var end func()
 			r, end = detachFromClient(r)
@@ -204,7 +204,7 @@ func (v *request) bindHTTP(w http.ResponseWriter, r *http.Request) (cancel conte
 
 // serve responds to an authenticated user.
 func (v *request) serve(rt route) {
-	if v.Format() != "" {
+	if v.ExportFormat() != "" {
 		select {
 		case v.site.exports <- struct{}{}:
 			defer func() { <-v.site.exports }()
@@ -242,12 +242,16 @@ func (v *request) respondSessionEnded(w http.ResponseWriter, r *http.Request, st
 }
 
 // mayDescribeCluster reports whether the user may describe the cluster.
-func (v *request) mayDescribeCluster() bool { return v.may(acl.Describe, acl.Cluster, acl.ClusterName) }
+func (v *request) mayDescribeCluster() bool {
+	return v.may(acl.Describe, acl.Cluster, acl.ClusterResourceName)
+}
 
-func (v *request) mayAlterCluster() bool { return v.may(acl.Alter, acl.Cluster, acl.ClusterName) }
+func (v *request) mayAlterCluster() bool {
+	return v.may(acl.Alter, acl.Cluster, acl.ClusterResourceName)
+}
 
 func (v *request) requireAlterCluster() error {
-	return v.require(acl.Alter, acl.Cluster, acl.ClusterName)
+	return v.require(acl.Alter, acl.Cluster, acl.ClusterResourceName)
 }
 
 func servePage(v *request, rt route) (err error) {
@@ -258,7 +262,7 @@ func servePage(v *request, rt route) (err error) {
 			v.redirect = "/topics"
 			return nil
 		}
-		return v.require(acl.Describe, acl.Cluster, acl.ClusterName)
+		return v.require(acl.Describe, acl.Cluster, acl.ClusterResourceName)
 	}
 	if v.posted() && !v.featureAllowed(v.site.Write) {
 		return httpErrorf(http.StatusForbidden, readOnly)
@@ -276,7 +280,7 @@ func servePage(v *request, rt route) (err error) {
 	}
 	v.Measured, v.MeasuredBy, v.Version, v.Live = v.view.At, v.ID, localBrokerVersion(v), !v.posted() && autoRefreshes(v.URL.Path)
 	if old := time.Since(v.view.At); old > staleView {
-		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
+		v.AddNote(page.ToneInfo, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
 	}
 	defer warnOfUnavailableBrokers(v)
 	if v.client, err = v.connect(); err != nil {

@@ -187,7 +187,7 @@ func startACLFixture(t *testing.T, rows []permissionRow) aclFixture {
 			acls.Creations = append(acls.Creations, r)
 		}
 	}
-	b := karsttest.Start(t, settings(slices.Concat(secured, ssotest.Start(t).Settings(t), []string{
+	b := karsttest.Start(t, settings(slices.Concat(secured, ssotest.Start(t).BrokerSettings(t), []string{
 		"karst.metrics.public=false", "karst.metrics.compat=exporter,kminion,jmx",
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
 		"sasl.enabled.mechanisms=PLAIN",

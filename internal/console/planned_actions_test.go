@@ -130,7 +130,7 @@ func TestSkipIsRejectedIfTheGroupChangedAfterThePreview(t *testing.T) {
 	g.expectOffset(2)
 
 	// The offset may also move between the page's plan and the commit.
-	late := groupops.Skip{Group: "g", Topic: "t", Committed: 0, Record: 0}
+	late := groupops.RecordSkip{Group: "g", Topic: "t", Committed: 0, Record: 0}
 	err := late.Apply(t.Context(), ops.Client{Kafka: g.client, Admin: kadm.NewClient(g.client)})
 	if err == nil || !strings.Contains(err.Error(), "has changed from 0 to 2") {
 		t.Errorf("an outdated plan: %v", err)
@@ -272,7 +272,7 @@ func TestPauseAndResumeAMirror(t *testing.T) {
 		t.Error("a resume without its source looks like a success")
 	}
 
-	failover := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorFailover}
+	failover := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionFailover}
 	if err := certstest.Must(kctlmsg.ChangeMirror.Call(t.Context(), client, failover)).Err(); err != nil {
 		t.Fatal(err)
 	}

@@ -61,7 +61,7 @@ func produceForm(v *request, t *metadata.Topic) {
 
 // suggestSchemas fills the form with the schemas of a record, so that nobody sends plain text by
 // mistake to consumers who expect Avro.
-func suggestSchemas(v *request, like *recordops.View) {
+func suggestSchemas(v *request, like *recordops.LazyRecord) {
 	values := map[string]string{}
 	if f := like.Value(); f.JSON != nil && v.param(protoValues.subject) == "" {
 		id, _, message := f.Schema()
@@ -135,12 +135,12 @@ func encodeBySchemas(v *request, codec *recordops.Codec, r *kgo.Record) (encoded
 	if codec.UnframedKey, _, err = protoKeys.choose(v, input("key_subject"), choice.KeyMessage); err != nil {
 		return false, err
 	}
-	codec.Reserve = func(bytes int) (memory.Reservation, error) { return v.HTTP.Reading.Wait(v.ctx, bytes) }
+	codec.Reserve = func(bytes int) (memory.Reservation, error) { return v.HTTP.Reading.Reserve(v.ctx, bytes) }
 	e, err := codec.Encoder(v.ctx, r.Topic, choice)
 	if err != nil {
 		return false, err
 	}
-	return e.EncodedKey(), e.Encode(r)
+	return e.LastKeyWasEncoded(), e.Encode(r)
 }
 
 // resendForm offers to write a record's key, value and headers again, byte for byte.
@@ -186,7 +186,7 @@ func sendRecord(v *request, r *kgo.Record, codec *recordops.Codec, from recordop
 	erasure := recordops.KeyEraser{Client: v.ops(), Codec: codec, Topic: r.Topic}
 	search, cancel := context.WithTimeout(v.ctx, keySearchTime)
 	defer cancel()
-	var keys recordops.WriteChecker
+	var keys recordops.ProduceChecker
 	var results []string
 	began := time.Now()
 	if from.ExplicitPartition && from.Copied || erasure.Add(search, r, from) {
@@ -201,7 +201,7 @@ func sendRecord(v *request, r *kgo.Record, codec *recordops.Codec, from recordop
 		results = append(results, fmt.Sprintf("Wrote the record at offset %d in partition %d of %s.", r.Offset, r.Partition,
 			r.Topic))
 	}
-	more, warnings, err := erasure.Search(search)
+	more, warnings, err := erasure.FindExtraTombstones(search)
 	for _, tombstone := range more {
 		if failure := writeRecord(v, tombstone); failure != nil {
 			err = fmt.Errorf("writing the tombstone to partition %d failed: %w", tombstone.Partition, failure)
@@ -223,7 +223,7 @@ func sendRecord(v *request, r *kgo.Record, codec *recordops.Codec, from recordop
 	}
 	v.setSuccessMessage("%s", message)
 	warnings = append(warnings, keys.CheckSettings(v.ctx, v.ops(), began)...)
-	if warning := keys.Check(v.ctx, v.ops()); warning != "" {
+	if warning := keys.CheckKeyPartitioning(v.ctx, v.ops()); warning != "" {
 		warnings = append(warnings, warning+". Use the Partition field to select a partition")
 	}
 	if len(warnings) > 0 {

@@ -19,7 +19,7 @@ func reassignmentsPage(v *request) error {
 	reassignmentTabs(v, "Running")
 	noteBalance(v)
 	if v.view.NotPreferred > 0 {
-		v.Note(page.Info, "Some partitions are not on their preferred leader. Leadership returns automatically when "+
+		v.AddNote(page.ToneInfo, "Some partitions are not on their preferred leader. Leadership returns automatically when "+
 			"that broker has caught up and is not draining, unless auto.leader.rebalance.enable is false. If it does "+
 			"not return, run `kctl partition elect --all`, which shows the reason for each failure.")
 	}
@@ -37,7 +37,7 @@ func reassignmentsPage(v *request) error {
 		}
 		tp := ops.TopicPartition{Topic: strings.TrimSpace(v.input("topic")), Partition: partition}
 		v.setSuccessMessage("The reassignment of %s was cancelled.", tp)
-		_, ch, err := partitionops.Cancellation(v.ctx, v.ops(), map[string][]int32{tp.Topic: {partition}})
+		_, ch, err := partitionops.PlanCancelReassignments(v.ctx, v.ops(), map[string][]int32{tp.Topic: {partition}})
 		return ch, err
 	})
 	throttleForms(v)
@@ -55,7 +55,7 @@ func showRunningReassignments(v *request) {
 		if controller.IsReassigning(p.Partition) {
 			moves = append(moves, partitionops.PartitionReassignment{
 				Topic: topic, Partition: p.Index, To: controller.TargetReplicas(p.Partition),
-				From: partitionops.Without(brokerIDs(p.Replicas), brokerIDs(p.Adding)),
+				From: partitionops.ExcludeBrokers(brokerIDs(p.Replicas), brokerIDs(p.Adding)),
 			})
 			rows = append(rows, []any{
 				topicLink(topic), page.ID(p.Index), p.Replicas, p.Adding, p.Removing, p.ISR, page.Bytes(p.Size),
@@ -67,29 +67,29 @@ func showRunningReassignments(v *request) {
 	progress := v.site.reassignmentMeter.Measure(ctx, v.ops(), moves)
 	var stalled []string
 	for i, m := range moves {
-		p, state := progress[m.TopicPartition], badge(page.Info, "running")
+		p, state := progress[m.TopicPartition], badge(page.ToneInfo, "running")
 		if p.Stalled != "" {
-			state, stalled = badge(page.Bad, "stalled"), append(stalled, fmt.Sprintf("%s: %s.", m, p.Stalled))
+			state, stalled = badge(page.ToneBad, "stalled"), append(stalled, fmt.Sprintf("%s: %s.", m, p.Stalled))
 		}
 		rows[i] = append(rows[i], state, copiedCell(p), rateCell(p), throttleCell(p), page.Millis(p.LeftMs), p.Stalled)
 	}
 	if len(stalled) > 0 {
-		v.Headline(page.Bad, fmt.Sprintf("Stalled: %d of %s.", len(stalled), humanize.Count(len(moves), "reassignment")),
+		v.SetHeadline(page.ToneBad, fmt.Sprintf("Stalled: %d of %s.", len(stalled), humanize.Count(len(moves), "reassignment")),
 			stalled[:min(len(stalled), excerptRows)]...)
 	}
-	v.Tile("Moving partitions", v.view.Moving)
+	v.AddTile("Moving partitions", v.view.Moving)
 	if len(moves) > 0 {
 		total := partitionops.TotalProgress(progress)
 		if len(stalled) == len(moves) {
 			total.Stalled = stalled[0]
 		}
-		v.Tile("Copied", copiedCell(total))
-		v.Tile("Rate", rateCell(total))
-		v.Tile("Throttle", throttleCell(total))
-		v.Tile("Time left", page.Millis(total.LeftMs))
+		v.AddTile("Copied", copiedCell(total))
+		v.AddTile("Rate", rateCell(total))
+		v.AddTile("Throttle", throttleCell(total))
+		v.AddTile("Time left", page.Millis(total.LeftMs))
 	}
-	v.Tile("Not on the preferred leader", v.view.NotPreferred)
-	t := v.Table("Running moves", "Topic, Partition, Replicas, Adding, Removing, ISR, Size, State, Copied, Rate, "+
+	v.AddTile("Not on the preferred leader", v.view.NotPreferred)
+	t := v.AddTable("Running moves", "Topic, Partition, Replicas, Adding, Removing, ISR, Size, State, Copied, Rate, "+
 		"Throttle, Time left, Stalled", rows)
 	t.Empty = "No reassignments are in progress."
 	for _, shownElsewhere := range []string{"Size", "Stalled"} {
@@ -104,19 +104,19 @@ func brokerIDs(ids []metadata.BrokerID) (out []int32) {
 	return out
 }
 
-func copiedCell(p partitionops.Progress) any {
+func copiedCell(p partitionops.ReassignmentProgress) any {
 	if p.Bytes < 0 {
 		return page.Bytes(-1)
 	}
-	return page.Hinted{Value: page.Bar{Value: page.Bytes(p.Copied), Of: p.Bytes}, Hint: "of " + humanize.Size(p.Bytes)}
+	return page.ValueWithHint{Value: page.BarGauge{Value: page.Bytes(p.Copied), Of: p.Bytes}, Hint: "of " + humanize.Size(p.Bytes)}
 }
 
-func rateCell(p partitionops.Progress) any {
+func rateCell(p partitionops.ReassignmentProgress) any {
 	return page.DisplayValue{As: p.RateText(), Export: p.Rate}
 }
 
-func throttleCell(p partitionops.Progress) any {
-	return page.DisplayValue{As: partitionops.ThrottleText(p.Throttle), Export: p.Throttle}
+func throttleCell(p partitionops.ReassignmentProgress) any {
+	return page.DisplayValue{As: partitionops.FormatThrottle(p.Throttle), Export: p.Throttle}
 }
 
 func reassignPartition(v *request) (ch ops.Change, _ error) {
@@ -132,7 +132,7 @@ func reassignPartition(v *request) (ch ops.Change, _ error) {
 		want.Replicas = append(want.Replicas, id)
 	}
 	file := partitionops.ReassignmentFile{Partitions: []partitionops.ReassignmentFileEntry{want}}
-	plan, err := partitionops.PlanExact(v.ctx, v.ops(), file.Plan())
+	plan, err := partitionops.PlanExplicitAssignment(v.ctx, v.ops(), file.ToSpec())
 	if len(plan.Reassignments) == 0 {
 		return ch, err
 	}
@@ -145,7 +145,7 @@ func reassignPartition(v *request) (ch ops.Change, _ error) {
 func throttleForms(v *request) {
 	change := func(throttle int64) (ops.Change, error) {
 		moves, ch, err := partitionops.ThrottleChange(v.ctx, v.ops(), throttle)
-		v.setSuccessMessage("%s", asSentence(partitionops.ThrottleResult(moves, throttle)))
+		v.setSuccessMessage("%s", asSentence(partitionops.DescribeThrottleChange(moves, throttle)))
 		return ch, err
 	}
 	v.addAction(page.Form{

@@ -21,10 +21,10 @@ func noteBalance(v *request) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(v.ctx, adviceTimeout)
-		balance, _ := ops.BalanceAt(ctx, v.ops(), b.ID) // optional; the doctor page reports a failure
+		balance, _ := ops.ControllerBalanceStatus(ctx, v.ops(), b.ID) // optional; the doctor page reports a failure
 		cancel()
-		if note := health.BalanceNote(balance); note != "" {
-			v.Note(page.Info, note)
+		if note := health.DescribeBalanceStatus(balance); note != "" {
+			v.AddNote(page.ToneInfo, note)
 		}
 	}
 }
@@ -43,15 +43,15 @@ func reassignmentTabs(v *request, current string) {
 func setRebalanceHeadline(v *request, moves int, description string) {
 	switch {
 	case moves > 0:
-		v.Headline(page.Info, description+".")
+		v.SetHeadline(page.ToneInfo, description+".")
 	case len(v.view.Unreported) > 0:
-		v.Headline(page.Warn, "No moves are planned. Some brokers are not responding and were not considered.")
+		v.SetHeadline(page.ToneWarn, "No moves are planned. Some brokers are not responding and were not considered.")
 	default:
-		v.Headline(page.Good, "Nothing to move.")
+		v.SetHeadline(page.ToneGood, "Nothing to move.")
 	}
 }
 
-func describeRebalance(v *request, plan partitionops.Plan, throttle int64) string {
+func describeRebalance(v *request, plan partitionops.ReassignmentPlan, throttle int64) string {
 	text := partitionops.DescribePlan(plan.RebalancePlan, plan.EffectiveThrottle(v.ctx, v.ops(), throttle))
 	if len(plan.DirMoves) > 0 {
 		text += "; " + partitionops.DescribeDirMoves(plan.DirMoves) + ", without the throttle"
@@ -86,10 +86,10 @@ func rebalancePage(v *request) error {
 		dirs = append(dirs, []any{topicLink(m.Topic), page.ID(m.Partition), page.ID(m.Broker), m.To})
 	}
 	setRebalanceHeadline(v, len(moves)+len(dirs), describeRebalance(v, plan, throttle))
-	v.Table("Brokers", "Broker, Replicas, Replicas after, Leaders, Leaders after, Bytes, Bytes after, Fetches", brokers)
-	v.Table("Planned moves", "Topic, Partition, From, To", moves).Empty = "No partition would change."
+	v.AddTable("Brokers", "Broker, Replicas, Replicas after, Leaders, Leaders after, Bytes, Bytes after, Fetches", brokers)
+	v.AddTable("Planned moves", "Topic, Partition, From, To", moves).Empty = "No partition would change."
 	if len(dirs) > 0 {
-		v.Table("Moves between disks", "Topic, Partition, Broker, To", dirs)
+		v.AddTable("Moves between disks", "Topic, Partition, Broker, To", dirs)
 	}
 	if len(moves)+len(dirs) == 0 && v.input("do") == "" {
 		return nil
@@ -108,7 +108,7 @@ func rebalancePage(v *request) error {
 // startRebalance starts a plan that was computed for this request. Logs grow, so the plan may
 // differ a little from the one that the user saw, but it is rejected if it would copy much more
 // data.
-func startRebalance(v *request, plan partitionops.Plan) (ch ops.Change, _ error) {
+func startRebalance(v *request, plan partitionops.ReassignmentPlan) (ch ops.Change, _ error) {
 	throttle, badThrottle := partitionops.ParseThrottle(v.input("throttle"))
 	seen, err := requiredNumber[int64]("copies", v.input("copies"))
 	if err := cmp.Or(badThrottle, err); err != nil {

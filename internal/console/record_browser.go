@@ -35,7 +35,7 @@ type recordBrowser struct {
 	v      *request
 	codec  *recordops.Codec
 	filter *recordops.Filter
-	style  recordview.Style
+	style  recordview.DisplayOptions
 
 	protoMessages []string // of the chosen Protobuf subject
 }
@@ -49,7 +49,7 @@ func parsePartition(t *metadata.Topic, text string) (int32, error) {
 }
 
 func newCodec(v *request) *recordops.Codec {
-	return recordops.NewCodec(schemaops.New(v.ops()).LimitCache(schemaBytes))
+	return recordops.NewCodec(schemaops.New(v.ops()).WithCacheLimit(schemaBytes))
 }
 
 // requireRecordAccess returns an error unless viewing records is enabled and the user has the
@@ -70,10 +70,10 @@ func (v *request) requireRecordAccess(t *metadata.Topic) error {
 // requireRecordAccess.
 func newRecordBrowser(v *request, t *metadata.Topic) (b recordBrowser, err error) {
 	b = recordBrowser{
-		v: v, codec: newCodec(v), style: recordview.Style{Format: v.param("as")},
+		v: v, codec: newCodec(v), style: recordview.DisplayOptions{Format: v.param("as")},
 		Reader: records.Reader{Topic: t, Client: v.client, OnlyPartition: -1, ReadCommitted: v.param("isolation") == "committed"},
 	}
-	b.Failover = &records.Failover{Lookup: func() (*metadata.Topic, bool) { return v.Image().TopicByID(t.ID) }}
+	b.Failover = &records.LeaderChangeRetrier{Lookup: func() (*metadata.Topic, bool) { return v.Image().TopicByID(t.ID) }}
 	if b.filter, err = parseFilter(v); err != nil {
 		return b, err
 	}
@@ -81,7 +81,7 @@ func newRecordBrowser(v *request, t *metadata.Topic) (b recordBrowser, err error
 	if b.filter.Text != nil {
 		b.style.Highlight = b.filter.Text.Regex
 	}
-	if b.style.Columns, err = recordops.ParsePaths(v.param("columns")); err != nil {
+	if b.style.Columns, err = recordops.ParseFieldPaths(v.param("columns")); err != nil {
 		return b, invalid("Columns: %v", err)
 	} else if len(b.style.Columns) > maxColumns {
 		return b, invalid("Columns: at most %d columns are allowed.", maxColumns)
@@ -114,8 +114,8 @@ func parseFilter(v *request) (f *recordops.Filter, err error) {
 		return nil, invalid("Fields: %v", err)
 	}
 	for _, c := range f.Where { // unlike the page's times, the fields of records are shown as they are stored
-		if text, ok := c.TimeWithoutZone(); ok && v.Format() == "" {
-			v.Note(page.Info, fmt.Sprintf("In Fields, %.60q is interpreted as UTC, because it has no time zone.", text))
+		if text, ok := c.TimeWithoutZone(); ok && v.ExportFormat() == "" {
+			v.AddNote(page.ToneInfo, fmt.Sprintf("In Fields, %.60q is interpreted as UTC, because it has no time zone.", text))
 		}
 	}
 	if f.Invert && !f.IsSet() {
@@ -142,7 +142,7 @@ func (b *recordBrowser) reserveScan(bytes int) (granted int, release func(), _ e
 	}
 	b.MaxBatchBytes = int(pool.Size() / 2) // half of it for the page, half for the batch that is being read
 	bytes = min(bytes, b.MaxBatchBytes)
-	reservation, err := pool.WaitWeighted(b.v.ctx, bytes+min(b.MaxBatchBytes, typicalBatchBytes), bytes)
+	reservation, err := pool.ReserveWeighted(b.v.ctx, bytes+min(b.MaxBatchBytes, typicalBatchBytes), bytes)
 	if err != nil {
 		<-scans
 		return 0, nil, errBusy
@@ -181,7 +181,7 @@ func (b recordBrowser) newScan(l scanLimits, bytes int) records.Scan {
 		}
 	}
 	if b.filter.Key != nil && !b.filter.Invert && b.codec.UnframedKey == nil {
-		b.Excludes = b.filter.Key.Excludes
+		b.Excludes = b.filter.Key.CannotMatch
 	}
 	s.Fetch = b.Fetch
 	return s
@@ -189,26 +189,26 @@ func (b recordBrowser) newScan(l scanLimits, bytes int) records.Scan {
 
 // keyPartitions finds the partitions to which producers would have written the key that the user
 // searches for. bounds has the first and last offsets of each whole partition.
-func (b recordBrowser) keyPartitions(bounds records.Cursor) recordops.KeyLocation {
+func (b recordBrowser) keyPartitions(bounds records.Cursor) recordops.KeyPartitions {
 	_, release, err := b.reserveScan(0)
 	if err != nil {
-		return recordops.KeyLocation{}
+		return recordops.KeyPartitions{}
 	}
 	defer release()
-	var logs []ops.PartitionLog
+	var logs []ops.LogRange
 	for i, p := range b.Partitions {
 		r := bounds[int32(i)]
-		logs = append(logs, ops.PartitionLog{
+		logs = append(logs, ops.LogRange{
 			Topic: b.Name, Partition: int32(i),
 			Leader: int32(p.Leader), Start: r.From, End: r.To,
 		})
 	}
-	return b.filter.Key.Locate(b.v.ctx, b.v.ops(), b.codec, logs)
+	return b.filter.Key.InferPartitions(b.v.ctx, b.v.ops(), b.codec, logs)
 }
 
 func (b recordBrowser) lines(found []*records.Record) (lines []recordview.Record) {
 	for _, r := range found {
-		lines = append(lines, b.style.Record(r, b.codec.View(b.v.ctx, &r.Record)))
+		lines = append(lines, b.style.FormatRecord(r, b.codec.DecodeLazily(b.v.ctx, &r.Record)))
 	}
 	return lines
 }

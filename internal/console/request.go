@@ -40,7 +40,7 @@ type request struct {
 	cookie, principal string
 	auth              AuthInfo
 	hasSession        bool
-	form              slowclient.Body
+	form              slowclient.BodyReader
 	host              netip.Addr
 	view              *clusterview.View // unfiltered: pages must check permissions
 	client            *kgo.Client       // acts as the principal
@@ -83,7 +83,7 @@ func statusOf(err error) int {
 		return r.status
 	}
 	switch k, ok := errors.AsType[*kerr.Error](err); {
-	case operr.IsTooLong(err):
+	case operr.IsStringTooLong(err):
 		return http.StatusBadRequest
 	case !ok || k.Retriable:
 		return http.StatusServiceUnavailable
@@ -96,7 +96,7 @@ func statusOf(err error) int {
 func (v *request) fail(err error) {
 	if err != nil {
 		v.Status = statusOf(err)
-		v.Note(page.Bad, page.Truncate(operr.WithoutCodes(err.Error()), 1000))
+		v.AddNote(page.ToneBad, page.Truncate(operr.TextWithoutErrorCodes(err.Error()), 1000))
 	}
 }
 
@@ -104,7 +104,7 @@ func (v *request) fail(err error) {
 // page is still shown.
 func (v *request) warnIfIncomplete(err error) {
 	if err != nil {
-		v.MarkIncomplete("This page is incomplete: " + page.Truncate(operr.WithoutCodes(err.Error()), 1000))
+		v.MarkIncomplete("This page is incomplete: " + page.Truncate(operr.TextWithoutErrorCodes(err.Error()), 1000))
 	}
 }
 
@@ -153,7 +153,7 @@ func (v *request) require(op acl.Operation, t acl.ResourceType, name string) err
 		return nil
 	}
 	v.auditAccess(op, t, name, false)
-	if group := d.Group(); group != "" {
+	if group := d.GroupPrincipal(); group != "" {
 		return httpErrorf(http.StatusForbidden, "%s is a member of %s, which is denied the %s permission on %s %q.",
 			v.principal, group, op, t, name)
 	}
@@ -163,7 +163,7 @@ func (v *request) require(op acl.Operation, t acl.ResourceType, name string) err
 // auditAccess writes an access to the audit log.
 func (v *request) auditAccess(op acl.Operation, t acl.ResourceType, name string, allowed bool) {
 	v.Audit.Log(audit.Event{
-		Kind: audit.Access, Allowed: allowed, Principal: v.principal, Host: v.host.String(), Listener: "http",
+		Kind: audit.KindAccess, Allowed: allowed, Principal: v.principal, Host: v.host.String(), Listener: "http",
 		Request: v.URL.Path, Operation: op.String(), ResourceType: t.String(), Resource: page.Truncate(name, 1000),
 		Rule: v.decide(op, t, name).Rule(),
 	})
@@ -213,11 +213,11 @@ func (v *request) addCharts(series []clusterview.Series, now ...clusterview.Coun
 	v.Marks = chartMarks(v, series[0], start)
 	for i, s := range series {
 		switch s.Of {
-		case clusterview.BytesIn:
+		case clusterview.SeriesBytesIn:
 			page.AddChart(v.Page, "Produced", start, trends[i], page.Rate(now[i]))
-		case clusterview.BytesOut:
+		case clusterview.SeriesBytesOut:
 			page.AddChart(v.Page, "Consumed", start, trends[i], page.Rate(now[i]))
-		case clusterview.Lag:
+		case clusterview.SeriesLag:
 			page.AddChart(v.Page, "Lag in records", start, trends[i], now[i])
 		}
 	}

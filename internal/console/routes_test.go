@@ -140,7 +140,7 @@ type routeFixture struct {
 
 func startRouteFixture(t *testing.T) *routeFixture {
 	g := &routeFixture{t: t, provider: ssotest.Start(t)}
-	b := karsttest.Start(t, append(settings(slices.Concat(secured, g.provider.Settings(t), []string{
+	b := karsttest.Start(t, append(settings(slices.Concat(secured, g.provider.BrokerSettings(t), []string{
 		"karst.rest.addr=127.0.0.1:0", "karst.memory.limit=256MiB",
 	})...), karsttest.Topic("t", 1))...)
 	g.client = connect(t, b.Bootstrap(), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"))
@@ -179,7 +179,7 @@ func (g *routeFixture) prepare(c routeCase, user, body string) *routeCall {
 	}
 	head := []string{
 		method + " " + g.names.Replace(path) + c.query + " HTTP/1.1", "Host: " + c.addr,
-		cmp.Or(c.header, "Accept: */*"), "Authorization: Bearer " + g.provider.Token("JWT", user, nil),
+		cmp.Or(c.header, "Accept: */*"), "Authorization: Bearer " + g.provider.AccessToken("JWT", user, nil),
 	}
 	if c.header == formType {
 		body = g.browser.signed("") + "&" + body
@@ -215,7 +215,7 @@ func (c *routeCall) readResponse() (status int, text string) {
 
 func (g *routeFixture) revoke(user string) {
 	retry(g.t, func() error { // until the cluster's level has risen
-		done, err := kctlmsg.Revoke.Call(g.t.Context(), g.client, kctlmsg.RevokeRequest{Principal: "User:" + user})
+		done, err := kctlmsg.RevokePrincipal.Call(g.t.Context(), g.client, kctlmsg.RevokePrincipalRequest{Principal: "User:" + user})
 		return cmp.Or(err, done.Err())
 	})
 }
@@ -342,7 +342,7 @@ func (g *routeFixture) allRoutes() (all []routeCase) {
 	addr := strings.TrimPrefix(g.browser.base, "http://")
 	add(addr, "", console.Patterns(), "form")
 	add(addr, "/registry", routes.Patterns(), "")
-	add(g.restAddr, "", rest.Patterns(), "")
+	add(g.restAddr, "", rest.RoutePatterns(), "")
 	for pattern := range unused {
 		g.t.Errorf("no router has %s", pattern)
 	}

@@ -53,7 +53,7 @@ func subjectsPage(v schemaRequest) error {
 		if err == nil {
 			return nil
 		}
-		v.Note(page.Warn, page.Truncate(err.Error(), 1000))
+		v.AddNote(page.ToneWarn, page.Truncate(err.Error(), 1000))
 	}
 	names, err := v.registry.Subjects(v.ctx, state.Filter{Prefix: state.AllContexts})
 	if err != nil {
@@ -64,7 +64,7 @@ func subjectsPage(v schemaRequest) error {
 		return err
 	}
 	v.Command = "kctl schema list"
-	v.Tile("Subjects", len(names))
+	v.AddTile("Subjects", len(names))
 	v.addSchemaForm(state.Version{})
 	v.warnIfIncomplete(v.showSubjectSettings(""))
 	v.warnOfUnownedTopic()
@@ -86,7 +86,7 @@ func (v schemaRequest) redirectToSchemaByID() error {
 	if topic := v.param("topic"); topic != "" {
 		hint = topic + "-value"
 	}
-	found, err := v.registry.ByID(v.ctx, id, hint)
+	found, err := v.registry.SchemaByID(v.ctx, id, hint)
 	if err == nil {
 		v.redirect = subjectURL(found.Subject, found.Version)
 	}
@@ -97,8 +97,8 @@ func (v schemaRequest) warnOfUnownedTopic() {
 	if !v.mayDescribeCluster() { // the denial would be audited
 		return
 	}
-	if t, err := v.registry.Topic(v.ctx); err == nil && t.Exists && !t.Owned {
-		v.Note(page.Info, fmt.Sprintf("Schemas cannot be changed here, because another registry or a mirror writes "+
+	if t, err := v.registry.DescribeRegistryTopic(v.ctx); err == nil && t.Exists && !t.Owned {
+		v.AddNote(page.ToneInfo, fmt.Sprintf("Schemas cannot be changed here, because another registry or a mirror writes "+
 			"to topic %s. After that registry or mirror has stopped, run: kctl schema adopt", t.Name))
 	}
 }
@@ -116,7 +116,7 @@ func (v schemaRequest) subjectsTable(title string, names []string, deleted bool)
 		return func(row []any) any {
 			name := nameOf(row)
 			if _, asked := latest[name]; !asked {
-				found, _ := v.registry.Version(v.ctx, name, state.Latest, deleted) // shown as unknown
+				found, _ := v.registry.Version(v.ctx, name, state.LatestVersion, deleted) // shown as unknown
 				found.Schema = state.Schema{Type: found.Type}
 				latest[name] = found
 			}
@@ -126,7 +126,7 @@ func (v schemaRequest) subjectsTable(title string, names []string, deleted bool)
 			return cell(latest[name])
 		}
 	}
-	t := v.Table(title, "Subject", rows)
+	t := v.AddTable(title, "Subject", rows)
 	t.AddColumn("Type", column(func(s state.Version) any { return string(s.Type) }))
 	t.AddColumn("Latest version", column(func(s state.Version) any { return page.ID(s.Version) }))
 	t.AddColumn("Id", column(func(s state.Version) any { return page.ID(s.ID) }))
@@ -149,16 +149,16 @@ func subjectPage(v schemaRequest) error {
 	} else if subject == "" {
 		return invalid("The URL does not specify a subject.")
 	}
-	all, live, err := v.registry.History(v.ctx, subject)
-	if schemaops.Code(err) == state.CodeNoSubject { // it can have settings before its first version
+	all, live, err := v.registry.AllAndLiveVersions(v.ctx, subject)
+	if schemaops.ErrorCode(err) == state.CodeNoSubject { // it can have settings before its first version
 		v.Title = subject
-		v.Note(page.Info, "This subject has no versions.")
+		v.AddNote(page.ToneInfo, "This subject has no versions.")
 		v.addSchemaForm(state.Version{Subject: subject})
 		return v.showSubjectSettings(subject)
 	} else if err != nil {
 		return err
 	}
-	shown, err := v.registry.Version(v.ctx, subject, cmp.Or(number, state.Latest), number > 0 || len(live) == 0)
+	shown, err := v.registry.Version(v.ctx, subject, cmp.Or(number, state.LatestVersion), number > 0 || len(live) == 0)
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func subjectPage(v schemaRequest) error {
 	if against != 0 {
 		v.warnIfIncomplete(v.showChanges(shown, against))
 	}
-	v.Code(fmt.Sprint("Version ", shown.Version), formats.Indent(shown.Text)).Key = "schema"
+	v.AddCodeBlock(fmt.Sprint("Version ", shown.Version), formats.Indent(shown.Text)).Key = "schema"
 	v.warnIfIncomplete(v.showReferences(shown))
 	v.versionsTable(shown, all, live)
 	return nil
@@ -196,17 +196,17 @@ func getCommand(s state.Version) string {
 }
 
 func (v schemaRequest) versionTiles(s state.Version) {
-	v.Tile("Version", page.ID(s.Version))
-	v.Tile("Id", page.ID(s.ID))
-	v.Tile("Type", string(s.Type))
+	v.AddTile("Version", page.ID(s.Version))
+	v.AddTile("Id", page.ID(s.ID))
+	v.AddTile("Type", string(s.Type))
 	for _, suffix := range []string{"-key", "-value"} {
 		topic, ok := strings.CutSuffix(s.Subject, suffix)
 		if _, exists := v.Image().Topic(topic); ok && exists && v.seesTopic(topic) {
-			v.Tile("Topic", topicLink(topic))
+			v.AddTile("Topic", topicLink(topic))
 		}
 	}
 	if s.Deleted {
-		v.Note(page.Warn, "This version is deleted. "+schemaops.DeletionWarning(false))
+		v.AddNote(page.ToneWarn, "This version is deleted. "+schemaops.DeletionWarning(false))
 	}
 }
 
@@ -216,13 +216,13 @@ func (v schemaRequest) versionTiles(s state.Version) {
 func comparedText(s state.Version) string {
 	text := formats.Indent(s.Text)
 	for _, r := range s.References {
-		text += "\nreference " + schemaops.ReferenceText(r)
+		text += "\nreference " + schemaops.FormatReference(r)
 	}
 	if s.Metadata != nil {
-		text += "\nmetadata " + formats.Indent(string(state.JSON(s.Metadata)))
+		text += "\nmetadata " + formats.Indent(string(state.EncodeJSON(s.Metadata)))
 	}
 	if s.RuleSet != nil {
-		text += "\nrules " + formats.Indent(string(state.JSON(s.RuleSet)))
+		text += "\nrules " + formats.Indent(string(state.EncodeJSON(s.RuleSet)))
 	}
 	return strings.ReplaceAll(text, ",\n", "\n")
 }
@@ -231,7 +231,7 @@ func (v schemaRequest) showChanges(s state.Version, against int32) error {
 	other, err := v.registry.Version(v.ctx, s.Subject, against, true)
 	if err == nil {
 		title := fmt.Sprintf("Changes from version %d to %d", other.Version, s.Version)
-		v.Diff(title, comparedText(other), comparedText(s)).Key = "changes"
+		v.AddDiff(title, comparedText(other), comparedText(s)).Key = "changes"
 	}
 	return err
 }
@@ -250,10 +250,10 @@ func (v schemaRequest) showReferences(s state.Version) error {
 	}
 	tableIfAny(v.request, "Referenced by", "Schema id", users)
 	if s.Metadata != nil {
-		v.Code("Metadata", formats.Indent(string(state.JSON(s.Metadata))))
+		v.AddCodeBlock("Metadata", formats.Indent(string(state.EncodeJSON(s.Metadata))))
 	}
 	if s.RuleSet != nil {
-		v.Code("Rules", formats.Indent(string(state.JSON(s.RuleSet))))
+		v.AddCodeBlock("Rules", formats.Indent(string(state.EncodeJSON(s.RuleSet))))
 	}
 	return err
 }
@@ -261,14 +261,14 @@ func (v schemaRequest) showReferences(s state.Version) error {
 func (v schemaRequest) versionsTable(shown state.Version, all, live []int32) {
 	var rows [][]any
 	for _, n := range slices.Backward(all) {
-		status := badge(page.Good, "live")
+		status := badge(page.ToneGood, "live")
 		if _, ok := slices.BinarySearch(live, n); !ok {
-			status = badge(page.Warn, "deleted")
+			status = badge(page.ToneWarn, "deleted")
 		}
 		rows = append(rows, []any{link(page.ID(n), subjectURL(shown.Subject, n)), status})
 	}
 	numberOf := func(row []any) int32 { return int32(row[0].(page.Link).Value.(page.ID)) }
-	t := v.Table("Versions", "Version, State", rows)
+	t := v.AddTable("Versions", "Version, State", rows)
 	t.AddColumn("Id", func(row []any) any {
 		s, err := v.registry.Version(v.ctx, shown.Subject, numberOf(row), true)
 		if err != nil {

@@ -27,7 +27,7 @@ const (
 func (v schemaRequest) addSchemaForm(from state.Version) {
 	var references []string
 	for _, r := range from.References {
-		references = append(references, schemaops.ReferenceText(r))
+		references = append(references, schemaops.FormatReference(r))
 	}
 	f := page.Form{Title: "New version", Button: "Submit", Primary: true, Fields: []page.Field{
 		{Name: "schema", Label: "Schema", Type: "textarea", Value: formats.Indent(from.Text)},
@@ -56,7 +56,7 @@ func (v schemaRequest) submitSchema(subject string) (ch ops.Change, _ error) {
 	if subject == "" {
 		return ch, invalid("Subject: a name is required.")
 	}
-	d := schemaops.Draft{Subject: subject, Text: v.input("schema")}
+	d := schemaops.SchemaDraft{Subject: subject, Text: v.input("schema")}
 	if v.input("type") != detectType {
 		d.Type = v.input("type")
 	}
@@ -79,7 +79,7 @@ func (v schemaRequest) submitSchema(subject string) (ch ops.Change, _ error) {
 	ch.Apply = func(ctx context.Context) error {
 		err := register(ctx)
 		switch {
-		case schemaops.Code(err) == state.CodeIncompatible: // the comparison shows where
+		case schemaops.ErrorCode(err) == state.CodeIncompatible: // the comparison shows where
 			return cmp.Or(v.compareSchema(draft), err)
 		case outcome.New:
 			v.setSuccessMessage("Registered version %d of %s with id %d.", made.Version, made.Subject, made.ID)
@@ -94,26 +94,26 @@ func (v schemaRequest) submitSchema(subject string) (ch ops.Change, _ error) {
 }
 
 func (v schemaRequest) compareSchema(draft state.Version) error {
-	result, err := v.registry.Compare(v.ctx, draft.Subject, 0, draft.Schema)
+	result, err := v.registry.CheckCompatibility(v.ctx, draft.Subject, 0, draft.Schema)
 	if err != nil {
 		return toHTTPError(err)
 	}
-	if latest, err := v.registry.Version(v.ctx, draft.Subject, state.Latest, false); err == nil { // if it has one
+	if latest, err := v.registry.Version(v.ctx, draft.Subject, state.LatestVersion, false); err == nil { // if it has one
 		if parsed, err := v.registry.Parse(v.ctx, draft); err == nil { // so that formatting makes no difference
-			draft.Text = parsed.Text(schema.FormStored)
+			draft.Text = parsed.Text(schema.TextFormStored)
 		}
 		draft.Metadata, draft.RuleSet = cmp.Or(draft.Metadata, latest.Metadata), cmp.Or(draft.RuleSet, latest.RuleSet)
-		v.Diff(fmt.Sprintf("Your changes to version %d", latest.Version), comparedText(latest), comparedText(draft))
+		v.AddDiff(fmt.Sprintf("Your changes to version %d", latest.Version), comparedText(latest), comparedText(draft))
 	}
 	if result.Err() != nil {
-		v.Headline(page.Bad, "T"+result.Text[1:]+".", result.Reasons...)
+		v.SetHeadline(page.ToneBad, "T"+result.Text[1:]+".", result.Reasons...)
 		return httpErrorf(http.StatusConflict, "Nothing was registered.")
 	}
-	tone := page.Good
+	tone := page.ToneGood
 	if len(result.Warnings) > 0 {
-		tone = page.Warn
+		tone = page.ToneWarn
 	}
-	v.Headline(tone, "T"+result.Text[1:]+".", result.Warnings...)
+	v.SetHeadline(tone, "T"+result.Text[1:]+".", result.Warnings...)
 	v.Status = http.StatusAccepted
 	return nil
 }
@@ -131,11 +131,11 @@ func (v schemaRequest) showSubjectSettings(subject string) error {
 	}
 	// The registry itself inherits nothing.
 	field := func(name, label, value string, own bool, options []string) page.Field {
-		var shown any = badge(page.Info, value) // as plain text it would break within the word
+		var shown any = badge(page.ToneInfo, value) // as plain text it would break within the word
 		if !own {
-			shown, value = page.Hinted{Value: shown, Hint: "inherited"}, inherit
+			shown, value = page.ValueWithHint{Value: shown, Hint: "inherited"}, inherit
 		}
-		v.Tile(label, shown)
+		v.AddTile(label, shown)
 		if subject != "" {
 			options = append([]string{inherit}, options...)
 		}
@@ -148,9 +148,9 @@ func (v schemaRequest) showSubjectSettings(subject string) error {
 			"The TRANSITIVE levels check against all versions. Inherit removes all compatibility settings from the " +
 			"subject.",
 		Fields: []page.Field{
-			field("level", "Compatibility", string(config.Level), config.Own, schemaops.Names(state.CompatibilityLevels())),
+			field("level", "Compatibility", string(config.Level), config.Own, schemaops.EnumNames(state.CompatibilityLevels())),
 			{
-				Name: "policy", Label: "Policy", Value: string(config.Policy), Options: schemaops.Names(schemaops.Policies()),
+				Name: "policy", Label: "Policy", Value: string(config.Policy), Options: schemaops.EnumNames(schemaops.CompatibilityPolicies()),
 				Help: "Applies only to JSON Schema. LENIENT allows adding and removing optional properties.",
 			},
 		},
@@ -160,7 +160,7 @@ func (v schemaRequest) showSubjectSettings(subject string) error {
 		Help: "READONLY rejects changes. IMPORT accepts schemas with explicit ids, and is meant for a " +
 			"subject or registry that contains no schemas.",
 		Fields: []page.Field{
-			field("mode", "Mode", string(mode), ownMode, schemaops.Names(schemaops.Modes())),
+			field("mode", "Mode", string(mode), ownMode, schemaops.EnumNames(schemaops.Modes())),
 			{Name: "force", Label: "Allow IMPORT although schemas exist (force=true)", Type: "checkbox"},
 		},
 	}, func() (ops.Change, error) { return v.setMode(subject, mode, ownMode) })
@@ -169,7 +169,7 @@ func (v schemaRequest) showSubjectSettings(subject string) error {
 
 func (v schemaRequest) setCompatibility(subject string, now schemaops.Settings) (ch ops.Change, err error) {
 	var set state.Config
-	policy, badPolicy := schemaops.ParseEnum("policy", v.input("policy"), schemaops.Policies())
+	policy, badPolicy := schemaops.ParseEnum("policy", v.input("policy"), schemaops.CompatibilityPolicies())
 	if policy != now.Policy {
 		set.Policy = policy
 	}
@@ -208,7 +208,7 @@ func (v schemaRequest) addDeletionForms(s state.Version, subjectDeleted bool) {
 		}
 		f := page.Form{Title: title, Danger: true, Button: reviewButton, Help: schemaops.DeletionWarning(permanent)}
 		v.addAction(f, func() (ops.Change, error) {
-			if topic := state.TopicOf(s.Subject); topic != "" {
+			if topic := state.TopicOfSubject(s.Subject); topic != "" {
 				if err := v.require(acl.Delete, acl.Topic, topic); err != nil {
 					return ops.Change{}, err
 				}

@@ -34,13 +34,13 @@ func securityTab(tab string, show func(*request) error) func(*request) error {
 // explains how to enable it. Exports and posted forms get status 404.
 func explainSecurity(v *request) error {
 	v.Live = false
-	if v.Format() != "" || v.posted() {
+	if v.ExportFormat() != "" || v.posted() {
 		v.Status = http.StatusNotFound
 	}
-	v.Headline(page.Info, "Security is disabled, so users, ACLs and tokens cannot be managed here.",
+	v.SetHeadline(page.ToneInfo, "Security is disabled, so users, ACLs and tokens cannot be managed here.",
 		"Anyone who can connect to a broker can read, write and delete all data.",
 		"See docs/security.md to set up TLS, authentication and ACLs.")
-	steps := v.Code("Enable security", "kctl user create admin --data karst-data --admin --generate --password-file admin.pw\n"+
+	steps := v.AddCodeBlock("Enable security", "kctl user create admin --data karst-data --admin --generate --password-file admin.pw\n"+
 		"kctl serve --data karst-data --listen SASL_PLAINTEXT://127.0.0.1:9092 \\\n"+
 		"  --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer")
 	steps.Help = "These commands are for a single broker on this machine. Stop the broker first. Afterwards, the " +
@@ -57,7 +57,7 @@ func tokensPage(v *request) error {
 			rows = append(rows, []any{t.ID, t.Owner, t.Requester, t.Renewers, time.UnixMilli(t.ExpiresMillis), time.UnixMilli(t.MaxMillis)})
 		}
 	}
-	v.Table("Delegation tokens", "Token, Owner, Requester, Renewers, Expires, Renewable until", rows).
+	v.AddTable("Delegation tokens", "Token, Owner, Requester, Renewers, Expires, Renewable until", rows).
 		Empty = "No delegation tokens. Clients can request them after authenticating with SASL."
 	return nil
 }
@@ -110,7 +110,7 @@ func readRules(v *request) (aclrules.Rules, error) {
 		}
 	}
 	rules, err := aclrules.Parse(func(flag string) []string { return flags[flag] }, is)
-	if err == nil && !rules.NamesPrincipal() {
+	if err == nil && !rules.HasPrincipal() {
 		err = invalid("The permission must be ALLOW or DENY.")
 	}
 	return rules, err
@@ -119,7 +119,7 @@ func readRules(v *request) (aclrules.Rules, error) {
 func aclsPage(v *request) error {
 	all, err := v.ops().ACLs(v.ctx)
 	if errors.Is(err, kerr.SecurityDisabled) {
-		v.Note(page.Info, "Authorization is disabled because authorizer.class.name is not set. Every user has full access.")
+		v.AddNote(page.ToneInfo, "Authorization is disabled because authorizer.class.name is not set. Every user has full access.")
 		return nil
 	}
 	if err != nil {
@@ -127,17 +127,17 @@ func aclsPage(v *request) error {
 	}
 	var rows [][]any
 	for _, b := range all.Sorted() { // with Kafka's names, which the forms accept
-		permission := badge(page.Bad, kmsg.ACLPermissionType(b.Permission).String())
+		permission := badge(page.ToneBad, kmsg.ACLPermissionType(b.Permission).String())
 		if b.Permission == acl.Allow {
-			permission.Tone = page.Good
+			permission.Tone = page.ToneGood
 		}
 		rows = append(rows, []any{
 			b.Principal, permission, kmsg.ACLOperation(b.Operation), kmsg.ACLResourceType(b.Type),
-			page.Hinted{Value: b.Name, Hint: patternWarning(b)},
+			page.ValueWithHint{Value: b.Name, Hint: patternWarning(b)},
 			kmsg.ACLResourcePatternType(b.Pattern), b.Host,
 		})
 	}
-	t := v.Table("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
+	t := v.AddTable("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
 	t.Empty = "No ACLs yet."
 	t.AddColumn("Remove", func(row []any) any {
 		f := page.Form{Title: "Remove ACL", Danger: true, Button: reviewButton, Fields: []page.Field{hiddenField("exact", "1")}}
@@ -175,15 +175,15 @@ func checkAccess(v *request) error {
 	d, err := kctlmsg.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], kctlmsg.CheckACLRequest{
 		Principal: aclrules.Principal(get("principal")), Host: get("host"),
 		Groups:    ops.GroupPrincipals(strings.Split(v.param("groups"), ";")),
-		Operation: int8(op), ResourceType: int8(t), Resource: cmp.Or(get("resource"), acl.ClusterName),
+		Operation: int8(op), ResourceType: int8(t), Resource: cmp.Or(get("resource"), acl.ClusterResourceName),
 	})
 	if err := cmp.Or(err, d.Err()); err != nil {
 		return err
 	}
 	if d.Allowed {
-		v.Note(page.Good, "Allowed: "+cmp.Or(d.ACL, d.Basis))
+		v.AddNote(page.ToneGood, "Allowed: "+cmp.Or(d.ACL, d.Basis))
 	} else {
-		v.Note(page.Warn, "Denied: "+cmp.Or(d.ACL, "no ACL allows it"))
+		v.AddNote(page.ToneWarn, "Denied: "+cmp.Or(d.ACL, "no ACL allows it"))
 	}
 	return nil
 }
@@ -240,7 +240,7 @@ func removeACLs(v *request, have ops.ACLs) (ch ops.Change, _ error) {
 	if err != nil {
 		return ch, err
 	}
-	found, err := have.ToDelete(rules.Selects)
+	found, err := have.SelectForDeletion(rules.MatchesBinding)
 	v.setSuccessMessage("Removed: %s.", formatACLs(found))
 	return v.confirmLockout(v.ops().ACLChange(found, false, nil), ops.AccessChange{Remove: found}), err
 }
@@ -260,11 +260,11 @@ func quotasPage(v *request) error {
 	var rows [][]any
 	for _, q := range quotas {
 		for key, value := range q.Values {
-			rows = append(rows, []any{q.Entity.Parts(), key, page.Hinted{Value: value, Hint: ops.FormatQuota(key, value)}})
+			rows = append(rows, []any{q.Entity.Parts(), key, page.ValueWithHint{Value: value, Hint: ops.FormatQuota(key, value)}})
 		}
 	}
 	slices.SortFunc(rows, func(a, b []any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
-	v.Table("Quotas", "Entity, Quota, Value", rows).Empty = "No quotas are set, so no clients are throttled."
+	v.AddTable("Quotas", "Entity, Quota, Value", rows).Empty = "No quotas are set, so no clients are throttled."
 	v.addAction(page.Form{Title: "Set quota", Help: "An empty value removes the quota.", Fields: []page.Field{
 		{Name: "type", Label: "For", Options: []string{"user", "client-id", "ip"}},
 		{Name: "entity", Label: "Name", Hint: "empty for the default quota"},

@@ -31,33 +31,33 @@ var commonSettings = []string{
 
 // settingsTable lists the settings of one resource, with the defaults last. The form in each row
 // changes that setting on the resource target.
-func settingsTable(v *request, target ops.Resource, described kadm.ResourceConfigs) error {
+func settingsTable(v *request, target ops.ConfigResource, described kadm.ResourceConfigs) error {
 	var set, defaults [][]any
 	for _, r := range described {
 		if r.Err != nil {
 			return r.Err
 		}
 		slices.SortFunc(r.Configs, func(a, b kadm.Config) int { return cmp.Compare(a.Key, b.Key) })
-		if v.Format() == "" {
+		if v.ExportFormat() == "" {
 			rank := func(c kadm.Config) uint { return uint(slices.Index(commonSettings, strings.TrimPrefix(c.Key, "log."))) }
 			slices.SortStableFunc(r.Configs, func(a, b kadm.Config) int { return cmp.Compare(rank(a), rank(b)) })
 		}
 		for _, c := range r.Configs {
 			source := strings.ToLower(strings.ReplaceAll(strings.TrimSuffix(c.Source.String(), "_CONFIG"), "_", " "))
 			e := target.Explain(c.Key, settingValue(c))
-			value := page.Hinted{Value: e.Display}
+			value := page.ValueWithHint{Value: e.Display}
 			if e.Display != settingValue(c) {
 				value.Hint = settingValue(c)
 			}
-			row := []any{page.Hinted{Value: c.Key, Hint: e.Doc}, page.DisplayValue{As: value, Export: settingValue(c)}}
+			row := []any{page.ValueWithHint{Value: c.Key, Hint: e.Doc}, page.DisplayValue{As: value, Export: settingValue(c)}}
 			if c.Source == kmsg.ConfigSourceDefaultConfig {
-				defaults = append(defaults, append(row, badge(page.Info, source)))
+				defaults = append(defaults, append(row, badge(page.ToneInfo, source)))
 			} else {
-				set = append(set, append(row, badge(page.Good, source)))
+				set = append(set, append(row, badge(page.ToneGood, source)))
 			}
 		}
 	}
-	v.Table("Settings", "Name, Value, Source", append(set, defaults...)).AddColumn("Edit", func(row []any) any {
+	v.AddTable("Settings", "Name, Value, Source", append(set, defaults...)).AddColumn("Edit", func(row []any) any {
 		name := page.ExportText(row[0])
 		e := target.Explain(name, page.ExportText(row[1]))
 		if !e.Changeable {
@@ -85,7 +85,7 @@ const (
 	noPolicy      = `""` // what a user types for the empty cleanup.policy
 )
 
-func settingForm(v *request, scope string, r ops.Resource) {
+func settingForm(v *request, scope string, r ops.ConfigResource) {
 	key := strings.TrimSpace(v.input("setting"))
 	value := page.Field{Name: "value", Label: "Value", Help: "Units are accepted, such as 7 days or 512 MiB."}
 	if v.posted() && ops.LooksSecret(key) {
@@ -100,15 +100,15 @@ func settingForm(v *request, scope string, r ops.Resource) {
 
 // localSettings reads a resource's settings from this broker, which responds even if other brokers
 // do not. It returns nothing if the user may not describe the settings.
-func (v *request) localSettings(r ops.Resource, keys ...string) map[string]string {
-	kind, name := acl.Cluster, acl.ClusterName
+func (v *request) localSettings(r ops.ConfigResource, keys ...string) map[string]string {
+	kind, name := acl.Cluster, acl.ClusterResourceName
 	if r.Kind == kmsg.ConfigResourceTypeTopic {
 		kind, name = acl.Topic, r.Name
 	}
 	if !v.may(acl.DescribeConfigs, kind, name) {
 		return nil
 	}
-	resp, err := r.Describe(keys).RequestWith(v.ctx, v.brokerHandle(v.ID))
+	resp, err := r.DescribeRequest(keys).RequestWith(v.ctx, v.brokerHandle(v.ID))
 	if err != nil {
 		return nil
 	}
@@ -124,16 +124,16 @@ func (v *request) localSettings(r ops.Resource, keys ...string) map[string]strin
 
 // settingChange sets a setting, or resets it if text is empty. The success message gives the new
 // value with a readable unit.
-func settingChange(v *request, r ops.Resource, key, text string) ops.Change {
+func settingChange(v *request, r ops.ConfigResource, key, text string) ops.Change {
 	whose := r.String()
 	if r == ops.BrokerDefaults() {
 		whose = "all brokers"
 	}
 	if text == "" {
 		v.setSuccessMessage("%s of %s was reset to its default.", key, whose)
-		return configops.Change(v.ops(), r.Unset(key), func([]ops.Alteration) {})
+		return configops.AlterConfigsChange(v.ops(), r.Unset(key), func([]ops.ConfigAlteration) {})
 	}
-	value := ops.ConfigText(r.Scope(), key, text)
+	value := ops.ToKafkaConfigValue(r.Scope(), key, text)
 	if text == noPolicy && strings.HasSuffix(key, cleanupPolicy) {
 		value = ""
 	}
@@ -146,7 +146,7 @@ func settingChange(v *request, r ops.Resource, key, text string) ops.Change {
 	default:
 		v.setSuccessMessage("%s of %s is now %s.", key, whose, cmp.Or(now.Display, "empty"))
 	}
-	return configops.Change(v.ops(), r.Set(value, key), func([]ops.Alteration) {})
+	return configops.AlterConfigsChange(v.ops(), r.Set(value, key), func([]ops.ConfigAlteration) {})
 }
 
 // logLevel shows a broker's log level and offers to change it. An embedded broker has none.
@@ -164,13 +164,13 @@ func logLevel(ctx context.Context, v *request, id int32) error {
 		return codeError(loggers.ErrorCode, loggers.ErrorMessage)
 	}
 	root := loggers.Configs[0]
-	v.Tile("Log level", *root.Value)
+	v.AddTile("Log level", *root.Value)
 	v.addAction(page.Form{Title: "Set log level", Help: "The log level applies until the broker restarts.", Fields: []page.Field{
 		{Name: "level", Label: "Level", Value: *root.Value, Options: []string{"DEBUG", "INFO", "WARN", "ERROR"}},
 	}}, func() (ops.Change, error) {
 		v.setSuccessMessage("Broker %d logs at level %s until it restarts.", id, v.input("level"))
-		level := ops.Resource{Kind: kind, Name: fmt.Sprint(id)}.Set(v.input("level"), root.Name)
-		ch := configops.Change(v.ops(), level, func([]ops.Alteration) {})
+		level := ops.ConfigResource{Kind: kind, Name: fmt.Sprint(id)}.Set(v.input("level"), root.Name)
+		ch := configops.AlterConfigsChange(v.ops(), level, func([]ops.ConfigAlteration) {})
 		ch.Confirm = nil // the level applies only to that one broker
 		return ch, nil
 	})
@@ -205,8 +205,8 @@ func configPage(v *request) error {
 		}
 	}
 	v.Title = fmt.Sprint("Settings of broker ", v.ID)
-	if len(v.view.Brokers) > 1 && v.Format() == "" {
-		v.Note(page.Info, "Changes made here apply to all brokers that do not override the setting.")
+	if len(v.view.Brokers) > 1 && v.ExportFormat() == "" {
+		v.AddNote(page.ToneInfo, "Changes made here apply to all brokers that do not override the setting.")
 	}
 	others := func(r kadm.ResourceConfig) bool { return r.Name != fmt.Sprint(v.ID) }
 	err = settingsTable(v, ops.BrokerDefaults(), slices.DeleteFunc(described, others))

@@ -79,13 +79,13 @@ func finishSignOn(v *request) error {
 	return nil
 }
 
-func (v *request) newSignOnAttempt(parts ...string) sso.Attempt {
+func (v *request) newSignOnAttempt(parts ...string) sso.LoginAttempt {
 	text, sign := strings.Join(parts, "."), v.site.sessions.sign
 	back := url.URL{Scheme: "http", Host: v.r.Host, Path: callbackPath}
 	if overTLS(v.r) {
 		back.Scheme = "https"
 	}
-	return sso.Attempt{
+	return sso.LoginAttempt{
 		State: text + "." + sign("state", v.cookie, text), RedirectURL: cmp.Or(v.site.RedirectURL, back.String()),
 		Nonce: sign("nonce", v.cookie, text), Verifier: sign("verifier", v.cookie, text),
 	}

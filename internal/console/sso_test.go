@@ -31,7 +31,7 @@ func TestSingleSignOnCannotImpersonateALocalUser(t *testing.T) {
 	u := c.browser()
 	u.expectError(401, "a user with a password", u.signOn("/", "name=ann"), "")
 	u.expectError(401, "a super user", u.signOn("/", "name=ops"), "")
-	u.expect(401, "/topics", "", "Authorization", "Bearer "+c.provider.Token("JWT", "ann", nil))
+	u.expect(401, "/topics", "", "Authorization", "Bearer "+c.provider.AccessToken("JWT", "ann", nil))
 	c.awaitAuditLines(`"allowed":false,"principal":"User:ann".*"mechanism":"OIDC".*shared.users`)
 	unverified := url.QueryEscape(`{"email":"a@x","email_verified":false}`)
 	u.expectError(401, "not verified", u.signOn("/", "name=a@x&claims="+unverified), "")
@@ -47,7 +47,7 @@ func TestSingleSignOnCannotImpersonateALocalUser(t *testing.T) {
 
 func TestUntrustedProviderErrorNamesTheTruststoreSetting(t *testing.T) {
 	const setting = "karst.sasl.oauthbearer.truststore.location"
-	c := startAuthFixture(t, setting+"="+certstest.File(t, certstest.NewCA("other").CertPEM))
+	c := startAuthFixture(t, setting+"="+certstest.WriteTempFile(t, certstest.NewCA("other").CertPEM))
 	c.browser().expectError(502, setting, "/login/sso", "")
 }
 
@@ -58,7 +58,7 @@ func TestPasswordsCanBeSwitchedOff(t *testing.T) {
 		!strings.Contains(body, "Log in with single sign-on") {
 		t.Errorf("the login page: %s", body)
 	}
-	token := "Bearer " + c.provider.Token("JWT", "ann", nil)
+	token := "Bearer " + c.provider.AccessToken("JWT", "ann", nil)
 	for _, path := range []string{"/topics", "/metrics", "/v1/topics", "/registry/subjects"} {
 		r := certstest.Must(http.NewRequest(http.MethodGet, u.base+path, nil))
 		r.SetBasicAuth("ann", "canary")
@@ -83,7 +83,7 @@ func TestPasswordsCanBeSwitchedOff(t *testing.T) {
 func TestGroupPrincipalsApplyOnEveryRouteAndBroker(t *testing.T) {
 	testkit.SlowParallel(t)
 	provider := ssotest.Start(t)
-	c := karsttest.StartCluster(t, 2, append(settings(slices.Concat(secured, provider.Settings(t), []string{
+	c := karsttest.StartCluster(t, 2, append(settings(slices.Concat(secured, provider.BrokerSettings(t), []string{
 		"karst.sasl.oauthbearer.groups.claim.name=groups", "karst.metrics.public=false",
 	})...), karsttest.Topic("t", 2), karsttest.Topic("payroll", 1))...)
 	admin := kadm.NewClient(connect(t, c.Bootstrap()))
@@ -100,7 +100,7 @@ func TestGroupPrincipalsApplyOnEveryRouteAndBroker(t *testing.T) {
 		})
 	}
 	in := func(groups ...string) []string {
-		return []string{"Authorization", "Bearer " + provider.Token("JWT", "ann", ssotest.Claims{"groups": groups})}
+		return []string{"Authorization", "Bearer " + provider.AccessToken("JWT", "ann", ssotest.Claims{"groups": groups})}
 	}
 	staff, contractor := in("staff"), in("staff", "contractors")
 	awaitStatus := func(u user, want int, path string, header []string) {

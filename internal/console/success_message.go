@@ -56,15 +56,15 @@ func (v *request) showSuccessMessage(now time.Time) {
 	age := now.Sub(time.Unix(unix, 0))
 	switch signed := message != "" && hmac.Equal([]byte(v.param("seal")), []byte(v.signMessage(message, unix))); {
 	case signed && age > messageFreshness:
-		v.Note(page.Info, "The result of an action "+humanize.Duration(age.Truncate(time.Minute))+" ago was: "+message)
+		v.AddNote(page.ToneInfo, "The result of an action "+humanize.Duration(age.Truncate(time.Minute))+" ago was: "+message)
 	case signed && done:
-		v.Note(page.Good, message)
+		v.AddNote(page.ToneGood, message)
 	case signed:
-		v.Note(page.Info, message)
+		v.AddNote(page.ToneInfo, message)
 	case done:
-		v.Note(page.Good, "Done.")
+		v.AddNote(page.ToneGood, "Done.")
 	}
 	if v.param("again") != "" {
-		v.Note(page.Info, "The form was submitted more than once, but was applied only once.")
+		v.AddNote(page.ToneInfo, "The form was submitted more than once, but was applied only once.")
 	}
 }

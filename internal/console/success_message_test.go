@@ -15,8 +15,8 @@ func TestAnOldSuccessMessageIsNotShownAsCurrent(t *testing.T) {
 		t.Fatal(err)
 	}
 	for age, want := range map[time.Duration]page.Note{
-		time.Second:     {Tone: page.Good, Text: "Drained."},
-		3 * time.Minute: {Tone: page.Info, Text: "The result of an action 3m ago was: Drained."},
+		time.Second:     {Tone: page.ToneGood, Text: "Drained."},
+		3 * time.Minute: {Tone: page.ToneInfo, Text: "The result of an action 3m ago was: Drained."},
 	} {
 		v.Page = &page.Page{URL: address}
 		v.showSuccessMessage(sent.Add(age))

@@ -47,16 +47,16 @@ func (v *request) parseTime(text string) (time.Time, error) {
 func (v *request) timeParam(name string) (time.Time, error) {
 	text := strings.TrimSpace(v.param(name))
 	t, err := v.parseTime(text)
-	if err != nil || v.Format() != "" {
+	if err != nil || v.ExportFormat() != "" {
 		return t, err
 	}
 	understood := t.Format("Monday, 2006-01-02 15:04:05 ") + t.Location().String()
 	if t.Location() != time.UTC {
 		understood += t.UTC().Format(" (2006-01-02 15:04:05 UTC)")
 	}
-	v.Note(page.Info, fmt.Sprintf("%.60q is interpreted as %s.", text, understood))
+	v.AddNote(page.ToneInfo, fmt.Sprintf("%.60q is interpreted as %s.", text, understood))
 	if timeparse.MayBeSecondsOrYear(text) {
-		v.Note(page.Warn, fmt.Sprintf(timeparse.WrongUnitWarning+".", text))
+		v.AddNote(page.ToneWarn, fmt.Sprintf(timeparse.WrongUnitWarning+".", text))
 	}
 	return t, nil
 }

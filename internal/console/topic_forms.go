@@ -23,17 +23,17 @@ const (
 )
 
 // retention describes how long a topic retains records.
-func retention(r ops.Resource, settings map[string]string) page.Hinted {
+func retention(r ops.ConfigResource, settings map[string]string) page.ValueWithHint {
 	policy := settings[cleanupPolicy]
 	switch deletes, compacts := strings.Contains(policy, "delete"), strings.Contains(policy, "compact"); {
 	case !deletes && compacts:
-		return page.Hinted{Value: "compacted", Hint: "latest record per key"}
+		return page.ValueWithHint{Value: "compacted", Hint: "latest record per key"}
 	case !deletes:
-		return page.Hinted{Value: "forever"}
+		return page.ValueWithHint{Value: "forever"}
 	case compacts:
-		return page.Hinted{Value: r.Explain(retentionTime, settings[retentionTime]).Display, Hint: "and compacted"}
+		return page.ValueWithHint{Value: r.Explain(retentionTime, settings[retentionTime]).Display, Hint: "and compacted"}
 	}
-	period := page.Hinted{Value: r.Explain(retentionTime, settings[retentionTime]).Display}
+	period := page.ValueWithHint{Value: r.Explain(retentionTime, settings[retentionTime]).Display}
 	if size := settings[retentionSize]; !strings.HasPrefix(size, "-") {
 		period.Hint = "up to " + r.Explain(retentionSize, size).Display + " per partition"
 	}
@@ -130,7 +130,7 @@ func createTopic(v *request) (ops.Change, error) {
 		if given[s[0]] {
 			return ops.Change{}, invalid("%s is specified more than once.", s[0])
 		}
-		value := ops.ConfigText(config.ScopeTopic, s[0], s[1])
+		value := ops.ToKafkaConfigValue(config.ScopeTopic, s[0], s[1])
 		given[s[0]], t.Configs = true, append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: s[0], Value: &value})
 	}
 	return createTopicFromForm(v, t)
@@ -158,8 +158,8 @@ func cloneTopic(v *request, t *metadata.Topic) (ops.Change, error) {
 	clone := kmsg.CreateTopicsRequestTopic{
 		NumPartitions: int32(len(t.Partitions)), ReplicationFactor: int16(len(first.Replicas) - len(first.Adding)),
 	}
-	for _, r := range ops.ChangedOnly(rows) {
-		if r.Key != partitionops.LeaderReplicas && r.Key != partitionops.FollowerReplicas {
+	for _, r := range ops.OverriddenConfigRows(rows) {
+		if r.Key != partitionops.LeaderThrottledReplicasConfig && r.Key != partitionops.FollowerThrottledReplicasConfig {
 			clone.Configs = append(clone.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: r.Key, Value: r.Value})
 		}
 	}
@@ -192,7 +192,7 @@ func topicForms(v *request, t *metadata.Topic) {
 			return ops.Change{}, err
 		}
 		v.setSuccessMessage("Deleted the records before offset %d in partition %d of %s.", before, partition, t.Name)
-		_, ch, err := configops.Trim(v.ctx, v.ops(), t.Name, where)
+		_, ch, err := configops.PlanTrim(v.ctx, v.ops(), t.Name, where)
 		return ch, err
 	})
 	v.addAction(page.Form{
@@ -205,6 +205,6 @@ func topicForms(v *request, t *metadata.Topic) {
 		}
 		topics[0].TopicID, v.redirect = t.ID, "/topics" // the id that the user has reviewed
 		v.setSuccessMessage("Topic %s was deleted.", t.Name)
-		return configops.Deletion(v.ctx, v.ops(), topics, ops.TopicOutcome.Failure), nil
+		return configops.DeleteTopicsChange(v.ctx, v.ops(), topics, ops.TopicOutcome.Failure), nil
 	})
 }

@@ -22,7 +22,7 @@ func producerClientsTable(v *request, t *metadata.Topic) {
 	}
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	writers, now := v.ops().Writers(ctx, brokers, t.Name), time.Now()
+	writers, now := v.ops().TopicProducers(ctx, brokers, t.Name), time.Now()
 	at := func(agoMs int64) any {
 		if agoMs < 0 {
 			return page.DisplayValue{As: "never"}
@@ -32,18 +32,18 @@ func producerClientsTable(v *request, t *metadata.Topic) {
 	var rows [][]any
 	for _, w := range writers.ByTopic[t.Name] {
 		rows = append(rows, []any{
-			w.ClientID, cmp.Or(w.User, protocol.Anonymous), w.Host, math.Round(10*w.RecordRate) / 10, page.Rate(w.ByteRate),
-			at(w.WroteAgoMs), toneIf(w.ErrorCount > 0, page.Warn, w.ErrorCount), at(w.ErrorAgoMs), w.Error,
-			toneIf(w.Throttles > 0, page.Warn, w.Throttles), w.AcksText(),
+			w.ClientID, cmp.Or(w.User, protocol.AnonymousPrincipal), w.Host, math.Round(10*w.RecordRate) / 10, page.Rate(w.ByteRate),
+			at(w.WroteAgoMs), toneIf(w.ErrorCount > 0, page.ToneWarn, w.ErrorCount), at(w.ErrorAgoMs), w.Error,
+			toneIf(w.Throttles > 0, page.ToneWarn, w.Throttles), w.AcksText(),
 		})
 	}
-	table := v.Table("Writers",
+	table := v.AddTable("Writers",
 		"Client, User, Host, Records per second, Rate, Last write, Refusals, Last refusal, Error, Throttled, Acks", rows)
 	table.Title = "Producer clients" // its key in exports is "writers"
 	table.AboveCharts, table.Empty = true, "No client has produced to this topic in the last week. This list is reset when "+
 		"the brokers restart."
 	if len(writers.Missing) > 0 {
 		table.Empty = "Unknown."
-		v.Note(page.Warn, "The list of producers may be incomplete: "+strings.Join(writers.Missing, "; ")+".")
+		v.AddNote(page.ToneWarn, "The list of producers may be incomplete: "+strings.Join(writers.Missing, "; ")+".")
 	}
 }

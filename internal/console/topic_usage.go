@@ -22,9 +22,9 @@ const (
 func topicsTable(v *request, rows [][]any) *page.Table {
 	if by := strings.TrimPrefix(v.param("topics.sort"), "-"); by == "groups" || by == "last_write" {
 		fillUsage(v, rows)
-		return v.Table("Topics", topicColumns, rows)
+		return v.AddTable("Topics", topicColumns, rows)
 	}
-	t := v.Table("Topics", topicColumns, rows)
+	t := v.AddTable("Topics", topicColumns, rows)
 	fillUsage(v, t.Rows)
 	return t
 }
@@ -33,7 +33,7 @@ func fillUsage(v *request, rows [][]any) {
 	if len(rows) == 0 {
 		return
 	}
-	q := ops.UsageQuery{Partitions: map[string]int{}}
+	q := ops.TopicUsageQuery{Partitions: map[string]int{}}
 	for _, b := range v.view.Brokers {
 		if b.ReportError == "" {
 			q.Brokers = append(q.Brokers, b.ID)
@@ -46,7 +46,7 @@ func fillUsage(v *request, rows [][]any) {
 	// A broker that has just stalled must not hold up a page of ordinary length.
 	ctx, cancel := context.WithTimeout(v.ctx, min(partTimeout, time.Second+time.Duration(len(rows))*time.Millisecond))
 	defer cancel()
-	usage, _ := v.ops().Usage(ctx, q) // GroupsMissing also covers a broker of an older version
+	usage, _ := v.ops().TopicUsage(ctx, q) // GroupsMissing also covers a broker of an older version
 	var missing []string
 	for _, row := range rows {
 		u := usage[page.ExportText(row[0])]
@@ -58,22 +58,22 @@ func fillUsage(v *request, rows [][]any) {
 		}
 	}
 	if len(missing) > 0 {
-		v.Note(page.Info, "Some groups may not be counted: "+strings.Join(missing, "; ")+".")
+		v.AddNote(page.ToneInfo, "Some groups may not be counted: "+strings.Join(missing, "; ")+".")
 	}
 }
 
-func groupCountCell(u *ops.Usage) any {
-	n := clusterview.Count(u.KnownGroups())
+func groupCountCell(u *ops.TopicUsage) any {
+	n := clusterview.Count(u.KnownGroupCount())
 	if n.Known() && len(u.GroupsMissing) > 0 {
 		return page.DisplayValue{As: u.GroupCountText(), Export: n}
 	}
 	return n
 }
 
-func lastWriteCell(u *ops.Usage) any {
+func lastWriteCell(u *ops.TopicUsage) any {
 	switch {
 	case u.LastWriteMissing != "":
-		return clusterview.Unknown
+		return clusterview.UnknownCount
 	case u.LastWrite.IsZero():
 		return page.DisplayValue{As: u.LastWriteText(time.Now())}
 	}

@@ -23,14 +23,14 @@ import (
 func healthCell(v *request, t *clusterview.Topic, r health.Result, found []health.Finding) any {
 	state := replicationBadge(v, t)
 	switch worst, bad := health.MostSevere(found); {
-	case v.view.Controller < 0, state.Tone == page.Bad, state.Tone == page.Warn && worst.Severity != health.Critical:
+	case v.view.Controller < 0, state.Tone == page.ToneBad, state.Tone == page.ToneWarn && worst.Severity != health.Critical:
 	case bad:
 		return badge(tones[worst.Severity], worst.ID)
-	case state.Tone != page.Good:
+	case state.Tone != page.ToneGood:
 	case !v.mayDescribeCluster(): // this user sees no findings; exports keep "healthy"
-		return page.DisplayValue{As: badge(page.Good, "in sync"), Export: state.Text}
+		return page.DisplayValue{As: badge(page.ToneGood, "in sync"), Export: state.Text}
 	case !r.TopicWasChecked(t.Name):
-		return page.DisplayValue{As: badge(page.Info, "not checked"), Export: "unknown"}
+		return page.DisplayValue{As: badge(page.ToneInfo, "not checked"), Export: "unknown"}
 	}
 	return state
 }
@@ -39,17 +39,17 @@ func healthCell(v *request, t *clusterview.Topic, r health.Result, found []healt
 func replicationBadge(v *request, t *clusterview.Topic) page.Badge {
 	switch h := t.Health; {
 	case h.Leaderless > 0:
-		return badge(page.Bad, "leaderless")
+		return badge(page.ToneBad, "leaderless")
 	case v.view.Controller < 0 || !t.DiskSize.Known(): // the metadata may be out of date
-		return badge(page.Warn, "unknown")
+		return badge(page.ToneWarn, "unknown")
 	case h.UnderMinISR > 0:
-		return badge(page.Bad, "under min ISR")
+		return badge(page.ToneBad, "under min ISR")
 	case h.UnderReplicated > 0:
-		return badge(page.Warn, "under-replicated")
+		return badge(page.ToneWarn, "under-replicated")
 	case h.Moving > 0:
-		return badge(page.Info, "moving")
+		return badge(page.ToneInfo, "moving")
 	}
-	return badge(page.Good, "healthy")
+	return badge(page.ToneGood, "healthy")
 }
 
 func topicsPage(v *request) error {
@@ -68,18 +68,18 @@ func topicsPage(v *request) error {
 		}
 		var slowest, lag any = "", nil
 		if !v.view.GroupsComplete {
-			lag = clusterview.Unknown
+			lag = clusterview.UnknownCount
 		}
 		for _, g := range t.Groups {
 			if v.may(acl.Describe, acl.Group, g.Group) {
-				slowest, lag = groupLink(g.Group), toneIf(g.TimeLagMs >= highTimeLag, page.Warn, g.Lag)
+				slowest, lag = groupLink(g.Group), toneIf(g.TimeLagMs >= highTimeLag, page.ToneWarn, g.Lag)
 				break
 			}
 		}
 		rows = append(rows, []any{
 			topicCell(v, t.Name), healthCell(v, &t, r, found[t.Name]), t.Partitions, t.ReplicationFactor, t.Records,
 			page.Bytes(t.Size), page.Rate(t.BytesIn), page.Rate(t.BytesOut), slowest, lag,
-			clusterview.Unknown, clusterview.Unknown, // see topicsTable
+			clusterview.UnknownCount, clusterview.UnknownCount, // see topicsTable
 		})
 	}
 	topicsTable(v, rows).Empty = "No topics yet."
@@ -94,7 +94,7 @@ func topicsPage(v *request) error {
 func topicCell(v *request, name string) any {
 	if t, ok := v.Image().Topic(name); ok {
 		if c := metadata.IngestOf(t); c != nil {
-			return page.Hinted{Value: topicLink(name), Hint: "read-only: " + c.Owner}
+			return page.ValueWithHint{Value: topicLink(name), Hint: "read-only: " + c.Owner}
 		}
 	}
 	return topicLink(name)
@@ -117,7 +117,7 @@ func topicTab(tab string, show func(*request, *metadata.Topic) error) func(*requ
 		}
 		v.Subject = t.ID.String()
 		if c := metadata.IngestOf(t); c != nil {
-			v.Note(page.Info, fmt.Sprintf("The %v.", &metadata.IngestingError{Topic: name, Ingest: *c}))
+			v.AddNote(page.ToneInfo, fmt.Sprintf("The %v.", &metadata.IngestingError{Topic: name, Ingest: *c}))
 		}
 		return show(v, t)
 	}
@@ -132,48 +132,48 @@ func topicPage(v *request, topic *metadata.Topic) error {
 	}
 	t, ok := v.view.Topic(topic.Name)
 	if !ok {
-		v.Note(page.Info, "This topic is new, and its statistics are not available yet.")
+		v.AddNote(page.ToneInfo, "This topic is new, and its statistics are not available yet.")
 		return nil
 	}
 	noteMissingGroups(v)
 	setUnhealthyTopicHeadline(v, t)
 	r := v.healthResult()
 	found := findingsByTopic(r)[t.Name]
-	v.Tile("Health", healthCell(v, t, r, found))
+	v.AddTile("Health", healthCell(v, t, r, found))
 	m, mt, mirrored := metadata.MirrorsOf(v.Image()).ForTopic(topic)
-	if mirrored && mt.State != metadata.MirrorStopped && v.mayDescribeCluster() {
-		tile := page.Hinted{Value: mirrorLink(m.Name, m.Name)}
-		if mt.State == metadata.MirrorPaused {
+	if mirrored && mt.State != metadata.MirrorStateStopped && v.mayDescribeCluster() {
+		tile := page.ValueWithHint{Value: mirrorLink(m.Name, m.Name)}
+		if mt.State == metadata.MirrorStatePaused {
 			tile.Hint = "paused"
 		}
-		v.Tile("Mirror", tile)
+		v.AddTile("Mirror", tile)
 	}
-	v.Tile("Partitions", t.Partitions)
-	replicas := page.Hinted{Value: t.ReplicationFactor}
+	v.AddTile("Partitions", t.Partitions)
+	replicas := page.ValueWithHint{Value: t.ReplicationFactor}
 	if minimum, known := topicConfig[minInSync]; known {
 		replicas.Hint = "min. in sync: " + minimum
 	}
-	v.Tile("Replicas", replicas)
-	v.Tile("Records", t.Records)
-	v.Tile("Size", page.Bytes(t.Size))
-	v.Tile("On all disks", totalSizeCell(v, t.DiskSize))
+	v.AddTile("Replicas", replicas)
+	v.AddTile("Records", t.Records)
+	v.AddTile("Size", page.Bytes(t.Size))
+	v.AddTile("On all disks", totalSizeCell(v, t.DiskSize))
 	if len(topicConfig) > 0 {
-		v.Tile("Retention", retention(ops.TopicResource(t.Name), topicConfig))
+		v.AddTile("Retention", retention(ops.TopicResource(t.Name), topicConfig))
 	}
-	v.addCharts([]clusterview.Series{{Of: clusterview.BytesIn, Name: t.Name}, {Of: clusterview.BytesOut, Name: t.Name}},
+	v.addCharts([]clusterview.Series{{Of: clusterview.SeriesBytesIn, Name: t.Name}, {Of: clusterview.SeriesBytesOut, Name: t.Name}},
 		t.BytesIn, t.BytesOut)
 	partitionsTable(v, t.Name)
 	var groups [][]any
 	for _, g := range t.Groups {
 		if v.may(acl.Describe, acl.Group, g.Group) {
-			behind := toneIf(g.TimeLagMs >= highTimeLag, page.Warn, page.Millis(g.TimeLagMs))
+			behind := toneIf(g.TimeLagMs >= highTimeLag, page.ToneWarn, page.Millis(g.TimeLagMs))
 			groups = append(groups, []any{groupLink(g.Group), g.Members, g.Lag, behind})
 		}
 	}
-	v.Table("Groups", "Group, Members, Lag, Time lag", groups).Empty = emptyGroupsText(v, "No consumer groups were found for this topic.")
+	v.AddTable("Groups", "Group, Members, Lag, Time lag", groups).Empty = emptyGroupsText(v, "No consumer groups were found for this topic.")
 	showArchivedTopic(v, t.Name)
 	showSomeFindings(v, append(found, slices.DeleteFunc(r.Findings, func(f health.Finding) bool {
-		return r.TopicWasChecked(t.Name) || !f.LeavesUnchecked(health.PartTopics|health.PartLogs|health.PartTransactions)
+		return r.TopicWasChecked(t.Name) || !f.IsAboutMissingInput(health.SnapshotTopics|health.SnapshotLogs|health.SnapshotTransactions)
 	})...))
 	return nil
 }
@@ -182,11 +182,11 @@ func topicPage(v *request, topic *metadata.Topic) error {
 // headline names only brokers that have replicas of the topic.
 func setUnhealthyTopicHeadline(v *request, t *clusterview.Topic) {
 	state := replicationBadge(v, t)
-	if state.Tone != page.Bad && state.Tone != page.Warn {
+	if state.Tone != page.ToneBad && state.Tone != page.ToneWarn {
 		return
 	}
 	if v.view.Controller < 0 {
-		state.Tone = page.Bad
+		state.Tone = page.ToneBad
 	}
 	c, offline, holds := v.healthCluster(), "", map[metadata.BrokerID]bool{}
 	for _, p := range slices.Backward(v.view.Partitions(t.Name)) {
@@ -201,35 +201,35 @@ func setUnhealthyTopicHeadline(v *request, t *clusterview.Topic) {
 	c.Partitions = kctlmsg.PartitionCounts{
 		Leaderless: t.Leaderless, UnderMinISR: t.UnderMinISR, UnderReplicated: t.UnderReplicated,
 	}
-	if text := health.Headline(c, offline, time.Now()); text != "" {
-		v.Headline(state.Tone, text)
+	if text := health.SummarizeOutages(c, offline, time.Now()); text != "" {
+		v.SetHeadline(state.Tone, text)
 	}
 }
 
 func leaderOf(v *request, p clusterview.Partition) any {
 	if p.Leader == metadata.NoBroker {
-		return page.DisplayValue{As: page.Toned{Tone: page.Bad, Value: "none"}}
+		return page.DisplayValue{As: page.ColouredValue{Tone: page.ToneBad, Value: "none"}}
 	}
-	return toneIf(slices.Contains(v.view.Unreported, int32(p.Leader)), page.Bad, brokerLink(int32(p.Leader)))
+	return toneIf(slices.Contains(v.view.Unreported, int32(p.Leader)), page.ToneBad, brokerLink(int32(p.Leader)))
 }
 
 // replicasOf marks the replicas that are not in sync, in words as well as in colour.
 func replicasOf(v *request, p clusterview.Partition) page.DisplayValue {
-	var list page.List
+	var list page.CellValues
 	for _, id := range p.Replicas {
 		b, registered := v.view.Image.Broker(id)
 		name := fmt.Sprint("broker ", id)
 		switch {
 		case !registered || b.Fenced:
-			list = append(list, badge(page.Bad, name+" down"))
+			list = append(list, badge(page.ToneBad, name+" down"))
 		case slices.Contains(v.view.Unreported, int32(id)):
-			list = append(list, badge(page.Bad, name+" unresponsive"))
+			list = append(list, badge(page.ToneBad, name+" unresponsive"))
 		case slices.Contains(p.Adding, id):
-			list = append(list, badge(page.Info, name+" joining"))
+			list = append(list, badge(page.ToneInfo, name+" joining"))
 		case !slices.Contains(p.ISR, id):
-			list = append(list, badge(page.Warn, name+" out of sync"))
+			list = append(list, badge(page.ToneWarn, name+" out of sync"))
 		default:
-			list = append(list, badge(page.Good, fmt.Sprint(id)))
+			list = append(list, badge(page.ToneGood, fmt.Sprint(id)))
 		}
 	}
 	return page.DisplayValue{As: list, Export: p.Replicas}
@@ -245,12 +245,12 @@ func partitionsTable(v *request, topic string) {
 	for _, p := range all {
 		rows = append(rows, []any{
 			link(page.ID(p.Index), fmt.Sprint(urlByName("/topic/messages", topic), "&partition=", p.Index)), leaderOf(v, p),
-			replicasOf(v, p), p.ISR, p.ELR, page.ID(p.Start), toneIf(p.Stable < p.HighWatermark, page.Warn, page.ID(p.Stable)),
+			replicasOf(v, p), p.ISR, p.ELR, page.ID(p.Start), toneIf(p.Stable < p.HighWatermark, page.ToneWarn, page.ID(p.Stable)),
 			page.ID(p.HighWatermark),
-			page.Bar{Value: page.Bytes(p.Size), Of: largest},
+			page.BarGauge{Value: page.Bytes(p.Size), Of: largest},
 		})
 	}
-	t := v.Table("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", rows)
+	t := v.AddTable("Partitions", "Partition, Leader, Replicas, ISR, ELR, Start, Last stable, End, Size", rows)
 	t.HideColumns("ISR")
 	if !slices.ContainsFunc(all, func(p clusterview.Partition) bool { return len(p.ELR) > 0 }) {
 		t.HideColumns("ELR")
@@ -277,7 +277,7 @@ func producersPage(v *request, t *metadata.Topic) error {
 			offsetCell(p.CurrentTxnStartOffset), time.UnixMilli(p.LastTimestamp),
 		})
 	}
-	v.Table("Producers", "Partition, Producer, Epoch, Sequence, Open transaction at, Last write", rows).
+	v.AddTable("Producers", "Partition, Producer, Epoch, Sequence, Open transaction at, Last write", rows).
 		Empty = "No idempotent or transactional producer has written to this topic recently."
 	producerClientsTable(v, t)
 	return nil

@@ -28,7 +28,7 @@ func deletedTopicsPage(v *request) error {
 	}
 	defer cluster.Close()
 	id := v.param("topic")
-	list, err := cluster.ListDeleted(v.ctx, strings.Fields(id)...)
+	list, err := cluster.ListDeletedTopics(v.ctx, strings.Fields(id)...)
 	if err != nil {
 		return err
 	}
@@ -37,20 +37,20 @@ func deletedTopicsPage(v *request) error {
 	}
 	var rows [][]any
 	for _, t := range list.Topics {
-		state := badge(page.Good, "complete")
+		state := badge(page.ToneGood, "complete")
 		if t.Incomplete > 0 {
-			state = badge(page.Warn, "incomplete")
+			state = badge(page.ToneWarn, "incomplete")
 		}
 		rows = append(rows, []any{
 			link(t.Name, "/topics/deleted?topic="+t.ID), t.ID, t.Partitions, page.Bytes(t.Bytes),
 			time.UnixMilli(t.DeletedMs), time.UnixMilli(t.ExpiresMs), state,
 		})
 	}
-	v.Table("Deleted topics", "Topic, ID, Partitions, Size, Deleted, Expires, State", rows).Empty = "No deleted " +
+	v.AddTable("Deleted topics", "Topic, ID, Partitions, Size, Deleted, Expires, State", rows).Empty = "No deleted " +
 		"topics are retained."
 	switch {
 	case id == "" && len(rows) > 0:
-		v.Note(page.Info, "Select a topic to restore it. A topic expires early if a disk is filling up.")
+		v.AddNote(page.ToneInfo, "Select a topic to restore it. A topic expires early if a disk is filling up.")
 	case id != "" && len(rows) != 1:
 		return httpErrorf(http.StatusNotFound, "No broker retains a deleted topic with the id %q.", id)
 	case id != "":
@@ -74,7 +74,7 @@ func undeleteForm(v *request, cluster *archiveops.Client, t kctlmsg.DeletedTopic
 		}
 		ch, err := job.Change(v.ctx, cluster)
 		for _, n := range job.Plan.Notes {
-			v.Note(page.Warn, strings.TrimSuffix(n.Text, "."))
+			v.AddNote(page.ToneWarn, strings.TrimSuffix(n.Text, "."))
 		}
 		name := cmp.Or(job.As, t.Name)
 		v.redirect = urlByName("/topic", name)

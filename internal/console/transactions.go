@@ -49,11 +49,11 @@ func transactionsPage(v *request) error {
 			held = append(held, []any{producers, page.ID(p.Index), page.ID(p.Stable), p.HighWatermark - p.Stable})
 		}
 	}
-	v.Table("Open transactions", "Transactional ID, State, Producer, Partitions, Age, Timeout", open)
-	blocked := v.Table("Waiting partitions", "Topic, Partition, Last stable, Records held back", held)
+	v.AddTable("Open transactions", "Transactional ID, State, Producer, Partitions, Age, Timeout", open)
+	blocked := v.AddTable("Waiting partitions", "Topic, Partition, Last stable, Records held back", held)
 	// The table's key in exports is "waiting_partitions".
 	blocked.Title, blocked.Empty = "Partitions with open transactions", empty
-	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write, Outcome",
+	v.AddTable("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write, Outcome",
 		hangingRows(v, waiting)).
 		Empty = empty
 	v.Command = "kctl txn find-hanging"
@@ -89,7 +89,7 @@ func hangingRows(v *request, waiting []blockedPartition) (rows [][]any) {
 			len(ends), len(waiting), maxSearchedPartitions))
 	}
 	written := map[kctlmsg.OpenTxn]time.Time{}
-	found, err := ops.HangingSearch{
+	found, err := ops.HangingTxnSearch{
 		Producers: func(partitions kadm.TopicsSet) (inView []kadm.DescribedProducer, _ error) {
 			for _, p := range producersOf(v, partitions) {
 				end := ends[group.TopicPartition{Topic: p.Topic, Partition: p.Partition}]
@@ -112,7 +112,7 @@ func hangingRows(v *request, waiting []blockedPartition) (rows [][]any) {
 		})
 	}
 	if len(rows) > 0 {
-		v.Note(page.Warn, "Hanging transactions block read_committed consumers. Run the command below to confirm "+
+		v.AddNote(page.ToneWarn, "Hanging transactions block read_committed consumers. Run the command below to confirm "+
 			"them and see how to resolve them.")
 	}
 	return rows
@@ -126,15 +126,15 @@ func transactionPage(v *request) error {
 		return err
 	}
 	v.Title = id
-	v.Tile("State", stateBadge(t.State))
-	v.Tile("Producer", page.ID(t.ProducerID))
-	v.Tile("Epoch", page.ID(t.ProducerEpoch))
-	v.Tile("Age", ageCell(t.StartTimestamp))
+	v.AddTile("State", stateBadge(t.State))
+	v.AddTile("Producer", page.ID(t.ProducerID))
+	v.AddTile("Epoch", page.ID(t.ProducerEpoch))
+	v.AddTile("Age", ageCell(t.StartTimestamp))
 	var rows [][]any
 	for _, topic := range t.Topics.Sorted() {
 		rows = append(rows, []any{topicLink(topic.Topic), topic.Partitions})
 	}
-	v.Table("Partitions", "Topic, Partitions", rows)
+	v.AddTable("Partitions", "Topic, Partitions", rows)
 	if t.State != "Ongoing" {
 		return nil
 	}
@@ -151,7 +151,7 @@ func transactionPage(v *request) error {
 			return ops.Change{}, err
 		}
 		v.setSuccessMessage("The transaction of %s was aborted, and its producer was fenced.", id)
-		ch := txnops.Abort(v.ops(), txnops.NewTransaction(t))
+		ch := txnops.AbortChange(v.ops(), txnops.NewTransaction(t))
 		ch.ApprovalWord = "abort" // not every id can be typed
 		return ch, nil
 	})

@@ -52,14 +52,14 @@ func usersPage(v *request) error {
 
 func userForms(v *request, users map[string]ops.Credentials) {
 	field := page.Field{Name: "user", Label: "User"}
-	user, badName := ops.UserName(v.input("user"))
+	user, badName := ops.ParseUserName(v.input("user"))
 	if users[v.input("user")] != nil { // a row's name is exact
 		user, badName = v.input("user"), nil
 	}
 	v.addAction(passwordForm(field), func() (ops.Change, error) {
 		v.setSuccessMessage("The password of %s was changed.", user)
 		if users[user] == nil {
-			return ops.Change{}, cmp.Or(badName, ops.MissingUser(user))
+			return ops.Change{}, cmp.Or(badName, ops.MissingUserError(user))
 		}
 		password := func() (string, error) { return v.input("password"), nil }
 		ch := v.ops().PasswordChange(user, users[user], users[user].ForNewPassword(), password)
@@ -87,7 +87,7 @@ func userForms(v *request, users map[string]ops.Credentials) {
 		Title: "Revoke user", Danger: true, Button: reviewButton, Fields: []page.Field{field},
 		Help: revocationHelp + "The user can authenticate again with a valid password or certificate, or a new OAuth token.",
 	}, func() (ops.Change, error) {
-		q, err := ops.RevokeRequest(v.input("user"), false)
+		q, err := ops.ParseRevokeRequest(v.input("user"), false)
 		ch := v.ops().RevocationChange(q, &revocation)
 		v.setSuccessMessage("The connections, sessions and tokens of %s were revoked.", ch.ApprovalWord)
 		ch.ApprovalWord, ch.Apply = "revoke", detachFromSession(ch.Apply.Then(complete))
@@ -100,7 +100,7 @@ func usersTable(v *request, users map[string]ops.Credentials, aclsCell func(name
 	var rows [][]any
 	for _, name := range slices.Sorted(maps.Keys(users)) {
 		mechanisms := slices.Sorted(maps.Keys(users[name]))
-		if v.Format() == "" {
+		if v.ExportFormat() == "" {
 			rows = append(rows, []any{name, mechanisms, nil})
 			continue
 		}
@@ -108,7 +108,7 @@ func usersTable(v *request, users map[string]ops.Credentials, aclsCell func(name
 			rows = append(rows, []any{name, m, users[name][m]})
 		}
 	}
-	t := v.Table("SCRAM users", "User, Mechanism, Iterations", rows)
+	t := v.AddTable("SCRAM users", "User, Mechanism, Iterations", rows)
 	t.Empty = "The cluster has no SCRAM users yet."
 	t.HideColumns("Iterations")
 	user := func(row []any) page.Field { return hiddenField("user", page.ExportText(row[0])) }
@@ -176,16 +176,16 @@ func addUserForm(open bool) page.Form {
 // addUser creates a user. It responds with a page instead of a redirect, so that the password
 // appears in no URL.
 func addUser(v *request, users map[string]ops.Credentials, acls ops.ACLs) (ops.Change, error) {
-	name, badName := ops.UserName(v.input("user"))
+	name, badName := ops.ParseUserName(v.input("user"))
 	bindings, badRole := roleBindings(name, v.input("role"), v.input("topic"), v.input("group"))
 	password, want := rand.Text(), users[name].ForNewPassword()
 	ch, err := v.ops().UserCreation(name, users[name], want, func() (string, error) { return password, nil })
 	ch.Apply = detachFromSession(ch.Apply).Then(func(ctx context.Context) error {
 		users[name], v.Status = want, http.StatusCreated
-		v.Headline(page.Good, fmt.Sprintf("User %s was added. Copy the password now: it will not be shown again.", name))
+		v.SetHeadline(page.ToneGood, fmt.Sprintf("User %s was added. Copy the password now: it will not be shown again.", name))
 		showPassword(v, name, password)
 		if err := v.ops().ACLChange(bindings, true, nil).Apply(ctx); err != nil {
-			v.Note(page.Bad, "Some of the user's permissions could not be granted. Add them on the ACLs tab. "+
+			v.AddNote(page.ToneBad, "Some of the user's permissions could not be granted. Add them on the ACLs tab. "+
 				toHTTPError(err).Error())
 		} else if acls != nil {
 			for _, b := range bindings {
@@ -198,11 +198,11 @@ func addUser(v *request, users map[string]ops.Credentials, acls ops.ACLs) (ops.C
 }
 
 func showPassword(v *request, name, password string) {
-	shown := v.Code("Password", password)
+	shown := v.AddCodeBlock("Password", password)
 	shown.Key, shown.Half = "password", true
 	if protocol, addresses := findListener(v, "SASL"); protocol != "" {
 		quoted := strings.ReplaceAll(strconv.Quote(name), `\`, `\\`) // for JAAS, inside a properties file
-		v.Code("Client settings", fmt.Sprintf("bootstrap.servers=%s\nsecurity.protocol=%s\nsasl.mechanism=SCRAM-SHA-512\n"+
+		v.AddCodeBlock("Client settings", fmt.Sprintf("bootstrap.servers=%s\nsecurity.protocol=%s\nsasl.mechanism=SCRAM-SHA-512\n"+
 			`sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=%s password="%s";`,
 			addresses, protocol, quoted, password)).Half = true
 	}

@@ -42,7 +42,7 @@ func (a *activityTracker) observe(nowMs int64, members bool) {
 
 // commit notes a commit in a group without members.
 func (a *activityTracker) commit(nowMs int64) {
-	if a.Joined || a.LastMs == 0 || nowMs-a.LastMs > kctlmsg.CommitGapMs {
+	if a.Joined || a.LastMs == 0 || nowMs-a.LastMs > kctlmsg.ActiveAfterCommitMs {
 		a.resume(nowMs)
 	} else {
 		a.extend(nowMs)
@@ -69,13 +69,13 @@ func (a *activityTracker) extend(nowMs int64) {
 // periodic job never add up.
 func (a *activityTracker) resume(nowMs int64) {
 	if idle := nowMs - a.LastMs; a.LastMs != 0 && idle > 0 {
-		a.OnceLong = a.RanLong()
+		a.OnceLong = a.HasRunLong()
 		a.RanMs = min(a.RanMs, 2*longestJob.Milliseconds()) - idle
 		regular := max(idle, a.lastIdleMs) < 2*min(idle, a.lastIdleMs) && a.LastMs-a.BackMs < maxRunToIdleRatio*idle
 		if a.RanMs < 0 || regular {
 			a.RanMs, a.PauseMs = 0, max(a.PauseMs, idle)
 		}
-		a.lastIdleMs, a.Returns = idle, min(a.Returns+1, kctlmsg.MinRegularReturns)
+		a.lastIdleMs, a.Returns = idle, min(a.Returns+1, kctlmsg.MinRestartsOfRegularGroup)
 	}
 	a.FirstMs, a.BackMs, a.LastMs = cmp.Or(a.FirstMs, nowMs), nowMs, nowMs
 }
@@ -122,7 +122,7 @@ func (a *activityTracker) replay(r Record) {
 
 // updateActivity brings the Activity up to date. It runs before and after every operation that can
 // change the members.
-func (g *Group) updateActivity(now Now) { g.activity.observe(now.Wall, g.MemberCount() > 0) }
+func (g *Group) updateActivity(now ClockReading) { g.activity.observe(now.Wall, g.MemberCount() > 0) }
 
 // Activity returns a summary of when the group's consumers have been running.
 func (g *Group) Activity() kctlmsg.Activity { return g.activity.Activity }
@@ -133,7 +133,7 @@ func (g *Group) Activity() kctlmsg.Activity { return g.activity.Activity }
 func (g *Group) SetTypicalCommitDelay(h kctlmsg.TypicalCommitDelay) { g.activity.Habit = h }
 
 // changesOffset reports whether a commit changes the group's offset.
-func (g *Group) changesOffset(o CommitOffset) bool {
+func (g *Group) changesOffset(o OffsetToCommit) bool {
 	old, ok := g.Offset(o.Topic, o.Partition)
 	return !ok || old.Offset != o.Offset
 }
@@ -144,7 +144,7 @@ func (g *Group) LastUsedMs() int64 { return max(g.activity.LastMs, g.committed.l
 
 // EncodedActivity returns the tagged field that a Membership stores with its assignment epoch,
 // under TagActivity.
-func (s *Step) EncodedActivity() codec.Writer {
+func (s *MembershipStep) EncodedActivity() codec.Writer {
 	g := s.runner.g
 	g.updateActivity(s.Now)
 	if a := g.activity.toStore(); a != (kctlmsg.Activity{}) {
@@ -154,7 +154,7 @@ func (s *Step) EncodedActivity() codec.Writer {
 }
 
 // NoteSessionTimeout records in the group's Activity that a member's session has expired.
-func (s *Step) NoteSessionTimeout() { s.runner.g.activity.noteSessionTimeout() }
+func (s *MembershipStep) NoteSessionTimeout() { s.runner.g.activity.noteSessionTimeout() }
 
 const activitySize = 8*8 + 3
 
@@ -174,7 +174,7 @@ func appendActivity(w codec.Writer, a kctlmsg.Activity) codec.Writer {
 }
 
 func decodeActivity(data []byte) kctlmsg.Activity {
-	r := codec.ReadTag(data)
+	r := codec.NewTaggedFieldReader(data)
 	a := kctlmsg.Activity{
 		FirstMs: r.Int64(), LastMs: r.Int64(), RanMs: r.Int64(), PauseMs: r.Int64(), DismissedMs: r.Int64(),
 	}
@@ -191,12 +191,12 @@ func decodeActivity(data []byte) kctlmsg.Activity {
 // its timestamp shows one instant at which the group had a member.
 func activityOfAssignment(value []byte) (a kctlmsg.Activity) {
 	const tagTime = 0
-	v := codec.ReadValue(value)
+	v := codec.NewValueReader(value)
 	v.Int32()
-	v.Tags(func(tag uint64, data []byte) {
+	v.TaggedFields(func(tag uint64, data []byte) {
 		switch tag {
 		case tagTime:
-			atMs := codec.ReadTag(data).Int64()
+			atMs := codec.NewTaggedFieldReader(data).Int64()
 			a = kctlmsg.Activity{FirstMs: atMs, LastMs: atMs, Joined: true}
 		case TagActivity:
 			a = decodeActivity(data)

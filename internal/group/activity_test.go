@@ -30,8 +30,8 @@ func TestActivityDistinguishesServicesFromPeriodicJobs(t *testing.T) {
 			now += span.Milliseconds()
 			a.observe(now, i%2 == 0)
 		}
-		if stored := decodeActivity(appendActivity(nil, a.Activity)); stored.RanLong() != (c.spans[0] > 10*m) {
-			t.Errorf("%s: ran long: %t", name, stored.RanLong())
+		if stored := decodeActivity(appendActivity(nil, a.Activity)); stored.HasRunLong() != (c.spans[0] > 10*m) {
+			t.Errorf("%s: ran long: %t", name, stored.HasRunLong())
 		}
 		if a.RanMs != c.ran.Milliseconds() || a.PauseMs != c.idle.Milliseconds() || a.LastMs != now {
 			t.Errorf("%s: %+v, want a run of %v and a pause of %v", name, a, c.ran, c.idle)
@@ -41,10 +41,10 @@ func TestActivityDistinguishesServicesFromPeriodicJobs(t *testing.T) {
 
 func TestActivityEncodingExtendsTheOlderFormat(t *testing.T) {
 	g, habit := newCompactedGroup(t), kctlmsg.TypicalCommitDelay{WaitMs: 300_000, Rounds: 2}
-	g.Decide(g.now, 1, nonMemberCommit(CommitOffset{}))
+	g.Decide(g.now, 1, nonMemberCommit(OffsetToCommit{}))
 	g.SetTypicalCommitDelay(habit)
-	g.do(nonMemberCommit(CommitOffset{Offset: 5}))
-	g.do(nonMemberCommit(CommitOffset{Offset: 5}))
+	g.do(nonMemberCommit(OffsetToCommit{Offset: 5}))
+	g.do(nonMemberCommit(OffsetToCommit{Offset: 5}))
 	a := g.Activity()
 	if a.Habit != habit || a.MovedMs != g.now.Wall-60_000 {
 		t.Errorf("after a restart: %+v", a)
@@ -59,10 +59,10 @@ func TestActivityEncodingExtendsTheOlderFormat(t *testing.T) {
 func TestCommitStoresTheCommitDelayThatItEnds(t *testing.T) {
 	for open, want := range map[int64]int64{0: 1000, 50_000: 50_000, 600_000: 60_000} { // commits are a minute apart
 		g := newCompactedGroup(t)
-		g.Decide(g.now, 1, nonMemberCommit(CommitOffset{})) // the first instant is not stored
-		g.do(nonMemberCommit(CommitOffset{Offset: 5}))
+		g.Decide(g.now, 1, nonMemberCommit(OffsetToCommit{})) // the first instant is not stored
+		g.do(nonMemberCommit(OffsetToCommit{Offset: 5}))
 		g.SetTypicalCommitDelay(kctlmsg.TypicalCommitDelay{WaitMs: 1000, OpenMs: open})
-		g.do(nonMemberCommit(CommitOffset{Offset: 6}))
+		g.do(nonMemberCommit(OffsetToCommit{Offset: 6}))
 		if got := g.Activity().Habit; got != (kctlmsg.TypicalCommitDelay{WaitMs: want}) {
 			t.Errorf("after a wait of %d ms and a restart: %+v", open, got)
 		}
@@ -73,12 +73,12 @@ func TestCommitStoresTheCommitDelayThatItEnds(t *testing.T) {
 type compactedGroup struct {
 	*Group
 	t   *testing.T
-	now Now
+	now ClockReading
 	log map[string][]byte
 }
 
 func newCompactedGroup(t *testing.T) *compactedGroup {
-	return &compactedGroup{New("g", new(DefaultConfig())), t, Now{Wall: 1}, map[string][]byte{}}
+	return &compactedGroup{New("g", new(DefaultConfig())), t, ClockReading{Wall: 1}, map[string][]byte{}}
 }
 
 // do handles a request a minute later, and then reloads the group.
@@ -102,26 +102,26 @@ func (g *compactedGroup) store(d Decision) {
 			g.Apply(record)
 		}
 	}
-	g.Resume(g.now)
+	g.ResumeAsCoordinator(g.now)
 }
 
-func nonMemberCommit(o CommitOffset) *Commit {
+func nonMemberCommit(o OffsetToCommit) *CommitRequest {
 	o.Topic, o.TopicID = "t", uuid.UUID{1}
-	return &Commit{Generation: -1, Retention: -1, Offsets: []CommitOffset{o}}
+	return &CommitRequest{Generation: -1, Retention: -1, Offsets: []OffsetToCommit{o}}
 }
 
 func TestOnlyConsumerCommitsCountAsActivity(t *testing.T) {
-	reset := nonMemberCommit(CommitOffset{})
+	reset := nonMemberCommit(OffsetToCommit{})
 	reset.Reset = true
-	for r, want := range map[*Commit]bool{
-		nonMemberCommit(CommitOffset{}): true, nonMemberCommit(CommitOffset{Mirrored: true}): false, reset: false,
+	for r, want := range map[*CommitRequest]bool{
+		nonMemberCommit(OffsetToCommit{}): true, nonMemberCommit(OffsetToCommit{Mirrored: true}): false, reset: false,
 	} {
 		g := newCompactedGroup(t)
 		g.Decide(g.now, 1, r) // the first instant is not stored
 		for range 11 {
 			g.do(r)
 		}
-		if g.Activity().RanLong() != want {
+		if g.Activity().HasRunLong() != want {
 			t.Errorf("%+v gives %+v", r, g.Activity())
 		}
 	}
@@ -129,27 +129,27 @@ func TestOnlyConsumerCommitsCountAsActivity(t *testing.T) {
 
 func TestLostRecordCountIsStoredUntilDismissed(t *testing.T) {
 	g := newCompactedGroup(t)
-	commit := func(o CommitOffset, lost int64) {
+	commit := func(o OffsetToCommit, lost int64) {
 		t.Helper()
 		g.do(nonMemberCommit(o))
-		if got, _ := g.Offset("t", 0); got.Lost.Records != lost || g.HasLostRecords() != (lost > 0) {
+		if got, _ := g.Offset("t", 0); got.Lost.Records != lost || g.HasMissedRecords() != (lost > 0) {
 			t.Fatalf("after %+v the loss is %+v, want %d", o, got.Lost, lost)
 		}
 	}
-	commit(CommitOffset{Offset: 10, LogStart: 10, OutOfRangeBelow: 1}, 0) // a new group
-	commit(CommitOffset{Offset: 20, LogStart: 20, OutOfRangeBelow: 1}, 0) // read before the deletion
-	commit(CommitOffset{Offset: 35, LogStart: 30, OutOfRangeBelow: 21}, 10)
-	commit(CommitOffset{Offset: 40}, 10)
-	commit(CommitOffset{Offset: 45, LogStart: 45, OutOfRangeBelow: 41}, 15)
-	g.do(&DismissLosses{ThroughMs: g.now.Wall})
-	if o, _ := g.Offset("t", 0); g.HasLostRecords() || o.Offset != 45 {
+	commit(OffsetToCommit{Offset: 10, LogStart: 10, OutOfRangeBelow: 1}, 0) // a new group
+	commit(OffsetToCommit{Offset: 20, LogStart: 20, OutOfRangeBelow: 1}, 0) // read before the deletion
+	commit(OffsetToCommit{Offset: 35, LogStart: 30, OutOfRangeBelow: 21}, 10)
+	commit(OffsetToCommit{Offset: 40}, 10)
+	commit(OffsetToCommit{Offset: 45, LogStart: 45, OutOfRangeBelow: 41}, 15)
+	g.do(&DismissLossesRequest{ThroughMs: g.now.Wall})
+	if o, _ := g.Offset("t", 0); g.HasMissedRecords() || o.Offset != 45 {
 		t.Fatalf("after the dismissal: %+v, %+v", o, g.Activity())
 	}
-	commit(CommitOffset{Offset: 50, LogStart: 48, OutOfRangeBelow: 46}, 3)
+	commit(OffsetToCommit{Offset: 50, LogStart: 48, OutOfRangeBelow: 46}, 3)
 
-	g.Decide(g.now, 1, nonMemberCommit(CommitOffset{Offset: 60}))
-	d := g.Decide(g.now, 2, &DismissLosses{ThroughMs: g.now.Wall})
-	if len(d.Records) > 0 || !errors.Is(d.Replies[0].Err, ErrDismissalPending) {
+	g.Decide(g.now, 1, nonMemberCommit(OffsetToCommit{Offset: 60}))
+	d := g.Decide(g.now, 2, &DismissLossesRequest{ThroughMs: g.now.Wall})
+	if len(d.Records) > 0 || !errors.Is(d.Replies[0].Err, ErrDismissBlockedByCommit) {
 		t.Errorf("a dismissal overwrites a commit in flight: %+v", d)
 	}
 }

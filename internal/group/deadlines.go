@@ -20,11 +20,11 @@ func (g *Group) NextDeadline() (time.Duration, bool) {
 
 // Tick handles expired deadlines: of member ids handed to new members, of sessions, and of the sync
 // and join phases.
-func (g *Group) Tick(now Now) Decision {
+func (g *Group) Tick(now ClockReading) Decision {
 	g.updateActivity(now)
 	s := &step{now: now}
 	if m := g.runner.members; m != nil {
-		g.runner.runStep(s, func(s *Step) error { m.Tick(s); return nil })
+		g.runner.runStep(s, func(s *MembershipStep) error { m.Tick(s); return nil })
 		return s.out
 	}
 	if now.Mono < g.classic.wake {
@@ -45,7 +45,7 @@ func (g *Group) Tick(now Now) Decision {
 
 // expirePendingIDs withdraws the member ids that were handed to new members who did not join with
 // them in time.
-func (g *Group) expirePendingIDs(now Now) {
+func (g *Group) expirePendingIDs(now ClockReading) {
 	for id, until := range g.classic.reserved {
 		if now.Mono >= until {
 			delete(g.classic.reserved, id)
@@ -68,7 +68,7 @@ func (g *Group) removeUnsyncedMembers(s *step) {
 }
 
 // removeAndRebalance removes the selected members and starts a rebalance.
-func (g *Group) removeAndRebalance(s *step, kind Cause, out func(*member) bool) {
+func (g *Group) removeAndRebalance(s *step, kind RebalanceCause, out func(*member) bool) {
 	var gone []string
 	for _, m := range g.classic.sortedMembers() {
 		if out(m) {
@@ -104,8 +104,8 @@ func (g *Group) updateDeadline() {
 }
 
 // pendingTickets lists the tickets of all calls that are waiting for a reply.
-func (g *Group) pendingTickets() []Ticket {
-	var ts []Ticket
+func (g *Group) pendingTickets() []CallID {
+	var ts []CallID
 	for _, m := range g.classic.members {
 		ts = append(ts, m.join, m.sync)
 	}
@@ -118,5 +118,5 @@ func (g *Group) pendingTickets() []Ticket {
 		ts = append(ts, j.ticket)
 	}
 	slices.Sort(ts)
-	return slices.DeleteFunc(ts, func(t Ticket) bool { return t == 0 })
+	return slices.DeleteFunc(ts, func(t CallID) bool { return t == 0 })
 }

@@ -15,12 +15,12 @@ type testDriver struct {
 	t    *testing.T
 	conf Config
 	g    *Group
-	now  Now
+	now  ClockReading
 
 	hold    bool // writes stay uncommitted until commitOldest
 	log     []Record
 	open    []openWrite
-	tickets Ticket
+	tickets CallID
 	onReply func(Reply)
 	onWrite func([]Record)
 }
@@ -31,15 +31,15 @@ type openWrite struct {
 }
 
 func newTestDriver(t *testing.T) *testDriver {
-	s := &testDriver{t: t, conf: DefaultConfig(), now: Now{Mono: time.Hour, Wall: 1_700_000_000_000}}
+	s := &testDriver{t: t, conf: DefaultConfig(), now: ClockReading{Mono: time.Hour, Wall: 1_700_000_000_000}}
 	s.g = New("g", &s.conf)
 	s.onReply, s.onWrite = func(Reply) {}, func([]Record) {}
 	return s
 }
 
-func (s *testDriver) ticket() Ticket { s.tickets++; return s.tickets }
+func (s *testDriver) ticket() CallID { s.tickets++; return s.tickets }
 
-func (s *testDriver) decide(r Request) Ticket {
+func (s *testDriver) decide(r Request) CallID {
 	t := s.ticket()
 	s.handle(s.g.Decide(s.now, t, r))
 	return t
@@ -73,7 +73,7 @@ func (s *testDriver) commitOldest() {
 	for _, r := range w.rs {
 		s.apply(r)
 	}
-	s.handle(s.g.WriteCommitted(s.now, w.w))
+	s.handle(s.g.OnWriteCommitted(s.now, w.w))
 }
 
 func (s *testDriver) apply(r Record) {
@@ -131,5 +131,5 @@ func (s *testDriver) failover() {
 	for _, r := range s.log {
 		s.g.Apply(r)
 	}
-	s.g.Resume(s.now)
+	s.g.ResumeAsCoordinator(s.now)
 }

@@ -22,7 +22,7 @@ type RetentionPolicy struct {
 	OutOfLog func(CommittedOffset) bool
 }
 
-// Expire removes expired offsets, and deletes the group together with its last offset. When an
+// ExpireOffsets removes expired offsets, and deletes the group together with its last offset. When an
 // offset expires depends on the group (KIP-211):
 //   - In a group that had members, offsets expire offsets.retention.minutes after the last member
 //     left. Nothing expires during a rebalance. In a Stable group, only the offsets of topics that
@@ -33,9 +33,9 @@ type RetentionPolicy struct {
 // Offsets with a write in flight or a pending transactional commit do not expire, and neither do
 // the exempt offsets of a long-lived group. If the decision has a write, t gets an *ExpireResponse
 // once the write is committed.
-func (g *Group) Expire(now Now, t Ticket, policy RetentionPolicy) Decision {
+func (g *Group) ExpireOffsets(now ClockReading, t CallID, policy RetentionPolicy) Decision {
 	s := &step{now: now}
-	if !g.exists() || g.writes.deleting != 0 || g.runner.typ == Share {
+	if !g.exists() || g.writes.deleting != 0 || g.runner.typ == TypeShare {
 		return s.out
 	}
 	a := &ExpireResponse{}
@@ -45,7 +45,7 @@ func (g *Group) Expire(now Now, t Ticket, policy RetentionPolicy) Decision {
 	}
 	inFlight := g.writes.partitionsInFlight()
 	for _, o := range g.Offsets() {
-		if margin, ok := g.ExpiryMarginMs(&o, policy); ok && margin <= 0 && !inFlight[o.TopicPartition] {
+		if margin, ok := g.MillisUntilOffsetExpiry(&o, policy); ok && margin <= 0 && !inFlight[o.TopicPartition] {
 			f.offsets, a.Offsets = append(f.offsets, o.TopicPartition), append(a.Offsets, o)
 		}
 	}
@@ -66,11 +66,11 @@ func (g *Group) removeOffsets(s *step, f *pendingWrite) {
 	}
 }
 
-// ExpiryMarginMs returns by how many milliseconds an offset is newer than the retention cutoff. It
+// MillisUntilOffsetExpiry returns by how many milliseconds an offset is newer than the retention cutoff. It
 // returns false while the offset cannot expire.
-func (g *Group) ExpiryMarginMs(o *CommittedOffset, policy RetentionPolicy) (int64, bool) {
+func (g *Group) MillisUntilOffsetExpiry(o *CommittedOffset, policy RetentionPolicy) (int64, bool) {
 	since, ok := g.unusedSince(o)
-	if !ok || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
+	if !ok || g.HasPendingTxnOffset(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
 		return 0, false
 	}
 	if g.isExempt(o, policy) && (policy.OutOfLog == nil || !policy.OutOfLog(*o)) {

@@ -5,7 +5,7 @@
 // Durable state changes in only one way: decide, write, apply. Decide handles a request, and
 // returns the responses and the records to write. The driver (package coordinator) appends the
 // records to the group's partition of __consumer_offsets, and passes them to Apply once they are
-// committed. Loading a group after a failover is therefore Apply over the log, followed by Resume.
+// committed. Loading a group after a failover is therefore Apply over the log, followed by ResumeAsCoordinator.
 // Transient state (the joins of a running rebalance, sessions and parked calls) changes immediately
 // in Decide and Tick. As in Kafka, it is lost with the coordinator: members notice at their next
 // request and rejoin.
@@ -17,7 +17,7 @@
 // Consumer, share and streams groups replace the classic protocol with a Membership, and share the
 // rest of this package.
 //
-// For offsets that are committed in transactions, see TxnCommit, ApplyTxn and EndTxn.
+// For offsets that are committed in transactions, see TxnCommitRequest, ApplyTxn and EndTxn.
 //
 // # The classic protocol
 //
@@ -60,20 +60,20 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Now is one reading of the wall clock and the monotonic clock.
-type Now struct {
+// ClockReading is one reading of the wall clock and the monotonic clock.
+type ClockReading struct {
 	Mono time.Duration // monotonic: for sessions and rebalances, which a wall clock step must not end
 	Wall int64         // milliseconds since 1970: times in records
 }
 
 // Config holds the broker's group settings. It does not change while a Group uses it.
 type Config struct {
-	MinSession        time.Duration   // group.min.session.timeout.ms
-	MaxSession        time.Duration   // group.max.session.timeout.ms
-	InitialDelay      time.Duration   // group.initial.rebalance.delay.ms
-	MaxSize           int             // group.max.size, in members
-	MaxMetadataLength int             // offset.metadata.max.bytes; Kafka counts UTF-16 units
-	Loaders           map[Type]Loader // the types that are served besides Classic
+	MinSession        time.Duration             // group.min.session.timeout.ms
+	MaxSession        time.Duration             // group.max.session.timeout.ms
+	InitialDelay      time.Duration             // group.initial.rebalance.delay.ms
+	MaxSize           int                       // group.max.size, in members
+	MaxMetadataLength int                       // offset.metadata.max.bytes; Kafka counts UTF-16 units
+	Loaders           map[Type]MembershipLoader // the types that are served besides TypeClassic
 	// Image returns the current metadata without blocking. nil: new partitions get no offsets.
 	Image func() *metadata.Image
 }
@@ -86,9 +86,9 @@ func DefaultConfig() Config {
 	}
 }
 
-// Ticket identifies a call that must get exactly one reply, immediately or later. The coordinator
+// CallID identifies a call that must get exactly one reply, immediately or later. The coordinator
 // chooses it. It is not zero, and is unique among the pending calls.
-type Ticket uint64
+type CallID uint64
 
 // WriteID identifies the records of one decision until they are committed or rejected. Zero means
 // that there is no write.
@@ -97,19 +97,19 @@ type WriteID uint64
 // Decision is what the coordinator must do after a call to a Group.
 type Decision struct {
 	Replies []Reply  // to send now; may include replies to other members' parked calls
-	Write   WriteID  // if not zero: append Records, then call WriteCommitted or WriteRejected, exactly once
+	Write   WriteID  // if not zero: append Records, then call OnWriteCommitted or OnWriteRejected, exactly once
 	Records []Record // append as one batch, before the records of any later decision of this group
 	// Producer is set when Records belong to a transaction. The batch then carries that producer's
 	// id. Once the batch is committed, the coordinator passes each record to ApplyTxn instead of
 	// Apply. It calls EndTxn when the transaction's marker is committed.
 	Producer *Producer
-	Job      *Job   // if not nil: call its Run outside the lock, then FinishJob
-	Caller   Ticket // the call that caused a Membership's write; other calls wait too
+	Job      *BackgroundJob // if not nil: call its Run outside the lock, then FinishJob
+	Caller   CallID         // the call that caused a Membership's write; other calls wait too
 }
 
 // Reply is the result of one call: a Response, or Err if the call as a whole is rejected.
 type Reply struct {
-	Ticket   Ticket
+	Ticket   CallID
 	Response Response
 	Err      error
 }
@@ -152,10 +152,10 @@ func (s *storedMembership) apply(r Record) {
 	case *MetadataRecord:
 		s.exists, s.meta = false, nil
 		if r.Metadata != nil {
-			s.exists, s.meta, s.typ = true, r.Metadata, Classic
+			s.exists, s.meta, s.typ = true, r.Metadata, TypeClassic
 		}
 	case *MembershipRecord:
-		s.records.set(r.Key, r.Value)
+		s.records.set(r.RecordKey, r.Value)
 		if r.Value != nil {
 			s.typ = recordTypes[r.Type].groupType
 		}
@@ -190,10 +190,10 @@ func (g *Group) Apply(r Record) {
 	}
 }
 
-// Resume makes this broker the group's coordinator. Call it after applying all records that were in
+// ResumeAsCoordinator makes this broker the group's coordinator. Call it after applying all records that were in
 // the log when the broker became the leader. The sessions of the stored members start now, so the
 // time of the failover does not make them expire.
-func (g *Group) Resume(now Now) {
+func (g *Group) ResumeAsCoordinator(now ClockReading) {
 	g.runner.load(now, &g.stored)
 	if g.conf.Image != nil {
 		g.tracked = trackedTopics{counts: g.loggedCounts(), stale: true}
@@ -203,7 +203,7 @@ func (g *Group) Resume(now Now) {
 }
 
 // resumeClassic starts the classic protocol at a stored generation.
-func (g *Group) resumeClassic(now Now, m *Metadata) {
+func (g *Group) resumeClassic(now ClockReading, m *Metadata) {
 	c := &g.classic
 	c.protocolType, c.protocol, c.leader, c.generation, c.since = m.ProtocolType, m.Protocol, m.Leader, m.Generation, m.StateTime
 	for i := range m.Members {
@@ -213,7 +213,7 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 		c.state = Stable
 	}
 	c.collectSubscriptions()
-	if len(c.members) > 0 && c.leader == "" { // see Step.Downgrade
+	if len(c.members) > 0 && c.leader == "" { // see MembershipStep.DowngradeToClassic
 		g.rebalance(&step{now: now}, rebalanceCause{kind: CauseDowngrade})
 	}
 	g.updateDeadline()
@@ -221,11 +221,11 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 
 // Decide handles a request. The Decision holds the records to write and the response, unless the
 // request has to wait.
-func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
+func (g *Group) Decide(now ClockReading, t CallID, r Request) Decision {
 	g.updateActivity(now)
 	defer g.updateActivity(now)
 	s := &step{now: now, ticket: t}
-	if sync, ok := r.(*Sync); ok && g.keepsOldPosition(now, sync.MemberID) {
+	if sync, ok := r.(*SyncRequest); ok && g.keepsOldPosition(now, sync.MemberID) {
 		s.reject(t, ErrIllegalGeneration)
 		return s.out
 	}
@@ -234,31 +234,31 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	}
 	var err error
 	switch r := r.(type) {
-	case *Join:
+	case *JoinRequest:
 		err = g.join(s, r)
-	case *Sync:
+	case *SyncRequest:
 		err = g.sync(s, r)
-	case *Heartbeat:
+	case *HeartbeatRequest:
 		err = g.heartbeat(s, r)
-	case *Leave:
+	case *LeaveRequest:
 		err = g.leave(s, r)
-	case *Commit:
+	case *CommitRequest:
 		err = g.commitOffsets(s, r)
-	case *TxnCommit:
+	case *TxnCommitRequest:
 		err = g.txnCommit(s, r)
-	case *DeleteOffsets:
+	case *DeleteOffsetsRequest:
 		err = g.deleteOffsets(s, r)
-	case *DropOffsets:
+	case *DropOffsetsRequest:
 		err = g.dropOffsets(s, r)
-	case *RestoreOffsets:
+	case *RestoreOffsetsRequest:
 		g.restoreOffsets(s, r)
-	case *DismissLosses:
+	case *DismissLossesRequest:
 		err = g.dismissLosses(s, r)
-	case *LiveReset:
+	case *LiveResetRequest:
 		err = g.liveReset(s, r)
-	case *MarkResetFetched:
+	case *MarkResetFetchedRequest:
 		err = g.markResetFetched(s, r)
-	case *Delete:
+	case *DeleteRequest:
 		err = g.delete(s)
 	}
 	if err != nil {
@@ -267,9 +267,9 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	return s.out
 }
 
-// WriteCommitted responds to the calls that waited for write w. The coordinator calls it after
+// OnWriteCommitted responds to the calls that waited for write w. The coordinator calls it after
 // passing every record of w to Apply.
-func (g *Group) WriteCommitted(now Now, w WriteID) Decision {
+func (g *Group) OnWriteCommitted(now ClockReading, w WriteID) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
 		s.out.Replies = f.held
@@ -278,10 +278,10 @@ func (g *Group) WriteCommitted(now Now, w WriteID) Decision {
 	return s.out
 }
 
-// WriteRejected notifies the group that the log did not accept the records of w. The calls that
+// OnWriteRejected notifies the group that the log did not accept the records of w. The calls that
 // waited for them fail with err. Later writes that build on w fail too: the coordinator must drop
-// those for which WriteInFlight has become false.
-func (g *Group) WriteRejected(now Now, w WriteID, err error) Decision {
+// those for which IsWriteInFlight has become false.
+func (g *Group) OnWriteRejected(now ClockReading, w WriteID, err error) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
 		g.failWrite(s, w, f, err)
@@ -293,10 +293,10 @@ func (g *Group) WriteRejected(now Now, w WriteID, err error) Decision {
 	return s.out
 }
 
-// WriteTimedOut notifies the group that the records of w are in the log, but were not committed
-// within offsets.commit.timeout.ms. The calls that waited fail with err. Apply and WriteCommitted
+// OnWriteTimedOut notifies the group that the records of w are in the log, but were not committed
+// within offsets.commit.timeout.ms. The calls that waited fail with err. Apply and OnWriteCommitted
 // follow if the records are committed later.
-func (g *Group) WriteTimedOut(now Now, w WriteID, err error) Decision {
+func (g *Group) OnWriteTimedOut(now ClockReading, w WriteID, err error) Decision {
 	s := &step{now: now}
 	if f := g.writes.open[w]; f != nil {
 		g.failWrite(s, w, f, err)
@@ -329,18 +329,18 @@ func (g *Group) exists() bool {
 
 // step holds the time, the ticket and the output of one call to the state machine.
 type step struct {
-	now    Now
-	ticket Ticket
+	now    ClockReading
+	ticket CallID
 	out    Decision
 }
 
-func (s *step) respond(t Ticket, a Response) {
+func (s *step) respond(t CallID, a Response) {
 	if t != 0 {
 		s.out.Replies = append(s.out.Replies, Reply{Ticket: t, Response: a})
 	}
 }
 
-func (s *step) reject(t Ticket, err error) {
+func (s *step) reject(t CallID, err error) {
 	if t != 0 {
 		s.out.Replies = append(s.out.Replies, Reply{Ticket: t, Err: err})
 	}

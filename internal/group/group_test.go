@@ -12,14 +12,14 @@ import (
 type largeGroup struct {
 	*testDriver
 	ids       []string
-	joins     map[Ticket]int  // -> member
+	joins     map[CallID]int  // -> member
 	responses []*JoinResponse // the latest response of each member
 	leader    int
 	rounds    map[int32]int // generation -> number of responses
 }
 
 func newLargeGroup(t *testing.T, n int) *largeGroup {
-	c := &largeGroup{testDriver: newTestDriver(t), ids: make([]string, n), joins: map[Ticket]int{}, responses: make([]*JoinResponse, n), rounds: map[int32]int{}}
+	c := &largeGroup{testDriver: newTestDriver(t), ids: make([]string, n), joins: map[CallID]int{}, responses: make([]*JoinResponse, n), rounds: map[int32]int{}}
 	c.testDriver.onReply = func(r Reply) {
 		i, ok := c.joins[r.Ticket]
 		if !ok {
@@ -45,7 +45,7 @@ func (c *largeGroup) join(i int) {
 	for range 2 {
 		had := c.ids[i] != ""
 		c.joins[c.tickets+1] = i
-		c.decide(&Join{
+		c.decide(&JoinRequest{
 			MemberID: c.ids[i], ClientID: "client", ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}},
 			SessionTimeout: 45 * time.Second, RebalanceTimeout: 5 * time.Minute, MemberIDSuffix: fmt.Sprintf("%04d", i), RequireKnownMemberID: true,
 		})
@@ -62,7 +62,7 @@ func (c *largeGroup) sync() {
 		as = append(as, Assignment{m.MemberID, []byte(m.MemberID)})
 	}
 	for i, id := range c.ids {
-		r := &Sync{MemberID: id, Generation: c.responses[i].Generation}
+		r := &SyncRequest{MemberID: id, Generation: c.responses[i].Generation}
 		if i == c.leader {
 			r.Assignments = as
 		}
@@ -88,7 +88,7 @@ func TestManyMembersJoinInOneRebalance(t *testing.T) {
 		t.Fatalf("%s with %d members", d.State, len(d.Members))
 	}
 	for i := range n / 2 {
-		c.decide(&Leave{Members: []LeavingMember{{MemberID: c.ids[i]}}})
+		c.decide(&LeaveRequest{Members: []LeavingMember{{MemberID: c.ids[i]}}})
 	}
 	for i := n / 2; i < n; i++ {
 		c.join(i)
@@ -96,7 +96,7 @@ func TestManyMembersJoinInOneRebalance(t *testing.T) {
 	if c.rounds[2] != n/2 || c.g.State() != CompletingRebalance {
 		t.Fatalf("members by generation: %v, group is %s", c.rounds, c.g.State())
 	}
-	if h := c.g.History(); len(h) != 2 || h[1].Cause != CauseLeft || h[1].Members != n/2 {
+	if h := c.g.RebalanceHistory(); len(h) != 2 || h[1].Cause != CauseMemberLeft || h[1].Members != n/2 {
 		t.Errorf("history: %+v", h)
 	}
 }
@@ -111,7 +111,7 @@ func TestHeartbeatsExtendSessionDeadline(t *testing.T) {
 	ticks := 0
 	for end := c.now.Mono + 10*time.Minute; c.now.Mono < end; {
 		for _, id := range c.ids {
-			c.decide(&Heartbeat{MemberID: id, Generation: 1})
+			c.decide(&HeartbeatRequest{MemberID: id, Generation: 1})
 		}
 		c.advanceTo(c.now.Mono + 3*time.Second)
 		if at, ok := c.g.NextDeadline(); !ok {
@@ -132,7 +132,7 @@ func TestHeartbeatsExtendSessionDeadline(t *testing.T) {
 func TestPendingMemberIDsAreBounded(t *testing.T) {
 	s := newTestDriver(t)
 	for i := range maxReserved + 10 {
-		s.decide(&Join{
+		s.decide(&JoinRequest{
 			ClientID: "x", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, RequireKnownMemberID: true, MemberIDSuffix: fmt.Sprintf("%06d", i),
 		})
 	}
@@ -154,7 +154,7 @@ func TestPendingMemberIDsAreBounded(t *testing.T) {
 func TestRebalanceHistoryIsBounded(t *testing.T) {
 	s := newTestDriver(t)
 	s.conf.InitialDelay = 0
-	join := &Join{
+	join := &JoinRequest{
 		ClientID: "x", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, MemberIDSuffix: "1",
 		Reason: strings.Repeat("é", 200),
 	}
@@ -166,7 +166,7 @@ func TestRebalanceHistoryIsBounded(t *testing.T) {
 		again.Protocols = []Protocol{{"range", []byte{byte(i)}}}
 		s.decide(&again)
 	}
-	h := s.g.History()
+	h := s.g.RebalanceHistory()
 	if len(h) != maxHistory || h[maxHistory-1].Generation != 2*maxHistory+1 || h[0].Generation != maxHistory+2 {
 		t.Errorf("%d rounds, %d to %d", len(h), h[0].Generation, h[len(h)-1].Generation)
 	}
@@ -178,8 +178,8 @@ func TestRebalanceHistoryIsBounded(t *testing.T) {
 // Flexible versions carry longer names than a record holds.
 func TestNamesTooLongToStoreAreRejected(t *testing.T) {
 	long := strings.Repeat("x", maxString+1)
-	join := func(change func(*Join)) *Join {
-		r := &Join{ClientID: "c", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, MemberIDSuffix: "f"}
+	join := func(change func(*JoinRequest)) *JoinRequest {
+		r := &JoinRequest{ClientID: "c", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, MemberIDSuffix: "f"}
 		change(r)
 		return r
 	}
@@ -189,18 +189,18 @@ func TestNamesTooLongToStoreAreRejected(t *testing.T) {
 		req   Request
 		want  error
 	}{
-		{"group, join", long, join(func(*Join) {}), ErrInvalidGroupID},
-		{"group, commit", long, &Commit{Generation: -1, Retention: -1}, ErrInvalidGroupID},
-		{"no group", "", join(func(*Join) {}), ErrInvalidGroupID},
-		{"no group, sync", "", &Sync{}, ErrInvalidGroupID},
-		{"no group, heartbeat", "", &Heartbeat{}, ErrInvalidGroupID},
-		{"no group, leave", "", &Leave{}, ErrInvalidGroupID},
-		{"no group, delete offsets", "", &DeleteOffsets{}, ErrInvalidGroupID},
-		{"no group, commit", "", &Commit{Generation: -1, Retention: -1}, nil}, // Kafka accepts this from old clients
-		{"client", "g", join(func(r *Join) { r.ClientID = long[:maxString] }), ErrTooLong},
-		{"instance", "g", join(func(r *Join) { r.InstanceID = long }), ErrTooLong},
-		{"protocol", "g", join(func(r *Join) { r.Protocols[0].Name = long }), ErrTooLong},
-		{"protocol type", "g", join(func(r *Join) { r.ProtocolType = long }), ErrTooLong},
+		{"group, join", long, join(func(*JoinRequest) {}), ErrInvalidGroupID},
+		{"group, commit", long, &CommitRequest{Generation: -1, Retention: -1}, ErrInvalidGroupID},
+		{"no group", "", join(func(*JoinRequest) {}), ErrInvalidGroupID},
+		{"no group, sync", "", &SyncRequest{}, ErrInvalidGroupID},
+		{"no group, heartbeat", "", &HeartbeatRequest{}, ErrInvalidGroupID},
+		{"no group, leave", "", &LeaveRequest{}, ErrInvalidGroupID},
+		{"no group, delete offsets", "", &DeleteOffsetsRequest{}, ErrInvalidGroupID},
+		{"no group, commit", "", &CommitRequest{Generation: -1, Retention: -1}, nil}, // Kafka accepts this from old clients
+		{"client", "g", join(func(r *JoinRequest) { r.ClientID = long[:maxString] }), ErrNameTooLong},
+		{"instance", "g", join(func(r *JoinRequest) { r.InstanceID = long }), ErrNameTooLong},
+		{"protocol", "g", join(func(r *JoinRequest) { r.Protocols[0].Name = long }), ErrNameTooLong},
+		{"protocol type", "g", join(func(r *JoinRequest) { r.ProtocolType = long }), ErrNameTooLong},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newTestDriver(t)
@@ -217,7 +217,7 @@ func TestNamesTooLongToStoreAreRejected(t *testing.T) {
 
 func BenchmarkHeartbeat(b *testing.B) {
 	g, now := stableGroup(1000)
-	r := &Heartbeat{MemberID: "client-0500", Generation: 1}
+	r := &HeartbeatRequest{MemberID: "client-0500", Generation: 1}
 	b.ReportAllocs()
 	for b.Loop() {
 		now.Mono += time.Millisecond
@@ -229,9 +229,9 @@ func BenchmarkHeartbeat(b *testing.B) {
 
 func BenchmarkCommit(b *testing.B) {
 	g, now := stableGroup(1000)
-	r := &Commit{MemberID: "client-0500", Generation: 1, Retention: -1}
+	r := &CommitRequest{MemberID: "client-0500", Generation: 1, Retention: -1}
 	for p := range int32(10) {
-		r.Offsets = append(r.Offsets, CommitOffset{Topic: "t", Partition: p, Offset: 1})
+		r.Offsets = append(r.Offsets, OffsetToCommit{Topic: "t", Partition: p, Offset: 1})
 	}
 	b.ReportAllocs()
 	for b.Loop() {
@@ -239,7 +239,7 @@ func BenchmarkCommit(b *testing.B) {
 		for _, rec := range d.Records {
 			g.Apply(rec)
 		}
-		g.WriteCommitted(now, d.Write)
+		g.OnWriteCommitted(now, d.Write)
 	}
 }
 
@@ -252,11 +252,11 @@ func BenchmarkRebalance(b *testing.B) {
 }
 
 // stableGroup is a group of n members in generation 1.
-func stableGroup(n int) (*Group, Now) {
+func stableGroup(n int) (*Group, ClockReading) {
 	conf := DefaultConfig()
-	g, now := New("g", &conf), Now{Mono: time.Hour, Wall: 1}
+	g, now := New("g", &conf), ClockReading{Mono: time.Hour, Wall: 1}
 	for i := range n {
-		g.Decide(now, Ticket(i+1), &Join{
+		g.Decide(now, CallID(i+1), &JoinRequest{
 			ClientID: "client", ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, SessionTimeout: 45 * time.Second,
 			RebalanceTimeout: time.Minute, MemberIDSuffix: fmt.Sprintf("%04d", i),
 		})
@@ -270,9 +270,9 @@ func stableGroup(n int) (*Group, Now) {
 }
 
 // runRebalance makes all members rejoin and sync.
-func runRebalance(g *Group, now Now, n int, generation int32) {
+func runRebalance(g *Group, now ClockReading, n int, generation int32) {
 	for i := range n {
-		g.Decide(now, Ticket(i+1), &Join{
+		g.Decide(now, CallID(i+1), &JoinRequest{
 			MemberID: fmt.Sprintf("client-%04d", i), ClientID: "client", ProtocolType: "consumer",
 			Protocols: []Protocol{{"range", subscription("t", fmt.Sprint(generation))}}, SessionTimeout: 45 * time.Second, RebalanceTimeout: time.Minute,
 		})
@@ -280,19 +280,19 @@ func runRebalance(g *Group, now Now, n int, generation int32) {
 	syncAll(g, now, n)
 }
 
-func syncAll(g *Group, now Now, n int) {
+func syncAll(g *Group, now ClockReading, n int) {
 	for i := range n {
-		r := &Sync{MemberID: fmt.Sprintf("client-%04d", i), Generation: g.classic.generation}
+		r := &SyncRequest{MemberID: fmt.Sprintf("client-%04d", i), Generation: g.classic.generation}
 		if r.MemberID == g.classic.leader {
 			for j := range n {
 				r.Assignments = append(r.Assignments, Assignment{fmt.Sprintf("client-%04d", j), []byte("a")})
 			}
 		}
-		d := g.Decide(now, Ticket(i+1), r)
+		d := g.Decide(now, CallID(i+1), r)
 		for _, rec := range d.Records {
 			g.Apply(rec)
 		}
-		g.WriteCommitted(now, d.Write)
+		g.OnWriteCommitted(now, d.Write)
 	}
 	if g.State() != Stable {
 		panic(g.State().String())

@@ -1,7 +1,7 @@
 package group
 
 // heartbeat handles a Heartbeat request.
-func (g *Group) heartbeat(s *step, r *Heartbeat) error {
+func (g *Group) heartbeat(s *step, r *HeartbeatRequest) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
@@ -19,7 +19,7 @@ func (g *Group) heartbeat(s *step, r *Heartbeat) error {
 
 // leave handles a LeaveGroup request. It responds immediately, without waiting for a write: after a
 // failover, the members that left time out on the new coordinator.
-func (g *Group) leave(s *step, r *Leave) error {
+func (g *Group) leave(s *step, r *LeaveRequest) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (g *Group) leave(s *step, r *Leave) error {
 		id, err := g.leaveOne(s, l)
 		a.Results = append(a.Results, LeaveResult{l.MemberID, l.InstanceID, err})
 		if id != "" && !gone {
-			why, gone = rebalanceCause{CauseLeft, id, l.Reason}, true
+			why, gone = rebalanceCause{CauseMemberLeft, id, l.Reason}, true
 		}
 	}
 	s.respond(s.ticket, a)

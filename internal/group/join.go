@@ -7,21 +7,21 @@ import (
 )
 
 // checkJoin rejects a JoinGroup that no group would accept.
-func (g *Group) checkJoin(r *Join) error {
+func (g *Group) checkJoin(r *JoinRequest) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
 	if r.SessionTimeout < g.conf.MinSession || r.SessionTimeout > g.conf.MaxSession {
-		return ErrInvalidSession
+		return ErrInvalidSessionTimeout
 	}
 	if r.tooLong() {
-		return ErrTooLong
+		return ErrNameTooLong
 	}
 	return nil
 }
 
 // join handles a JoinGroup request.
-func (g *Group) join(s *step, r *Join) error {
+func (g *Group) join(s *step, r *JoinRequest) error {
 	if err := g.checkJoin(r); err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func (g *Group) join(s *step, r *Join) error {
 	if !g.hasRoomForMember(r) {
 		delete(g.classic.reserved, r.MemberID)
 		g.maybeEndJoinPhase(s)
-		return ErrMaxSize
+		return ErrMaxSizeReached
 	}
 	if !g.classic.admitsProtocols(r.ProtocolType, r.Protocols) {
 		return ErrInconsistentProtocol
@@ -52,7 +52,7 @@ func (g *Group) checkID() error {
 
 // tooLong reports whether something in the request does not fit into the record of the group. Flexible versions can carry
 // more than the 32767 bytes of a stored string.
-func (r *Join) tooLong() bool {
+func (r *JoinRequest) tooLong() bool {
 	// A new member's id is built from these strings, so leave room for it.
 	if len(r.ClientID)+len(r.MemberIDSuffix) >= maxString || len(r.InstanceID)+len(r.MemberIDSuffix) >= maxString {
 		return true
@@ -64,7 +64,7 @@ func (r *Join) tooLong() bool {
 // hasRoomForMember enforces the maximum group size. During the join phase only the members that
 // have joined count. In other states existing members may always rejoin, including static ones
 // without their member id.
-func (g *Group) hasRoomForMember(r *Join) bool {
+func (g *Group) hasRoomForMember(r *JoinRequest) bool {
 	c := &g.classic
 	m := c.members[r.MemberID]
 	if r.MemberID == "" && r.InstanceID != "" {
@@ -81,7 +81,7 @@ func (g *Group) hasRoomForMember(r *Join) bool {
 }
 
 // joinNew handles a JoinGroup without a member id.
-func (g *Group) joinNew(s *step, r *Join) error {
+func (g *Group) joinNew(s *step, r *JoinRequest) error {
 	c := &g.classic
 	if r.InstanceID != "" {
 		id := r.InstanceID + "-" + r.MemberIDSuffix
@@ -105,7 +105,7 @@ func (g *Group) joinNew(s *step, r *Join) error {
 
 // rejoin handles a JoinGroup with a member id: that of an existing member, or one that a new member
 // got with MEMBER_ID_REQUIRED.
-func (g *Group) rejoin(s *step, r *Join) error {
+func (g *Group) rejoin(s *step, r *JoinRequest) error {
 	c := &g.classic
 	if _, ok := c.reserved[r.MemberID]; ok && r.InstanceID == "" {
 		delete(c.reserved, r.MemberID)
@@ -131,7 +131,7 @@ func (g *Group) rejoin(s *step, r *Join) error {
 }
 
 // rejoinCause returns the rebalance cause for a member that rejoins.
-func (g *Group) rejoinCause(m *member, same bool) Cause {
+func (g *Group) rejoinCause(m *member, same bool) RebalanceCause {
 	if same && m.id == g.classic.leader {
 		return CauseLeaderRejoined
 	}
@@ -145,7 +145,7 @@ func (g *Group) repeatJoinResponse(s *step, m *member, withMembers bool) {
 }
 
 // addMember creates a member and starts a rebalance.
-func (g *Group) addMember(s *step, r *Join, id string) {
+func (g *Group) addMember(s *step, r *JoinRequest, id string) {
 	c := &g.classic
 	m := &member{
 		id: id, instanceID: r.InstanceID, client: client{r.ClientID, r.ClientHost},
@@ -162,12 +162,12 @@ func (g *Group) addMember(s *step, r *Join, id string) {
 	if c.state == PreparingRebalance {
 		c.round.newcomer = true
 	}
-	g.rebalance(s, rebalanceCause{CauseJoined, id, r.Reason})
+	g.rebalance(s, rebalanceCause{CauseMemberJoined, id, r.Reason})
 }
 
 // parkJoin holds the member's JoinGroup until the join phase ends. An earlier JoinGroup of that
 // member, presumably from a lost connection, gets a retriable error.
-func (g *Group) parkJoin(s *step, m *member, r *Join) {
+func (g *Group) parkJoin(s *step, m *member, r *JoinRequest) {
 	c := &g.classic
 	g.updateFromJoin(m, r)
 	if m.join != 0 {
@@ -179,7 +179,7 @@ func (g *Group) parkJoin(s *step, m *member, r *Join) {
 }
 
 // updateFromJoin updates the member from its JoinGroup request.
-func (g *Group) updateFromJoin(m *member, r *Join) {
+func (g *Group) updateFromJoin(m *member, r *JoinRequest) {
 	g.classic.countProtocols(m.protocols, -1)
 	m.client = client{r.ClientID, r.ClientHost}
 	m.session, m.rebalance, m.protocols = r.SessionTimeout, r.rebalanceTimeout(), distinct(r.Protocols)
@@ -187,7 +187,7 @@ func (g *Group) updateFromJoin(m *member, r *Join) {
 }
 
 // rebalanceTimeout is how long the member may take to rejoin. Version 0 has only the session timeout.
-func (r *Join) rebalanceTimeout() time.Duration {
+func (r *JoinRequest) rebalanceTimeout() time.Duration {
 	if r.RebalanceTimeout <= 0 {
 		return r.SessionTimeout
 	}
@@ -208,7 +208,7 @@ func distinct(ps []Protocol) []Protocol {
 // replaceStaticMember handles a static member that returns without its member id. It replaces the
 // old member, whose waiting calls are fenced (KIP-345). A Stable group does not rebalance if the
 // subscription is unchanged and the old member was not revoking partitions.
-func (g *Group) replaceStaticMember(s *step, r *Join, old *member, id string) {
+func (g *Group) replaceStaticMember(s *step, r *JoinRequest, old *member, id string) {
 	c := &g.classic
 	wasLeader, leaderBefore := c.leader == old.id, c.leader
 	s.reject(old.join, ErrFencedInstance)
@@ -237,9 +237,9 @@ func (g *Group) replaceStaticMember(s *step, r *Join, old *member, id string) {
 	g.write(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Response: a}}}, g.metadataRecord(nil, s.now))
 }
 
-func (g *Group) staticRejoinCause(same bool) Cause {
+func (g *Group) staticRejoinCause(same bool) RebalanceCause {
 	if same {
-		return CauseStaticRejoined
+		return CauseStaticMemberRejoined
 	}
 	return CauseMemberChanged
 }

@@ -42,7 +42,7 @@ func TestStaticMemberRestartRebalancesOnlyDuringRevocation(t *testing.T) {
 					sub.OwnedPartitions = append(sub.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: topic, Partitions: ps})
 				}
 				joined = nil
-				s.decide(&Join{
+				s.decide(&JoinRequest{
 					InstanceID: "i", ProtocolType: tt.protocolType, Protocols: []Protocol{{"cooperative-sticky", sub.AppendTo(nil)}},
 					SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, MemberIDSuffix: strconv.Itoa(len(s.log)),
 				})
@@ -58,7 +58,7 @@ func TestStaticMemberRestartRebalancesOnlyDuringRevocation(t *testing.T) {
 			for topic, ps := range tt.assigned {
 				assignment.Topics = append(assignment.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: topic, Partitions: ps})
 			}
-			s.decide(&Sync{
+			s.decide(&SyncRequest{
 				MemberID: first.MemberID, InstanceID: "i", Generation: first.Generation,
 				Assignments: []Assignment{{first.MemberID, assignment.AppendTo(nil)}},
 			})

@@ -37,34 +37,34 @@ const (
 var (
 	ErrLiveResetUnsupported = errors.New("the group cannot be reset while it is active")
 	ErrResetBlockedByTxn    = errors.New("an open transaction has pending offset commits for the group")
-	ErrResetting            = errors.New("the group's offsets are being reset")
+	ErrResetInProgress      = errors.New("the group's offsets are being reset")
 	ErrOffsetChanged        = errors.New("cannot reset the committed offset, because it has changed")
 )
 
-// LiveReset is a request that removes all members and commits offsets. The response is a
+// LiveResetRequest is a request that removes all members and commits offsets. The response is a
 // *CommitResponse. The caller retries after ErrResetBlockedByTxn. The group does not queue the
 // request, so an abandoned reset never takes effect later.
-type LiveReset struct {
-	Offsets []CommitOffset
+type LiveResetRequest struct {
+	Offsets []OffsetToCommit
 	// Expected holds the offsets that must still be the committed ones. It may be nil.
 	Expected map[TopicPartition]int64
 	DryRun   bool
 }
 
-// MarkResetFetched notifies the group that a client is about to receive offsets for which
-// AwaitsFetch is true. The response is nil.
-type MarkResetFetched struct {
+// MarkResetFetchedRequest notifies the group that a client is about to receive offsets for which
+// IsUnfetchedReset is true. The response is nil.
+type MarkResetFetchedRequest struct {
 	ClientID   string
 	Partitions []TopicPartition
 }
 
-func (*LiveReset) isRequest()        {}
-func (*MarkResetFetched) isRequest() {}
+func (*LiveResetRequest) isRequest()        {}
+func (*MarkResetFetchedRequest) isRequest() {}
 
-// Resettable is a Membership that allows a LiveReset.
-type Resettable interface {
+// ResettableMembership is a Membership that allows a LiveResetRequest.
+type ResettableMembership interface {
 	// RemoveAll removes the members, and returns an epoch that none of them has exceeded.
-	RemoveAll(s *Step) int32
+	RemoveAll(s *MembershipStep) int32
 	ClientIDs() []string
 	// ClassicSubscription is nil unless the member uses the classic protocol.
 	ClassicSubscription(memberID string) []byte
@@ -81,7 +81,7 @@ type resetState struct {
 	clients map[string]time.Duration
 }
 
-func (r *resetState) noteClients(now Now, ids []string) {
+func (r *resetState) noteClients(now ClockReading, ids []string) {
 	if r.clients == nil {
 		r.clients = map[string]time.Duration{}
 	}
@@ -91,14 +91,14 @@ func (r *resetState) noteClients(now Now, ids []string) {
 	}
 }
 
-func (g *Group) awaitsMembers(now Now) bool {
+func (g *Group) awaitsMembers(now ClockReading) bool {
 	return now.Mono < g.reset.waitUntil && g.MemberCount() < int(g.reset.removed)
 }
 
-// AwaitsMembers reports whether the next assignment waits for members that a LiveReset has removed.
-func (s *Step) AwaitsMembers() bool { return s.runner.g.awaitsMembers(s.Now) }
+// AwaitsRejoinAfterReset reports whether the next assignment waits for members that a LiveResetRequest has removed.
+func (s *MembershipStep) AwaitsRejoinAfterReset() bool { return s.runner.g.awaitsMembers(s.Now) }
 
-func (g *Group) liveReset(s *step, r *LiveReset) error {
+func (g *Group) liveReset(s *step, r *LiveResetRequest) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
@@ -109,9 +109,9 @@ func (g *Group) liveReset(s *step, r *LiveReset) error {
 		s.respond(s.ticket, &CommitResponse{})
 		return nil
 	}
-	fence := g.MemberCount() > 0 || g.WriteInFlight(g.reset.write)
+	fence := g.MemberCount() > 0 || g.IsWriteInFlight(g.reset.write)
 	for _, o := range r.Offsets {
-		if g.Unstable(o.Topic, o.Partition) {
+		if g.HasPendingTxnOffset(o.Topic, o.Partition) {
 			g.reset.holdUntil = s.now.Mono + txnHoldDuration
 			return ErrResetBlockedByTxn
 		}
@@ -123,7 +123,7 @@ func (g *Group) liveReset(s *step, r *LiveReset) error {
 		fence = fence || old.fenced(s.now) // the members of an earlier reset are not back yet
 	}
 	g.removeAllMembers(s)
-	commit := &Commit{Offsets: r.Offsets, Retention: -1, Reset: true, ResetIf: AlwaysReset}
+	commit := &CommitRequest{Offsets: r.Offsets, Retention: -1, Reset: true, ResetIf: ResetAlways}
 	if fence {
 		commit.origin = OriginResetUnfetched
 	}
@@ -138,9 +138,9 @@ func (g *Group) liveReset(s *step, r *LiveReset) error {
 func (g *Group) liveResetObstacle() string {
 	isConnector := func(id string) bool { return strings.HasPrefix(id, "connector-consumer-") }
 	switch protocol := g.ProtocolType(); {
-	case g.runner.typ == Share:
+	case g.runner.typ == TypeShare:
 		return "share group members do not use committed offsets"
-	case g.runner.typ == Streams || g.classic.supported["stream"] > 0:
+	case g.runner.typ == TypeStreams || g.classic.supported["stream"] > 0:
 		return "it is a Kafka Streams application, whose state stores would not match the new offsets"
 	case protocol == "connect" || slices.ContainsFunc(g.clientIDs(), isConnector):
 		return "it belongs to Kafka Connect, whose connectors track their own positions"
@@ -159,7 +159,7 @@ func (g *Group) liveResetObstacle() string {
 
 // clientIDs lists the client ids of the members that can have partitions.
 func (g *Group) clientIDs() (ids []string) {
-	if m, ok := g.runner.members.(Resettable); ok {
+	if m, ok := g.runner.members.(ResettableMembership); ok {
 		return m.ClientIDs()
 	}
 	for _, m := range g.classic.members {
@@ -176,39 +176,39 @@ func (g *Group) removeAllMembers(s *step) {
 	}
 	g.reset.noteClients(s.now, g.clientIDs())
 	g.reset.removed, g.reset.waitUntil = int32(g.MemberCount()), s.now.Mono+rejoinWait
-	if m, ok := g.runner.members.(Resettable); ok {
-		g.runner.runStep(s, func(s *Step) error { g.reset.generation = m.RemoveAll(s); return nil })
+	if m, ok := g.runner.members.(ResettableMembership); ok {
+		g.runner.runStep(s, func(s *MembershipStep) error { g.reset.generation = m.RemoveAll(s); return nil })
 		return
 	}
 	c := &g.classic
 	g.reset.generation = c.generation
 	clear(c.reserved) // a running rebalance must not wait for them
-	c.round.initial, c.round.cause = false, rebalanceCause{kind: CauseReset}
-	g.removeAndRebalance(s, CauseReset, func(*member) bool { return true })
+	c.round.initial, c.round.cause = false, rebalanceCause{kind: CauseOffsetReset}
+	g.removeAndRebalance(s, CauseOffsetReset, func(*member) bool { return true })
 }
 
 // fenced reports whether the offset was written by a live reset and is still protected against late
 // commits.
-func (o *Offset) fenced(now Now) bool {
+func (o *Offset) fenced(now ClockReading) bool {
 	age := now.Wall - o.CommitTime
 	return (o.Origin == OriginResetUnfetched || o.Origin == OriginResetFetched) && max(age, -age) < resetFenceTimeout.Milliseconds()
 }
 
-// AwaitsFetch reports whether a MarkResetFetched must succeed before a consumer gets the offset.
-func (o *Offset) AwaitsFetch() bool { return o.Origin == OriginResetUnfetched }
+// IsUnfetchedReset reports whether a MarkResetFetchedRequest must succeed before a consumer gets the offset.
+func (o *Offset) IsUnfetchedReset() bool { return o.Origin == OriginResetUnfetched }
 
 // markResetFetched distinguishes members from tools by the client id, because a classic OffsetFetch
 // has no member id.
-func (g *Group) markResetFetched(s *step, r *MarkResetFetched) error {
+func (g *Group) markResetFetched(s *step, r *MarkResetFetchedRequest) error {
 	var read []CommittedOffset
 	member, inFlight := slices.Contains(g.clientIDs(), r.ClientID), g.writes.partitionsInFlight()
 	for _, tp := range r.Partitions {
 		o, _ := g.Offset(tp.Topic, tp.Partition)
-		if !member || !o.AwaitsFetch() || !o.fenced(s.now) {
+		if !member || !o.IsUnfetchedReset() || !o.fenced(s.now) {
 			continue
 		}
 		if inFlight[tp] {
-			return ErrResetting
+			return ErrResetInProgress
 		}
 		o.Origin = OriginResetFetched
 		read = append(read, CommittedOffset{tp, o})
@@ -225,25 +225,25 @@ func (g *Group) markResetFetched(s *step, r *MarkResetFetched) error {
 // offset no member has fetched. With a cooperative assignor, franz-go does that if it learns of its
 // removal from a failed commit, and it would continue from its old position. A failed SyncGroup
 // makes every client drop its partitions.
-func (g *Group) keepsOldPosition(now Now, memberID string) bool {
+func (g *Group) keepsOldPosition(now ClockReading, memberID string) bool {
 	if !g.committed.wasReset {
 		return false
 	}
 	var subscription []byte
-	if m, ok := g.runner.members.(Resettable); ok {
+	if m, ok := g.runner.members.(ResettableMembership); ok {
 		subscription = m.ClassicSubscription(memberID)
 	} else if m := g.classic.members[memberID]; m != nil {
 		subscription = m.metadata(g.classic.protocol)
 	}
 	return slices.ContainsFunc(ownedPartitions(subscription), func(tp TopicPartition) bool {
 		o, _ := g.Offset(tp.Topic, tp.Partition)
-		return o.AwaitsFetch() && o.fenced(now)
+		return o.IsUnfetchedReset() && o.fenced(now)
 	})
 }
 
 // rejectPreResetCommit rejects a commit that may hold a position from before a live reset.
 // memberErr is the result of validating the commit's member.
-func (g *Group) rejectPreResetCommit(now Now, r *Commit, memberErr error) error {
+func (g *Group) rejectPreResetCommit(now ClockReading, r *CommitRequest, memberErr error) error {
 	if memberErr != nil {
 		// ErrFencedInstance would terminate a static member that has rejoined, and after
 		// ErrStaleEpoch clients retry the commit with their new epoch.
@@ -253,14 +253,14 @@ func (g *Group) rejectPreResetCommit(now Now, r *Commit, memberErr error) error 
 		}
 		return memberErr
 	}
-	if r.Reset || r.ResetIf == AlwaysReset || g.isOtherTool(r) {
+	if r.Reset || r.ResetIf == ResetAlways || g.isOtherTool(r) {
 		return nil
 	}
-	late := func(o CommitOffset) bool {
+	late := func(o OffsetToCommit) bool {
 		old, _ := g.Offset(o.Topic, o.Partition)
-		return old.fenced(now) && (old.AwaitsFetch() || r.Generation < 0 || o.Offset < old.Offset)
+		return old.fenced(now) && (old.IsUnfetchedReset() || r.Generation < 0 || o.Offset < old.Offset)
 	}
-	if g.WriteInFlight(g.reset.write) || g.committed.wasReset && slices.ContainsFunc(r.Offsets, late) {
+	if g.IsWriteInFlight(g.reset.write) || g.committed.wasReset && slices.ContainsFunc(r.Offsets, late) {
 		return g.lateCommitError(r.MemberID)
 	}
 	return nil
@@ -268,7 +268,7 @@ func (g *Group) rejectPreResetCommit(now Now, r *Commit, memberErr error) error 
 
 // isOtherTool reports whether a commit to an empty group is known not to come from a removed member.
 // An empty group alone does not show that, because a slow member commits before it rejoins.
-func (g *Group) isOtherTool(r *Commit) bool {
+func (g *Group) isOtherTool(r *CommitRequest) bool {
 	_, removed := g.reset.clients[r.ClientID]
 	return len(g.reset.clients) > 0 && !removed && r.ClientID != "" && g.MemberCount() == 0
 }
@@ -276,7 +276,7 @@ func (g *Group) isOtherTool(r *Commit) bool {
 // lateCommitError returns the error with which a client drops a commit, and keeps its member id.
 func (g *Group) lateCommitError(memberID string) error {
 	err := ErrIllegalGeneration
-	if m, ok := g.runner.members.(Resettable); ok && m.ClassicSubscription(memberID) == nil {
+	if m, ok := g.runner.members.(ResettableMembership); ok && m.ClassicSubscription(memberID) == nil {
 		err = ErrUnknownMember
 	}
 	return fmt.Errorf("%w: the group's offsets were reset", err)

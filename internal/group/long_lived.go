@@ -43,7 +43,7 @@ func (g *Group) isExempt(o *CommittedOffset, policy RetentionPolicy) bool {
 
 // MarkLongLived rewrites the offsets that a long-lived group committed before it became long-lived.
 // Their commit times do not change.
-func (g *Group) MarkLongLived(now Now, policy RetentionPolicy) Decision {
+func (g *Group) MarkLongLived(now ClockReading, policy RetentionPolicy) Decision {
 	s := &step{now: now}
 	if !g.exemptsOffsets(policy) || g.writes.deleting != 0 {
 		return s.out
@@ -55,7 +55,7 @@ func (g *Group) MarkLongLived(now Now, policy RetentionPolicy) Decision {
 		if o.LongLived || o.Mirrored || !o.storesTopicID() { // tagged fields need a topic id
 			continue
 		}
-		if !inFlight[tp] && !g.Unstable(tp.Topic, tp.Partition) { // otherwise it would overwrite a commit
+		if !inFlight[tp] && !g.HasPendingTxnOffset(tp.Topic, tp.Partition) { // otherwise it would overwrite a commit
 			o.LongLived = true
 			unmarked = append(unmarked, o)
 		}
@@ -77,7 +77,7 @@ func (g *Group) isPastRetention(o *CommittedOffset, policy RetentionPolicy) bool
 		since = o.CommitTime
 	}
 	return max(since, policy.RestoredMs) <= policy.CutoffMs && g.isExempt(o, policy) && !g.Subscribed(o.Topic) &&
-		!g.Unstable(o.Topic, o.Partition) && (ok || len(g.Subscriptions()) > 0)
+		!g.HasPendingTxnOffset(o.Topic, o.Partition) && (ok || len(g.Subscriptions()) > 0)
 }
 
 // OffsetsPastRetention visits, in no particular order, the offsets that are past their retention
@@ -102,9 +102,9 @@ func (g *Group) allPastRetention(topic string, offsets *topicOffsets, policy Ret
 	return true
 }
 
-// Dormant reports whether the group exists only because it is long-lived: it has no members, and
+// IsDormant reports whether the group exists only because it is long-lived: it has no members, and
 // all of its offsets are past their retention. A dormant group raises no alerts.
-func (g *Group) Dormant(policy RetentionPolicy) bool {
+func (g *Group) IsDormant(policy RetentionPolicy) bool {
 	if g.MemberCount() > 0 || g.committed.count == 0 || !g.exemptsOffsets(policy) {
 		return false
 	}
@@ -116,10 +116,10 @@ func (g *Group) Dormant(policy RetentionPolicy) bool {
 	return true
 }
 
-// FormerTopics returns the topics that a group which is still in use has stopped consuming: all of
+// NoLongerConsumedTopics returns the topics that a group which is still in use has stopped consuming: all of
 // its offsets in them are past their retention. They do not count towards the group's lag.
-func (g *Group) FormerTopics(policy RetentionPolicy) (topics []string) {
-	if !g.exemptsOffsets(policy) || g.Dormant(policy) {
+func (g *Group) NoLongerConsumedTopics(policy RetentionPolicy) (topics []string) {
+	if !g.exemptsOffsets(policy) || g.IsDormant(policy) {
 		return nil
 	}
 	for topic, offsets := range g.committed.byTopic.All() {
@@ -130,5 +130,5 @@ func (g *Group) FormerTopics(policy RetentionPolicy) (topics []string) {
 	return topics
 }
 
-// Committer identifies the user who last committed an offset, or is 0; see Offset.Committer.
-func (g *Group) Committer() uint32 { return g.committed.committer }
+// LastCommitterHash identifies the user who last committed an offset, or is 0; see Offset.Committer.
+func (g *Group) LastCommitterHash() uint32 { return g.committed.committer }

@@ -23,15 +23,15 @@ import (
 // that is new or does not respond provides no such count. In that case everything up to the log
 // start offset counts as lost, provided that a fetch was out of range or that the group has been
 // without members since its last commit.
-func (g *Group) lostRecordsAfter(o *CommitOffset, nowMs int64) (lost kctlmsg.MissedRecords) {
+func (g *Group) lostRecordsAfter(o *OffsetToCommit, nowMs int64) (lost kctlmsg.MissedRecords) {
 	old, ok := g.Offset(o.Topic, o.Partition)
 	if !ok || o.Mirrored || !old.TopicID.IsZero() && old.TopicID != o.TopicID {
 		return lost
 	}
 	lost.Add(old.Lost, g.activity.DismissedMs)
 	skipped := o.Skipped
-	if skipped == 0 && o.Offset >= o.LogStart && (o.OutOfRangeBelow > old.Offset || g.MembersJoinedAfter(&old)) {
-		skipped = lag.At(old.Offset, o.LogStart, o.Offset).Lost()
+	if skipped == 0 && o.Offset >= o.LogStart && (o.OutOfRangeBelow > old.Offset || g.AllMembersJoinedAfterCommit(&old)) {
+		skipped = lag.NewPosition(old.Offset, o.LogStart, o.Offset).MissedCount()
 	}
 	if skipped > 0 {
 		lost.Records += skipped
@@ -40,36 +40,36 @@ func (g *Group) lostRecordsAfter(o *CommitOffset, nowMs int64) (lost kctlmsg.Mis
 	return lost
 }
 
-// HasLostRecords reports whether one of the offsets was stored with a loss that has not been
+// HasMissedRecords reports whether one of the offsets was stored with a loss that has not been
 // dismissed.
-func (g *Group) HasLostRecords() bool { return g.committed.lastLossMs > g.activity.DismissedMs }
+func (g *Group) HasMissedRecords() bool { return g.committed.lastLossMs > g.activity.DismissedMs }
 
-// MembersJoinedAfter reports whether the group has members, all of which joined after the offset
+// AllMembersJoinedAfterCommit reports whether the group has members, all of which joined after the offset
 // was committed.
-func (g *Group) MembersJoinedAfter(o *Offset) bool {
+func (g *Group) AllMembersJoinedAfterCommit(o *Offset) bool {
 	return g.activity.hasMembers && o.CommitTime <= g.activity.joinedMs
 }
 
-// DismissLosses is a request to stop reporting the losses that were detected up to a time. The
+// DismissLossesRequest is a request to stop reporting the losses that were detected up to a time. The
 // group may have members. The response is nil.
-type DismissLosses struct{ ThroughMs int64 }
+type DismissLossesRequest struct{ ThroughMs int64 }
 
-func (*DismissLosses) isRequest() {}
+func (*DismissLossesRequest) isRequest() {}
 
-// ErrDismissalPending asks the caller to retry a DismissLosses request. The group's next commit
+// ErrDismissBlockedByCommit asks the caller to retry a DismissLossesRequest request. The group's next commit
 // will store the dismissal.
-var ErrDismissalPending = errors.New("an offset commit for the group is in progress; try again")
+var ErrDismissBlockedByCommit = errors.New("an offset commit for the group is in progress; try again")
 
 // activitySaver is a Membership that can write the record with its Activity again.
-type activitySaver interface{ SaveActivity(*Step) }
+type activitySaver interface{ SaveActivity(*MembershipStep) }
 
-func (g *Group) dismissLosses(s *step, r *DismissLosses) error {
+func (g *Group) dismissLosses(s *step, r *DismissLossesRequest) error {
 	if !g.exists() {
 		return ErrNotFound
 	}
 	g.activity.DismissedMs = max(g.activity.DismissedMs, r.ThroughMs)
 	if m, ok := g.runner.members.(activitySaver); ok {
-		g.runner.runStep(s, func(s *Step) error {
+		g.runner.runStep(s, func(s *MembershipStep) error {
 			m.SaveActivity(s)
 			s.Respond(nil)
 			return nil
@@ -82,11 +82,11 @@ func (g *Group) dismissLosses(s *step, r *DismissLosses) error {
 	}
 	inFlight := g.writes.partitionsInFlight()
 	for _, o := range g.Offsets() {
-		if inFlight[o.TopicPartition] || g.Unstable(o.Topic, o.Partition) { // the write would overwrite that commit
+		if inFlight[o.TopicPartition] || g.HasPendingTxnOffset(o.Topic, o.Partition) { // the write would overwrite that commit
 			continue
 		}
 		g.writeOffsets(s, []CommittedOffset{o})
 		return nil
 	}
-	return ErrDismissalPending
+	return ErrDismissBlockedByCommit
 }

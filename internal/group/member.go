@@ -22,8 +22,8 @@ type member struct {
 	assignment []byte
 
 	deadline    time.Duration // when the session ends, unless a call is parked
-	join        Ticket        // the parked JoinGroup, 0: none
-	sync        Ticket        // the parked SyncGroup, 0: none
+	join        CallID        // the parked JoinGroup, 0: none
+	sync        CallID        // the parked SyncGroup, 0: none
 	isNew       bool          // first rebalance: the session can expire even while a call is parked
 	syncPending bool          // got a JoinGroup response and has not sent SyncGroup yet
 }
@@ -213,13 +213,13 @@ func (c *classic) checkGeneration(memberID, instanceID string, generation int32)
 }
 
 // renewSession starts the member's session again.
-func (c *classic) renewSession(m *member, now Now) {
+func (c *classic) renewSession(m *member, now ClockReading) {
 	m.deadline = now.Mono + m.session
 	c.noteDeadline(m.deadline)
 }
 
 // enterState moves the group into the state s.
-func (c *classic) enterState(s State, now Now) {
+func (c *classic) enterState(s State, now ClockReading) {
 	c.state, c.since = s, now.Wall
 }
 

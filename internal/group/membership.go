@@ -12,24 +12,24 @@ type Type int8
 
 // The group types.
 const (
-	Classic  Type = iota
-	Consumer      // KIP-848
-	Share         // KIP-932
-	Streams       // KIP-1071
+	TypeClassic  Type = iota
+	TypeConsumer      // KIP-848
+	TypeShare         // KIP-932
+	TypeStreams       // KIP-1071
 )
 
 // String is the name in ListGroups.
 func (t Type) String() string { return [...]string{"classic", "consumer", "share", "streams"}[t] }
 
 // Membership holds the members of a consumer, share or streams group. It changes its in-memory
-// state immediately, and records each change with Step.Put. The Group holds back every response
+// state immediately, and records each change with MembershipStep.PutRecord. The Group holds back every response
 // until all records so far are committed. If the log rejects a write, the Group discards the
 // Membership and loads a new one, as after a failover.
 type Membership interface {
-	// Decide handles the Body of a MembershipRequest. It calls Step.Respond or Step.Offload, or
+	// Decide handles the Body of a MembershipRequest. It calls MembershipStep.Respond or MembershipStep.RunOutsideLock, or
 	// returns an error.
-	Decide(s *Step, request any) error
-	Tick(s *Step)
+	Decide(s *MembershipStep, request any) error
+	Tick(s *MembershipStep)
 	NextDeadline() (time.Duration, bool)
 	State() State
 	Len() int
@@ -43,8 +43,8 @@ type Membership interface {
 // CommitValidator is a Membership whose group can have committed offsets. It validates the member
 // in offset commits and fetches.
 type CommitValidator interface {
-	MayCommit(r *Commit) error
-	MayFetch(memberID string, epoch int32) error
+	CheckOffsetCommit(r *CommitRequest) error
+	CheckOffsetFetch(memberID string, epoch int32) error
 }
 
 // ClassicCompatible is a Membership that also serves members of the classic protocol: its Decide
@@ -52,12 +52,12 @@ type CommitValidator interface {
 type ClassicCompatible interface {
 	// Upgrade takes over the members of a classic group. protocols maps each member id to the
 	// protocols that the member supports.
-	Upgrade(s *Step, m *Metadata, protocols map[string][]Protocol) error
+	Upgrade(s *MembershipStep, m *Metadata, protocols map[string][]Protocol) error
 }
 
-// Loader builds a Membership from the records of a group. It must not keep the records. A new group
+// MembershipLoader builds a Membership from the records of a group. It must not keep the records. A new group
 // has no records. The members' sessions start now.
-type Loader func(id string, now Now, rs Records) Membership
+type MembershipLoader func(id string, now ClockReading, rs CompactedRecords) Membership
 
 // MembershipRequest is a request to a Membership. A group of another type rejects it with
 // ErrNotFound.
@@ -74,7 +74,7 @@ func (*MembershipRequest) isRequest() {}
 // Type is the group's type; Classic if it does not exist.
 func (g *Group) Type() Type { return g.runner.typ }
 
-// MembershipAs returns the group's Membership for reading, which is nil for Classic. It fails with ErrNotFound unless the group has type t.
+// MembershipAs returns the group's Membership for reading, which is nil for TypeClassic. It fails with ErrNotFound unless the group has type t.
 func (g *Group) MembershipAs(t Type) (Membership, error) {
 	switch {
 	case !g.exists():
@@ -85,30 +85,30 @@ func (g *Group) MembershipAs(t Type) (Membership, error) {
 	return g.runner.members, nil
 }
 
-// MayFetch validates the member id and epoch of an OffsetFetch request, if it has them.
-func (g *Group) MayFetch(memberID string, epoch int32) error {
+// CheckOffsetFetch validates the member id and epoch of an OffsetFetch request, if it has them.
+func (g *Group) CheckOffsetFetch(memberID string, epoch int32) error {
 	if c, ok := g.runner.members.(CommitValidator); ok && (memberID != "" || epoch >= 0) {
-		return c.MayFetch(memberID, epoch)
+		return c.CheckOffsetFetch(memberID, epoch)
 	}
 	return nil
 }
 
-// Step collects what one call of a Membership decides. It is valid during that call only.
-type Step struct {
-	Now Now
+// MembershipStep collects what one call of a Membership decides. It is valid during that call only.
+type MembershipStep struct {
+	Now ClockReading
 
 	runner    *membershipRunner
-	ticket    Ticket // zero once the call has a reply
+	ticket    CallID // zero once the call has a reply
 	replies   []Reply
 	records   []Record
-	job       *Job
+	job       *BackgroundJob
 	downgrade *Metadata
 }
 
 // Respond sets the response to the request.
-func (s *Step) Respond(a Response) { s.reply(a, nil) }
+func (s *MembershipStep) Respond(a Response) { s.reply(a, nil) }
 
-func (s *Step) reply(a Response, err error) {
+func (s *MembershipStep) reply(a Response, err error) {
 	if s.ticket != 0 {
 		s.replies = append(s.replies, Reply{Ticket: s.ticket, Response: a, Err: err})
 	}
@@ -118,47 +118,47 @@ func (s *Step) reply(a Response, err error) {
 // DroppedResponses returns a counter that increases whenever responses are replaced by errors
 // because a write timed out. The Membership keeps its state in that case, so it must resend
 // whatever it normally sends to a member only once.
-func (s *Step) DroppedResponses() uint64 { return s.runner.dropped }
+func (s *MembershipStep) DroppedResponses() uint64 { return s.runner.dropped }
 
-// Put writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
-func (s *Step) Put(typ int16, name string, value []byte) {
-	k := Key{typ, name}
+// PutRecord writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
+func (s *MembershipStep) PutRecord(typ int16, name string, value []byte) {
+	k := RecordKey{typ, name}
 	if !bytes.Equal(s.runner.latest.Get(k), value) {
 		value = bytes.Clone(value) // the value is kept, so drop the writer's spare capacity
 		s.runner.latest.set(k, value)
-		s.records = append(s.records, &MembershipRecord{Group: s.runner.g.id, Key: k, Value: value})
+		s.records = append(s.records, &MembershipRecord{Group: s.runner.g.id, RecordKey: k, Value: value})
 	}
 }
 
-// Offload ends the step with work that runs outside the lock, and so must not touch the Membership.
+// RunOutsideLock ends the step with work that runs outside the lock, and so must not touch the Membership.
 // Other requests are handled meanwhile. Afterwards, the continuation then resumes the request,
 // unless the Membership was discarded.
-func (s *Step) Offload(work func(), then func(*Step) error) {
-	s.job = &Job{Run: work, then: then, ticket: s.ticket, of: s.runner.members}
+func (s *MembershipStep) RunOutsideLock(work func(), then func(*MembershipStep) error) {
+	s.job = &BackgroundJob{Run: work, then: then, ticket: s.ticket, of: s.runner.members}
 	s.ticket = 0
 }
 
-// Downgrade ends the step by converting the group to a classic group. m has no leader, which
+// DowngradeToClassic ends the step by converting the group to a classic group. m has no leader, which
 // indicates to this coordinator and any later one that the assignments are incomplete and the
 // members must rejoin.
-func (s *Step) Downgrade(m *Metadata) { s.downgrade = m }
+func (s *MembershipStep) DowngradeToClassic(m *Metadata) { s.downgrade = m }
 
-// RecordRebalance adds a finished rebalance to the group's History.
-func (s *Step) RecordRebalance(r Rebalance) { s.runner.g.classic.addToHistory(r) }
+// RecordRebalance adds a finished rebalance to the group's RebalanceHistory.
+func (s *MembershipStep) RecordRebalance(r Rebalance) { s.runner.g.classic.addToHistory(r) }
 
-// Job is a long computation, such as an assignment.
-type Job struct {
+// BackgroundJob is a long computation, such as an assignment.
+type BackgroundJob struct {
 	Run func()
 
-	then   func(*Step) error
-	ticket Ticket
+	then   func(*MembershipStep) error
+	ticket CallID
 	of     Membership
 }
 
 // FinishJob continues the request that waited for a job.
-func (g *Group) FinishJob(now Now, j *Job) Decision {
+func (g *Group) FinishJob(now ClockReading, j *BackgroundJob) Decision {
 	s, k := &step{now: now, ticket: j.ticket}, &g.runner
-	k.jobs = slices.DeleteFunc(k.jobs, func(other *Job) bool { return other == j })
+	k.jobs = slices.DeleteFunc(k.jobs, func(other *BackgroundJob) bool { return other == j })
 	if j.of == k.members {
 		k.runStep(s, j.then)
 	} else {

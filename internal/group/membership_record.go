@@ -16,19 +16,19 @@ var recordTypes = map[int16]struct {
 	named     bool // the key ends with a member id or a regular expression
 	rank      int  // Kafka replays the tombstones of a group only in this order
 }{
-	8: {Consumer, true, 0}, 14: {Share, true, 0}, 22: {Streams, true, 0}, // current assignment
-	7: {Consumer, true, 1}, 13: {Share, true, 1}, 21: {Streams, true, 1}, // target assignment
-	6: {Consumer, false, 2}, 12: {Share, false, 2}, 20: {Streams, false, 2}, // assignment epoch
-	5: {Consumer, true, 3}, 10: {Share, true, 3}, 19: {Streams, true, 3}, // member
-	16: {Consumer, true, 4}, 15: {Share, false, 4}, 23: {Streams, false, 4}, // regular expression, share partitions, topology
-	4: {Consumer, false, 5},                                                 // partition metadata of Kafka 4.0
-	3: {Consumer, false, 6}, 11: {Share, false, 6}, 17: {Streams, false, 6}, // group epoch
+	8: {TypeConsumer, true, 0}, 14: {TypeShare, true, 0}, 22: {TypeStreams, true, 0}, // current assignment
+	7: {TypeConsumer, true, 1}, 13: {TypeShare, true, 1}, 21: {TypeStreams, true, 1}, // target assignment
+	6: {TypeConsumer, false, 2}, 12: {TypeShare, false, 2}, 20: {TypeStreams, false, 2}, // assignment epoch
+	5: {TypeConsumer, true, 3}, 10: {TypeShare, true, 3}, 19: {TypeStreams, true, 3}, // member
+	16: {TypeConsumer, true, 4}, 15: {TypeShare, false, 4}, 23: {TypeStreams, false, 4}, // regular expression, share partitions, topology
+	4: {TypeConsumer, false, 5},                                                         // partition metadata of Kafka 4.0
+	3: {TypeConsumer, false, 6}, 11: {TypeShare, false, 6}, 17: {TypeStreams, false, 6}, // group epoch
 }
 
 const rankAssignmentEpoch, rankGroupEpoch = 2, 6
 
-// Key identifies a record within its group.
-type Key struct {
+// RecordKey identifies a record within its group.
+type RecordKey struct {
 	Type int16
 	Name string // member id or regular expression; empty for records about the whole group
 }
@@ -36,7 +36,7 @@ type Key struct {
 // MembershipRecord is a record of a consumer, share or streams group. Only the group's Membership decodes the value.
 type MembershipRecord struct {
 	Group string
-	Key
+	RecordKey
 	Value []byte // begins with its version; nil: a tombstone
 }
 
@@ -69,11 +69,11 @@ func decodeMembershipRecord(typ int16, key *codec.Reader, value []byte) (Record,
 	return r, nil
 }
 
-// Records holds the newest value of each key of a group, as compaction would leave them.
-type Records map[Key][]byte
+// CompactedRecords holds the newest value of each key of a group, as compaction would leave them.
+type CompactedRecords map[RecordKey][]byte
 
-// Of yields the names and values of one record type, sorted by name.
-func (rs Records) Of(typ int16) iter.Seq2[string, []byte] {
+// OfType yields the names and values of one record type, sorted by name.
+func (rs CompactedRecords) OfType(typ int16) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		for _, k := range rs.keys() {
 			if k.Type == typ && !yield(k.Name, rs[k]) {
@@ -84,8 +84,8 @@ func (rs Records) Of(typ int16) iter.Seq2[string, []byte] {
 }
 
 // keys returns the keys in the order in which their tombstones must be written.
-func (rs Records) keys() []Key {
-	return slices.SortedFunc(maps.Keys(rs), func(a, b Key) int {
+func (rs CompactedRecords) keys() []RecordKey {
+	return slices.SortedFunc(maps.Keys(rs), func(a, b RecordKey) int {
 		if a.Type == b.Type {
 			return cmp.Compare(a.Name, b.Name)
 		}
@@ -95,9 +95,9 @@ func (rs Records) keys() []Key {
 
 // compactRecords holds the same data as Records, in the memory-efficient form in which a Group
 // stores it.
-type compactRecords struct{ SmallMap[Key, []byte] }
+type compactRecords struct{ SmallMap[RecordKey, []byte] }
 
-func (rs *compactRecords) set(k Key, value []byte) {
+func (rs *compactRecords) set(k RecordKey, value []byte) {
 	rs.few = slices.Clone(rs.few) // the slice may be shared; see shareIfEqual
 	if value == nil {
 		rs.Delete(k)
@@ -109,7 +109,7 @@ func (rs *compactRecords) set(k Key, value []byte) {
 // shareIfEqual saves memory: if other holds the same few records, as it does when no write is in
 // flight, both use one copy.
 func (rs *compactRecords) shareIfEqual(other *compactRecords) {
-	same := func(a, b mapEntry[Key, []byte]) bool { return a.key == b.key && bytes.Equal(a.value, b.value) }
+	same := func(a, b mapEntry[RecordKey, []byte]) bool { return a.key == b.key && bytes.Equal(a.value, b.value) }
 	if slices.EqualFunc(rs.few, other.few, same) {
 		rs.few = other.few
 	}
@@ -117,4 +117,4 @@ func (rs *compactRecords) shareIfEqual(other *compactRecords) {
 
 func (rs *compactRecords) clone() compactRecords { return compactRecords{rs.Clone()} }
 
-func (rs *compactRecords) records() Records { return maps.Collect(rs.All()) }
+func (rs *compactRecords) records() CompactedRecords { return maps.Collect(rs.All()) }

@@ -13,17 +13,17 @@ type membershipRunner struct {
 	members   Membership     // nil: Classic
 	latest    compactRecords // the stored records, with the writes in flight applied
 	lastWrite WriteID        // the newest write that changed latest
-	jobs      []*Job
-	dropped   uint64 // see Step.DroppedResponses
+	jobs      []*BackgroundJob
+	dropped   uint64 // see MembershipStep.DroppedResponses
 }
 
 // load builds the group's members from its stored records. The newest record decides the group's
 // type, because a release that served only classic groups may have written a classic record over an
 // imported consumer group.
-func (k *membershipRunner) load(now Now, st *storedMembership) {
+func (k *membershipRunner) load(now ClockReading, st *storedMembership) {
 	g := k.g
 	g.classic = newClassic()
-	k.typ, k.members, k.latest = Classic, nil, st.records.clone()
+	k.typ, k.members, k.latest = TypeClassic, nil, st.records.clone()
 	k.latest.shareIfEqual(&st.records)
 	if load := g.conf.Loaders[st.typ]; load != nil && st.records.Len() > 0 {
 		k.typ, k.members = st.typ, load(g.id, now, st.records.records())
@@ -42,24 +42,24 @@ func (k *membershipRunner) decide(s *step, r Request) bool {
 	case *MembershipRequest:
 		body = r.Body
 		_, err = k.g.MembershipAs(r.Type)
-		if err != nil && r.Create && k.typ == Classic && k.g.conf.Loaders[r.Type] != nil {
+		if err != nil && r.Create && k.typ == TypeClassic && k.g.conf.Loaders[r.Type] != nil {
 			if err = k.createMembership(s, r, err); err == nil {
 				return true
 			}
 		}
-	case *Join:
+	case *JoinRequest:
 		if k.members == nil {
 			return false
 		}
 		err = k.g.checkJoin(r)
-		if err == nil && k.members.Len() == 0 && k.typ != Share {
+		if err == nil && k.members.Len() == 0 && k.typ != TypeShare {
 			if err = k.convertEmptyToClassic(s, r); err == nil {
 				return false
 			}
 		} else if err == nil && !mixed {
 			err = ErrInconsistentProtocol
 		}
-	case *Sync, *Heartbeat, *Leave:
+	case *SyncRequest, *HeartbeatRequest, *LeaveRequest:
 		if k.members == nil {
 			return false
 		}
@@ -72,22 +72,22 @@ func (k *membershipRunner) decide(s *step, r Request) bool {
 	if err != nil {
 		s.reject(s.ticket, err)
 	} else {
-		k.runStep(s, func(s *Step) error { return k.members.Decide(s, body) })
+		k.runStep(s, func(s *MembershipStep) error { return k.members.Decide(s, body) })
 	}
 	return true
 }
 
-func (k *membershipRunner) runStep(s *step, decide func(*Step) error) {
-	st := &Step{Now: s.now, runner: k, ticket: s.ticket}
+func (k *membershipRunner) runStep(s *step, decide func(*MembershipStep) error) {
+	st := &MembershipStep{Now: s.now, runner: k, ticket: s.ticket}
 	if err := decide(st); err != nil {
 		st.reply(nil, err)
 	}
 	k.finishStep(s, st)
 }
 
-// finishStep turns what a Membership decided in a Step into the group's Decision. Responses wait
+// finishStep turns what a Membership decided in a MembershipStep into the group's Decision. Responses wait
 // for the newest write, because they may depend on it.
-func (k *membershipRunner) finishStep(s *step, st *Step) {
+func (k *membershipRunner) finishStep(s *step, st *MembershipStep) {
 	g := k.g
 	if m := st.downgrade; m != nil {
 		st.records = append(append(st.records, k.discardMembership()...), &MetadataRecord{Group: g.id, Metadata: m})
@@ -122,9 +122,9 @@ func (k *membershipRunner) write(s *step, f *pendingWrite, rs []Record) {
 // discardMembership discards the Membership and returns the tombstones of its records.
 func (k *membershipRunner) discardMembership() (tombstones []Record) {
 	for _, key := range k.latest.records().keys() {
-		tombstones = append(tombstones, &MembershipRecord{Group: k.g.id, Key: key})
+		tombstones = append(tombstones, &MembershipRecord{Group: k.g.id, RecordKey: key})
 	}
-	k.typ, k.members, k.latest = Classic, nil, compactRecords{}
+	k.typ, k.members, k.latest = TypeClassic, nil, compactRecords{}
 	return tombstones
 }
 
@@ -137,11 +137,11 @@ func (k *membershipRunner) createMembership(s *step, r *MembershipRequest, misma
 	}
 	members := g.conf.Loaders[r.Type](g.id, s.now, nil)
 	mixed, ok := members.(ClassicCompatible)
-	if r.Type == Share && g.exists() || len(g.classic.members) > 0 && !ok {
+	if r.Type == TypeShare && g.exists() || len(g.classic.members) > 0 && !ok {
 		return mismatch
 	}
 	before := *k
-	st := &Step{Now: s.now, runner: k, ticket: s.ticket, records: k.discardMembership()}
+	st := &MembershipStep{Now: s.now, runner: k, ticket: s.ticket, records: k.discardMembership()}
 	if g.exists() || g.stored.exists || len(g.writes.open) > 0 {
 		st.records = append(st.records, &MetadataRecord{Group: g.id})
 	}
@@ -185,7 +185,7 @@ func (k *membershipRunner) endClassic(s *step, err error) {
 
 // convertEmptyToClassic makes a group without members a classic one, for a member that is about to
 // join.
-func (k *membershipRunner) convertEmptyToClassic(s *step, r *Join) error {
+func (k *membershipRunner) convertEmptyToClassic(s *step, r *JoinRequest) error {
 	switch {
 	case r.MemberID != "":
 		return ErrUnknownMember
@@ -222,23 +222,23 @@ func (k *membershipRunner) rollBack(s *step, rejected WriteID, err error) {
 
 // mayCommit checks an offset commit. The Membership decides about commits of members. Tools may
 // commit while the group is empty.
-func (k *membershipRunner) mayCommit(r *Commit) error {
+func (k *membershipRunner) mayCommit(r *CommitRequest) error {
 	c, ok := k.members.(CommitValidator)
 	switch {
 	case !ok:
-		_, err := k.g.MembershipAs(Consumer)
+		_, err := k.g.MembershipAs(TypeConsumer)
 		return err
 	case r.Generation < 0 && k.members.Len() == 0:
 		return nil
 	}
-	return c.MayCommit(r)
+	return c.CheckOffsetCommit(r)
 }
 
-func (k *membershipRunner) mayCommitInTxn(r *TxnCommit) error {
-	if k.typ != Share && r.Generation < 0 && r.MemberID == "" && r.InstanceID == "" {
+func (k *membershipRunner) mayCommitInTxn(r *TxnCommitRequest) error {
+	if k.typ != TypeShare && r.Generation < 0 && r.MemberID == "" && r.InstanceID == "" {
 		return nil
 	}
-	return k.mayCommit(&Commit{
+	return k.mayCommit(&CommitRequest{
 		MemberID: r.MemberID, InstanceID: r.InstanceID, Generation: r.Generation, SupportsMemberEpoch: true, Offsets: r.Offsets,
 	})
 }

@@ -65,7 +65,7 @@ func (cs PartitionCounts) encode() (w codec.Writer) {
 
 func decodeCounts(data []byte) (cs PartitionCounts) {
 	const size = 16 + 4
-	for r := codec.ReadTag(data); len(r.Rest) >= size; {
+	for r := codec.NewTaggedFieldReader(data); len(r.Rest) >= size; {
 		cs = append(cs, partitionCount{r.UUID(), r.Int32()})
 	}
 	return cs
@@ -73,7 +73,9 @@ func decodeCounts(data []byte) (cs PartitionCounts) {
 
 // EncodedPartitionCounts returns the tagged field that a Membership stores with its assignment
 // epoch, under TagPartitionCounts.
-func (s *Step) EncodedPartitionCounts() codec.Writer { return s.runner.g.tracked.counts.encode() }
+func (s *MembershipStep) EncodedPartitionCounts() codec.Writer {
+	return s.runner.g.tracked.counts.encode()
+}
 
 // trackedTopics is the state of SyncPartitionCounts.
 type trackedTopics struct {
@@ -88,18 +90,18 @@ func (g *Group) PartitionCountsStale() bool { return g.tracked.stale && g.conf.I
 
 // NotePartitionsAdded notifies the group that partitions were added to a topic.
 func (g *Group) NotePartitionsAdded(t *metadata.Topic) {
-	g.tracked.stale = g.tracked.stale || g.TracksTopic(t)
+	g.tracked.stale = g.tracked.stale || g.TracksNewPartitionsOf(t)
 }
 
-// TracksTopic reports whether the group gets offsets in the partitions that are added to a topic.
-func (g *Group) TracksTopic(t *metadata.Topic) bool {
+// TracksNewPartitionsOf reports whether the group gets offsets in the partitions that are added to a topic.
+func (g *Group) TracksNewPartitionsOf(t *metadata.Topic) bool {
 	_, counted := g.tracked.counts.of(t)
 	return counted
 }
 
 // SyncPartitionCounts brings the partition counts up to date with the metadata. It writes the
 // counts, and the initial offsets of new partitions.
-func (g *Group) SyncPartitionCounts(now Now) Decision {
+func (g *Group) SyncPartitionCounts(now ClockReading) Decision {
 	s, f := &step{now: now}, &g.tracked
 	if now.Mono >= f.resumeAt {
 		f.resumeAt = 0
@@ -130,7 +132,7 @@ func (g *Group) SyncPartitionCounts(now Now) Decision {
 
 // consumedTopics lists the topics in which the group has committed an offset, or is committing one.
 func (g *Group) consumedTopics() (topics []*metadata.Topic) {
-	if g.runner.typ == Share { // its start offsets follow a rule of their own
+	if g.runner.typ == TypeShare { // its start offsets follow a rule of their own
 		return nil
 	}
 	names := map[string]bool{} // false: only has committed offsets, which may belong to a deleted topic
@@ -168,7 +170,7 @@ func (g *Group) NewPartitionOffsets(t *metadata.Topic, nowMs int64) (owed []Comm
 		return nil
 	}
 	for p := from; int(p) < len(t.Partitions); p++ {
-		if o, ok := g.Offset(t.Name, p); !ok || !o.BelongsTo(t) {
+		if o, ok := g.Offset(t.Name, p); !ok || !o.BelongsToTopic(t) {
 			owed = append(owed, CommittedOffset{TopicPartition{t.Name, p}, start})
 		}
 	}
@@ -178,7 +180,7 @@ func (g *Group) NewPartitionOffsets(t *metadata.Topic, nowMs int64) (owed []Comm
 func (g *Group) writeNewPartitionOffsets(s *step, owed []CommittedOffset) {
 	inFlight := g.writes.partitionsInFlight()
 	owed = slices.DeleteFunc(owed, func(o CommittedOffset) bool { // the write would overwrite such a commit
-		return inFlight[o.TopicPartition] || g.Unstable(o.Topic, o.Partition)
+		return inFlight[o.TopicPartition] || g.HasPendingTxnOffset(o.Topic, o.Partition)
 	})
 	if len(owed) > 0 {
 		g.writeOffsets(s, owed[:min(len(owed), maxOffsetsPerWrite)])
@@ -191,7 +193,7 @@ func (g *Group) writeCounts(s *step) {
 		return
 	}
 	if m, ok := g.runner.members.(activitySaver); ok {
-		g.runner.runStep(s, func(s *Step) error { m.SaveActivity(s); return nil })
+		g.runner.runStep(s, func(s *MembershipStep) error { m.SaveActivity(s); return nil })
 		return
 	}
 	meta := g.loggedMetadata()
@@ -230,9 +232,9 @@ func (g *Group) loggedCounts() (counts PartitionCounts) {
 	}
 	for typ, t := range recordTypes {
 		if t.groupType == g.runner.typ && t.rank == rankAssignmentEpoch {
-			v := codec.ReadValue(g.runner.latest.Get(Key{Type: typ}))
+			v := codec.NewValueReader(g.runner.latest.Get(RecordKey{Type: typ}))
 			v.Int32()
-			v.Tags(func(tag uint64, data []byte) {
+			v.TaggedFields(func(tag uint64, data []byte) {
 				if tag == TagPartitionCounts {
 					counts = decodeCounts(data)
 				}
@@ -261,7 +263,7 @@ func (g *Group) noteTopics(rs []Record) {
 		case *OffsetRecord:
 			if r.Topic != checked {
 				t, ok := g.conf.Image().Topic(r.Topic)
-				f.stale, checked = f.stale || r.Tombstone() || ok && !g.TracksTopic(t), r.Topic
+				f.stale, checked = f.stale || r.Tombstone() || ok && !g.TracksNewPartitionsOf(t), r.Topic
 			}
 		}
 	}

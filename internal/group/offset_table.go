@@ -42,7 +42,7 @@ type offsetDetails struct {
 	expireTime int64
 	topicID    uuid.UUID
 	mirrored   bool
-	origin     Origin
+	origin     OffsetOrigin
 	longLived  bool
 	committer  uint32
 	lost       kctlmsg.MissedRecords
@@ -107,7 +107,7 @@ func (o *offsetTable) newestIn(t *metadata.Topic) (newest *Offset) {
 	if in := o.byTopic.Get(t.Name); in != nil {
 		for _, p := range in.byPartition.All() {
 			v := p.unpack()
-			if v.BelongsTo(t) && v.Origin != OriginNewPartition && (newest == nil || v.CommitTime > newest.CommitTime) {
+			if v.BelongsToTopic(t) && v.Origin != OriginNewPartition && (newest == nil || v.CommitTime > newest.CommitTime) {
 				newest = new(v)
 			}
 		}

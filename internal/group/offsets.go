@@ -30,7 +30,7 @@ type Offset struct {
 	// stored only with a TopicID.
 	Lost kctlmsg.MissedRecords
 	// Origin is stored only with a TopicID.
-	Origin Origin
+	Origin OffsetOrigin
 	// LongLived indicates that the group is long-lived. It is stored only with a TopicID.
 	LongLived bool
 	// Committer is a hash of the user who committed the offset, or 0 if the user is anonymous or
@@ -38,9 +38,9 @@ type Offset struct {
 	Committer uint32
 }
 
-// BelongsTo reports whether the offset was committed for t, and not for a deleted topic of the same
+// BelongsToTopic reports whether the offset was committed for t, and not for a deleted topic of the same
 // name. t is nil if no topic has that name.
-func (o *Offset) BelongsTo(t *metadata.Topic) bool {
+func (o *Offset) BelongsToTopic(t *metadata.Topic) bool {
 	return o.TopicID.IsZero() || t != nil && o.TopicID == t.ID
 }
 
@@ -49,15 +49,15 @@ func (o *Offset) BelongsTo(t *metadata.Topic) bool {
 // group is loaded again.
 func (o *Offset) storesTopicID() bool { return !o.TopicID.IsZero() && o.ExpireTime < 0 }
 
-// Origin records what wrote an offset. It is 0 after an ordinary commit. The values are stored.
-type Origin int8
+// OffsetOrigin records what wrote an offset. It is 0 after an ordinary commit. The values are stored.
+type OffsetOrigin int8
 
 // The origins of offsets.
 const (
-	OriginNewPartition   Origin = iota + 1 // represents the log start offset of an added partition
-	OriginResetUnfetched                   // a LiveReset, which no member has fetched yet
-	OriginResetFetched                     // a LiveReset that a member has fetched
-	OriginAnonymousTxn                     // a transaction without a member id, in a group with members
+	OriginNewPartition   OffsetOrigin = iota + 1 // represents the log start offset of an added partition
+	OriginResetUnfetched                         // a LiveResetRequest, which no member has fetched yet
+	OriginResetFetched                           // a LiveResetRequest that a member has fetched
+	OriginAnonymousTxn                           // a transaction without a member id, in a group with members
 )
 
 // CommittedOffset is an Offset with its partition.
@@ -74,8 +74,8 @@ type Position struct {
 	Metadata    string
 }
 
-// Restored holds the offsets of one group in a backup, under the restored topic's name.
-type Restored struct {
+// RestoredOffsets holds the offsets of one group in a backup, under the restored topic's name.
+type RestoredOffsets struct {
 	ID      string
 	Share   bool
 	Offsets map[TopicPartition]Position
@@ -112,8 +112,8 @@ func (g *Group) CommittedTopics() iter.Seq[string] {
 	}
 }
 
-// AppendCommitted appends the partitions of a topic in which the group has an offset, in no order.
-func (g *Group) AppendCommitted(to []TopicPartition, topic string) []TopicPartition {
+// AppendCommittedPartitions appends the partitions of a topic in which the group has an offset, in no order.
+func (g *Group) AppendCommittedPartitions(to []TopicPartition, topic string) []TopicPartition {
 	if t := g.committed.byTopic.Get(topic); t != nil {
 		for partition := range t.byPartition.All() {
 			to = append(to, TopicPartition{topic, partition})
@@ -137,7 +137,7 @@ func comparePartitions(a, b TopicPartition) int {
 }
 
 // commitOffsets handles an OffsetCommit request.
-func (g *Group) commitOffsets(s *step, r *Commit) error {
+func (g *Group) commitOffsets(s *step, r *CommitRequest) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID
 	}
@@ -153,7 +153,7 @@ func (g *Group) commitOffsets(s *step, r *Commit) error {
 	return nil
 }
 
-func (g *Group) offsetsBefore(offsets []CommitOffset) []int64 {
+func (g *Group) offsetsBefore(offsets []OffsetToCommit) []int64 {
 	before := slices.Repeat([]int64{-1}, len(offsets))
 	for i, o := range offsets {
 		if old, ok := g.Offset(o.Topic, o.Partition); ok {
@@ -166,10 +166,10 @@ func (g *Group) offsetsBefore(offsets []CommitOffset) []int64 {
 // commitRecords builds the records of a commit, and the pending write that holds its response until
 // they are committed. Offsets whose metadata is too large are left out, and are rejected
 // individually.
-func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
+func (g *Group) commitRecords(s *step, r *CommitRequest) (*pendingWrite, []Record) {
 	offsets, retention := r.Offsets, r.Retention
 	a := &CommitResponse{Errs: make([]error, len(offsets))}
-	if r.ResetIf == AlwaysReset || r.ResetIf == ResetIfHadMembers && g.ProtocolType() != "" {
+	if r.ResetIf == ResetAlways || r.ResetIf == ResetIfHadMembers && g.ProtocolType() != "" {
 		a.Replaced = g.offsetsBefore(offsets)
 	}
 	f := &pendingWrite{}
@@ -220,7 +220,7 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 // them from non-members, such as tools and consumers with manual assignment. Commits are allowed
 // during the join phase, when members commit the partitions that they are about to lose. They are
 // rejected between join and sync, when no member owns a partition.
-func (g *Group) mayCommit(s *step, r *Commit) error {
+func (g *Group) mayCommit(s *step, r *CommitRequest) error {
 	if g.runner.members != nil {
 		return g.runner.mayCommit(r)
 	}
@@ -260,7 +260,7 @@ func utf16Length(s string) (n int) {
 }
 
 // deleteOffsets handles an OffsetDelete request.
-func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
+func (g *Group) deleteOffsets(s *step, r *DeleteOffsetsRequest) error {
 	if err := g.mayDeleteOffsets(); err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 	inFlight := g.writes.partitionsInFlight()
 	for i, tp := range r.Partitions {
 		if g.Subscribed(tp.Topic) {
-			a.Errs[i] = ErrSubscribed
+			a.Errs[i] = ErrSubscribedToTopic
 			continue
 		}
 		if _, stored := g.Offset(tp.Topic, tp.Partition); stored || inFlight[tp] {
@@ -291,7 +291,7 @@ func (g *Group) mayDeleteOffsets() error {
 	switch {
 	case g.id == "":
 		return ErrInvalidGroupID
-	case !g.exists() || g.runner.typ == Share:
+	case !g.exists() || g.runner.typ == TypeShare:
 		return ErrNotFound
 	case g.classic.state != Empty && g.classic.protocolType != consumerType:
 		return ErrNonEmpty
@@ -326,7 +326,7 @@ func (g *Group) delete(s *step) error {
 func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 	f.delete = true
 	rs := g.tombstones(f.offsets)
-	if g.runner.typ == Classic {
+	if g.runner.typ == TypeClassic {
 		rs = append(rs, &MetadataRecord{Group: g.id})
 	}
 	if g.runner.latest.Len() == 0 {

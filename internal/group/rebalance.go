@@ -17,7 +17,7 @@ type runningRebalance struct {
 	newcomer  bool          // a member joined during the current delay
 	remaining time.Duration // by how much the delay can still be extended
 	assign    WriteID       // the leader's assignments are being written
-	started   Now
+	started   ClockReading
 	removed   int    // members that were removed for being late
 	late      string // id of the first removed member
 	cause     rebalanceCause
@@ -25,35 +25,35 @@ type runningRebalance struct {
 
 // rebalanceCause records why a rebalance began.
 type rebalanceCause struct {
-	kind   Cause
+	kind   RebalanceCause
 	member string
 	reason string // the client's reason (KIP-800)
 }
 
-// Cause is the reason for a rebalance.
-type Cause string
+// RebalanceCause is the reason for a rebalance.
+type RebalanceCause string
 
 // The causes of a rebalance.
 const (
-	CauseJoined         Cause = "member joined"
-	CauseMemberChanged  Cause = "member changed its protocols or subscription"
-	CauseLeaderRejoined Cause = "leader joined again"
-	CauseStaticRejoined Cause = "static member returned before the assignment"
-	CauseLeft           Cause = "member left"
-	CauseSessionTimeout Cause = "session timed out"
-	CauseSyncTimeout    Cause = "member did not ask for its assignment in time"
-	CauseWriteFailed    Cause = "assignment could not be written"
-	CauseDowngrade      Cause = "last member of the consumer protocol left"
-	CauseTopicsChanged  Cause = "subscriptions or topics changed"
-	CauseReset          Cause = "offsets were reset"
-	maxHistory                = 16
-	maxReasonBytes            = 255
+	CauseMemberJoined         RebalanceCause = "member joined"
+	CauseMemberChanged        RebalanceCause = "member changed its protocols or subscription"
+	CauseLeaderRejoined       RebalanceCause = "leader joined again"
+	CauseStaticMemberRejoined RebalanceCause = "static member returned before the assignment"
+	CauseMemberLeft           RebalanceCause = "member left"
+	CauseSessionTimeout       RebalanceCause = "session timed out"
+	CauseSyncTimeout          RebalanceCause = "member did not ask for its assignment in time"
+	CauseWriteFailed          RebalanceCause = "assignment could not be written"
+	CauseDowngrade            RebalanceCause = "last member of the consumer protocol left"
+	CauseTopicsChanged        RebalanceCause = "subscriptions or topics changed"
+	CauseOffsetReset          RebalanceCause = "offsets were reset"
+	maxHistory                               = 16
+	maxReasonBytes                           = 255
 )
 
 // Rebalance describes a finished rebalance, for operators.
 type Rebalance struct {
 	Generation int32 // the generation that the rebalance produced
-	Cause      Cause
+	Cause      RebalanceCause
 	Member     string        // the member that caused the rebalance
 	Reason     string        // the client's reason (KIP-800), truncated to 255 bytes
 	Started    int64         // milliseconds since 1970
@@ -63,8 +63,8 @@ type Rebalance struct {
 	Late       string        // id of the first removed member
 }
 
-// History returns the last 16 rebalances that this coordinator has seen, oldest first.
-func (g *Group) History() []Rebalance {
+// RebalanceHistory returns the last 16 rebalances that this coordinator has seen, oldest first.
+func (g *Group) RebalanceHistory() []Rebalance {
 	return append([]Rebalance(nil), g.classic.history...)
 }
 
@@ -214,7 +214,7 @@ func (g *Group) joinResponse(m *member, withMembers bool) *JoinResponse {
 }
 
 // recordRebalance adds the rebalance to the group's history.
-func (g *Group) recordRebalance(now Now) {
+func (g *Group) recordRebalance(now ClockReading) {
 	c := &g.classic
 	c.addToHistory(Rebalance{
 		Generation: c.generation, Cause: c.round.cause.kind, Member: c.round.cause.member, Reason: truncateReason(c.round.cause.reason),

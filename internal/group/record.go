@@ -188,13 +188,13 @@ func appendTaggedMetadata(dst []byte, m *Metadata) []byte {
 	w = w.NullableString(m.Protocol).NullableString(m.Leader).Int64(m.StateTime).ArrayLen(len(m.Members))
 	for _, r := range m.Members {
 		w = w.String(r.ID).NullableString(r.InstanceID).String(r.ClientID).String(r.ClientHost)
-		w = w.Millis(r.RebalanceTimeout).Millis(r.SessionTimeout).Bytes(r.Subscription).Bytes(r.Assignment).Tags()
+		w = w.Millis(r.RebalanceTimeout).Millis(r.SessionTimeout).Bytes(r.Subscription).Bytes(r.Assignment).TaggedFields()
 	}
 	tags := [...]codec.Writer{TagPartitionCounts: m.Counts.encode()}
 	if m.storesActivity() {
 		tags[TagActivity] = appendActivity(nil, m.Activity)
 	}
-	return w.Tags(tags[:]...)
+	return w.TaggedFields(tags[:]...)
 }
 
 func (m *Metadata) storesActivity() bool {

@@ -66,7 +66,7 @@ func decodeOffset(typ int16, value []byte, activity *kctlmsg.Activity) (*Offset,
 	if version == 1 {
 		o.ExpireTime = v.Int64()
 	}
-	v.Tags(func(tag uint64, data []byte) {
+	v.TaggedFields(func(tag uint64, data []byte) {
 		switch {
 		case tag == tagTopicID && len(data) != len(o.TopicID):
 			v.Fail("topic id is not 16 bytes long")
@@ -79,13 +79,13 @@ func decodeOffset(typ int16, value []byte, activity *kctlmsg.Activity) (*Offset,
 		case tag == TagActivity && !o.TopicID.IsZero():
 			*activity = decodeActivity(data)
 		case tag == tagOrigin && len(data) == 1 && !o.TopicID.IsZero():
-			o.Origin = Origin(data[0])
+			o.Origin = OffsetOrigin(data[0])
 		case tag == tagLongLived && !o.TopicID.IsZero():
 			o.LongLived = true
 		case tag == tagCommitter && len(data) == 4 && !o.TopicID.IsZero():
 			o.Committer = binary.BigEndian.Uint32(data)
 		case tag == tagLostRecords && !o.TopicID.IsZero():
-			fields := codec.ReadTag(data)
+			fields := codec.NewTaggedFieldReader(data)
 			o.Lost = kctlmsg.MissedRecords{Records: fields.Int64(), LastMs: fields.Int64()}
 		}
 	})
@@ -120,13 +120,13 @@ func decodeMetadata(value []byte) (*Metadata, error) {
 		}
 		r.SessionTimeout = v.Millis()
 		r.Subscription, r.Assignment = v.Bytes(), v.Bytes()
-		v.Tags(nil)
+		v.TaggedFields(nil)
 		if v.Err != nil {
 			break
 		}
 		m.Members = append(m.Members, r)
 	}
-	v.Tags(func(tag uint64, data []byte) {
+	v.TaggedFields(func(tag uint64, data []byte) {
 		if tag == TagActivity && n == 0 {
 			m.Activity = decodeActivity(data)
 		} else if tag == TagPartitionCounts {

@@ -7,14 +7,14 @@ import (
 )
 
 // Request is a request that a group handles, such as *Join, *Sync, *Heartbeat, *Leave, *Commit,
-// *DeleteOffsets or *Delete. The Group keeps the byte slices of Join and Sync, so the caller must
+// *DeleteOffsetsRequest or *Delete. The Group keeps the byte slices of Join and SyncRequest, so the caller must
 // not modify them afterwards.
 //
 // An empty instance id means a dynamic member.
 type Request interface{ isRequest() }
 
-// Join is a JoinGroup request (key 11).
-type Join struct {
+// JoinRequest is a JoinGroup request (key 11).
+type JoinRequest struct {
 	MemberID             string // empty for a new member
 	InstanceID           string // KIP-345
 	ClientID             string
@@ -35,9 +35,9 @@ type Protocol struct {
 	Metadata []byte
 }
 
-// Sync is SyncGroup (14). Assignments come from the leader only. Protocol type and name are checked when not empty
+// SyncRequest is SyncGroup (14). Assignments come from the leader only. Protocol type and name are checked when not empty
 // (version 5 and up).
-type Sync struct {
+type SyncRequest struct {
 	MemberID     string
 	InstanceID   string
 	Generation   int32
@@ -52,15 +52,15 @@ type Assignment struct {
 	Data     []byte
 }
 
-// Heartbeat is a Heartbeat request (key 12).
-type Heartbeat struct {
+// HeartbeatRequest is a Heartbeat request (key 12).
+type HeartbeatRequest struct {
 	MemberID   string
 	InstanceID string
 	Generation int32
 }
 
-// Leave is LeaveGroup (13): one member up to version 2, several from version 3 on.
-type Leave struct {
+// LeaveRequest is LeaveGroup (13): one member up to version 2, several from version 3 on.
+type LeaveRequest struct {
 	Members []LeavingMember
 }
 
@@ -72,9 +72,9 @@ type LeavingMember struct {
 	Reason     string // KIP-800
 }
 
-// Commit is an OffsetCommit request (key 8). The caller has already rejected and removed the topics
+// CommitRequest is an OffsetCommit request (key 8). The caller has already rejected and removed the topics
 // and partitions that do not exist.
-type Commit struct {
+type CommitRequest struct {
 	MemberID            string // empty, with Generation -1, for manual assignment or a tool
 	InstanceID          string
 	ClientID            string // empty in a transaction
@@ -82,11 +82,11 @@ type Commit struct {
 	SupportsMemberEpoch bool // version 9 and up: Generation may be a member epoch
 	ResetIf             ResetCondition
 	Retention           time.Duration // versions 2 to 4; negative: the broker's
-	Offsets             []CommitOffset
+	Offsets             []OffsetToCommit
 	Reset               bool   // the commit is known to come from a tool, not from a consumer
 	Committer           uint32 // see Offset
 
-	origin Origin
+	origin OffsetOrigin
 }
 
 // ResetCondition determines when a commit counts as an offset reset. The response to a reset lists
@@ -95,13 +95,13 @@ type ResetCondition int8
 
 // The conditions of a reset.
 const (
-	NoReset ResetCondition = iota
+	ResetNever ResetCondition = iota
 	ResetIfHadMembers
-	AlwaysReset
+	ResetAlways
 )
 
-// CommitOffset is the offset to commit for one partition.
-type CommitOffset struct {
+// OffsetToCommit is the offset to commit for one partition.
+type OffsetToCommit struct {
 	Topic       string
 	TopicID     uuid.UUID // zero: not known
 	Partition   int32
@@ -122,21 +122,21 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// DeleteOffsets is OffsetDelete (47). It also removes the offsets of deleted topics.
-type DeleteOffsets struct {
+// DeleteOffsetsRequest is OffsetDelete (47). It also removes the offsets of deleted topics.
+type DeleteOffsetsRequest struct {
 	Partitions []TopicPartition
 }
 
-// Delete is a DeleteGroups request (key 42) for this group.
-type Delete struct{}
+// DeleteRequest is a DeleteGroups request (key 42) for this group.
+type DeleteRequest struct{}
 
-func (*Join) isRequest()          {}
-func (*Sync) isRequest()          {}
-func (*Heartbeat) isRequest()     {}
-func (*Leave) isRequest()         {}
-func (*Commit) isRequest()        {}
-func (*DeleteOffsets) isRequest() {}
-func (*Delete) isRequest()        {}
+func (*JoinRequest) isRequest()          {}
+func (*SyncRequest) isRequest()          {}
+func (*HeartbeatRequest) isRequest()     {}
+func (*LeaveRequest) isRequest()         {}
+func (*CommitRequest) isRequest()        {}
+func (*DeleteOffsetsRequest) isRequest() {}
+func (*DeleteRequest) isRequest()        {}
 
 // Response is the response to a request that is not rejected as a whole: *JoinResponse,
 // *SyncResponse, *HeartbeatResponse, *LeaveResponse, *CommitResponse, *DeleteOffsetsResponse,
@@ -162,17 +162,17 @@ type JoinMember struct {
 	Metadata   []byte // of the protocol that was chosen
 }
 
-// SyncResponse is the response to Sync.
+// SyncResponse is the response to SyncRequest.
 type SyncResponse struct {
 	ProtocolType string
 	Protocol     string
 	Assignment   []byte
 }
 
-// HeartbeatResponse is the response to Heartbeat.
+// HeartbeatResponse is the response to HeartbeatRequest.
 type HeartbeatResponse struct{}
 
-// LeaveResponse is the response to Leave. Its results are in the order of the request.
+// LeaveResponse is the response to LeaveRequest. Its results are in the order of the request.
 type LeaveResponse struct {
 	Results []LeaveResult
 }
@@ -184,13 +184,13 @@ type LeaveResult struct {
 	Err        error
 }
 
-// CommitResponse is the response to Commit. It has an error, or nil, for each offset.
+// CommitResponse is the response to CommitRequest. It has an error, or nil, for each offset.
 type CommitResponse struct {
 	Errs     []error
 	Replaced []int64 // only for a reset; -1: the partition had no offset
 }
 
-// DeleteOffsetsResponse is the response to DeleteOffsets. It has an error, or nil, for each
+// DeleteOffsetsResponse is the response to DeleteOffsetsRequest. It has an error, or nil, for each
 // partition.
 type DeleteOffsetsResponse struct {
 	Errs []error

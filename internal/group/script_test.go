@@ -43,7 +43,7 @@ type script struct {
 	retention time.Duration
 	*testDriver
 	out    strings.Builder
-	who    map[Ticket]string // the call that each ticket identifies
+	who    map[CallID]string // the call that each ticket identifies
 	ids    map[string]string // member name -> its id
 	gens   map[string]int32
 	fresh  int
@@ -52,7 +52,7 @@ type script struct {
 }
 
 func newScript(t *testing.T) *script {
-	s := &script{testDriver: newTestDriver(t), who: map[Ticket]string{}, ids: map[string]string{}, gens: map[string]int32{}}
+	s := &script{testDriver: newTestDriver(t), who: map[CallID]string{}, ids: map[string]string{}, gens: map[string]int32{}}
 	s.testDriver.onReply, s.testDriver.onWrite = s.printReply, s.printRecords
 	return s
 }
@@ -148,7 +148,7 @@ func (s *script) line(line string) {
 	case "tick":
 		s.handle(s.g.Tick(s.now))
 	case "expire":
-		s.handle(s.g.Expire(s.now, 0, policyAt(s.now, cmp.Or(s.retention, 7*24*time.Hour))))
+		s.handle(s.g.ExpireOffsets(s.now, 0, policyAt(s.now, cmp.Or(s.retention, 7*24*time.Hour))))
 	default:
 		if !s.inspect(words[0], a) {
 			s.call(words[0], a)
@@ -162,12 +162,12 @@ func (s *script) fail(how string) {
 		s.t.Fatal("nothing to fail")
 	}
 	if how == "overdue" {
-		s.handle(s.g.WriteTimedOut(s.now, s.open[0].w, errors.New("not committed in time")))
+		s.handle(s.g.OnWriteTimedOut(s.now, s.open[0].w, errors.New("not committed in time")))
 		return
 	}
 	w := s.open[0].w
 	s.open = s.open[1:]
-	s.handle(s.g.WriteRejected(s.now, w, errors.New("not enough replicas")))
+	s.handle(s.g.OnWriteRejected(s.now, w, errors.New("not enough replicas")))
 }
 
 // inspect runs a command that prints part of the group's state.
@@ -183,7 +183,7 @@ func (s *script) inspect(cmd string, a args) bool {
 				len(m.Metadata), m.Assignment)
 		}
 	case "history":
-		for _, r := range s.g.History() {
+		for _, r := range s.g.RebalanceHistory() {
 			s.printf("generation %d: %s: %s %q, took %s, %d members, %d removed", r.Generation, r.Cause, r.Member, r.Reason, r.Took, r.Members, r.Removed)
 			if r.Late != "" {
 				s.printf("late: %s", r.Late)
@@ -230,16 +230,16 @@ func (s *script) call(cmd string, a args) {
 	case "join":
 		r = s.joinRequest(name, id, a)
 	case "sync":
-		q := &Sync{MemberID: id, InstanceID: a.str("instance", ""), Generation: gen, ProtocolType: a.str("type", ""), Protocol: a.str("protocol", "")}
+		q := &SyncRequest{MemberID: id, InstanceID: a.str("instance", ""), Generation: gen, ProtocolType: a.str("type", ""), Protocol: a.str("protocol", "")}
 		for _, w := range strings.FieldsFunc(a.str("assign", ""), func(r rune) bool { return r == ',' }) {
 			who, what, _ := strings.Cut(w, ":")
 			q.Assignments = append(q.Assignments, Assignment{s.idOf(who), []byte(what)})
 		}
 		r = q
 	case "heartbeat":
-		r = &Heartbeat{MemberID: id, InstanceID: a.str("instance", ""), Generation: gen}
+		r = &HeartbeatRequest{MemberID: id, InstanceID: a.str("instance", ""), Generation: gen}
 	case "leave":
-		q := &Leave{}
+		q := &LeaveRequest{}
 		for _, w := range a.words {
 			q.Members = append(q.Members, LeavingMember{MemberID: s.idOf(w), Reason: a.str("reason", "")})
 		}
@@ -250,7 +250,7 @@ func (s *script) call(cmd string, a args) {
 	case "commit":
 		r = s.commitRequest(name, id, gen, a)
 	case "delete-offsets":
-		q, gone := &DeleteOffsets{}, &DropOffsets{Deleted: true}
+		q, gone := &DeleteOffsetsRequest{}, &DropOffsetsRequest{Deleted: true}
 		for _, w := range a.words {
 			if w != "gone" {
 				tp := partition(w)
@@ -263,7 +263,7 @@ func (s *script) call(cmd string, a args) {
 			r = gone
 		}
 	case "delete":
-		r = &Delete{}
+		r = &DeleteRequest{}
 	default:
 		s.t.Fatalf("what is %q?", cmd)
 	}
@@ -281,9 +281,9 @@ func (s *script) idOf(name string) string {
 	return name
 }
 
-func (s *script) joinRequest(name, id string, a args) *Join {
+func (s *script) joinRequest(name, id string, a args) *JoinRequest {
 	s.fresh++
-	r := &Join{
+	r := &JoinRequest{
 		MemberID: id, InstanceID: a.str("instance", ""), ClientID: name, ClientHost: "/10.0.0.1",
 		ProtocolType: a.str("type", "consumer"), SessionTimeout: a.dur("session", "10s"), RebalanceTimeout: a.dur("rebalance", "30s"),
 		MemberIDSuffix: strconv.Itoa(s.fresh), RequireKnownMemberID: a.has("two-step"), SkipAssignment: a.has("skip"), Reason: a.str("reason", ""),
@@ -308,8 +308,8 @@ func subscription(topics ...string) []byte {
 }
 
 // commitRequest builds a commit by a member, or by a non-member if the name is "-".
-func (s *script) commitRequest(name, id string, gen int32, a args) *Commit {
-	r := &Commit{MemberID: id, InstanceID: a.str("instance", ""), Generation: gen, Retention: a.dur("retention", "-1ns")}
+func (s *script) commitRequest(name, id string, gen int32, a args) *CommitRequest {
+	r := &CommitRequest{MemberID: id, InstanceID: a.str("instance", ""), Generation: gen, Retention: a.dur("retention", "-1ns")}
 	if name == "-" {
 		r.MemberID, r.Generation = a.str("id", ""), int32(a.num("gen", -1))
 	}
@@ -319,7 +319,7 @@ func (s *script) commitRequest(name, id string, gen int32, a args) *Commit {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		r.Offsets = append(r.Offsets, CommitOffset{
+		r.Offsets = append(r.Offsets, OffsetToCommit{
 			Topic: partition(tp).Topic, TopicID: uuid.UUID{15: 9}, Partition: partition(tp).Partition, Offset: n, LeaderEpoch: 4,
 			Metadata: strings.Repeat("é", int(a.num("metadata", 0))),
 		})
@@ -405,7 +405,7 @@ func (s *script) printRecords(rs []Record) {
 }
 
 // policyAt returns the RetentionPolicy of a cluster that has never been down.
-func policyAt(now Now, retention time.Duration) RetentionPolicy {
+func policyAt(now ClockReading, retention time.Duration) RetentionPolicy {
 	cutoff := func(d time.Duration) time.Time { return time.UnixMilli(now.Wall).Add(-d) }
 	return RetentionPolicy{CutoffMs: cutoff(retention).UnixMilli(), CutoffFor: cutoff}
 }

@@ -68,7 +68,7 @@ func (c *simClient) injectFault() {
 		c.crash()
 	case 1:
 		if c.id != "" && c.alive && c.instance == "" {
-			c.send(&Leave{Members: []LeavingMember{{MemberID: c.id}}})
+			c.send(&LeaveRequest{Members: []LeavingMember{{MemberID: c.id}}})
 		}
 		c.crash()
 	case 2:
@@ -110,7 +110,7 @@ func (c *simClient) next(incarnation int) {
 	}
 	switch c.phase {
 	case phaseJoin:
-		c.send(&Join{
+		c.send(&JoinRequest{
 			MemberID: c.id, InstanceID: c.instance, ClientID: c.name, ProtocolType: "consumer", RequireKnownMemberID: c.twoStep, SkipAssignment: c.skip,
 			Protocols:      []Protocol{{"range", subscription(strings.Split(c.topics, ",")...)}},
 			SessionTimeout: 6 * time.Second, RebalanceTimeout: c.rebal,
@@ -119,12 +119,12 @@ func (c *simClient) next(incarnation int) {
 			c.sendLateCommit()
 		}
 	case phaseSync:
-		c.send(&Sync{MemberID: c.id, InstanceID: c.instance, Generation: c.generation, Assignments: c.assignments()})
+		c.send(&SyncRequest{MemberID: c.id, InstanceID: c.instance, Generation: c.generation, Assignments: c.assignments()})
 	case phaseStable:
 		if s.rng.IntN(2) == 0 {
 			c.send(c.commit())
 		} else {
-			c.send(&Heartbeat{MemberID: c.id, InstanceID: c.instance, Generation: c.generation})
+			c.send(&HeartbeatRequest{MemberID: c.id, InstanceID: c.instance, Generation: c.generation})
 		}
 	}
 }
@@ -146,11 +146,11 @@ func (c *simClient) assignments() []Assignment {
 }
 
 // commit commits the next offset of what the consumer owns.
-func (c *simClient) commit() *Commit {
-	r := &Commit{MemberID: c.id, InstanceID: c.instance, Generation: c.generation, Retention: -1}
+func (c *simClient) commit() *CommitRequest {
+	r := &CommitRequest{MemberID: c.id, InstanceID: c.instance, Generation: c.generation, Retention: -1}
 	for _, p := range c.owned {
 		c.at[p]++
-		r.Offsets = append(r.Offsets, CommitOffset{Topic: "t", Partition: p, Offset: c.at[p]})
+		r.Offsets = append(r.Offsets, OffsetToCommit{Topic: "t", Partition: p, Offset: c.at[p]})
 	}
 	return r
 }
@@ -169,7 +169,7 @@ func (c *simClient) send(r Request) {
 		s.after(at, func() { s.arrive(&simCall{c: c, n: -1, req: r}) })
 	}
 	patience := 3 * time.Second
-	if _, ok := r.(*Join); ok {
+	if _, ok := r.(*JoinRequest); ok {
 		patience += c.rebal
 	}
 	s.after(patience, func() {

@@ -99,8 +99,8 @@ type sim struct {
 	state       map[TopicPartition]int64 // the offsets according to the applied records
 	meta        *Metadata
 
-	ticket  Ticket
-	calls   map[Ticket]*simCall // waiting for a reply
+	ticket  CallID
+	calls   map[CallID]*simCall // waiting for a reply
 	clients []*simClient
 
 	generation int32           // the newest that this coordinator has sent to a member
@@ -157,7 +157,9 @@ func (s *sim) between(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(s.rng.Int64N(int64(hi-lo)))
 }
 
-func (s *sim) clock() Now { return Now{Mono: s.now, Wall: 1_700_000_000_000 + s.now.Milliseconds()} }
+func (s *sim) clock() ClockReading {
+	return ClockReading{Mono: s.now, Wall: 1_700_000_000_000 + s.now.Milliseconds()}
+}
 
 func (s *sim) failf(format string, args ...any) {
 	if !s.broken {
@@ -177,7 +179,7 @@ func (s *sim) note(format string, args ...any) {
 func runSim(t *testing.T, seed uint64) *sim {
 	s := &sim{
 		t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), trace: fnv.New64a(), stats: map[string]int{}, faulty: true,
-		conf: DefaultConfig(), state: map[TopicPartition]int64{}, calls: map[Ticket]*simCall{}, notified: map[string]bool{}, now: time.Hour,
+		conf: DefaultConfig(), state: map[TopicPartition]int64{}, calls: map[CallID]*simCall{}, notified: map[string]bool{}, now: time.Hour,
 	}
 	s.conf.InitialDelay = s.between(0, 3*time.Second)
 	s.g = New("g", &s.conf)
@@ -222,22 +224,22 @@ func (s *sim) injectFault() {
 	case 0:
 		s.failover()
 	case 1:
-		d := s.g.Expire(s.clock(), 0, policyAt(s.clock(), 20*time.Second))
+		d := s.g.ExpireOffsets(s.clock(), 0, policyAt(s.clock(), 20*time.Second))
 		if d.Write != 0 && s.g.classic.state != Empty {
 			s.failf("offsets expire while the group is %s", s.g.classic.state)
 		}
 		s.handle(d, nil)
 	case 2:
-		tool(&Delete{})
+		tool(&DeleteRequest{})
 	case 3:
-		tool(&Commit{Generation: -1, Retention: -1, Offsets: []CommitOffset{{Topic: "t", Partition: int32(s.rng.IntN(simPartitions)), Offset: s.rng.Int64N(5)}}})
+		tool(&CommitRequest{Generation: -1, Retention: -1, Offsets: []OffsetToCommit{{Topic: "t", Partition: int32(s.rng.IntN(simPartitions)), Offset: s.rng.Int64N(5)}}})
 	case 4:
-		tool(&DeleteOffsets{Partitions: []TopicPartition{{"t", 1}}})
+		tool(&DeleteOffsetsRequest{Partitions: []TopicPartition{{"t", 1}}})
 	case 5:
-		tool(&Leave{Members: []LeavingMember{{InstanceID: "i" + strconv.Itoa(s.rng.IntN(6))}}})
+		tool(&LeaveRequest{Members: []LeavingMember{{InstanceID: "i" + strconv.Itoa(s.rng.IntN(6))}}})
 	case 6:
 		// A client requests a member id and never returns.
-		tool(&Join{ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, SessionTimeout: 6 * time.Second, RequireKnownMemberID: true, ClientID: "ghost"})
+		tool(&JoinRequest{ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, SessionTimeout: 6 * time.Second, RequireKnownMemberID: true, ClientID: "ghost"})
 		s.stats["reserved dropped"]++
 	default:
 		s.clients[s.rng.IntN(len(s.clients))].injectFault()
@@ -251,7 +253,7 @@ func (s *sim) arrive(c *simCall) {
 	if s.broken {
 		return
 	}
-	if q, ok := c.req.(*Join); ok {
+	if q, ok := c.req.(*JoinRequest); ok {
 		again := *q // the random part is made where the request arrives
 		again.MemberIDSuffix = s.fresh()
 		c.req = &again
@@ -260,7 +262,7 @@ func (s *sim) arrive(c *simCall) {
 	s.calls[s.ticket] = c
 	s.note("> %d %T %+v", s.ticket, c.req, c.req)
 	d := s.g.Decide(s.clock(), s.ticket, c.req)
-	if q, ok := c.req.(*Commit); ok && d.Write != 0 && q.Generation >= 0 {
+	if q, ok := c.req.(*CommitRequest); ok && d.Write != 0 && q.Generation >= 0 {
 		s.mayAct("commit", q.MemberID, q.Generation)
 	}
 	s.handle(d, c.req)
@@ -284,10 +286,10 @@ func (s *sim) handle(d Decision, req Request) {
 	}
 	if s.chance(0.05) {
 		s.stats["refused write"]++
-		s.handle(s.g.WriteRejected(s.clock(), d.Write, errUnavailable), nil)
+		s.handle(s.g.OnWriteRejected(s.clock(), d.Write, errUnavailable), nil)
 		return
 	}
-	q, _ := req.(*Commit)
+	q, _ := req.(*CommitRequest)
 	for _, r := range d.Records {
 		s.log = append(s.log, simRecord{roundTrip(s.t, r), q != nil && q.Generation < 0})
 	}
@@ -298,7 +300,7 @@ func (s *sim) handle(d Decision, req Request) {
 		s.after(s.between(0, 3*time.Second), func() {
 			if s.incarnation == life && slices.Contains(s.pending, w) {
 				s.stats["overdue"]++
-				s.handle(s.g.WriteTimedOut(s.clock(), w.w, errUnavailable), nil)
+				s.handle(s.g.OnWriteTimedOut(s.clock(), w.w, errUnavailable), nil)
 			}
 		})
 	}
@@ -322,7 +324,7 @@ func (s *sim) commitUpTo(end int) {
 			s.g.Apply(s.log[s.applied].r)
 			s.model(s.log[s.applied])
 		}
-		s.handle(s.g.WriteCommitted(s.clock(), w.w), nil)
+		s.handle(s.g.OnWriteCommitted(s.clock(), w.w), nil)
 	}
 }
 
@@ -377,7 +379,7 @@ func (s *sim) failover() {
 	for _, r := range s.log {
 		s.g.Apply(r.r)
 	}
-	s.g.Resume(s.clock())
+	s.g.ResumeAsCoordinator(s.clock())
 	s.generation, s.notified = s.g.classic.generation, map[string]bool{}
 	for id := range s.g.classic.members {
 		s.notified[id] = true
@@ -403,7 +405,7 @@ func (s *sim) reply(r Reply) {
 
 func (s *sim) checkReply(c *simCall, r Reply) {
 	if r.Err != nil {
-		if q, ok := c.req.(*Commit); ok {
+		if q, ok := c.req.(*CommitRequest); ok {
 			s.stats["commit refused"]++
 			if errors.Is(r.Err, ErrIllegalGeneration) && len(q.Offsets) > 0 {
 				s.stats["stale commit refused"]++
@@ -417,10 +419,10 @@ func (s *sim) checkReply(c *simCall, r Reply) {
 	switch a := r.Response.(type) {
 	case *JoinResponse:
 		s.stats["joined"]++
-		s.checkJoin(c.req.(*Join), a)
+		s.checkJoin(c.req.(*JoinRequest), a)
 	case *SyncResponse:
 		s.stats["synced"]++
-		q := c.req.(*Sync)
+		q := c.req.(*SyncRequest)
 		s.mayAct("sync", q.MemberID, q.Generation)
 		i := slices.IndexFunc(s.meta.Members, func(m MemberRecord) bool { return m.ID == q.MemberID })
 		if i < 0 && a.Assignment != nil || i >= 0 && string(s.meta.Members[i].Assignment) != string(a.Assignment) {
@@ -429,14 +431,14 @@ func (s *sim) checkReply(c *simCall, r Reply) {
 			s.failf("assignment %q of %s is not the stored one", a.Assignment, q.MemberID)
 		}
 	case *HeartbeatResponse:
-		q := c.req.(*Heartbeat)
+		q := c.req.(*HeartbeatRequest)
 		s.mayAct("heartbeat", q.MemberID, q.Generation)
 	case *CommitResponse:
 		s.stats["committed"]++
 		if c.c == nil {
 			s.stats["tool commit"]++
 		}
-		for _, o := range c.req.(*Commit).Offsets {
+		for _, o := range c.req.(*CommitRequest).Offsets {
 			if got, ok := s.state[TopicPartition{o.Topic, o.Partition}]; !ok || got != o.Offset {
 				s.failf("commit of %d is answered, committed is %d", o.Offset, got)
 			}
@@ -445,7 +447,7 @@ func (s *sim) checkReply(c *simCall, r Reply) {
 }
 
 // checkJoin tracks the generations that are sent to members.
-func (s *sim) checkJoin(q *Join, a *JoinResponse) {
+func (s *sim) checkJoin(q *JoinRequest, a *JoinResponse) {
 	if a.Generation < s.generation {
 		s.failf("generation goes back from %d to %d", s.generation, a.Generation)
 	}

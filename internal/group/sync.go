@@ -1,7 +1,7 @@
 package group
 
 // sync handles a SyncGroup request. Members wait until the leader's assignments are committed.
-func (g *Group) sync(s *step, r *Sync) error {
+func (g *Group) sync(s *step, r *SyncRequest) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (g *Group) becomeStable(s *step) {
 
 // metadataRecord builds the group's stored form. If data is not nil, it replaces the members'
 // assignments.
-func (g *Group) metadataRecord(data map[string][]byte, now Now) *MetadataRecord {
+func (g *Group) metadataRecord(data map[string][]byte, now ClockReading) *MetadataRecord {
 	c := &g.classic
 	meta := &Metadata{
 		ProtocolType: c.protocolType, Generation: c.generation, Protocol: c.protocol, Leader: c.leader, StateTime: now.Wall,
@@ -92,7 +92,7 @@ func (g *Group) metadataRecord(data map[string][]byte, now Now) *MetadataRecord 
 }
 
 // memberFromRecord restores a stored member on a new coordinator. Only its chosen protocol was stored.
-func memberFromRecord(r *MemberRecord, protocol string, now Now) *member {
+func memberFromRecord(r *MemberRecord, protocol string, now ClockReading) *member {
 	rebalance := r.RebalanceTimeout
 	if rebalance <= 0 {
 		rebalance = r.SessionTimeout

@@ -12,17 +12,17 @@ import (
 // If two records are for the same partition, the later one in the log wins, regardless of when its
 // marker arrives. That is also the record that compaction keeps.
 
-// TxnCommit is a TxnOffsetCommit request (key 28).
-type TxnCommit struct {
+// TxnCommitRequest is a TxnOffsetCommit request (key 28).
+type TxnCommitRequest struct {
 	Producer   Producer
 	MemberID   string
 	InstanceID string
 	Generation int32 // -1, with neither id, from a client before KIP-447
-	Offsets    []CommitOffset
+	Offsets    []OffsetToCommit
 	Committer  uint32 // see Offset
 }
 
-func (*TxnCommit) isRequest() {}
+func (*TxnCommitRequest) isRequest() {}
 
 // Producer is a transactional producer: its id and epoch.
 type Producer struct {
@@ -73,18 +73,18 @@ func (p *pendingTxnOffsets) countUnstable(tps []TopicPartition, n int) {
 }
 
 // txnCommit handles a TxnOffsetCommit request.
-func (g *Group) txnCommit(s *step, r *TxnCommit) error {
+func (g *Group) txnCommit(s *step, r *TxnCommitRequest) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID
 	}
-	commit := &Commit{
+	commit := &CommitRequest{
 		MemberID: r.MemberID, Generation: r.Generation, Offsets: r.Offsets, Retention: -1, Committer: r.Committer,
 	}
 	if err := g.rejectPreResetCommit(s.now, commit, g.mayCommitInTxn(s, r)); err != nil {
 		return err
 	}
 	if s.now.Mono < g.reset.holdUntil && g.txnOffsets.byProducer[r.Producer.ID] == nil {
-		return ErrResetting
+		return ErrResetInProgress
 	}
 	if r.Generation < 0 && g.MemberCount() > 0 {
 		commit.origin = OriginAnonymousTxn
@@ -103,7 +103,7 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 
 // mayCommitInTxn fences members of old generations, if the client identifies itself. Their partitions may belong to another
 // member, which resumes from the last committed offset (KIP-447).
-func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
+func (g *Group) mayCommitInTxn(s *step, r *TxnCommitRequest) error {
 	if g.runner.members != nil {
 		return g.runner.mayCommitInTxn(r)
 	}
@@ -146,12 +146,14 @@ func (g *Group) EndTxn(producer int64, commit bool) {
 	g.tracked.stale = g.tracked.stale || !commit
 }
 
-// PendingProducers lists the producers whose open transaction has pending offsets in the group.
-func (g *Group) PendingProducers() []int64 { return slices.Sorted(maps.Keys(g.txnOffsets.byProducer)) }
+// ProducersWithPendingOffsets lists the producers whose open transaction has pending offsets in the group.
+func (g *Group) ProducersWithPendingOffsets() []int64 {
+	return slices.Sorted(maps.Keys(g.txnOffsets.byProducer))
+}
 
-// PendingOffsets lists the offsets that open transactions have written.
-func (g *Group) PendingOffsets() (all []CommittedOffset) {
-	for _, producer := range g.PendingProducers() {
+// PendingTxnOffsets lists the offsets that open transactions have written.
+func (g *Group) PendingTxnOffsets() (all []CommittedOffset) {
+	for _, producer := range g.ProducersWithPendingOffsets() {
 		for _, r := range g.txnOffsets.byProducer[producer] {
 			if r.Offset != nil {
 				all = append(all, CommittedOffset{TopicPartition{r.Topic, r.Partition}, *r.Offset})
@@ -161,7 +163,7 @@ func (g *Group) PendingOffsets() (all []CommittedOffset) {
 	return all
 }
 
-// Unstable reports whether an open transaction has a pending offset for the partition.
-func (g *Group) Unstable(topic string, partition int32) bool {
+// HasPendingTxnOffset reports whether an open transaction has a pending offset for the partition.
+func (g *Group) HasPendingTxnOffset(topic string, partition int32) bool {
 	return g.txnOffsets.unstable[TopicPartition{topic, partition}] > 0
 }

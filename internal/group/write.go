@@ -87,8 +87,8 @@ func (g *Group) writeOffsets(s *step, offsets []CommittedOffset) {
 	g.addToWrite(s, f, rs)
 }
 
-// WriteInFlight reports whether the group still waits for write w. See WriteRejected.
-func (g *Group) WriteInFlight(w WriteID) bool { return g.writes.open[w] != nil }
+// IsWriteInFlight reports whether the group still waits for write w. See OnWriteRejected.
+func (g *Group) IsWriteInFlight(w WriteID) bool { return g.writes.open[w] != nil }
 
 // endWrite removes a write from those in flight, and returns it.
 func (g *Group) endWrite(id WriteID) *pendingWrite {

@@ -101,7 +101,7 @@ func newAccessPlanner(source SourceAccess, scope AccessScope, m *metadata.Mirror
 	for _, r := range slices.Concat(source.ACLs.Value(), source.Quotas.Value()) {
 		p.atSource.add(r)
 		if q, ok := r.(metadata.Quota); ok {
-			p.quotaKeys[quotaKey(q)] = quota.Check(quota.Rule(q)) == nil
+			p.quotaKeys[quotaKey(q)] = quota.ValidateRule(quota.Rule(q)) == nil
 		}
 	}
 	for _, r := range m.Managed {
@@ -130,7 +130,7 @@ func SCRAMUsers(s *metadata.Security) map[string]bool {
 // command returns one command that updates both the rules and the mirror's list of them, so that a
 // crash cannot leave the two inconsistent.
 func (p *accessPlanner) command() metadata.AlterMirror {
-	c := p.mirror.Alter()
+	c := p.mirror.NewAlterCommand()
 	if len(p.Change.Put)+len(p.Change.Delete) > 0 {
 		c.With = []metadata.Command{p.Change}
 	}
@@ -175,7 +175,7 @@ func (p *accessPlanner) noteEffect(r metadata.SecurityRecord, text string) {
 // describeRule describes an ACL or a quota for a message, without a leading article.
 func describeRule(r metadata.SecurityRecord) string {
 	if q, ok := r.(metadata.Quota); ok {
-		return fmt.Sprintf("quota %.100s for %.200s", q.Key, quota.Describe(quota.Parts(q.Entity)))
+		return fmt.Sprintf("quota %.100s for %.200s", q.Key, quota.FormatEntity(quota.EntityParts(q.Entity)))
 	}
 	return fmt.Sprintf("ACL %.200q", acl.Binding(r.(metadata.ACL)))
 }

@@ -144,7 +144,9 @@ func (p *accessPlanner) preserveDeny(deny acl.Binding, wanted *ruleSet) {
 // intersectDeny returns deny, restricted to the names that both ACLs cover. It returns false if
 // they have no name or no user in common.
 func intersectDeny(deny, allow acl.Binding) (acl.Binding, bool) {
-	isOneUser := func(principal string) bool { return principal != acl.Everyone && strings.HasPrefix(principal, "User:") }
+	isOneUser := func(principal string) bool {
+		return principal != acl.WildcardPrincipal && strings.HasPrefix(principal, "User:")
+	}
 	switch {
 	case deny.Type != allow.Type,
 		deny.Principal != allow.Principal && isOneUser(deny.Principal) && isOneUser(allow.Principal):
@@ -161,7 +163,7 @@ func intersectDeny(deny, allow acl.Binding) (acl.Binding, bool) {
 // includes reports whether outer covers every name that inner covers.
 func includes(outer, inner acl.Binding) bool {
 	isAll := func(b acl.Binding) bool { return b.Pattern == acl.Literal && b.Name == acl.Wildcard }
-	return isAll(outer) || !isAll(inner) && outer.Covers(inner.Name) && (isWide(outer) || !isWide(inner))
+	return isAll(outer) || !isAll(inner) && outer.MatchesResourceName(inner.Name) && (isWide(outer) || !isWide(inner))
 }
 
 // hasWiderACL reports whether this cluster has an ACL of which b is a narrowed copy.
@@ -182,7 +184,7 @@ func (p *accessPlanner) hasWiderACL(b acl.Binding) bool {
 // out the clients that have migrated.
 func isCutOver(m *metadata.Mirror, b acl.Binding) bool {
 	t, ok := m.Topic(b.Name)
-	return ok && b.Type == acl.Topic && b.Pattern == acl.Literal && t.State.Ended()
+	return ok && b.Type == acl.Topic && b.Pattern == acl.Literal && t.State.MirroringEnded()
 }
 
 // addUser records the user of an ACL as one who may need a local password. It skips the principals
@@ -203,7 +205,7 @@ func (p *accessPlanner) noteEffectOfACL(b acl.Binding) {
 		p.noteEffect(a, "is copied, and covers this cluster's own topic "+covered(b, p.filter.localTopics)[0])
 	case b.Pattern == acl.Literal && b.Name == acl.Wildcard:
 		p.noteEffect(a, "is copied, and matches every resource name in this cluster")
-	case b.Principal == acl.Everyone:
+	case b.Principal == acl.WildcardPrincipal:
 		p.noteEffect(a, "is copied, and applies to every user of this cluster")
 	}
 }

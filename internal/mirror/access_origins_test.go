@@ -20,8 +20,8 @@ type accessSite struct {
 }
 
 func newAccessSites(t *testing.T) (a, b *accessSite) {
-	a = &accessSite{accessFixture: &accessFixture{t: t, im: metadata.Empty(), name: "m"}, id: "a"}
-	b = &accessSite{accessFixture: &accessFixture{t: t, im: metadata.Empty(), name: "m"}, id: "b", other: a}
+	a = &accessSite{accessFixture: &accessFixture{t: t, im: metadata.EmptyImage(), name: "m"}, id: "a"}
+	b = &accessSite{accessFixture: &accessFixture{t: t, im: metadata.EmptyImage(), name: "m"}, id: "b", other: a}
 	a.other = b
 	return a, b
 }
@@ -40,15 +40,15 @@ func (s *accessSite) createMirror(adopts bool) {
 
 func (s *accessSite) endMirror() {
 	m := s.mirror()
-	c := EditTopics(s.im, m, slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) { mt.State = metadata.MirrorStopped })
-	s.apply(withState(c, m, metadata.MirrorStopped))
+	c := EditTopics(s.im, m, slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) { mt.State = metadata.MirrorStateStopped })
+	s.apply(withState(c, m, metadata.MirrorStateStopped))
 }
 
 func (s *accessSite) deleteMirror() {
 	if s.mirror() == nil {
 		return
 	}
-	a, err := Target{Image: s.im, Mirror: s.mirror(), WholeMirror: true}.Delete()
+	a, err := TopicSelection{Image: s.im, Mirror: s.mirror(), WholeMirror: true}.Delete()
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -258,7 +258,7 @@ func TestRuleManagedByBothSitesMirrorsCanBeRevoked(t *testing.T) {
 	east, west := newAccessSites(t)
 	for _, s := range []*accessSite{east, west} {
 		s.createMirror(false)
-		c, head := s.mirror().Alter(), s.mirror().MirrorHeader
+		c, head := s.mirror().NewAlterCommand(), s.mirror().MirrorHeader
 		head.Managed, c.Header = someRules[:1], &head
 		s.apply(c)
 		s.grant(someRules[0])
@@ -386,7 +386,7 @@ func TestRuleCopiedByFailbackStillFollowsItsOriginalSite(t *testing.T) {
 			for range random.IntN(3) {
 				s := []*accessSite{east, west}[random.IntN(2)]
 				s.withMirror([]string{"m", "return"}[random.IntN(2)], func() {
-					if m := s.mirror(); m != nil && !m.State.Ended() {
+					if m := s.mirror(); m != nil && !m.State.MirroringEnded() {
 						s.poll()
 					}
 				})

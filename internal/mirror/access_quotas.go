@@ -36,7 +36,7 @@ func (p *accessPlanner) findQuotaUsers() {
 
 func (p *accessPlanner) quotaInScope(q metadata.Quota) bool {
 	user := q.Entity.User
-	return p.filter.allQuotas || user.Scope == quota.Exact && p.allowed["User:"+user.Name]
+	return p.filter.allQuotas || user.Scope == quota.ScopeExact && p.allowed["User:"+user.Name]
 }
 
 func (p *accessPlanner) planQuotas() {
@@ -62,7 +62,7 @@ func (p *accessPlanner) planQuotas() {
 func (p *accessPlanner) planQuota(q metadata.Quota, managed bool) {
 	now, exists := p.here.Quotas.Get(q)
 	why := ""
-	switch err := quota.Check(quota.Rule(q)); {
+	switch err := quota.ValidateRule(quota.Rule(q)); {
 	case err != nil:
 		why = "is not copied: " + err.Error()
 	case managed:
@@ -94,7 +94,7 @@ func (p *accessPlanner) planQuota(q metadata.Quota, managed bool) {
 
 func (p *accessPlanner) noteEffectOfQuota(q metadata.Quota) {
 	switch user := q.Entity.User; {
-	case user.Scope != quota.Exact:
+	case user.Scope != quota.ScopeExact:
 		p.noteEffect(q, "is copied, and can throttle any user of this cluster")
 	case p.usersHere[user.Name] || slices.Contains(p.scope.SuperUsers, "User:"+user.Name):
 		p.noteEffect(q, "is copied, and throttles an existing user of this cluster")

@@ -53,7 +53,7 @@ func AccessScopeOf(im *metadata.Image, m *metadata.Mirror) AccessScope {
 }
 
 func isActiveAdoption(mt *metadata.MirrorTopic) bool {
-	return mt.Adopted.Millis != 0 && !mt.State.Ended()
+	return mt.Adopted.Millis != 0 && !mt.State.MirroringEnded()
 }
 
 // PlannedAccessScope is AccessScopeOf for a mirror that does not exist yet. It will adopt those of its topics
@@ -78,9 +78,9 @@ func (s AccessScope) with(im *metadata.Image, sourceID string, topics []string) 
 
 func sortedNames(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// NarrowsAccess reports whether a mirror with these settings copies only the ACLs that apply
+// CopiesOnlyExclusiveACLs reports whether a mirror with these settings copies only the ACLs that apply
 // exclusively to its topics and groups.
-func NarrowsAccess(values map[string]string) bool {
+func CopiesOnlyExclusiveACLs(values map[string]string) bool {
 	return hasFilter(values) && len(SplitPatterns(values[ACLsInclude])) == 0
 }
 
@@ -90,7 +90,7 @@ func hasFilter(values map[string]string) bool {
 
 func filtersTopics(values map[string]string) bool {
 	return !includesAll(values[TopicsInclude]) || slices.ContainsFunc(SplitPatterns(values[TopicsExclude]),
-		func(p string) bool { return p != filterDefaults[TopicsExclude] && p != BrokerTopics })
+		func(p string) bool { return p != filterDefaults[TopicsExclude] && p != VendorTopicsPattern })
 }
 
 func includesAll(list string) bool {
@@ -116,7 +116,7 @@ func newRuleFilter(m *metadata.Mirror, scope AccessScope) ruleFilter {
 	values := m.Settings
 	settings, _ := ParseSettings(values) // the settings were validated before they were stored
 	r := ruleFilter{
-		settings: settings, narrows: NarrowsAccess(values),
+		settings: settings, narrows: CopiesOnlyExclusiveACLs(values),
 		namedGroups:   !includesAll(values[GroupsInclude]) || !filtersTopics(values),
 		topics:        sortedNames(scope.Topics),
 		localTopics:   sortedNames(scope.LocalTopics),
@@ -124,7 +124,7 @@ func newRuleFilter(m *metadata.Mirror, scope AccessScope) ruleFilter {
 		groupPrefixes: newPrefixFilter(values, GroupsInclude, GroupsExclude),
 	}
 	// Kafka treats quotas as settings of the cluster resource, so the filter must match that name.
-	r.allQuotas = !hasFilter(values) || !r.narrows && settings.ACLs.Match(acl.ClusterName)
+	r.allQuotas = !hasFilter(values) || !r.narrows && settings.ACLs.Match(acl.ClusterResourceName)
 	// A group keeps its copied ACLs while the source does not list it, or its offsets have expired.
 	groups := slices.Clone(scope.Groups)
 	for _, b := range FilterACLs(m.Managed) {
@@ -149,7 +149,7 @@ func (r ruleFilter) inScope(b acl.Binding) bool {
 func (r ruleFilter) selects(b acl.Binding) bool {
 	switch {
 	case b.Type == acl.Topic && !isWide(b):
-		return r.settings.Selects(b.Name) || len(covered(b, r.topics)) > 0
+		return r.settings.SelectsTopic(b.Name) || len(covered(b, r.topics)) > 0
 	case b.Type == acl.Group && !isWide(b):
 		return r.namedGroups && r.settings.Groups.Match(b.Name) || len(covered(b, r.groups)) > 0
 	case b.Pattern != acl.Prefixed:
@@ -189,7 +189,7 @@ func covered(b acl.Binding, names []string) []string {
 	}
 	from, _ := slices.BinarySearch(names, b.Name)
 	to := from
-	for to < len(names) && b.Covers(names[to]) {
+	for to < len(names) && b.MatchesResourceName(names[to]) {
 		to++
 	}
 	return names[from:to]
@@ -231,18 +231,18 @@ func (f prefixFilter) selectsAll(prefix string) bool {
 	return slices.ContainsFunc(f.included, begins) && !slices.ContainsFunc(f.excluded, mayMatch)
 }
 
-// WideACLs returns the ACLs that a mirror has created although they apply to more than its topics
+// ACLsBeyondScope returns the ACLs that a mirror has created although they apply to more than its topics
 // and groups. Either an earlier release copied them, or the filters or the local topics have
 // changed since. Allow rules come first, so that deleting the ACLs in this order never widens
 // access.
-func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []kctlmsg.MirrorACL) {
-	if len(m.Managed) == 0 || !NarrowsAccess(m.Settings) {
+func ACLsBeyondScope(im *metadata.Image, m *metadata.Mirror) (acls []kctlmsg.MirrorACL) {
+	if len(m.Managed) == 0 || !CopiesOnlyExclusiveACLs(m.Settings) {
 		return nil
 	}
 	r := newRuleFilter(m, AccessScopeOf(im, m))
 	wide := slices.DeleteFunc(FilterACLs(m.Managed), func(b acl.Binding) bool {
 		// After mirroring has ended, the applications create their new topics in this cluster.
-		movedHere := m.State.Ended() && b.Pattern == acl.Prefixed
+		movedHere := m.State.MirroringEnded() && b.Pattern == acl.Prefixed
 		return !im.Security().ACLs.Has(b) || r.selects(b) && (movedHere || !r.coversLocalTopic(b))
 	})
 	slices.SortStableFunc(wide, func(a, b acl.Binding) int { return cmp.Compare(b.Permission, a.Permission) })
@@ -256,7 +256,7 @@ func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []kctlmsg.MirrorACL)
 }
 
 // remainingAccess returns the notes that list the rules which remain after the mirror is deleted.
-func (t Target) remainingAccess() (notes []kctlmsg.MirrorNote) {
+func (t TopicSelection) remainingAccess() (notes []kctlmsg.MirrorNote) {
 	acls, quotas := 0, 0
 	for _, r := range t.Mirror.Managed {
 		switch {
@@ -272,7 +272,7 @@ func (t Target) remainingAccess() (notes []kctlmsg.MirrorNote) {
 			"%s and %s copied from the source remain in effect; list them with `kctl acl list` and `kctl quota list`",
 			humanize.Count(acls, "ACL"), humanize.Count(quotas, "quota"))})
 	}
-	for _, b := range WideACLs(t.Image, t.Mirror) {
+	for _, b := range ACLsBeyondScope(t.Image, t.Mirror) {
 		text := fmt.Sprintf("ACL %.200q remains in effect, and covers more than the mirror's topics and groups", b.Text)
 		notes = append(notes, kctlmsg.MirrorNote{Text: text})
 	}

@@ -41,7 +41,7 @@ func wantSentences(t *testing.T, got []string, texts ...string) {
 
 func TestFilteredMirrorNarrowsOrReportsWideACLs(t *testing.T) {
 	r := newPricesFixture(t)
-	onCluster := readRule(acl.Allow, "a", acl.Cluster, acl.ClusterName)
+	onCluster := readRule(acl.Allow, "a", acl.Cluster, acl.ClusterResourceName)
 	source := sourceWith(mayRead("*", "*"), mayNotRead("b", "p*"), readRule(acl.Allow, "a", acl.Group, "*"), onCluster,
 		readRule(acl.Allow, "a", acl.TransactionalID, "prices"), mayNotRead("admin", "payroll"),
 		readRule(acl.Allow, "b", acl.Group, "payroll-app"), mayRead("a", "other"))
@@ -106,7 +106,7 @@ func TestCopiedACLsNeverAllowMoreThanTheSource(t *testing.T) {
 			there := policy.Decide(new(acl.Set).With(FilterACLs(source.ACLs.Value())...), q)
 			here := policy.Decide(r.im.Security().ACLs, q)
 			if here.Allowed && !there.Allowed ||
-				filter[0] == TopicsInclude && topic == "payroll" && here.Reason == acl.MatchingACL ||
+				filter[0] == TopicsInclude && topic == "payroll" && here.Reason == acl.ReasonMatchingACL ||
 				seed%5 < 2 && topic == "prices" && here.Allowed != there.Allowed {
 				t.Fatalf("seed %d, %q, topic %s: %s here, and %s of %v", seed, filter, topic, here.Rule(), there.Rule(),
 					source.ACLs.Value())
@@ -126,7 +126,7 @@ func TestFilteredMirrorCopiesOnlyQuotasOfItsUsers(t *testing.T) {
 	r := newPricesFixture(t, mayRead("clerk", "payroll"))
 	r.scope.SuperUsers = []string{"User:root"}
 	everyone := rateOf("", 1)
-	everyone.Entity.User.Scope = quota.Default
+	everyone.Entity.User.Scope = quota.ScopeDefault
 	p := r.round(sourceWith(mayRead("app", "prices"), mayRead("clerk", "prices"), mayRead("root", "prices"),
 		rateOf("app", 1), rateOf("clerk", 1), rateOf("root", 1), rateOf("other", 1), everyone),
 		mayRead("clerk", "payroll"), mayRead("app", "prices"), mayRead("clerk", "prices"), mayRead("root", "prices"),
@@ -136,17 +136,17 @@ func TestFilteredMirrorCopiesOnlyQuotasOfItsUsers(t *testing.T) {
 
 func TestAllRulesAreCopiedWithoutAFilterOrOnRequest(t *testing.T) {
 	everyone := rateOf("", 1)
-	everyone.Entity.User.Scope = quota.Default
+	everyone.Entity.User.Scope = quota.ScopeDefault
 	all := []metadata.SecurityRecord{
 		mayRead("a", "payroll"), mayRead("a", "prices"), readRule(acl.Allow, "a", acl.Group, "*"),
-		readRule(acl.Allow, "a", acl.Cluster, acl.ClusterName), everyone,
+		readRule(acl.Allow, "a", acl.Cluster, acl.ClusterResourceName), everyone,
 	}
 	for _, settings := range [][]string{nil, {TopicsInclude, "prices", ACLsInclude, ".*"}} {
 		r := newPricesFixture(t)
 		r.set(settings...)
 		wantSentences(t, r.round(sourceWith(all...), all...).Effects,
 			"own topic payroll", "every resource name", "this entire cluster", "any user")
-		if wide := WideACLs(r.im, r.mirror()); len(wide) > 0 {
+		if wide := ACLsBeyondScope(r.im, r.mirror()); len(wide) > 0 {
 			t.Errorf("with %q, %v count as too wide", settings, wide)
 		}
 	}
@@ -159,11 +159,11 @@ func TestPreviouslyCopiedWideACLsRemainUntilRevoked(t *testing.T) {
 	r.set(TopicsInclude, "prices")
 	r.round(sourceWith(deny, allow, mayRead("new", "*")),
 		allow, deny, mayRead("a", "prices"), mayNotRead("b", "prices"), mayRead("new", "prices"))
-	wide := WideACLs(r.im, r.mirror())
+	wide := ACLsBeyondScope(r.im, r.mirror())
 	if len(wide) != 2 || wide[0].Text != acl.Binding(allow).String() || wide[1].Text != acl.Binding(deny).String() {
 		t.Errorf("the wide ACLs are %+v", wide)
 	}
-	deleted, err := Target{Image: r.im, Mirror: r.mirror(), WholeMirror: true}.Delete()
+	deleted, err := TopicSelection{Image: r.im, Mirror: r.mirror(), WholeMirror: true}.Delete()
 	if notesText := fmt.Sprint(deleted.Response.Notes); err != nil || !strings.Contains(notesText, "5 ACLs and 0 quotas") ||
 		!strings.Contains(notesText, acl.Binding(allow).String()) {
 		t.Errorf("the deletion says %s, %v", notesText, err)

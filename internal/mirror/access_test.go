@@ -22,7 +22,7 @@ type accessFixture struct {
 }
 
 func newAccessFixture(t *testing.T, local ...metadata.SecurityRecord) *accessFixture {
-	r := &accessFixture{t: t, im: metadata.Empty(), name: "m"}
+	r := &accessFixture{t: t, im: metadata.EmptyImage(), name: "m"}
 	r.apply(metadata.AlterMirror{Name: "m", Header: &metadata.MirrorHeader{}})
 	r.apply(metadata.AlterSecurity{Put: local})
 	return r
@@ -43,7 +43,7 @@ func (r *accessFixture) mirror() *metadata.Mirror {
 
 // set replaces the mirror's settings by pairs of names and values.
 func (r *accessFixture) set(pairs ...string) {
-	c, head := r.mirror().Alter(), r.mirror().MirrorHeader
+	c, head := r.mirror().NewAlterCommand(), r.mirror().MirrorHeader
 	head.Settings, c.Header = map[string]string{}, &head
 	for pair := range slices.Chunk(pairs, 2) {
 		head.Settings[pair[0]] = pair[1]
@@ -84,7 +84,7 @@ func mayRead(user, topic string) metadata.ACL {
 }
 
 func rateOf(user string, bytes float64) metadata.Quota {
-	who := quota.Entity{User: quota.Name{Scope: quota.Exact, Name: user}}
+	who := quota.Entity{User: quota.EntityName{Scope: quota.ScopeExact, Name: user}}
 	return metadata.Quota{Entity: who, Key: "producer_byte_rate", Value: bytes}
 }
 
@@ -127,8 +127,8 @@ func TestLocallyDeletedRuleIsRecreatedAndChangedQuotaIsKept(t *testing.T) {
 func TestACLsOfMigratedTopicAreKept(t *testing.T) {
 	r := newAccessFixture(t)
 	r.round(sourceWith(mayRead("a", "moved"), mayRead("a", "t")), mayRead("a", "moved"), mayRead("a", "t"))
-	c := r.mirror().Alter()
-	c.Put = []metadata.MirrorTopic{{Name: "moved", State: metadata.MirrorStopped}, {Name: "t"}}
+	c := r.mirror().NewAlterCommand()
+	c.Put = []metadata.MirrorTopic{{Name: "moved", State: metadata.MirrorStateStopped}, {Name: "t"}}
 	r.apply(c)
 	r.round(sourceWith(mayRead("late", "moved")), mayRead("a", "moved"))
 }

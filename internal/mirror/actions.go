@@ -19,9 +19,9 @@ import (
 // same decision without proposing the command. Requests are idempotent, so a client can retry after
 // a lost response: a topic that is already in the requested state is not changed.
 
-// Target is the subject of a request: a mirror, and those of its topics to which the request
+// TopicSelection is the subject of a request: a mirror, and those of its topics to which the request
 // applies.
-type Target struct {
+type TopicSelection struct {
 	Image       *metadata.Image
 	Mirror      *metadata.Mirror
 	Topics      []*metadata.MirrorTopic
@@ -30,7 +30,7 @@ type Target struct {
 	// inherited values when its mirroring ends.
 	Defaults *config.Layers
 
-	settings Settings // the mirror's filters; only ResolveTarget sets them
+	settings Settings // the mirror's filters; only SelectTopics sets them
 }
 
 // Action is the result of deciding a request: the change to propose, and the response for the user.
@@ -42,54 +42,54 @@ type Action struct {
 	ToReplace []*metadata.Topic
 	// Truncations are the archive truncations that must complete before a recovery can make its
 	// change.
-	Truncations []Truncation
+	Truncations []ArchiveTruncation
 }
 
-// ResolveTarget finds a mirror and those of its topics that the patterns match. A pattern that matches
+// SelectTopics finds a mirror and those of its topics that the patterns match. A pattern that matches
 // nothing is an error, because a topic with a misspelt name would otherwise be left out unnoticed.
-func ResolveTarget(im *metadata.Image, name string, patterns []string) (Target, error) {
+func SelectTopics(im *metadata.Image, name string, patterns []string) (TopicSelection, error) {
 	m, ok := metadata.MirrorsOf(im).Get(name)
 	if !ok {
-		return Target{}, &NotFoundError{Name: name}
+		return TopicSelection{}, &NotFoundError{Name: name}
 	}
 	all := slices.Collect(m.Topics())
-	t := Target{Image: im, Mirror: m, Topics: all, WholeMirror: len(patterns) == 0}
+	t := TopicSelection{Image: im, Mirror: m, Topics: all, WholeMirror: len(patterns) == 0}
 	t.settings, _ = ParseSettings(m.Settings) // the settings were validated before they were stored
 	for _, list := range patterns {
 		if len(SplitPatterns(list)) == 0 {
-			return Target{}, badRequest("the list of topics is empty")
+			return TopicSelection{}, badRequest("the list of topics is empty")
 		}
 		for _, p := range SplitPatterns(list) {
 			one, err := NewFilter(p)
 			if err != nil {
-				return Target{}, badRequest("%v", err)
+				return TopicSelection{}, badRequest("%v", err)
 			}
 			if !slices.ContainsFunc(all, func(mt *metadata.MirrorTopic) bool { return one.Match(mt.Name) }) {
-				return Target{}, badRequest("mirror %s has no topic that matches %q", name, p)
+				return TopicSelection{}, badRequest("mirror %s has no topic that matches %q", name, p)
 			}
 		}
 	}
 	named, err := NewFilter(patterns...)
 	if err != nil {
-		return Target{}, badRequest("%v", err)
+		return TopicSelection{}, badRequest("%v", err)
 	}
 	t.Topics = t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return named.Match(mt.Name) })
 	return t, nil
 }
 
-func (t Target) topicsWhere(keep func(*metadata.MirrorTopic) bool) []*metadata.MirrorTopic {
+func (t TopicSelection) topicsWhere(keep func(*metadata.MirrorTopic) bool) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !keep(mt) })
 }
 
-func (t Target) topicsInState(states ...metadata.MirrorState) []*metadata.MirrorTopic {
+func (t TopicSelection) topicsInState(states ...metadata.MirrorState) []*metadata.MirrorTopic {
 	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return slices.Contains(states, mt.State) })
 }
 
-func (t Target) topicsNotEnded() []*metadata.MirrorTopic {
-	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !mt.State.Ended() })
+func (t TopicSelection) topicsNotEnded() []*metadata.MirrorTopic {
+	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !mt.State.MirroringEnded() })
 }
 
-func (t Target) isDeletedLocally(mt *metadata.MirrorTopic) bool {
+func (t TopicSelection) isDeletedLocally(mt *metadata.MirrorTopic) bool {
 	_, exists := t.Image.TopicByID(mt.ID)
 	return !exists
 }
@@ -105,38 +105,38 @@ func TopicNames(topics []*metadata.MirrorTopic) []string {
 
 // setState puts topics into a state, and clears what an earlier cutover or failover has stored
 // about them. Only the Frozen flag remains, until the controller has unfrozen the topic.
-func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
+func (t TopicSelection) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
 	c := EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { resetTopicState(mt, state) })
 	return Action{Change: c, Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(topics)}}
 }
 
 func resetTopicState(mt *metadata.MirrorTopic, state metadata.MirrorState) {
 	mt.State, mt.DeadlineMillis, mt.Freeze, mt.ApplyDeletions = state, 0, false, false
-	mt.EndedMillis, mt.Ends, mt.FailbackMarks, mt.Deletions = 0, nil, nil, metadata.DeleteAll
+	mt.EndedMillis, mt.Ends, mt.FailbackMarks, mt.Deletions = 0, nil, nil, metadata.CutoverDeleteAll
 }
 
 func (a *Action) note(topic, format string, args ...any) {
 	a.Response.Notes = append(a.Response.Notes, kctlmsg.MirrorNote{Topic: topic, Text: fmt.Sprintf(format, args...)})
 }
 
-func (t Target) rejectDuringCutover() error {
-	if stopping := t.topicsInState(metadata.MirrorStopping); len(stopping) > 0 {
+func (t TopicSelection) rejectDuringCutover() error {
+	if stopping := t.topicsInState(metadata.MirrorStateStopping); len(stopping) > 0 {
 		return rejected("a cutover of topic %s is in progress; wait for it to finish, or cancel it", stopping[0].Name)
 	}
 	return nil
 }
 
 // Pause suspends mirroring. The topics remain read-only.
-func (t Target) Pause() (Action, error) {
+func (t TopicSelection) Pause() (Action, error) {
 	if err := t.rejectDuringCutover(); err != nil {
 		return Action{}, err
 	}
-	if len(t.topicsNotEnded()) == 0 && (!t.WholeMirror || t.Mirror.State.Ended()) {
+	if len(t.topicsNotEnded()) == 0 && (!t.WholeMirror || t.Mirror.State.MirroringEnded()) {
 		return Action{}, rejected("mirroring has ended, so there is nothing to pause")
 	}
-	a := t.setState(t.topicsInState(metadata.MirrorMirroring), metadata.MirrorPaused)
+	a := t.setState(t.topicsInState(metadata.MirrorStateMirroring), metadata.MirrorStatePaused)
 	if t.WholeMirror {
-		a.Change = withState(a.Change, t.Mirror, metadata.MirrorPaused)
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStatePaused)
 	}
 	return a, nil
 }
@@ -144,28 +144,28 @@ func (t Target) Pause() (Action, error) {
 // Resume continues mirroring after Pause. If a topic's mirroring has ended and the topic was then
 // deleted locally, as after a failover drill, Resume mirrors it again. A topic whose mirroring has
 // ended and that still exists is not changed, because clients may be using it.
-func (t Target) Resume() (Action, error) {
+func (t TopicSelection) Resume() (Action, error) {
 	a := t.setState(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return (mt.State == metadata.MirrorPaused || mt.State.Ended() && t.isDeletedLocally(mt)) &&
-			t.settings.Selects(mt.Name)
-	}), metadata.MirrorMirroring)
-	open := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.isDeletedLocally(mt) })
-	if len(open) == len(t.Topics) && (!t.WholeMirror || t.Mirror.State.Ended()) {
+		return (mt.State == metadata.MirrorStatePaused || mt.State.MirroringEnded() && t.isDeletedLocally(mt)) &&
+			t.settings.SelectsTopic(mt.Name)
+	}), metadata.MirrorStateMirroring)
+	open := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.MirroringEnded() && !t.isDeletedLocally(mt) })
+	if len(open) == len(t.Topics) && (!t.WholeMirror || t.Mirror.State.MirroringEnded()) {
 		return Action{}, rejected("mirroring has ended; to mirror a topic again, delete it from this cluster and " +
 			"resume the mirror")
 	}
 	for _, mt := range open {
 		a.note(mt.Name, "topic %s remains stopped; to mirror it again, first delete it from this cluster", mt.Name)
 	}
-	if t.Mirror.State != metadata.MirrorStopping {
-		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
+	if t.Mirror.State != metadata.MirrorStateStopping {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStateMirroring)
 	}
 	return a, nil
 }
 
 // Alter stores the mirror's new settings, in which the caller has already encrypted the secrets. A
 // topic that the new filters no longer select is paused, and one that they select again is resumed.
-func (t Target) Alter(values map[string]string) (Action, error) {
+func (t TopicSelection) Alter(values map[string]string) (Action, error) {
 	after, err := ParseSettings(values)
 	if err != nil {
 		return Action{}, badRequest("%v", err)
@@ -174,13 +174,13 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 		return Action{}, err
 	}
 	changed := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return !mt.State.Ended() && t.settings.Selects(mt.Name) != after.Selects(mt.Name)
+		return !mt.State.MirroringEnded() && t.settings.SelectsTopic(mt.Name) != after.SelectsTopic(mt.Name)
 	})
 	a := Action{Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(changed)}}
 	a.Change = EditTopics(t.Image, t.Mirror, changed, func(mt *metadata.MirrorTopic) {
 		mt.State = t.Mirror.State
-		if !after.Selects(mt.Name) {
-			mt.State = metadata.MirrorPaused
+		if !after.SelectsTopic(mt.Name) {
+			mt.State = metadata.MirrorStatePaused
 			a.note(mt.Name, "topic %s no longer matches the mirror's filters, so it is paused; delete it or fail it over",
 				mt.Name)
 		}
@@ -192,10 +192,10 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 }
 
 // noteIneffectiveFilters adds a note if new filters have no effect because mirroring has ended.
-func (t Target) noteIneffectiveFilters(a *Action, values map[string]string) {
+func (t TopicSelection) noteIneffectiveFilters(a *Action, values map[string]string) {
 	changes := func(name string) bool { return values[name] != t.Mirror.Settings[name] }
 	switch ended := len(t.Topics) - len(t.topicsNotEnded()); {
-	case t.Mirror.State.Ended() && slices.ContainsFunc(slices.Collect(maps.Keys(filterDefaults)), changes):
+	case t.Mirror.State.MirroringEnded() && slices.ContainsFunc(slices.Collect(maps.Keys(filterDefaults)), changes):
 		a.note("", "mirroring has ended, so the new filters have no effect")
 	case ended > 0 && (changes(GroupsInclude) || changes(GroupsExclude)):
 		a.note("", "the new group filters have no effect on %s whose mirroring has ended",
@@ -205,15 +205,15 @@ func (t Target) noteIneffectiveFilters(a *Action, values map[string]string) {
 
 // StartCutover stores the deadline of a cutover, whether to freeze the source, and which deletions
 // to apply. The controller then waits for the source to stop growing, and ends mirroring.
-func (t Target) StartCutover(deadline time.Time, freeze bool, deletions metadata.CutoverDeletions) (Action, error) {
+func (t TopicSelection) StartCutover(deadline time.Time, freeze bool, deletions metadata.CutoverDeletions) (Action, error) {
 	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return mt.State.IsFetching() || mt.State == metadata.MirrorPaused && !t.isDeletedLocally(mt)
+		return mt.State.IsFetching() || mt.State == metadata.MirrorStatePaused && !t.isDeletedLocally(mt)
 	})
 	for _, mt := range topics {
-		if mt.State == metadata.MirrorPaused && !t.settings.Selects(mt.Name) {
+		if mt.State == metadata.MirrorStatePaused && !t.settings.SelectsTopic(mt.Name) {
 			return Action{}, rejected("topic %s no longer matches the mirror's filters; delete it from this cluster, "+
 				"or fail it over", mt.Name)
-		} else if mt.State == metadata.MirrorPaused {
+		} else if mt.State == metadata.MirrorStatePaused {
 			return Action{}, rejected("topic %s is paused; run `kctl mirror resume %s` first",
 				mt.Name, humanize.ShellQuote(t.Mirror.Name))
 		}
@@ -228,36 +228,36 @@ func (t Target) StartCutover(deadline time.Time, freeze bool, deletions metadata
 		return Action{}, rejected("mirror %s has no topics", t.Mirror.Name)
 	}
 	a := Action{Response: kctlmsg.ChangeMirrorResponse{
-		Topics: TopicNames(slices.Concat(topics, t.topicsInState(metadata.MirrorStopped))),
+		Topics: TopicNames(slices.Concat(topics, t.topicsInState(metadata.MirrorStateStopped))),
 	}}
 	slices.Sort(a.Response.Topics)
-	for _, mt := range t.topicsInState(metadata.MirrorStopped) {
+	for _, mt := range t.topicsInState(metadata.MirrorStateStopped) {
 		if mt.Ends == nil && !t.isDeletedLocally(mt) {
 			a.note(mt.Name, "topic %s was already failed over, so the cutover does not copy its records or group offsets",
 				mt.Name)
 		}
 	}
 	a.Change = EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
-		mt.State, mt.DeadlineMillis = metadata.MirrorStopping, deadline.UnixMilli()
+		mt.State, mt.DeadlineMillis = metadata.MirrorStateStopping, deadline.UnixMilli()
 		mt.Freeze, mt.Deletions, mt.ApplyDeletions = mt.Freeze || freeze, deletions, false
 	})
 	t.noteGuards(&a, topics)
-	if deletions == metadata.DeleteNothing {
+	if deletions == metadata.CutoverDeleteNothing {
 		t.noteKeptSettings(&a, topics)
 	}
 	if t.WholeMirror && len(topics) > 0 {
-		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopping)
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStateStopping)
 	} else if t.WholeMirror {
-		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStateStopped)
 	}
 	return a, nil
 }
 
 // CancelCutover abandons a cutover that is still waiting. Its topics are mirrored as before.
-func (t Target) CancelCutover() Action {
-	a := t.setState(t.topicsInState(metadata.MirrorStopping), metadata.MirrorMirroring)
-	if t.Mirror.State == metadata.MirrorStopping && len(a.Response.Topics) > 0 {
-		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
+func (t TopicSelection) CancelCutover() Action {
+	a := t.setState(t.topicsInState(metadata.MirrorStateStopping), metadata.MirrorStateMirroring)
+	if t.Mirror.State == metadata.MirrorStateStopping && len(a.Response.Topics) > 0 {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStateMirroring)
 	}
 	return a
 }
@@ -265,7 +265,7 @@ func (t Target) CancelCutover() Action {
 // Failover ends mirroring immediately, without contacting the source. Deletions that are waiting
 // for the delete delay are cancelled, because an accidental deletion may be the reason for the
 // failover.
-func (t Target) Failover(now time.Time, progress ProgressMap) Action {
+func (t TopicSelection) Failover(now time.Time, progress ProgressMap) Action {
 	a := Action{Change: t.endMirroring(t.topicsNotEnded(), now, nil)}
 	for i, mt := range a.Change.Put {
 		a.Change.Put[i].Partitions = t.failoverEnds(mt.Name, progress)
@@ -273,29 +273,29 @@ func (t Target) Failover(now time.Time, progress ProgressMap) Action {
 	a.Change = t.withEndOfSettings(a.Change, false)
 	t.noteKeptSettings(&a, t.topicsNotEnded())
 	a.Response.Topics = TopicNames(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return mt.State <= metadata.MirrorStopped
+		return mt.State <= metadata.MirrorStateStopped
 	}))
-	if t.WholeMirror || t.Mirror.State == metadata.MirrorStopping && !t.hasOtherCutover() {
-		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
+	if t.WholeMirror || t.Mirror.State == metadata.MirrorStateStopping && !t.hasOtherCutover() {
+		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStateStopped)
 	}
 	return a
 }
 
 // hasOtherCutover reports whether a cutover is in progress for topics outside the target.
-func (t Target) hasOtherCutover() bool {
-	all := Target{Topics: slices.Collect(t.Mirror.Topics())}
-	return len(all.topicsInState(metadata.MirrorStopping)) > len(t.topicsInState(metadata.MirrorStopping))
+func (t TopicSelection) hasOtherCutover() bool {
+	all := TopicSelection{Topics: slices.Collect(t.Mirror.Topics())}
+	return len(all.topicsInState(metadata.MirrorStateStopping)) > len(t.topicsInState(metadata.MirrorStateStopping))
 }
 
 // endMirroring returns the change that ends the mirroring of topics. ends has the source's end
 // offsets for a cutover, and is nil for a failover.
-func (t Target) endMirroring(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd,
+func (t TopicSelection) endMirroring(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourcePartitionOffsets,
 ) metadata.AlterMirror {
 	var steps []metadata.IngestChange
 	c := EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
-		resetTopicState(mt, metadata.MirrorStopped)
+		resetTopicState(mt, metadata.MirrorStateStopped)
 		mt.EndedMillis, mt.Partitions, mt.Pending = now.UnixMilli(), nil, nil
-		step := metadata.IngestChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndIngest}
+		step := metadata.IngestChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.IngestStepEnd}
 		for _, end := range ends[mt.Name] {
 			mt.Ends = append(mt.Ends, end.HighWatermark)
 			step.SourceEpoch = max(step.SourceEpoch, metadata.LeaderEpoch(end.Epoch))
@@ -307,28 +307,28 @@ func (t Target) endMirroring(topics []*metadata.MirrorTopic, now time.Time, ends
 	return withIngestChanges(c, steps)
 }
 
-func (t Target) ownsLocalTopic(mt *metadata.MirrorTopic) bool {
+func (t TopicSelection) ownsLocalTopic(mt *metadata.MirrorTopic) bool {
 	topic, exists := t.Image.TopicByID(mt.ID)
 	return exists && ownedBy(topic, t.Mirror.Name)
 }
 
 // Delete removes a mirror after mirroring has ended for all its topics. The topics, ACLs and quotas
 // that it has created remain. lifted lists the topics that the source reports as no longer frozen.
-func (t Target) Delete(lifted ...string) (Action, error) {
+func (t TopicSelection) Delete(lifted ...string) (Action, error) {
 	if !t.WholeMirror {
 		return Action{}, badRequest("a mirror can only be deleted as a whole, not per topic")
 	}
 	kept := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !t.isDeletedLocally(mt) })
-	a := Action{Change: t.Mirror.Alter(), Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(kept)}}
+	a := Action{Change: t.Mirror.NewAlterCommand(), Response: kctlmsg.ChangeMirrorResponse{Topics: TopicNames(kept)}}
 	var reopen []metadata.IngestChange
 	for _, mt := range t.Topics {
 		switch {
-		case !mt.State.Ended() && t.ownsLocalTopic(mt):
+		case !mt.State.MirroringEnded() && t.ownsLocalTopic(mt):
 			return Action{}, rejected("topic %s is still being mirrored; first end mirroring with `kctl mirror "+
 				"cutover %s` or `kctl mirror failover %[2]s`", mt.Name, humanize.ShellQuote(t.Mirror.Name))
-		case mt.State > metadata.MirrorStopped && t.ownsLocalTopic(mt):
+		case mt.State > metadata.MirrorStateStopped && t.ownsLocalTopic(mt):
 			reopen = append(reopen,
-				metadata.IngestChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndIngest})
+				metadata.IngestChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.IngestStepEnd})
 			a.note(mt.Name, "topic %s accepts writes again", mt.Name)
 		}
 		if frozen := mt.Frozen && !slices.Contains(lifted, mt.Name); frozen && mt.UnfreezeTo == "" {

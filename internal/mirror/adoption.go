@@ -44,7 +44,7 @@ func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topi
 	if len(s.Starts) < len(t.Partitions) {
 		return errors.New("the source did not report its log start offsets; try again")
 	}
-	mt.Adopted = metadata.Adoption{LogStarts: s.Starts[:len(t.Partitions)], DivergencePoints: d.forks(s, t)}
+	mt.Adopted = metadata.MirrorTopicAdoption{LogStarts: s.Starts[:len(t.Partitions)], DivergencePoints: d.forks(s, t)}
 	d.syncSettings(s, &mt, d.adoptionOf(t))
 	d.syncPartitions(s, d.beginIngest(mt, t, s.highestLeaderEpoch()), t)
 	return nil
@@ -64,7 +64,7 @@ func (d *differ) beginIngest(mt metadata.MirrorTopic, t *metadata.Topic, source 
 ) metadata.MirrorTopic {
 	mt.ID, mt.Adopted.Millis = t.ID, d.Now.UnixMilli()
 	d.Change.With = append(d.Change.With, metadata.AlterIngest{Changes: []metadata.IngestChange{{
-		TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.BeginIngest,
+		TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.IngestStepBegin,
 		Ingest: ingestState(d.Mirror.Name, &mt, 0), SourceEpoch: source,
 	}}})
 	d.Adopted, d.Change.Put = append(d.Adopted, t.Name), append(d.Change.Put, mt)
@@ -94,7 +94,7 @@ func (d *differ) adoptDeleted() {
 		t, exists := d.View.Image.Topic(o.Name)
 		_, known := d.Mirror.Topic(o.Name)
 		_, listed := FindTopic(d.Source, o.Name)
-		if !o.Deleted || !exists || known || listed || !d.Settings.Selects(o.Name) || metadata.IngestOf(t).SourceOwnsLog() {
+		if !o.Deleted || !exists || known || listed || !d.Settings.SelectsTopic(o.Name) || metadata.IngestOf(t).SourceOwnsLog() {
 			continue
 		}
 		id, copied := d.mirrorTopicAtSource(t)
@@ -114,7 +114,7 @@ func (d *differ) adoptAsFailed(mt metadata.MirrorTopic, t *metadata.Topic, reaso
 	}
 	for i := range t.Partitions {
 		mt.Partitions = append(mt.Partitions,
-			metadata.MirrorPartition{Partition: int32(i), Cause: metadata.MirrorTopicGone, FromScratch: true, Reason: reason})
+			metadata.MirrorPartition{Partition: int32(i), Cause: metadata.MirrorFailureTopicGone, FromScratch: true, Reason: reason})
 	}
 	mt.Adopted.Checked = true
 	d.beginIngest(mt, t, 0)
@@ -130,9 +130,9 @@ func UncheckedAdoptions(m *metadata.Mirror) []*metadata.MirrorTopic {
 	})
 }
 
-// CheckAdoptions returns the change that marks adopted topics as checked, and clears their stored
+// MarkAdoptionsChecked returns the change that marks adopted topics as checked, and clears their stored
 // forks, once all their partitions are known to match the source.
-func (t Target) CheckAdoptions(progress ProgressMap) metadata.AlterMirror {
+func (t TopicSelection) MarkAdoptionsChecked(progress ProgressMap) metadata.AlterMirror {
 	checked := slices.DeleteFunc(UncheckedAdoptions(t.Mirror), func(mt *metadata.MirrorTopic) bool {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {

@@ -26,7 +26,7 @@ func endAt(ends []int64, partition int) int64 {
 
 // failoverEnds returns the partition states that a failover stores, from which copiedTo later reads
 // the end offsets.
-func (t Target) failoverEnds(topic string, progress ProgressMap) (ends []metadata.MirrorPartition) {
+func (t TopicSelection) failoverEnds(topic string, progress ProgressMap) (ends []metadata.MirrorPartition) {
 	mt, _ := t.Mirror.Topic(topic)
 	local, exists := t.Image.TopicByID(mt.ID)
 	for i := int32(0); exists && int(i) < len(local.Partitions); i++ {
@@ -59,7 +59,7 @@ func (d *differ) forks(s *SourceTopic, t *metadata.Topic) []metadata.DivergenceP
 		}
 	}
 	if unknown {
-		d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Topic: t.Name, Text: fmt.Sprintf(
+		d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.MirrorNoteWarning, Topic: t.Name, Text: fmt.Sprintf(
 			"topic %s keeps records below the source's log start offset, and they may never have reached the "+
 				"source: the source does not report where it stopped mirroring from this cluster. To remove those "+
 				"records, delete the topic from this cluster", t.Name)})
@@ -69,13 +69,13 @@ func (d *differ) forks(s *SourceTopic, t *metadata.Topic) []metadata.DivergenceP
 
 // endBeforeFork returns the fork's offset if the local log has records of its own from there on,
 // and the source's epochs can no longer show that. Otherwise it returns the log's end.
-func endBeforeFork(r CheckResponse, log LogState, local LocalLog) (int64, error) {
+func endBeforeFork(r DivergenceCheckResponse, log LogState, local LocalLog) (int64, error) {
 	fork := log.Fork
 	hasOwn := max(log.LastEpoch, 0) < int32(fork.Epoch) && log.End > max(fork.At, log.Start)
 	if !hasOwn || r.EpochEnd > r.Start {
 		return log.End, nil
 	}
-	if last, err := local.Last(); err != nil || last.IsFiller() { // a filler has the epoch before it
+	if last, err := local.Last(); err != nil || last.IsGapFiller() { // a filler has the epoch before it
 		return log.End, err
 	}
 	return fork.At, nil

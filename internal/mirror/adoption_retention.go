@@ -17,7 +17,7 @@ import (
 
 // CheckAdoptedRetention returns a note for each adopted topic that retains fewer records than the
 // source. It also returns an error if the user's choice does not confirm a possible loss.
-func (t Target) CheckAdoptedRetention(choice kctlmsg.DeletionsChoice, progress ProgressMap,
+func (t TopicSelection) CheckAdoptedRetention(choice kctlmsg.PendingDeletionPolicy, progress ProgressMap,
 ) (notes []kctlmsg.MirrorNote, _ error) {
 	var unconfirmed []string
 	for _, mt := range t.topicsNotEnded() {
@@ -45,12 +45,12 @@ func (t Target) CheckAdoptedRetention(choice kctlmsg.DeletionsChoice, progress P
 				"must be copied again before the cutover: save any records that exist only in this cluster, then "+
 				"run `kctl topic delete %[1]s` against this cluster",
 				humanize.ShellQuote(mt.Name), humanize.ShellQuote(t.Mirror.Name))
-			loses = choice != kctlmsg.DeleteNothing // no setting can fix this, and --yes excludes --keep-records
+			loses = choice != kctlmsg.PendingDeletionDiscard // no setting can fix this, and --yes excludes --keep-records
 		default:
 			continue
 		}
 		notes = append(notes, kctlmsg.MirrorNote{Topic: mt.Name, Text: text})
-		if loses && choice != kctlmsg.DeleteAll {
+		if loses && choice != kctlmsg.PendingDeletionApply {
 			unconfirmed = append(unconfirmed, text)
 		}
 	}
@@ -62,7 +62,7 @@ func (t Target) CheckAdoptedRetention(choice kctlmsg.DeletionsChoice, progress P
 }
 
 // layersOf returns the settings that apply to a local topic.
-func (t Target) layersOf(mt *metadata.MirrorTopic) (local config.Layers) {
+func (t TopicSelection) layersOf(mt *metadata.MirrorTopic) (local config.Layers) {
 	if t.Defaults != nil {
 		local = *t.Defaults
 	}
@@ -72,11 +72,11 @@ func (t Target) layersOf(mt *metadata.MirrorTopic) (local config.Layers) {
 
 // stricterSettings returns the local settings that delete records which the source's declined
 // values would retain, and the flags of `kctl topic alter` that set the declined values.
-func stricterSettings(declined []metadata.PendingSetting, local config.Layers) (kept, flags []string) {
+func stricterSettings(declined []metadata.DelayedMirrorSetting, local config.Layers) (kept, flags []string) {
 	policy, _ := local.TopicValue(cleanupPolicy)
 	for _, s := range declined { // cleanup.policy sorts before retention.*
 		have, _ := local.TopicValue(s.Name)
-		value, stricter := config.ParseStored(s.Value).Value, false
+		value, stricter := config.ParseStoredValue(s.Value).Value, false
 		switch s.Name {
 		case cleanupPolicy:
 			stricter = compacts(have.Value) && !compacts(value) || hasRetention(have.Value) && !hasRetention(value)
@@ -91,7 +91,7 @@ func stricterSettings(declined []metadata.PendingSetting, local config.Layers) (
 }
 
 // hasExpiredMore reports whether the local retention has deleted offsets that the source still has.
-func (t Target) hasExpiredMore(mt *metadata.MirrorTopic, progress ProgressMap) bool {
+func (t TopicSelection) hasExpiredMore(mt *metadata.MirrorTopic, progress ProgressMap) bool {
 	local, exists := t.Image.TopicByID(mt.ID)
 	for i := 0; exists && i < len(local.Partitions); i++ {
 		p := progress[TopicPartition{mt.Name, int32(i)}]

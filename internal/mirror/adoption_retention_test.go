@@ -27,10 +27,10 @@ func (c *fakeCluster) wantRetentionNotes(start int64, rejects bool, want ...stri
 	c.t.Helper()
 	c.poll()
 	progress := ProgressMap{a0: {Known: true, Verified: true, Epoch: 1, Start: start}}
-	for _, choice := range []kctlmsg.DeletionsChoice{kctlmsg.DeleteUnlessEmpty, kctlmsg.DeleteAll} {
+	for _, choice := range []kctlmsg.PendingDeletionPolicy{kctlmsg.PendingDeletionApplyUnlessEmptying, kctlmsg.PendingDeletionApply} {
 		notes, err := c.target().CheckAdoptedRetention(choice, progress)
 		wantNotes(c.t, notes, want...)
-		if (err != nil) != (rejects && choice != kctlmsg.DeleteAll) {
+		if (err != nil) != (rejects && choice != kctlmsg.PendingDeletionApply) {
 			c.t.Errorf("with the choice %q: %v", choice, err)
 		}
 	}

@@ -45,7 +45,7 @@ func TestAdoptionWarnsOfOlderRecordsIfDivergencePointIsUnknown(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("trimmed", 1), sourceTopic("whole", 1))
 	for _, s := range c.source {
 		c.createLocalTopic(s.Name, nil)
-		s.Epochs[0] = int32(metadata.EpochGap)
+		s.Epochs[0] = int32(metadata.EpochGapAfterIngest)
 	}
 	c.source[0].Starts = []int64{5}
 	wantNotes(t, c.differences(true).Skipped, "topic trimmed keeps records below")
@@ -59,10 +59,10 @@ func TestOnlyTopicsThatTheSourceOnceMirroredAreAdopted(t *testing.T) {
 	for _, name := range []string{"deleted", "foreign", "never", "replaced", "translated"} {
 		c.createLocalTopic(name, nil)
 	}
-	origin := func(name string, id uuid.UUID, deleted bool) kctlmsg.OriginTopic {
-		return kctlmsg.OriginTopic{Name: name, ID: id.String(), SourceID: uuid.UUID{name[0]}.String(), Deleted: deleted}
+	origin := func(name string, id uuid.UUID, deleted bool) kctlmsg.MirrorOriginTopic {
+		return kctlmsg.MirrorOriginTopic{Name: name, ID: id.String(), SourceID: uuid.UUID{name[0]}.String(), Deleted: deleted}
 	}
-	c.origins = Origins{Known: true, Topics: []kctlmsg.OriginTopic{
+	c.origins = Origins{Known: true, Topics: []kctlmsg.MirrorOriginTopic{
 		origin("deleted", uuid.UUID{'d'}, true), origin("replaced", uuid.UUID{'r'}, true),
 		origin("translated", c.source[2].ID, false),
 	}}
@@ -97,7 +97,7 @@ func TestUnexpiredDistinguishesTrimFromRetention(t *testing.T) {
 		{Retention{-1, 20_000}, 300, 300},
 		{Retention{-1, 0}, 2000, 1000},
 	} {
-		if got := c.Unexpired(now, log, c.start, firstSince); got != c.want {
+		if got := c.CountUnexpired(now, log, c.start, firstSince); got != c.want {
 			t.Errorf("%+v: %d", c, got)
 		}
 	}
@@ -106,17 +106,17 @@ func TestUnexpiredDistinguishesTrimFromRetention(t *testing.T) {
 func TestCutoverEmptiesPartitionOnlyWithConfirmation(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b-repartition", 1))
 	c.poll()
-	check := func(choice kctlmsg.DeletionsChoice, topic string, start int64) error {
+	check := func(choice kctlmsg.PendingDeletionPolicy, topic string, start int64) error {
 		p := Progress{End: 9, SourceEnd: 9, PendingStart: start, Unexpired: start}
-		_, err := c.target().CheckDeletions(choice, c.target().Deletions(ProgressMap{{topic, 0}: p}, nil))
+		_, err := c.target().CheckDeletions(choice, c.target().CutoverDeletions(ProgressMap{{topic, 0}: p}, nil))
 		return err
 	}
-	if check(kctlmsg.DeleteUnlessEmpty, "a", 9) == nil || check(kctlmsg.DeleteAfterAsking, "a", 8) == nil ||
+	if check(kctlmsg.PendingDeletionApplyUnlessEmptying, "a", 9) == nil || check(kctlmsg.PendingDeletionAsk, "a", 8) == nil ||
 		check("some", "a", 0) == nil {
 		t.Error("records go without consent")
 	}
-	err := errors.Join(check(kctlmsg.DeleteUnlessEmpty, "a", 8), check(kctlmsg.DeleteUnlessEmpty, "b-repartition", 9),
-		check(kctlmsg.DeleteAll, "a", 9), check(kctlmsg.DeleteNothing, "a", 9), check(kctlmsg.DeleteAfterAsking, "a", 0))
+	err := errors.Join(check(kctlmsg.PendingDeletionApplyUnlessEmptying, "a", 8), check(kctlmsg.PendingDeletionApplyUnlessEmptying, "b-repartition", 9),
+		check(kctlmsg.PendingDeletionApply, "a", 9), check(kctlmsg.PendingDeletionDiscard, "a", 9), check(kctlmsg.PendingDeletionAsk, "a", 0))
 	if err != nil {
 		t.Error(err)
 	}

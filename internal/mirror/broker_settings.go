@@ -32,7 +32,7 @@ func (w weakerTopics) add(s *SourceTopic, names Filter, local config.Layers) {
 			text := fmt.Sprintf("%s=%s in this cluster, the closest valid value to the source's %s",
 				name, here.Value, there.Value)
 			w[text] = append(w[text], s.Name)
-		} else if harm := here.Option.WeakeningEffect(here.Value, there.Value); harm != "" {
+		} else if harm := here.Option.DescribeLostGuarantee(here.Value, there.Value); harm != "" {
 			text := weakerText(name, here.Value, there.Value, harm)
 			w[text] = append(w[text], s.Name)
 		}
@@ -46,7 +46,7 @@ func (w weakerTopics) notes() (notes []kctlmsg.MirrorNote) {
 			have = fmt.Sprintf(" and %d more have ", more)
 		}
 		notes = append(notes,
-			kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Topic: first, Text: "topic " + first + have + text})
+			kctlmsg.MirrorNote{Kind: kctlmsg.MirrorNoteWarning, Topic: first, Text: "topic " + first + have + text})
 	}
 	return notes
 }
@@ -60,14 +60,14 @@ func weakerText(name, here, there, harm string) string {
 func RiskyBrokerSettings(source map[string]SourceSetting, local config.Layers) (notes []kctlmsg.MirrorNote) {
 	warn := func(name, here, there, harm string) {
 		text := "the brokers have " + weakerText(name, here, there, harm)
-		notes = append(notes, kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Text: text})
+		notes = append(notes, kctlmsg.MirrorNote{Kind: kctlmsg.MirrorNoteWarning, Text: text})
 	}
 	for _, o := range config.Options(config.ScopeBroker) {
 		here, _ := local.BrokerValue(o.Name)
-		if o.Name == "offsets.retention.minutes" && !local.SetOnAllBrokers(o.Name) {
+		if o.Name == "offsets.retention.minutes" && !local.IsSetOnAllBrokers(o.Name) {
 			continue // copied offsets are kept while they are within the log
 		}
-		if harm := o.WeakeningEffect(here.Value, source[o.Name].Value); harm != "" {
+		if harm := o.DescribeLostGuarantee(here.Value, source[o.Name].Value); harm != "" {
 			warn(o.Name, here.Value, source[o.Name].Value, harm)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 
 // Compare compares the parts of the source that q contains with this cluster, and returns the
 // results. It ignores p.Source. superUsers is AccessScope.SuperUsers.
-func (p Poll) Compare(q kctlmsg.CompareRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
+func (p SourceSnapshot) Compare(q kctlmsg.CompareMirrorRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
 	for _, t := range q.Topics {
 		for _, f := range p.compareSettings(t) {
 			f.Topic = t.Name
@@ -37,16 +37,16 @@ func (p Poll) Compare(q kctlmsg.CompareRequest, superUsers []string) (found []kc
 	return found
 }
 
-func (p Poll) compareSettings(t kctlmsg.SourceSettings) (found []kctlmsg.MirrorFinding) {
+func (p SourceSnapshot) compareSettings(t kctlmsg.SourceTopicSettings) (found []kctlmsg.MirrorFinding) {
 	mt, known := p.Mirror.Topic(t.Name)
 	topic, exists := p.View.Image.Topic(t.Name)
 	if !known || !exists || topic.ID != mt.ID {
-		return []kctlmsg.MirrorFinding{kctlmsg.FindingIncomplete.Finding("not compared: the topic is not mirrored")}
+		return []kctlmsg.MirrorFinding{kctlmsg.MirrorFindingIncomplete.NewFinding("not compared: the topic is not mirrored")}
 	}
 	source := withTimestampLimits(t.Settings)
 	plan, local := p.planSettings(source, mt, nil), p.topicLayers(t.Name)
 	for _, reason := range plan.skipped {
-		found = append(found, kctlmsg.FindingIntended.Finding("topic %s: %s", t.Name, reason))
+		found = append(found, kctlmsg.MirrorFindingIntended.NewFinding("topic %s: %s", t.Name, reason))
 	}
 	for _, name := range slices.Sorted(maps.Keys(source)) {
 		s := source[name]
@@ -56,57 +56,57 @@ func (p Poll) compareSettings(t kctlmsg.SourceSettings) (found []kctlmsg.MirrorF
 		}
 		_, isPending := findSetting(plan.pending, name)
 		isDue := !plan.after.TopicValueEquals(name, have.Value)
-		carry, harm := config.CarryPolicyOf(config.ScopeTopic, name), have.Option.WeakeningEffect(have.Value, s.Value)
+		carry, harm := config.CopyPolicyOf(config.ScopeTopic, name), have.Option.DescribeLostGuarantee(have.Value, s.Value)
 		unequal := fmt.Sprintf("%s is %s on the source and %s in this cluster", name, s.Value, cmp.Or(have.Value, "not set"))
 		switch {
-		case mt.State.Ended() && (isDue || isPending):
-			found = append(found, kctlmsg.FindingChanged.Finding("%s", unequal))
+		case mt.State.MirroringEnded() && (isDue || isPending):
+			found = append(found, kctlmsg.MirrorFindingChanged.NewFinding("%s", unequal))
 		case isDue:
-			found = append(found, kctlmsg.FindingDiffers.Finding("%s", unequal))
+			found = append(found, kctlmsg.MirrorFindingDiffers.NewFinding("%s", unequal))
 		case isPending:
-			found = append(found, kctlmsg.FindingIntended.Finding(
+			found = append(found, kctlmsg.MirrorFindingIntended.NewFinding(
 				"%s; the mirror applies the change after karst.mirror.delete.delay.ms", unequal))
 		case harm != "":
-			found = append(found, kctlmsg.FindingIntended.Finding("%s, so %s", unequal, harm))
-		case s.Explicit || carry.WithDefault() || carry.Mirrored() && have.Source == config.SourceTopic:
-			found = append(found, kctlmsg.FindingIntended.Finding("%s, and the mirror does not change it", unequal))
+			found = append(found, kctlmsg.MirrorFindingIntended.NewFinding("%s, so %s", unequal, harm))
+		case s.Explicit || carry.IncludesBrokerDefault() || carry.AppliesToMirror() && have.Source == config.SourceTopic:
+			found = append(found, kctlmsg.MirrorFindingIntended.NewFinding("%s, and the mirror does not change it", unequal))
 		}
 	}
 	return found
 }
 
-func (p Poll) compareGroupSettings(g kctlmsg.SourceGroupSettings) (found []kctlmsg.MirrorFinding) {
-	change, skipped := GroupSettings{Group: g.Name, Values: Present(g.Values), UsedHere: g.UsedHere}.Change(p.View)
+func (p SourceSnapshot) compareGroupSettings(g kctlmsg.SourceGroupSettings) (found []kctlmsg.MirrorFinding) {
+	change, skipped := GroupSettings{Group: g.Name, Values: Present(g.Values), UsedHere: g.UsedHere}.SyncCommand(p.View)
 	kind := p.unappliedKind()
 	if !g.Follows {
-		kind = kctlmsg.FindingIntended
+		kind = kctlmsg.MirrorFindingIntended
 	}
 	local := p.View.Image.Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: g.Name})
 	for _, name := range slices.Sorted(slices.Values(slices.AppendSeq(change.Delete, maps.Keys(change.Set)))) {
 		if value, set := change.Set[name]; !set || value != local[name] {
-			found = append(found, kind.Finding("%s of group %.200q is %s on the source and %s in this cluster",
+			found = append(found, kind.NewFinding("%s of group %.200q is %s on the source and %s in this cluster",
 				name, g.Name, cmp.Or(g.Values[name], "not set"), cmp.Or(local[name], "not set")))
 		}
 	}
 	for _, reason := range skipped {
-		found = append(found, kctlmsg.FindingIntended.Finding("group %.200q %s", g.Name, reason))
+		found = append(found, kctlmsg.MirrorFindingIntended.NewFinding("group %.200q %s", g.Name, reason))
 	}
 	return found
 }
 
 // unappliedKind returns the kind of finding for a change at the source that the mirror has not
 // applied. It depends on the state of the whole mirror.
-func (p Poll) unappliedKind() kctlmsg.FindingKind {
-	if p.Mirror.State.Ended() {
-		return kctlmsg.FindingChanged
+func (p SourceSnapshot) unappliedKind() kctlmsg.MirrorFindingKind {
+	if p.Mirror.State.MirroringEnded() {
+		return kctlmsg.MirrorFindingChanged
 	}
-	return kctlmsg.FindingDiffers
+	return kctlmsg.MirrorFindingDiffers
 }
 
-func (p Poll) compareAccess(q kctlmsg.CompareRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
+func (p SourceSnapshot) compareAccess(q kctlmsg.CompareMirrorRequest, superUsers []string) (found []kctlmsg.MirrorFinding) {
 	var source SourceAccess
 	var atSource, managed ruleSet
-	for _, r := range DecodeOrigins(kctlmsg.Origins{Rules: q.Rules}).Rules {
+	for _, r := range DecodeOrigins(kctlmsg.MirrorOriginsResponse{Rules: q.Rules}).Rules {
 		atSource.add(r.SecurityRecord)
 	}
 	if q.ACLsKnown {
@@ -123,38 +123,38 @@ func (p Poll) compareAccess(q kctlmsg.CompareRequest, superUsers []string) (foun
 	plan := PlanAccess(source, scope, p.Mirror, here)
 	for _, r := range plan.Change.Put {
 		managed.add(r)
-		found = append(found, p.unappliedKind().Finding("%s exists on the source, but not in this cluster", ruleWithValue(r)))
+		found = append(found, p.unappliedKind().NewFinding("%s exists on the source, but not in this cluster", ruleWithValue(r)))
 	}
 	for _, r := range plan.Change.Delete {
 		managed.add(r)
-		found = append(found, p.unappliedKind().Finding("%s still exists in this cluster, but not on the source",
+		found = append(found, p.unappliedKind().NewFinding("%s still exists in this cluster, but not on the source",
 			ruleWithValue(r)))
 	}
 	for _, r := range plan.Managed {
 		if atSource.has[r] && !managed.has[r] && !hasRule(here, r) { // revoked after its topic's cutover
-			found = append(found, kctlmsg.FindingChanged.Finding("%s exists on the source, but not in this cluster",
+			found = append(found, kctlmsg.MirrorFindingChanged.NewFinding("%s exists on the source, but not in this cluster",
 				ruleWithValue(r)))
 		}
 		managed.add(r)
 	}
 	for _, text := range plan.Skipped {
-		found = append(found, kctlmsg.FindingIntended.Finding("%s", text))
+		found = append(found, kctlmsg.MirrorFindingIntended.NewFinding("%s", text))
 	}
 	for _, r := range localRules(here, q) {
 		if !scope.Adopted && !atSource.has[r] && !managed.has[r] { // after an adoption, the plan reports these
-			found = append(found, kctlmsg.FindingIntended.Finding("%s exists only in this cluster", ruleWithValue(r)))
+			found = append(found, kctlmsg.MirrorFindingIntended.NewFinding("%s exists only in this cluster", ruleWithValue(r)))
 		}
 	}
 	return found
 }
 
-// EncodeRule converts an ACL or a quota to the form that kctlmsg.CompareRequest uses.
-func EncodeRule(r metadata.SecurityRecord) kctlmsg.OriginRule {
+// EncodeRule converts an ACL or a quota to the form that kctlmsg.CompareMirrorRequest uses.
+func EncodeRule(r metadata.SecurityRecord) kctlmsg.MirroredACLOrQuota {
 	return OriginRule{SecurityRecord: r}.Encode()
 }
 
 // localRules returns this cluster's rules of the kinds that q compares.
-func localRules(here *metadata.Security, q kctlmsg.CompareRequest) (rules []metadata.SecurityRecord) {
+func localRules(here *metadata.Security, q kctlmsg.CompareMirrorRequest) (rules []metadata.SecurityRecord) {
 	if q.ACLsKnown {
 		for b := range here.ACLs.All() {
 			rules = append(rules, metadata.ACL(b))
@@ -177,4 +177,4 @@ func ruleWithValue(r metadata.SecurityRecord) string {
 
 // IsGapFiller reports whether b is an empty batch that a mirror has written in place of offsets
 // that it could not copy.
-func IsGapFiller(b batch.Batch) bool { return b.IsFiller() }
+func IsGapFiller(b batch.Batch) bool { return b.IsGapFiller() }

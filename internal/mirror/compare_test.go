@@ -12,14 +12,14 @@ import (
 // text".
 func (c *fakeCluster) wantComparison(want ...string) {
 	c.t.Helper()
-	source := kctlmsg.SourceSettings{Name: c.source[0].Name, Settings: map[string]kctlmsg.SourceSetting{}}
+	source := kctlmsg.SourceTopicSettings{Name: c.source[0].Name, Settings: map[string]kctlmsg.SourceSetting{}}
 	for name, s := range c.source[0].Settings {
 		source.Settings[name] = kctlmsg.SourceSetting(s)
 	}
 	t := c.target()
-	found := Poll{
+	found := SourceSnapshot{
 		View: controller.View{Image: c.im, Self: 1}, Mirror: t.Mirror, Settings: t.settings, Now: c.now, Delay: testDelay,
-	}.Compare(kctlmsg.CompareRequest{Topics: []kctlmsg.SourceSettings{source}}, nil)
+	}.Compare(kctlmsg.CompareMirrorRequest{Topics: []kctlmsg.SourceTopicSettings{source}}, nil)
 	if len(found) != len(want) {
 		c.t.Fatalf("%+v, want %q", found, want)
 	}
@@ -43,6 +43,6 @@ func TestVerifyComparesSettingsByTheMirrorsRules(t *testing.T) {
 	c.wantComparison(local, pending)
 
 	c.do(c.target().Failover(c.now, nil), nil)
-	c.source[0] = sourceTopic("a", 1, "*retention.ms=4000", "segment.ms=9000", MaxMessageBytes+"="+FrozenBytes)
+	c.source[0] = sourceTopic("a", 1, "*retention.ms=4000", "segment.ms=9000", MaxMessageBytes+"="+FrozenMaxMessageBytes)
 	c.wantComparison("changed: retention.ms", "changed: segment.ms")
 }

@@ -15,16 +15,16 @@ import (
 // lose any record, so it ends mirroring only when the source has stopped growing and the mirror
 // topics have all its records. Otherwise it waits, and times out at its deadline. Equal end offsets
 // at one moment are not sufficient, because a producer may still be running. The source's end
-// offsets must therefore stay unchanged for QuietPeriod, no transaction may be open at the source,
+// offsets must therefore stay unchanged for CutoverQuietPeriod, no transaction may be open at the source,
 // and the copied records must have been synced to the local disks.
 //
 // The cutover request is stored in the image. The controller's observations of the source are not
 // stored, so a new controller starts observing from the beginning.
 
 const (
-	// QuietPeriod is how long the source's end offsets must stay unchanged before a cutover
+	// CutoverQuietPeriod is how long the source's end offsets must stay unchanged before a cutover
 	// proceeds.
-	QuietPeriod = 2 * time.Second
+	CutoverQuietPeriod = 2 * time.Second
 	// FreezePropagationDelay is how long a cutover waits after one source broker reports that
 	// writes are blocked, so that the setting also reaches the source's other brokers.
 	FreezePropagationDelay = 500 * time.Millisecond
@@ -43,8 +43,8 @@ type TopicPartition struct {
 // if its leader did not respond.
 type ProgressMap map[TopicPartition]Progress
 
-// SourceEnd has the log start, the end offsets and the leader epoch of a partition at the source.
-type SourceEnd struct {
+// SourcePartitionOffsets has the log start, the end offsets and the leader epoch of a partition at the source.
+type SourcePartitionOffsets struct {
 	Known bool // false if the source did not report the offsets
 	Start int64
 	// Stable is the last stable offset. It is below HighWatermark while a transaction is open.
@@ -85,13 +85,13 @@ func (s *CutoverChecker) unchangedFor(at TopicPartition, offset int64, observed 
 type CutoverInput struct {
 	// The source's end offsets were read at some moment between RequestedAt and RespondedAt.
 	RequestedAt, RespondedAt time.Time
-	Ends                     map[string][]SourceEnd // by topic and partition
-	Source                   []SourceTopic          // sorted by name
+	Ends                     map[string][]SourcePartitionOffsets // by topic and partition
+	Source                   []SourceTopic                       // sorted by name
 	BrokerReports
 }
 
-// Readiness is the result of checking whether a cutover may proceed.
-type Readiness struct {
+// CutoverReadiness is the result of checking whether a cutover may proceed.
+type CutoverReadiness struct {
 	Waiting []kctlmsg.MirrorNote // empty if the source is idle and all its records are copied
 	// TrimPending indicates that a partition still has records below the source's log start offset,
 	// because their deletion is waiting for the delete delay.
@@ -100,7 +100,7 @@ type Readiness struct {
 
 // Check evaluates the conditions of a cutover for the target's topics. It returns one reason for
 // each topic that is not ready.
-func (s *CutoverChecker) Check(t Target, observed CutoverInput) (v Readiness) {
+func (s *CutoverChecker) Check(t TopicSelection, observed CutoverInput) (v CutoverReadiness) {
 	for _, mt := range t.Topics {
 		local, exists := t.Image.TopicByID(mt.ID)
 		ends, reason := observed.Ends[mt.Name], ""
@@ -119,18 +119,18 @@ func (s *CutoverChecker) Check(t Target, observed CutoverInput) (v Readiness) {
 				reason = fmt.Sprintf("%s-%d: %s", mt.Name, i, why)
 			}
 			p := observed.Progress[at]
-			v.TrimPending = v.TrimPending || p.PendingStart > p.Start && mt.Deletions != metadata.DeleteNothing
+			v.TrimPending = v.TrimPending || p.PendingStart > p.Start && mt.Deletions != metadata.CutoverDeleteNothing
 		}
 		if reason != "" {
 			v.Waiting = append(v.Waiting, kctlmsg.MirrorNote{Topic: mt.Name, Text: reason})
 		}
 	}
-	v.Waiting = append(v.Waiting, t.OutdatedNotes(observed.Source, observed.Ends)...)
+	v.Waiting = append(v.Waiting, t.OutdatedTopicNotes(observed.Source, observed.Ends)...)
 	return v
 }
 
 // waitReason returns why a partition is not ready for the cutover, or "" if it is ready.
-func (s *CutoverChecker) waitReason(at TopicPartition, t *metadata.MirrorTopic, end SourceEnd, observed CutoverInput) string {
+func (s *CutoverChecker) waitReason(at TopicPartition, t *metadata.MirrorTopic, end SourcePartitionOffsets, observed CutoverInput) string {
 	if !end.Known {
 		return "the source did not report its end offset"
 	}
@@ -141,7 +141,7 @@ func (s *CutoverChecker) waitReason(at TopicPartition, t *metadata.MirrorTopic, 
 		return "mirroring has failed: " + record.Reason
 	case end.Stable < end.HighWatermark:
 		return fmt.Sprintf("a transaction that started at offset %d is still open on the source", end.Stable)
-	case idleFor < QuietPeriod:
+	case idleFor < CutoverQuietPeriod:
 		return "the source has not been idle for 2 s yet; stop its producers"
 	case end.End > end.HighWatermark:
 		return "the source has records that are not fully replicated yet"
@@ -156,13 +156,13 @@ func (s *CutoverChecker) waitReason(at TopicPartition, t *metadata.MirrorTopic, 
 		return p.Problem
 	case !p.hasSeenStart(end.Start):
 		return "the partition leader in this cluster has not seen the source's latest log start offset yet"
-	case t.Deletions == metadata.DeleteUnlessEmpty && p.emptiesLog() && !IsRepartitionTopic(t.Name):
+	case t.Deletions == metadata.CutoverDeleteUnlessEmpty && p.emptiesLog() && !IsRepartitionTopic(t.Name):
 		return wouldEmpty
 	case p.KeysUnchecked || StaleKeyRiskOf(record).Unchecked:
 		return uncheckedKeys + p.problemSuffix()
-	case t.Deletions == metadata.DeleteNothing && StaleKeyRiskOf(record).At > p.Start:
+	case t.Deletions == metadata.CutoverDeleteNothing && StaleKeyRiskOf(record).At > p.Start:
 		return record.Reason + "; cut over without --keep-records"
-	case t.State == metadata.MirrorStopping && observed.Synced[at] < end.HighWatermark:
+	case t.State == metadata.MirrorStateStopping && observed.Synced[at] < end.HighWatermark:
 		// After the cutover, records that are lost in a power loss would not be copied again.
 		return "the copied records have not been synced to disk yet"
 	}
@@ -176,19 +176,19 @@ func (p Progress) problemSuffix() string {
 	return ": " + p.Problem
 }
 
-// ActiveCutovers returns a Target for each cutover in progress. The topics of one request are
+// ActiveCutovers returns a TopicSelection for each cutover in progress. The topics of one request are
 // identified by their common deadline, and their mirroring ends atomically. WholeMirror is set if
 // the mirror itself stops together with those topics.
-func ActiveCutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
+func ActiveCutovers(im *metadata.Image, m *metadata.Mirror) (all []TopicSelection) {
 	byDeadline := map[int64][]*metadata.MirrorTopic{}
 	for t := range m.Topics() {
-		if t.State == metadata.MirrorStopping {
+		if t.State == metadata.MirrorStateStopping {
 			byDeadline[t.DeadlineMillis] = append(byDeadline[t.DeadlineMillis], t)
 		}
 	}
 	for _, deadline := range slices.Sorted(maps.Keys(byDeadline)) {
-		whole := m.State == metadata.MirrorStopping && len(byDeadline) == 1
-		all = append(all, Target{Image: im, Mirror: m, Topics: byDeadline[deadline], WholeMirror: whole})
+		whole := m.State == metadata.MirrorStateStopping && len(byDeadline) == 1
+		all = append(all, TopicSelection{Image: im, Mirror: m, Topics: byDeadline[deadline], WholeMirror: whole})
 	}
 	return all
 }
@@ -201,10 +201,10 @@ func (s *SourceTopic) SizeLimitOverride() string {
 	return ""
 }
 
-// RecordFreeze returns the change that marks the topics as frozen (blocked for writes at the
+// MarkFrozen returns the change that marks the topics as frozen (blocked for writes at the
 // source). It stores each topic's max.message.bytes at the source, so that the setting can be
 // restored.
-func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
+func (t TopicSelection) MarkFrozen(source []SourceTopic) metadata.AlterMirror {
 	own := map[string]string{}
 	for _, s := range source {
 		own[s.Name] = s.SizeLimitOverride()
@@ -215,20 +215,20 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	})
 	return EditTopics(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
 		mt.Frozen, mt.UnfreezeTo = true, own[mt.Name]
-		if mt.UnfreezeTo == FrozenBytes { // frozen by an earlier mirror, so use the local value
-			mt.UnfreezeTo = config.ParseStored(t.Image.Configs(topicResource(mt.Name))[MaxMessageBytes]).Value
+		if mt.UnfreezeTo == FrozenMaxMessageBytes { // frozen by an earlier mirror, so use the local value
+			mt.UnfreezeTo = config.ParseStoredValue(t.Image.Configs(topicResource(mt.Name))[MaxMessageBytes]).Value
 		}
 	})
 }
 
-// CompleteCutover returns the change that completes a cutover whose Readiness has nothing to wait
+// CompleteCutover returns the change that completes a cutover whose CutoverReadiness has nothing to wait
 // for. Unless the user chose to keep the records, it also applies the settings that were waiting
 // for the delete delay, because the mirror topics are meant to match the current state of the
 // source.
-func (t Target) CompleteCutover(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
+func (t TopicSelection) CompleteCutover(now time.Time, ends map[string][]SourcePartitionOffsets) metadata.AlterMirror {
 	c := t.withEndOfSettings(t.endMirroring(t.Topics, now, ends), true)
 	if t.WholeMirror {
-		c = withState(c, t.Mirror, metadata.MirrorStopped)
+		c = withState(c, t.Mirror, metadata.MirrorStateStopped)
 	}
 	return c
 }
@@ -237,6 +237,6 @@ func (t Target) CompleteCutover(now time.Time, ends map[string][]SourceEnd) meta
 // cutover was cancelled or has timed out.
 func TopicsToUnfreeze(m *metadata.Mirror) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
-		return !t.Frozen || t.Freeze || t.State.Ended()
+		return !t.Frozen || t.Freeze || t.State.MirroringEnded()
 	})
 }

@@ -19,21 +19,21 @@ var a0 = TopicPartition{"a", 0}
 func idleInput(at time.Time) CutoverInput {
 	return CutoverInput{
 		RequestedAt: at, RespondedAt: at,
-		Ends:     map[string][]SourceEnd{"a": {{Known: true, Stable: 10, HighWatermark: 10, End: 10, Epoch: 700}}},
+		Ends:     map[string][]SourcePartitionOffsets{"a": {{Known: true, Stable: 10, HighWatermark: 10, End: 10, Epoch: 700}}},
 		Progress: ProgressMap{a0: {End: 10, HighWatermark: 10, Known: true, Verified: true, SourceEnd: 10}},
 		Synced:   map[TopicPartition]int64{a0: 10},
 	}
 }
 
-func (c *fakeCluster) cutover(freeze bool) Target {
+func (c *fakeCluster) cutover(freeze bool) TopicSelection {
 	c.t.Helper()
-	c.do(c.target().StartCutover(c.now.Add(time.Minute), freeze, metadata.DeleteAll))
+	c.do(c.target().StartCutover(c.now.Add(time.Minute), freeze, metadata.CutoverDeleteAll))
 	return ActiveCutovers(c.im, c.target().Mirror)[0]
 }
 
 func (c *fakeCluster) fail(topic string, p metadata.MirrorPartition) {
 	c.t.Helper()
-	c.apply(metadata.ReportMirror{Name: "old", Reports: []metadata.MirrorReport{{
+	c.apply(metadata.ReportMirror{Name: "old", Reports: []metadata.MirrorPartitionReport{{
 		TopicID: c.record(topic).ID, LeaderEpoch: c.partitions(topic)[p.Partition].LeaderEpoch, MirrorPartition: p,
 	}}})
 }
@@ -51,24 +51,28 @@ func TestCutoverWaitsForEachCondition(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1))
 	c.poll()
 	target := c.cutover(false)
-	for want, spoil := range map[string]func(*CutoverInput, *SourceEnd, *Progress){
-		"":                     func(*CutoverInput, *SourceEnd, *Progress) {},
-		"has not been idle":    func(l *CutoverInput, _ *SourceEnd, _ *Progress) { l.RequestedAt = l.RequestedAt.Add(-time.Millisecond) },
-		"stop its producers":   func(_ *CutoverInput, e *SourceEnd, _ *Progress) { e.Stable, e.HighWatermark = 11, 11 },
-		"is still open":        func(_ *CutoverInput, e *SourceEnd, _ *Progress) { e.Stable = 9 },
-		"not fully replicated": func(_ *CutoverInput, e *SourceEnd, _ *Progress) { e.End = 11 },
-		"did not report":       func(_ *CutoverInput, e *SourceEnd, _ *Progress) { e.Known = false },
-		"is not visible":       func(l *CutoverInput, _ *SourceEnd, _ *Progress) { l.Ends = nil },
-		"all 2 partitions":     func(l *CutoverInput, e *SourceEnd, _ *Progress) { l.Ends["a"] = []SourceEnd{*e, {}} },
-		"is not responding":    func(l *CutoverInput, _ *SourceEnd, _ *Progress) { l.Progress = ProgressMap{} },
-		"end offset is 9":      func(_ *CutoverInput, _ *SourceEnd, p *Progress) { p.HighWatermark = 9 },
-		"end offset is 10":     func(_ *CutoverInput, _ *SourceEnd, p *Progress) { p.End = 11 },
-		"not been verified":    func(_ *CutoverInput, _ *SourceEnd, p *Progress) { p.Verified = false },
-		"not been synced":      func(l *CutoverInput, _ *SourceEnd, _ *Progress) { l.Synced[a0] = 9 },
+	for want, spoil := range map[string]func(*CutoverInput, *SourcePartitionOffsets, *Progress){
+		"": func(*CutoverInput, *SourcePartitionOffsets, *Progress) {},
+		"has not been idle": func(l *CutoverInput, _ *SourcePartitionOffsets, _ *Progress) {
+			l.RequestedAt = l.RequestedAt.Add(-time.Millisecond)
+		},
+		"stop its producers":   func(_ *CutoverInput, e *SourcePartitionOffsets, _ *Progress) { e.Stable, e.HighWatermark = 11, 11 },
+		"is still open":        func(_ *CutoverInput, e *SourcePartitionOffsets, _ *Progress) { e.Stable = 9 },
+		"not fully replicated": func(_ *CutoverInput, e *SourcePartitionOffsets, _ *Progress) { e.End = 11 },
+		"did not report":       func(_ *CutoverInput, e *SourcePartitionOffsets, _ *Progress) { e.Known = false },
+		"is not visible":       func(l *CutoverInput, _ *SourcePartitionOffsets, _ *Progress) { l.Ends = nil },
+		"all 2 partitions": func(l *CutoverInput, e *SourcePartitionOffsets, _ *Progress) {
+			l.Ends["a"] = []SourcePartitionOffsets{*e, {}}
+		},
+		"is not responding": func(l *CutoverInput, _ *SourcePartitionOffsets, _ *Progress) { l.Progress = ProgressMap{} },
+		"end offset is 9":   func(_ *CutoverInput, _ *SourcePartitionOffsets, p *Progress) { p.HighWatermark = 9 },
+		"end offset is 10":  func(_ *CutoverInput, _ *SourcePartitionOffsets, p *Progress) { p.End = 11 },
+		"not been verified": func(_ *CutoverInput, _ *SourcePartitionOffsets, p *Progress) { p.Verified = false },
+		"not been synced":   func(l *CutoverInput, _ *SourcePartitionOffsets, _ *Progress) { l.Synced[a0] = 9 },
 	} {
 		var checker CutoverChecker
 		wantNotes(t, checker.Check(target, idleInput(c.now)).Waiting, "has not been idle")
-		look := idleInput(c.now.Add(QuietPeriod))
+		look := idleInput(c.now.Add(CutoverQuietPeriod))
 		all, p := look.Progress, look.Progress[a0]
 		spoil(&look, &look.Ends["a"][0], &p)
 		all[a0] = p
@@ -76,9 +80,9 @@ func TestCutoverWaitsForEachCondition(t *testing.T) {
 			return s == ""
 		})...)
 	}
-	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, Reason: "it diverged"})
+	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorFailureDiverged, Reason: "it diverged"})
 	wantNotes(t, new(CutoverChecker).Check(ActiveCutovers(c.im, c.target().Mirror)[0], idleInput(c.now)).Waiting, "it diverged")
-	wantRejection(t, "a-0 has failed")(c.target().StartCutover(c.now, false, metadata.DeleteAll))
+	wantRejection(t, "a-0 has failed")(c.target().StartCutover(c.now, false, metadata.CutoverDeleteAll))
 }
 
 func TestCutoverAppliesPendingSettingsAndFailoverDoesNot(t *testing.T) {
@@ -97,10 +101,10 @@ func TestCutoverAppliesPendingSettingsAndFailoverDoesNot(t *testing.T) {
 			c.wantSettings("a", "retention.ms=1000")
 		}
 		p, m := c.partitions("a")[0], c.target().Mirror
-		if !p.Ingest.Ending() || m.State != metadata.MirrorStopped || cutover && p.LeaderEpoch < 700+metadata.EpochGap {
+		if !p.Ingest.Ending() || m.State != metadata.MirrorStateStopped || cutover && p.LeaderEpoch < 700+metadata.EpochGapAfterIngest {
 			t.Errorf("cut-over %v: %+v, %+v", cutover, p, m)
 		}
-		if state := Status(c.im, m, BrokerReports{}, StatusOptions{}).State; state != kctlmsg.StateStopping {
+		if state := Status(c.im, m, BrokerReports{}, StatusOptions{}).State; state != kctlmsg.MirrorStateStopping {
 			t.Errorf("%s before the partitions are open", state)
 		}
 	}
@@ -123,19 +127,19 @@ func TestNewTopicsAndPartitionsJoinACutover(t *testing.T) {
 			}
 		}
 	}
-	wantPhase(metadata.IngestDraining)
+	wantPhase(metadata.IngestPhaseDraining)
 	wantRejection(t, "in progress")(c.target().Pause())
 	c.do(all[0].CancelCutover(), nil)
-	wantPhase(metadata.IngestRunning)
+	wantPhase(metadata.IngestPhaseRunning)
 }
 
 func TestFreezeStoresOriginalSizeLimitUntilUnfrozen(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1, "max.message.bytes=500"), sourceTopic("b", 1, "*max.message.bytes=900"))
 	c.poll()
-	c.apply(c.cutover(true).RecordFreeze(c.source))
+	c.apply(c.cutover(true).MarkFrozen(c.source))
 	c.source = []SourceTopic{sourceTopic("a", 1, "max.message.bytes=78"), sourceTopic("b", 1, "max.message.bytes=78")}
 	c.poll()
-	c.apply(c.cutover(true).RecordFreeze(c.source)) // kctl was run again
+	c.apply(c.cutover(true).MarkFrozen(c.source)) // kctl was run again
 	c.wantSettings("a", "max.message.bytes=500")
 	if a, b := c.record("a"), c.record("b"); a.UnfreezeTo != "500" || b.UnfreezeTo != "" || len(TopicsToUnfreeze(c.target().Mirror)) > 0 {
 		t.Errorf("a: %+v, b: %+v", a, b)
@@ -154,7 +158,7 @@ func TestStoppedTopicIsWatchedForLateWritesWhileMirrorRuns(t *testing.T) {
 	if len(WatchedForLateWrites(c.target().Mirror, c.now.Add(2*LateWriteWindow))) != 1 {
 		t.Error("the topic is not watched")
 	}
-	wantNotes(t, c.target().OutdatedNotes(c.source, idleInput(c.now).Ends), "the source may have received records since then")
+	wantNotes(t, c.target().OutdatedTopicNotes(c.source, idleInput(c.now).Ends), "the source may have received records since then")
 	c.do(c.target().Failover(c.now, nil), nil)
 	if len(WatchedForLateWrites(c.target().Mirror, c.now)) != 0 {
 		t.Error("a lost source is watched")
@@ -169,11 +173,11 @@ func TestLateWritesAreWatchedForADay(t *testing.T) {
 	if len(WatchedForLateWrites(m, c.now.Add(LateWriteWindow))) != 1 || len(WatchedForLateWrites(m, c.now.Add(LateWriteWindow+time.Second))) != 0 {
 		t.Error("not for a day")
 	}
-	if late := LateRecords(c.im, c.record("a"), []SourceEnd{{HighWatermark: 12}, {HighWatermark: 3}}); late != 5 {
+	if late := CountLateWrites(c.im, c.record("a"), []SourcePartitionOffsets{{HighWatermark: 12}, {HighWatermark: 3}}); late != 5 {
 		t.Errorf("%d late records", late)
 	}
-	copyOfUs := SourceEnd{HighWatermark: 12, Epoch: int32(c.partitions("a")[0].LeaderEpoch + metadata.EpochLead)}
-	if late := LateRecords(c.im, c.record("a"), []SourceEnd{copyOfUs}); late != 0 {
+	copyOfUs := SourcePartitionOffsets{HighWatermark: 12, Epoch: int32(c.partitions("a")[0].LeaderEpoch + metadata.IngestEpochHeadroom)}
+	if late := CountLateWrites(c.im, c.record("a"), []SourcePartitionOffsets{copyOfUs}); late != 0 {
 		t.Errorf("%d late records in a mirror of this cluster", late)
 	}
 }
@@ -181,29 +185,29 @@ func TestLateWritesAreWatchedForADay(t *testing.T) {
 func TestRecoverReportsLostRecordsOrIsRejected(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 2))
 	c.poll()
-	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7})
+	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorFailureDiverged, At: 7})
 	c.apply(SyncIngestState(c.im, c.target().Mirror))
 	if p := c.partitions("a"); !p[0].Ingest.HoldRetention || p[1].Ingest.HoldRetention {
 		t.Fatalf("retention must spare the failed partition: %+v", p)
 	}
 	progress := ProgressMap{a0: {Start: 2, End: 10}, {"a", 1}: {End: 4}}
-	wantRejection(t, "topic a does not exist on the source")(c.target().Recover(Recovery{Source: nil, Progress: progress}))
-	wantRejection(t, "unknown which records would be removed")(c.target().Recover(Recovery{Source: c.source, Progress: nil}))
-	losses := c.do(c.target().Recover(Recovery{Source: c.source, Progress: progress})).Losses
+	wantRejection(t, "topic a does not exist on the source")(c.target().Recover(RecoveryInput{Source: nil, Progress: progress}))
+	wantRejection(t, "unknown which records would be removed")(c.target().Recover(RecoveryInput{Source: c.source, Progress: nil}))
+	losses := c.do(c.target().Recover(RecoveryInput{Source: c.source, Progress: progress})).Losses
 	if p := c.partitions("a")[0]; len(losses) != 1 || losses[0].From != 7 || losses[0].To != 10 || p.Rewind.To != 7 ||
 		p.Ingest.HoldRetention || len(c.record("a").Partitions) > 0 {
 		t.Errorf("%+v, %+v", losses, p)
 	}
 
 	c.source[0].ID = uuid.UUID{99}
-	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorTopicGone, FromScratch: true})
+	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorFailureTopicGone, FromScratch: true})
 	protected := c.target()
-	protected.Defaults = &config.Layers{Static: map[string]string{config.ProtectedTopics: "a"}}
-	if _, err := protected.Recover(Recovery{Source: c.source, Progress: progress}); err == nil ||
-		!strings.Contains(err.Error(), config.ProtectedTopics) {
+	protected.Defaults = &config.Layers{Static: map[string]string{config.ProtectedTopicsKey: "a"}}
+	if _, err := protected.Recover(RecoveryInput{Source: c.source, Progress: progress}); err == nil ||
+		!strings.Contains(err.Error(), config.ProtectedTopicsKey) {
 		t.Errorf("replacing a protected topic: %v", err)
 	}
-	a, err := c.target().Recover(Recovery{Source: c.source, Progress: progress})
+	a, err := c.target().Recover(RecoveryInput{Source: c.source, Progress: progress})
 	losses = c.do(a, err).Losses
 	if len(losses) != 2 || !losses[1].FromScratch || losses[0].From != 2 || len(a.ToReplace) != 1 {
 		t.Fatalf("a replaced topic: %+v", losses)
@@ -220,11 +224,11 @@ func TestUnselectedTopicStaysPaused(t *testing.T) {
 	c.poll()
 	c.do(c.target().Alter(map[string]string{TopicsExclude: "b"}))
 	c.do(c.target().Pause())
-	wantRejection(t, "is paused")(c.target("a").StartCutover(c.now, false, metadata.DeleteAll))
+	wantRejection(t, "is paused")(c.target("a").StartCutover(c.now, false, metadata.CutoverDeleteAll))
 	if resumed := c.do(c.target().Resume()).Topics; !slices.Equal(resumed, []string{"a"}) {
 		t.Errorf("resumed %v", resumed)
 	}
-	wantRejection(t, "no longer matches")(c.target().StartCutover(c.now, false, metadata.DeleteAll))
+	wantRejection(t, "no longer matches")(c.target().StartCutover(c.now, false, metadata.CutoverDeleteAll))
 	wantRejection(t, "topic a is still being mirrored")(c.target().Delete())
 }
 
@@ -245,7 +249,7 @@ func TestMirrorLagIsUnknownIfAnyPartitionLagIsUnknown(t *testing.T) {
 func TestDeleteListsOnlyRemainingTopics(t *testing.T) {
 	c := newFakeCluster(t, sourceTopic("a", 1), sourceTopic("b", 1))
 	c.poll()
-	c.apply(c.cutover(false).CompleteCutover(c.now, map[string][]SourceEnd{"a": {{}}, "b": {{}}}))
+	c.apply(c.cutover(false).CompleteCutover(c.now, map[string][]SourcePartitionOffsets{"a": {{}}, "b": {{}}}))
 	c.apply(metadata.DeleteTopic{ID: c.record("b").ID})
 	if kept := c.do(c.target().Delete()).Topics; len(kept) != 1 || kept[0] != "a" {
 		t.Errorf("the topics %v are said to stay", kept)

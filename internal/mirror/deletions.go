@@ -20,11 +20,11 @@ import (
 // Streams continuously deletes the records of such a topic, as soon as it has processed them.
 func IsRepartitionTopic(name string) bool { return strings.HasSuffix(name, "-repartition") }
 
-// Deletions lists what a cutover of the target would delete beyond the topics' retention. polled
+// CutoverDeletions lists what a cutover of the target would delete beyond the topics' retention. polled
 // has the topic entries that a poll of the source would change now; their pending settings take
 // precedence over the stored ones.
-func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (all []kctlmsg.MirrorDeletion) {
-	newer := map[string][]metadata.PendingSetting{}
+func (t TopicSelection) CutoverDeletions(progress ProgressMap, polled []metadata.MirrorTopic) (all []kctlmsg.MirrorDeletion) {
+	newer := map[string][]metadata.DelayedMirrorSetting{}
 	for _, mt := range polled {
 		newer[mt.Name] = mt.Pending
 	}
@@ -38,7 +38,7 @@ func (t Target) Deletions(progress ProgressMap, polled []metadata.MirrorTopic) (
 			pending = mt.Pending
 		}
 		for _, p := range pending {
-			value := config.ParseStored(p.Value).Value
+			value := config.ParseStoredValue(p.Value).Value
 			all = append(all, kctlmsg.MirrorDeletion{Topic: mt.Name, Setting: p.Name, Value: value, Partition: -1})
 		}
 		for i := range local.Partitions {
@@ -60,7 +60,7 @@ func (p Progress) hasSeenStart(start int64) bool {
 
 // LogStartNotes reports the partitions whose log start offsets intentionally differ from the
 // source's, and will still differ after a cutover.
-func (t Target) LogStartNotes(progress ProgressMap) (notes []kctlmsg.MirrorNote) {
+func (t TopicSelection) LogStartNotes(progress ProgressMap) (notes []kctlmsg.MirrorNote) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {

@@ -22,7 +22,7 @@ import (
 //   - A cutover applies the source's pending deletions, with the user's confirmation
 //     (CheckDeletions).
 //   - A recovery removes the records after the divergence point. Older records that only this
-//     cluster has require a separate confirmation (Recovery.lossOf).
+//     cluster has require a separate confirmation (RecoveryInput.lossOf).
 
 // LogStartPolicy determines how a partition's log start offset follows the source's.
 type LogStartPolicy struct {
@@ -42,7 +42,7 @@ func (r LogStartPolicy) AppliesTo(log LogState) bool { return r.Follows && log.S
 // so the local cleanup.policy may be one that the source no longer uses. minLag is the local
 // min.compaction.lag.ms. A setting that is excluded from mirroring is the user's own choice, and is
 // not checked.
-func (s Settings) MayCompact(source SourceCleanup, minLag time.Duration) bool {
+func (s Settings) MayCompact(source SourceCleanupConfig, minLag time.Duration) bool {
 	return !s.Properties.Match(cleanupPolicy) ||
 		source.Compacts && (source.MinLag <= minLag || !s.Properties.Match(minCompactionLagMs))
 }
@@ -57,37 +57,39 @@ func (p Progress) emptiesLog() bool {
 // if that choice does not cover the deletions. A cluster that does not record origins can store
 // only the choice to keep the records. In such a cluster, this is the only check that the user has
 // confirmed emptying a partition.
-func (t Target) CheckDeletions(choice kctlmsg.DeletionsChoice, deletions []kctlmsg.MirrorDeletion,
+func (t TopicSelection) CheckDeletions(choice kctlmsg.PendingDeletionPolicy, deletions []kctlmsg.MirrorDeletion,
 ) (metadata.CutoverDeletions, error) {
 	emptied := slices.IndexFunc(deletions, func(d kctlmsg.MirrorDeletion) bool {
 		return d.Empties && !IsRepartitionTopic(d.Topic)
 	})
 	switch {
-	case choice == kctlmsg.DeleteNothing:
-		return metadata.DeleteNothing, nil
-	case choice == kctlmsg.DeleteAll:
-		return metadata.DeleteAll, nil
-	case choice != kctlmsg.DeleteAfterAsking && choice != kctlmsg.DeleteUnlessEmpty:
+	case choice == kctlmsg.PendingDeletionDiscard:
+		return metadata.CutoverDeleteNothing, nil
+	case choice == kctlmsg.PendingDeletionApply:
+		return metadata.CutoverDeleteAll, nil
+	case choice != kctlmsg.PendingDeletionAsk && choice != kctlmsg.PendingDeletionApplyUnlessEmptying:
 		return 0, badRequest("invalid deletion mode %q for a cutover", choice)
 	case emptied >= 0:
 		return 0, rejected("%s-%d: %s", deletions[emptied].Topic, deletions[emptied].Partition, wouldEmpty)
-	case choice == kctlmsg.DeleteAfterAsking && len(deletions) > 0:
+	case choice == kctlmsg.PendingDeletionAsk && len(deletions) > 0:
 		return 0, rejected("the cutover would delete records, which requires confirmation")
 	}
-	return metadata.DeleteUnlessEmpty, nil
+	return metadata.CutoverDeleteUnlessEmpty, nil
 }
 
 const wouldEmpty = "the source has deleted all records of the partition, and the cutover would delete them from this " +
 	"cluster too; use --keep-records to keep them, or --yes to delete them"
 
-// IsLossless reports whether everything that a recovery removes from a partition can be fetched
+// IsLosslessRecovery reports whether everything that a recovery removes from a partition can be fetched
 // from the source again. Such a partition still follows the source, so its offsets keep changing
 // while the user decides.
-func IsLossless(l kctlmsg.MirrorLoss) bool { return l.Cause.Is(kctlmsg.CauseOlderAtSource, l.Reason) }
+func IsLosslessRecovery(l kctlmsg.MirrorLoss) bool {
+	return l.Cause.Is(kctlmsg.CauseOlderAtSource, l.Reason)
+}
 
 // lossOf returns the offsets that a recovery removes from a partition, or an error if the recovery
 // must not remove them.
-func (r Recovery) lossOf(t *metadata.MirrorTopic, partition int32, source *SourceTopic) (kctlmsg.MirrorLoss, error) {
+func (r RecoveryInput) lossOf(t *metadata.MirrorTopic, partition int32, source *SourceTopic) (kctlmsg.MirrorLoss, error) {
 	record, name := t.Partition(partition), fmt.Sprintf("%s-%d", t.Name, partition)
 	p, reported := r.Progress[TopicPartition{t.Name, partition}]
 	loss := kctlmsg.MirrorLoss{
@@ -97,13 +99,13 @@ func (r Recovery) lossOf(t *metadata.MirrorTopic, partition int32, source *Sourc
 	switch {
 	case !reported:
 		return loss, rejected("the leader of %s is not responding, so it is unknown which records would be removed", name)
-	case source.Replaces(t):
+	case source.IsRecreationOf(t):
 		loss.Reason = "the source topic has a different topic ID"
 		return loss, nil
 	case !hasFailed(record):
 		loss.Cause = kctlmsg.CauseOlderAtSource
 		loss.Reason = "the source has these records and older ones, so all are copied again"
-	case record.Cause == metadata.MirrorDiverged && !record.FromScratch && fork > p.Start:
+	case record.Cause == metadata.MirrorFailureDiverged && !record.FromScratch && fork > p.Start:
 		loss.From, loss.FromScratch = fork, false
 	}
 	older, how := int64(0), fmt.Sprintf("again from offset %d", fork)

@@ -15,26 +15,26 @@ func TestRecoveryTruncatesArchiveAndLog(t *testing.T) {
 		c := newFakeCluster(t, sourceTopic("a", 1))
 		c.poll()
 		c.apply(metadata.SetConfigs{Resource: topicResource("a"), Set: map[string]string{setting: "true"}})
-		c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7})
+		c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorFailureDiverged, At: 7})
 		c.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
 		id := metadata.PartitionID{Topic: c.record("a").ID}
 		archived := func() metadata.ArchivePointer { return metadata.ArchivesOf(c.im).Pointer(id.Topic, 0) }
 		upTo := func(end int64) metadata.ArchivePointer {
-			return metadata.ArchivePointer{Catalog: metadata.ObjectName{Stamp: metadata.StampOf(c.im)}, End: end}
+			return metadata.ArchivePointer{Catalog: metadata.ObjectName{ArchiveVersion: metadata.ArchiveVersionOf(c.im)}, End: end}
 		}
 		c.apply(metadata.CommitArchives{Generation: 1, Entries: []metadata.ArchiveCommit{
 			{PartitionID: id, LeaderEpoch: c.partitions("a")[0].LeaderEpoch, Pointer: upTo(8)},
 		}})
-		r, cut := Recovery{Source: c.source, Progress: ProgressMap{a0: {Start: 2, End: 10}}}, Truncation{id, archived(), 2, 7}
+		r, cut := RecoveryInput{Source: c.source, Progress: ProgressMap{a0: {Start: 2, End: 10}}}, ArchiveTruncation{id, archived(), 2, 7}
 		a, err := c.target().Recover(r)
 		if err != nil || !a.Change.IsEmpty() || len(a.Truncations) != 1 || a.Truncations[0] != cut {
 			t.Fatalf("%s: the plan is %+v, %v", setting, a, err)
 		}
-		r.Truncated = map[Truncation]TruncationResult{cut: {Err: errors.New("down")}}
+		r.Truncated = map[ArchiveTruncation]ArchiveTruncationResult{cut: {Err: errors.New("down")}}
 		if _, err := c.target().Recover(r); (err == nil) != (setting == "karst.backup") {
 			t.Errorf("%s, without the object store: %v", setting, err)
 		}
-		r.Truncated[cut] = TruncationResult{Pointer: upTo(7)}
+		r.Truncated[cut] = ArchiveTruncationResult{Pointer: upTo(7)}
 		loss := c.do(c.target().Recover(r)).Losses[0]
 		if loss.From != 7 || loss.FromScratch || archived().End != 7 || c.partitions("a")[0].Rewind.To != 7 {
 			t.Errorf("%s: %+v leaves the archive %+v", setting, loss, archived())
@@ -44,13 +44,13 @@ func TestRecoveryTruncatesArchiveAndLog(t *testing.T) {
 
 func TestRecoveryDiscardsOlderRecordsOnlyWithDiscardOlder(t *testing.T) {
 	for count, failure := range map[string]*Failure{
-		"5 older offsets": {Reason: Diverged, At: 7, FromScratch: true},
-		"6 older offsets": {Reason: TombstonesMissed, At: 2, FromScratch: true},
+		"5 older offsets": {Reason: FailureDiverged, At: 7, FromScratch: true},
+		"6 older offsets": {Reason: FailureTombstonesMissed, At: 2, FromScratch: true},
 	} {
 		c := newFakeCluster(t, sourceTopic("a", 1))
 		c.poll()
 		c.fail("a", failure.StoreIn(metadata.MirrorPartition{}))
-		r := Recovery{Source: c.source, Progress: ProgressMap{a0: {Start: 2, End: 10}}}
+		r := RecoveryInput{Source: c.source, Progress: ProgressMap{a0: {Start: 2, End: 10}}}
 		c.source[0].Starts = nil
 		wantRejection(t, "unknown which records would be removed")(c.target().Recover(r))
 		c.source[0].Starts = []int64{8}
@@ -71,19 +71,19 @@ func TestOlderSourceRecordsAreFetchedOnlyByRecovery(t *testing.T) {
 		Epoch: before.LeaderEpoch, Known: true, Verified: true, Start: 5, End: 9, HighWatermark: 9, SourceEnd: 11,
 		MissingOldest: 5, LagRecords: 7, Problem: "lacks",
 	}}
-	c.apply(c.target().CheckAdoptions(progress))
+	c.apply(c.target().MarkAdoptionsChecked(progress))
 	if c.partitions("a")[0].Rewind != before.Rewind || !c.record("a").Adopted.Checked {
 		t.Fatalf("after the check: %+v", c.partitions("a"))
 	}
 	status := Status(c.im, c.target().Mirror, BrokerReports{Progress: progress, PollerReport: &PollerReport{}}, StatusOptions{})
-	if o := Obstacles(status, 4)[0]; !strings.Contains(o.Reason, "5 older") || len(Obstacles(status, 7)) > 0 {
+	if o := CatchUpBlockers(status, 4)[0]; !strings.Contains(o.Reason, "5 older") || len(CatchUpBlockers(status, 7)) > 0 {
 		t.Errorf("the obstacle is %+v", o)
 	}
-	losses := c.do(c.target().Recover(Recovery{Source: c.source, Progress: progress})).Losses
-	if len(losses) != 1 || !losses[0].FromScratch || !IsLossless(kctlmsg.MirrorLoss{Cause: losses[0].Cause}) {
+	losses := c.do(c.target().Recover(RecoveryInput{Source: c.source, Progress: progress})).Losses
+	if len(losses) != 1 || !losses[0].FromScratch || !IsLosslessRecovery(kctlmsg.MirrorLoss{Cause: losses[0].Cause}) {
 		t.Fatalf("recover: %+v", losses)
 	}
-	if !IsLossless(kctlmsg.MirrorLoss{Reason: losses[0].Reason}) {
+	if !IsLosslessRecovery(kctlmsg.MirrorLoss{Reason: losses[0].Reason}) {
 		t.Errorf("the previous release does not recognize %q", losses[0].Reason)
 	}
 }
@@ -92,8 +92,8 @@ func TestOneRecoveryRepairsDivergenceAndFetchesOlderRecords(t *testing.T) {
 	c := newFollowerFixture(t)
 	c.local.write(0, 1, "trimmed", "shared", "never copied")
 	c.local.trim(1)
-	r := CheckResponse{Request: c.NextRequest(c.local.State()), EpochEnd: 2, End: 2, FirstRetained: new(int64)}
-	if f := c.HandleCheck(c.now, r, &c.local).Failure; f == nil || f.At != 2 || !f.FromScratch {
+	r := DivergenceCheckResponse{Request: c.NextRequest(c.local.State()), EpochEnd: 2, End: 2, FirstRetained: new(int64)}
+	if f := c.HandleDivergenceCheck(c.now, r, &c.local).Failure; f == nil || f.At != 2 || !f.FromScratch {
 		t.Errorf("the failure is %+v", f)
 	}
 }
@@ -111,7 +111,7 @@ func TestCompactionFollowsSourceUnlessPolicyIsExcluded(t *testing.T) {
 		{cleanupPolicy, "delete", "0", true},
 	} {
 		s, err := ParseSettings(map[string]string{"topic.properties.exclude": tt.excluded})
-		source := CleanupOf(map[string]string{cleanupPolicy: tt.policy, minCompactionLagMs: tt.lag})
+		source := ParseCleanupConfig(map[string]string{cleanupPolicy: tt.policy, minCompactionLagMs: tt.lag})
 		if err != nil || s.MayCompact(source, time.Second) != tt.want {
 			t.Errorf("%+v: %v", tt, err)
 		}

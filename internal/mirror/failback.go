@@ -18,8 +18,8 @@ import (
 
 // FailbackStep returns the command for one step of `kctl mirror back`. The command is empty if the
 // step has already been applied, or if the mark that the request expects is not the stored one.
-func (t Target) FailbackStep(q kctlmsg.FailbackRequest, now time.Time) (metadata.AlterMirror, error) {
-	cmd := t.Mirror.Alter()
+func (t TopicSelection) FailbackStep(q kctlmsg.FailbackRequest, now time.Time) (metadata.AlterMirror, error) {
+	cmd := t.Mirror.NewAlterCommand()
 	var changes []metadata.IngestChange
 	for _, name := range q.Topics {
 		stored, local, err := topicToSendBack(t.Image, t.Mirror, name)
@@ -30,7 +30,7 @@ func (t Target) FailbackStep(q kctlmsg.FailbackRequest, now time.Time) (metadata
 		if err != nil {
 			return cmd, err
 		}
-		if changed && next.State == metadata.MirrorStopped { // restarts the LateWriteWindow
+		if changed && next.State == metadata.MirrorStateStopped { // restarts the LateWriteWindow
 			next.EndedMillis = now.UnixMilli()
 		}
 		if changed {
@@ -55,7 +55,7 @@ func topicToSendBack(im *metadata.Image, m *metadata.Mirror, name string,
 	if !ok || local.ID != stored.ID {
 		return nil, nil, rejected("topic %s was deleted from this cluster", name)
 	}
-	if !stored.State.Ended() || slices.ContainsFunc(local.Partitions, func(p metadata.Partition) bool {
+	if !stored.State.MirroringEnded() || slices.ContainsFunc(local.Partitions, func(p metadata.Partition) bool {
 		return p.Ingest.SourceOwnsLog()
 	}) {
 		return nil, nil, rejected("topic %s is still being mirrored", name)
@@ -68,29 +68,29 @@ func applyFailbackStep(t metadata.MirrorTopic, local *metadata.Topic, q kctlmsg.
 ) (_ metadata.MirrorTopic, changed bool, _ error) {
 	before := t
 	switch {
-	case q.Step == kctlmsg.FailbackRead:
-	case q.Step == kctlmsg.FailbackBegin:
-		t.State = max(t.State, metadata.MirrorRollingBack)
-	case q.Step == kctlmsg.FailbackCancel:
-		t.State = metadata.MirrorStopped
-	case q.Step == kctlmsg.FailbackSaveCheckpoint && q.Prev == q.Next: // the request only reads the stored mark
-	case t.State == metadata.MirrorStopped:
+	case q.Step == kctlmsg.FailbackStepRead:
+	case q.Step == kctlmsg.FailbackStepBegin:
+		t.State = max(t.State, metadata.MirrorStateRollingBack)
+	case q.Step == kctlmsg.FailbackStepCancel:
+		t.State = metadata.MirrorStateStopped
+	case q.Step == kctlmsg.FailbackStepSaveCheckpoint && q.Prev == q.Next: // the request only reads the stored mark
+	case t.State == metadata.MirrorStateStopped:
 		return t, false, rejected("topic %s is writable, because the failback was cancelled or has not started", t.Name)
-	case q.Step == kctlmsg.FailbackUnfreeze:
+	case q.Step == kctlmsg.FailbackStepUnfreeze:
 		t.Frozen, t.UnfreezeTo = false, ""
-	case q.Step == kctlmsg.FailbackDone:
-		t.State = metadata.MirrorRolledBack
-	case q.Step != kctlmsg.FailbackSaveCheckpoint:
+	case q.Step == kctlmsg.FailbackStepDone:
+		t.State = metadata.MirrorStateRolledBack
+	case q.Step != kctlmsg.FailbackStepSaveCheckpoint:
 		return t, false, badRequest("unknown `kctl mirror back` step %q", q.Step)
 	case len(q.Topics) != 1 || q.Next.Partition < 0 || int(q.Next.Partition) >= len(local.Partitions):
 		return t, false, badRequest("a request to save failback progress must specify one topic and an existing partition")
-	case failbackMarkOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorRollingBack:
+	case failbackMarkOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorStateRollingBack:
 		at, found := findFailbackMark(&t, q.Next.Partition)
 		t.FailbackMarks = slices.Clone(t.FailbackMarks)
 		if !found {
-			t.FailbackMarks = slices.Insert(t.FailbackMarks, at, metadata.FailbackMark{})
+			t.FailbackMarks = slices.Insert(t.FailbackMarks, at, metadata.InFlightFailbackBatch{})
 		}
-		t.FailbackMarks[at] = metadata.FailbackMark(q.Next)
+		t.FailbackMarks[at] = metadata.InFlightFailbackBatch(q.Next)
 		return t, true, nil
 	}
 	return t, t.State != before.State || t.Frozen != before.Frozen, nil
@@ -99,10 +99,10 @@ func applyFailbackStep(t metadata.MirrorTopic, local *metadata.Topic, q kctlmsg.
 // failbackIngestChange makes a topic's partitions read-only or writable, as the topic's state requires.
 // Retention and compaction are suspended until the source has received the records.
 func failbackIngestChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.IngestChange {
-	change := metadata.IngestChange{TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.EndIngest}
-	if t.State != metadata.MirrorStopped {
-		change.Step, change.Ingest = metadata.BeginIngest, metadata.Ingest{
-			Phase: metadata.IngestReadOnly, Owner: OwnerName(m.Name), HoldRetention: t.State == metadata.MirrorRollingBack,
+	change := metadata.IngestChange{TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.IngestStepEnd}
+	if t.State != metadata.MirrorStateStopped {
+		change.Step, change.Ingest = metadata.IngestStepBegin, metadata.Ingest{
+			Phase: metadata.IngestPhaseReadOnly, Owner: OwnerName(m.Name), HoldRetention: t.State == metadata.MirrorStateRollingBack,
 		}
 	}
 	return change
@@ -110,7 +110,7 @@ func failbackIngestChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.I
 
 // FailbackState returns the response to a step of `kctl mirror back`. For each requested partition it
 // has the leader epoch, and the batch that is being sent back to the source.
-func (t Target) FailbackState(q kctlmsg.FailbackRequest) (state kctlmsg.FailbackState, err error) {
+func (t TopicSelection) FailbackState(q kctlmsg.FailbackRequest) (state kctlmsg.FailbackState, err error) {
 	for _, name := range q.Topics {
 		stored, local, err := topicToSendBack(t.Image, t.Mirror, name)
 		if err != nil {
@@ -118,7 +118,7 @@ func (t Target) FailbackState(q kctlmsg.FailbackRequest) (state kctlmsg.Failback
 		}
 		var topic kctlmsg.FailbackTopic
 		for i, p := range local.Partitions {
-			if q.Step != kctlmsg.FailbackSaveCheckpoint || int32(i) == q.Next.Partition {
+			if q.Step != kctlmsg.FailbackStepSaveCheckpoint || int32(i) == q.Next.Partition {
 				topic.Partitions = append(topic.Partitions,
 					kctlmsg.FailbackPartition{LeaderEpoch: int32(p.LeaderEpoch), Checkpoint: failbackMarkOf(stored, int32(i))})
 			}
@@ -144,7 +144,7 @@ func failbackMarkOf(t *metadata.MirrorTopic, partition int32) kctlmsg.FailbackCh
 }
 
 func findFailbackMark(t *metadata.MirrorTopic, partition int32) (int, bool) {
-	return slices.BinarySearchFunc(t.FailbackMarks, partition, func(m metadata.FailbackMark, p int32) int {
+	return slices.BinarySearchFunc(t.FailbackMarks, partition, func(m metadata.InFlightFailbackBatch, p int32) int {
 		return cmp.Compare(m.Partition, p)
 	})
 }

@@ -67,28 +67,28 @@ func InvalidFilters(settings map[string]string) (faults []InvalidFilter) {
 // MirrorMakerExcludes is the default of MirrorMaker's topics.exclude.
 const MirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
 
-// BrokerTopics matches the topics that some vendors' brokers write to themselves. Those writes
+// VendorTopicsPattern matches the topics that some vendors' brokers write to themselves. Those writes
 // cannot be stopped, so mirroring such a topic would block a cutover, or cause late writes after
 // it.
-const BrokerTopics = "(_confluent-metrics|_confluent-telemetry.*|_redpanda.*)"
+const VendorTopicsPattern = "(_confluent-metrics|_confluent-telemetry.*|_redpanda.*)"
 
-// BrokerTopicsToExclude returns the source's topics because of which a new mirror adds BrokerTopics
+// VendorTopicsToExclude returns the source's topics because of which a new mirror adds VendorTopicsPattern
 // to its topics.exclude. It returns none if the user has chosen the topics. The pattern is not part
 // of the default, because existing mirrors use the default too. It is stored only in the mirrors
 // that need it.
-func BrokerTopicsToExclude(topics []string, settings map[string]string) []string {
+func VendorTopicsToExclude(topics []string, settings map[string]string) []string {
 	exclude := settings[TopicsExclude]
 	if !includesAll(settings[TopicsInclude]) || exclude != "" && exclude != MirrorMakerExcludes {
 		return nil
 	}
-	f, _ := NewFilter(BrokerTopics) // the pattern is valid
+	f, _ := NewFilter(VendorTopicsPattern) // the pattern is valid
 	return slices.DeleteFunc(slices.Clone(topics), func(name string) bool { return !f.Match(name) })
 }
 
 // CustomExclusions returns the patterns of an exclude list that target particular names. It omits
 // the default patterns, and those that match all names or none.
 func CustomExclusions(list string) []string {
-	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", MatchNone, BrokerTopics)
+	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", MatchNone, VendorTopicsPattern)
 	return slices.DeleteFunc(SplitPatterns(list), func(p string) bool { return slices.Contains(usual, p) })
 }
 

@@ -61,7 +61,7 @@ type LocalLog interface {
 	// OpenTxns returns the transactions that are open at the end of the log.
 	OpenTxns() ([]OpenTxn, error)
 	// Read reads at an offset, with the isolation level read_committed or read_uncommitted.
-	Read(from int64, committed bool) (Page, error)
+	Read(from int64, committed bool) (LogPage, error)
 }
 
 // Follower is the state machine of one mirror partition. It decides which request to send to the
@@ -128,20 +128,22 @@ func NewFollower(grace time.Duration) *Follower {
 func (f *Follower) SetSourceEpoch(epoch int32) {
 	if epoch != f.sourceEpoch {
 		f.sourceEpoch, f.outOfRangeAt = epoch, -1
-		f.Recheck()
+		f.ScheduleDivergenceCheck()
 	}
 }
 
-// Recheck makes the follower verify the local log against the source again before it copies more.
+// ScheduleDivergenceCheck makes the follower verify the local log against the source again before it copies more.
 // Call it after any error or lost connection, because the source may have restarted and lost
 // records without an election.
-func (f *Follower) Recheck() { f.phase, f.search.below, f.search.suspectedAt = checking, -1, -1 }
+func (f *Follower) ScheduleDivergenceCheck() {
+	f.phase, f.search.below, f.search.suspectedAt = checking, -1, -1
+}
 
-// Verified reports whether the local log is known to be a prefix of the source's log.
-func (f *Follower) Verified() bool { return f.phase == copying }
+// IsLogVerified reports whether the local log is known to be a prefix of the source's log.
+func (f *Follower) IsLogVerified() bool { return f.phase == copying }
 
-// Request describes a partition's next request to its leader at the source.
-type Request struct {
+// FollowerRequest describes a partition's next request to its leader at the source.
+type FollowerRequest struct {
 	// Check indicates that the request is a divergence check rather than a fetch. A check requests
 	// the end offset of the leader epoch Epoch (unless Epoch is -1), and then the log start offset
 	// and the high watermark.
@@ -152,8 +154,8 @@ type Request struct {
 }
 
 // NextRequest returns the request to send.
-func (f *Follower) NextRequest(log LogState) Request {
-	q := Request{Epoch: -1, SourceEpoch: f.sourceEpoch}
+func (f *Follower) NextRequest(log LogState) FollowerRequest {
+	q := FollowerRequest{Epoch: -1, SourceEpoch: f.sourceEpoch}
 	switch f.phase {
 	case checking:
 		q.Check, q.From = true, log.End
@@ -174,8 +176,8 @@ func (f *Follower) NextRequest(log LogState) Request {
 	return q
 }
 
-// Step is what the caller must do after a response of the source, before it sends the next request.
-type Step struct {
+// FollowerStep is what the caller must do after a response of the source, before it sends the next request.
+type FollowerStep struct {
 	// Batches are to be appended to the local log. They may share memory with the response. If the
 	// append fails, the next request asks for them again.
 	Batches []byte
@@ -200,12 +202,12 @@ type FailureReason string
 
 // The reasons why a partition fails.
 const (
-	// Diverged: the local log has records that the source has lost or replaced.
-	Diverged FailureReason = "diverged"
-	// SourceDeleted: the source's topic was deleted, or has another id.
-	SourceDeleted FailureReason = "deleted"
-	// TombstonesMissed: the local log has a key that the source has deleted, or may have.
-	TombstonesMissed FailureReason = "tombstones"
+	// FailureDiverged: the local log has records that the source has lost or replaced.
+	FailureDiverged FailureReason = "diverged"
+	// FailureSourceDeleted: the source's topic was deleted, or has another id.
+	FailureSourceDeleted FailureReason = "deleted"
+	// FailureTombstonesMissed: the local log has a key that the source has deleted, or may have.
+	FailureTombstonesMissed FailureReason = "tombstones"
 )
 
 // Failure describes why the mirroring of a partition has stopped, and which records `kctl mirror
@@ -220,10 +222,10 @@ type Failure struct {
 	Text        string // a human-readable reason, for the status and the log
 }
 
-// CheckResponse has the source's epoch end offset, log start and high watermark, with which the
+// DivergenceCheckResponse has the source's epoch end offset, log start and high watermark, with which the
 // local log is checked for divergence.
-type CheckResponse struct {
-	Request Request
+type DivergenceCheckResponse struct {
+	Request FollowerRequest
 	Epoch   int32 // the source's largest epoch at or below Request.Epoch; -1 if unknown
 	// EpochEnd is the offset at which Epoch ends at the source.
 	EpochEnd   int64
@@ -240,18 +242,18 @@ var errSourceBehind = errors.New("the source's leader epoch is older than that o
 
 // maxStaleEpochs distinguishes a stale source leader from a log whose mirroring has ended. A stale
 // leader is never this many leader epochs behind, whereas the end of mirroring raises the epoch by
-// more than this (metadata.EpochGap).
+// more than this (metadata.EpochGapAfterIngest).
 const maxStaleEpochs = 5000
 
-// HandleCheck processes the source's response to a check, and returns the resulting step. It
+// HandleDivergenceCheck processes the source's response to a check, and returns the resulting step. It
 // ignores the response to an outdated request.
-func (f *Follower) HandleCheck(now time.Time, r CheckResponse, local LocalLog) Step {
+func (f *Follower) HandleDivergenceCheck(now time.Time, r DivergenceCheckResponse, local LocalLog) FollowerStep {
 	log := local.State()
 	if r.Request != f.NextRequest(log) {
-		return Step{}
+		return FollowerStep{}
 	}
 	if f.waitsForStaleLeader(now, log) {
-		return Step{Wait: errSourceBehind}
+		return FollowerStep{Wait: errSourceBehind}
 	}
 	if log.Start == log.End && f.sourceEpoch >= 0 && log.LastEpoch > f.sourceEpoch {
 		return diverged(log.Start, log, "the source is at leader epoch %d, and this copy at %d",
@@ -259,19 +261,19 @@ func (f *Follower) HandleCheck(now time.Time, r CheckResponse, local LocalLog) S
 	}
 	shared, again, err := f.commonPrefixEnd(r, log, local)
 	if err != nil || again {
-		return Step{Wait: err}
+		return FollowerStep{Wait: err}
 	}
 	fork, err := endBeforeFork(r, log, local)
 	switch shared = min(shared, fork); {
 	case err != nil:
-		return Step{Wait: err}
+		return FollowerStep{Wait: err}
 	case shared < log.End:
 		return f.oldest.updated(r, log).addTo(withHole(divergedWithin(shared, local, replacedFrom, shared), r, local))
 	case f.outOfRangeAt > r.End && f.outOfRangeAt >= r.Start && log.End > r.End:
 		return divergedWithin(r.End, local, "the source ends at offset %d, and this copy at %d", r.End, log.End)
 	}
 	if f.filledFrom, err = fillersAtEnd(max(log.Start, r.Start), log.End, local); err != nil {
-		return Step{Wait: err}
+		return FollowerStep{Wait: err}
 	}
 	if !f.source.known && log.End == 0 {
 		f.initialStart = r.Start
@@ -283,7 +285,7 @@ func (f *Follower) HandleCheck(now time.Time, r CheckResponse, local LocalLog) S
 	f.noteSourceOffsets(now, r.Start, r.End, log)
 	f.oldest, f.gaps.resumedAt = f.oldest.updated(r, log), now
 	if r.Start < r.End || r.Start <= log.End {
-		return Step{}
+		return FollowerStep{}
 	}
 	a := f.newFetchedBatches(log, r.End) // the source has no records, so only an empty batch can reach its start
 	a.fill(r.Start)
@@ -307,7 +309,7 @@ func (f *Follower) waitsForStaleLeader(now time.Time, log LogState) bool {
 // commonPrefixEnd returns the offset up to which the leader epochs of the local log and the source
 // agree. again indicates that the source has returned an epoch that the local log does not have, so
 // the check must be repeated for an earlier epoch.
-func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog) (end int64, again bool, err error) {
+func (f *Follower) commonPrefixEnd(r DivergenceCheckResponse, log LogState, local LocalLog) (end int64, again bool, err error) {
 	switch {
 	case f.sourceEpoch < 0 || log.LastEpoch < 0:
 		return log.End, false, nil
@@ -343,7 +345,7 @@ func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog
 	if err != nil {
 		return 0, false, err
 	}
-	if last.IsFiller() && r.EpochEnd >= last.BaseOffset() {
+	if last.IsGapFiller() && r.EpochEnd >= last.BaseOffset() {
 		return log.End, false, nil
 	}
 	return r.EpochEnd, false, nil
@@ -353,23 +355,23 @@ const replacedFrom = "the source has lost or replaced the records from offset %d
 
 // divergedWithin is like diverged, for an offset that the source has reported. That offset can lie
 // inside a local batch, and a truncation removes the whole batch.
-func divergedWithin(at int64, local LocalLog, format string, args ...any) Step {
+func divergedWithin(at int64, local LocalLog, format string, args ...any) FollowerStep {
 	log := local.State()
 	if at > log.Start && at < log.End {
 		b, err := local.BatchAt(at)
 		if err != nil {
-			return Step{Wait: err}
+			return FollowerStep{Wait: err}
 		}
 		at = min(at, b.BaseOffset())
 	}
 	return diverged(at, log, format, args...)
 }
 
-func diverged(at int64, log LogState, format string, args ...any) Step {
+func diverged(at int64, log LogState, format string, args ...any) FollowerStep {
 	at = max(at, log.Start)
 	// A compacted log must be copied again entirely. On any replica of either cluster, compaction
 	// may have dropped earlier records because of later values or markers that are now lost. This
 	// remains true after a change of the cleanup policy.
 	anew := at == log.Start || log.Compacted || at < log.CompactedTo
-	return Step{Failure: &Failure{Reason: Diverged, At: at, FromScratch: anew, Text: fmt.Sprintf(format, args...)}}
+	return FollowerStep{Failure: &Failure{Reason: FailureDiverged, At: at, FromScratch: anew, Text: fmt.Sprintf(format, args...)}}
 }

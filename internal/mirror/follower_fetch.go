@@ -11,9 +11,9 @@ import (
 )
 
 // FetchResponse is the source's response to a fetch, for one partition. After any error other than
-// OFFSET_OUT_OF_RANGE, the caller calls Recheck instead of HandleFetch.
+// OFFSET_OUT_OF_RANGE, the caller calls ScheduleDivergenceCheck instead of HandleFetch.
 type FetchResponse struct {
-	Request    Request
+	Request    FollowerRequest
 	OutOfRange bool
 	Start, End int64  // the source's log start and high watermark
 	Records    []byte // the last batch may be incomplete
@@ -26,15 +26,15 @@ type FetchResponse struct {
 
 // HandleFetch processes the source's response to a fetch, and returns the resulting step. It
 // ignores the response to an outdated request.
-func (f *Follower) HandleFetch(now time.Time, r FetchResponse, local LocalLog) Step {
+func (f *Follower) HandleFetch(now time.Time, r FetchResponse, local LocalLog) FollowerStep {
 	log := local.State()
 	if r.Request != f.NextRequest(log) {
-		return Step{}
+		return FollowerStep{}
 	}
 	if r.OutOfRange { // the next check finds out whether the offset was too low or too high
-		f.Recheck()
+		f.ScheduleDivergenceCheck()
 		f.outOfRangeAt = r.Request.From
-		return Step{}
+		return FollowerStep{}
 	}
 	// Compaction in Kafka before 3.9 can remove the last batches of a log (KAFKA-17076), so the
 	// source may have no batch from the fetch offset up to emptyTo. An empty response is evidence
@@ -61,7 +61,7 @@ func (f *Follower) HandleFetch(now time.Time, r FetchResponse, local LocalLog) S
 	}
 	s := f.appendStep(now, &a, log, local)
 	if err != nil {
-		f.Recheck()
+		f.ScheduleDivergenceCheck()
 		s.Wait = fmt.Errorf("cannot copy the source's records starting at offset %d: %w", a.next, err)
 	}
 	return s
@@ -69,21 +69,21 @@ func (f *Follower) HandleFetch(now time.Time, r FetchResponse, local LocalLog) S
 
 // appendStep returns the step that appends the collected batches. If they contain a gap, further
 // checks are needed; see follower_gaps.go and follower_txns.go.
-func (f *Follower) appendStep(now time.Time, a *fetchedBatches, log LogState, local LocalLog) Step {
+func (f *Follower) appendStep(now time.Time, a *fetchedBatches, log LogState, local LocalLog) FollowerStep {
 	if len(a.out) == 0 {
-		return Step{}
+		return FollowerStep{}
 	}
-	s := Step{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.checkedStart-max(log.End, f.initialStart))}
+	s := FollowerStep{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.checkedStart-max(log.End, f.initialStart))}
 	if log.Start == log.End {
 		f.gaps.emptyAt = now
 	}
 	if a.gaps {
 		if !f.onlyHiddenOffsets(now, a, log) && !f.noteGap(now, a.trimmed, log, local) {
-			return Step{Wait: errRiskNotStored}
+			return FollowerStep{Wait: errRiskNotStored}
 		}
 		var err error
 		if s.OpenTxns, err = f.checkOpenTxns(now, a.out, a.trimmed, log, local); err != nil {
-			return Step{Wait: err}
+			return FollowerStep{Wait: err}
 		}
 	}
 	f.noteTxnBatches(now, a.out)
@@ -124,7 +124,7 @@ func (a *fetchedBatches) addBatches(p []byte) error {
 	for {
 		b, rest, converted, err := nextBatch(p, a.next)
 		switch {
-		case errors.Is(err, batch.ErrShort):
+		case errors.Is(err, batch.ErrTruncated):
 			return nil
 		case err != nil:
 			return err
@@ -145,7 +145,7 @@ func nextBatch(p []byte, from int64) (b batch.Batch, rest []byte, converted bool
 		b, rest, err = batch.UpConvert(p, from)
 		return b, rest, true, err
 	}
-	if b, rest, err = batch.Next(p); err == nil {
+	if b, rest, err = batch.SplitFirst(p); err == nil {
 		err = b.Check()
 	}
 	return b, rest, false, err
@@ -168,7 +168,7 @@ func (a *fetchedBatches) add(b batch.Batch, p []byte, converted bool) (err error
 	}
 	// The source's new leader may have other batch boundaries, and its log may start inside b.
 	if from := max(a.next, min(a.sourceStart, b.LastOffset())); b.BaseOffset() < from {
-		if b, err = batch.Tail(b, from); err != nil {
+		if b, err = batch.SliceFromOffset(b, from); err != nil {
 			return err
 		}
 		converted = true
@@ -197,20 +197,20 @@ func (a *fetchedBatches) add(b batch.Batch, p []byte, converted bool) (err error
 // up to the offset to. The source no longer has records at those offsets.
 func (a *fetchedBatches) fill(to int64) {
 	a.trimmed = a.next < a.sourceStart
-	a.out, a.owned, a.next, a.gaps = batch.NewFiller(a.next, to, a.epoch), true, to, true
+	a.out, a.owned, a.next, a.gaps = batch.NewGapFiller(a.next, to, a.epoch), true, to, true
 }
 
 // compareLastRecord checks the local log's last record against the record at the same offset in the
 // response. If they differ, the partition fails. If the source has sent nothing yet, the comparison
 // is repeated with the next response. Otherwise copying begins.
-func (f *Follower) compareLastRecord(r FetchResponse, emptyTo int64, log LogState, local LocalLog) Step {
+func (f *Follower) compareLastRecord(r FetchResponse, emptyTo int64, log LogState, local LocalLog) FollowerStep {
 	at := r.Request.From
 	theirs, _, _, err := nextBatch(r.Records, at)
-	if errors.Is(err, batch.ErrShort) {
+	if errors.Is(err, batch.ErrTruncated) {
 		if emptyTo > at {
 			f.phase = copying
 		}
-		return Step{}
+		return FollowerStep{}
 	}
 	if err == nil && theirs != nil && f.search.suspectedAt >= 0 && theirs.LeaderEpoch() < log.LastEpoch {
 		return diverged(f.search.suspectedAt, log, replacedFrom, f.search.suspectedAt)
@@ -225,12 +225,12 @@ func (f *Follower) compareLastRecord(r FetchResponse, emptyTo int64, log LogStat
 	}
 	switch {
 	case err != nil:
-		return Step{Wait: fmt.Errorf("failed to compare offset %d with the source: %w", at, err)}
+		return FollowerStep{Wait: fmt.Errorf("failed to compare offset %d with the source: %w", at, err)}
 	case !same: // it is unknown where the difference begins
 		return divergedWithin(r.Start, local, "the source has another record at offset %d", at)
 	}
 	f.phase = copying
-	return Step{}
+	return FollowerStep{}
 }
 
 // sameRecord returns false if both batches have a record at the offset and the two records differ.
@@ -261,7 +261,7 @@ func fingerprintAt(b batch.Batch, offset int64) (*fingerprint, error) {
 	if err := r.Reset(b); err != nil {
 		return nil, err
 	}
-	for r.NextWithin(batch.WholeRecordBytes) {
+	for r.NextWithSizeLimit(batch.MaxUnchunkedRecordBytes) {
 		if rec := r.Record(); rec.Offset == offset {
 			return &fingerprint{rec.Timestamp, string(rec.Key), r.ValueCRC()}, nil
 		}

@@ -23,23 +23,23 @@ import (
 // transactions that have no records left there (see OpenTxnCheck). The only exception is offsets
 // that never had a record; see follower_hidden_offsets.go.
 
-// SourceCleanup has the settings of the source's topic that determine what its log cleaner removes.
+// SourceCleanupConfig has the settings of the source's topic that determine what its log cleaner removes.
 // The local settings may differ, because they are copied later or not at all. The zero value means
 // that the source may remove a tombstone or a marker immediately.
-type SourceCleanup struct {
+type SourceCleanupConfig struct {
 	Known, Compacts         bool // Known is true if the source has reported its cleanup policy
 	DeleteRetention, MinLag time.Duration
 }
 
 const deleteRetentionMs, minCompactionLagMs = "delete.retention.ms", "min.compaction.lag.ms"
 
-// CleanupSettings returns the names of the settings that CleanupOf reads.
-func CleanupSettings() []string {
+// CleanupSettingNames returns the names of the settings that ParseCleanupConfig reads.
+func CleanupSettingNames() []string {
 	return []string{cleanupPolicy, deleteRetentionMs, minCompactionLagMs}
 }
 
-// CleanupOf reads a SourceCleanup from the settings of the source's topic, which may be missing.
-func CleanupOf(settings map[string]string) SourceCleanup {
+// ParseCleanupConfig reads a SourceCleanupConfig from the settings of the source's topic, which may be missing.
+func ParseCleanupConfig(settings map[string]string) SourceCleanupConfig {
 	const longest = 100 * 365 * 24 * time.Hour // well within a Duration
 	duration := func(name string) time.Duration {
 		ms, _ := strconv.ParseInt(settings[name], 10, 64) // 0 if the value is missing
@@ -48,17 +48,17 @@ func CleanupOf(settings map[string]string) SourceCleanup {
 		}
 		return time.Duration(min(ms, longest.Milliseconds())) * time.Millisecond
 	}
-	return SourceCleanup{
+	return SourceCleanupConfig{
 		Known:           settings[cleanupPolicy] != "",
 		Compacts:        slices.Contains(policies(settings[cleanupPolicy]), "compact"),
 		DeleteRetention: duration(deleteRetentionMs), MinLag: duration(minCompactionLagMs),
 	}
 }
 
-// SetSourceCleanup sets the source's cleanup settings. Call it before each call of HandleCheck.
+// SetSourceCleanup sets the source's cleanup settings. Call it before each call of HandleDivergenceCheck.
 // Also call it, with freshly read values, before a call of HandleFetch for which SkipsOffsets
 // returns true.
-func (f *Follower) SetSourceCleanup(c SourceCleanup) {
+func (f *Follower) SetSourceCleanup(c SourceCleanupConfig) {
 	f.gaps.prevCleanup, f.gaps.cleanup = cmp.Or(f.gaps.cleanup, c), c
 }
 
@@ -80,7 +80,7 @@ const uncheckedKeys = "the source removed records before they were copied, and t
 
 // gapState is what a follower knows about the gaps in the local log.
 type gapState struct {
-	cleanup, prevCleanup SourceCleanup // the last two readings
+	cleanup, prevCleanup SourceCleanupConfig // the last two readings
 	risk                 StaleKeyRisk
 	// pastRetention indicates that one of the unchecked gaps can have contained a tombstone even if
 	// the source's settings have never changed.
@@ -127,14 +127,14 @@ func (f *Follower) StaleKeyRisk(rules LogStartPolicy, log LogState) StaleKeyRisk
 	case g.risk.Unchecked || g.risk.At == 0:
 	case log.Start >= g.risk.At:
 		g.risk = StaleKeyRisk{}
-	case f.Verified() && !f.HasPendingTrim(rules, log): // the records will not be trimmed after all
+	case f.IsLogVerified() && !f.HasPendingTrim(rules, log): // the records will not be trimmed after all
 		g.markUnchecked(log.End, f.source.end, true)
 	}
 	return f.gaps.risk
 }
 
-// KeysUnchecked reports whether the partition's keys have yet to be compared with the source's.
-func (f *Follower) KeysUnchecked() bool { return f.gaps.risk.Unchecked }
+// NeedsKeyComparison reports whether the partition's keys have yet to be compared with the source's.
+func (f *Follower) NeedsKeyComparison() bool { return f.gaps.risk.Unchecked }
 
 // errRiskNotStored is the reason to wait before a gap is appended.
 var errRiskNotStored = errors.New(
@@ -187,7 +187,7 @@ func (f *Follower) mayHaveExpired(now, since time.Time, log LogState) bool {
 // eachBatch calls do for the complete batches of p, until it returns false.
 func eachBatch(p []byte, do func(batch.Batch) bool) {
 	for {
-		b, rest, err := batch.Next(p)
+		b, rest, err := batch.SplitFirst(p)
 		if err != nil || !do(b) {
 			return
 		}

@@ -43,8 +43,8 @@ func (l *memLog) stable() int64 {
 }
 
 // Read returns one batch at a time.
-func (l *memLog) Read(from int64, _ bool) (Page, error) {
-	page := Page{Start: l.start, HighWatermark: l.end}
+func (l *memLog) Read(from int64, _ bool) (LogPage, error) {
+	page := LogPage{Start: l.start, HighWatermark: l.end}
 	i := slices.IndexFunc(l.batches, func(b batch.Batch) bool { return b.NextOffset() > from })
 	switch {
 	case from < l.start:
@@ -105,7 +105,7 @@ func (c *compactedFixture) put(texts ...string) {
 			c.t.Fatal(err)
 		}
 		if text == "commit" || text == "abort" {
-			b = batch.EndTxnMarker(batch.Marker{ProducerID: o.ProducerID, Commit: text == "commit", Timestamp: r.Timestamp})
+			b = batch.EndTxnMarker(batch.TxnMarker{ProducerID: o.ProducerID, Commit: text == "commit", Timestamp: r.Timestamp})
 		}
 		b.SetBaseOffset(c.source.end)
 		b.SetLeaderEpoch(0)
@@ -126,11 +126,11 @@ func (c *compactedFixture) copyTo(end int64) *Failure {
 	c.t.Helper()
 	for range 8 {
 		compacts := c.local.compacted || c.compacts
-		c.SetSourceCleanup(SourceCleanup{Known: true, Compacts: compacts, DeleteRetention: c.retention})
+		c.SetSourceCleanup(SourceCleanupConfig{Known: true, Compacts: compacts, DeleteRetention: c.retention})
 		q := c.NextRequest(c.local.State())
-		var s Step
+		var s FollowerStep
 		if q.Check {
-			s = c.HandleCheck(c.now, CheckResponse{Request: q, Epoch: -1, Start: c.source.start, End: c.source.end}, &c.local)
+			s = c.HandleDivergenceCheck(c.now, DivergenceCheckResponse{Request: q, Epoch: -1, Start: c.source.start, End: c.source.end}, &c.local)
 		} else {
 			r := FetchResponse{Request: q, Start: c.source.start, End: c.source.end, OutOfRange: q.From < c.source.start}
 			for _, b := range c.source.batches {
@@ -187,9 +187,9 @@ func (c *compactedFixture) wantResult(failure string) {
 	if err := c.stepUntil(k, compared); err != nil {
 		c.t.Fatal(err)
 	}
-	f := c.FinishComparison(k, c.rules, c.local.State())
-	if (f != nil) != (failure != "") || c.KeysUnchecked() != (f != nil) ||
-		f != nil && (f.Reason != TombstonesMissed || !f.FromScratch || !strings.Contains(f.Text, failure)) {
+	f := c.FinishKeyComparison(k, c.rules, c.local.State())
+	if (f != nil) != (failure != "") || c.NeedsKeyComparison() != (f != nil) ||
+		f != nil && (f.Reason != FailureTombstonesMissed || !f.FromScratch || !strings.Contains(f.Text, failure)) {
 		c.t.Fatalf("got %+v, want the failure %q", f, failure)
 	}
 }
@@ -241,7 +241,7 @@ func TestGapIsAppendedOnlyAfterStaleKeyRiskIsStored(t *testing.T) {
 	c.put("a=1", "a=2", "b=1")
 	c.clean(0)
 	c.copyAll()
-	if c.KeysUnchecked() {
+	if c.NeedsKeyComparison() {
 		t.Error("a gap in the first response makes the partition suspect")
 	}
 	for range 2 { // the second time, the metadata still has the first risk
@@ -265,7 +265,7 @@ func TestKeyComparisonWaitsForRecordsThatReplacedAValue(t *testing.T) {
 	c.copyAll()
 	c.put("a=2")
 	c.clean(0)
-	if err := c.stepUntil(c.comparison(), compared); !errors.Is(err, ErrNothingYet) {
+	if err := c.stepUntil(c.comparison(), compared); !errors.Is(err, ErrNotReadableYet) {
 		t.Fatal(err)
 	}
 	c.copyAll()
@@ -280,7 +280,7 @@ func TestKeyComparisonWaitsForTransactionStartedBeforeGap(t *testing.T) {
 	c.put("c=1", "c=2")
 	c.clean(2)
 	c.copyAll()
-	if c.KeyComparison(c.local.State()) != nil || !c.KeysUnchecked() {
+	if c.KeyComparison(c.local.State()) != nil || !c.NeedsKeyComparison() {
 		t.Fatal("the keys are compared, or count as checked, while the transaction is open")
 	}
 	c.put("7:abort")
@@ -302,7 +302,7 @@ func TestNewGapRestartsKeyComparison(t *testing.T) {
 	c.put("a", "c=1")
 	c.clean(0, 3)
 	c.copyAll()
-	c.FinishComparison(first, c.rules, c.local.State())
+	c.FinishKeyComparison(first, c.rules, c.local.State())
 	c.wantResult("deleted the key of offset 0")
 }
 
@@ -387,7 +387,7 @@ func TestTrimOfUncompactedTopicNeedsNoKeyComparison(t *testing.T) {
 	c.put("a", "b=1")
 	c.source.trim(2)
 	c.copyAll()
-	if c.KeysUnchecked() {
+	if c.NeedsKeyComparison() {
 		t.Error("the partition is suspect")
 	}
 }
@@ -465,7 +465,7 @@ func TestSlowInitialSyncToleratesCompactionWithinTransactions(t *testing.T) {
 }
 
 func TestFailureWithUncheckedKeysRequiresFullRebuild(t *testing.T) {
-	failed := metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7, Reason: "why"}
+	failed := metadata.MirrorPartition{Cause: metadata.MirrorFailureDiverged, At: 7, Reason: "why"}
 	got := StaleKeyRisk{Unchecked: true, At: 3}.StoreIn(failed)
 	failed.FromScratch = true
 	if got != failed || StaleKeyRiskOf(got) != (StaleKeyRisk{}) {
@@ -477,7 +477,7 @@ func TestUncheckedKeysBlockCutoverAndAreReported(t *testing.T) {
 	for _, stored := range []bool{false, true} { // the leader's report and the image may each be the newer
 		c := newFakeCluster(t, sourceTopic("a", 1))
 		c.poll()
-		look := idleInput(c.now.Add(QuietPeriod))
+		look := idleInput(c.now.Add(CutoverQuietPeriod))
 		if stored {
 			c.fail("a", StaleKeyRisk{Unchecked: true, At: 3}.StoreIn(metadata.MirrorPartition{}))
 		} else {
@@ -505,8 +505,8 @@ func TestKeepRecordsCutoverWaitsForUnverifiedTrimmedKeys(t *testing.T) {
 	var checker CutoverChecker
 	target := c.cutover(false)
 	checker.Check(target, idleInput(c.now))
-	wantNotes(t, checker.Check(target, idleInput(c.now.Add(QuietPeriod))).Waiting)
+	wantNotes(t, checker.Check(target, idleInput(c.now.Add(CutoverQuietPeriod))).Waiting)
 	keeping := *target.Topics[0]
-	keeping.Deletions, target.Topics = metadata.DeleteNothing, []*metadata.MirrorTopic{&keeping}
-	wantNotes(t, checker.Check(target, idleInput(c.now.Add(QuietPeriod))).Waiting, "keys below offset 3")
+	keeping.Deletions, target.Topics = metadata.CutoverDeleteNothing, []*metadata.MirrorTopic{&keeping}
+	wantNotes(t, checker.Check(target, idleInput(c.now.Add(CutoverQuietPeriod))).Waiting, "keys below offset 3")
 }

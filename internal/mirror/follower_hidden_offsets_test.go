@@ -29,7 +29,7 @@ func TestGapSkipsKeyComparisonOnlyIfCompactionCannotHaveCausedIt(t *testing.T) {
 		"compacted":                    {true, txn, nothing, false},
 		"compacted, no transaction":    {true, plain, nothing, true},
 		"compacted, a restart":         {true, txn, restart, true},
-		"compacted, a lost connection": {true, txn, func(c *compactedFixture) { c.Recheck() }, true},
+		"compacted, a lost connection": {true, txn, func(c *compactedFixture) { c.ScheduleDivergenceCheck() }, true},
 		"compacted, a silence":         {true, txn, func(c *compactedFixture) { c.now = c.now.Add(inSyncWindow) }, true},
 		"compacted, a short retention": {true, txn, func(c *compactedFixture) { c.retention = time.Second }, true},
 		"compacted, a delayed response": {true, txn, func(c *compactedFixture) {
@@ -48,8 +48,8 @@ func TestGapSkipsKeyComparisonOnlyIfCompactionCannotHaveCausedIt(t *testing.T) {
 		c.clean(1)
 		test.meanwhile(c)
 		c.copyAll()
-		if c.KeysUnchecked() != test.suspect {
-			t.Errorf("%s: the partition is suspect: %t", name, c.KeysUnchecked())
+		if c.NeedsKeyComparison() != test.suspect {
+			t.Errorf("%s: the partition is suspect: %t", name, c.NeedsKeyComparison())
 		}
 	}
 }

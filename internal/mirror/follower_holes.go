@@ -29,7 +29,7 @@ func fillersAtEnd(start, end int64, local LocalLog) (int64, error) {
 	from := int64(noFillers)
 	for end > start {
 		b, err := local.BatchAt(end - 1)
-		if err != nil || !b.IsFiller() || b.BaseOffset() >= end {
+		if err != nil || !b.IsGapFiller() || b.BaseOffset() >= end {
 			return from, err
 		}
 		end = max(start, b.BaseOffset())
@@ -39,15 +39,15 @@ func fillersAtEnd(start, end int64, local LocalLog) (int64, error) {
 }
 
 // verifyFillers compares a response with the fillers at the local log's end.
-func (f *Follower) verifyFillers(r FetchResponse, log LogState, local LocalLog) Step {
+func (f *Follower) verifyFillers(r FetchResponse, log LogState, local LocalLog) FollowerStep {
 	if f.filledFrom == noFillers {
-		return Step{}
+		return FollowerStep{}
 	}
-	found, next, err := firstRecordIn(Page{Records: r.Records}, incomplete.Range{From: r.Request.From, To: log.End})
+	found, next, err := firstRecordIn(LogPage{Records: r.Records}, incomplete.Range{From: r.Request.From, To: log.End})
 	switch {
-	case errors.Is(err, ErrNothingYet):
+	case errors.Is(err, ErrNotReadableYet):
 	case err != nil:
-		return Step{Wait: err}
+		return FollowerStep{Wait: err}
 	case found >= 0:
 		return divergedWithin(found, local, onlyAtSource, found)
 	case next < log.End:
@@ -55,14 +55,14 @@ func (f *Follower) verifyFillers(r FetchResponse, log LogState, local LocalLog) 
 	default:
 		f.filledFrom = noFillers
 	}
-	return Step{}
+	return FollowerStep{}
 }
 
 const onlyAtSource = "the copy has a hole at offset %d, where the source has records"
 
 // firstRecordIn returns the offset of a page's first record within r, or -1, and the offset of the
 // next read. The page was read at r.From.
-func firstRecordIn(p Page, r incomplete.Range) (found, next int64, err error) {
+func firstRecordIn(p LogPage, r incomplete.Range) (found, next int64, err error) {
 	records := batch.NewReader(0)
 	defer records.Close()
 	found = -1
@@ -73,7 +73,7 @@ func firstRecordIn(p Page, r incomplete.Range) (found, next int64, err error) {
 		if err := records.Reset(b); err != nil {
 			return err
 		}
-		for found < 0 && records.NextWithin(batch.WholeRecordBytes) {
+		for found < 0 && records.NextWithSizeLimit(batch.MaxUnchunkedRecordBytes) {
 			if at := records.Record().Offset; at >= r.From && at < r.To {
 				found = at
 			}
@@ -85,21 +85,21 @@ func firstRecordIn(p Page, r incomplete.Range) (found, next int64, err error) {
 
 // withHole moves a step's failure back to an earlier hole that lies within the source's log, so
 // that the recovery begins there and the user need not recover twice.
-func withHole(s Step, r CheckResponse, local LocalLog) Step {
+func withHole(s FollowerStep, r DivergenceCheckResponse, local LocalLog) FollowerStep {
 	log := local.State()
 	at := max(log.Holes.From, log.Start, r.Start)
 	if s.Failure == nil || at >= min(log.Holes.To, s.Failure.At) {
 		return s
 	}
-	if b, err := local.BatchAt(at); err != nil || !b.IsFiller() {
+	if b, err := local.BatchAt(at); err != nil || !b.IsGapFiller() {
 		return s // a HoleCheck follows the recovery
 	}
 	return divergedWithin(at, local, "%s; the copy also has a hole at offset %d", s.Failure.Text, at)
 }
 
-func fillersOf(p Page) (all []incomplete.Range) {
+func fillersOf(p LogPage) (all []incomplete.Range) {
 	eachBatch(p.Records, func(b batch.Batch) bool {
-		if b.IsFiller() && b.ProducerID() < 0 {
+		if b.IsGapFiller() && b.ProducerID() < 0 {
 			all = append(all, incomplete.Range{From: b.BaseOffset(), To: b.NextOffset()})
 		}
 		return true
@@ -112,15 +112,15 @@ func fillersOf(p Page) (all []incomplete.Range) {
 // the metadata.
 const sourceHasHole = "; this copy may also have records that a repair of the source has given up"
 
-// NoteSourceHole extends the failure's text if its recovery would discard records at offsets where
+// AddSourceHoleWarning extends the failure's text if its recovery would discard records at offsets where
 // the source's log has a hole. The source's offsets do not reveal that; only its batches do.
 //
 // Recovering a repaired partition is meant to restore records, so the whole range that the recovery
 // would replace is read. In other cases the user is warned of a loss anyway, and only the beginning
 // of the log is read.
-func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
+func (f *Failure) AddSourceHoleWarning(local LocalLog, source SourceLog) {
 	log := local.State()
-	replaced, repaired := incomplete.Range{From: f.At, To: log.End}, f.Reason == Diverged && !log.Holes.Empty()
+	replaced, repaired := incomplete.Range{From: f.At, To: log.End}, f.Reason == FailureDiverged && !log.Holes.Empty()
 	if f.FromScratch || log.StaleKeyRisk.Unchecked {
 		replaced.From = log.Start
 	} else if !repaired {
@@ -169,12 +169,12 @@ type HoleCheck struct {
 	Failure *Failure
 }
 
-// HolesUnverified reports whether the local log may have a hole that the source can fill.
-func (f *Follower) HolesUnverified(log LogState) bool { return !f.holesVerified && !log.Holes.Empty() }
+// NeedsHoleCheck reports whether the local log may have a hole that the source can fill.
+func (f *Follower) NeedsHoleCheck(log LogState) bool { return !f.holesVerified && !log.Holes.Empty() }
 
 // HoleCheck returns the check that is to run now, or nil.
 func (f *Follower) HoleCheck(log LogState) *HoleCheck {
-	if !f.HolesUnverified(log) || !f.Verified() {
+	if !f.NeedsHoleCheck(log) || !f.IsLogVerified() {
 		return nil
 	}
 	if f.holes == nil {
@@ -186,7 +186,7 @@ func (f *Follower) HoleCheck(log LogState) *HoleCheck {
 // FinishHoleCheck applies the result of the completed HoleCheck.
 func (f *Follower) FinishHoleCheck() { f.holesVerified = f.holes.Failure == nil }
 
-// Step reads one page of either log. After an error, such as ErrNothingYet, the caller tries again
+// Step reads one page of either log. After an error, such as ErrNotReadableYet, the caller tries again
 // later.
 func (c *HoleCheck) Step(local LocalLog, source SourceLog) (done bool, err error) {
 	log := local.State()
@@ -210,7 +210,7 @@ func (c *HoleCheck) findHoles(log LogState, local LocalLog) error {
 		if log.Compacted || hole.From < log.CompactedTo {
 			hole.From = max(hole.From, hole.To)
 		}
-		if b.IsFiller() {
+		if b.IsGapFiller() {
 			hole.To = b.NextOffset()
 		}
 		if !hole.Empty() && hole.From < c.unread.To {

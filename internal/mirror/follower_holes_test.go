@@ -12,7 +12,7 @@ import (
 // repair drops records from a log that has one batch for each offset.
 func (l *memLog) repair(offsets ...int64) {
 	for _, at := range offsets {
-		l.batches[at], l.holes = batch.NewFiller(at, at+1, 0), l.holes.Span(incomplete.Range{From: at, To: at + 1})
+		l.batches[at], l.holes = batch.NewGapFiller(at, at+1, 0), l.holes.Union(incomplete.Range{From: at, To: at + 1})
 	}
 }
 
@@ -70,7 +70,7 @@ func TestOneRecoveryRepairsDivergenceAndHole(t *testing.T) {
 	c.source.truncate(5)
 	c.source.write(1, 1, "x")
 	c.SetSourceEpoch(1)
-	c.wantFailure(Diverged, 1)
+	c.wantFailure(FailureDiverged, 1)
 }
 
 func TestOffsetsCoveredByFillersAreFetchedAgain(t *testing.T) {
@@ -95,7 +95,7 @@ func TestOffsetsCoveredByFillersAreFetchedAgain(t *testing.T) {
 			}
 			c.source.write(0, 1, "e")
 			if withheld {
-				c.wantFailure(Diverged, 1)
+				c.wantFailure(FailureDiverged, 1)
 				continue
 			}
 			c.catchUp()
@@ -121,11 +121,11 @@ func TestRecordsLostAtSourceAreDiscardedOnlyWithConfirmation(t *testing.T) {
 	for _, lost := range [][]int64{nil, {0}, {5}} {
 		c := newRepairedFixture(t)
 		c.source.repair(lost...)
-		f, topic := &Failure{Reason: Diverged, At: 1, FromScratch: slices.Contains(lost, 0)}, &metadata.MirrorTopic{Name: "t"}
-		f.NoteSourceHole(&c.local, memSource{memLog: &c.source})
+		f, topic := &Failure{Reason: FailureDiverged, At: 1, FromScratch: slices.Contains(lost, 0)}, &metadata.MirrorTopic{Name: "t"}
+		f.AddSourceHoleWarning(&c.local, memSource{memLog: &c.source})
 		topic.SetPartition(f.StoreIn(metadata.MirrorPartition{}))
 		for _, consent := range []bool{false, true} {
-			r := Recovery{Progress: ProgressMap{{"t", 0}: {End: 6}}, DiscardOlder: consent}
+			r := RecoveryInput{Progress: ProgressMap{{"t", 0}: {End: 6}}, DiscardOlder: consent}
 			if _, err := r.lossOf(topic, 0, &SourceTopic{Starts: []int64{0}}); (err == nil) != (consent || lost == nil) {
 				t.Errorf("lost %v, consent %v: %v", lost, consent, err)
 			}

@@ -79,7 +79,7 @@ const (
 )
 
 // InComparisonBackoff reports whether it is too early to call KeyComparison. During a cutover, the
-// backoff is only QuietPeriod, for which the cutover must wait anyway.
+// backoff is only CutoverQuietPeriod, for which the cutover must wait anyway.
 func (f *Follower) InComparisonBackoff(now time.Time, cutover bool) bool {
 	g := &f.gaps
 	if g.comparison != nil || g.comparisons == 0 {
@@ -87,7 +87,7 @@ func (f *Follower) InComparisonBackoff(now time.Time, cutover bool) bool {
 	}
 	backoff := minComparisonBackoff << min(g.comparisons-1, maxDoublings)
 	if cutover {
-		backoff = QuietPeriod
+		backoff = CutoverQuietPeriod
 	}
 	return now.Sub(g.gapAt) < backoff
 }
@@ -96,7 +96,7 @@ func (f *Follower) InComparisonBackoff(now time.Time, cutover bool) bool {
 // because a new gap cancels a comparison, and the next one starts from the beginning.
 func (f *Follower) KeyComparison(log LogState) *KeyComparison {
 	g := &f.gaps
-	if !g.risk.Unchecked || !f.Verified() {
+	if !g.risk.Unchecked || !f.IsLogVerified() {
 		return nil
 	}
 	if g.compareAt == unknownEnd {
@@ -113,9 +113,9 @@ func (f *Follower) KeyComparison(log LogState) *KeyComparison {
 	return g.comparison
 }
 
-// FinishComparison applies the result of a completed comparison. It returns the partition's
+// FinishKeyComparison applies the result of a completed comparison. It returns the partition's
 // failure, or nil. It ignores a comparison that a gap has cancelled.
-func (f *Follower) FinishComparison(c *KeyComparison, rules LogStartPolicy, log LogState) *Failure {
+func (f *Follower) FinishKeyComparison(c *KeyComparison, rules LogStartPolicy, log LogState) *Failure {
 	g := &f.gaps
 	var text string
 	switch {
@@ -132,11 +132,11 @@ func (f *Follower) FinishComparison(c *KeyComparison, rules LogStartPolicy, log 
 		g.risk, g.pastRetention, g.comparison = StaleKeyRisk{At: c.unverifiedTo}, false, nil
 		return nil
 	}
-	return &Failure{Reason: TombstonesMissed, At: log.Start, FromScratch: true, Text: text}
+	return &Failure{Reason: FailureTombstonesMissed, At: log.Start, FromScratch: true, Text: text}
 }
 
 // Step reads one page of the local log, and what it needs of the source. After an error, such as
-// ErrNothingYet, the caller tries again later.
+// ErrNotReadableYet, the caller tries again later.
 func (c *KeyComparison) Step(local LocalLog, source SourceLog) (done bool, err error) {
 	log := local.State()
 	switch c.phase {
@@ -212,7 +212,7 @@ func (c *KeyComparison) catchUp(log LogState, local LocalLog) error {
 		c.phase, c.next = confirming, log.Start
 		return nil
 	case c.next >= log.Stable:
-		return ErrNothingYet
+		return ErrNotReadableYet
 	}
 	return readKeys(local, &c.next, log.Stable, func(r *batch.Record) error {
 		c.clearSuspect(r.Key)

@@ -10,20 +10,20 @@ import "time"
 // time, so a log start that advances all day costs one metadata write per delay. Records are thus
 // deleted locally between one and two delays after the source has deleted them.
 
-// EffectiveDelay returns how long before now a deletion must have been seen for it to be due. The
+// EffectiveDeleteDelay returns how long before now a deletion must have been seen for it to be due. The
 // delay gives an operator time to notice a mistake, so time during which this cluster was down does
 // not count. cutoff returns the point in time since which the cluster has accumulated the given
 // uptime.
-func EffectiveDelay(now time.Time, delay time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
+func EffectiveDeleteDelay(now time.Time, delay time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
 	if delay <= 0 {
 		return 0
 	}
 	return max(delay, now.Sub(cutoff(delay)).Truncate(time.Second))
 }
 
-// PendingStart is a log start of the source that is applied here once the delete delay has passed.
+// PendingLogStart is a log start of the source that is applied here once the delete delay has passed.
 // The zero value means that none is pending.
-type PendingStart struct {
+type PendingLogStart struct {
 	Offset int64
 	Since  time.Time
 }
@@ -31,7 +31,7 @@ type PendingStart struct {
 // NextLogStart returns the offset to which the local log start may advance now, and the pending log
 // start that the caller should store in place of pending. The delay runs only for a pending log
 // start that has been stored.
-func (f *Follower) NextLogStart(now time.Time, rules LogStartPolicy, pending PendingStart, log LogState) (int64, PendingStart) {
+func (f *Follower) NextLogStart(now time.Time, rules LogStartPolicy, pending PendingLogStart, log LogState) (int64, PendingLogStart) {
 	if f.phase != copying {
 		return log.Start, pending
 	}
@@ -47,12 +47,12 @@ func (f *Follower) NextLogStart(now time.Time, rules LogStartPolicy, pending Pen
 	}
 	switch {
 	case !follows:
-		pending = PendingStart{}
+		pending = PendingLogStart{}
 	case pending.Offset > log.Start:
 	case start > max(to, log.Start):
-		pending = PendingStart{Offset: start, Since: now}
+		pending = PendingLogStart{Offset: start, Since: now}
 	default:
-		pending = PendingStart{}
+		pending = PendingLogStart{}
 	}
 	return max(log.Start, min(to, log.HighWatermark)), pending
 }
@@ -63,5 +63,5 @@ func (f *Follower) HasPendingTrim(rules LogStartPolicy, log LogState) bool {
 	return f.source.start > log.Start && (rules.AppliesTo(log) || f.startWhileEmpty > log.Start)
 }
 
-// SourceStart returns the log start that the source has last reported.
-func (f *Follower) SourceStart() int64 { return f.source.start }
+// SourceLogStart returns the log start that the source has last reported.
+func (f *Follower) SourceLogStart() int64 { return f.source.start }

@@ -10,7 +10,7 @@ func TestDeleteDelayExcludesClusterDowntime(t *testing.T) {
 	now := time.UnixMilli(1e12)
 	cutoff := func(term time.Duration) time.Time { return now.Add(-term - downtime) }
 	for delay, want := range map[time.Duration]time.Duration{0: 0, time.Hour: time.Hour + downtime} {
-		if got := EffectiveDelay(now, delay, cutoff); got != want {
+		if got := EffectiveDeleteDelay(now, delay, cutoff); got != want {
 			t.Errorf("a delay of %v takes %v, want %v", delay, got, want)
 		}
 	}

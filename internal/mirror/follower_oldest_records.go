@@ -25,14 +25,14 @@ type oldestRecords struct {
 	early, outdated bool
 }
 
-// RetentionCutoff returns the timestamp to look up for CheckResponse.FirstRetained, and whether a
+// RetentionCutoff returns the timestamp to look up for DivergenceCheckResponse.FirstRetained, and whether a
 // check must look it up. sourceStart is the log start offset that the source has just reported.
 func RetentionCutoff(now time.Time, sourceStart int64, log LogState) (millis int64, ask bool) {
 	millis, ask = log.Retention.RetainsSince(now, log)
 	return millis, ask && sourceStart < log.Start
 }
 
-func (o oldestRecords) updated(r CheckResponse, log LogState) oldestRecords {
+func (o oldestRecords) updated(r DivergenceCheckResponse, log LogState) oldestRecords {
 	asked := cmp.Or(r.LogAtRequest, &log)
 	early := o.outdated || o.retention != asked.Retention || o.early && o.start == asked.Start
 	o = oldestRecords{retention: asked.Retention, start: asked.Start, early: early}
@@ -44,7 +44,7 @@ func (o oldestRecords) updated(r CheckResponse, log LogState) oldestRecords {
 
 // addTo makes the recovery from a step's failure fetch the older records too, so that the user need
 // not recover twice.
-func (o oldestRecords) addTo(s Step) Step {
+func (o oldestRecords) addTo(s FollowerStep) FollowerStep {
 	if f := s.Failure; f != nil && o.from < o.to {
 		f.FromScratch, f.Text = true, f.Text+"; it also has older records, so all are copied again"
 	}
@@ -57,19 +57,21 @@ func (f *Follower) missingOldest() int64 {
 	return max(0, f.oldest.to-max(f.oldest.from, f.source.start))
 }
 
-// OldestUnchecked reports whether the log must be checked again, because it starts above the
+// NeedsOldestRecordsCheck reports whether the log must be checked again, because it starts above the
 // source's and the last check does not cover a change of its retention.
-func (f *Follower) OldestUnchecked(log LogState) bool { return f.oldestUnverified(log) && f.Verified() }
+func (f *Follower) NeedsOldestRecordsCheck(log LogState) bool {
+	return f.oldestUnverified(log) && f.IsLogVerified()
+}
 
-// oldestUnverified is like OldestUnchecked, but is also true while that check is in progress.
+// oldestUnverified is like NeedsOldestRecordsCheck, but is also true while that check is in progress.
 func (f *Follower) oldestUnverified(log LogState) bool {
 	o := &f.oldest
 	o.outdated = o.outdated || o.retention != log.Retention
 	return f.source.start < log.Start && (o.outdated || o.early && o.start < log.Start)
 }
 
-// ExplainMissingOldest describes Progress.MissingOldest to the user of the named mirror.
-func ExplainMissingOldest(p Progress, mirror string) string {
+// ExplainMissingOldestRecords describes Progress.MissingOldest to the user of the named mirror.
+func ExplainMissingOldestRecords(p Progress, mirror string) string {
 	return fmt.Sprintf("the mirror partition starts at offset %d, but the source still has %d earlier offsets that "+
 		"are within this cluster's retention limits; run `kctl mirror recover %s` to copy the partition again",
 		p.Start, p.MissingOldest, humanize.ShellQuote(mirror))

@@ -57,18 +57,18 @@ func (f *Follower) noteSourceOffsets(now time.Time, start, end int64, log LogSta
 	}
 }
 
-// NoteUnchanged records that the source responded to a fetch at the given time and omitted this
+// RecordEmptyFetch records that the source responded to a fetch at the given time and omitted this
 // partition. In a fetch session (KIP-227), that means that the partition has not changed.
-func (f *Follower) NoteUnchanged(at time.Time) {
+func (f *Follower) RecordEmptyFetch(at time.Time) {
 	if f.source.known && at.After(f.source.respondedAt) {
 		f.source.respondedAt = at
 	}
 }
 
-// NoteEndOffset records the source's high watermark at the given time, which the caller has
+// RecordSourceEndOffset records the source's high watermark at the given time, which the caller has
 // requested because it cannot fetch. An offset below the known one is ignored, because only a check
 // can determine what it means.
-func (f *Follower) NoteEndOffset(at time.Time, end int64, log LogState) {
+func (f *Follower) RecordSourceEndOffset(at time.Time, end int64, log LogState) {
 	s := &f.source
 	if !s.known || end < s.end {
 		return
@@ -141,9 +141,9 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 	s.updateCompleteAt(log.End)
 	p := Progress{
 		Start: log.Start, End: log.End, HighWatermark: log.HighWatermark, Known: s.known, Lag: -1, BytesLeft: -1,
-		Verified: f.Verified() && !f.OldestUnchecked(log), KeysUnchecked: f.KeysUnchecked(),
+		Verified: f.IsLogVerified() && !f.NeedsOldestRecordsCheck(log), KeysUnchecked: f.NeedsKeyComparison(),
 	}
-	unverified := log.Corrupt || f.HolesUnverified(log) || f.phase == comparing && f.filledFrom < log.End
+	unverified := log.Corrupt || f.NeedsHoleCheck(log) || f.phase == comparing && f.filledFrom < log.End
 	p.Verified = p.Verified && !unverified
 	if !s.known {
 		return p

@@ -99,14 +99,14 @@ func (c *followerFixture) restart(sourceEpoch int32) {
 	c.SetStaleKeyRisk(c.local.risk)
 }
 
-func (c *followerFixture) step() Step {
+func (c *followerFixture) step() FollowerStep {
 	q := c.NextRequest(c.local.State())
 	if q.Check {
-		r := CheckResponse{Request: q, Epoch: -1, EpochEnd: -1, Start: c.source.start, End: c.source.end}
+		r := DivergenceCheckResponse{Request: q, Epoch: -1, EpochEnd: -1, Start: c.source.start, End: c.source.end}
 		if !c.noEpochs {
 			r.Epoch, r.EpochEnd, _ = c.source.EndOf(q.Epoch)
 		}
-		return c.apply(c.HandleCheck(c.now, r, &c.local))
+		return c.apply(c.HandleDivergenceCheck(c.now, r, &c.local))
 	}
 	r := FetchResponse{Request: q, Start: c.source.start, End: c.source.end, Conclusive: !c.multiPartition}
 	r.OutOfRange = q.From < r.Start || q.From > r.End
@@ -118,10 +118,10 @@ func (c *followerFixture) step() Step {
 	return c.apply(c.HandleFetch(c.now, r, &c.local))
 }
 
-func (c *followerFixture) apply(s Step) Step {
+func (c *followerFixture) apply(s FollowerStep) FollowerStep {
 	c.local.risk = c.gaps.risk
 	for p := s.Batches; len(p) > 0; {
-		b, rest, err := batch.Next(p)
+		b, rest, err := batch.SplitFirst(p)
 		if err != nil || b.Check() != nil || b.BaseOffset() < c.local.end || b.LeaderEpoch() > s.Epoch {
 			c.t.Fatalf("a log that ends at %d is given %x", c.local.end, p)
 		}
@@ -143,8 +143,8 @@ func (c *followerFixture) run() *Failure {
 
 func (c *followerFixture) catchUp() {
 	c.t.Helper()
-	if f := c.run(); f != nil || c.local.end != c.source.end || !c.Verified() {
-		c.t.Fatalf("copied to %d of %d, verified %v: %+v", c.local.end, c.source.end, c.Verified(), f)
+	if f := c.run(); f != nil || c.local.end != c.source.end || !c.IsLogVerified() {
+		c.t.Fatalf("copied to %d of %d, verified %v: %+v", c.local.end, c.source.end, c.IsLogVerified(), f)
 	}
 }
 
@@ -196,7 +196,7 @@ func TestFollowerFailsWhenTheSourceLosesRecords(t *testing.T) {
 		"rewritten in one epoch": {func(c *followerFixture) {
 			c.source.truncate(5)
 			c.source.write(4, 9, "x")
-			c.Recheck()
+			c.ScheduleDivergenceCheck()
 		}, 0},
 		"old formats, shorter": {func(c *followerFixture) {
 			c.noEpochs = true
@@ -216,7 +216,7 @@ func TestFollowerFailsWhenTheSourceLosesRecords(t *testing.T) {
 			c.SetSourceEpoch(4)
 			c.catchUp()
 			test.lose(c)
-			c.wantFailure(Diverged, test.at)
+			c.wantFailure(FailureDiverged, test.at)
 			c.local.truncate(test.at)
 			c.restart(c.sourceEpoch)
 			c.catchUp()
@@ -232,15 +232,15 @@ func TestFollowerWaitsGracePeriodForStaleLeader(t *testing.T) {
 	c.catchUp()
 	c.source.truncate(1)
 	c.SetSourceEpoch(1)
-	if f := c.run(); f != nil || c.Verified() {
+	if f := c.run(); f != nil || c.IsLogVerified() {
 		t.Fatal(f)
 	}
 	c.now = c.now.Add(10 * time.Second)
-	c.wantFailure(Diverged, 1)
+	c.wantFailure(FailureDiverged, 1)
 
 	c.local.write(10_002, 1, "written after a failover")
 	c.restart(1)
-	c.wantFailure(Diverged, 1)
+	c.wantFailure(FailureDiverged, 1)
 }
 
 func TestFollowerAcceptsEpochsThatWereCompactedAway(t *testing.T) {
@@ -255,7 +255,7 @@ func TestFollowerAcceptsEpochsThatWereCompactedAway(t *testing.T) {
 		c.source.write(epoch, 1, "c")
 		c.SetSourceEpoch(2)
 		if diverges {
-			c.wantFailure(Diverged, 1)
+			c.wantFailure(FailureDiverged, 1)
 		} else {
 			c.catchUp()
 		}
@@ -268,7 +268,7 @@ func TestFollowerAdvancesToLogStartOfEmptySource(t *testing.T) {
 		c.source.start, c.source.end = at, at
 		c.SetSourceEpoch(7)
 		c.catchUp()
-		to, pending := c.NextLogStart(c.now, LogStartPolicy{Follows: true, Delay: time.Hour}, PendingStart{}, c.local.State())
+		to, pending := c.NextLogStart(c.now, LogStartPolicy{Follows: true, Delay: time.Hour}, PendingLogStart{}, c.local.State())
 		if p := c.Progress(c.now, c.local.State()); to != at || pending.Offset != 0 || c.missed != 0 ||
 			!p.Known || p.LagRecords != 0 || p.Lag != 0 {
 			t.Errorf("start %d, pending %v, missed %d, %+v", to, pending, c.missed, p)
@@ -321,7 +321,7 @@ func TestFollowerFailsAtTheStartOfTheBatchThatDiverges(t *testing.T) {
 	c.catchUp()
 	c.source.truncate(10)
 	c.source.write(0, 4, "b")
-	c.wantFailure(Diverged, 10)
+	c.wantFailure(FailureDiverged, 10)
 }
 
 func TestFollowerFillsCompactedTailOnlyAfterConclusiveFetch(t *testing.T) {
@@ -338,7 +338,7 @@ func TestFollowerFillsCompactedTailOnlyAfterConclusiveFetch(t *testing.T) {
 	}
 	c.multiPartition = false
 	c.catchUp()
-	c.source.batches = append(c.source.batches, batch.NewFiller(1, 3, 1)) // the source remembers the epoch
+	c.source.batches = append(c.source.batches, batch.NewGapFiller(1, 3, 1)) // the source remembers the epoch
 	c.restart(2)
 	c.catchUp()
 }
@@ -405,8 +405,8 @@ func TestFollowerConvertsLegacyMessageFormats(t *testing.T) {
 			}
 		}
 		r.Close()
-		if i != 6 || !c.Verified() {
-			t.Errorf("%s: %d records, verified %v", name, i, c.Verified())
+		if i != 6 || !c.IsLogVerified() {
+			t.Errorf("%s: %d records, verified %v", name, i, c.IsLogVerified())
 		}
 	}
 }
@@ -415,7 +415,7 @@ func TestLogStartFollowsSourceAfterDeleteDelay(t *testing.T) {
 	c, day := newFollowerFixture(t), LogStartPolicy{Follows: true, Delay: 24 * time.Hour}
 	c.source.write(0, 10, "a", "b", "c")
 	c.catchUp()
-	var pending PendingStart
+	var pending PendingLogStart
 	after := func(d time.Duration, rules LogStartPolicy, start, next int64) {
 		t.Helper()
 		c.now = c.now.Add(d)
@@ -439,7 +439,7 @@ func TestLogStartFollowsSourceAfterDeleteDelay(t *testing.T) {
 	after(0, day, 15, 30)
 	after(48*time.Hour, LogStartPolicy{}, 15, 0)
 	c.restart(0)
-	if to, _ := c.NextLogStart(c.now, day, PendingStart{Offset: 30}, c.local.State()); to != 15 {
+	if to, _ := c.NextLogStart(c.now, day, PendingLogStart{Offset: 30}, c.local.State()); to != 15 {
 		t.Error("trimmed before a check, to", to)
 	}
 	after(0, LogStartPolicy{Follows: true}, 30, 0)
@@ -464,7 +464,7 @@ func TestLagGrowsWhileBehindOrSourceIsUnresponsive(t *testing.T) {
 	after(2*time.Second, 0, 0, 500)
 	after(18*time.Second, 0, 20*time.Second, 50)
 	c.source.write(0, 40, "b")
-	c.Recheck()
+	c.ScheduleDivergenceCheck()
 	c.step()
 	after(10*time.Second, 40, 30*time.Second, 0)
 }

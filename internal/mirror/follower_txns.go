@@ -81,7 +81,7 @@ func (f *Follower) checkOpenTxns(now time.Time, p []byte, trimmed bool, log LogS
 // the log cleaner has left only the header of the marker.
 func beforeMarker(p []byte, next, producerID int64) (gap, emptied bool) {
 	eachBatch(p, func(b batch.Batch) bool {
-		gap = gap || b.BaseOffset() > next || b.IsFiller() && b.ProducerID() < 0
+		gap = gap || b.BaseOffset() > next || b.IsGapFiller() && b.ProducerID() < 0
 		next = b.NextOffset()
 		isMarker := b.Control() && b.ProducerID() == producerID
 		emptied = isMarker && b.RecordCount() == 0

@@ -19,23 +19,23 @@ type FreezeRejections map[string]string
 // permission.
 const NeedsAlterConfigs = "the mirror's user needs AlterConfigs"
 
-// First returns the topic that represents all rejected topics in a message. r must not be empty.
-func (r FreezeRejections) First() string { return slices.Min(slices.Collect(maps.Keys(r))) }
+// FirstTopic returns the topic that represents all rejected topics in a message. r must not be empty.
+func (r FreezeRejections) FirstTopic() string { return slices.Min(slices.Collect(maps.Keys(r))) }
 
-// Topics describes the rejected topics for a message.
-func (r FreezeRejections) Topics() string {
+// DescribeTopics describes the rejected topics for a message.
+func (r FreezeRejections) DescribeTopics() string {
 	if len(r) == 1 {
-		return "topic " + r.First()
+		return "topic " + r.FirstTopic()
 	}
-	return fmt.Sprintf("topic %s and %d more", r.First(), len(r)-1)
+	return fmt.Sprintf("topic %s and %d more", r.FirstTopic(), len(r)-1)
 }
 
 // Explain returns a message that explains why a cutover cannot freeze the topics that were tried,
 // and what to do instead.
 func (r FreezeRejections) Explain(m *metadata.Mirror, tried []string) string {
-	text := fmt.Sprintf("%s cannot be frozen: %s; ", r.Topics(), r[r.First()])
-	if r[r.First()] == NeedsAlterConfigs {
-		text = fmt.Sprintf("%s on %s in the source cluster; grant the permission, or ", NeedsAlterConfigs, r.Topics())
+	text := fmt.Sprintf("%s cannot be frozen: %s; ", r.DescribeTopics(), r[r.FirstTopic()])
+	if r[r.FirstTopic()] == NeedsAlterConfigs {
+		text = fmt.Sprintf("%s on %s in the source cluster; grant the permission, or ", NeedsAlterConfigs, r.DescribeTopics())
 	}
 	others := slices.DeleteFunc(slices.Sorted(slices.Values(tried)), func(name string) bool { return r[name] != "" })
 	if len(others) == 0 {
@@ -73,12 +73,12 @@ func patternsFor(names, avoided []string) (patterns []string) {
 // CheckFrozen rejects a freeze of topics whose mirroring has ended without one, because only a
 // running cutover can freeze a topic. lifted lists the topics that the source reports as no longer
 // frozen.
-func (t Target) CheckFrozen(lifted []string) error {
-	for _, mt := range t.topicsInState(metadata.MirrorStopped) {
+func (t TopicSelection) CheckFrozen(lifted []string) error {
+	for _, mt := range t.topicsInState(metadata.MirrorStateStopped) {
 		if !t.isDeletedLocally(mt) && (!mt.Frozen || slices.Contains(lifted, mt.Name)) {
 			return rejected("topic %s is not frozen on the source, and cannot be frozen because its mirroring has "+
 				"already ended; exclude it with --topics. To block writes manually, set %s=%s on the source topic",
-				mt.Name, MaxMessageBytes, FrozenBytes)
+				mt.Name, MaxMessageBytes, FrozenMaxMessageBytes)
 		}
 	}
 	return nil
@@ -86,7 +86,7 @@ func (t Target) CheckFrozen(lifted []string) error {
 
 // overwrittenLimits reports the topics that were frozen before this mirror could copy their
 // max.message.bytes.
-func (o Observed) overwrittenLimits() []kctlmsg.MissingItem {
+func (o ObservedResources) overwrittenLimits() []kctlmsg.UnmirroredItem {
 	names := slices.DeleteFunc(slices.Clone(o.Topics), func(name string) bool {
 		mt, known := o.Mirror.Topic(name)
 		return !o.Frozen[name] || known && (mt.Freeze || mt.Frozen) ||
@@ -95,8 +95,8 @@ func (o Observed) overwrittenLimits() []kctlmsg.MissingItem {
 	if len(names) == 0 {
 		return nil
 	}
-	return []kctlmsg.MissingItem{{
-		Kind: kctlmsg.MissingSettings, Topics: names, Unknown: true,
+	return []kctlmsg.UnmirroredItem{{
+		Kind: kctlmsg.UnmirroredSettings, Topics: names, Unknown: true,
 		Text: "the original " + MaxMessageBytes + " of " + listNames("topic", names) + " is unknown, because a " +
 			"previous mirror overwrote it on the source to block writes (--freeze), so this cluster uses its default",
 		Advice: "restore the original value on the source, or set it in this cluster after the cutover; " +

@@ -23,16 +23,16 @@ type GroupSettings struct {
 	UsedHere bool // the group has members here, or offsets that this mirror does not manage
 }
 
-// Change returns the command that copies the settings, which sets and deletes nothing if they are
+// SyncCommand returns the command that copies the settings, which sets and deletes nothing if they are
 // up to date. Each reason in skipped is about a value that is not copied.
-func (s GroupSettings) Change(v controller.View) (change metadata.SetConfigs, skipped []string) {
+func (s GroupSettings) SyncCommand(v controller.View) (change metadata.SetConfigs, skipped []string) {
 	resource := metadata.Resource{Type: metadata.ResourceGroup, Name: s.Group}
 	local, values := v.Image.Configs(resource), s.Values.Value()
 	var removals, sets []controller.ConfigOp
 	for _, name := range slices.Sorted(maps.Keys(local)) {
 		_, listed := values[name]
 		if gone := entryOf(s.Values, name, listed).IsAbsent(); gone && !s.UsedHere {
-			removals = append(removals, controller.ConfigOp{Name: name, Op: controller.OpDelete})
+			removals = append(removals, controller.ConfigOp{Name: name, Op: controller.ConfigOpDelete})
 		} else if gone {
 			skipped = append(skipped, fmt.Sprintf("is in use in this cluster and keeps its %s setting, which is not "+
 				"set on the source", name))
@@ -42,14 +42,14 @@ func (s GroupSettings) Change(v controller.View) (change metadata.SetConfigs, sk
 		value := values[name]
 		have, set := local[name]
 		if !set || have != value && !s.UsedHere {
-			sets = append(sets, controller.ConfigOp{Name: name, Op: controller.OpSet, Value: &value})
+			sets = append(sets, controller.ConfigOp{Name: name, Op: controller.ConfigOpSet, Value: &value})
 		} else if have != value {
 			skipped = append(skipped,
 				fmt.Sprintf("is in use in this cluster and keeps %s=%s; the source has %s", name, have, value))
 		}
 	}
 	all := slices.DeleteFunc(slices.Concat(removals, sets), func(op controller.ConfigOp) bool {
-		return !config.CarryPolicyOf(config.ScopeGroup, op.Name).Mirrored()
+		return !config.CopyPolicyOf(config.ScopeGroup, op.Name).AppliesToMirror()
 	})
 	if len(all) == 0 {
 		return change, skipped

@@ -20,29 +20,29 @@ import (
 // --cancel` has made it writable again. All selected topics are watched while any of them is, or
 // while the mirror is still running.
 func WatchedForLateWrites(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
-	stopped := Target{Topics: slices.Collect(m.Topics())}.topicsInState(metadata.MirrorStopped)
+	stopped := TopicSelection{Topics: slices.Collect(m.Topics())}.topicsInState(metadata.MirrorStateStopped)
 	recent := func(t *metadata.MirrorTopic) bool {
 		return t.Ends != nil && now.Sub(time.UnixMilli(t.EndedMillis)) <= LateWriteWindow
 	}
 	all := m.State.IsFetching() || slices.ContainsFunc(stopped, recent)
 	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
 	return slices.DeleteFunc(stopped, func(t *metadata.MirrorTopic) bool {
-		return !recent(t) && (!all || !settings.Selects(t.Name))
+		return !recent(t) && (!all || !settings.SelectsTopic(t.Name))
 	})
 }
 
-// LateRecords counts the offsets that a topic has gained at the source since its mirroring ended,
+// CountLateWrites counts the offsets that a topic has gained at the source since its mirroring ended,
 // including those in new partitions, but excluding those that `kctl mirror back` has sent. It
 // returns 0 if the source's leader epochs have caught up with the local ones, which jumped when
 // mirroring ended: that means that the source is now mirroring this cluster.
-func LateRecords(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) int64 {
+func CountLateWrites(im *metadata.Image, t *metadata.MirrorTopic, ends []SourcePartitionOffsets) int64 {
 	late, _ := countLate(im, t, ends)
 	return late
 }
 
 // countLate implements LateRecords. complete is false if the offset at which a partition's
 // mirroring ended is unknown.
-func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (late int64, complete bool) {
+func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourcePartitionOffsets) (late int64, complete bool) {
 	local, exists := im.TopicByID(t.ID)
 	copied, complete := copiedTo(t), true
 	for i, end := range ends {
@@ -58,22 +58,22 @@ func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (l
 	return late, complete
 }
 
-// AlreadyStopped returns the selected topics that a cutover of the target covers, and whose
+// StoppedTopics returns the selected topics that a cutover of the target covers, and whose
 // mirroring has already ended.
-func (t Target) AlreadyStopped() []*metadata.MirrorTopic {
+func (t TopicSelection) StoppedTopics() []*metadata.MirrorTopic {
 	if t.WholeMirror {
 		t.Topics = slices.Collect(t.Mirror.Topics())
 	}
 	settings, _ := ParseSettings(t.Mirror.Settings) // the settings were validated before they were stored
 	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return mt.State == metadata.MirrorStopped && settings.Selects(mt.Name)
+		return mt.State == metadata.MirrorStateStopped && settings.SelectsTopic(mt.Name)
 	})
 }
 
-// OutdatedNotes returns a note for each topic of AlreadyStopped that may be missing records of the
+// OutdatedTopicNotes returns a note for each topic of StoppedTopics that may be missing records of the
 // source.
-func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd) (notes []kctlmsg.MirrorNote) {
-	for _, mt := range t.AlreadyStopped() {
+func (t TopicSelection) OutdatedTopicNotes(source []SourceTopic, ends map[string][]SourcePartitionOffsets) (notes []kctlmsg.MirrorNote) {
+	for _, mt := range t.StoppedTopics() {
 		s, listed := FindTopic(source, mt.Name)
 		late, complete := countLate(t.Image, mt, ends[mt.Name])
 		var why string
@@ -83,11 +83,11 @@ func (t Target) OutdatedNotes(source []SourceTopic, ends map[string][]SourceEnd)
 		case deletedAfterFailover(t.Image, mt):
 			notes = append(notes, notMirroredNote(t.Mirror, mt.Name))
 			continue
-		case s.Replaces(mt):
+		case s.IsRecreationOf(mt):
 			why = "the topic was deleted and recreated on the source"
 		case late > 0:
 			why = fmt.Sprintf("the source's end offsets have advanced by %d since then", late)
-		case slices.ContainsFunc(ends[mt.Name], func(e SourceEnd) bool { return !e.Known }):
+		case slices.ContainsFunc(ends[mt.Name], func(e SourcePartitionOffsets) bool { return !e.Known }):
 			notes = append(notes, kctlmsg.MirrorNote{
 				Topic: mt.Name, Text: "the source did not report the end offsets of topic " + mt.Name,
 			})

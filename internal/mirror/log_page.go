@@ -9,13 +9,13 @@ import (
 // SourceLog reads a partition at the source's leader, for the checks that a gap requires.
 type SourceLog interface {
 	// Read reads at an offset, with the isolation level read_committed or read_uncommitted.
-	Read(from int64, committed bool) (Page, error)
+	Read(from int64, committed bool) (LogPage, error)
 	// OpenTxns returns the open transactions, or none if the source does not report them.
 	OpenTxns() []OpenTxn
 }
 
-// Page is the result of one read of the local log or the source's.
-type Page struct {
+// LogPage is the result of one read of the local log or the source's.
+type LogPage struct {
 	Start, HighWatermark int64
 	// Records is empty if the offset is below Start. Its last batch may be incomplete.
 	Records []byte
@@ -25,21 +25,21 @@ type Page struct {
 	EmptyTo int64
 }
 
-// ErrNothingYet indicates that the required records cannot be read from a log yet. It is not a
+// ErrNotReadableYet indicates that the required records cannot be read from a log yet. It is not a
 // failure: they are still being copied, replicated or loaded, or their transaction is open.
-var ErrNothingYet = errors.New("the records cannot be read yet")
+var ErrNotReadableYet = errors.New("the records cannot be read yet")
 
 // walk calls do for each batch of a page that was read at the offset from, and returns the offset
 // of the next read.
-func (p *Page) walk(from int64, do func(batch.Batch) error) (next int64, err error) {
+func (p *LogPage) walk(from int64, do func(batch.Batch) error) (next int64, err error) {
 	next = max(from, p.Start, p.EmptyTo)
 	for rest := p.Records; ; {
 		var b batch.Batch
 		b, rest, _, err = nextBatch(rest, from)
 		switch {
-		case errors.Is(err, batch.ErrShort) && next == from:
-			return from, ErrNothingYet
-		case errors.Is(err, batch.ErrShort):
+		case errors.Is(err, batch.ErrTruncated) && next == from:
+			return from, ErrNotReadableYet
+		case errors.Is(err, batch.ErrTruncated):
 			return next, nil
 		case err != nil:
 			return from, err
@@ -55,7 +55,7 @@ func (p *Page) walk(from int64, do func(batch.Batch) error) (next int64, err err
 
 // walkKeys is walk for the committed records that have a key. The content of a large value is left
 // out.
-func (p *Page) walkKeys(from int64, do func(*batch.Record) error) (next int64, err error) {
+func (p *LogPage) walkKeys(from int64, do func(*batch.Record) error) (next int64, err error) {
 	records := batch.NewReader(0)
 	defer records.Close()
 	return p.walk(from, func(b batch.Batch) error {
@@ -65,7 +65,7 @@ func (p *Page) walkKeys(from int64, do func(*batch.Record) error) (next int64, e
 		if err := records.Reset(b); err != nil {
 			return err
 		}
-		for records.NextWithin(batch.WholeRecordBytes) {
+		for records.NextWithSizeLimit(batch.MaxUnchunkedRecordBytes) {
 			if r := records.Record(); r.Offset >= from && r.Key != nil {
 				if err := do(r); err != nil {
 					return err

@@ -26,9 +26,9 @@ const (
 	maxNamed   = 5   // names in one text
 )
 
-// Observed is what was observed in both clusters, as the input of FindMissing. A part that was not
+// ObservedResources is what was observed in both clusters, as the input of FindMissingResources. A part that was not
 // inspected has its zero value.
-type Observed struct {
+type ObservedResources struct {
 	View   controller.View
 	Mirror *metadata.Mirror // a planned mirror has only a name and settings
 	Err    error            // why the source could not be queried at all
@@ -52,22 +52,22 @@ type Observed struct {
 	SchemasErr error
 }
 
-// FindMissing lists the resources that the source's clients will be missing in this cluster.
+// FindMissingResources lists the resources that the source's clients will be missing in this cluster.
 // Entries that block a cutover come first.
-func FindMissing(o Observed) (all []kctlmsg.MissingItem) {
+func FindMissingResources(o ObservedResources) (all []kctlmsg.UnmirroredItem) {
 	switch {
 	case o.Err != nil:
-		return []kctlmsg.MissingItem{uncheckedEntry(kctlmsg.MissingUnchecked,
+		return []kctlmsg.UnmirroredItem{uncheckedEntry(kctlmsg.UnmirroredKindUnknown,
 			"whether this cluster is ready for the source cluster's clients", o.Err)}
 	case o.Mirror == nil:
 		return nil
 	}
-	for _, some := range [][]kctlmsg.MissingItem{
+	for _, some := range [][]kctlmsg.UnmirroredItem{
 		o.missingGroups(), o.redeliveries(), o.missingPermissions(), o.ineffectiveACLs(), o.missingSchemas(),
 		o.hiddenTopics(), o.excludedByDefault(), o.overwrittenLimits(),
 	} {
 		if more := len(some) - maxMissing; more > 0 {
-			some = append(some[:maxMissing], kctlmsg.MissingItem{
+			some = append(some[:maxMissing], kctlmsg.UnmirroredItem{
 				Kind: some[0].Kind, Text: fmt.Sprintf("%d more similar items are omitted",
 					more), Advice: "fix the listed items first",
 			})
@@ -77,8 +77,8 @@ func FindMissing(o Observed) (all []kctlmsg.MissingItem) {
 	return all
 }
 
-func uncheckedEntry(kind kctlmsg.MissingKind, what string, err error) kctlmsg.MissingItem {
-	return kctlmsg.MissingItem{
+func uncheckedEntry(kind kctlmsg.UnmirroredKind, what string, err error) kctlmsg.UnmirroredItem {
+	return kctlmsg.UnmirroredItem{
 		Kind: kind, Unknown: true, Text: fmt.Sprintf("cannot determine %s: %v", what, err),
 		Advice: "try again, and if the check times out, select fewer topics with --topics",
 	}
@@ -92,22 +92,22 @@ type HiddenTopic struct {
 }
 
 // MissingEntry returns the entry for h in the report of missing resources.
-func (h HiddenTopic) MissingEntry() kctlmsg.MissingItem {
+func (h HiddenTopic) MissingEntry() kctlmsg.UnmirroredItem {
 	what, otherwise := "a topic named ", "exclude the topic if no client needs it"
 	if h.Prefixed { // excluding the prefix would also stop mirroring the visible topics
 		what, otherwise = "topics whose names begin with ", "remove those topics from "+TopicsInclude
 	}
-	return kctlmsg.MissingItem{
-		Kind: kctlmsg.MissingTopics, Topics: []string{h.Name}, Unknown: true,
+	return kctlmsg.UnmirroredItem{
+		Kind: kctlmsg.UnmirroredTopics, Topics: []string{h.Name}, Unknown: true,
 		Text: "the source may have " + what + h.Name + ", which cannot be copied because the mirror's user " +
 			"does not have the Describe permission",
 		Advice: "grant that user Read (which implies Describe) and DescribeConfigs on the source, or " + otherwise,
 	}
 }
 
-func (o Observed) hiddenTopics() (all []kctlmsg.MissingItem) {
+func (o ObservedResources) hiddenTopics() (all []kctlmsg.UnmirroredItem) {
 	if o.HiddenErr != nil {
-		all = append(all, uncheckedEntry(kctlmsg.MissingTopics,
+		all = append(all, uncheckedEntry(kctlmsg.UnmirroredTopics,
 			"whether an ACL hides source topics from the mirror's user", o.HiddenErr))
 	}
 	for _, h := range o.Hidden {
@@ -128,8 +128,8 @@ const defaultExclusion = "__.*"
 const tieringTopic = "__remote_log_metadata"
 
 // excludedByDefault reports the topics that are excluded only by defaultExclusion.
-func (o Observed) excludedByDefault() []kctlmsg.MissingItem {
-	if !o.WholeMirror || o.Mirror.State.Ended() {
+func (o ObservedResources) excludedByDefault() []kctlmsg.UnmirroredItem {
+	if !o.WholeMirror || o.Mirror.State.MirroringEnded() {
 		return nil
 	}
 	excluded := SplitPatterns(WithExclusion(o.Mirror.Settings, ""))
@@ -140,7 +140,7 @@ func (o Observed) excludedByDefault() []kctlmsg.MissingItem {
 	})
 	var names []string
 	for _, t := range o.Others {
-		if wider.Selects(t.Name) {
+		if wider.SelectsTopic(t.Name) {
 			names = append(names, t.Name)
 		}
 	}
@@ -152,8 +152,8 @@ func (o Observed) excludedByDefault() []kctlmsg.MissingItem {
 	if o.filterNarrowsACLs() {
 		advice += ", and set " + ACLsInclude + " to keep copying all ACLs"
 	}
-	return []kctlmsg.MissingItem{{
-		Kind: kctlmsg.MissingTopics, Topics: names,
+	return []kctlmsg.UnmirroredItem{{
+		Kind: kctlmsg.UnmirroredTopics, Topics: names,
 		Text: "the default exclusion pattern " + defaultExclusion + " prevents mirroring of " +
 			listNames("topic", names),
 		Advice:  advice,
@@ -163,7 +163,7 @@ func (o Observed) excludedByDefault() []kctlmsg.MissingItem {
 
 // alterFilter returns the command that sets a filter of topics or groups. A mirror's first such
 // filter would also narrow the ACLs that it copies, which the command prevents.
-func (o Observed) alterFilter(setting string, patterns []string) string {
+func (o ObservedResources) alterFilter(setting string, patterns []string) string {
 	flags := humanize.ShellQuote(setting + "=" + strings.Join(patterns, ","))
 	if o.filterNarrowsACLs() {
 		flags += " -c " + humanize.ShellQuote(ACLsInclude+"=.*")
@@ -171,7 +171,7 @@ func (o Observed) alterFilter(setting string, patterns []string) string {
 	return humanize.Command("kctl mirror alter %s -c %s", o.Mirror.Name, flags)
 }
 
-func (o Observed) filterNarrowsACLs() bool {
+func (o ObservedResources) filterNarrowsACLs() bool {
 	return !hasFilter(o.Mirror.Settings) && o.Mirror.Settings[ACLsInclude] == ""
 }
 

@@ -51,18 +51,18 @@ type ObservedAccess struct {
 }
 
 // UnreadableACLsEntry is the entry about ACLs that the mirror's user may not list.
-func UnreadableACLsEntry() kctlmsg.MissingItem {
-	return kctlmsg.MissingItem{
-		Kind: kctlmsg.MissingPermissions, Unknown: true,
+func UnreadableACLsEntry() kctlmsg.UnmirroredItem {
+	return kctlmsg.UnmirroredItem{
+		Kind: kctlmsg.UnmirroredPermissions, Unknown: true,
 		Text:   "ACLs are not copied, because they cannot be read from the source",
 		Advice: "grant Describe on the source cluster",
 	}
 }
 
 // UnenforcedACLsEntry is the entry about ACLs that are copied into a cluster without an authorizer.
-func UnenforcedACLsEntry() kctlmsg.MissingItem {
-	return kctlmsg.MissingItem{
-		Kind:   kctlmsg.MissingPermissions,
+func UnenforcedACLsEntry() kctlmsg.UnmirroredItem {
+	return kctlmsg.UnmirroredItem{
+		Kind:   kctlmsg.UnmirroredPermissions,
 		Text:   "the source's ACLs are stored but not enforced, because this cluster has no authorizer",
 		Advice: "set " + AuthorizerSetting + " before you move the clients",
 	}
@@ -74,18 +74,18 @@ func (a *ObservedAccess) hasOnlyACLs() bool {
 	return class == "karst" || strings.HasPrefix(strings.TrimPrefix(class, "org.apache."), "kafka.")
 }
 
-func (o Observed) missingPermissions() (all []kctlmsg.MissingItem) {
+func (o ObservedResources) missingPermissions() (all []kctlmsg.UnmirroredItem) {
 	a := o.Access
 	switch {
 	case a == nil:
 		return nil
 	case a.Err != nil:
-		return append(all, uncheckedEntry(kctlmsg.MissingPermissions, "whether all permissions are copied", a.Err))
+		return append(all, uncheckedEntry(kctlmsg.UnmirroredPermissions, "whether all permissions are copied", a.Err))
 	case a.Result == ACLsDenied:
 		all = append(all, UnreadableACLsEntry())
 	case a.Result == ACLsUnsupported, a.Result == ACLsListed && len(a.Source) == 0 && !a.hasOnlyACLs():
-		all = append(all, kctlmsg.MissingItem{
-			Kind: kctlmsg.MissingPermissions, Unknown: true,
+		all = append(all, kctlmsg.UnmirroredItem{
+			Kind: kctlmsg.UnmirroredPermissions, Unknown: true,
 			Text: "the source lists no ACLs; if it stores permissions elsewhere, such as in roles, they are " +
 				"not copied",
 			Advice:  "grant the clients their permissions in this cluster, and then exclude all ACLs from the mirror",
@@ -114,7 +114,7 @@ func (o Observed) missingPermissions() (all []kctlmsg.MissingItem) {
 			a.Result != ACLsExcluded && settings.ACLs.Excludes(id)
 	})
 	if a.TransactionsErr != nil && a.grantAtSource(nil).text != "" {
-		all = append(all, uncheckedEntry(kctlmsg.MissingPermissions, "which transactional IDs are in use", a.TransactionsErr))
+		all = append(all, uncheckedEntry(kctlmsg.UnmirroredPermissions, "which transactional IDs are in use", a.TransactionsErr))
 	}
 	return slices.Concat(all, a.inaccessible(source, acl.Topic, topics, acl.Read, acl.Write),
 		a.inaccessible(source, acl.Group, groups, acl.Read), a.inaccessible(source, acl.TransactionalID, ids, acl.Write))
@@ -130,8 +130,8 @@ func (a *ObservedAccess) sourceSet() *acl.Set {
 // principal who is also allowed all operations on one of the two clusters.
 func (a *ObservedAccess) isForAdmin(source *acl.Set, b acl.Binding) bool {
 	onCluster := b
-	onCluster.Type, onCluster.Name, onCluster.Pattern = acl.Cluster, acl.ClusterName, acl.Literal
-	return allows(b) && b.Principal != acl.Everyone && (slices.Contains(a.Config.SuperUsers, b.Principal) ||
+	onCluster.Type, onCluster.Name, onCluster.Pattern = acl.Cluster, acl.ClusterResourceName, acl.Literal
+	return allows(b) && b.Principal != acl.WildcardPrincipal && (slices.Contains(a.Config.SuperUsers, b.Principal) ||
 		b.Operation == acl.All && (a.Local.Has(onCluster) || source.Has(onCluster)))
 }
 
@@ -158,7 +158,7 @@ type accessGap struct {
 // locally, unless the source is known to restrict them in the same way. If the source has Allow
 // ACLs for a resource, they determine which operations are needed.
 func (a *ObservedAccess) inaccessible(source *acl.Set, t acl.ResourceType, names []string, needs ...acl.Operation,
-) (all []kctlmsg.MissingItem) {
+) (all []kctlmsg.UnmirroredItem) {
 	var reasons []accessGap
 	byReason := map[accessGap][]string{}
 	for _, name := range names {
@@ -189,9 +189,9 @@ func (a *ObservedAccess) inaccessible(source *acl.Set, t acl.ResourceType, names
 	return all
 }
 
-func inaccessibleEntry(t acl.ResourceType, names []string, why accessGap) kctlmsg.MissingItem {
-	m := kctlmsg.MissingItem{
-		Kind: kctlmsg.MissingPermissions, Unknown: why.unknown,
+func inaccessibleEntry(t acl.ResourceType, names []string, why accessGap) kctlmsg.UnmirroredItem {
+	m := kctlmsg.UnmirroredItem{
+		Kind: kctlmsg.UnmirroredPermissions, Unknown: why.unknown,
 		Advice: "grant each user the permissions that it needs", Command: "kctl acl create --allow USER --op " + why.operations,
 	}
 	var what string
@@ -261,19 +261,19 @@ func resourceFlag(t acl.ResourceType, name string) string {
 	return " --" + flags[t] + " " + humanize.ShellQuote(name)
 }
 
-// Unescape removes from a name the backslashes that it needs in a regular expression.
-var Unescape = strings.NewReplacer(`\.`, ".", `\-`, "-").Replace
+// UnescapePattern removes from a name the backslashes that it needs in a regular expression.
+var UnescapePattern = strings.NewReplacer(`\.`, ".", `\-`, "-").Replace
 
 // principalProblem explains why no client of this cluster can authenticate as the principal of an
 // ACL, or returns "".
 func (a *ObservedAccess) principalProblem(b acl.Binding) string {
 	user := strings.TrimPrefix(b.Principal, "User:")
 	switch _, noCredentials := slices.BinarySearch(a.NoCredentials, user); {
-	case !b.HasKnownPrincipal():
+	case !b.HasKnownPrincipalType():
 		return "its principal does not have the form User:NAME or Group:NAME"
-	case b.ForGroup() && !a.Config.Groups:
+	case b.HasGroupPrincipal() && !a.Config.Groups:
 		return "Group: principals require karst.sasl.oauthbearer.groups.claim.name, which is not set"
-	case noCredentials && Unescape(user) != user:
+	case noCredentials && UnescapePattern(user) != user:
 		return "the backslash in its user name is not treated as an escape character"
 	case noCredentials && strings.Trim(user, "0123456789") == "":
 		return "no user has that numeric name"
@@ -293,7 +293,7 @@ func (a *ObservedAccess) matchProblem(b acl.Binding) string {
 // that producers need, until each has been replaced by a local ACL. Deleting them at the source is
 // not a fix, because the source's clients need them, and the mirror would recreate them if they
 // were deleted locally.
-func (o Observed) ineffectiveACLs() (all []kctlmsg.MissingItem) {
+func (o ObservedResources) ineffectiveACLs() (all []kctlmsg.UnmirroredItem) {
 	a := o.Access
 	if a == nil {
 		return nil
@@ -315,13 +315,13 @@ func (o Observed) ineffectiveACLs() (all []kctlmsg.MissingItem) {
 		if assignReplacement(replaces, fitting, b, meant) {
 			continue
 		}
-		m := kctlmsg.MissingItem{
-			Kind: kctlmsg.MissingACLs, Text: fmt.Sprintf("the ACL '%.300s' never matches in this cluster, because %s",
+		m := kctlmsg.UnmirroredItem{
+			Kind: kctlmsg.UnmirroredACLs, Text: fmt.Sprintf("the ACL '%.300s' never matches in this cluster, because %s",
 				b, a.matchProblem(b)),
 			Advice: "create an ACL with the correct principal and resource name", Command: createACLCommand(b, meant),
 		}
 		if !a.Local.Has(b) {
-			m.Kind, m.Advice = kctlmsg.MissingPermissions, "create the ACL in this cluster"
+			m.Kind, m.Advice = kctlmsg.UnmirroredPermissions, "create the ACL in this cluster"
 			m.Text = fmt.Sprintf("the ACL '%.300s' is not copied, but applies to a producer of the mirror's topics", b)
 		}
 		if len(fitting) > 0 { // only the operator knows which principal it is meant for
@@ -343,7 +343,7 @@ func assignReplacement(replaces map[acl.Binding]string, fitting []acl.Binding, b
 	slices.SortStableFunc(fitting, func(x, y acl.Binding) int { return int(y.Operation - x.Operation) })
 	for _, holder := range []string{b.Principal, ""} {
 		for _, s := range fitting {
-			if replaces[s] == holder || s.Principal == acl.Everyone || meant.Principal != nil {
+			if replaces[s] == holder || s.Principal == acl.WildcardPrincipal || meant.Principal != nil {
 				replaces[s] = b.Principal
 				return true
 			}
@@ -355,7 +355,7 @@ func assignReplacement(replaces map[acl.Binding]string, fitting []acl.Binding, b
 // uncopiedTransactionACLs returns the source's ACLs that grant transactional ids to the producers
 // of the topics, and the Deny ACLs that restrict them, unless they are excluded or already in
 // effect locally.
-func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
+func (o ObservedResources) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 	a := o.Access
 	if !a.Config.Enabled {
 		return nil
@@ -364,7 +364,7 @@ func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 	for _, topic := range o.Topics {
 		there := covering(source, acl.Topic, topic)
 		if len(there) == 0 && a.grantAtSource(nil).text != "" {
-			producers[acl.Everyone] = true
+			producers[acl.WildcardPrincipal] = true
 		}
 		for _, b := range there {
 			if a.allowsClient(source, b, acl.Write) {
@@ -380,7 +380,7 @@ func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 		case !allows(b):
 			denied = append(denied, b)
 		case settings.ACLs.Excludes(b.Name):
-		case producers[b.Principal], producers[acl.Everyone], b.Principal == acl.Everyone && len(producers) > 0:
+		case producers[b.Principal], producers[acl.WildcardPrincipal], b.Principal == acl.WildcardPrincipal && len(producers) > 0:
 			allowed = append(allowed, b)
 		}
 	}
@@ -390,7 +390,7 @@ func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 	return slices.DeleteFunc(append(denied, allowed...), func(b acl.Binding) bool {
 		return slices.ContainsFunc(covering(a.Local, b.Type, b.Name), func(s acl.Binding) bool {
 			return s.Permission == b.Permission && coversOperation(s, acl.Write) && includes(s, b) &&
-				(s.Principal == b.Principal || s.Principal == acl.Everyone)
+				(s.Principal == b.Principal || s.Principal == acl.WildcardPrincipal)
 		})
 	})
 }
@@ -399,7 +399,7 @@ func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
 // source. It does not constrain a resource name or a principal that only the operator can know.
 func (a *ObservedAccess) replacementFilter(b acl.Binding) acl.Filter {
 	f := acl.Filter{Type: b.Type, Pattern: acl.AnyPattern, Operation: acl.AnyOperation, Permission: b.Permission}
-	b.Name, b.Principal = Unescape(b.Name), Unescape(b.Principal)
+	b.Name, b.Principal = UnescapePattern(b.Name), UnescapePattern(b.Principal)
 	if !metadata.ACL(b).HasInvalidTopicName() {
 		f.Name, f.Pattern = &b.Name, b.Pattern
 	}

@@ -33,15 +33,15 @@ type ObservedGroup struct {
 
 // MayHaveShareGroups reports whether a share group consumes one of the topics, or whether that is
 // unknown.
-func (o Observed) MayHaveShareGroups() bool {
+func (o ObservedResources) MayHaveShareGroups() bool {
 	return o.Err != nil || o.Groups.Err != nil ||
 		slices.ContainsFunc(o.Groups.All, func(g ObservedGroup) bool { return len(g.Finished) > 0 })
 }
 
 // DeniedGroupEntry is the entry about a group that the mirror's user may not describe.
-func DeniedGroupEntry(id string) kctlmsg.MissingItem {
-	return kctlmsg.MissingItem{
-		Kind: kctlmsg.MissingGroups, Groups: []string{id}, BlocksCutover: true,
+func DeniedGroupEntry(id string) kctlmsg.UnmirroredItem {
+	return kctlmsg.UnmirroredItem{
+		Kind: kctlmsg.UnmirroredGroups, Groups: []string{id}, BlocksCutover: true,
 		Text: fmt.Sprintf("group %.200q is not copied, because the mirror's user is not authorized to describe it",
 			id),
 		Advice: "grant Describe on the group in the source cluster, or add the group to " + GroupsExclude,
@@ -49,16 +49,16 @@ func DeniedGroupEntry(id string) kctlmsg.MissingItem {
 }
 
 // HiddenGroupsEntry is the entry about the groups that the source may hide.
-func HiddenGroupsEntry() kctlmsg.MissingItem {
-	return kctlmsg.MissingItem{
-		Kind: kctlmsg.MissingGroups, Unknown: true, BlocksCutover: true,
+func HiddenGroupsEntry() kctlmsg.UnmirroredItem {
+	return kctlmsg.UnmirroredItem{
+		Kind: kctlmsg.UnmirroredGroups, Unknown: true, BlocksCutover: true,
 		Text: "groups that the mirror's user is not authorized to describe are not copied, and they block a cutover",
 		Advice: "grant Describe on group * in the source cluster, or list all groups to migrate in " + GroupsInclude +
 			" (--groups)",
 	}
 }
 
-func (o Observed) missingGroups() (all []kctlmsg.MissingItem) {
+func (o ObservedResources) missingGroups() (all []kctlmsg.UnmirroredItem) {
 	var seen []string
 	read := map[string]bool{}
 	for _, g := range o.Groups.All {
@@ -70,16 +70,16 @@ func (o Observed) missingGroups() (all []kctlmsg.MissingItem) {
 			read[topic] = true
 		}
 	}
-	var m kctlmsg.MissingItem
+	var m kctlmsg.UnmirroredItem
 	switch {
 	case o.Groups.Err != nil:
-		return append(all, uncheckedEntry(kctlmsg.MissingGroups,
+		return append(all, uncheckedEntry(kctlmsg.UnmirroredGroups,
 			"whether all groups and share group acknowledgements are copied", o.Groups.Err))
 	case o.Groups.Hidden:
 		m = HiddenGroupsEntry()
 	case o.Groups.OnlyActive:
-		m = kctlmsg.MissingItem{
-			Kind: kctlmsg.MissingGroups, Unknown: true,
+		m = kctlmsg.UnmirroredItem{
+			Kind: kctlmsg.UnmirroredGroups, Unknown: true,
 			Topics: slices.DeleteFunc(slices.Clone(o.Topics), func(topic string) bool { return read[topic] }),
 			Text:   "the source lists only groups that have members, so the offsets of inactive groups may not be copied",
 			Advice: "list all groups, both active and inactive, in " + GroupsInclude + " (--groups)",
@@ -100,22 +100,22 @@ func (o Observed) missingGroups() (all []kctlmsg.MissingItem) {
 	return slices.Insert(all, 0, m)
 }
 
-func (o Observed) redeliveries() (all []kctlmsg.MissingItem) {
+func (o ObservedResources) redeliveries() (all []kctlmsg.UnmirroredItem) {
 	for _, g := range o.Groups.All {
-		all = append(all, Redeliveries(g.ID, g.Finished)...)
+		all = append(all, RedeliveryEntries(g.ID, g.Finished)...)
 	}
-	return slices.DeleteFunc(all, func(m kctlmsg.MissingItem) bool {
+	return slices.DeleteFunc(all, func(m kctlmsg.UnmirroredItem) bool {
 		mt, known := o.Mirror.Topic(m.Topics[0])
-		return known && mt.State.Ended()
+		return known && mt.State.MirroringEnded()
 	})
 }
 
-// Redeliveries returns an entry for each topic in which a share group would receive already
+// RedeliveryEntries returns an entry for each topic in which a share group would receive already
 // processed records again. finished is ObservedGroup.Finished.
-func Redeliveries(id string, finished map[string]int64) (all []kctlmsg.MissingItem) {
+func RedeliveryEntries(id string, finished map[string]int64) (all []kctlmsg.UnmirroredItem) {
 	for _, topic := range slices.Sorted(maps.Keys(finished)) {
-		m := kctlmsg.MissingItem{
-			Kind: kctlmsg.MissingJobs, Topics: []string{topic}, Groups: []string{id},
+		m := kctlmsg.UnmirroredItem{
+			Kind: kctlmsg.UnmirroredShareAcks, Topics: []string{topic}, Groups: []string{id},
 			Advice: "let the group's consumers process the remaining records on the source",
 		}
 		switch n := finished[topic]; {

@@ -29,7 +29,7 @@ func MirrorsSchemas(v controller.View, selected []SourceTopic) bool {
 	return ok
 }
 
-func (o Observed) missingSchemas() (all []kctlmsg.MissingItem) {
+func (o ObservedResources) missingSchemas() (all []kctlmsg.UnmirroredItem) {
 	var unread []string
 	used := false
 	for _, topic := range o.Topics {
@@ -40,7 +40,7 @@ func (o Observed) missingSchemas() (all []kctlmsg.MissingItem) {
 		used, all = used || len(uses) > 0, append(all, o.missingSchemasOf(topic, uses)...)
 	}
 	if o.SchemasErr != nil && len(unread) > 0 {
-		m := uncheckedEntry(kctlmsg.MissingSchemas, "which schemas are used in "+listNames("topic", unread), o.SchemasErr)
+		m := uncheckedEntry(kctlmsg.UnmirroredSchemas, "which schemas are used in "+listNames("topic", unread), o.SchemasErr)
 		m.Topics = unread
 		all = append(all, m)
 	}
@@ -50,7 +50,7 @@ func (o Observed) missingSchemas() (all []kctlmsg.MissingItem) {
 	return all
 }
 
-func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []kctlmsg.MissingItem) {
+func (o ObservedResources) missingSchemasOf(topic string, uses []SchemaUse) (all []kctlmsg.UnmirroredItem) {
 	var absent, other, foreign []string
 	for _, u := range uses {
 		switch {
@@ -66,8 +66,8 @@ func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []kctlms
 		if ids = slices.Compact(slices.Sorted(slices.Values(ids))); len(ids) == 0 {
 			return
 		}
-		all = append(all, kctlmsg.MissingItem{
-			Kind: kctlmsg.MissingSchemas, Topics: []string{topic}, Unknown: unknown,
+		all = append(all, kctlmsg.UnmirroredItem{
+			Kind: kctlmsg.UnmirroredSchemas, Topics: []string{topic}, Unknown: unknown,
 			Text: fmt.Sprintf("records in topic %s use %s, which this cluster's schema registry %s",
 				topic, listNames("schema ID", ids), fault),
 			Advice:  "unless the clients will keep using the source's schema registry, " + first + "copy that registry",
@@ -83,7 +83,7 @@ func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []kctlms
 
 // mayShareSchemas reports whether records that use a topic's schemas can have been written to other
 // topics at the source, as dead-letter records are.
-func (o Observed) mayShareSchemas(topic string) bool {
+func (o ObservedResources) mayShareSchemas(topic string) bool {
 	if uses, sampled := o.Schemas[topic]; sampled {
 		return slices.ContainsFunc(uses, func(u SchemaUse) bool { return u.Decodes && len(u.Owners) == 0 })
 	}
@@ -94,26 +94,26 @@ func (o Observed) mayShareSchemas(topic string) bool {
 
 // excludedSchemasTopic returns the entry about a registry's topic that the mirror does not select, and
 // the kind of its note. The kind is empty if there is no such entry.
-func (o Observed) excludedSchemasTopic() (m kctlmsg.MissingItem, kind string) {
+func (o ObservedResources) excludedSchemasTopic() (m kctlmsg.UnmirroredItem, kind string) {
 	own := schemasTopic(o.View)
 	i := slices.IndexFunc(o.Others, func(s SourceTopic) bool { return s.Name == own || s.Name == defaultSchemasTopic })
 	if i < 0 {
 		return m, ""
 	}
 	theirs := o.Others[i]
-	m = kctlmsg.MissingItem{
-		Kind: kctlmsg.MissingSchemas, Topics: []string{theirs.Name},
+	m = kctlmsg.UnmirroredItem{
+		Kind: kctlmsg.UnmirroredSchemas, Topics: []string{theirs.Name},
 		Text:   "the mirror does not copy the source's schemas topic " + theirs.Name,
 		Advice: "unless the clients will keep using the source's schema registry, ",
 	}
 	switch local, exists := o.View.Image.Topic(own); {
 	case !exists:
-		kind = kctlmsg.NoteWarning
+		kind = kctlmsg.MirrorNoteWarning
 		m.Text += ", so only the source's registry can decode mirrored records that use a schema"
 	case local.ID == theirs.ID || metadata.IngestOf(local) != nil && theirs.ID.IsZero():
 		return m, "" // another mirror copies the schemas, or has done so
 	default:
-		kind, m.Topics = kctlmsg.NoteOtherSchemas, []string{own}
+		kind, m.Topics = kctlmsg.MirrorNoteSchemasDiffer, []string{own}
 		m.Text += ", so consumers that use this cluster's schema registry may decode mirrored records " +
 			"with the wrong schema"
 		m.Advice += "discard this cluster's schemas, and "
@@ -123,9 +123,9 @@ func (o Observed) excludedSchemasTopic() (m kctlmsg.MissingItem, kind string) {
 }
 
 // SchemaNotes returns the status notes about schemas. It needs only View and Others.
-func (o Observed) SchemaNotes() []kctlmsg.MirrorNote {
+func (o ObservedResources) SchemaNotes() []kctlmsg.MirrorNote {
 	if m, kind := o.excludedSchemasTopic(); kind != "" {
-		return []kctlmsg.MirrorNote{m.Note(kind)}
+		return []kctlmsg.MirrorNote{m.ToMirrorNote(kind)}
 	}
 	return nil
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Obstacle is a reason why a mirror is not caught up. kctl's output and exit status, the console
-// and the metrics are all based on Obstacles, so a new reason needs to be added only there.
-type Obstacle struct {
+// CatchUpBlocker is a reason why a mirror is not caught up. kctl's output and exit status, the console
+// and the metrics are all based on CatchUpBlockers, so a new reason needs to be added only there.
+type CatchUpBlocker struct {
 	Reason string
 	Notes  []kctlmsg.MirrorNote // the details, if any
 	// Advice is what the operator must do. It is empty if waiting may help.
@@ -19,58 +19,58 @@ type Obstacle struct {
 	FromLastPoll bool
 }
 
-// Obstacles lists what prevents a mirror from being at most maxLag records behind its source.
+// CatchUpBlockers lists what prevents a mirror from being at most maxLag records behind its source.
 // Obstacles that need the operator come first. A mirror without obstacles is caught up, or has
 // ended.
-func Obstacles(m kctlmsg.Mirror, maxLag int64) (all []Obstacle) {
-	add := func(applies bool, o Obstacle) {
+func CatchUpBlockers(m kctlmsg.Mirror, maxLag int64) (all []CatchUpBlocker) {
+	add := func(applies bool, o CatchUpBlocker) {
 		if applies {
 			all = append(all, o)
 		}
 	}
-	runs, uncopied := !HasEnded(m.State), m.NotMirrored()
-	add(len(uncopied) > 0, Obstacle{
+	runs, uncopied := !IsEndedState(m.State), m.UnmirroredTopicNotes()
+	add(len(uncopied) > 0, CatchUpBlocker{
 		Reason: "the mirror is not copying all topics that match its filters", Notes: uncopied, FromLastPoll: true,
 		Advice: "fix the cause, or add those topics to the mirror's " + TopicsExclude,
 	})
-	add(runs && len(uncopied)+len(m.Topics) == 0, Obstacle{
-		Reason: "the mirror has no topics", FromLastPoll: m.State != kctlmsg.StatePaused,
+	add(runs && len(uncopied)+len(m.Topics) == 0, CatchUpBlocker{
+		Reason: "the mirror has no topics", FromLastPoll: m.State != kctlmsg.MirrorStatePaused,
 		Advice: "check the mirror's " + TopicsInclude + ", and that the mirror's user has Describe on the source topics",
 	})
-	if topic, ok := firstTopicIn(m, kctlmsg.StateFailed); ok {
-		all = append(all, FailedTopicObstacle(m.Name, topic))
+	if topic, ok := firstTopicIn(m, kctlmsg.MirrorStateFailed); ok {
+		all = append(all, FailedTopicBlocker(m.Name, topic))
 	}
-	topic, paused := firstTopicIn(m, kctlmsg.StatePaused)
-	add(paused, Obstacle{
+	topic, paused := firstTopicIn(m, kctlmsg.MirrorStatePaused)
+	add(paused, CatchUpBlocker{
 		Reason: "mirroring of " + topic + " is paused",
 		Advice: "run " + humanize.Command("`kctl mirror resume %s`", m.Name) + " to continue",
 	})
 	if !runs {
 		return all
 	}
-	add(m.OutdatedTopics > 0, Obstacle{
+	add(m.OutdatedTopics > 0, CatchUpBlocker{
 		Reason: "the source has newer records in " + humanize.Count(m.OutdatedTopics, "stopped topic"),
 		Advice: "to copy these topics again (for example, after a failover drill), delete them from this cluster " +
 			"and run `kctl mirror resume " + humanize.ShellQuote(m.Name) + "`; to keep them unchanged, add them to " +
 			"the mirror's " + TopicsExclude,
 	})
 	older := missingOldestOffsets(m)
-	add(older > maxLag, Obstacle{
+	add(older > maxLag, CatchUpBlocker{
 		Reason: "this cluster is missing " + humanize.Count(older, "older record") + " that the source still has",
 		Advice: "run " + humanize.Command("`kctl mirror recover %s`", m.Name) + " to empty the affected partitions " +
 			"in this cluster and copy them again",
 	})
-	add(m.State == kctlmsg.StateStopping && !m.IsMirroring(), Obstacle{Reason: "the topics are not writable yet"})
-	add(m.SourceError != "", Obstacle{Reason: "the source is not responding"})
-	all = append(all, LagObstacles(m.MirrorLag, maxLag)...)
-	add(m.SourceError == "" && m.PolledMs < 0, Obstacle{Reason: "the source's topics are not known yet"})
+	add(m.State == kctlmsg.MirrorStateStopping && !m.IsMirroring(), CatchUpBlocker{Reason: "the topics are not writable yet"})
+	add(m.SourceError != "", CatchUpBlocker{Reason: "the source is not responding"})
+	all = append(all, LagBlockers(m.MirrorLag, maxLag)...)
+	add(m.SourceError == "" && m.PolledMs < 0, CatchUpBlocker{Reason: "the source's topics are not known yet"})
 	denied := slices.ContainsFunc(m.MissingPermissions, func(n kctlmsg.MirrorNote) bool {
-		return n.Kind == kctlmsg.NoteDeniedGroups
+		return n.Kind == kctlmsg.MirrorNoteDeniedGroups
 	})
-	add(denied, Obstacle{Reason: "the mirror's user does not have Describe on groups in the source cluster, so group " +
+	add(denied, CatchUpBlocker{Reason: "the mirror's user does not have Describe on groups in the source cluster, so group " +
 		"offsets are not copied"})
-	add(m.OffsetsDue, Obstacle{Reason: "group offsets have not been copied yet"})
-	add(m.Stale, Obstacle{Reason: "the source's topics and offsets are being refreshed"})
+	add(m.OffsetsDue, CatchUpBlocker{Reason: "group offsets have not been copied yet"})
+	add(m.Stale, CatchUpBlocker{Reason: "the source's topics and offsets are being refreshed"})
 	return all
 }
 
@@ -87,23 +87,23 @@ func missingOldestOffsets(m kctlmsg.Mirror) (offsets int64) {
 	return offsets
 }
 
-// LagObstacles returns the subset of Obstacles that also applies to a single topic or partition.
-func LagObstacles(l kctlmsg.MirrorLag, maxLag int64) (all []Obstacle) {
+// LagBlockers returns the subset of CatchUpBlockers that also applies to a single topic or partition.
+func LagBlockers(l kctlmsg.MirrorLag, maxLag int64) (all []CatchUpBlocker) {
 	if l.LagRecords < 0 || l.Last != nil {
-		all = append(all, Obstacle{Reason: "the lag is unknown"})
+		all = append(all, CatchUpBlocker{Reason: "the lag is unknown"})
 	} else if l.LagRecords > maxLag {
-		all = append(all, Obstacle{Reason: "the mirror is behind by " + humanize.Count(l.LagRecords, "record")})
+		all = append(all, CatchUpBlocker{Reason: "the mirror is behind by " + humanize.Count(l.LagRecords, "record")})
 	}
 	if n := l.UncheckedPartitions; n > 0 {
-		all = append(all, Obstacle{Reason: "the record keys of " + humanize.Count(n, "compacted partition") + " have " +
+		all = append(all, CatchUpBlocker{Reason: "the record keys of " + humanize.Count(n, "compacted partition") + " have " +
 			"not been compared with the source yet"})
 	}
 	return all
 }
 
-// FailedTopicObstacle is the obstacle of a topic that is FAILED.
-func FailedTopicObstacle(name, topic string) Obstacle {
-	return Obstacle{
+// FailedTopicBlocker is the obstacle of a topic that is FAILED.
+func FailedTopicBlocker(name, topic string) CatchUpBlocker {
+	return CatchUpBlocker{
 		Reason: "mirroring of " + topic + " has failed",
 		Advice: "run " + humanize.Command("`kctl mirror recover %s --dry-run`", name) + " to see the cause and which " +
 			"records a recovery would remove",
@@ -120,7 +120,7 @@ func firstTopicIn(m kctlmsg.Mirror, state string) (string, bool) {
 
 // PercentCopied returns a mirror's progress in percent. It returns 100 only if there are no
 // obstacles, and -1 if the lag does not show how much is missing.
-func PercentCopied(l kctlmsg.MirrorLag, obstacles []Obstacle) float64 {
+func PercentCopied(l kctlmsg.MirrorLag, obstacles []CatchUpBlocker) float64 {
 	switch {
 	case len(obstacles) == 0:
 		return 100
@@ -131,8 +131,8 @@ func PercentCopied(l kctlmsg.MirrorLag, obstacles []Obstacle) float64 {
 	return min(99, 100*records/(records+float64(l.LagRecords)))
 }
 
-// HasEnded reports whether a mirror or topic in the given state no longer copies from its source,
+// IsEndedState reports whether a mirror or topic in the given state no longer copies from its source,
 // as after a cutover or a failover.
-func HasEnded(state string) bool {
-	return state == kctlmsg.StateStopped || state == kctlmsg.StateReturning || state == kctlmsg.StateReturned
+func IsEndedState(state string) bool {
+	return state == kctlmsg.MirrorStateStopped || state == kctlmsg.MirrorStateFailingBack || state == kctlmsg.MirrorStateFailedBack
 }

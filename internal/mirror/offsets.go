@@ -15,21 +15,21 @@ import (
 // source, so the source's offset replaces it even if it is lower. The caller writes nothing while
 // the group has local members, or after the topic's mirroring has ended.
 
-// SourceOffset is a group's position at the source.
-type SourceOffset struct {
+// SourceGroupOffset is a group's position at the source.
+type SourceGroupOffset struct {
 	group.Position
 	// Changed indicates that the position has changed at the source since the local group
 	// coordinator last decided whether to copy it.
 	Changed bool
 }
 
-// Next returns s updated with a position that was just read from the source.
-func (s SourceOffset) Next(read group.Position) SourceOffset {
-	return SourceOffset{Position: read, Changed: s.Changed || read != s.Position}
+// WithPosition returns s updated with a position that was just read from the source.
+func (s SourceGroupOffset) WithPosition(read group.Position) SourceGroupOffset {
+	return SourceGroupOffset{Position: read, Changed: s.Changed || read != s.Position}
 }
 
-// LocalOffset is a group's position in this cluster.
-type LocalOffset struct {
+// LocalGroupOffset is a group's position in this cluster.
+type LocalGroupOffset struct {
 	group.Position
 	Exists       bool
 	Copied       bool // the mirror wrote the offset, not a client
@@ -43,7 +43,9 @@ type LocalOffset struct {
 
 // CommittedLocally reports whether a client has committed the offset in this cluster, and the
 // offset refers to the current contents of the mirror topic.
-func (l LocalOffset) CommittedLocally() bool { return l.Exists && !l.Copied && !l.Stale && !l.Unread }
+func (l LocalGroupOffset) CommittedLocally() bool {
+	return l.Exists && !l.Copied && !l.Stale && !l.Unread
+}
 
 // OffsetHistory is what a coordinator knows about who wrote an offset.
 type OffsetHistory struct {
@@ -57,14 +59,14 @@ type OffsetHistory struct {
 	PastLostRecords bool // the client had read records that a recovery has discarded
 }
 
-// Classify returns the LocalOffset for a position with this history. The two timestamps come from
+// Classify returns the LocalGroupOffset for a position with this history. The two timestamps come from
 // the clocks of different brokers, so they are ignored for an offset that the mirror is known to
 // have copied.
-func (h OffsetHistory) Classify(p group.Position) LocalOffset {
+func (h OffsetHistory) Classify(p group.Position) LocalGroupOffset {
 	adopted := h.AdoptedMillis != 0
 	older := adopted && h.WrittenMillis < h.AdoptedMillis
 	copied := h.ByMirror && !older || (h.ByMirror || h.Unread) && h.CopiedBefore
-	return LocalOffset{
+	return LocalGroupOffset{
 		Position: p, Exists: true, Copied: copied, Unread: h.Unread,
 		Stale: !copied && (older || adopted && h.Unread || h.PastLostRecords),
 	}
@@ -76,9 +78,9 @@ type OffsetRange struct {
 	LeaderEpoch          int32
 }
 
-// MayWrite reports whether DecideOffset could decide to commit the source's offset. If not, the
+// MayCommitOffset reports whether ChooseOffsetToCommit could decide to commit the source's offset. If not, the
 // caller need not ask the partition's leader for an OffsetRange.
-func MayWrite(source SourceOffset, local LocalOffset) bool {
+func MayCommitOffset(source SourceGroupOffset, local LocalGroupOffset) bool {
 	switch {
 	case !local.Exists, local.Stale:
 		return true
@@ -90,7 +92,7 @@ func MayWrite(source SourceOffset, local LocalOffset) bool {
 
 // WouldLosePosition reports whether a group would skip or repeat records if the source's offset were never
 // copied. It is false once the group has committed here, because the group then chose its position.
-func WouldLosePosition(source SourceOffset, local LocalOffset) bool {
+func WouldLosePosition(source SourceGroupOffset, local LocalGroupOffset) bool {
 	return !local.Exists || (local.Copied || local.Stale) && local.Offset != source.Offset
 }
 
@@ -99,12 +101,12 @@ func WouldLosePosition(source SourceOffset, local LocalOffset) bool {
 // a test, or a consumer that has migrated. Only the user knows which, so a cutover waits and `kctl
 // mirror verify` reports the group. source is the zero value if the group has offsets at the source
 // only in other partitions of the topic.
-func WouldSkipRecords(source SourceOffset, local LocalOffset) bool {
-	return !MayWrite(source, local) && local.Offset > source.Offset
+func WouldSkipRecords(source SourceGroupOffset, local LocalGroupOffset) bool {
+	return !MayCommitOffset(source, local) && local.Offset > source.Offset
 }
 
-// SkipAdvice returns the advice for a group for which WouldSkipRecords is true.
-func SkipAdvice(group, topic string, share bool) string {
+// SkippedRecordsAdvice returns the advice for a group for which WouldSkipRecords is true.
+func SkippedRecordsAdvice(group, topic string, share bool) string {
 	noun := "group"
 	if share {
 		noun = "share-group"
@@ -115,11 +117,11 @@ func SkipAdvice(group, topic string, share bool) string {
 		"group's offsets from the source"
 }
 
-// DecideOffset returns the position to commit, if any.
-func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ group.Position, write bool) {
+// ChooseOffsetToCommit returns the position to commit, if any.
+func ChooseOffsetToCommit(source SourceGroupOffset, local LocalGroupOffset, log OffsetRange) (_ group.Position, write bool) {
 	p := log.clampPosition(source.Position)
 	switch {
-	case !MayWrite(source, local):
+	case !MayCommitOffset(source, local):
 		return p, false
 	case !local.Exists, local.Stale, local.Copied && local.NeedsRenewal:
 		return p, true

@@ -26,14 +26,14 @@ type LocalOnlyOffset struct {
 // has committed another offset of the group in the same topic locally. The group's consumers have
 // then left the source, where its offsets expire, and they still need the copied offsets for the
 // partitions without new records.
-func (l LocalOnlyOffset) ShouldRemove(local LocalOffset, movedHere bool) bool {
+func (l LocalOnlyOffset) ShouldRemove(local LocalGroupOffset, movedHere bool) bool {
 	return l.Confirmed && !movedHere && (local.Copied || local.Stale && l.CopiedFromHere)
 }
 
 // TruncationOffset returns the offset at which a mirror partition was last truncated in order to be
 // copied again. It returns false if the truncation belongs to an earlier period of mirroring. The
 // partition's record of a truncation remains after mirroring ends, but that end can be recognized
-// because it raises the leader epoch by metadata.EpochGap.
+// because it raises the leader epoch by metadata.EpochGapAfterIngest.
 //
 // A metadata recovery in either cluster raises the epoch even further (metadata.MinRecoveryEpochJump), and
 // hides that jump. A truncation then still counts, unless it only initialized the log, because it
@@ -41,7 +41,7 @@ func (l LocalOnlyOffset) ShouldRemove(local LocalOffset, movedHere bool) bool {
 func TruncationOffset(p *metadata.Partition) (offset int64, ok bool) {
 	r, rise := p.Rewind, p.LeaderEpoch-p.Rewind.Epoch
 	hidden := rise >= metadata.MinRecoveryEpochJump && (r.To > 0 || r.Previous != 0)
-	return r.To, r.Epoch != 0 && (rise < metadata.EpochGap || hidden)
+	return r.To, r.Epoch != 0 && (rise < metadata.EpochGapAfterIngest || hidden)
 }
 
 // OffsetAfterTruncation returns where a group with an offset from before the adoption resumes, in a

@@ -27,8 +27,8 @@ func TestOffsetHistoryDecidesOverwriteAndRemoval(t *testing.T) {
 		{"a share group of unknown origin", OffsetHistory{Unread: true}, false, never},
 	} {
 		local := tt.history.Classify(group.Position{Offset: 150})
-		source := SourceOffset{Offset: 120}
-		p, write := DecideOffset(source, local, OffsetRange{HighWatermark: 300})
+		source := SourceGroupOffset{Offset: 120}
+		p, write := ChooseOffsetToCommit(source, local, OffsetRange{HighWatermark: 300})
 		if write != tt.sourceWins || p.Offset != 120 || WouldLosePosition(source, local) != tt.sourceWins {
 			t.Errorf("%s: got %v, write %v", tt.name, p, write)
 		}
@@ -49,11 +49,11 @@ func TestOffsetHistoryDecidesOverwriteAndRemoval(t *testing.T) {
 }
 
 func TestOnlyTruncationByCurrentMirrorRewindsOffset(t *testing.T) {
-	p := metadata.Partition{LeaderEpoch: 207, Rewind: metadata.Rewind{Epoch: 200, To: 100}}
+	p := metadata.Partition{LeaderEpoch: 207, Rewind: metadata.IngestRewind{Epoch: 200, To: 100}}
 	if cut, ok := TruncationOffset(&p); !ok || cut != 100 {
 		t.Errorf("got the cut %d, %v", cut, ok)
 	}
-	p.LeaderEpoch += metadata.EpochGap
+	p.LeaderEpoch += metadata.EpochGapAfterIngest
 	if _, ok := TruncationOffset(&p); ok {
 		t.Error("the cut of a copy that has ended still counts")
 	}

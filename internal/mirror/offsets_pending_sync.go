@@ -13,9 +13,9 @@ import (
 // counts as caught up only after a round that began when the partition had reached the source's
 // initial end offset.
 
-// OffsetsDue tracks which partitions are still waiting for such a round of group offset syncing. It
+// PendingOffsetSyncs tracks which partitions are still waiting for such a round of group offset syncing. It
 // is immutable, and in the zero value all partitions are waiting.
-type OffsetsDue struct {
+type PendingOffsetSyncs struct {
 	partitions map[partitionIncarnation]offsetsWait
 }
 
@@ -48,7 +48,7 @@ func activePartitions(im *metadata.Image, m *metadata.Mirror) iter.Seq2[partitio
 }
 
 // Any reports whether any partition of the mirror is waiting for its group offsets.
-func (d OffsetsDue) Any(im *metadata.Image, m *metadata.Mirror) bool {
+func (d PendingOffsetSyncs) Any(im *metadata.Image, m *metadata.Mirror) bool {
 	for c := range activePartitions(im, m) {
 		if !d.partitions[c].done {
 			return true
@@ -59,7 +59,7 @@ func (d OffsetsDue) Any(im *metadata.Image, m *metadata.Mirror) bool {
 
 // Observe returns the current state, and the state that will apply if a round begins now and
 // succeeds.
-func (d OffsetsDue) Observe(im *metadata.Image, m *metadata.Mirror, progress ProgressMap) (now, after OffsetsDue) {
+func (d PendingOffsetSyncs) Observe(im *metadata.Image, m *metadata.Mirror, progress ProgressMap) (now, after PendingOffsetSyncs) {
 	now.partitions, after.partitions = map[partitionIncarnation]offsetsWait{}, map[partitionIncarnation]offsetsWait{}
 	for c, epoch := range activePartitions(im, m) {
 		p := progress[c.TopicPartition]
@@ -77,10 +77,10 @@ func (d OffsetsDue) Observe(im *metadata.Image, m *metadata.Mirror, progress Pro
 	return now, after
 }
 
-// CapsOffsets reports whether a partition lags so far that a round would cap its group offsets at
+// WouldCapGroupOffsets reports whether a partition lags so far that a round would cap its group offsets at
 // outdated positions. Once that lag is gone, the offsets are due again. They are not due while it
 // lasts, because a user may accept a constant lag, and no round could then end the wait.
-func CapsOffsets(im *metadata.Image, m *metadata.Mirror, progress ProgressMap) bool {
+func WouldCapGroupOffsets(im *metadata.Image, m *metadata.Mirror, progress ProgressMap) bool {
 	for c := range activePartitions(im, m) {
 		p := progress[c.TopicPartition]
 		if p.Lag > time.Second || p.Lag < 0 && p.LagRecords > p.MissingOldest {

@@ -21,7 +21,7 @@ func TestGroupOffsetsMustSyncAgainAfterLag(t *testing.T) {
 		"the same, of unknown age":  {Progress{Lag: -1, LagRecords: 9}, level, true},
 		"only older records lacked": {Progress{Lag: -1, LagRecords: 9, MissingOldest: 9}, level, false},
 	} {
-		found := &PollerReport{OffsetsCapped: CapsOffsets(c.im, m, ProgressMap{a0: x.atLastRound})}
+		found := &PollerReport{OffsetsCapped: WouldCapGroupOffsets(c.im, m, ProgressMap{a0: x.atLastRound})}
 		s := Status(c.im, m, BrokerReports{Progress: ProgressMap{a0: x.now}, PollerReport: found}, StatusOptions{})
 		if s.OffsetsDue != x.due {
 			t.Errorf("%s: due is %t", what, s.OffsetsDue)

@@ -23,10 +23,10 @@ type Origins struct {
 	// Known is false if the cluster did not report its origins, because it is Apache Kafka, or
 	// because the mirror's user does not have Describe on it.
 	Known   bool
-	Topics  []kctlmsg.OriginTopic // sorted by name
+	Topics  []kctlmsg.MirrorOriginTopic // sorted by name
 	Rules   []OriginRule
 	Version uint64 // rises with each change of a running mirror
-	// These are as in kctlmsg.Origins.
+	// These are as in kctlmsg.MirrorOriginsResponse.
 	Restored bool
 	Filters  []map[string]string
 }
@@ -39,13 +39,13 @@ type OriginRule struct {
 
 // OriginsOf returns what the cluster's mirrors, deleted ones included, have copied from a source.
 func OriginsOf(im *metadata.Image, sourceID string) Origins {
-	o, topics := Origins{Known: true}, map[string]kctlmsg.OriginTopic{}
+	o, topics := Origins{Known: true}, map[string]kctlmsg.MirrorOriginTopic{}
 	past := metadata.MirrorsOf(im).History(sourceID)
 	addTopic := func(t *metadata.MirrorTopic) {
 		_, exists := im.TopicByID(t.ID)
 		if !topics[t.Name].Running {
-			topics[t.Name] = kctlmsg.OriginTopic{
-				Name: t.Name, ID: t.ID.String(), SourceID: t.SourceID.String(), Running: !t.State.Ended(),
+			topics[t.Name] = kctlmsg.MirrorOriginTopic{
+				Name: t.Name, ID: t.ID.String(), SourceID: t.SourceID.String(), Running: !t.State.MirroringEnded(),
 				Deleted: !exists, Groups: t.Groups, Ends: copiedTo(t), Settings: endedSettings(im, past, t),
 			}
 		}
@@ -65,25 +65,25 @@ func OriginsOf(im *metadata.Image, sourceID string) Origins {
 		}
 		for _, r := range m.Managed {
 			a, _ := r.(metadata.ACL) // a quota is never cut over
-			o.Rules = append(o.Rules, OriginRule{r, !m.State.Ended() && !isCutOver(m, acl.Binding(a))})
+			o.Rules = append(o.Rules, OriginRule{r, !m.State.MirroringEnded() && !isCutOver(m, acl.Binding(a))})
 		}
-		if !m.State.Ended() {
+		if !m.State.MirroringEnded() {
 			o.Version = max(o.Version, m.Version)
 		}
 	}
-	o.Topics = slices.SortedFunc(maps.Values(topics), func(a, b kctlmsg.OriginTopic) int {
+	o.Topics = slices.SortedFunc(maps.Values(topics), func(a, b kctlmsg.MirrorOriginTopic) int {
 		return strings.Compare(a.Name, b.Name)
 	})
 	return o
 }
 
 // Topic finds the entry for a topic that was copied.
-func (o Origins) Topic(name string) (kctlmsg.OriginTopic, bool) {
-	i, ok := slices.BinarySearchFunc(o.Topics, name, func(t kctlmsg.OriginTopic, name string) int {
+func (o Origins) Topic(name string) (kctlmsg.MirrorOriginTopic, bool) {
+	i, ok := slices.BinarySearchFunc(o.Topics, name, func(t kctlmsg.MirrorOriginTopic, name string) int {
 		return strings.Compare(t.Name, name)
 	})
 	if !ok {
-		return kctlmsg.OriginTopic{}, false
+		return kctlmsg.MirrorOriginTopic{}, false
 	}
 	return o.Topics[i], true
 }
@@ -100,8 +100,8 @@ func (o Origins) RunningTopics() map[string]bool {
 }
 
 // Encode converts the origins to the response of kctlmsg.MirrorOrigins.
-func (o Origins) Encode() kctlmsg.Origins {
-	resp := kctlmsg.Origins{Topics: o.Topics, Version: o.Version, Restored: o.Restored, Filters: o.Filters}
+func (o Origins) Encode() kctlmsg.MirrorOriginsResponse {
+	resp := kctlmsg.MirrorOriginsResponse{Topics: o.Topics, Version: o.Version, Restored: o.Restored, Filters: o.Filters}
 	for _, r := range o.Rules {
 		resp.Rules = append(resp.Rules, r.Encode())
 	}
@@ -109,18 +109,18 @@ func (o Origins) Encode() kctlmsg.Origins {
 }
 
 // Encode converts the rule to the form that kctl's requests and responses use.
-func (r OriginRule) Encode() kctlmsg.OriginRule {
+func (r OriginRule) Encode() kctlmsg.MirroredACLOrQuota {
 	put := metadata.AlterSecurity{Put: []metadata.SecurityRecord{r.SecurityRecord}}
-	return kctlmsg.OriginRule{Rule: metadata.Encode([]metadata.Command{put}), Running: r.Running}
+	return kctlmsg.MirroredACLOrQuota{Rule: metadata.EncodeCommands([]metadata.Command{put}), Running: r.Running}
 }
 
 // DecodeOrigins is the inverse of Origins.Encode. It omits anything that this release does not
 // recognize as an ACL or a quota, because this cluster cannot have such a rule.
-func DecodeOrigins(resp kctlmsg.Origins) Origins {
+func DecodeOrigins(resp kctlmsg.MirrorOriginsResponse) Origins {
 	o := Origins{Known: true, Topics: resp.Topics, Version: resp.Version}
 	o.Restored, o.Filters = resp.Restored, resp.Filters
 	for _, r := range resp.Rules {
-		commands, err := metadata.Decode(r.Rule)
+		commands, err := metadata.DecodeCommands(r.Rule)
 		if err != nil || len(commands) != 1 {
 			continue
 		}
@@ -136,7 +136,7 @@ func DecodeOrigins(resp kctlmsg.Origins) Origins {
 }
 
 // pastAfterDeletion returns the record of the source that must be kept after the mirror is deleted.
-func (t Target) pastAfterDeletion() *metadata.MirrorHistory {
+func (t TopicSelection) pastAfterDeletion() *metadata.MirrorHistory {
 	past := metadata.MirrorsOf(t.Image).History(t.Mirror.SourceID)
 	own := map[metadata.SecurityRecord]bool{}
 	for _, r := range t.Mirror.Managed {
@@ -149,7 +149,7 @@ func (t Target) pastAfterDeletion() *metadata.MirrorHistory {
 		return newer
 	})
 	for mt := range t.Mirror.Topics() {
-		if mt.State.Ended() { // otherwise the topic was abandoned before any client used it
+		if mt.State.MirroringEnded() { // otherwise the topic was abandoned before any client used it
 			noted := recordedSettings(metadata.MirrorsOf(t.Image).History(past.SourceID), mt)
 			past.Topics = append(past.Topics, pastTopic(mt, noted))
 		}
@@ -158,9 +158,9 @@ func (t Target) pastAfterDeletion() *metadata.MirrorHistory {
 	return &past
 }
 
-func pastTopic(mt *metadata.MirrorTopic, settings []metadata.PendingSetting) metadata.MirrorTopic {
+func pastTopic(mt *metadata.MirrorTopic, settings []metadata.DelayedMirrorSetting) metadata.MirrorTopic {
 	return metadata.MirrorTopic{
-		Name: mt.Name, ID: mt.ID, SourceID: mt.SourceID, State: metadata.MirrorStopped, Groups: mt.Groups,
+		Name: mt.Name, ID: mt.ID, SourceID: mt.SourceID, State: metadata.MirrorStateStopped, Groups: mt.Groups,
 		Ends: mt.Ends, Partitions: mt.Partitions, EndedMillis: mt.EndedMillis, Pending: settings,
 	}
 }

@@ -27,8 +27,8 @@ func wasRestored(im *metadata.Image) bool {
 }
 
 // OriginsRequest returns the request with which this cluster asks a source for its origins.
-func OriginsRequest(im *metadata.Image) kctlmsg.OriginsRequest {
-	q := kctlmsg.OriginsRequest{ClusterID: im.ClusterID().String()}
+func OriginsRequest(im *metadata.Image) kctlmsg.MirrorOriginsRequest {
+	q := kctlmsg.MirrorOriginsRequest{ClusterID: im.ClusterID().String()}
 	if wasRestored(im) {
 		for t := range im.Topics() {
 			if _, mt, mirrored := metadata.MirrorsOf(im).ForTopic(t); !mirrored || mt.Adopted.Millis != 0 {
@@ -42,7 +42,7 @@ func OriginsRequest(im *metadata.Image) kctlmsg.OriginsRequest {
 // OriginsForRequest returns the origins that another cluster has requested. Until topics are
 // mirrored from a restored cluster itself, that cluster gets the origins of the ended mirrors of
 // the clusters that it replaces.
-func OriginsForRequest(im *metadata.Image, q kctlmsg.OriginsRequest) Origins {
+func OriginsForRequest(im *metadata.Image, q kctlmsg.MirrorOriginsRequest) Origins {
 	o := OriginsOf(im, q.ClusterID)
 	if len(o.Topics) > 0 || len(q.RestoredTopics) == 0 {
 		return o
@@ -53,14 +53,14 @@ func OriginsForRequest(im *metadata.Image, q kctlmsg.OriginsRequest) Origins {
 	for _, id := range replaced {
 		earlier := OriginsOf(im, id)
 		o.Rules = append(o.Rules, slices.DeleteFunc(earlier.Rules, func(r OriginRule) bool { return r.Running })...)
-		o.Topics = append(o.Topics, slices.DeleteFunc(earlier.Topics, func(t kctlmsg.OriginTopic) bool {
+		o.Topics = append(o.Topics, slices.DeleteFunc(earlier.Topics, func(t kctlmsg.MirrorOriginTopic) bool {
 			_, hasNewer := o.Topic(t.Name)
 			return hasNewer || t.Running || !isRestored(t.SourceID)
 		})...)
-		slices.SortFunc(o.Topics, func(a, b kctlmsg.OriginTopic) int { return cmp.Compare(a.Name, b.Name) })
+		slices.SortFunc(o.Topics, func(a, b kctlmsg.MirrorOriginTopic) int { return cmp.Compare(a.Name, b.Name) })
 	}
 	for m := range metadata.MirrorsOf(im).All() {
-		if m.State.Ended() && slices.Contains(replaced, m.SourceID) {
+		if m.State.MirroringEnded() && slices.Contains(replaced, m.SourceID) {
 			filters := maps.Clone(m.Settings)
 			maps.DeleteFunc(filters, func(name, _ string) bool { _, is := filterDefaults[name]; return !is })
 			o.Filters = append(o.Filters, filters)
@@ -75,7 +75,7 @@ func OriginsForRequest(im *metadata.Image, q kctlmsg.OriginsRequest) Origins {
 func replacedClusters(im *metadata.Image, isRestored func(topicID string) bool) []string {
 	ended := map[string]int64{}
 	add := func(source string, t *metadata.MirrorTopic) {
-		if t.State.Ended() && isRestored(t.SourceID.String()) {
+		if t.State.MirroringEnded() && isRestored(t.SourceID.String()) {
 			ended[source] = max(ended[source], t.EndedMillis)
 		}
 	}
@@ -112,7 +112,7 @@ func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.SecurityReco
 			continue // the filters are from a later release
 		}
 		filter := newRuleFilter(&metadata.Mirror{Settings: filters}, scope)
-		for _, r := range localRules(p.here, kctlmsg.CompareRequest{ACLsKnown: true, QuotasKnown: filter.allQuotas}) {
+		for _, r := range localRules(p.here, kctlmsg.CompareMirrorRequest{ACLsKnown: true, QuotasKnown: filter.allQuotas}) {
 			if a, ok := r.(metadata.ACL); !ok || !isDeny(a) && filter.inScope(acl.Binding(a)) {
 				rules = append(rules, r)
 			}
@@ -131,10 +131,10 @@ func (d *differ) warnOfRestoredTopics() {
 	for t := range d.View.Image.Topics() {
 		_, listed := FindTopic(d.Source, t.Name)
 		_, copied := d.mirrorTopicAtSource(t)
-		if !listed && !copied && d.Settings.Selects(t.Name) && !metadata.IngestOf(t).SourceOwnsLog() {
+		if !listed && !copied && d.Settings.SelectsTopic(t.Name) && !metadata.IngestOf(t).SourceOwnsLog() {
 			text := fmt.Sprintf("topic %s exists in this restored cluster, but not on the source; if it was deleted "+
 				"after the backup, run `kctl topic delete %[1]s` against this cluster", humanize.ShellQuote(t.Name))
-			d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Topic: t.Name, Text: text})
+			d.Skipped = append(d.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.MirrorNoteWarning, Topic: t.Name, Text: text})
 		}
 	}
 }

@@ -12,17 +12,17 @@ import (
 func TestRestoredClusterRemovesOnlyRulesTheStandbyWouldHaveCopied(t *testing.T) {
 	shared, revoked, deny := mayRead("a", "t"), mayRead("b", "t"), mayNotRead("c", "t")
 	excluded, unreadKind := mayRead("d", "private"), rateOf("a", 1)
-	topic := metadata.MirrorTopic{Name: "t", SourceID: uuid.UUID{1}, State: metadata.MirrorStopped}
+	topic := metadata.MirrorTopic{Name: "t", SourceID: uuid.UUID{1}, State: metadata.MirrorStateStopped}
 	restored, standby := newAccessSites(t)
 	restored.grant(shared, revoked, deny, excluded, unreadKind)
 	standby.apply(metadata.AlterMirror{
 		Name: standby.name, Put: []metadata.MirrorTopic{topic}, KeepOrigins: true, Header: &metadata.MirrorHeader{
-			SourceID: "lost", State: metadata.MirrorStopped, Managed: []metadata.SecurityRecord{shared},
+			SourceID: "lost", State: metadata.MirrorStateStopped, Managed: []metadata.SecurityRecord{shared},
 			Settings: map[string]string{ACLsExclude: "private", "sasl.password": "sealed"},
 		},
 	})
 	ask := func(id uuid.UUID) Origins {
-		q := kctlmsg.OriginsRequest{ClusterID: restored.id, RestoredTopics: []string{id.String()}}
+		q := kctlmsg.MirrorOriginsRequest{ClusterID: restored.id, RestoredTopics: []string{id.String()}}
 		return DecodeOrigins(OriginsForRequest(standby.im, q).Encode())
 	}
 	source := sourceWith(shared)

@@ -24,19 +24,19 @@ func (f *Failure) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartition {
 	}
 	p.At, p.FromScratch, p.Reason = f.At, f.FromScratch, f.Text
 	switch f.Reason {
-	case Diverged:
-		p.Cause = metadata.MirrorDiverged
-	case SourceDeleted:
-		p.Cause = metadata.MirrorTopicGone
-	case TombstonesMissed:
-		p.Cause = metadata.MirrorMissedDelete
+	case FailureDiverged:
+		p.Cause = metadata.MirrorFailureDiverged
+	case FailureSourceDeleted:
+		p.Cause = metadata.MirrorFailureTopicGone
+	case FailureTombstonesMissed:
+		p.Cause = metadata.MirrorFailureMissedTombstones
 	}
 	return p
 }
 
 // divergenceOffset returns the offset from which a log that ends at end has other records than the source.
 func divergenceOffset(p metadata.MirrorPartition, end int64) int64 {
-	if p.Cause != metadata.MirrorDiverged {
+	if p.Cause != metadata.MirrorFailureDiverged {
 		return end
 	}
 	return min(p.At, end)
@@ -75,7 +75,7 @@ func endedAt(partition int32, copiedTo int64) metadata.MirrorPartition {
 // ended, or unknownEnd. After a failover from a source that was still running, a few more records
 // may have arrived. The list is empty if an earlier release performed the failover.
 func copiedTo(t *metadata.MirrorTopic) (ends []int64) {
-	if t.Ends != nil || !t.State.Ended() {
+	if t.Ends != nil || !t.State.MirroringEnded() {
 		return t.Ends
 	}
 	for _, p := range t.Partitions {

@@ -35,7 +35,7 @@ func TestEmptyOrUnresolvedFiltersAreRejected(t *testing.T) {
 
 func TestStoredEmptyFilterKeepsItsMeaning(t *testing.T) {
 	stored := map[string]string{TopicsInclude: ",", TopicsExclude: "${env:X}"}
-	if s, err := ParseSettings(stored); err != nil || !s.Selects("pii") || len(InvalidFilters(stored)) != 2 {
+	if s, err := ParseSettings(stored); err != nil || !s.SelectsTopic("pii") || len(InvalidFilters(stored)) != 2 {
 		t.Errorf("%v, %v", InvalidFilters(stored), err)
 	}
 	if err := CheckFilterChanges(stored, map[string]string{GroupsInclude: "a"}); err != nil {
@@ -73,7 +73,7 @@ func TestOnlyRiskyBrokerSettingsAreReported(t *testing.T) {
 
 // The controller may learn of a dead source only seconds after the leaders, or never.
 func TestMirrorWithFailingFetchIsNotCaughtUp(t *testing.T) {
-	s := kctlmsg.Mirror{State: kctlmsg.StateMirroring, Topics: []kctlmsg.MirrorTopic{
+	s := kctlmsg.Mirror{State: kctlmsg.MirrorStateMirroring, Topics: []kctlmsg.MirrorTopic{
 		{Partitions: []kctlmsg.MirrorPartition{{Error: "connection refused"}}}, {},
 	}}
 	markStale(&s)

@@ -27,9 +27,9 @@ func (r Retention) RetainsSince(now time.Time, log LogState) (millis int64, ok b
 	return millis, r.Bytes < 0 || log.Bytes < r.Bytes
 }
 
-// Unexpired counts the offsets of the log below start that the retention would still keep.
+// CountUnexpired counts the offsets of the log below start that the retention would still keep.
 // firstSince returns the log's first offset with at least the given timestamp, or its end.
-func (r Retention) Unexpired(now time.Time, log LogState, start int64, firstSince func(millis int64) int64) int64 {
+func (r Retention) CountUnexpired(now time.Time, log LogState, start int64, firstSince func(millis int64) int64) int64 {
 	if start = min(start, log.End); start <= log.Start {
 		return 0
 	}

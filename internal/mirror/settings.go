@@ -67,9 +67,9 @@ func checkNonFilterSetting(name string) error {
 		return nil
 	}
 	nearest := slices.MinFunc(names, func(a, b string) int {
-		return spelling.Distance(name, a, 4) - spelling.Distance(name, b, 4)
+		return spelling.EditDistance(name, a, 4) - spelling.EditDistance(name, b, 4)
 	})
-	if spelling.Distance(name, nearest, 4) <= 3 {
+	if spelling.EditDistance(name, nearest, 4) <= 3 {
 		return fmt.Errorf("unknown mirror setting %q; did you mean %s?", name, nearest)
 	}
 	return fmt.Errorf("unknown mirror setting %q; valid settings are %s, sasl.* and ssl.*", name, strings.Join(names, ", "))

@@ -16,12 +16,12 @@ func TestFiltersMatchWholeNames(t *testing.T) {
 		{"^$", "", ""},
 	} {
 		s, err := ParseSettings(map[string]string{TopicsInclude: c.include, TopicsExclude: c.exclude})
-		got := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return !s.Selects(name) })
+		got := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return !s.SelectsTopic(name) })
 		if strings.Join(got, " ") != c.want || err != nil {
 			t.Errorf("%q without %q: %v, %v", c.include, c.exclude, got, err)
 		}
 	}
-	if s, _ := ParseSettings(nil); s.Selects("__x") || !s.Groups.Match("g") || !s.FollowsLogStart() {
+	if s, _ := ParseSettings(nil); s.SelectsTopic("__x") || !s.Groups.Match("g") || !s.FollowsLogStart() {
 		t.Error("the defaults")
 	}
 	if s, _ := ParseSettings(map[string]string{PropertiesExclude: "retention.*"}); s.FollowsLogStart() {

@@ -21,7 +21,7 @@ type BrokerReports struct {
 	OpenTxns map[TopicPartition][]kctlmsg.OpenTxn // open transactions, if they were asked for
 	// PollerReport is nil if the controller did not respond, or has not begun to poll.
 	PollerReport *PollerReport
-	Stale        bool // see kctlmsg.MirrorsRequest.WithinMs
+	Stale        bool // see kctlmsg.DescribeMirrorsRequest.WithinMs
 }
 
 // PollerReport is what the controller's poller has observed at the source.
@@ -30,7 +30,7 @@ type PollerReport struct {
 	PolledMs      int64 // milliseconds since the last poll that succeeded; -1 if none has
 	Extras        kctlmsg.MirrorMetadata
 	OffsetsDue    bool // see OffsetsDue
-	OffsetsCapped bool // see CapsOffsets
+	OffsetsCapped bool // see WouldCapGroupOffsets
 	Waiting       []kctlmsg.MirrorNote
 	// LateWrites has, by topic, the number of offsets that the source has gained since the cutover.
 	// It also has an entry for each topic that was created at the source since then.
@@ -44,9 +44,9 @@ type StatusOptions struct {
 }
 
 var stateNames = [...]string{
-	metadata.MirrorMirroring: kctlmsg.StateMirroring, metadata.MirrorPaused: kctlmsg.StatePaused,
-	metadata.MirrorStopping: kctlmsg.StateStopping, metadata.MirrorStopped: kctlmsg.StateStopped,
-	metadata.MirrorRollingBack: kctlmsg.StateReturning, metadata.MirrorRolledBack: kctlmsg.StateReturned,
+	metadata.MirrorStateMirroring: kctlmsg.MirrorStateMirroring, metadata.MirrorStatePaused: kctlmsg.MirrorStatePaused,
+	metadata.MirrorStateStopping: kctlmsg.MirrorStateStopping, metadata.MirrorStateStopped: kctlmsg.MirrorStateStopped,
+	metadata.MirrorStateRollingBack: kctlmsg.MirrorStateFailingBack, metadata.MirrorStateRolledBack: kctlmsg.MirrorStateFailedBack,
 }
 
 // Status builds a mirror's status from the image and the brokers' reports. The caller adds the
@@ -58,40 +58,40 @@ func Status(im *metadata.Image, m *metadata.Mirror, g BrokerReports, o StatusOpt
 	}
 	found := cmp.Or(g.PollerReport, &PollerReport{PolledMs: -1})
 	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting
-	s.MirrorMetadata, s.OffsetsDue = found.Extras, found.OffsetsDue || found.OffsetsCapped && !CapsOffsets(im, m, g.Progress)
+	s.MirrorMetadata, s.OffsetsDue = found.Extras, found.OffsetsDue || found.OffsetsCapped && !WouldCapGroupOffsets(im, m, g.Progress)
 	for _, name := range slices.Sorted(maps.Keys(found.LateWrites)) {
 		if _, known := m.Topic(name); !known {
 			s.LateTopics = append(s.LateTopics, name)
 		}
 	}
-	s.BroadACLs = WideACLs(im, m)
+	s.BroadACLs = ACLsBeyondScope(im, m)
 	states := map[string]int{}
 	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
 	for mt := range m.Topics() {
 		t := topicStatus(im, m, mt, g, o)
 		t.LateRecords = found.LateWrites[mt.Name]
-		if t.LateRecords > 0 && settings.Selects(mt.Name) {
+		if t.LateRecords > 0 && settings.SelectsTopic(mt.Name) {
 			s.OutdatedTopics++
 		}
-		t.Unselected = mt.State == metadata.MirrorPaused && !settings.Selects(mt.Name)
+		t.Unselected = mt.State == metadata.MirrorStatePaused && !settings.SelectsTopic(mt.Name)
 		s.Topics = append(s.Topics, t)
 		addLag(&s.MirrorLag, t.MirrorLag)
 		states[t.State]++
 	}
-	for _, state := range []string{kctlmsg.StateReturning, kctlmsg.StateStopping, kctlmsg.StateFailed} {
+	for _, state := range []string{kctlmsg.MirrorStateFailingBack, kctlmsg.MirrorStateStopping, kctlmsg.MirrorStateFailed} {
 		if states[state] > 0 {
 			s.State = state
 		}
 	}
-	if n := states[kctlmsg.StateReturned]; n > 0 && n == len(s.Topics) {
-		s.State = kctlmsg.StateReturned
+	if n := states[kctlmsg.MirrorStateFailedBack]; n > 0 && n == len(s.Topics) {
+		s.State = kctlmsg.MirrorStateFailedBack
 	}
-	if m.State.IsFetching() && len(s.SkippedOfKind(kctlmsg.NoteNotMirrored)) > 0 {
-		s.State = kctlmsg.StateFailed
+	if m.State.IsFetching() && len(s.SkippedNotesOfKind(kctlmsg.MirrorNoteTopicNotMirrored)) > 0 {
+		s.State = kctlmsg.MirrorStateFailed
 		addLag(&s.MirrorLag, unknownLag)
 	}
 	markStale(&s)
-	if s.LeftMs == 0 && len(Obstacles(s, 0)) > 0 {
+	if s.LeftMs == 0 && len(CatchUpBlockers(s, 0)) > 0 {
 		s.LeftMs = -1
 	}
 	return s
@@ -115,7 +115,7 @@ func markStale(s *kctlmsg.Mirror) {
 		default:
 			return
 		}
-		l.Last = &kctlmsg.LastLag{Records: l.LagRecords, AgeMs: age}
+		l.Last = &kctlmsg.LastKnownMirrorLag{Records: l.LagRecords, AgeMs: age}
 		l.RecordsPerSecond, l.BytesPerSecond, l.LeftMs = 0, 0, -1
 		if l.LagRecords == 0 {
 			l.LagRecords, l.LagMs = -1, age
@@ -124,7 +124,7 @@ func markStale(s *kctlmsg.Mirror) {
 	anyFails := false
 	for i := range s.Topics {
 		t := &s.Topics[i]
-		if t.Ended() || t.Deleted {
+		if t.MirroringEnded() || t.Deleted {
 			continue
 		}
 		fails := false
@@ -162,8 +162,8 @@ func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopi
 	for i := range local.Partitions {
 		p := partitionStatus(mt, TopicPartition{mt.Name, int32(i)}, g)
 		p.Leader = int32(local.Partitions[i].Leader)
-		if now := local.Partitions[i].Ingest; mt.State.Ended() && now.Ending() && now.Owner == OwnerName(m.Name) {
-			p.State = kctlmsg.StateStopping
+		if now := local.Partitions[i].Ingest; mt.State.MirroringEnded() && now.Ending() && now.Owner == OwnerName(m.Name) {
+			p.State = kctlmsg.MirrorStateStopping
 		}
 		if p.State != stateNames[mt.State] {
 			t.State = p.State
@@ -184,7 +184,7 @@ func partitionStatus(mt *metadata.MirrorTopic, at TopicPartition, g BrokerReport
 		Partition: at.Partition, State: stateNames[mt.State], Start: -1, HighWatermark: -1, SourceEnd: -1,
 		Missed: record.Missed, OpenTxns: len(g.OpenTxns[at]),
 	}
-	if mt.State.Ended() {
+	if mt.State.MirroringEnded() {
 		if int(at.Partition) < len(mt.Ends) {
 			s.SourceEnd = mt.Ends[at.Partition]
 		}
@@ -199,7 +199,7 @@ func partitionStatus(mt *metadata.MirrorTopic, at TopicPartition, g BrokerReport
 		s.Records = p.HighWatermark - p.Start
 	}
 	if hasFailed(record) {
-		s.State, s.Error = kctlmsg.StateFailed, record.Reason
+		s.State, s.Error = kctlmsg.MirrorStateFailed, record.Reason
 	} else if g.Progress[at].KeysUnchecked || StaleKeyRiskOf(record).Unchecked {
 		s.UncheckedPartitions = 1
 	}
@@ -252,7 +252,7 @@ func timeLeft(lag kctlmsg.MirrorLag) int64 {
 func pendingDeletions(mt *metadata.MirrorTopic, g BrokerReports, delay time.Duration) (pending []kctlmsg.MirrorPendingDeletion) {
 	for _, p := range mt.Pending {
 		pending = append(pending, kctlmsg.MirrorPendingDeletion{
-			Setting: p.Name, Value: config.ParseStored(p.Value).Value, Partition: -1,
+			Setting: p.Name, Value: config.ParseStoredValue(p.Value).Value, Partition: -1,
 			DueAtMs: p.SeenMillis + delay.Milliseconds(),
 		})
 	}
@@ -280,7 +280,7 @@ func PendingTrims(t kctlmsg.MirrorTopic) []kctlmsg.MirrorPendingDeletion {
 // FailoverLosses lists what a failover would lose in each partition that is still being mirrored:
 // the last known lag, the open transactions, which are aborted, and the reason why the partition
 // has failed or may have stale keys.
-func (t Target) FailoverLosses(g BrokerReports) (losses []kctlmsg.MirrorLoss) {
+func (t TopicSelection) FailoverLosses(g BrokerReports) (losses []kctlmsg.MirrorLoss) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {

@@ -53,15 +53,15 @@ func FindTopic(topics []SourceTopic, name string) (*SourceTopic, bool) {
 	return &topics[i], true
 }
 
-// Poll is one snapshot of the source's topics, together with the local state to compare them with.
-type Poll struct {
+// SourceSnapshot is one snapshot of the source's topics, together with the local state to compare them with.
+type SourceSnapshot struct {
 	View         controller.View
 	Mirror       *metadata.Mirror
 	Settings     Settings
 	Source       []SourceTopic // sorted by name
 	Now          time.Time
 	Delay        time.Duration // karst.mirror.delete.delay.ms
-	RandomInputs func() controller.RandomInputs
+	RandomInputs func() controller.TopicRandomness
 	Origins      Origins // what the source has copied from this cluster
 	// Adopt allows an existing local topic to become a mirror topic. Only a user's request sets it.
 	// Otherwise two mirrors in opposite directions could make each other's active topics read-only.
@@ -103,19 +103,19 @@ func ownedBy(t *metadata.Topic, mirror string) bool {
 	return c != nil && c.Owner == OwnerName(mirror)
 }
 
-// Selects reports whether the mirror's filters choose a topic of the source for copying.
-func (s Settings) Selects(topic string) bool {
+// SelectsTopic reports whether the mirror's filters choose a topic of the source for copying.
+func (s Settings) SelectsTopic(topic string) bool {
 	return s.Topics.Match(topic) && !metadata.IsInternal(topic)
 }
 
 // DiffTopics returns the change that makes the mirror's topics match the source's.
-func (p Poll) DiffTopics() TopicDiff {
-	d := differ{Poll: p, partitionsLeft: controller.MaxPartitionsPerRequest, weaker: weakerTopics{}}
-	d.Change, d.own = p.Mirror.Alter(), OriginsOf(p.View.Image, p.Mirror.SourceID)
+func (p SourceSnapshot) DiffTopics() TopicDiff {
+	d := differ{SourceSnapshot: p, partitionsLeft: controller.MaxPartitionsPerRequest, weaker: weakerTopics{}}
+	d.Change, d.own = p.Mirror.NewAlterCommand(), OriginsOf(p.View.Image, p.Mirror.SourceID)
 	for i := range p.Source {
 		s := &p.Source[i]
 		old, known := p.Mirror.Topic(s.Name)
-		if known && old.State.Ended() {
+		if known && old.State.MirroringEnded() {
 			continue
 		}
 		if known {
@@ -124,7 +124,7 @@ func (p Poll) DiffTopics() TopicDiff {
 				continue
 			}
 		}
-		if p.Settings.Selects(s.Name) && (!known || old.State.IsFetching()) && p.Mirror.State.IsFetching() {
+		if p.Settings.SelectsTopic(s.Name) && (!known || old.State.IsFetching()) && p.Mirror.State.IsFetching() {
 			if err := d.addTopic(s, old); err != nil {
 				d.Rejected = append(d.Rejected, kctlmsg.MirrorNote{Topic: s.Name, Text: err.Error()})
 			}
@@ -140,9 +140,9 @@ func (p Poll) DiffTopics() TopicDiff {
 	return d.TopicDiff
 }
 
-// differ builds the TopicDiff of one Poll.
+// differ builds the TopicDiff of one SourceSnapshot.
 type differ struct {
-	Poll
+	SourceSnapshot
 	TopicDiff
 	partitionsLeft int     // how many more partitions the change may create
 	own            Origins // what this cluster has copied from the source
@@ -157,7 +157,7 @@ func (d *differ) addTopic(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	if deleted != nil {
 		mt.Frozen, mt.UnfreezeTo = deleted.Frozen, deleted.UnfreezeTo
 	}
-	if mt.State == metadata.MirrorStopping { // the new topic joins the cutover of the whole mirror
+	if mt.State == metadata.MirrorStateStopping { // the new topic joins the cutover of the whole mirror
 		for other := range d.Mirror.Topics() {
 			if other.DeadlineMillis > mt.DeadlineMillis {
 				mt.DeadlineMillis, mt.Freeze = other.DeadlineMillis, other.Freeze
@@ -176,7 +176,7 @@ func (d *differ) addTopic(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	if s.Settings == nil {
 		return nil
 	}
-	chosen, local := d.Replaced[s.Name], d.View.Layers()
+	chosen, local := d.Replaced[s.Name], d.View.ConfigLayers()
 	local.Topic = initialSettings(chosen.Settings)
 	want, skipped := wantedSettings(s.Settings, d.Settings, local)
 	skipped = append(skipped, dropConflicts(want, local)...)
@@ -203,7 +203,7 @@ func (d *differ) addTopic(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 		create.ID = s.ID
 	}
 	mt.ID = create.ID
-	create.Ingest, create.LeaderEpoch = new(ingestState(d.Mirror.Name, &mt, 0)), s.highestLeaderEpoch()+metadata.EpochLead
+	create.Ingest, create.LeaderEpoch = new(ingestState(d.Mirror.Name, &mt, 0)), s.highestLeaderEpoch()+metadata.IngestEpochHeadroom
 	d.Change.With, d.Change.Put = append(d.Change.With, create), append(d.Change.Put, mt)
 	return nil
 }
@@ -214,7 +214,7 @@ func (d *differ) dropDeleted() {
 	for mt := range d.Mirror.Topics() {
 		_, here := d.View.Image.TopicByID(mt.ID)
 		_, atSource := FindTopic(d.Source, mt.Name)
-		if mt.State == metadata.MirrorMirroring && !here && !atSource {
+		if mt.State == metadata.MirrorStateMirroring && !here && !atSource {
 			d.Change.Drop = append(d.Change.Drop, mt.Name)
 		}
 	}
@@ -222,7 +222,7 @@ func (d *differ) dropDeleted() {
 
 // syncTopic adds the missing partitions to a mirror topic, and updates its settings.
 func (d *differ) syncTopic(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) {
-	if !mt.State.IsFetching() || s.Replaces(&mt) {
+	if !mt.State.IsFetching() || s.IsRecreationOf(&mt) {
 		return
 	}
 	if s.Problem != "" {
@@ -289,9 +289,9 @@ func (d *differ) noteSettings(s *SourceTopic, local config.Layers, skipped []str
 	d.weaker.add(s, d.Settings.Properties, local)
 }
 
-// Replaces reports whether the source's topic was deleted and created again since t was copied from
+// IsRecreationOf reports whether the source's topic was deleted and created again since t was copied from
 // it, as far as topic ids show that.
-func (s *SourceTopic) Replaces(t *metadata.MirrorTopic) bool {
+func (s *SourceTopic) IsRecreationOf(t *metadata.MirrorTopic) bool {
 	return !s.ID.IsZero() && !t.SourceID.IsZero() && s.ID != t.SourceID
 }
 
@@ -308,9 +308,9 @@ func (s *SourceTopic) highestLeaderEpoch() (highest metadata.LeaderEpoch) {
 // its topic. A failed partition may have the last copy of its records, so Hold suspends its
 // retention and compaction.
 func ingestState(mirror string, t *metadata.MirrorTopic, partition int32) metadata.Ingest {
-	c := metadata.Ingest{Phase: metadata.IngestRunning, Owner: OwnerName(mirror), HoldRetention: t.Partition(partition).Cause != 0}
-	if t.State == metadata.MirrorStopping {
-		c.Phase = metadata.IngestDraining
+	c := metadata.Ingest{Phase: metadata.IngestPhaseRunning, Owner: OwnerName(mirror), HoldRetention: t.Partition(partition).Cause != 0}
+	if t.State == metadata.MirrorStateStopping {
+		c.Phase = metadata.IngestPhaseDraining
 	}
 	return c
 }
@@ -318,14 +318,14 @@ func ingestState(mirror string, t *metadata.MirrorTopic, partition int32) metada
 // ingestChanges returns the changes that give each partition of a topic its ingestState.
 func ingestChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (changes []metadata.IngestChange) {
 	t, exists := im.TopicByID(mt.ID)
-	if !exists || mt.State.Ended() {
+	if !exists || mt.State.MirroringEnded() {
 		return nil
 	}
 	for i := range t.Partitions {
 		have, want := t.Partitions[i].Ingest, ingestState(mirror, mt, int32(i))
 		if have.AcceptsBatches() && have.Owner == want.Owner && (have.Phase != want.Phase || have.HoldRetention != want.HoldRetention) {
 			changes = append(changes,
-				metadata.IngestChange{TopicID: t.ID, Partition: int32(i), Step: metadata.UpdateIngest, Ingest: want})
+				metadata.IngestChange{TopicID: t.ID, Partition: int32(i), Step: metadata.IngestStepUpdate, Ingest: want})
 		}
 	}
 	return changes
@@ -338,14 +338,14 @@ func SyncIngestState(im *metadata.Image, m *metadata.Mirror) metadata.AlterMirro
 	for t := range m.Topics() {
 		changes = append(changes, ingestChanges(im, m.Name, t)...)
 	}
-	return withIngestChanges(m.Alter(), changes)
+	return withIngestChanges(m.NewAlterCommand(), changes)
 }
 
 // EditTopics returns the change that applies edit to the mirror's entries for some topics, and
 // updates the ingest state of their partitions to match. edit receives a copy of each entry.
 func EditTopics(im *metadata.Image, m *metadata.Mirror, topics []*metadata.MirrorTopic, edit func(*metadata.MirrorTopic),
 ) metadata.AlterMirror {
-	c := m.Alter()
+	c := m.NewAlterCommand()
 	var changes []metadata.IngestChange
 	for _, old := range topics {
 		t := *old

@@ -26,7 +26,7 @@ type fakeCluster struct {
 }
 
 func newFakeCluster(t *testing.T, source ...SourceTopic) *fakeCluster {
-	c := &fakeCluster{t: t, im: metadata.Empty(), source: source, now: time.UnixMilli(1e12)}
+	c := &fakeCluster{t: t, im: metadata.EmptyImage(), source: source, now: time.UnixMilli(1e12)}
 	c.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	c.apply(metadata.AlterMirror{Name: "old", Header: &metadata.MirrorHeader{}})
 	return c
@@ -53,9 +53,9 @@ func (c *fakeCluster) apply(cmd metadata.Command) {
 	}
 }
 
-func (c *fakeCluster) target(topics ...string) Target {
+func (c *fakeCluster) target(topics ...string) TopicSelection {
 	c.t.Helper()
-	t, err := ResolveTarget(c.im, "old", topics)
+	t, err := SelectTopics(c.im, "old", topics)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -73,10 +73,13 @@ func (c *fakeCluster) do(a Action, err error) kctlmsg.ChangeMirrorResponse {
 
 func (c *fakeCluster) differences(adopt bool) TopicDiff {
 	t := c.target()
-	return Poll{
+	return SourceSnapshot{
 		View: controller.View{Image: c.im, Self: 1}, Mirror: t.Mirror, Settings: t.settings, Source: c.source,
 		Now: c.now, Delay: testDelay, Adopt: adopt, Origins: c.origins,
-		RandomInputs: func() controller.RandomInputs { c.drawn++; return controller.RandomInputs{ID: uuid.UUID{1: c.drawn}} },
+		RandomInputs: func() controller.TopicRandomness {
+			c.drawn++
+			return controller.TopicRandomness{ID: uuid.UUID{1: c.drawn}}
+		},
 	}.DiffTopics()
 }
 
@@ -106,7 +109,7 @@ func (c *fakeCluster) wantSettings(topic string, pairs ...string) {
 	c.t.Helper()
 	own := c.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	for _, pair := range pairs {
-		if name, value, _ := strings.Cut(pair, "="); config.ParseStored(own[name]).Value != value {
+		if name, value, _ := strings.Cut(pair, "="); config.ParseStoredValue(own[name]).Value != value {
 			c.t.Errorf("%s has %s=%s, want %q", topic, name, own[name], value)
 		}
 	}
@@ -255,7 +258,7 @@ func TestDeletedMirrorTopicIsRecreatedUnlessStopped(t *testing.T) {
 	}
 	c.do(c.target().Resume())
 	c.poll()
-	if c.partitions("b") == nil || c.record("b").State != metadata.MirrorMirroring {
+	if c.partitions("b") == nil || c.record("b").State != metadata.MirrorStateMirroring {
 		t.Errorf("after resume: %+v", c.record("b"))
 	}
 }

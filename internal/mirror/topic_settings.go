@@ -23,16 +23,16 @@ import (
 // the mirror topic. A number that is out of range locally is replaced by the nearest valid one, and
 // any other invalid value is skipped. Both cases are reported, and neither stops mirroring.
 //
-// config.CarryPolicyOf determines which settings are mirrored. Each value is stored together with its
+// config.CopyPolicyOf determines which settings are mirrored. Each value is stored together with its
 // config.ValueOrigin, so that the end of mirroring and a failback can identify the values that users
 // have chosen. The settings maps in this package hold values in that stored form.
 
 const (
-	// A cutover freezes a topic at the source by setting MaxMessageBytes to FrozenBytes. Only
+	// A cutover freezes a topic at the source by setting MaxMessageBytes to FrozenMaxMessageBytes. Only
 	// transaction markers and tiny records fit within that limit. With a smaller value, Kafka could
 	// not end a transaction.
-	MaxMessageBytes = "max.message.bytes"
-	FrozenBytes     = "78"
+	MaxMessageBytes       = "max.message.bytes"
+	FrozenMaxMessageBytes = "78"
 
 	cleanupPolicy  = "cleanup.policy"
 	retentionMs    = "retention.ms"
@@ -53,10 +53,12 @@ func guard(name string) string { return storedAs(config.OriginMirrorGuard, retai
 // storedAs returns the stored form of a value with the given setter. value may already be in stored
 // form.
 func storedAs(as config.ValueOrigin, value string) string {
-	return config.StoredValue{Value: config.ParseStored(value).Value, Origin: as}.Text()
+	return config.StoredValue{Value: config.ParseStoredValue(value).Value, Origin: as}.Text()
 }
 
-func isFreeze(name, value string) bool { return name == MaxMessageBytes && value == FrozenBytes }
+func isFreeze(name, value string) bool {
+	return name == MaxMessageBytes && value == FrozenMaxMessageBytes
+}
 
 // initialSettings returns the settings with which a new mirror topic begins, before the source's
 // are added. They ensure that it has no retention limit if the source's retention is excluded from
@@ -82,25 +84,25 @@ func setterOf(s SourceSetting) config.ValueOrigin {
 }
 
 func (s Settings) copiesSetting(name string) bool {
-	return s.Properties.Match(name) && config.CarryPolicyOf(config.ScopeTopic, name).Mirrored()
+	return s.Properties.Match(name) && config.CopyPolicyOf(config.ScopeTopic, name).AppliesToMirror()
 }
 
-// Overwrites reports whether the mirror reverts a local change to the named setting of a mirror
+// OverwritesTopicSetting reports whether the mirror reverts a local change to the named setting of a mirror
 // topic, whatever value the source has.
-func (s Settings) Overwrites(name string) bool {
-	return s.copiesSetting(name) && config.CarryPolicyOf(config.ScopeTopic, name) != config.CarryOverridable
+func (s Settings) OverwritesTopicSetting(name string) bool {
+	return s.copiesSetting(name) && config.CopyPolicyOf(config.ScopeTopic, name) != config.CopyIfSetAllowOverride
 }
 
 // settingsPlan is the result of a poll for the settings of an existing mirror topic.
 type settingsPlan struct {
 	after             config.Layers
-	pending, declined []metadata.PendingSetting
+	pending, declined []metadata.DelayedMirrorSetting
 	skipped           []string // why values of the source are not copied
 }
 
 // planSettings compares a mirror topic's settings with the source's. a is nil unless the topic is
 // being adopted now.
-func (p Poll) planSettings(source map[string]SourceSetting, mt *metadata.MirrorTopic, a *adoption) settingsPlan {
+func (p SourceSnapshot) planSettings(source map[string]SourceSetting, mt *metadata.MirrorTopic, a *adoption) settingsPlan {
 	local := p.topicLayers(mt.Name)
 	if a != nil {
 		a.unset(source, p.Settings, local)
@@ -114,8 +116,8 @@ func (p Poll) planSettings(source map[string]SourceSetting, mt *metadata.MirrorT
 }
 
 // topicLayers returns the settings that apply to a local topic. The caller may change its Topic.
-func (p Poll) topicLayers(name string) config.Layers {
-	local := p.View.Layers()
+func (p SourceSnapshot) topicLayers(name string) config.Layers {
+	local := p.View.ConfigLayers()
 	local.Topic = storedSettings(p.View.Image, name)
 	if t, ok := p.View.Image.Topic(name); ok {
 		local.DefaultMinISR = t.DefaultMinISR()
@@ -158,15 +160,15 @@ func wantedSettings(source map[string]SourceSetting, mirror Settings, local conf
 	}
 	source = withTimestampLimits(source)
 	for _, name := range slices.Sorted(maps.Keys(source)) {
-		s, carry := source[name], config.CarryPolicyOf(config.ScopeTopic, name)
-		if carry == config.CarryOnRestoreWithStore && s.Explicit && mirror.Properties.Match(name) && !local.TopicValueEquals(name, s.Value) {
+		s, carry := source[name], config.CopyPolicyOf(config.ScopeTopic, name)
+		if carry == config.CopyOnRestoreWithObjectStore && s.Explicit && mirror.Properties.Match(name) && !local.TopicValueEquals(name, s.Value) {
 			skipped = append(skipped,
 				fmt.Sprintf("%s=%s is not copied: tiered storage and backups are configured separately in each cluster",
 					name, s.Value))
 		}
 		own, setHere := local.Topic[name]
-		setHere = setHere && (carry != config.CarryOverridable || config.ParseStored(own).Origin != config.OriginUser)
-		if !mirror.copiesSetting(name) || isFreeze(name, s.Value) || !s.Explicit && !setHere && !carry.WithDefault() {
+		setHere = setHere && (carry != config.CopyIfSetAllowOverride || config.ParseStoredValue(own).Origin != config.OriginUser)
+		if !mirror.copiesSetting(name) || isFreeze(name, s.Value) || !s.Explicit && !setHere && !carry.IncludesBrokerDefault() {
 			continue
 		}
 		value, err := localValue(name, s.Value)
@@ -252,7 +254,7 @@ func withTimestampLimits(source map[string]SourceSetting) map[string]SourceSetti
 // localValue returns a value of the source as this cluster writes it, or why it cannot be copied.
 func localValue(name, value string) (string, error) {
 	o, ok := config.Lookup(config.ScopeTopic, name)
-	if !ok || o.Treatment == config.Hidden {
+	if !ok || o.Treatment == config.SupportHidden {
 		return "", errors.New("this cluster has no such topic setting")
 	}
 	return o.StoredText(nearestValue(o, value))
@@ -324,16 +326,16 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 // becomes unlimited immediately, and the source's limits are applied together with the new policy.
 // The same reasoning applies to compaction, so a policy without "compact" is applied immediately.
 // If that policy enables retention, the retention limits wait for the delay.
-func dueSettings(want map[string]string, local config.Layers, before []metadata.PendingSetting,
+func dueSettings(want map[string]string, local config.Layers, before []metadata.DelayedMirrorSetting,
 	now time.Time, delay time.Duration,
-) (after map[string]string, pending []metadata.PendingSetting) {
+) (after map[string]string, pending []metadata.DelayedMirrorSetting) {
 	after = maps.Clone(local.Topic)
 	suspendLimits := false
 	limitsAreNew := gainsRetention(want, local) && !deletesMore(cleanupPolicy, want[cleanupPolicy], local)
 	for _, name := range slices.Sorted(maps.Keys(want)) { // cleanup.policy sorts before retention.*
 		text, set := local.Topic[name]
-		own, value := config.ParseStored(text), config.ParseStored(want[name])
-		notTheMirrors := set && (own.Origin == config.OriginUser || own.Origin == config.OriginRaisedByRestore)
+		own, value := config.ParseStoredValue(text), config.ParseStoredValue(want[name])
+		notTheMirrors := set && (own.Origin == config.OriginUser || own.Origin == config.OriginRetentionRaisedByRestore)
 		p := pendingSetting(name, value, before, now)
 		switch {
 		case (suspendLimits || limitsAreNew && delay > 0) && isRetentionLimit(name, value.Value):
@@ -348,7 +350,7 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 				suspendLimits = hasRetention(have.Value) && !hasRetention(value.Value)
 			}
 		case notTheMirrors && !value.Origin.ChosenByUser() && own.Value == value.Value: // it remains a topic-level override
-		case !value.Origin.ChosenByUser() && !config.CarryPolicyOf(config.ScopeTopic, name).WithDefault():
+		case !value.Origin.ChosenByUser() && !config.CopyPolicyOf(config.ScopeTopic, name).IncludesBrokerDefault():
 			delete(after, name)
 		default:
 			after[name] = want[name]
@@ -359,25 +361,25 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 
 // pendingSetting returns the entry for a value that is waiting for the delete delay. A value that a
 // user has chosen is stored in it without a config.ValueOrigin.
-func pendingSetting(name string, value config.StoredValue, before []metadata.PendingSetting, now time.Time,
-) metadata.PendingSetting {
-	p := metadata.PendingSetting{Name: name, Value: value.Value, SeenMillis: now.UnixMilli()}
+func pendingSetting(name string, value config.StoredValue, before []metadata.DelayedMirrorSetting, now time.Time,
+) metadata.DelayedMirrorSetting {
+	p := metadata.DelayedMirrorSetting{Name: name, Value: value.Value, SeenMillis: now.UnixMilli()}
 	if !value.Origin.ChosenByUser() {
 		p.Value = value.Text()
 	}
-	if old, ok := findSetting(before, name); ok && config.ParseStored(old.Value).Value == value.Value {
+	if old, ok := findSetting(before, name); ok && config.ParseStoredValue(old.Value).Value == value.Value {
 		p.SeenMillis = old.SeenMillis
 	}
 	return p
 }
 
-func findSetting(settings []metadata.PendingSetting, name string) (metadata.PendingSetting, bool) {
+func findSetting(settings []metadata.DelayedMirrorSetting, name string) (metadata.DelayedMirrorSetting, bool) {
 	for _, s := range settings {
 		if s.Name == name {
 			return s, true
 		}
 	}
-	return metadata.PendingSetting{}, false
+	return metadata.DelayedMirrorSetting{}, false
 }
 
 // deletesMore reports whether a new value may delete records that the local one keeps: it is a

@@ -45,7 +45,7 @@ func (a *adoption) unset(source map[string]SourceSetting, s Settings, local conf
 	for name := range a.Stored {
 		now, reported := source[name]
 		own, set := local.Topic[name]
-		if !reported || now.Explicit || !set || !s.copiesSetting(name) || config.ParseStored(own).Origin == config.OriginRaisedByRestore {
+		if !reported || now.Explicit || !set || !s.copiesSetting(name) || config.ParseStoredValue(own).Origin == config.OriginRetentionRaisedByRestore {
 			continue
 		}
 		if then, _ := defaults.TopicValue(name); keepsMore(name, own, then.Value) {
@@ -60,7 +60,7 @@ func (a *adoption) unset(source map[string]SourceSetting, s Settings, local conf
 // although no user has changed that setting at the source.
 func (a *adoption) declines(name, wanted string, source SourceSetting, local config.Layers) bool {
 	text, set := local.Topic[name]
-	own, want := config.ParseStored(text), config.ParseStored(wanted)
+	own, want := config.ParseStoredValue(text), config.ParseStoredValue(wanted)
 	chosen := set && own.Origin.ChosenByUser()
 	switch then, had := a.Stored[name]; {
 	case isFreeze(name, own.Value), had && set && !source.Explicit: // the latter was unset at the source
@@ -74,7 +74,7 @@ func (a *adoption) declines(name, wanted string, source SourceSetting, local con
 	case a.restored && (source.Explicit || chosen):
 		return false
 	case want.Origin.ChosenByUser():
-		return had && config.ParseStored(then).Origin.ChosenByUser() && config.ParseStored(then).Value == want.Value
+		return had && config.ParseStoredValue(then).Origin.ChosenByUser() && config.ParseStoredValue(then).Value == want.Value
 	case source.Explicit || chosen:
 		return true
 	default: // each site has its own defaults, but a failback must not delete what the source retains
@@ -88,20 +88,20 @@ func keepsMore(name, value, other string) bool {
 	if name == cleanupPolicy {
 		return !slices.Equal(policies(value), policies(other))
 	}
-	return config.CarryPolicyOf(config.ScopeTopic, name) == config.CarryRetention &&
+	return config.CopyPolicyOf(config.ScopeTopic, name) == config.CopyRetentionSetting &&
 		canonicalLimit(name, value) > canonicalLimit(name, other)
 }
 
 // decline removes from want the values that an adopted topic does not apply, and returns them. Only
 // an adoption adds to the previously declined values; in later polls, a is nil.
 func decline(want map[string]string, source map[string]SourceSetting, local config.Layers,
-	before []metadata.PendingSetting, a *adoption,
-) (declined []metadata.PendingSetting) {
+	before []metadata.DelayedMirrorSetting, a *adoption,
+) (declined []metadata.DelayedMirrorSetting) {
 	policy, _ := local.TopicValue(cleanupPolicy)
 	for _, name := range slices.Sorted(maps.Keys(source)) { // cleanup.policy sorts before retention.*
 		value, wanted := want[name]
 		then, was := findSetting(before, name)
-		isNew := a != nil && config.ParseStored(local.Topic[name]).Origin != config.OriginMirrorGuard
+		isNew := a != nil && config.ParseStoredValue(local.Topic[name]).Origin != config.OriginMirrorGuard
 		// A local retention limit that has had no effect so far must not be activated by a new
 		// cleanup policy.
 		activates := (name == retentionMs || name == retentionBytes) && gainsRetention(want, local)
@@ -121,12 +121,12 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 			}
 		case name == cleanupPolicy && !compacts(value) &&
 			(indicatesCompaction(then) || a != nil && compacts(policy.Value)):
-			declined = append(declined, metadata.PendingSetting{Name: name, Value: value})
+			declined = append(declined, metadata.DelayedMirrorSetting{Name: name, Value: value})
 			continue
 		default:
 			continue
 		}
-		declined = append(declined, metadata.PendingSetting{Name: name, Value: value})
+		declined = append(declined, metadata.DelayedMirrorSetting{Name: name, Value: value})
 		delete(want, name)
 		if activates { // a standby of this topic would decline a guard
 			want[name] = storedAs(config.OriginInherited, retainAll[name])
@@ -138,14 +138,14 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 // indicatesCompaction reports whether a declined cleanup policy means that only this site may have
 // compacted the topic. A policy that both sites had at the time of the adoption is stored without a
 // config.ValueOrigin, because only its setter was declined.
-func indicatesCompaction(policy metadata.PendingSetting) bool {
-	return config.ParseStored(policy.Value).Origin != config.OriginUser && !compacts(policy.Value)
+func indicatesCompaction(policy metadata.DelayedMirrorSetting) bool {
+	return config.ParseStoredValue(policy.Value).Origin != config.OriginUser && !compacts(policy.Value)
 }
 
 // CompactedTo returns the offset below which records may have replaced earlier ones, in a partition
 // whose leader has compacted up to cleanedTo. If the adoption has ended compaction, another replica
 // may have compacted further.
-func CompactedTo(cleanedTo int64, adopted metadata.Adoption) int64 {
+func CompactedTo(cleanedTo int64, adopted metadata.MirrorTopicAdoption) int64 {
 	if policy, noted := findSetting(adopted.Declined, cleanupPolicy); noted && indicatesCompaction(policy) {
 		return math.MaxInt64
 	}
@@ -153,10 +153,10 @@ func CompactedTo(cleanedTo int64, adopted metadata.Adoption) int64 {
 }
 
 // declinedReasons explains the declined values that differ from the local ones.
-func declinedReasons(declined []metadata.PendingSetting, local config.Layers) (reasons []string) {
+func declinedReasons(declined []metadata.DelayedMirrorSetting, local config.Layers) (reasons []string) {
 	for _, s := range declined {
 		have, _ := local.TopicValue(s.Name)
-		value := config.ParseStored(s.Value)
+		value := config.ParseStoredValue(s.Value)
 		why := "the topic keeps the longer retention that it already had in this cluster"
 		if value.Origin != config.OriginUser || s.Name == cleanupPolicy {
 			why = "the setting was not changed by a user on the source, so the topic keeps " + s.Name + "=" + have.Text

@@ -47,7 +47,7 @@ func (c *fakeCluster) read(other *fakeCluster) {
 	for _, o := range config.Options(config.ScopeTopic) {
 		v, _ := l.TopicValue(o.Name)
 		s := SourceSetting{Value: v.Text, Explicit: v.Source == config.SourceTopic}
-		if as := config.ParseStored(l.Topic[o.Name]).Origin; !as.ChosenByUser() {
+		if as := config.ParseStoredValue(l.Topic[o.Name]).Origin; !as.ChosenByUser() {
 			s.SynonymValue = string(as)
 		}
 		c.source[0].Settings[o.Name] = s
@@ -69,7 +69,7 @@ func (c *fakeCluster) mirrorFrom(other *fakeCluster, exclude string) {
 
 // end cuts over or fails over, and opens the topic a as its leader would.
 func (c *fakeCluster) end(cutover bool) (a Action) {
-	c.now = c.now.Add(QuietPeriod)
+	c.now = c.now.Add(CutoverQuietPeriod)
 	t := c.target()
 	t.Defaults = c.defaults()
 	if cutover {
@@ -90,7 +90,7 @@ func (c *fakeCluster) wantStored(want string) {
 	var got []string
 	stored := storedSettings(c.im, "a")
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
-		s := config.ParseStored(stored[name])
+		s := config.ParseStoredValue(stored[name])
 		if !s.Origin.ChosenByUser() {
 			name = "*" + name
 		}

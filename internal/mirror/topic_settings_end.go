@@ -20,7 +20,7 @@ import (
 // withEndOfSettings adds that cleanup and that record to the change c, which ends the mirroring of
 // the topics in c.Put. A cutover also applies the pending settings, unless the user chose to keep
 // the records.
-func (t Target) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata.AlterMirror {
+func (t TopicSelection) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata.AlterMirror {
 	var noted []metadata.MirrorTopic
 	for _, ended := range c.Put {
 		mt, _ := t.Mirror.Topic(ended.Name)
@@ -28,7 +28,7 @@ func (t Target) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata
 			continue
 		}
 		settings := storedSettings(t.Image, mt.Name)
-		if cutover && mt.Deletions != metadata.DeleteNothing {
+		if cutover && mt.Deletions != metadata.CutoverDeleteNothing {
 			for _, p := range mt.Pending {
 				settings[p.Name] = p.Value
 			}
@@ -37,10 +37,10 @@ func (t Target) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata
 			settings = t.Defaults.WithoutRedundantDefaults(settings)
 		}
 		c.With = append(c.With, settingsChange(t.Image, mt.Name, settings)...)
-		note := pastTopic(&ended, []metadata.PendingSetting{{}})
+		note := pastTopic(&ended, []metadata.DelayedMirrorSetting{{}})
 		for _, name := range slices.Sorted(maps.Keys(settings)) {
-			if config.ParseStored(settings[name]).Origin != config.OriginInherited {
-				note.Pending = append(note.Pending, metadata.PendingSetting{Name: name, Value: settings[name]})
+			if config.ParseStoredValue(settings[name]).Origin != config.OriginInherited {
+				note.Pending = append(note.Pending, metadata.DelayedMirrorSetting{Name: name, Value: settings[name]})
 			}
 		}
 		noted = append(noted, note)
@@ -58,7 +58,7 @@ func (t Target) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata
 // recordedSettings returns the settings that were recorded when a topic's mirroring ended, preceded
 // by an empty entry. The empty entry distinguishes a topic without settings from one whose
 // mirroring ended under 0.4.0, which recorded nothing.
-func recordedSettings(past metadata.MirrorHistory, t *metadata.MirrorTopic) []metadata.PendingSetting {
+func recordedSettings(past metadata.MirrorHistory, t *metadata.MirrorTopic) []metadata.DelayedMirrorSetting {
 	i, found := slices.BinarySearchFunc(past.Topics, t.Name, func(p metadata.MirrorTopic, name string) int {
 		return strings.Compare(p.Name, name)
 	})
@@ -85,13 +85,13 @@ func endedSettings(im *metadata.Image, past metadata.MirrorHistory, t *metadata.
 }
 
 // noteKeptSettings reports the settings that topics keep in place of their cancelled pending ones.
-func (t Target) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
+func (t TopicSelection) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
 	for _, mt := range topics {
 		var kept, flags []string
 		for _, p := range mt.Pending {
-			value := config.ParseStored(p.Value)
+			value := config.ParseStoredValue(p.Value)
 			if own, set := storedSettings(t.Image, mt.Name)[p.Name]; set {
-				kept = append(kept, p.Name+"="+config.ParseStored(own).Value)
+				kept = append(kept, p.Name+"="+config.ParseStoredValue(own).Value)
 			} else {
 				kept = append(kept, "the default "+p.Name)
 			}
@@ -111,11 +111,11 @@ func (t Target) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
 
 // noteGuards reports the values that remain after a cutover although they were set only to retain
 // records.
-func (t Target) noteGuards(a *Action, topics []*metadata.MirrorTopic) {
+func (t TopicSelection) noteGuards(a *Action, topics []*metadata.MirrorTopic) {
 	for _, mt := range topics {
 		settings := storedSettings(t.Image, mt.Name)
 		for _, name := range slices.Sorted(maps.Keys(retainAll)) {
-			own := config.ParseStored(settings[name])
+			own := config.ParseStoredValue(settings[name])
 			_, pending := findSetting(mt.Pending, name)
 			theirs, declined := findSetting(mt.Adopted.Declined, name)
 			lifted := declined && isRetentionLimit(name, theirs.Value) &&

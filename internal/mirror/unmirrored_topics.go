@@ -18,7 +18,7 @@ import (
 const defaultSchemasTopic = "_schemas"
 
 func schemasTopic(v controller.View) string {
-	layers := v.Layers()
+	layers := v.ConfigLayers()
 	topic, _ := layers.BrokerValue("karst.registry.topic") // the setting exists
 	return topic.Value
 }
@@ -36,25 +36,25 @@ func nameTakenError(v controller.View, topic string) error {
 
 func deletedAfterFailover(im *metadata.Image, mt *metadata.MirrorTopic) bool {
 	_, exists := im.Topic(mt.Name)
-	return !exists && mt.State == metadata.MirrorStopped && mt.Ends == nil
+	return !exists && mt.State == metadata.MirrorStateStopped && mt.Ends == nil
 }
 
 func notMirroredNote(m *metadata.Mirror, topic string) kctlmsg.MirrorNote {
-	return kctlmsg.MirrorNote{Kind: kctlmsg.NoteNotMirrored, Topic: topic, Text: fmt.Sprintf(
+	return kctlmsg.MirrorNote{Kind: kctlmsg.MirrorNoteTopicNotMirrored, Topic: topic, Text: fmt.Sprintf(
 		"topic %s is not mirrored, because it was deleted from this cluster after a failover; run `kctl mirror "+
 			"resume %s` to copy it again",
 		topic, humanize.ShellQuote(m.Name))}
 }
 
-// NotResumedNotes returns notes about the selected topics that were deleted here after a failover.
+// DeletedAfterFailoverNotes returns notes about the selected topics that were deleted here after a failover.
 // atSource has the names of the source's topics, and is nil if they are not known yet.
-func NotResumedNotes(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool) (notes []kctlmsg.MirrorNote) {
-	if m.State.Ended() {
+func DeletedAfterFailoverNotes(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool) (notes []kctlmsg.MirrorNote) {
+	if m.State.MirroringEnded() {
 		return nil
 	}
 	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
 	for mt := range m.Topics() {
-		if deletedAfterFailover(im, mt) && settings.Selects(mt.Name) && (atSource == nil || atSource[mt.Name]) {
+		if deletedAfterFailover(im, mt) && settings.SelectsTopic(mt.Name) && (atSource == nil || atSource[mt.Name]) {
 			notes = append(notes, notMirroredNote(m, mt.Name))
 		}
 	}

@@ -24,21 +24,21 @@ import (
 // nil.
 type archiveParts struct {
 	store    *nodeStore
-	owner    *upload.OwnerChecker
+	owner    *upload.StoreOwnerChecker
 	reader   *remote.Reader
 	uploader *upload.Uploader
 	gate     backup.TxnGate
-	deleted  *backup.DeletedTopics
+	deleted  *backup.PendingTopicDeletions
 	backups  *backup.Service
 	// builtBackups publishes backups to the reader, which starts before the backup service is
 	// built.
 	builtBackups atomic.Pointer[backup.Service]
 }
 
-// reportSuspectObject reports an object that appears to be lost; see backup.Service.ReportLost.
-func (a *archiveParts) reportSuspectObject(k archive.Key) {
+// reportSuspectObject reports an object that appears to be lost; see backup.Service.ReportLostObject.
+func (a *archiveParts) reportSuspectObject(k archive.ObjectKey) {
 	if s := a.builtBackups.Load(); s != nil {
-		s.ReportLost(k)
+		s.ReportLostObject(k)
 	}
 }
 
@@ -50,9 +50,9 @@ func (n *Node) openArchive(parts *components) (err error) {
 		return err
 	}
 	parts.onStop("store", func() error { a.store.Close(); return nil })
-	a.owner = &upload.OwnerChecker{
+	a.owner = &upload.StoreOwnerChecker{
 		Store: a.store, Image: n.quorum.Image, Interval: n.o.Config.Archive.TaskInterval, Logger: n.log,
-		OnOwnerMismatch: func() { a.reportSuspectObject(archive.Key{}) },
+		OnOwnerMismatch: func() { a.reportSuspectObject(archive.ObjectKey{}) },
 	}
 	a.reader = remote.New(remote.Options{
 		Store: a.store, Memory: n.budget, Logger: n.log, Registry: n.registry, Failures: n.failures,
@@ -74,7 +74,7 @@ func (n *Node) openArchive(parts *components) (err error) {
 // configure adds the object store's components to the options of the partitions.
 func (a *archiveParts) configure(o *replica.Options) {
 	if a.store != nil {
-		o.Remote, o.OwnsStore = a.reader, func() bool { return a.owner.Halted() == nil }
+		o.Remote, o.OwnsStore = a.reader, func() bool { return a.owner.HaltReason() == nil }
 	}
 }
 
@@ -96,7 +96,7 @@ func (n *Node) buildArchive() *kctlapi.Archive {
 	a.builtBackups.Store(a.backups)
 	return &kctlapi.Archive{
 		Store: n.o.Config.Store.URL, Check: a.store.check, Backups: a.backups,
-		Uploads: a.uploader.Status, Keys: a.store.KeyIDs(),
+		Uploads: a.uploader.Status, Keys: a.store.EncryptionKeyIDs(),
 	}
 }
 
@@ -113,9 +113,9 @@ func (a *archiveParts) start(parts *components) {
 // applySettings applies the archive settings that can change at run time.
 func (a *archiveParts) applySettings(c config.Archive) {
 	if a.store != nil {
-		a.uploader.SetRate(c.CopyBytesPerSecond)
+		a.uploader.SetUploadRateLimit(c.CopyBytesPerSecond)
 		a.uploader.SetBackupRetention(c.BackupRetention)
-		a.reader.SetRate(c.FetchBytesPerSecond)
+		a.reader.SetFetchRateLimit(c.FetchBytesPerSecond)
 	}
 }
 
@@ -125,7 +125,7 @@ func (n *Node) archiveMetrics(kctl *kctlapi.Handlers) archivemetrics.Collector {
 		if n.phase.Load() != nil {
 			return kctlmsg.ArchiveStatus{} // the node is starting or stopping
 		}
-		return kctl.DescribeArchive(kctlmsg.ArchiveRequest{})
+		return kctl.DescribeArchive(kctlmsg.DescribeArchiveRequest{})
 	}
 }
 
@@ -143,7 +143,7 @@ func (n *Node) newRestores() *restore.Service {
 	}
 	if a := &n.archive; a.store != nil {
 		o.Store, o.StoreURL, o.WriteBackup = a.store, n.o.Config.Store.URL, a.backups.WriteInterim
-		o.Halted, o.WakeUploader, o.DataObjectBytes = a.owner.Halted, a.uploader.Wake, n.o.Config.Archive.DataObjectBytes
+		o.Halted, o.WakeUploader, o.DataObjectBytes = a.owner.HaltReason, a.uploader.Wake, n.o.Config.Archive.DataObjectBytes
 	}
 	return restore.New(o)
 }

@@ -30,7 +30,7 @@ func (n *Node) watchDeletedTopics(o *quorum.Options) {
 	if o.Dir != "" {
 		dir = filepath.Join(o.Dir, "deleted-topics")
 	}
-	deleted, err := backup.OpenDeletedTopics(dir, n.o.Wall)
+	deleted, err := backup.OpenPendingTopicDeletions(dir, n.o.Wall)
 	if err != nil {
 		n.log.Error("cannot load the list of deleted topics; a deleted topic may not be backed up", "err", err)
 	}
@@ -63,11 +63,11 @@ func (q gatedQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []e
 	return q.gate.Propose(ctx, cs, q.Quorum.ProposeEach)
 }
 
-func (q gatedQuorum) ProposeWith(ctx context.Context, first metadata.Command,
+func (q gatedQuorum) ProposePair(ctx context.Context, first metadata.Command,
 	second func(*metadata.Image, uint64) metadata.Command,
 ) (both bool, err error) {
 	errs := q.gate.Propose(ctx, []metadata.Command{first}, func(ctx context.Context, _ []metadata.Command) []error {
-		both, err = q.Quorum.ProposeWith(ctx, first, second)
+		both, err = q.Quorum.ProposePair(ctx, first, second)
 		return []error{err}
 	})
 	return both, errs[0]

@@ -21,7 +21,7 @@ func TestBackupGateBlocksTransactionEnds(t *testing.T) {
 	if err := q.ProposeEach(impatient, []metadata.Command{end})[0]; !errors.Is(err, context.Canceled) {
 		t.Errorf("alone, it is answered with %v", err)
 	}
-	if both, err := q.ProposeWith(impatient, end, nil); both || !errors.Is(err, context.Canceled) {
+	if both, err := q.ProposePair(impatient, end, nil); both || !errors.Is(err, context.Canceled) {
 		t.Errorf("with the next transaction, it is answered with %v, %v", both, err)
 	}
 }

@@ -56,7 +56,7 @@ func (s *nodeStore) check(ctx context.Context) (steps []kctlmsg.StoreStep) {
 	}
 	defer s.checking.Unlock()
 	im, reachable := s.n.quorum.Image(), false
-	for _, step := range s.Check(ctx, fmt.Sprintf("%s-%d", im.ClusterID(), s.n.id)) {
+	for _, step := range s.CheckAccess(ctx, fmt.Sprintf("%s-%d", im.ClusterID(), s.n.id)) {
 		steps = append(steps, s.describe(string(step.Op), step))
 		reachable = reachable || !step.Skipped && (step.Err == nil || errors.Is(step.Err, objstore.ErrDenied))
 	}
@@ -64,7 +64,7 @@ func (s *nodeStore) check(ctx context.Context) (steps []kctlmsg.StoreStep) {
 		name string
 		try  func(context.Context, *metadata.Image) error
 	}{{"owner", s.checkOwner}, {"catalog", s.checkCatalog}} {
-		step, began := objstore.CheckStep{Op: objstore.Get, Skipped: !reachable}, time.Now()
+		step, began := objstore.AccessCheckResult{Op: objstore.OpGet, Skipped: !reachable}, time.Now()
 		if reachable {
 			step.Err, step.Took = read.try(ctx, im), time.Since(began)
 		}
@@ -73,7 +73,7 @@ func (s *nodeStore) check(ctx context.Context) (steps []kctlmsg.StoreStep) {
 	return steps
 }
 
-func (s *nodeStore) describe(name string, step objstore.CheckStep) kctlmsg.StoreStep {
+func (s *nodeStore) describe(name string, step objstore.AccessCheckResult) kctlmsg.StoreStep {
 	out := kctlmsg.StoreStep{Operation: name, Ms: step.Took.Milliseconds(), Skipped: step.Skipped}
 	if step.Err != nil {
 		out.Error = step.Err.Error()
@@ -88,10 +88,10 @@ func permissionFor(op objstore.Op, inBucket bool) string {
 	switch {
 	case inBucket:
 		return map[objstore.Op]string{
-			objstore.Put: "s3:PutObject", objstore.Get: "s3:GetObject", objstore.List: "s3:ListBucket",
-			objstore.Delete: "s3:DeleteObject",
+			objstore.OpPut: "s3:PutObject", objstore.OpGet: "s3:GetObject", objstore.OpList: "s3:ListBucket",
+			objstore.OpDelete: "s3:DeleteObject",
 		}[op]
-	case op == objstore.Get || op == objstore.List:
+	case op == objstore.OpGet || op == objstore.OpList:
 		return "read access to the directory"
 	}
 	return "write access to the directory"
@@ -111,7 +111,7 @@ func (s *nodeStore) checkOwner(ctx context.Context, im *metadata.Image) error {
 }
 
 func (s *nodeStore) checkCatalog(ctx context.Context, im *metadata.Image) error {
-	_, err := storereader.ReadNewest(ctx, s, im)
+	_, err := storereader.ProbeNewestObjects(ctx, s, im)
 	return err
 }
 

@@ -52,7 +52,7 @@ func (n *Node) checkAuthChange(im *metadata.Image, change metadata.SetConfigs) e
 	for _, name := range change.Delete {
 		delete(after, name)
 	}
-	return n.authn.CheckChange(n.o.Static, before, after)
+	return n.authn.ValidateConfigChange(n.o.Static, before, after)
 }
 
 // storedAccounts reads users and delegation tokens from the newest metadata image.
@@ -61,14 +61,14 @@ type storedAccounts struct {
 
 	mu     sync.Mutex
 	users  metadata.SecurityTable[metadata.SCRAMCredential] // the users from which decoys was built
-	decoys *scram.Decoys
+	decoys *scram.DecoyCredentials
 }
 
-func (s *storedAccounts) Decoys() *scram.Decoys {
+func (s *storedAccounts) Decoys() *scram.DecoyCredentials {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if users := s.n.quorum.Image().Security().Users; s.decoys == nil || users != s.users {
-		s.users, s.decoys = users, scram.NewDecoys(func(yield func(string, scram.Credential) bool) {
+		s.users, s.decoys = users, scram.NewDecoyCredentials(func(yield func(string, scram.Credential) bool) {
 			for c := range users.All() {
 				if !yield(c.User, c.Credential) {
 					return
@@ -83,20 +83,20 @@ func (s *storedAccounts) Credential(user string, m scram.Mechanism) (scram.Crede
 	return s.n.quorum.Image().Security().Credential(user, m)
 }
 
-func (s *storedAccounts) Token(id string) (sasl.Token, bool) {
+func (s *storedAccounts) Token(id string) (sasl.DelegationToken, bool) {
 	secret := s.n.o.Config.DelegationTokens.SecretKey
 	t, ok := s.n.quorum.Image().Security().Token(id)
 	if !ok || secret == "" {
-		return sasl.Token{}, false
+		return sasl.DelegationToken{}, false
 	}
-	return sasl.Token{Owner: t.Owner, Password: scram.TokenPassword(secret, id), Expires: time.UnixMilli(t.ExpiresMillis)}, true
+	return sasl.DelegationToken{Owner: t.Owner, Password: scram.TokenPassword(secret, id), Expires: time.UnixMilli(t.ExpiresMillis)}, true
 }
 
 // openAccounts creates the initial users before clients are served.
 func (n *Node) openAccounts(ctx context.Context, parts *components) error {
 	n.enterPhase("creating the initial users")
 	c := n.o.Config
-	if c.Authorization.AllowIfNoACL && slices.ContainsFunc(c.FirstUsers, func(u config.FirstUser) bool { return u.Admin }) {
+	if c.Authorization.AllowIfNoACL && slices.ContainsFunc(c.FirstUsers, func(u config.InitialUser) bool { return u.Admin }) {
 		n.log.Warn("the ACLs of karst.admin.user cover every resource, so allow.everyone.if.no.acl.found grants no " +
 			"access to other users; delete these ACLs and add the user to super.users instead")
 	}

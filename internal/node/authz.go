@@ -26,7 +26,7 @@ func (n *Node) openAuthorizer(_ context.Context, parts *components) (err error) 
 	n.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "karst_audit_events_lost_total", Help: "Audit events that were dropped because they exceeded a rate " +
 			"limit or could not be written.",
-	}, func() float64 { return float64(n.audit.Lost()) }))
+	}, func() float64 { return float64(n.audit.DroppedEvents()) }))
 
 	// Use the quorum's metadata image, which is the newest, so that revoking a permission does not
 	// wait for a slow log directory.
@@ -52,15 +52,15 @@ func (n *Node) openAuthorizer(_ context.Context, parts *components) (err error) 
 
 // startAudit starts the audit log. It returns nil if none is configured.
 func startAudit(o Options, failures *taskhealth.Tracker, parts *components) (*audit.Logger, error) {
-	byDefault := config.AuditOff
-	if !o.InMemory && (o.Config.Authorization.Enabled || o.Config.Authenticates()) {
+	byDefault := config.AuditLogOff
+	if !o.InMemory && (o.Config.Authorization.Enabled || o.Config.AuthenticatesClients()) {
 		byDefault = filepath.Join(o.Config.Data, "audit.log")
 	}
 	var out io.Writer = os.Stderr
 	switch target := cmp.Or(o.Config.Authorization.AuditLog, byDefault); target {
-	case config.AuditOff:
+	case config.AuditLogOff:
 		return nil, nil
-	case config.AuditStderr:
+	case config.AuditLogStderr:
 	default:
 		file, err := audit.OpenFile(target)
 		if err != nil {

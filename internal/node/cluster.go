@@ -18,7 +18,7 @@ func (n *Node) isClustered() (bool, error) {
 	if n.o.Config.Cluster.Enabled {
 		return true, nil
 	}
-	_, found, err := bootstrap.Load(n.o.FS, n.o.Config.Data)
+	_, found, err := bootstrap.LoadMembership(n.o.FS, n.o.Config.Data)
 	return found, err
 }
 
@@ -46,7 +46,7 @@ func (n *Node) wasStandalone(r bootstrap.Membership) (bool, error) {
 		return false, nil
 	}
 	c := n.o.Config
-	was, existing, err := quorum.ReadServer(n.raftDir())
+	was, existing, err := quorum.ReadServerIdentity(n.raftDir())
 	if existing && c.NodeID >= 0 && c.NodeID != int32(was.Broker) {
 		return false, fmt.Errorf("%s belongs to standalone broker %d, but node.id is %d; keep the existing id. To "+
 			"join another cluster instead, first move the data aside with `kctl cluster recover --forget-cluster`",
@@ -70,27 +70,27 @@ func (n *Node) openMember(ctx context.Context, parts *components) error {
 		return err
 	}
 	n.member, n.peers = m, peerapi.Client{Link: m.Transport()}
-	if alone, err := n.wasStandalone(m.Record()); alone || err != nil {
+	if alone, err := n.wasStandalone(m.StoredMembership()); alone || err != nil {
 		return errors.Join(err, n.resolveNodeID())
 	}
-	if n.clusterID, n.id, err = m.FindCluster(ctx); err != nil {
+	if n.clusterID, n.id, err = m.JoinOrFormCluster(ctx); err != nil {
 		return err
 	}
-	if r := m.Record(); r.Promise != nil && !r.HasSeenLog && n.o.Config.BootstrapError != nil {
+	if r := m.StoredMembership(); r.Promise != nil && !r.HasSeenLog && n.o.Config.BootstrapError != nil {
 		return fmt.Errorf("cannot form a new cluster with these settings: %w", n.o.Config.BootstrapError)
 	}
-	if err := n.rejectMultiBrokerImport(m.Record()); err != nil {
+	if err := n.rejectMultiBrokerImport(m.StoredMembership()); err != nil {
 		return err
 	}
-	return m.Announce(ctx)
+	return m.AnnounceIdentity(ctx)
 }
 
 // newPool returns a new connection pool for calls to other brokers.
-func (n *Node) newPool() *peerapi.Pool {
+func (n *Node) newPool() *peerapi.ConnPool {
 	if n.member == nil {
-		return &peerapi.Pool{}
+		return &peerapi.ConnPool{}
 	}
-	return &peerapi.Pool{Link: n.member.Transport()}
+	return &peerapi.ConnPool{Link: n.member.Transport()}
 }
 
 // IsRemovedError reports whether a node has stopped because it was removed from its cluster.
@@ -100,7 +100,7 @@ func IsRemovedError(err error) bool { return errors.As(err, new(*quorum.RemovedE
 // quorum and has applied all metadata that was committed before the call. The error may be a
 // clusterjoin.StaleLogError.
 func (n *Node) awaitMetadataLog(ctx context.Context, parts *components) error {
-	if n.member.Record().HasSeenLog && !n.o.InMemory && quorum.FilesMissing(n.raftDir()) {
+	if n.member.StoredMembership().HasSeenLog && !n.o.InMemory && quorum.RaftFilesMissing(n.raftDir()) {
 		return clusterjoin.ErrLogMissing
 	}
 	if err := n.openQuorum(); err != nil {
@@ -113,7 +113,7 @@ func (n *Node) awaitMetadataLog(ctx context.Context, parts *components) error {
 	}
 	const reason = "waiting for a leader of the metadata log: a majority of the voters must be running and able to " +
 		"reach each other. If their metadata is permanently lost, see `kctl cluster recover --help`"
-	if err := n.member.WaitWithReason(ctx, reason, n.member.Barrier); err != nil {
+	if err := n.member.WaitWithReason(ctx, reason, n.member.MetadataBarrier); err != nil {
 		return fmt.Errorf("metadata log: %w", err)
 	}
 	return nil

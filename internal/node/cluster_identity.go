@@ -43,9 +43,9 @@ func (n *Node) formCluster(ctx context.Context) error {
 			return &cluster.ForeignClusterError{Directories: n.clusterID, Log: id}
 		}
 		n.clusterID = id
-		return cmp.Or(n.importOptions().CheckNotOutdated(), n.rollback.CheckMetadata(n.quorum))
+		return cmp.Or(n.importOptions().CheckDirsUnusedByKafka(), n.rollback.CheckMetadata(n.quorum))
 	}
-	found, err := inspect.ScanForImport(n.o.FS, n.o.Config.LogDirs)
+	found, err := inspect.ScanKafkaLogDirs(n.o.FS, n.o.Config.LogDirs)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (n *Node) formCluster(ctx context.Context) error {
 		}
 	}
 	if n.o.Config.Import {
-		if err := n.importOptions().Run(ctx, n.quorum); err != nil {
+		if err := n.importOptions().RunImport(ctx, n.quorum); err != nil {
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ func (n *Node) rejectMultiBrokerImport(r bootstrap.Membership) error {
 		return nil
 	}
 	c := n.o.Config
-	found, err := inspect.ScanForImport(n.o.FS, c.LogDirs)
+	found, err := inspect.ScanKafkaLogDirs(n.o.FS, c.LogDirs)
 	if err != nil || len(found.Topics) == 0 {
 		return err
 	}
@@ -93,7 +93,7 @@ func (n *Node) rejectMultiBrokerImport(r bootstrap.Membership) error {
 		strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, configload.ImportAdvice)
 }
 
-func unknownTopicsError(dirs []string, found inspect.ImportSource) error {
+func unknownTopicsError(dirs []string, found inspect.KafkaImportSource) error {
 	names := make([]string, 0, len(found.Topics))
 	for _, t := range found.Topics {
 		names = append(names, t.Name)
@@ -109,7 +109,7 @@ func unknownTopicsError(dirs []string, found inspect.ImportSource) error {
 
 // newClusterID chooses the id of a new cluster. An imported cluster keeps its id, which clients and
 // directories already know. Otherwise the configured id is used, if there is one.
-func (n *Node) newClusterID(found inspect.ImportSource) (uuid.UUID, error) {
+func (n *Node) newClusterID(found inspect.KafkaImportSource) (uuid.UUID, error) {
 	text := found.ClusterID
 	if text == "" {
 		text = n.o.Config.ClusterID

@@ -16,7 +16,7 @@ func (n *Node) newClusterView(kctl *kctlapi.Handlers, pushes *telemetry.Receiver
 		ID: n.id, Quorum: n.quorum, Set: n.set, Groups: n.groups, Telemetry: pushes, Node: kctl.DescribeNode,
 		Peer:   n.newPool().Peer,
 		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes,
-		Wall: n.expiry.Timestamp, Registry: n.registry, Security: n.securityReport, Impairments: n.cluster.Impairments,
+		Wall: n.expiry.Timestamp, Registry: n.registry, Security: n.securityReport, Impairments: n.cluster.ImpairmentStatus,
 	})
 }
 
@@ -32,10 +32,10 @@ func (n *Node) securityReport() (s clusterview.Security) {
 
 // metricsHandler serves /metrics, also while the node starts.
 func (n *Node) metricsHandler() http.Handler {
-	return &exporter.Handler{Native: n.registry, Sets: n.o.Config.Metrics.Compat, Source: func() *exporter.Source {
+	return &exporter.Handler{Native: n.registry, Sets: n.o.Config.Metrics.Compat, Source: func() *exporter.MetricsSource {
 		select {
 		case <-n.Ready():
-			return &exporter.Source{
+			return &exporter.MetricsSource{
 				ID: n.ID(), Version: cmp.Or(n.o.Version, "unknown"), ClusterView: n.model, Set: n.set, Quorum: n.quorum,
 			}
 		default:

@@ -53,7 +53,7 @@ func connectClients(t testing.TB, n *Node, clients int) {
 	who := protocol.Identity{Principal: "User:app", Listener: "PLAINTEXT"}
 	for i := range clients {
 		near, far := net.Pipe()
-		serving.Go(func() { n.server.ServeAs(t.Context(), far, who.Listener, who, func() error { return nil }) })
+		serving.Go(func() { n.server.ServeRelayedConn(t.Context(), far, who.Listener, who, func() error { return nil }) })
 		id := kmsg.FormatterClientID(fmt.Sprintf("application-%d-%d", n.ID(), i))
 		_, err := near.Write(kmsg.NewRequestFormatter(id).AppendRequest(nil, req, 1))
 		var size int32

@@ -103,7 +103,7 @@ func TestClusterViewMeasuresConsumerLag(t *testing.T) {
 	r.must(r.admin.DeleteRecords(t.Context(), at(1, 2)))
 	behind(2+1, 20_000)
 	r.must(nil, r.admin.CommitAllOffsets(t.Context(), id, at(0, 99)))
-	behind(clusterview.Unknown, clusterview.Unknown) // the metrics keep the other partition, as a lower bound
+	behind(clusterview.UnknownCount, clusterview.UnknownCount) // the metrics keep the other partition, as a lower bound
 
 	w := httptest.NewRecorder()
 	r.Node.metricsHandler().ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
@@ -168,7 +168,7 @@ func TestClusterViewHistoryStaysWithinLimit(t *testing.T) {
 		r := newViewFixture(t, "karst.console.history.bytes="+limit)
 		r.await(func(v *clusterview.View) bool {
 			r.model.RecordHistory(v.At, v)
-			h := r.model.History(t.Context(), time.Hour, clusterview.Series{Of: clusterview.BytesIn, Name: "t"})
+			h := r.model.History(t.Context(), time.Hour, clusterview.Series{Of: clusterview.SeriesBytesIn, Name: "t"})
 			return len(h.Points[0]) == 60 && slices.ContainsFunc(h.Points[0], clusterview.Count.Known) == kept
 		})
 	}

@@ -19,7 +19,7 @@ import (
 func (n *Node) watchSettings(ctx context.Context) error {
 	sub := n.quorum.Subscribe()
 	defer sub.Close()
-	for _, o := range controller.OutdatedSettings(n.cluster.View()) {
+	for _, o := range controller.OutdatedSettings(n.cluster.ControllerView()) {
 		n.log.Warn(o.Reason+"; "+o.Fix, "resource", o.Resource, "options", o.Name)
 	}
 	for {
@@ -49,7 +49,7 @@ func (n *Node) applySettings() {
 	defer n.applying.Unlock()
 	im := n.quorum.Image()
 	if b, err := n.authSettings(im); err == nil { // an error recurs below, where it is reported
-		n.authn.Apply(b)
+		n.authn.ApplyConfig(b)
 	}
 	b, conflicts := n.effectiveSettings(im)
 	for name, err := range conflicts {
@@ -58,14 +58,14 @@ func (n *Node) applySettings() {
 	}
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
 	n.quotas.SetConnectionRates(b.Quotas.ConnectionRates)
-	n.quotas.SetReplayRate(replayRate(b.Storage))
-	agreed := n.set.Layers(im, "")
+	n.quotas.SetColdReadRate(replayRate(b.Storage))
+	agreed := n.set.ConfigLayers(im, "")
 	b.Storage.Cleaner.Enable = agreed.BrokerBool("log.cleaner.enable")
-	n.dirs.SetCleaner(cleanerOptions(b.Storage.Cleaner, memoryLimit(n.o.Config)))
-	n.quorum.SetStallLimit(b.Storage.MetadataStall)
+	n.dirs.SetCleanerOptions(cleanerOptions(b.Storage.Cleaner, memoryLimit(n.o.Config)))
+	n.quorum.SetWriteStallLimit(b.Storage.MetadataStall)
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)
 	n.dirs.SetLimits(dirsLimits(b.Storage))
-	n.handlers.SetVerification(b.Transactions.Verify)
+	n.handlers.SetTxnPartitionVerification(b.Transactions.Verify)
 	n.archive.applySettings(b.Archive)
 }
 

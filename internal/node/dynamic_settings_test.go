@@ -145,7 +145,7 @@ func TestDiskStallLimitIsDynamic(t *testing.T) {
 	hung := make(chan struct{})
 	var once sync.Once
 	f.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Write && strings.HasPrefix(op.Path, "/a/t-") {
+		if op.Kind == vfs.OpWrite && strings.HasPrefix(op.Path, "/a/t-") {
 			once.Do(func() { close(hung) })
 			<-open
 		}
@@ -233,7 +233,7 @@ func TestBrokersConnectThroughAdvertisedAddresses(t *testing.T) {
 		t.Errorf("the second broker knows the first as %+v", b)
 	}
 	testkit.Eventually(t, "the first broker by gossip", func() bool {
-		m, ok := second.member.Gossip().Find(1)
+		m, ok := second.member.Gossip().FindBroker(1)
 		return ok && m.ClusterAddr == first.ClusterAddr()
 	})
 	if plain := second.ClusterAddr(); !strings.HasPrefix(plain, "127.0.0.1:") {

@@ -18,7 +18,7 @@ import (
 // later its shutdown.
 func (n *Node) openHistory(ctx context.Context, parts *components) error {
 	n.events = events.Open(events.Options{
-		FS: n.o.FS, Dir: n.o.Config.Data, Broker: n.ID(), Wall: n.expiry.Timestamp, Cutoff: n.expiry.Cutoff,
+		FS: n.o.FS, Dir: n.o.Config.Data, Broker: n.ID(), Wall: n.expiry.Timestamp, Cutoff: n.expiry.ExpiryCutoff,
 		Failures: n.failures, NoFindings: !n.checksHealthOnTimer(),
 	})
 	brokers := func() []*metadata.Broker { return n.quorum.Image().Brokers() }
@@ -43,7 +43,7 @@ func (n *Node) serveHistory(kctl *kctlapi.Handlers, parts *components) protocol.
 }
 
 func (n *Node) recordStart() {
-	severity, text, start := health.Info, "started", n.dirs.RunHistory()
+	severity, text, start := health.Info, "started", n.dirs.BrokerRunHistory()
 	before, known := n.quorum.Image().Broker(n.id)
 	switch {
 	case !known:
@@ -58,7 +58,7 @@ func (n *Node) recordStart() {
 	if n.o.Version != "" {
 		text += " (version " + n.o.Version + ")"
 	}
-	if known && n.events.IsMissingRun(before.Incarnation.String()) { // as with an earlier release, or a full disk
+	if known && n.events.IsMissingIncarnation(before.Incarnation.String()) { // as with an earlier release, or a full disk
 		text += "; its last run has left no history"
 	}
 	n.recordBrokerEvent(startEvent, severity, text)
@@ -80,9 +80,9 @@ func (n *Node) recentCrashes() (agesMs []int64) {
 }
 
 func (n *Node) recordBrokerEvent(name string, severity health.Severity, text string) {
-	subject := health.BrokerSubject(n.ID())
+	subject := health.FindingSubjectForBroker(n.ID())
 	n.events.Append(kctlmsg.Event{
-		Kind: kctlmsg.EventBroker, Name: name, Subject: subject, Severity: string(severity), Text: subject + " " + text,
+		Kind: kctlmsg.EventKindBroker, Name: name, Subject: subject, Severity: string(severity), Text: subject + " " + text,
 		ID: n.incarnation.String() + "-" + name,
 	})
 }

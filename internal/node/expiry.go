@@ -21,7 +21,7 @@ func (n *Node) openExpiryService(context.Context, *components) error {
 		Self: metadata.Member{Broker: n.id, Incarnation: n.incarnation}, Static: n.o.Static,
 		FS: n.o.FS, Dir: n.o.Config.Data, LogDirs: n.o.Config.LogDirs, Wall: n.o.Wall, Uptime: storage.NowIncludingSuspend,
 		Image: n.quorum.Image, Cluster: n.clusterForExpiry, Link: n.newPool(),
-		Changed: n.applyClusterDefaults, Reported: func() { n.set.DefaultsReported() },
+		Changed: n.applyClusterDefaults, Reported: func() { n.set.OnPeerDefaultsReported() },
 		Failures: n.failures, Logger: n.log,
 	})
 	return nil
@@ -38,11 +38,11 @@ func (n *Node) applyClusterDefaults() {
 	n.set.ReloadSettings()
 }
 
-func (n *Node) clusterForExpiry() expiry.Cluster {
+func (n *Node) clusterForExpiry() expiry.ClusterMembers {
 	if n.member == nil {
-		return expiry.Cluster{IsVoter: true, HasController: true}
+		return expiry.ClusterMembers{IsVoter: true, HasController: true}
 	}
-	c := expiry.Cluster{Peers: map[metadata.BrokerID]expiry.Peer{}}
+	c := expiry.ClusterMembers{Peers: map[metadata.BrokerID]expiry.Peer{}}
 	_, c.HasController = n.quorum.Leader()
 	for _, b := range n.quorum.Image().Brokers() {
 		c.Peers[b.ID] = expiry.Peer{Incarnation: b.Incarnation, Fenced: b.Fenced}

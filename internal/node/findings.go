@@ -35,7 +35,7 @@ func (n *Node) startFindings(parts *components) {
 		return r
 	}
 	if n.checksHealthOnTimer() {
-		o.Observe = n.notify.Observe
+		o.Observe = n.notify.ObserveHealthResult
 		parts.start("notifications", n.notify.Run, nil)
 		o.TimerActive = func() bool {
 			_, hasController := n.quorum.Leader()
@@ -52,7 +52,7 @@ func (n *Node) startFindings(parts *components) {
 }
 
 func (n *Node) checksHealthOnTimer() bool {
-	return n.o.PeriodicHealthChecks || n.o.Config.Metrics.FindingsIntervalSet || n.o.Config.Notify.HasAddress()
+	return n.o.PeriodicHealthChecks || n.o.Config.Metrics.FindingsIntervalSet || n.o.Config.Notify.HasURL()
 }
 
 // runHealthCheck sends the requests of `kctl doctor` through the console's relay. It uses an
@@ -72,7 +72,7 @@ func (n *Node) runHealthCheck(ctx context.Context) (findings.Result, error) {
 		Kafka: cl, Admin: kadm.NewClient(cl), Derive: connect, Timeout: ops.ResponseTimeout, Now: time.Now,
 		Warn: func(string, ...any) {}, // what cannot be checked becomes a finding
 	}
-	cluster, err := c.Survey(ctx)
+	cluster, err := c.SurveyCluster(ctx)
 	if err != nil {
 		return findings.Result{}, err
 	}

@@ -30,8 +30,8 @@ type httpAPI struct {
 	addrs   map[string]net.Addr // addresses of the APIs' separate ports, by option name
 }
 
-// APIAddrs returns the addresses of karst.rest.addr and karst.registry.addr; nil if not open.
-func (n *Node) APIAddrs() (rest, registry net.Addr) {
+// RESTAndRegistryAddrs returns the addresses of karst.rest.addr and karst.registry.addr; nil if not open.
+func (n *Node) RESTAndRegistryAddrs() (rest, registry net.Addr) {
 	return n.api.addrs[restOption], n.api.addrs[registryOption]
 }
 
@@ -44,7 +44,7 @@ func (n *Node) openAPIPorts(parts *components) error {
 	n.api.addrs = map[string]net.Addr{}
 	auth := n.httpAuthenticator(true)
 	for _, p := range apiPorts(n.o.Config) {
-		l, err := vnet.ListenAll(n.o.Net, p.Addr, n.o.Config.ExtraHosts[p.Addr])
+		l, err := vnet.ListenOnHosts(n.o.Net, p.Addr, n.o.Config.ExtraHosts[p.Addr])
 		if err != nil {
 			return fmt.Errorf("%s: %w", p.option, err)
 		}
@@ -71,7 +71,7 @@ func (n *Node) openAPIPorts(parts *components) error {
 type apiPort struct {
 	config.HTTPPort
 	option  string
-	handler func(*Node, console.Gate) http.Handler
+	handler func(*Node, console.APIAuthMiddleware) http.Handler
 }
 
 // apiPorts lists the separate API ports that the configuration asks for.
@@ -103,9 +103,9 @@ func (n *Node) withAPIs(auth *authn.HTTPAuthenticator, next http.Handler) http.H
 	})
 }
 
-func (n *Node) newAPIGate(auth *authn.HTTPAuthenticator, addr, ownPort string) console.Gate {
+func (n *Node) newAPIGate(auth *authn.HTTPAuthenticator, addr, ownPort string) console.APIAuthMiddleware {
 	c := n.o.Config
-	g := console.Gate{Loopback: !exposed(addr), PortSetting: ownPort, Origins: c.HTTPOrigins, OnReject: n.countGateRejection}
+	g := console.APIAuthMiddleware{Loopback: !exposed(addr), PortSetting: ownPort, Origins: c.HTTPOrigins, OnReject: n.countGateRejection}
 	g.Ready = func() bool {
 		select {
 		case <-n.Ready():
@@ -140,8 +140,8 @@ func (n *Node) httpHosts(addr string) []string {
 	return names
 }
 
-func (n *Node) recordsHandler(gate console.Gate) http.Handler {
-	gate.WriteError, gate.EndStream = rest.WriteError, rest.EndStream
+func (n *Node) recordsHandler(gate console.APIAuthMiddleware) http.Handler {
+	gate.WriteError, gate.EndStream = rest.WriteError, rest.EndStreamWithError
 	return gate.Handler(func(w http.ResponseWriter, r *http.Request, caller console.AuthInfo) {
 		n.api.records.Serve(w, r, rest.User{
 			Principal: caller.Principal, Groups: caller.Groups, Host: authn.RemoteHost(r), Revoked: caller.Revoked,
@@ -149,7 +149,7 @@ func (n *Node) recordsHandler(gate console.Gate) http.Handler {
 	})
 }
 
-func (n *Node) registryHandler(gate console.Gate) http.Handler {
+func (n *Node) registryHandler(gate console.APIAuthMiddleware) http.Handler {
 	gate.WriteError = func(w http.ResponseWriter, r *http.Request, status int, message string) {
 		code := status*100 + 1
 		if status == http.StatusServiceUnavailable {
@@ -170,15 +170,15 @@ func httpIdentity(principal string, groups []string, host netip.Addr) protocol.I
 // and its last requests can still complete.
 func (n *Node) startRecordsAPI(parts *components) {
 	n.api.records = rest.New(rest.Options{
-		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.authorizer.Decide,
+		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.ConfigLayers, Decide: n.authorizer.Decide,
 		Security: n.cluster.Security().State, ErrorStats: n.errorStats,
-		Audit: n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, openFileLimit()/16)),
-		Schemas: func(ctx context.Context, u rest.User, q kctlmsg.SchemaRequest) kctlmsg.SchemaResponse {
+		Audit: n.audit, Memory: n.budget, Readers: int(min(rest.MaxConcurrentReads, openFileLimit()/16)),
+		Schemas: func(ctx context.Context, u rest.User, q kctlmsg.SchemaRegistryRequest) kctlmsg.SchemaRegistryResponse {
 			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Groups, u.Host), q)
 		},
 	})
 	n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "karst_http_readers", Help: "Active read requests and streams of the HTTP API.",
-	}, func() float64 { return float64(n.api.records.Readers()) }))
+	}, func() float64 { return float64(n.api.records.ActiveReads()) }))
 	parts.start("HTTP API", n.api.records.Run, nil)
 }

@@ -18,18 +18,18 @@ import (
 
 // countEviction counts an unauthenticated connection that was closed to make room for newer ones.
 func (n *Node) countEviction(port string, host netip.Addr) {
-	n.errorStats.AddRejectedConn(errorstats.Caller{Host: host}, errorstats.PreauthEvicted,
+	n.errorStats.AddRejectedConn(errorstats.Caller{Host: host}, errorstats.NamePreauthEvicted,
 		"listener "+port+": too many unauthenticated connections")
 }
 
-// countGateRejection counts a request that console.Gate rejects.
+// countGateRejection counts a request that console.APIAuthMiddleware rejects.
 func (n *Node) countGateRejection(r *http.Request, status int, reason string) {
 	switch {
 	case r.URL.Path == "/" || r.URL.Path == "": // a port probe
 	case status == http.StatusServiceUnavailable: // the broker is starting, which it reports elsewhere
 	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // the authenticator counts it, with the cause
 	default:
-		n.errorStats.AddRejectedConn(errorstats.Caller{Host: authn.RemoteHost(r)}, errorstats.HTTPError(status), reason)
+		n.errorStats.AddRejectedConn(errorstats.Caller{Host: authn.RemoteHost(r)}, errorstats.HTTPErrorName(status), reason)
 	}
 }
 
@@ -64,7 +64,7 @@ func callerAt(nc net.Conn) errorstats.Caller {
 }
 
 func (n *Node) countTLSOnPlain(nc net.Conn) {
-	n.errorStats.AddRejectedConn(callerAt(nc), errorstats.AuthFailed, "HTTPS: TLS is not enabled on this port")
+	n.errorStats.AddRejectedConn(callerAt(nc), errorstats.NameAuthFailed, "HTTPS: TLS is not enabled on this port")
 }
 
 // plainListener reports the peers that begin a TLS handshake on a port without TLS. net/http

@@ -40,7 +40,7 @@ func (n *Node) httpAuthenticator(ownPort bool) *authn.HTTPAuthenticator {
 	return &authn.HTTPAuthenticator{
 		Listeners: func() *authn.Listeners { return n.authn },
 		WatchSession: func(check protocol.RevocationCheck, end func(error)) func() {
-			return n.server.WatchSession(check, end)
+			return n.server.WatchForRevocation(check, end)
 		},
 		ErrorStats: n.errorStats, NoPasswords: n.o.Config.NoHTTPPasswords, OwnPort: ownPort,
 	}
@@ -61,8 +61,8 @@ func (n *Node) portHandler() http.Handler {
 		case <-n.Ready():
 			return &console.Backend{
 				ID: n.ID(), Model: n.model, Relay: n.relay, Image: n.set.Image, Decide: n.authorizer.Decide, Audit: n.audit,
-				Memory: n.server.Memory().Console, Name: c.Cluster.Name, FencedFor: n.cluster.FencedFor,
-				RequestName: broker.RequestName, HTTP: n.budget.HTTP, AllowsAny: n.authorizer.AllowsAny,
+				Memory: n.server.MemoryBudget().Console, Name: c.Cluster.Name, FencedFor: n.cluster.FencedFor,
+				RequestName: broker.AuditNameOfAPI, HTTP: n.budget.HTTP, AllowsAny: n.authorizer.AllowsAnyResource,
 				Findings: n.findings, Events: n.history.Read,
 			}
 		default:
@@ -75,7 +75,7 @@ func (n *Node) portHandler() http.Handler {
 	if c.SingleSignOn != nil {
 		o.SignOn, o.RedirectURL = true, c.SingleSignOn.RedirectURL
 	}
-	return n.withAPIs(auth, console.Pages(o, next))
+	return n.withAPIs(auth, console.NewPagesHandler(o, next))
 }
 
 // monitoringHandler serves the health checks, the metrics and the profiles.
@@ -115,10 +115,10 @@ func (n *Node) authorizeHTTP(auth *authn.HTTPAuthenticator, r *http.Request, op 
 			Principal: caller.Principal, Groups: caller.Groups, Host: authn.RemoteHost(r), Operation: op, Type: t, Name: name,
 		})
 	}
-	if d := decide(op, acl.Cluster, acl.ClusterName); !d.Allowed {
+	if d := decide(op, acl.Cluster, acl.ClusterResourceName); !d.Allowed {
 		n.audit.Log(audit.Event{
-			Kind: audit.Access, Principal: caller.Principal, Host: authn.RemoteHost(r).String(), Listener: config.HTTPListener,
-			Request: r.URL.Path, Operation: op.String(), ResourceType: acl.Cluster.String(), Resource: acl.ClusterName,
+			Kind: audit.KindAccess, Principal: caller.Principal, Host: authn.RemoteHost(r).String(), Listener: config.HTTPListener,
+			Request: r.URL.Path, Operation: op.String(), ResourceType: acl.Cluster.String(), Resource: acl.ClusterResourceName,
 			Rule: d.Rule(),
 		})
 		return r, caller, http.StatusForbidden
@@ -126,13 +126,13 @@ func (n *Node) authorizeHTTP(auth *authn.HTTPAuthenticator, r *http.Request, op 
 	denied := func(t acl.ResourceType) func(string) bool {
 		return func(name string) bool {
 			d := decide(acl.Describe, t, name)
-			return !d.Allowed && d.Reason == acl.MatchingACL
+			return !d.Allowed && d.Reason == acl.ReasonMatchingACL
 		}
 	}
 	clearance := health.AccessDescribe
-	if decide(acl.DescribeConfigs, acl.Cluster, acl.ClusterName).Allowed {
+	if decide(acl.DescribeConfigs, acl.Cluster, acl.ClusterResourceName).Allowed {
 		clearance = health.AccessDescribeConfigs
 	}
 	r = exporter.WithCollectors(r, n.findings.Collector(clearance), n.server.UserMetrics())
-	return exporter.WithHidden(r, exporter.Hidden{Topic: denied(acl.Topic), Group: denied(acl.Group)}), caller, http.StatusOK
+	return exporter.WithHiddenResources(r, exporter.HiddenResources{Topic: denied(acl.Topic), Group: denied(acl.Group)}), caller, http.StatusOK
 }

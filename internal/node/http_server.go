@@ -23,7 +23,7 @@ func (n *Node) openConsole(_ context.Context, parts *components) error {
 	if err := n.openAPIPorts(parts); err != nil || n.o.Config.HTTPAddr == "" || n.http != nil {
 		return err
 	}
-	l, err := vnet.ListenAll(n.o.Net, n.o.Config.HTTPAddr, n.o.Config.ExtraHosts[n.o.Config.HTTPAddr])
+	l, err := vnet.ListenOnHosts(n.o.Net, n.o.Config.HTTPAddr, n.o.Config.ExtraHosts[n.o.Config.HTTPAddr])
 	if errors.Is(err, syscall.EADDRINUSE) && slices.Contains(n.o.Config.OptionalAddrs, n.o.Config.HTTPAddr) {
 		n.log.Warn("the default address for health checks and metrics is in use; starting without these "+
 			"endpoints (set karst.http.addr to use another address)", "addr", n.o.Config.HTTPAddr)
@@ -34,7 +34,7 @@ func (n *Node) openConsole(_ context.Context, parts *components) error {
 	}
 	n.http = l
 	server := n.newHTTPServer(n.portHandler())
-	parts.serveHTTP("console", server, n.withTLS(n.limitUnauthenticated(server, l, n.o.Config.HTTPS())))
+	parts.serveHTTP("console", server, n.withTLS(n.limitUnauthenticated(server, l, n.o.Config.UsesHTTPS())))
 	return nil
 }
 
@@ -63,18 +63,18 @@ func (n *Node) notReadyReasons() []string {
 	for _, p := range n.dirs.Problems() {
 		// A broker with a full disk stays ready: it still serves consumers and deletions, and the
 		// fix may need a rolling restart.
-		if p.Kind != storage.DirFull {
+		if p.Kind != storage.DirProblemFull {
 			reasons = append(reasons, fmt.Sprintf("log directory %s is %s", p.Path, p.Kind))
 		}
 	}
-	if offline, cause := n.set.Offline(); offline > 0 && len(reasons) == 0 {
+	if offline, cause := n.set.OfflineCount(); offline > 0 && len(reasons) == 0 {
 		reasons = append(reasons, fmt.Sprintf("offline replicas: %d (%v)", offline, cause))
 	}
 	if lapsed := n.set.ExpiredLeaderships(); lapsed > 0 {
 		reasons = append(reasons, fmt.Sprintf("partitions for which no follower or controller has confirmed that "+
 			"this broker is still the leader: %d", lapsed))
 	}
-	if err := n.quorum.WriteProblem(); err != nil {
+	if err := n.quorum.LogWriteError(); err != nil {
 		reasons = append(reasons, err.Error())
 	}
 	return reasons

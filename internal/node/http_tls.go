@@ -15,7 +15,7 @@ func (n *Node) openHTTPS() (err error) {
 
 // withTLS adds TLS to the HTTP port, or warns if passwords would cross the network unencrypted.
 func (n *Node) withTLS(l net.Listener) net.Listener {
-	if c := n.o.Config; n.httpRequiresAuth() && !c.HTTPS() && !n.loopbackHTTP() && (c.Console || !c.PublicMetrics) {
+	if c := n.o.Config; n.httpRequiresAuth() && !c.UsesHTTPS() && !n.loopbackHTTP() && (c.Console || !c.PublicMetrics) {
 		n.log.Warn("passwords are sent unencrypted to the HTTP port; set karst.http.addr=https://"+c.HTTPAddr,
 			"addr", l.Addr().String())
 	}
@@ -27,5 +27,5 @@ func (n *Node) withTLS(l net.Listener) net.Listener {
 
 // httpRequiresAuth reports whether authentication or authorization is enabled.
 func (n *Node) httpRequiresAuth() bool {
-	return n.o.Config.Authenticates() || n.o.Config.Authorization.Enabled
+	return n.o.Config.AuthenticatesClients() || n.o.Config.Authorization.Enabled
 }

@@ -32,7 +32,7 @@ func TestHTTPSUsesListenerSettingsAndReloadsCertificate(t *testing.T) {
 	}
 	sets := []string{
 		"karst.http.addr=https://127.0.0.1:0", "karst.console=true", "ssl.client.auth=required",
-		"ssl.keystore.location=" + certstest.File(t, general.KeyPEM+general.CertPEM),
+		"ssl.keystore.location=" + certstest.WriteTempFile(t, general.KeyPEM+general.CertPEM),
 	}
 	resp := served(startNode(t, nil, sets...))
 	if resp.StatusCode != 200 || resp.ProtoMajor != 1 || !resp.TLS.PeerCertificates[0].Equal(general.Cert) {
@@ -41,12 +41,12 @@ func TestHTTPSUsesListenerSettingsAndReloadsCertificate(t *testing.T) {
 	if cookies := resp.Cookies(); len(cookies) != 1 || !cookies[0].Secure {
 		t.Errorf("cookies: %v", cookies)
 	}
-	store := certstest.File(t, own.KeyPEM+own.CertPEM)
+	store := certstest.WriteTempFile(t, own.KeyPEM+own.CertPEM)
 	n := startNode(t, nil, append(sets, "listener.name.http.ssl.keystore.location="+store)...)
 	if got := served(n).TLS.PeerCertificates[0]; !got.Equal(own.Cert) {
 		t.Errorf("the port has the certificate of %s", got.Subject)
 	}
-	certstest.Swap(t, store, renewed.KeyPEM+renewed.CertPEM)
+	certstest.ReplaceViaSymlink(t, store, renewed.KeyPEM+renewed.CertPEM)
 	testkit.Eventually(t, "the renewal", func() bool { return served(n).TLS.PeerCertificates[0].Equal(renewed.Cert) })
 }
 
@@ -79,7 +79,7 @@ func TestHTTPSRespondsWhileBrokerWaitsForCluster(t *testing.T) {
 	ca := certstest.NewCA("ca")
 	own := ca.Issue("broker")
 	b, _, err := config.ParseBroker(map[string]string{
-		"karst.http.addr": "https://127.0.0.1:0", "ssl.keystore.location": certstest.File(t, own.KeyPEM+own.CertPEM),
+		"karst.http.addr": "https://127.0.0.1:0", "ssl.keystore.location": certstest.WriteTempFile(t, own.KeyPEM+own.CertPEM),
 	})
 	if err != nil {
 		t.Fatal(err)

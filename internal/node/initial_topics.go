@@ -55,7 +55,7 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *components) error
 }
 
 func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) (err error) {
-	work := taskhealth.Task{Kind: taskhealth.InitialSetup, Topic: t.Name, Name: `topic "` + t.Name + `" in karst.create.topics`}
+	work := taskhealth.Task{Kind: taskhealth.KindInitialSetup, Topic: t.Name, Name: `topic "` + t.Name + `" in karst.create.topics`}
 	defer func() { n.failures.Report(work, err) }()
 	if _, exists := n.quorum.Image().Topic(t.Name); exists {
 		return nil
@@ -64,7 +64,7 @@ func (n *Node) ensureTopic(ctx context.Context, t config.InitialTopic) (err erro
 	if t.CleanupPolicy != "" {
 		topic.Configs = []controller.ConfigValue{{Name: "cleanup.policy", Value: &t.CleanupPolicy}}
 	}
-	err = n.cluster.CreateTopics(ctx, []controller.NewTopic{topic}, cluster.CreateOptions{})[0].Err
+	err = n.cluster.CreateTopics(ctx, []controller.NewTopic{topic}, cluster.CreateTopicsOptions{})[0].Err
 	if errors.As(err, new(*metadata.TopicExistsError)) {
 		return nil // another broker was faster
 	}

@@ -14,7 +14,7 @@ func TestInitialTopicsExistWhenTheBrokerIsReady(t *testing.T) {
 			t.Errorf("%s has %d partitions, want %d", name, got, want)
 		}
 	}
-	if got := n.set.Layers(n.quorum.Image(), "prices").Topic["cleanup.policy"]; got != "compact,delete" {
+	if got := n.set.ConfigLayers(n.quorum.Image(), "prices").Topic["cleanup.policy"]; got != "compact,delete" {
 		t.Errorf("cleanup.policy of prices is %q", got)
 	}
 }

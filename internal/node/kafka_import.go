@@ -14,10 +14,10 @@ func (n *Node) importOptions() kafkaimport.Options {
 // registered and before it assigns a producer id.
 func (n *Node) finishImport(ctx context.Context, parts *components, last kafkaimport.LastRun) error {
 	o := n.importOptions()
-	release, err := o.Finish(ctx, n.cluster, n.dirs, last)
+	release, err := o.FinishImport(ctx, n.cluster, n.dirs, last)
 	if release {
 		parts.start("Kafka's transactions", func(ctx context.Context) error {
-			o.ReleaseTxns(ctx, n.quorum)
+			o.RemoveImportedTxnIDs(ctx, n.quorum)
 			return nil
 		}, nil)
 	}

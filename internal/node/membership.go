@@ -33,11 +33,11 @@ const (
 
 // openMembership builds this node's cluster membership. The partitions are built later, so it reaches them through
 // callbacks.
-func (n *Node) openMembership(synced durability.Topics) error {
-	start := n.dirs.RunHistory()
+func (n *Node) openMembership(synced durability.SyncedTopics) error {
+	start := n.dirs.BrokerRunHistory()
 	o := cluster.Options{
 		Quorum: n.quorum, BrokerID: n.id, ClusterID: n.clusterID, Config: n.o.Config, Static: n.o.Static, Logger: n.log, Registry: n.registry,
-		Startup: cluster.Startup{
+		Startup: cluster.StartupInfo{
 			Incarnation: start.Incarnation, StartupIDs: start.KnownRuns, IntactSince: start.IntactSince, Synced: synced,
 		},
 		Completeness: n.logCompleteness, CannotWrite: n.cannotWrite,
@@ -45,10 +45,10 @@ func (n *Node) openMembership(synced durability.Topics) error {
 		Failures:       n.failures,
 		ConfirmStartup: n.confirmStart,
 		LogEnd:         func(topic uuid.UUID, p int32) (controller.LogEnd, bool) { return n.set.LogEnd(topic, p) },
-		MarkBehind:     func(topic uuid.UUID, p int32) error { return n.set.MarkBehind(topic, p) },
-		PeerDefaults:   n.expiry.Defaults, WrongClocks: n.expiry.WrongClocks,
+		MarkBehind:     func(topic uuid.UUID, p int32) error { return n.set.MarkElectedOutOfSync(topic, p) },
+		PeerDefaults:   n.expiry.PeerDefaults, WrongClocks: n.expiry.WrongClocks,
 		MeasureSync: n.measureSyncLatency, SyncOverdue: n.syncOverdue,
-		Load:         func() impairment.Load { return replica.BytesHandled(n.set) },
+		Load:         func() impairment.BrokerLoad { return replica.BytesHandled(n.set) },
 		AwaitApplied: func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
 	}
 	if n.member != nil {
@@ -78,7 +78,7 @@ func (n *Node) syncOverdue() bool {
 }
 
 func (n *Node) logCompleteness() metadata.LogCompleteness {
-	s := n.dirs.RunHistory()
+	s := n.dirs.BrokerRunHistory()
 	if len(s.SuspectedLosses) > 0 {
 		n.log.Warn("partition logs on this broker may be incomplete; its replicas will rejoin the ISR after catching up",
 			"cause", s.SuspectedLosses[0])
@@ -89,33 +89,33 @@ func (n *Node) logCompleteness() metadata.LogCompleteness {
 // completenessOf returns the evidence that the recovered logs are complete. The page cache survives
 // a killed process but not a power loss. If data loss is suspected in any log, the broker leaves
 // all ISRs and rejoins them after catching up.
-func completenessOf(s storage.RunHistory) metadata.LogCompleteness {
+func completenessOf(s storage.BrokerRunHistory) metadata.LogCompleteness {
 	switch {
 	case len(s.SuspectedLosses) > 0:
-		return metadata.CompletenessUnknown
+		return metadata.LogCompletenessUnknown
 	case s.Clean || s.SameBoot:
-		return metadata.CompletenessFull
+		return metadata.LogCompletenessFull
 	}
-	return metadata.CompletenessSynced
+	return metadata.LogCompletenessSynced
 }
 
 // cannotWrite reports whether a log directory is full or stalled. An offline directory does not
 // count, because its replicas leave their ISRs anyway.
 func (n *Node) cannotWrite() bool {
-	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirOffline })
+	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirProblemOffline })
 }
 
 func (n *Node) confirmStart() error {
-	since, _ := n.cluster.IntactSince()
-	if err := n.dirs.SaveRegistration(since); err != nil {
+	since, _ := n.cluster.LogsIntactSince()
+	if err := n.dirs.SaveBrokerRegistration(since); err != nil {
 		return err
 	}
-	return n.dirs.ConfirmRun()
+	return n.dirs.ClearSuspectedLosses()
 }
 
 func (n *Node) replicaOptions() replica.Options {
 	o := replica.Options{
-		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static, PeerDefaults: n.expiry.Defaults,
+		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static, PeerDefaults: n.expiry.PeerDefaults,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Logger: n.log, Registry: n.registry,
 		Failures:    n.failures,
 		Incarnation: n.cluster.Incarnation, RemovedReplicas: n.removedReplicas, CountLoss: n.cluster.CountDataLoss,
@@ -140,9 +140,9 @@ func (n *Node) replicaOptions() replica.Options {
 		return n.cluster.ChangeISR(ctx, changes)
 	}
 	o.Resign = func(ctx context.Context, of []controller.TopicPartition) error { return n.cluster.Resign(ctx, of) }
-	o.LeaveISR, o.TakeOver, o.Impaired = n.cluster.LeaveISR, n.cluster.TakeOver, n.cluster.Impaired
+	o.LeaveISR, o.TakeOver, o.Impaired = n.cluster.LeaveISR, n.cluster.TakeOver, n.cluster.ImpairmentState
 	o.LeaderChecksum = n.peers.Checksum
-	logs := peerapi.Replicas{Pool: n.newPool()}
+	logs := peerapi.ReplicaClient{Pool: n.newPool()}
 	o.CheckStrayCoverage, o.SampleOf, o.FormerLogEndOf = peerapi.Client{Link: logs.Pool}.CheckStrayCoverage, logs.Sample, logs.FormerLogEnd
 	o.Lease = n.cluster.Lease()
 	return o
@@ -153,18 +153,18 @@ func (n *Node) serveBrokers(parts *components) error {
 	peers := peerapi.NewServer(n.set, n.groups, n.txns)
 	parts.start("inter-broker requests", peers.Run, nil)
 	c := n.startupSettings().Storage
-	tables := replica.NewCompactedComparer(n.set, replica.CompactedComparerOptions{
+	tables := replica.NewCompactedLogComparer(n.set, replica.CompactedLogComparerOptions{
 		Send: n.peers.CompactedChecksum, Interval: c.ScrubInterval, BytesPerSecond: c.ScrubBytesPerSecond,
 	})
 	parts.start("compacted log comparison", tables.Run, nil)
-	apis := append(n.cluster.APIs(), wire.ServePropose(n.quorum), n.share.Store.API(), n.share.Delivery.API())
-	apis = append(apis, n.cluster.Security().API(), n.cluster.Security().RevocationAPI(n.server.CloseRevoked))
+	apis := append(n.cluster.APIs(), wire.ProposeHandler(n.quorum), n.share.Store.PeerAPI(), n.share.Delivery.DeadLetterAPI())
+	apis = append(apis, n.cluster.Security().AppliedIndexAPI(), n.cluster.Security().RevocationAPI(n.server.CloseRevokedConns))
 	apis = append(apis, peerapi.LogCompareAPI(n.set, tables), n.mirrors.API(), n.mirrors.metaSync.API(), n.restores.API())
 	apis = append(apis, n.retained.API())
 	if n.archive.store != nil {
 		apis = append(apis, n.archive.backups.API())
 	} else {
-		apis = append(apis, backup.APIWithoutStore())
+		apis = append(apis, backup.HandlerWithoutObjectStore())
 	}
 	apis = append(apis, peers.APIs()...)
 	apis = append(apis, n.notify.PeerAPI(), n.events.PeerAPI(), n.expiry.PeerAPI())
@@ -174,7 +174,7 @@ func (n *Node) serveBrokers(parts *components) error {
 	s, err := protocol.NewServer(protocol.ServerOptions{
 		APIs: apis, NodeID: int32(n.id), ClusterID: n.ClusterID, Internal: true, Logger: n.log, Registry: n.registry, Poison: n.o.PoisonBuffers,
 		Listeners:     []protocol.ListenerOptions{{Name: "CLUSTER", Listener: n.member.Transport().Listener(transport.KafkaStream), Unlimited: true}},
-		MaxFrameBytes: int(n.o.Config.Network.MaxRequestBytes), Memory: n.server.Memory(),
+		MaxFrameBytes: int(n.o.Config.Network.MaxRequestBytes), Memory: n.server.MemoryBudget(),
 	})
 	if err != nil {
 		return err
@@ -203,7 +203,7 @@ func (n *Node) transferLeaderships() {
 		}
 		cancel()
 	})
-	n.cluster.Leave(ctx)
+	n.cluster.ControlledShutdown(ctx)
 	cancel()
 	watch.Wait()
 }

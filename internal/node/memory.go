@@ -69,7 +69,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		return nil
 	}
 	limit := humanize.Size(cmp.Or(n.o.Config.Process.MemoryLimit, collectorLimit))
-	work, owner := taskhealth.Task{Kind: taskhealth.Memory}, memoryOwner{}
+	work, owner := taskhealth.Task{Kind: taskhealth.KindMemory}, memoryOwner{}
 	for above := 0; timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), memoryInterval)); {
 		live := memory.LiveHeap()
 		if live <= collectorLimit {

@@ -14,17 +14,17 @@ func (n *Node) beginRollbackCheck(o *quorum.Options) {
 		FS: n.o.FS, DataDir: n.o.Config.Data, RaftDir: n.raftDir(), LogDirs: n.o.Config.LogDirs, Logger: n.log,
 	})
 	if !n.o.InMemory {
-		n.rollback.Watch(o)
+		n.rollback.AttachToQuorum(o)
 	}
 }
 
 // recoverLogs opens the logs, and fails if they show that the metadata was rolled back.
 func (n *Node) recoverLogs(ctx context.Context) error {
 	im := n.quorum.Image()
-	if err := n.rollback.QuarantineRecreated(n.quorum, im, n.dirs); err != nil {
+	if err := n.rollback.QuarantineRecreatedPartitions(n.quorum, im, n.dirs); err != nil {
 		return err
 	}
-	if err := n.set.Recover(ctx, im); err != nil {
+	if err := n.set.RecoverLogs(ctx, im); err != nil {
 		return err
 	}
 	return n.rollback.CheckLogs(n.quorum, im, n.dirs)

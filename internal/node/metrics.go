@@ -44,8 +44,8 @@ func failureMetrics(failures *taskhealth.Tracker) prometheus.Collector {
 	seconds := prometheus.NewDesc("karst_background_failing_seconds",
 		"How long background work has been failing, by `part`, such as `compaction`.", []string{"part"}, nil)
 	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
-		byPart := map[taskhealth.Kind]taskhealth.Summary{}
-		for _, s := range failures.Summaries() {
+		byPart := map[taskhealth.Kind]taskhealth.FailureSummary{}
+		for _, s := range failures.FailureSummaries() {
 			byPart[s.Kind] = s
 		}
 		for _, part := range taskhealth.Kinds() {

@@ -33,14 +33,14 @@ func (n *Node) newMirrors(budget *memory.Budget) mirrors {
 		metaSync: n.newMetadataSync(),
 		fetchers: fetcher.New(fetcher.Options{
 			Self: n.id, Replicas: n.set, Memory: budget.Mirror, Logger: n.log, Failures: n.failures,
-			Wall: n.expiry.Timestamp, Cutoff: n.expiry.Cutoff,
+			Wall: n.expiry.Timestamp, Cutoff: n.expiry.ExpiryCutoff,
 			Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
 			Propose:   func(ctx context.Context, c metadata.Command) error { return n.quorum.Propose(ctx, c) },
 		}),
 	}
 	m.Service = control.New(control.Options{
 		Self: n.id, Config: n.o.Config.Mirror, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: n.newPool(),
-		MetaSync: m.metaSync, Progress: m.fetchers.Progress, Wall: n.expiry.Timestamp, Cutoff: n.expiry.Cutoff,
+		MetaSync: m.metaSync, Progress: m.fetchers.Progress, Wall: n.expiry.Timestamp, Cutoff: n.expiry.ExpiryCutoff,
 		Logger: n.log, Failures: n.failures, Truncate: n.truncateArchive, RefreshEndOffsets: m.fetchers.RefreshEndOffsets,
 		Schemas: n.schemaUses,
 	})
@@ -48,16 +48,16 @@ func (n *Node) newMirrors(budget *memory.Budget) mirrors {
 		if n.phase.Load() != nil || !n.quorum.IsLeader() {
 			return nil
 		}
-		return m.Status(ctx, kctlmsg.MirrorsRequest{}).Mirrors
+		return m.Status(ctx, kctlmsg.DescribeMirrorsRequest{}).Mirrors
 	}))
 	return m
 }
 
-func (n *Node) truncateArchive(ctx context.Context, im *metadata.Image, t mirror.Truncation) (metadata.ArchivePointer, error) {
+func (n *Node) truncateArchive(ctx context.Context, im *metadata.Image, t mirror.ArchiveTruncation) (metadata.ArchivePointer, error) {
 	if n.archive.store == nil {
 		return metadata.ArchivePointer{}, fmt.Errorf("karst.store is not set on broker %d", n.id)
 	}
-	return storereader.Truncate(ctx, n.archive.store, im, t.PartitionID, archive.Range{Start: t.Start, End: t.End})
+	return storereader.WriteTruncatedCatalog(ctx, n.archive.store, im, t.PartitionID, archive.OffsetRange{Start: t.Start, End: t.End})
 }
 
 func (n *Node) schemaUses(ctx context.Context) (control.SchemaUses, error) {
@@ -82,9 +82,9 @@ func (n *Node) newMetadataSync() *metasync.Service {
 	o := metasync.Options{
 		ID: n.id, Image: n.quorum.Image, Replicas: n.set, Wall: n.expiry.Timestamp,
 		Propose: func(ctx context.Context, cmd metadata.Command) error { return n.quorum.Propose(ctx, cmd) },
-		View:    n.cluster.View,
+		View:    n.cluster.ControllerView,
 		Groups:  n.groups, Share: n.share.Admin, Retention: c.Groups.Retention,
-		EnsureTopic: func() { broker.EnsureGroupTopic(n.cluster, c.Groups) },
+		EnsureTopic: func() { broker.EnsureOffsetsTopic(n.cluster, c.Groups) },
 		Audit:       n.audit, Authorization: c.Authorization, HasUser: n.authn.HasUser,
 	}
 	if n.member != nil {

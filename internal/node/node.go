@@ -112,12 +112,12 @@ type Node struct {
 	dirs            *storage.Dirs
 	devices         iosched.Devices
 	removedReplicas *replica.RemovedReplicas
-	deletions       *retained.Observer
+	deletions       *retained.MetadataObserver
 	retained        *retained.Service
 	set             *replica.Set
 	cluster         *cluster.Cluster
 	groups          *coordinator.Coordinator
-	share           *broker.Share
+	share           *broker.ShareGroupServices
 	txns            *txncoordinator.Coordinator
 	mirrors         mirrors
 	archive         archiveParts
@@ -206,9 +206,9 @@ func (n *Node) ClusterID() string { return n.clusterID.String() }
 // PartitionCount returns the number of partitions in the cluster.
 func (n *Node) PartitionCount() int { return n.set.Image().PartitionCount() }
 
-// SinceStart returns the time since Run was called. When Ready has just been closed, that is the
+// Uptime returns the time since Run was called. When Ready has just been closed, that is the
 // startup time.
-func (n *Node) SinceStart() time.Duration { return time.Since(n.started) }
+func (n *Node) Uptime() time.Duration { return time.Since(n.started) }
 
 // Gatherer returns the node's metrics.
 func (n *Node) Gatherer() prometheus.Gatherer { return n.registry }
@@ -301,8 +301,8 @@ func (n *Node) openMetadata(ctx context.Context, parts *components) error {
 func (n *Node) openQuorum() error {
 	n.enterPhase("reading the metadata log")
 	o := quorum.Options{LocalID: n.id, Logger: n.log, Registry: n.registry, Fatal: n.o.Fatal, StallLimit: n.o.Config.Storage.MetadataStall}
-	n.removedReplicas, n.deletions = replica.NewRemovedReplicas(n.id), retained.NewObserver(n.id)
-	o.OnTopics, o.OnChange = n.removedReplicas.Observe, n.deletions.Observe
+	n.removedReplicas, n.deletions = replica.NewRemovedReplicas(n.id), retained.NewMetadataObserver(n.id)
+	o.OnTopics, o.OnChange = n.removedReplicas.RecordTopicChanges, n.deletions.Observe
 	if !n.o.InMemory {
 		o.Dir = n.raftDir()
 		// The disk's I/O queue is looked up at the first write, because the directory may not exist
@@ -330,7 +330,7 @@ func (n *Node) listen(_ context.Context, parts *components) error {
 	var err error
 	parts.start("load retries", n.failures.Run, nil)
 	n.groups, n.share = n.newGroups(coordinator.Options{
-		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.expiry.Timestamp, Cutoff: n.expiry.Cutoff,
+		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.expiry.Timestamp, Cutoff: n.expiry.ExpiryCutoff,
 		RecordEvent: n.events.Append, Logger: n.log, Registry: n.registry,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, MeasureRemote: n.peers.MeasureLag, Static: n.o.Static,
 		Failures: n.failures, SaveDeleted: n.retained.SaveOffsets,
@@ -355,20 +355,22 @@ func (n *Node) listen(_ context.Context, parts *components) error {
 	kctl := kctlapi.New(kctlapi.Options{
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall, Certs: n.certs,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
-		UnknownPolicyTopics: func() []kctlmsg.UnknownPolicy { return n.importOptions().UnknownPolicyTopics(n.cluster.View()) },
-		Security:            n.securityFacts,
-		EachConn:            func(visit func(protocol.ConnUsage)) { n.server.EachConn(visit) },
-		BoundAddr:           func(listener string) net.Addr { return n.server.Addr(listener) },
-		Config:              c, Authorizer: n.authorizer, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
+		UnknownPolicyTopics: func() []kctlmsg.UnknownCleanupPolicy {
+			return n.importOptions().TopicsWithUnknownRetention(n.cluster.ControllerView())
+		},
+		Security:  n.securityFacts,
+		EachConn:  func(visit func(protocol.ConnUsage)) { n.server.EachConn(visit) },
+		BoundAddr: func(listener string) net.Addr { return n.server.Addr(listener) },
+		Config:    c, Authorizer: n.authorizer, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
 		Failures: n.failures, ErrorStats: n.errorStats, DescribeExpiry: n.expiry.Describe, RecentCrashes: n.recentCrashes,
 		Retained: n.retained,
 	})
 	n.registry.MustRegister(n.archiveMetrics(kctl))
 	n.model = n.newClusterView(kctl, pushes)
-	guarded := append(n.wireBalancer(kctl), kctl.GroupLagsAPI(n.model.Lags))
+	guarded := append(n.wireBalancer(kctl), kctl.GroupLagsAPI(n.model.MeasureConsumerLags))
 	n.openNotify(parts)
-	guarded = append(guarded, n.notify.API(), n.serveHistory(kctl, parts))
-	kctlAPIs := append(n.authorizer.KctlAPIs(append(kctl.APIs(), guarded...)), n.schemas.API())
+	guarded = append(guarded, n.notify.TestNotificationAPI(), n.serveHistory(kctl, parts))
+	kctlAPIs := append(n.authorizer.WithKctlAuthorization(append(kctl.APIs(), guarded...)), n.schemas.ClientAPI())
 	rejections := broker.ErrorRecorder{ErrorStats: n.errorStats, Image: n.set.Image}
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), kctlAPIs...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
@@ -382,7 +384,7 @@ func (n *Node) listen(_ context.Context, parts *components) error {
 			o.APIs[i] = n.o.WrapAPI(api)
 		}
 	}
-	changes.Watch(o.APIs)
+	changes.ObserveAPIs(o.APIs)
 	for _, l := range n.clientListeners() {
 		o.Listeners = append(o.Listeners, protocol.ListenerOptions{
 			Name: l.Name, Addr: l.Addr(), ExtraHosts: c.ExtraHosts[l.Addr()], Security: n.authn.Security(l.Name),

@@ -24,11 +24,11 @@ func (n *Node) openNotify(parts *components) {
 	}
 }
 
-func (n *Node) alertView() alertstate.View {
-	v := alertstate.View{Ready: n.phase.Load() == nil, IsController: n.quorum.IsLeader()}
+func (n *Node) alertView() alertstate.ClusterView {
+	v := alertstate.ClusterView{Ready: n.phase.Load() == nil, IsController: n.quorum.IsLeader()}
 	_, v.HasController = n.quorum.Leader()
 	if !v.HasController && n.member != nil {
-		rejected := n.member.Transport().TLSFailures()
+		rejected := n.member.Transport().TLSDialFailures()
 		for _, b := range n.quorum.Image().Brokers() {
 			v.HandshakeError = cmp.Or(v.HandshakeError, rejected[b.ClusterAddr])
 		}
@@ -58,10 +58,10 @@ func (n *Node) alertPeers() (ids []metadata.BrokerID) {
 	return ids
 }
 
-func (n *Node) recordFinding(c alertstate.Change) {
-	e := events.FromFinding(kctlmsg.EventFindingBegan, c.Episode, c.Since, c.Finding)
+func (n *Node) recordFinding(c alertstate.FindingTransition) {
+	e := events.FromFinding(kctlmsg.EventKindFindingBegan, c.Episode, c.Since, c.Finding)
 	if c.Ended {
-		e.Kind, e.Time, e.Since = kctlmsg.EventFindingEnded, c.At, c.Since
+		e.Kind, e.Time, e.Since = kctlmsg.EventKindFindingEnded, c.At, c.Since
 	}
 	n.events.Append(e)
 }

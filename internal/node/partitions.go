@@ -34,7 +34,7 @@ func (n *Node) openLogs(ctx context.Context, parts *components) error {
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
 		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id),
 		HasRunBefore: existing, Incarnation: n.incarnation, RegisteredRun: registered,
-		DataDir: n.o.Config.Data, Wall: n.expiry.Timestamp, Cutoff: n.expiry.Cutoff,
+		DataDir: n.o.Config.Data, Wall: n.expiry.Timestamp, Cutoff: n.expiry.ExpiryCutoff,
 		Logger: n.log, Registerer: n.registry, Failures: n.failures, Devices: &n.devices,
 		RecoveryThreads: c.RecoveryThreads, RetentionInterval: c.RetentionCheckInterval, DirsLimits: dirsLimits(c),
 		OnSynced:     func(l *commitlog.Log, _ int64) { n.set.OnLogSynced(l) },
@@ -73,7 +73,7 @@ func (n *Node) openLogs(ctx context.Context, parts *components) error {
 
 func dirsLimits(c config.Storage) storage.DirsLimits {
 	if c.PageWindow < 0 {
-		c.PageWindow = storage.DefaultPageCacheWindow(memory.Total(os.DirFS("/")))
+		c.PageWindow = storage.DefaultPageCacheWindow(memory.SystemTotal(os.DirFS("/")))
 	}
 	return storage.DirsLimits{
 		FlushInterval: c.FlushInterval, StallTimeout: c.DiskStall, Reserve: diskReserve(c.DiskReserve), Cordoned: c.Cordoned,
@@ -130,7 +130,7 @@ func (n *Node) recoverAndRegister(ctx context.Context, parts *components) error 
 		parts.onStop("cluster", n.deregister)
 	}
 	before, known := n.quorum.Image().Broker(n.id)
-	start := n.dirs.RunHistory()
+	start := n.dirs.BrokerRunHistory()
 	last := kafkaimport.LastRun{
 		SameDisks: known && slices.Contains(start.KnownRuns, before.Incarnation), Clean: start.Clean,
 		NextProducerID: n.quorum.Image().NextProducerID(),

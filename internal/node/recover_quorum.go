@@ -14,10 +14,10 @@ import (
 
 // RecoverQuorum makes the broker with the given data directory the only voter of its cluster; see
 // quorum.Recover. The broker must be stopped.
-func RecoverQuorum(data string, dry bool) (quorum.Recovery, error) {
+func RecoverQuorum(data string, dry bool) (quorum.RecoverResult, error) {
 	lock, err := lockOffline(data, dry)
 	if err != nil {
-		return quorum.Recovery{}, err
+		return quorum.RecoverResult{}, err
 	}
 	defer lock()
 	known := rollbackcheck.ReadCheckpoint(vfs.OS(), data)
@@ -48,7 +48,7 @@ func CancelBootstrap(data string, dry bool) (string, error) {
 		return "", err
 	}
 	defer lock()
-	r, found, err := bootstrap.Load(vfs.OS(), data)
+	r, found, err := bootstrap.LoadMembership(vfs.OS(), data)
 	switch {
 	case err != nil:
 		return "", err
@@ -62,7 +62,7 @@ func CancelBootstrap(data string, dry bool) (string, error) {
 	if dry {
 		return cluster, nil
 	}
-	return cluster, bootstrap.Save(vfs.OS(), data, r)
+	return cluster, bootstrap.SaveMembership(vfs.OS(), data, r)
 }
 
 // lockOffline locks a data directory, so that no broker can start on it. A dry run does not create

@@ -14,7 +14,7 @@ import (
 func TestMetadataQuarantineIsResumableAndRepeatable(t *testing.T) {
 	dir := t.TempDir()
 	left := fstest.MapFS{"cluster.a.old/raft.db": {}, "server-id": {}, "snapshots/1/meta.json": {}}
-	if err := os.CopyFS(dir, left); err != nil || !quorum.FilesMissing(dir) {
+	if err := os.CopyFS(dir, left); err != nil || !quorum.RaftFilesMissing(dir) {
 		t.Fatalf("the log is not gone: %v", err)
 	}
 	if err := quarantineMetadata(dir, "cluster.b.old"); err != nil {

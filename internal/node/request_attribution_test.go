@@ -154,7 +154,7 @@ func TestSlowRequestLogIncludesSyncsButNotIntentionalWaits(t *testing.T) {
 	}
 
 	disk.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Sync {
+		if op.Kind == vfs.OpSync {
 			time.Sleep(long)
 		}
 		return nil

@@ -11,8 +11,8 @@ import (
 // newRetained builds the service that retains the logs of deleted topics. The log directories and
 // the cluster membership must exist first. synced holds the topics that the previous run synced to
 // disk.
-func (n *Node) newRetained(synced durability.Topics) *retained.Service {
-	start := n.dirs.RunHistory()
+func (n *Node) newRetained(synced durability.SyncedTopics) *retained.Service {
+	start := n.dirs.BrokerRunHistory()
 	return retained.New(retained.Options{
 		Observer: n.deletions, Dirs: n.dirs, Peers: n.newPool(), Image: n.quorum.Image, Levels: n.cluster.SupportedLevels,
 		Grace: n.deleteGrace, Logger: n.log,
@@ -23,10 +23,10 @@ func (n *Node) newRetained(synced durability.Topics) *retained.Service {
 }
 
 func (n *Node) deleteGrace() time.Duration {
-	agreed := n.set.Layers(n.quorum.Image(), "")
+	agreed := n.set.ConfigLayers(n.quorum.Image(), "")
 	return agreed.BrokerDuration("karst.delete.grace")
 }
 
 func (n *Node) isPinned(topic uuid.UUID, partition int32) bool {
-	return retained.Pinned(n.quorum.Image(), n.id, topic, partition)
+	return retained.IsPinnedByUndelete(n.quorum.Image(), n.id, topic, partition)
 }

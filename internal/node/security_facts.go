@@ -18,16 +18,16 @@ import (
 // securityFacts gathers the inputs of the security checks of `kctl doctor`. DescribeConfigs is not
 // enough for them: it does not show what the broker derives, such as an unprotected cluster port,
 // or the permissions of files.
-func (n *Node) securityFacts() *kctlmsg.SecurityFacts {
+func (n *Node) securityFacts() *kctlmsg.SecuritySummary {
 	c, im := n.o.Config, n.quorum.Image()
 	current, err := n.authSettings(im)
 	if err != nil { // then the dynamic changes were not applied either
 		current = c
 	}
-	a, acls, secured := c.Authorization, im.Security().ACLs, c.Authenticates() || c.Authorization.Enabled
-	s := &kctlmsg.SecurityFacts{
+	a, acls, secured := c.Authorization, im.Security().ACLs, c.AuthenticatesClients() || c.Authorization.Enabled
+	s := &kctlmsg.SecuritySummary{
 		Authorizer: a.Enabled, AllowIfNoACL: a.AllowIfNoACL,
-		AnonymousSuper: slices.Contains(a.SuperUsers, protocol.Anonymous),
+		AnonymousSuper: slices.Contains(a.SuperUsers, protocol.AnonymousPrincipal),
 		ACLs:           acls.Len(), OpenACLs: countOpenACLs(acls), Audit: n.audit != nil,
 		GroupACLs: countGroupACLs(acls), HasGroupClaims: a.Groups,
 		ConsoleOpen: c.Console && !secured && (c.ConsoleRecords || c.ConsoleWrite), PublicMetrics: c.PublicMetrics,
@@ -38,7 +38,7 @@ func (n *Node) securityFacts() *kctlmsg.SecurityFacts {
 		s.Listeners = append(s.Listeners, p)
 	}
 	if c.HTTPAddr != "" {
-		s.HTTP = kctlmsg.PortSecurity{Exposed: exposed(c.HTTPAddr), Encrypted: c.HTTPS(), RequiresAuth: secured, Cleartext: secured}
+		s.HTTP = kctlmsg.PortSecurity{Exposed: exposed(c.HTTPAddr), Encrypted: c.UsesHTTPS(), RequiresAuth: secured, Cleartext: secured}
 		s.HTTP.Exposed = s.HTTP.Exposed && !onLoopback(n.HTTPAddr())
 	}
 	for _, p := range apiPorts(c) {
@@ -47,7 +47,7 @@ func (n *Node) securityFacts() *kctlmsg.SecurityFacts {
 		})
 	}
 	if n.member != nil {
-		mutual, keyed := c.Cluster.TLS == config.TLSRequire, c.Cluster.GossipKeyFile != ""
+		mutual, keyed := c.Cluster.TLS == config.ClusterTLSRequire, c.Cluster.GossipKeyFile != ""
 		s.Cluster = kctlmsg.PortSecurity{Exposed: exposed(c.Cluster.ClusterAddr), Encrypted: mutual, RequiresAuth: mutual}
 		s.Gossip = kctlmsg.PortSecurity{Exposed: exposed(c.Cluster.GossipAddr), Encrypted: keyed, RequiresAuth: keyed}
 	}
@@ -103,7 +103,7 @@ func listenerPort(l config.Listener, auth config.ListenerSecurity) kctlmsg.PortS
 func countOpenACLs(acls *acl.Set) (open int) {
 	for b := range acls.All() {
 		if b.Permission == acl.Allow && b.Type == acl.Cluster &&
-			(b.Principal == acl.Everyone || b.Principal == protocol.Anonymous) &&
+			(b.Principal == acl.WildcardPrincipal || b.Principal == protocol.AnonymousPrincipal) &&
 			slices.Contains([]acl.Operation{acl.All, acl.Alter, acl.AlterConfigs}, b.Operation) {
 			open++
 		}
@@ -113,7 +113,7 @@ func countOpenACLs(acls *acl.Set) (open int) {
 
 func countGroupACLs(acls *acl.Set) (n int) {
 	for b := range acls.All() {
-		if b.ForGroup() {
+		if b.HasGroupPrincipal() {
 			n++
 		}
 	}

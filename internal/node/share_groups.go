@@ -17,29 +17,29 @@ import (
 )
 
 // newGroups builds the group coordinator together with the parts that serve share groups.
-func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *broker.Share) {
+func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *broker.ShareGroupServices) {
 	conf, peers := n.o.Config.Share, n.newPool()
 	states := store.New(store.Options{
 		BrokerID: n.id, Set: n.set, Config: conf, Peers: peers, Wall: n.expiry.Timestamp,
 		Logger: n.log, Failures: n.failures,
-		CreateTopic: func() { n.cluster.CreateLater(shareStateTopic(conf, len(n.cluster.Image().Brokers()))) },
+		CreateTopic: func() { n.cluster.CreateTopicAsync(shareStateTopic(conf, len(n.cluster.Image().Brokers()))) },
 	})
 	o.ShareStates, o.SyncMetadata = states, n.syncImage
 	var groups *coordinator.Coordinator
 	queues := delivery.New(delivery.Options{
 		BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.expiry.Timestamp, Logger: n.log,
 		Registry: n.registry, Failures: n.failures,
-		Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
+		Settings:              func(id string) *config.ShareGroup { return &groups.GroupConfig(id).Share },
 		CreateDeadLetterTopic: n.createDeadLetterTopic,
 	})
 	o.ShareQueues = queues
 	groups = coordinator.New(o)
-	return groups, &broker.Share{Store: states, Admin: admin.New(groups, states, n.log), Delivery: queues}
+	return groups, &broker.ShareGroupServices{Store: states, Admin: admin.New(groups, states, n.log), Delivery: queues}
 }
 
 // startShare starts the share group components in such an order that the state store stops first.
 // That fails the pending writes for which the other components wait.
-func (s *components) startShare(share *broker.Share) {
+func (s *components) startShare(share *broker.ShareGroupServices) {
 	s.start("share groups", share.Admin.Run, nil)
 	s.start("share sessions", share.Delivery.Run, nil)
 	s.start("share state", share.Store.Run, nil)
@@ -47,7 +47,7 @@ func (s *components) startShare(share *broker.Share) {
 
 func shareStateTopic(conf config.Share, brokers int) controller.NewTopic {
 	t := controller.NewTopic{
-		Name: store.Topic, Partitions: conf.Partitions, ReplicationFactor: int16(max(1, min(int(conf.ReplicationFactor), brokers))),
+		Name: store.ShareStateTopic, Partitions: conf.Partitions, ReplicationFactor: int16(max(1, min(int(conf.ReplicationFactor), brokers))),
 		Configs: []controller.ConfigValue{
 			{Name: "cleanup.policy", Value: new("compact")},
 			{Name: "compression.type", Value: new("producer")},
@@ -64,8 +64,8 @@ func shareStateTopic(conf config.Share, brokers int) controller.NewTopic {
 func (n *Node) createDeadLetterTopic(ctx context.Context, name string) error {
 	err := n.cluster.CreateTopics(ctx, []controller.NewTopic{{
 		Name: name, Partitions: controller.UseDefault, ReplicationFactor: controller.UseDefault,
-		Configs: []controller.ConfigValue{{Name: config.DeadLetterEnable, Value: new("true")}},
-	}}, cluster.CreateOptions{})[0].Err
+		Configs: []controller.ConfigValue{{Name: config.DeadLetterEnableKey, Value: new("true")}},
+	}}, cluster.CreateTopicsOptions{})[0].Err
 	if err != nil && !errors.As(err, new(*metadata.TopicExistsError)) {
 		return err
 	}

@@ -21,29 +21,29 @@ type syncedTopicsRecord struct {
 	// Run is the incarnation that wrote the file. The file is invalid once a later run has
 	// registered, even if that was a release that does not know the file.
 	Run string `json:"run"`
-	durability.Topics
+	durability.SyncedTopics
 }
 
 // loadSyncedTopics returns the topics that the last registered run stored as synced. It must be
 // called before this run registers. A missing or unreadable file gives the empty set.
-func (n *Node) loadSyncedTopics() durability.Topics {
+func (n *Node) loadSyncedTopics() durability.SyncedTopics {
 	var r syncedTopicsRecord
 	text, _, err := vfs.ReadFile(n.o.FS, filepath.Join(n.o.Config.Data, syncedTopicsFile))
 	if err != nil || json.Unmarshal(text, &r) != nil ||
-		!slices.ContainsFunc(n.dirs.RunHistory().KnownRuns, func(run uuid.UUID) bool { return run.String() == r.Run }) {
-		return durability.Topics{}
+		!slices.ContainsFunc(n.dirs.BrokerRunHistory().KnownRuns, func(run uuid.UUID) bool { return run.String() == r.Run }) {
+		return durability.SyncedTopics{}
 	}
-	return r.Topics
+	return r.SyncedTopics
 }
 
 // saveSyncedTopics durably replaces the stored topics. For the empty set it removes the file, which
 // needs no disk space.
-func (n *Node) saveSyncedTopics(topics durability.Topics) (err error) {
+func (n *Node) saveSyncedTopics(topics durability.SyncedTopics) (err error) {
 	defer func() { // a full disk has its own finding
-		n.failures.Report(taskhealth.Task{Kind: taskhealth.Checkpoints, Name: syncedTopicsFile}, files.IgnoreDiskFull(err))
+		n.failures.Report(taskhealth.Task{Kind: taskhealth.KindCheckpoints, Name: syncedTopicsFile}, files.IgnoreDiskFull(err))
 	}()
 	path := filepath.Join(n.o.Config.Data, syncedTopicsFile)
-	if (durability.Topics{}).Includes(topics) {
+	if (durability.SyncedTopics{}).ContainsAll(topics) {
 		if err := n.o.FS.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

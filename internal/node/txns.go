@@ -17,18 +17,18 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 	c := n.o.Config.Transactions
 	var peers txncoordinator.Peers
 	if n.member != nil {
-		peers = peerapi.Txns{Link: n.member.Transport(), Pool: n.newPool()}
+		peers = peerapi.TxnClient{Link: n.member.Transport(), Pool: n.newPool()}
 	}
 	return txncoordinator.New(txncoordinator.Options{
 		BrokerID: n.id, Quorum: n.txnQuorum(), Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
-		Rules:     txn.Rules{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
-		Wall: n.expiry.Timestamp, Cutoff: n.expiry.Cutoff, Logger: n.log, Registry: n.registry,
+		Rules:     txn.StateMachine{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
+		Wall: n.expiry.Timestamp, Cutoff: n.expiry.ExpiryCutoff, Logger: n.log, Registry: n.registry,
 		Expiry: func() time.Duration {
-			agreed := n.set.Layers(n.quorum.Image(), "")
+			agreed := n.set.ConfigLayers(n.quorum.Image(), "")
 			return agreed.BrokerDuration("transactional.id.expiration.ms")
 		},
-		IntactSince: n.cluster.IntactSince,
+		IntactSince: n.cluster.LogsIntactSince,
 		IdleBytes:   n.budget.ProducerStateBytes,
 		Failures:    n.failures,
 	})

@@ -29,10 +29,10 @@ func (c Client) withShortTimeout(ctx context.Context) (context.Context, context.
 // settings. The entry of a broker that does not respond is nil.
 func (c Client) askAuthorizers(ctx context.Context, ids []int32, principal string) []*kctlmsg.ACLDecision {
 	q := kctlmsg.CheckACLRequest{
-		Principal: principal, Operation: int8(acl.Describe), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
+		Principal: principal, Operation: int8(acl.Describe), ResourceType: int8(acl.Cluster), Resource: acl.ClusterResourceName,
 	}
 	responses := make([]*kctlmsg.ACLDecision, len(ids))
-	tasks.Each(len(ids), len(ids), func(i int) {
+	tasks.RunParallel(len(ids), len(ids), func(i int) {
 		if d, err := kctlmsg.CheckACL.Call(ctx, c.Kafka.Broker(int(ids[i])), q); err == nil && d.Err() == nil {
 			responses[i] = &d
 		}
@@ -50,9 +50,9 @@ func (c Client) SuperUsers(ctx context.Context, principals []string) (found []st
 		}
 		responses := c.askAuthorizers(ctx, ids, principal)
 		if slices.Contains(responses, nil) {
-			return nil, operr.ErrNoResult
+			return nil, operr.ErrMissingFromResponse
 		}
-		if slices.ContainsFunc(responses, func(d *kctlmsg.ACLDecision) bool { return d.Basis == string(acl.SuperUser) }) {
+		if slices.ContainsFunc(responses, func(d *kctlmsg.ACLDecision) bool { return d.Basis == string(acl.ReasonSuperUser) }) {
 			found = append(found, principal)
 		}
 	}
@@ -71,20 +71,20 @@ type userStatus struct {
 // which no broker can report, as with Apache Kafka.
 func (c Client) userStatuses(ctx context.Context, principals ...string) []userStatus {
 	principals = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(principals))), func(p string) bool {
-		return p == acl.Everyone || !strings.HasPrefix(p, "User:")
+		return p == acl.WildcardPrincipal || !strings.HasPrefix(p, "User:")
 	})
 	if len(principals) == 0 {
 		return nil
 	}
 	ids, _ := c.Brokers(ctx) // the caller's own requests report an unreachable cluster
 	all := make([]userStatus, len(principals))
-	tasks.Each(8, len(all), func(i int) {
+	tasks.RunParallel(8, len(all), func(i int) {
 		s := &all[i]
 		for _, d := range c.askAuthorizers(ctx, ids, principals[i]) {
 			s.unknown = s.unknown || d == nil || d.AuthMethods == nil
 			if d != nil {
 				s.principal, s.authMethods = principals[i], append(s.authMethods, d.AuthMethods...)
-				s.superUser = s.superUser || d.Basis == string(acl.SuperUser)
+				s.superUser = s.superUser || d.Basis == string(acl.ReasonSuperUser)
 			}
 		}
 		if s.principal == "" && ctx.Err() != nil {
@@ -152,7 +152,7 @@ func (c Client) WarnOfRemainingPermissions(ctx context.Context, deleted []acl.Bi
 	}
 	const shown = 10
 	r := ACLReplacement{Have: have, Remove: deleted}
-	left := append(r.openedResources(c.Caller(ctx)), r.stillAllowed()...)
+	left := append(r.openedResources(c.CallerIdentity(ctx)), r.stillAllowed()...)
 	for _, line := range left[:min(len(left), shown)] {
 		c.Warn("%s", line)
 	}
@@ -167,7 +167,7 @@ func (c Client) WarnOfRemainingPermissions(ctx context.Context, deleted []acl.Bi
 
 // WarnOfRemainingAccess warns of the access that a user keeps after a revocation or a deletion.
 // removed are the ACLs that the same command deletes.
-func (c Client) WarnOfRemainingAccess(ctx context.Context, q kctlmsg.RevokeRequest, removed ...acl.Binding) {
+func (c Client) WarnOfRemainingAccess(ctx context.Context, q kctlmsg.RevokePrincipalRequest, removed ...acl.Binding) {
 	c.WarnOfPrincipalTypos(q.Principal)
 	if q.Undo {
 		return
@@ -193,7 +193,7 @@ func (c Client) WarnOfRemainingAccess(ctx context.Context, q kctlmsg.RevokeReque
 		}
 		switch {
 		case len(s.authMethods) == 0:
-		case !q.Delete && !s.unknown && !slices.ContainsFunc(s.authMethods, kctlmsg.ImpliesUserExists):
+		case !q.Delete && !s.unknown && !slices.ContainsFunc(s.authMethods, kctlmsg.AuthImpliesUserExists):
 			c.Warn("%q has no password and may not exist; however, a client can still authenticate as this user "+
 				"with %s issued for exactly this name", s.principal, strings.Join(s.authMethods, " or "))
 		default:
@@ -227,7 +227,7 @@ func (c Client) WarnOfRemainingCredentials(ctx context.Context, user string, cha
 		c.warnOfRemainingSessions(user)
 	}
 	if deleted == len(users[user]) && deleted == len(changed) {
-		c.WarnOfRemainingAccess(ctx, kctlmsg.RevokeRequest{Principal: "User:" + user, Delete: true})
+		c.WarnOfRemainingAccess(ctx, kctlmsg.RevokePrincipalRequest{Principal: "User:" + user, Delete: true})
 	}
 }
 

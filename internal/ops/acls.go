@@ -30,13 +30,13 @@ func (a ACLs) Select(keep func(acl.Binding) bool) []acl.Binding {
 	return slices.DeleteFunc(a.Sorted(), func(b acl.Binding) bool { return !keep(b) })
 }
 
-// ToDelete is Select for a deletion. It returns an error if no binding matches.
-func (a ACLs) ToDelete(chosen func(acl.Binding) bool) ([]acl.Binding, error) {
+// SelectForDeletion is Select for a deletion. It returns an error if no binding matches.
+func (a ACLs) SelectForDeletion(chosen func(acl.Binding) bool) ([]acl.Binding, error) {
 	if found := a.Select(chosen); len(found) > 0 {
 		return found, nil
 	}
 	return nil, &operr.Error{
-		Kind: operr.NotFound, Text: "no ACL matches",
+		Kind: operr.KindNotFound, Text: "no ACL matches",
 		Advice: "`kctl acl list` shows the existing ACLs",
 	}
 }
@@ -124,7 +124,7 @@ func sendACLsInChunks(bindings []acl.Binding, send func([]acl.Binding) ([]error,
 	for chunk := range slices.Chunk(bindings, aclsPerRequest) {
 		outcomes, err := send(chunk)
 		if len(outcomes) != len(chunk) {
-			outcomes = slices.Repeat([]error{cmp.Or(err, operr.ErrNoResult)}, len(chunk))
+			outcomes = slices.Repeat([]error{cmp.Or(err, operr.ErrMissingFromResponse)}, len(chunk))
 		}
 		all = append(all, outcomes...)
 	}
@@ -143,7 +143,7 @@ func (c Client) WaitForACLs(ctx context.Context, bindings []acl.Binding, present
 // nil. newUsers are as for WarnOfNewACLs.
 func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error, newUsers ...string) Change {
 	send := c.CreateACLs
-	var warn Step = func(ctx context.Context) error {
+	var warn ChangeStep = func(ctx context.Context) error {
 		if create {
 			c.WarnOfNewACLs(ctx, bindings, newUsers...)
 		} else {

@@ -14,7 +14,7 @@ import (
 func GroupPrincipals(names []string) (principals []string) {
 	for _, name := range names {
 		if name = strings.TrimSpace(name); name != "" {
-			principals = append(principals, acl.GroupPrefix+strings.TrimPrefix(name, acl.GroupPrefix))
+			principals = append(principals, acl.GroupPrincipalPrefix+strings.TrimPrefix(name, acl.GroupPrincipalPrefix))
 		}
 	}
 	return principals
@@ -44,8 +44,8 @@ func (c Client) WarnOfIneffectiveACLs(ctx context.Context, bindings []acl.Bindin
 	}
 	c.WarnOfPrincipalTypos(principals...)
 	c.warnOfIneffectiveNames(bindings)
-	unknown := slices.IndexFunc(bindings, func(b acl.Binding) bool { return !b.HasKnownPrincipal() })
-	forGroups := slices.ContainsFunc(bindings, acl.Binding.ForGroup)
+	unknown := slices.IndexFunc(bindings, func(b acl.Binding) bool { return !b.HasKnownPrincipalType() })
+	forGroups := slices.ContainsFunc(bindings, acl.Binding.HasGroupPrincipal)
 	if unknown < 0 && !forGroups {
 		return
 	}
@@ -91,7 +91,7 @@ func (c Client) groupSupport(ctx context.Context) (s groupSupport) {
 	ids, _ := c.Brokers(ctx) // the caller's own requests report an unreachable cluster
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	for i, d := range c.askAuthorizers(ctx, ids, acl.Everyone) {
+	for i, d := range c.askAuthorizers(ctx, ids, acl.WildcardPrincipal) {
 		if d == nil {
 			s.unresponsive = append(s.unresponsive, ids[i])
 			continue
@@ -107,10 +107,10 @@ func (c Client) groupSupport(ctx context.Context) (s groupSupport) {
 func (s groupSupport) warn(warn func(format string, args ...any)) {
 	if len(s.ignoring) > 0 {
 		warn("ACLs for Group principals, including Deny ACLs, are not enforced on %s; set "+
-			"karst.sasl.oauthbearer.groups.claim.name on every broker", health.BrokerList(s.ignoring))
+			"karst.sasl.oauthbearer.groups.claim.name on every broker", health.FormatBrokerIDs(s.ignoring))
 	}
 	if s.responded && len(s.unresponsive) > 0 {
 		warn("%s did not respond, so it is unknown whether ACLs for Group principals are enforced there",
-			health.BrokerList(s.unresponsive))
+			health.FormatBrokerIDs(s.unresponsive))
 	}
 }

@@ -58,7 +58,7 @@ func (r ACLReplacement) LocksOut(caller *kctlmsg.Caller) bool {
 	return slices.ContainsFunc([]acl.Operation{acl.Alter, acl.Describe}, func(op acl.Operation) bool {
 		q := acl.Request{
 			Principal: caller.Principal, Groups: caller.Groups, Host: caller.Host,
-			Operation: op, Type: acl.Cluster, Name: acl.ClusterName,
+			Operation: op, Type: acl.Cluster, Name: acl.ClusterResourceName,
 		}
 		return policy.Decide(before, q).Allowed && !policy.Decide(after, q).Allowed
 	})
@@ -68,11 +68,11 @@ func (r ACLReplacement) LocksOut(caller *kctlmsg.Caller) bool {
 func (r ACLReplacement) Admins() (before, after []string) {
 	admins := func(set *acl.Set) (principals []string) {
 		for b := range set.All() {
-			if b.Type != acl.Cluster || b.Operation != acl.All || b.Principal == acl.Everyone {
+			if b.Type != acl.Cluster || b.Operation != acl.All || b.Principal == acl.WildcardPrincipal {
 				continue
 			}
 			q := requestWithin(b, b)
-			q.Operation, q.Name = acl.Alter, acl.ClusterName
+			q.Operation, q.Name = acl.Alter, acl.ClusterResourceName
 			if new(acl.Policy).Decide(set, q).Allowed {
 				principals = append(principals, b.Principal)
 			}
@@ -83,9 +83,9 @@ func (r ACLReplacement) Admins() (before, after []string) {
 	return admins(was), admins(is)
 }
 
-// NeededBy returns the removed ACLs without which the caller loses a permission to manage something.
+// RemovedACLsNeededBy returns the removed ACLs without which the caller loses a permission to manage something.
 // They may be those of its groups or of User:*. Reading and writing records do not count.
-func (r ACLReplacement) NeededBy(caller *kctlmsg.Caller) (needed []acl.Binding) {
+func (r ACLReplacement) RemovedACLsNeededBy(caller *kctlmsg.Caller) (needed []acl.Binding) {
 	_, after := r.sets()
 	managing := []acl.Operation{acl.Create, acl.Alter, acl.Describe, acl.AlterConfigs, acl.DescribeConfigs}
 	for _, b := range r.Remove {
@@ -130,7 +130,7 @@ func (r ACLReplacement) openedResources(caller *kctlmsg.Caller) (lines []string)
 		if b.Pattern == acl.Prefixed {
 			q.Name += "\x00" // a name that only prefixes cover
 		}
-		if policy.Decide(after, q).Reason == acl.DefaultAllow {
+		if policy.Decide(after, q).Reason == acl.ReasonDefaultAllow {
 			lines = append(lines, fmt.Sprintf("%s:%s:%s will have no ACLs left, so allow.everyone.if.no.acl.found "+
 				"opens it to everyone", b.Type, b.Pattern, b.Name))
 		}
@@ -147,10 +147,10 @@ func (r ACLReplacement) stillAllowed() []string {
 		byPrincipal[b.Principal] = append(byPrincipal[b.Principal], b)
 	}
 	for _, gone := range r.Remove {
-		for _, principal := range []string{gone.Principal, acl.Everyone} {
+		for _, principal := range []string{gone.Principal, acl.WildcardPrincipal} {
 			for _, other := range byPrincipal[principal] {
 				if gone.Permission != acl.Allow || other.Type != gone.Type ||
-					!other.Covers(gone.Name) && !gone.Covers(other.Name) {
+					!other.MatchesResourceName(gone.Name) && !gone.MatchesResourceName(other.Name) {
 					continue
 				}
 				if d := new(acl.Policy).Decide(after, requestWithin(gone, other)); d.Allowed {
@@ -166,7 +166,7 @@ func (r ACLReplacement) stillAllowed() []string {
 // the request uses the value from other.
 func requestWithin(b, other acl.Binding) acl.Request {
 	q := acl.Request{Principal: b.Principal, Type: b.Type, Name: b.Name, Operation: b.Operation}
-	if b.Covers(other.Name) {
+	if b.MatchesResourceName(other.Name) {
 		q.Name = other.Name
 	}
 	if b.Operation == acl.All {
@@ -184,11 +184,11 @@ func requestWithin(b, other acl.Binding) acl.Request {
 	return q
 }
 
-// Caller returns this client's identity as the authorizer sees it, or nil if the broker does not
+// CallerIdentity returns this client's identity as the authorizer sees it, or nil if the broker does not
 // report it.
-func (c Client) Caller(ctx context.Context) *kctlmsg.Caller {
-	d, err := kctlmsg.CheckACL.Call(ctx, Optional(c.Kafka), kctlmsg.CheckACLRequest{
-		Principal: acl.Everyone, Operation: int8(acl.Alter), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
+func (c Client) CallerIdentity(ctx context.Context) *kctlmsg.Caller {
+	d, err := kctlmsg.CheckACL.Call(ctx, BestEffortRequestor(c.Kafka), kctlmsg.CheckACLRequest{
+		Principal: acl.WildcardPrincipal, Operation: int8(acl.Alter), ResourceType: int8(acl.Cluster), Resource: acl.ClusterResourceName,
 	})
 	if cmp.Or(err, d.Err()) != nil {
 		return nil

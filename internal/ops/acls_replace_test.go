@@ -15,7 +15,7 @@ func TestDeletingAnAllowACLReportsOverlappingACLs(t *testing.T) {
 		other func(*acl.Binding)
 		left  int
 	}{
-		"everyone":          {func(b *acl.Binding) { b.Principal = acl.Everyone }, 1},
+		"everyone":          {func(b *acl.Binding) { b.Principal = acl.WildcardPrincipal }, 1},
 		"all operations":    {func(b *acl.Binding) { b.Operation = acl.All }, 1},
 		"all topics":        {func(b *acl.Binding) { b.Name, b.Pattern = "*", acl.Literal }, 1},
 		"one of the topics": {func(b *acl.Binding) { b.Name, b.Pattern = "payroll", acl.Literal }, 1},

@@ -9,16 +9,16 @@ import (
 )
 
 // QueryArchive queries brokers concurrently for their part of the tiering and backup status. It
-// returns a health.DataGap for each broker that does not respond.
-func (c Client) QueryArchive(ctx context.Context, ids []int32, q kctlmsg.ArchiveRequest,
-) (reports health.ArchiveReports, gaps []health.DataGap) {
+// returns a health.MissingInput for each broker that does not respond.
+func (c Client) QueryArchive(ctx context.Context, ids []int32, q kctlmsg.DescribeArchiveRequest,
+) (reports health.ArchiveReports, gaps []health.MissingInput) {
 	responses, errs := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.ArchiveStatus, error) {
 		a, err := kctlmsg.DescribeArchive.Call(ctx, c.RequestorFor(c.Kafka.Broker(int(id))), q)
 		return a, cmp.Or(err, a.Err())
 	})
 	for i, id := range ids {
 		if errs[i] != nil {
-			gaps = append(gaps, GapOf("the object store of "+health.BrokerSubject(id), errs[i]))
+			gaps = append(gaps, DataGapFromError("the object store of "+health.FindingSubjectForBroker(id), errs[i]))
 		} else {
 			reports = append(reports, responses[i])
 		}
@@ -26,17 +26,17 @@ func (c Client) QueryArchive(ctx context.Context, ids []int32, q kctlmsg.Archive
 	return reports, gaps
 }
 
-// ArchiveOf is QueryArchive for the brokers that responded to a Survey. It sends requests only if
+// QueryClusterArchive is QueryArchive for the brokers that responded to a SurveyCluster. It sends requests only if
 // some broker has an object store or reports a restore.
-func (c Client) ArchiveOf(ctx context.Context, cluster health.Cluster) (health.ArchiveReports, []health.DataGap) {
+func (c Client) QueryClusterArchive(ctx context.Context, cluster health.Cluster) (health.ArchiveReports, []health.MissingInput) {
 	if !cluster.HasArchive() {
 		return nil, nil
 	}
 	var ids []int32
-	for _, m := range cluster.Members() {
+	for _, m := range cluster.RegisteredBrokers() {
 		if m.Responded {
 			ids = append(ids, m.ID)
 		}
 	}
-	return c.QueryArchive(ctx, ids, kctlmsg.ArchiveRequest{})
+	return c.QueryArchive(ctx, ids, kctlmsg.DescribeArchiveRequest{})
 }

@@ -13,26 +13,26 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// Bundle is a diagnostics archive for a bug report. Users send it outside their organization, so it
+// DiagnosticsBundle is a diagnostics archive for a bug report. Users send it outside their organization, so it
 // is built from an allowlist of fields; nothing is copied whole and redacted afterwards. That is
 // why it contains no broker files, logs or heap profiles.
-type Bundle struct {
+type DiagnosticsBundle struct {
 	Parts   []BundlePart
-	Missing []health.DataGap
+	Missing []health.MissingInput
 }
 
-// BundlePart is one JSON file of a Bundle.
+// BundlePart is one JSON file of a DiagnosticsBundle.
 type BundlePart struct {
 	Name, Doc string
 	text      []byte
 }
 
-// AddPart adds value to the bundle as a JSON file, and notes err. A part can have both a value and
+// AddBundlePart adds value to the bundle as a JSON file, and notes err. A part can have both a value and
 // an error, and is then incomplete.
-func AddPart[T any](b *Bundle, name, doc string, value T, err error) {
+func AddBundlePart[T any](b *DiagnosticsBundle, name, doc string, value T, err error) {
 	text, encodeErr := json.MarshalIndent(value, "", "  ")
 	if err = errors.Join(err, encodeErr); err != nil {
-		b.Missing = append(b.Missing, health.DataGap{What: name, Why: strings.ReplaceAll(err.Error(), "\n", "; ")})
+		b.Missing = append(b.Missing, health.MissingInput{What: name, Why: strings.ReplaceAll(err.Error(), "\n", "; ")})
 	}
 	if empty := len(text) == 0 || string(text) == "null" || string(text) == "{}"; err == nil || !empty {
 		b.Parts = append(b.Parts, BundlePart{name, doc, append(text, '\n')})
@@ -41,7 +41,7 @@ func AddPart[T any](b *Bundle, name, doc string, value T, err error) {
 
 // Contents returns a text that lists the parts of the bundle, and those that are missing or
 // incomplete.
-func (b *Bundle) Contents() string {
+func (b *DiagnosticsBundle) Contents() string {
 	var text strings.Builder
 	text.WriteString("Contents:\n")
 	for _, p := range b.Parts {
@@ -60,7 +60,7 @@ func (b *Bundle) Contents() string {
 }
 
 // Write writes the bundle as a tar.gz, with its contents in README.txt.
-func (b *Bundle) Write(w io.Writer, now time.Time) error {
+func (b *DiagnosticsBundle) Write(w io.Writer, now time.Time) error {
 	packed := gzip.NewWriter(w)
 	archive := tar.NewWriter(packed)
 	for _, p := range append([]BundlePart{{Name: "README.txt", text: []byte(b.Contents())}}, b.Parts...) {

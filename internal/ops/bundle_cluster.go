@@ -15,34 +15,34 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// BundleCluster adds a health snapshot to the bundle, and the brokers' further details about
+// AddClusterToBundle adds a health snapshot to the bundle, and the brokers' further details about
 // themselves, their topics and their groups. Each part has its own timeout, so a broker that hangs
 // makes only its own parts fail.
-func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot) {
+func (c Client) AddClusterToBundle(ctx context.Context, b *DiagnosticsBundle, s *health.Snapshot) {
 	first := *s
 	first.Recheck, first.Nodes = nil, maps.Clone(s.Nodes)
 	for id, n := range first.Nodes {
 		n.Refusals = nil // they contain user names
 		first.Nodes[id] = n
 	}
-	AddPart(b, "cluster.json", "brokers, quorum, disks, partitions, log problems", first, nil)
+	AddBundlePart(b, "cluster.json", "brokers, quorum, disks, partitions, log problems", first, nil)
 	b.Missing = append(b.Missing, s.Gaps...)
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		why, silent := s.LogErrors[m.ID]
 		if !m.Responded {
-			b.Missing = append(b.Missing, health.DataGap{What: health.BrokerSubject(m.ID), Why: m.State})
+			b.Missing = append(b.Missing, health.MissingInput{What: health.FindingSubjectForBroker(m.ID), Why: m.State})
 		} else if silent {
-			b.Missing = append(b.Missing, health.DataGap{What: "logs of " + health.BrokerSubject(m.ID), Why: why})
+			b.Missing = append(b.Missing, health.MissingInput{What: "logs of " + health.FindingSubjectForBroker(m.ID), Why: why})
 		}
 	}
 	settings, err := c.bundleSettings(ctx, s)
-	AddPart(b, "settings.json", "non-default broker and topic settings", settings, err)
+	AddBundlePart(b, "settings.json", "non-default broker and topic settings", settings, err)
 	replicas, err := c.bundleReplicas(ctx, s)
-	AddPart(b, "replicas.json", "directory, size and lag of each replica", replicas, err)
+	AddBundlePart(b, "replicas.json", "directory, size and lag of each replica", replicas, err)
 	groups, err := c.bundleGroups(ctx)
-	AddPart(b, "groups.json", "state and committed offsets of each group", groups, err)
+	AddBundlePart(b, "groups.json", "state and committed offsets of each group", groups, err)
 	events, err := c.bundleEvents(ctx)
-	AddPart(b, "events.json", "history of findings, changes, broker startups and shutdowns", events, err)
+	AddBundlePart(b, "events.json", "history of findings, changes, broker startups and shutdowns", events, err)
 }
 
 // plainText matches the names of the settings whose text values a bundle may show. The value of any
@@ -77,7 +77,7 @@ func (c Client) bundleSettings(ctx context.Context, s *health.Snapshot) (map[str
 					kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.Name})
 			}
 		}
-		return req.RequestWith(ctx, Chunked(c.Kafka.Broker(int(id))))
+		return req.RequestWith(ctx, ChunkingRequestor(c.Kafka.Broker(int(id))))
 	})
 	all := map[string]map[string]string{}
 	for i, a := range responses {
@@ -138,7 +138,7 @@ func (c Client) bundleGroups(ctx context.Context) (map[string]bundledGroup, erro
 	defer cancel()
 	admin, all := kadm.NewClient(c.Kafka), map[string]bundledGroup{}
 	listed, err := admin.ListGroups(ctx)
-	offsets := c.ManyOffsets(ctx, listed.Groups())
+	offsets := c.FetchGroupOffsets(ctx, listed.Groups())
 	for id, g := range listed {
 		all[id] = bundledGroup{g.Coordinator, g.State, g.ProtocolType, map[string]int64{}}
 		offsets[id].Fetched.Each(func(o kadm.OffsetResponse) {

@@ -11,19 +11,19 @@ import (
 
 // The statuses of a change. Scripts depend on these values.
 const (
-	Planned     = "planned"   // a dry run
-	Unchanged   = "unchanged" // there was nothing to do
-	Failed      = "failed"
-	Started     = "started"     // the brokers are still working on it
-	Unconfirmed = "unconfirmed" // applied, but not visible on every broker in time
-	Done        = "done"
+	ChangePlanned     = "planned"   // a dry run
+	ChangeUnchanged   = "unchanged" // there was nothing to do
+	ChangeFailed      = "failed"
+	ChangeStarted     = "started"     // the brokers are still working on it
+	ChangeUnconfirmed = "unconfirmed" // applied, but not visible on every broker in time
+	ChangeDone        = "done"
 )
 
-// Step is one phase of a Change. A nil step is skipped.
-type Step func(context.Context) error
+// ChangeStep is one phase of a Change. A nil step is skipped.
+type ChangeStep func(context.Context) error
 
 // Then returns a step that runs s and, if that succeeds, next.
-func (s Step) Then(next Step) Step {
+func (s ChangeStep) Then(next ChangeStep) ChangeStep {
 	return func(ctx context.Context) error {
 		if err := s.run(ctx); err != nil {
 			return err
@@ -34,7 +34,7 @@ func (s Step) Then(next Step) Step {
 
 // ProgressStep returns a step that only calls report. Commands and console pages use it to show how
 // far a change has progressed.
-func ProgressStep(report func()) Step {
+func ProgressStep(report func()) ChangeStep {
 	return func(context.Context) error {
 		report()
 		return nil
@@ -43,7 +43,7 @@ func ProgressStep(report func()) Step {
 
 // Change describes a modification of the cluster: what it would destroy, how to apply it, and how
 // to confirm that it has taken effect. Constructing a Change modifies nothing. A Runner executes
-// it, and only the Runner knows whether this is a dry run and whether the user has approved.
+// it, and only the ChangeRunner knows whether this is a dry run and whether the user has approved.
 type Change struct {
 	// Losses describes what the change would destroy, with one line for each item. If there are any
 	// lines, the user is prompted, and approves by typing ApprovalWord. It is a function because it
@@ -63,18 +63,18 @@ type Change struct {
 	AlwaysShowLosses bool
 	// Precheck fails if the change is certain to fail, so that the user is not prompted needlessly.
 	// It modifies nothing, and runs only before a prompt.
-	Precheck Step
+	Precheck ChangeStep
 	// DryRun replaces Apply in a dry run, and fails where Apply would.
-	DryRun Step
+	DryRun ChangeStep
 	// Apply makes the change. It is nil if there is nothing to do.
-	Apply Step
+	Apply ChangeStep
 	// Confirm waits until a new client would see the effect. It is nil if the response to Apply
 	// came from the only broker that such a client would query, such as a coordinator.
-	Confirm Step
+	Confirm ChangeStep
 	// Running reports whether the brokers are still working on the change after Apply, as during a
 	// reassignment.
 	Running func() bool
-	// NoTimeout exempts the steps from Runner.Timeout. They may take hours, and set the timeouts of
+	// NoTimeout exempts the steps from ChangeRunner.Timeout. They may take hours, and set the timeouts of
 	// their own requests.
 	NoTimeout bool
 }
@@ -96,9 +96,9 @@ func KnownLosses(lines ...string) func(context.Context) ([]string, error) {
 // RunningUntilConfirmed is a Change.Running function for work whose end only Confirm can observe.
 func RunningUntilConfirmed() bool { return true }
 
-// ValidatedChange returns a Change for a request that has a validate-only mode, which the dry run
+// ChangeWithDryRun returns a Change for a request that has a validate-only mode, which the dry run
 // uses.
-func ValidatedChange(send func(ctx context.Context, dry bool) error, confirm Step) Change {
+func ChangeWithDryRun(send func(ctx context.Context, dry bool) error, confirm ChangeStep) Change {
 	return Change{
 		DryRun:  func(ctx context.Context) error { return send(ctx, true) },
 		Apply:   func(ctx context.Context) error { return send(ctx, false) },
@@ -107,7 +107,7 @@ func ValidatedChange(send func(ctx context.Context, dry bool) error, confirm Ste
 }
 
 // PartialFailure marks the error of a step that has succeeded for some of its items, so that the
-// Runner still confirms those items and returns their status. It returns err unchanged if no item
+// ChangeRunner still confirms those items and returns their status. It returns err unchanged if no item
 // has succeeded.
 func PartialFailure(succeeded int, err error) error {
 	if err == nil || succeeded == 0 {
@@ -135,8 +135,8 @@ func (c Client) PrecheckResult(items int, rejections []error) error {
 // ErrNotApproved is wrapped by the error of a change that the user has not approved.
 var ErrNotApproved = errors.New("nothing was changed")
 
-// Runner executes changes. kctl configures one from a command's flags, and the console from a form.
-type Runner struct {
+// ChangeRunner executes changes. kctl configures one from a command's flags, and the console from a form.
+type ChangeRunner struct {
 	DryRun, Approved, NoWait bool
 	// Timeout applies separately to planning and to the remaining steps, so that time spent at the
 	// prompt does not count. 0 means no limit.
@@ -149,12 +149,12 @@ type Runner struct {
 
 // Run shows the losses or prompts for their approval, applies the change and waits for its
 // confirmation. A dry run calls Change.DryRun instead of applying it. Run returns the status.
-func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
+func (r ChangeRunner) Run(ctx context.Context, ch Change) (string, error) {
 	if ch.Apply == nil {
-		return Unchanged, nil
+		return ChangeUnchanged, nil
 	}
 	if err := r.review(ctx, ch); err != nil {
-		return Failed, err
+		return ChangeFailed, err
 	}
 	ctx, cancel := r.withTimeout(ctx, ch)
 	defer cancel()
@@ -166,24 +166,24 @@ func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
 	some, partly := err.(partialError)
 	switch {
 	case err != nil && !partly:
-		return Failed, err
+		return ChangeFailed, err
 	case r.DryRun:
-		return Planned, some.error
+		return ChangePlanned, some.error
 	case r.NoWait:
 		ch.Confirm = nil
 	}
-	status := Done
+	status := ChangeDone
 	if err = ch.Confirm.run(ctx); err != nil {
-		status = Unconfirmed
+		status = ChangeUnconfirmed
 	}
 	if ch.Running != nil && (r.NoWait || err != nil) && ch.Running() {
-		status = Started
+		status = ChangeStarted
 	}
 	return status, cmp.Or(some.error, err)
 }
 
 // review shows the losses of a change to the user, and prompts for approval if necessary.
-func (r Runner) review(ctx context.Context, ch Change) error {
+func (r ChangeRunner) review(ctx context.Context, ch Change) error {
 	if ch.Losses == nil || r.Approved && !r.DryRun && !ch.Explicit && !ch.AlwaysShowLosses {
 		return nil
 	}
@@ -203,14 +203,14 @@ func (r Runner) review(ctx context.Context, ch Change) error {
 	return r.Prompt(losses)
 }
 
-func (r Runner) withTimeout(ctx context.Context, ch Change) (context.Context, context.CancelFunc) {
+func (r ChangeRunner) withTimeout(ctx context.Context, ch Change) (context.Context, context.CancelFunc) {
 	if r.Timeout == 0 || ch.NoTimeout {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, r.Timeout)
 }
 
-func (s Step) run(ctx context.Context) error {
+func (s ChangeStep) run(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}

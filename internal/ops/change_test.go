@@ -30,7 +30,7 @@ func TestRunnerReportsDoneOnlyAfterConfirm(t *testing.T) {
 	} {
 		has := func(word string) bool { return slices.Contains(strings.Fields(c.given), word) }
 		var got []string
-		step := func(name string) Step {
+		step := func(name string) ChangeStep {
 			return func(context.Context) error {
 				got = append(got, name)
 				if !has("bad-" + name) {
@@ -47,7 +47,7 @@ func TestRunnerReportsDoneOnlyAfterConfirm(t *testing.T) {
 		if has("harmless") {
 			ch.Losses = KnownLosses()
 		}
-		status, err := Runner{
+		status, err := ChangeRunner{
 			DryRun: has("dry"), Approved: has("yes"), NoWait: has("no-wait"),
 			Prompt:     func([]string) error { return step("ask")(t.Context()) },
 			ShowLosses: func([]string) { got = append(got, "show") },
@@ -60,8 +60,8 @@ func TestRunnerReportsDoneOnlyAfterConfirm(t *testing.T) {
 
 func TestTimeAtThePromptDoesNotCountTowardsTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := Runner{Timeout: time.Second, Prompt: func([]string) error { time.Sleep(time.Hour); return nil }}
-		if status, err := r.Run(t.Context(), Change{Losses: KnownLosses("all"), Apply: context.Cause}); status != Done {
+		r := ChangeRunner{Timeout: time.Second, Prompt: func([]string) error { time.Sleep(time.Hour); return nil }}
+		if status, err := r.Run(t.Context(), Change{Losses: KnownLosses("all"), Apply: context.Cause}); status != ChangeDone {
 			t.Error(status, err)
 		}
 	})

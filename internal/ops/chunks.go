@@ -22,9 +22,9 @@ const (
 	itemBytes     = 100 // the overhead of an item, in addition to its strings
 )
 
-// Chunks splits a list into one chunk for each request. size returns the length of an item's
+// SplitIntoChunks splits a list into one chunk for each request. size returns the length of an item's
 // strings in bytes. An empty list yields one empty chunk, because it often requests everything.
-func Chunks[T any](items []T, size func(T) int) (chunks [][]T) {
+func SplitIntoChunks[T any](items []T, size func(T) int) (chunks [][]T) {
 	from, bytes := 0, 0
 	for i, item := range items {
 		n := itemBytes + size(item)
@@ -36,16 +36,16 @@ func Chunks[T any](items []T, size func(T) int) (chunks [][]T) {
 	return append(chunks, items[from:])
 }
 
-// NameSize is the size function of Chunks for a list of names.
-func NameSize(name string) int { return len(name) }
+// NameWireSize is the size function of SplitIntoChunks for a list of names.
+func NameWireSize(name string) int { return len(name) }
 
-// InChunks calls a kadm method for each chunk of a list of names, and merges the results. Like
+// RequestInChunks calls a kadm method for each chunk of a list of names, and merges the results. Like
 // kadm, it returns partial results together with an error, which is the first that occurred.
-func InChunks[M ~map[string]V, V any](ctx context.Context, ask func(context.Context, ...string) (M, error),
+func RequestInChunks[M ~map[string]V, V any](ctx context.Context, ask func(context.Context, ...string) (M, error),
 	names []string,
 ) (M, error) {
 	spread := func(ctx context.Context, some []string) (M, error) { return ask(ctx, some...) }
-	return queryChunks(ctx, spread, Chunks(names, NameSize))
+	return queryChunks(ctx, spread, SplitIntoChunks(names, NameWireSize))
 }
 
 func queryChunks[M ~map[string]V, V, P any](ctx context.Context, ask func(context.Context, P) (M, error), chunks []P,
@@ -78,18 +78,18 @@ func withoutRepeatedParts(err error) error {
 	return err
 }
 
-// ManyOffsets is groupoffsets.FetchMany for any number of groups.
-func (c Client) ManyOffsets(ctx context.Context, groups []string) kadm.FetchOffsetsResponses {
+// FetchGroupOffsets is groupoffsets.FetchMany for any number of groups.
+func (c Client) FetchGroupOffsets(ctx context.Context, groups []string) kadm.FetchOffsetsResponses {
 	all := kadm.FetchOffsetsResponses{}
-	for _, some := range Chunks(groups, NameSize) {
+	for _, some := range SplitIntoChunks(groups, NameWireSize) {
 		maps.Copy(all, groupoffsets.FetchMany(ctx, kadm.NewClient(c.Kafka), some...))
 	}
 	return all
 }
 
-// Chunked returns a requestor that splits the list in a read-only request with Chunks, and merges
+// ChunkingRequestor returns a requestor that splits the list in a read-only request with SplitIntoChunks, and merges
 // the responses. If one chunk fails, the whole request fails.
-func Chunked(to kmsg.Requestor) kmsg.Requestor { return chunkedRequestor(to.Request) }
+func ChunkingRequestor(to kmsg.Requestor) kmsg.Requestor { return chunkedRequestor(to.Request) }
 
 type chunkedRequestor func(context.Context, kmsg.Request) (kmsg.Response, error)
 
@@ -98,28 +98,28 @@ func (send chunkedRequestor) Request(ctx context.Context, req kmsg.Request) (kms
 	switch r := req.(type) {
 	case *kmsg.MetadataRequest:
 		return sendChunks(ctx, send,
-			Chunks(r.Topics, func(t kmsg.MetadataRequestTopic) int { return len(*cmp.Or(t.Topic, new(""))) }),
+			SplitIntoChunks(r.Topics, func(t kmsg.MetadataRequestTopic) int { return len(*cmp.Or(t.Topic, new(""))) }),
 			func(some []kmsg.MetadataRequestTopic) kmsg.Request { q := *r; q.Topics = some; return &q },
 			func(all, a *kmsg.MetadataResponse) { all.Topics = slices.Concat(all.Topics, a.Topics) })
 	case *kmsg.DescribeConfigsRequest:
 		type item = kmsg.DescribeConfigsRequestResource
 		const keyBytes = 32
 		return sendChunks(ctx, send,
-			Chunks(r.Resources, func(t item) int { return len(t.ResourceName) + keyBytes*len(t.ConfigNames) }),
+			SplitIntoChunks(r.Resources, func(t item) int { return len(t.ResourceName) + keyBytes*len(t.ConfigNames) }),
 			func(some []item) kmsg.Request { q := *r; q.Resources = some; return &q },
 			func(all, a *kmsg.DescribeConfigsResponse) { all.Resources = append(all.Resources, a.Resources...) })
 	case *kmsg.DescribeGroupsRequest:
-		return sendChunks(ctx, send, Chunks(r.Groups, NameSize),
+		return sendChunks(ctx, send, SplitIntoChunks(r.Groups, NameWireSize),
 			func(some []string) kmsg.Request { q := *r; q.Groups = some; return &q },
 			func(all, a *kmsg.DescribeGroupsResponse) { all.Groups = append(all.Groups, a.Groups...) })
 	case *kmsg.ListOffsetsRequest:
 		type item = kmsg.ListOffsetsRequestTopic
-		return sendChunks(ctx, send, Chunks(r.Topics, func(t item) int { return TopicSize(t.Topic, len(t.Partitions)) }),
+		return sendChunks(ctx, send, SplitIntoChunks(r.Topics, func(t item) int { return TopicWireSize(t.Topic, len(t.Partitions)) }),
 			func(some []item) kmsg.Request { q := *r; q.Topics = some; return &q },
 			func(all, a *kmsg.ListOffsetsResponse) { all.Topics = append(all.Topics, a.Topics...) })
 	case *kmsg.DescribeLogDirsRequest: // a directory is listed once for each chunk
 		type item = kmsg.DescribeLogDirsRequestTopic
-		return sendChunks(ctx, send, Chunks(r.Topics, func(t item) int { return TopicSize(t.Topic, len(t.Partitions)) }),
+		return sendChunks(ctx, send, SplitIntoChunks(r.Topics, func(t item) int { return TopicWireSize(t.Topic, len(t.Partitions)) }),
 			func(some []item) kmsg.Request { q := *r; q.Topics = some; return &q },
 			func(all, a *kmsg.DescribeLogDirsResponse) {
 				all.Dirs, all.ErrorCode = append(all.Dirs, a.Dirs...), cmp.Or(all.ErrorCode, a.ErrorCode)
@@ -128,12 +128,12 @@ func (send chunkedRequestor) Request(ctx context.Context, req kmsg.Request) (kms
 	return send(ctx, req)
 }
 
-// TopicSize returns the size of a topic with the given number of partitions, for Chunks.
-func TopicSize(name string, partitions int) int { return len(name) + itemBytes*max(0, partitions) }
+// TopicWireSize returns the size of a topic with the given number of partitions, for SplitIntoChunks.
+func TopicWireSize(name string, partitions int) int { return len(name) + itemBytes*max(0, partitions) }
 
-// PartitionChunks is Chunks for a set of partitions. It never splits a topic.
+// PartitionChunks is SplitIntoChunks for a set of partitions. It never splits a topic.
 func PartitionChunks(set kadm.TopicsSet) (chunks []kadm.TopicsSet) {
-	for _, topics := range Chunks(set.Topics(), func(t string) int { return TopicSize(t, len(set[t])) }) {
+	for _, topics := range SplitIntoChunks(set.Topics(), func(t string) int { return TopicWireSize(t, len(set[t])) }) {
 		if len(topics) == len(set) {
 			return []kadm.TopicsSet{set}
 		}
@@ -146,8 +146,8 @@ func PartitionChunks(set kadm.TopicsSet) (chunks []kadm.TopicsSet) {
 	return chunks
 }
 
-// PartitionsInChunks is InChunks for a set of partitions, with results by topic.
-func PartitionsInChunks[M ~map[string]V, V any](ctx context.Context, ask func(context.Context, kadm.TopicsSet) (M, error),
+// RequestPartitionsInChunks is RequestInChunks for a set of partitions, with results by topic.
+func RequestPartitionsInChunks[M ~map[string]V, V any](ctx context.Context, ask func(context.Context, kadm.TopicsSet) (M, error),
 	set kadm.TopicsSet,
 ) (M, error) {
 	return queryChunks(ctx, ask, PartitionChunks(set))

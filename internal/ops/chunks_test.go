@@ -45,7 +45,7 @@ func TestChunkedRequestsFitTheBrokersSizeLimit(t *testing.T) {
 
 func TestFailedChunkIsReportedOnce(t *testing.T) {
 	names := manyNames(20_000, 100) // four chunks
-	got, failure := InChunks(t.Context(), func(_ context.Context, some ...string) (map[string]error, error) {
+	got, failure := RequestInChunks(t.Context(), func(_ context.Context, some ...string) (map[string]error, error) {
 		if some[0] == names[0] {
 			return nil, &kadm.ShardErrors{Errs: slices.Repeat([]kadm.ShardError{{Err: io.EOF}}, len(some))}
 		}
@@ -59,7 +59,7 @@ func TestFailedChunkIsReportedOnce(t *testing.T) {
 	if parts, _ := errors.AsType[*kadm.ShardErrors](failure); len(got) != 15_000 || len(parts.Errs) != 1 {
 		t.Fatalf("%d results, %v", len(got), failure)
 	}
-	text := operr.Text(operr.ForEach(names, func(name string) error {
+	text := operr.Text(operr.ForEachJoinErrors(names, func(name string) error {
 		own, found := got[name]
 		return operr.Wrap(name, operr.ItemError(found, own, failure))
 	}))
@@ -83,7 +83,7 @@ func TestChunkedChangeKeepsOutcomesBeforeAFailure(t *testing.T) {
 func TestConfigsOfManyTopicsAreAlteredInChunks(t *testing.T) {
 	var req kmsg.IncrementalAlterConfigsRequest
 	for _, name := range manyNames(40_000, 200) {
-		req.Resources = append(req.Resources, AlterResource(TopicResource(name), TopicResource(name).Set("1", "k")))
+		req.Resources = append(req.Resources, AlterConfigsResource(TopicResource(name), TopicResource(name).Set("1", "k")))
 	}
 	broker := chunkedRequestor(func(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
 		if len(req.AppendTo(nil)) > 4<<20 {

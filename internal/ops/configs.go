@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Resource identifies the owner of a set of configs.
-type Resource struct {
+// ConfigResource identifies the owner of a set of configs.
+type ConfigResource struct {
 	Kind kmsg.ConfigResourceType
 	Name string // empty for the cluster-wide broker defaults
 }
@@ -33,17 +33,19 @@ var ResourceKinds = []struct {
 }
 
 // TopicResource names the settings of a topic.
-func TopicResource(name string) Resource { return Resource{kmsg.ConfigResourceTypeTopic, name} }
+func TopicResource(name string) ConfigResource {
+	return ConfigResource{kmsg.ConfigResourceTypeTopic, name}
+}
 
 // BrokerResource names the settings of one broker.
-func BrokerResource(id int32) Resource {
-	return Resource{kmsg.ConfigResourceTypeBroker, fmt.Sprint(id)}
+func BrokerResource(id int32) ConfigResource {
+	return ConfigResource{kmsg.ConfigResourceTypeBroker, fmt.Sprint(id)}
 }
 
 // BrokerDefaults names the settings of all brokers.
-func BrokerDefaults() Resource { return Resource{Kind: kmsg.ConfigResourceTypeBroker} }
+func BrokerDefaults() ConfigResource { return ConfigResource{Kind: kmsg.ConfigResourceTypeBroker} }
 
-func (r Resource) String() string {
+func (r ConfigResource) String() string {
 	for _, k := range ResourceKinds {
 		if k.Kind == r.Kind {
 			return k.Word + " " + cmp.Or(r.Name, "default")
@@ -52,7 +54,7 @@ func (r Resource) String() string {
 	return r.Name
 }
 
-func (r Resource) Scope() config.Scope {
+func (r ConfigResource) Scope() config.Scope {
 	for _, k := range ResourceKinds {
 		if k.Kind == r.Kind {
 			return k.scope
@@ -63,7 +65,7 @@ func (r Resource) Scope() config.Scope {
 
 // Source returns the source that DescribeConfigs reports for a value that was set on the resource
 // itself.
-func (r Resource) Source() kmsg.ConfigSource {
+func (r ConfigResource) Source() kmsg.ConfigSource {
 	switch {
 	case r.Kind == kmsg.ConfigResourceTypeTopic:
 		return kmsg.ConfigSourceDynamicTopicConfig
@@ -77,8 +79,8 @@ func (r Resource) Source() kmsg.ConfigSource {
 	return kmsg.ConfigSourceClientMetricsConfig
 }
 
-// Describe returns a request for the named settings, or for all if keys is nil.
-func (r Resource) Describe(keys []string) *kmsg.DescribeConfigsRequest {
+// DescribeRequest returns a request for the named settings, or for all if keys is nil.
+func (r ConfigResource) DescribeRequest(keys []string) *kmsg.DescribeConfigsRequest {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	res := kmsg.NewDescribeConfigsRequestResource()
 	res.ResourceType, res.ResourceName, res.ConfigNames = r.Kind, r.Name, keys
@@ -88,7 +90,7 @@ func (r Resource) Describe(keys []string) *kmsg.DescribeConfigsRequest {
 
 // ConfigRow is a setting as a broker shows it.
 type ConfigRow struct {
-	Resource  Resource
+	Resource  ConfigResource
 	Key       string
 	Value     *string // nil if the value is null or secret
 	Source    kmsg.ConfigSource
@@ -96,8 +98,8 @@ type ConfigRow struct {
 	Sensitive bool
 }
 
-// SourceName returns kctl's name for a config source.
-func SourceName(s kmsg.ConfigSource) string {
+// ConfigSourceName returns kctl's name for a config source.
+func ConfigSourceName(s kmsg.ConfigSource) string {
 	switch s {
 	case kmsg.ConfigSourceDefaultConfig:
 		return "default"
@@ -113,8 +115,8 @@ func SourceName(s kmsg.ConfigSource) string {
 }
 
 // ConfigRows describes a resource's configs. A request about a broker goes to that broker.
-func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]ConfigRow, error) {
-	req := r.Describe(keys)
+func (c Client) ConfigRows(ctx context.Context, r ConfigResource, keys []string) ([]ConfigRow, error) {
+	req := r.DescribeRequest(keys)
 	var resp *kmsg.DescribeConfigsResponse
 	if r.Kind == kmsg.ConfigResourceTypeBroker && r.Name != "" {
 		id, _ := strconv.Atoi(r.Name)
@@ -124,7 +126,7 @@ func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]Co
 		}
 		if !slices.Contains(ids, int32(id)) {
 			return nil, &operr.Error{
-				Kind: operr.NotFound, Text: fmt.Sprintf("broker %d is not a live broker; the live brokers are %s",
+				Kind: operr.KindNotFound, Text: fmt.Sprintf("broker %d is not a live broker; the live brokers are %s",
 					id, humanize.IDs(ids)),
 			}
 		}
@@ -149,11 +151,11 @@ func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]Co
 }
 
 // unsetThrottles returns the defaults of the throttles that a broker has left out of its rows.
-func unsetThrottles(r Resource, keys []string, rows []ConfigRow) (unset []ConfigRow) {
+func unsetThrottles(r ConfigResource, keys []string, rows []ConfigRow) (unset []ConfigRow) {
 	if r.Kind != kmsg.ConfigResourceTypeBroker || r.Name == "" {
 		return nil
 	}
-	for _, key := range config.ThrottleRates() {
+	for _, key := range config.ThrottleRateOptionNames() {
 		listed := slices.ContainsFunc(rows, func(row ConfigRow) bool { return row.Key == key })
 		if !listed && (keys == nil || slices.Contains(keys, key)) {
 			v, _ := new(config.Layers).BrokerValue(key)
@@ -171,19 +173,19 @@ func ConfigRowsOf(resp *kmsg.DescribeConfigsResponse) ([]ConfigRow, error) {
 			return nil, err
 		}
 		for _, c := range res.Configs {
-			out = append(out, ConfigRow{Resource{res.ResourceType, res.ResourceName}, c.Name, c.Value, c.Source, c.ReadOnly, c.IsSensitive})
+			out = append(out, ConfigRow{ConfigResource{res.ResourceType, res.ResourceName}, c.Name, c.Value, c.Source, c.ReadOnly, c.IsSensitive})
 		}
 	}
 	return out, nil
 }
 
-// ChangedOnly returns the rows whose values were set on the resource itself.
-func ChangedOnly(rows []ConfigRow) []ConfigRow {
+// OverriddenConfigRows returns the rows whose values were set on the resource itself.
+func OverriddenConfigRows(rows []ConfigRow) []ConfigRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(r ConfigRow) bool { return r.Source != r.Resource.Source() })
 }
 
-// Canonical converts a valid value of a known option, such as "7d", to Kafka's form. Other values are left for the broker to validate.
-func Canonical(scope config.Scope, name, value string) string {
+// CanonicalConfigValue converts a valid value of a known option, such as "7d", to Kafka's form. Other values are left for the broker to validate.
+func CanonicalConfigValue(scope config.Scope, name, value string) string {
 	if o, ok := config.Lookup(scope, name); ok {
 		if v, err := o.Canonical(value); err == nil {
 			return v
@@ -192,14 +194,14 @@ func Canonical(scope config.Scope, name, value string) string {
 	return value
 }
 
-// Hidden is printed in place of a value that is secret, or that the brokers withhold.
-const Hidden = "[hidden]"
+// HiddenValue is printed in place of a value that is secret, or that the brokers withhold.
+const HiddenValue = "[hidden]"
 
 // DisplayValue returns a setting's value for printing, with secrets hidden.
-func (r Resource) DisplayValue(key string, value *string) *string {
+func (r ConfigResource) DisplayValue(key string, value *string) *string {
 	o, known := config.Lookup(r.Scope(), key)
 	if value != nil && *value != "" && (known && o.Sensitive || !known && LooksSecret(key)) {
-		return new(Hidden)
+		return new(HiddenValue)
 	}
 	return value
 }
@@ -208,12 +210,12 @@ func LooksSecret(key string) bool {
 	return slices.ContainsFunc([]string{"password", "secret", ".token"}, func(end string) bool { return strings.HasSuffix(key, end) })
 }
 
-// BrokerValues returns the values of some settings of a broker, or nil if the broker does not
+// BrokerConfigValues returns the values of some settings of a broker, or nil if the broker does not
 // respond or the user may not read them.
-func (c Client) BrokerValues(ctx context.Context, id int32, settings ...string) map[string]string {
+func (c Client) BrokerConfigValues(ctx context.Context, id int32, settings ...string) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	resp, err := BrokerResource(id).Describe(settings).RequestWith(ctx, Optional(c.Kafka.Broker(int(id))))
+	resp, err := BrokerResource(id).DescribeRequest(settings).RequestWith(ctx, BestEffortRequestor(c.Kafka.Broker(int(id))))
 	if err != nil || len(resp.Resources) == 0 || resp.Resources[0].ErrorCode != 0 {
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 // ConfigExplanation describes a setting and its value for display.
 type ConfigExplanation struct {
 	// Display is the value in a suitable unit, such as "7 days" or "no limit", or else the raw
-	// value. Input is the text for an input field: Display if ConfigText parses that to exactly the
+	// value. Input is the text for an input field: Display if ToKafkaConfigValue parses that to exactly the
 	// same value, and otherwise the raw value.
 	Display, Input string
 	Doc            string
@@ -40,7 +40,7 @@ var (
 	}
 	sizeUnits = []unit{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 	// unitMillis is indexed by config.Unit.
-	unitMillis = [...]int64{config.Milliseconds: 1, config.Seconds: 1000, config.Minutes: 60_000, config.Hours: 3_600_000}
+	unitMillis = [...]int64{config.UnitMilliseconds: 1, config.UnitSeconds: 1000, config.UnitMinutes: 60_000, config.UnitHours: 3_600_000}
 )
 
 // unlimitedValue returns the value that means "no limit" for a setting, and its display text.
@@ -49,7 +49,7 @@ func unlimitedValue(o config.Option) (value, word string) {
 	switch largest := strconv.FormatInt(math.MaxInt64, 10); {
 	case name == "retention.bytes":
 		return "-1", "no limit"
-	case strings.HasPrefix(name, "retention.") && o.Unit > config.Bytes && !strings.Contains(name, "check"):
+	case strings.HasPrefix(name, "retention.") && o.Unit > config.UnitBytes && !strings.Contains(name, "check"):
 		return "-1", "forever"
 	case o.Default != largest:
 		return "", ""
@@ -61,10 +61,10 @@ func unlimitedValue(o config.Option) (value, word string) {
 }
 
 // Explain describes a value of one of the resource's settings.
-func (r Resource) Explain(name, value string) ConfigExplanation {
+func (r ConfigResource) Explain(name, value string) ConfigExplanation {
 	o, known := config.Lookup(r.Scope(), name)
 	e := ConfigExplanation{Display: value, Input: value, Doc: o.Doc, Secret: !known || o.Sensitive || o.IsSecretValue(value)}
-	e.Changeable = known && o.Update != config.ReadOnly && (o.Update != config.PerBroker || r.Name != "")
+	e.Changeable = known && o.Update != config.UpdateReadOnly && (o.Update != config.UpdatePerBroker || r.Name != "")
 	list := strings.Trim(o.Valid, "[]")
 	if o.Type == config.TypeBoolean {
 		e.Choices = []string{"true", "false"}
@@ -75,8 +75,8 @@ func (r Resource) Explain(name, value string) ConfigExplanation {
 	switch without, word := unlimitedValue(o); {
 	case word != "" && value == without:
 		e.Display, e.Input = word, word
-	case err != nil || n <= 0 || o.Unit == config.NoUnit:
-	case o.Unit == config.Bytes:
+	case err != nil || n <= 0 || o.Unit == config.UnitNone:
+	case o.Unit == config.UnitBytes:
 		e.Display = "about " + humanize.Size(n)
 		if i := slices.IndexFunc(sizeUnits, func(u unit) bool { return n >= u.size }); i < 0 {
 			e.Display = humanize.Size(n)
@@ -112,10 +112,10 @@ func formatDuration(ms int64) (words string, exact bool) {
 // durationTerm matches a number with a unit of time that is spelled out.
 var durationTerm = lazyregexp.New(`(?i)([\d.]+) *(millisecond|second|minute|hour|day|week|year)s?\b *`)
 
-// ConfigText converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to the
+// ToKafkaConfigValue converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to the
 // text that Kafka's brokers accept. Unlike Canonical, it keeps the digits of a decimal number, as
 // the broker does. A value that it cannot parse is returned unchanged.
-func ConfigText(scope config.Scope, name, value string) string {
+func ToKafkaConfigValue(scope config.Scope, name, value string) string {
 	o, known := config.Lookup(scope, name)
 	if !known {
 		return value
@@ -124,10 +124,10 @@ func ConfigText(scope config.Scope, name, value string) string {
 	without, _ := unlimitedValue(o)
 	if slices.Contains([]string{"forever", "never", "no limit"}, strings.ToLower(text)) {
 		text = cmp.Or(without, text)
-	} else if o.Unit > config.Bytes {
+	} else if o.Unit > config.UnitBytes {
 		text = durationTerm().ReplaceAllStringFunc(text, withSymbol)
 	}
-	if text, err := o.Text(text); err == nil {
+	if text, err := o.DisplayText(text); err == nil {
 		return text
 	}
 	return value

@@ -28,18 +28,18 @@ func TestExplainFormatsSettingsWithUnits(t *testing.T) {
 	if got := BrokerDefaults().Explain("log.retention.hours", "168"); got.Display != "7 days" || got.Changeable {
 		t.Errorf("%+v", got)
 	}
-	if got := ConfigText(config.ScopeTopic, "segment.ms", "forever"); got != "forever" {
+	if got := ToKafkaConfigValue(config.ScopeTopic, "segment.ms", "forever"); got != "forever" {
 		t.Errorf("a setting without such a value takes it as %s", got)
 	}
 }
 
 // Opening a setting in a form and saving it unedited must not change its value.
 func TestExplainedValuesRoundTrip(t *testing.T) {
-	for _, r := range []Resource{TopicResource("t"), BrokerResource(1)} {
+	for _, r := range []ConfigResource{TopicResource("t"), BrokerResource(1)} {
 		for _, o := range config.Options(r.Scope()) {
 			for _, value := range []string{o.Default, "-1", "1", "1000", "1536", "60000", "86400001", "1073741824"} {
 				typed := r.Explain(o.Name, value).Input
-				read := Canonical(r.Scope(), o.Name, ConfigText(r.Scope(), o.Name, typed))
+				read := CanonicalConfigValue(r.Scope(), o.Name, ToKafkaConfigValue(r.Scope(), o.Name, typed))
 				if want, err := o.Canonical(value); err == nil && read != want {
 					t.Errorf("%s=%s is shown as %q and read as %s", o.Name, value, typed, read)
 				}

@@ -21,15 +21,15 @@ type topicTraits struct {
 	policy   string
 }
 
-func setsMinISR(a Alteration) bool { return a.Key == config.MinInsyncReplicas && a.To != nil }
+func setsMinISR(a ConfigAlteration) bool { return a.Key == config.MinInsyncReplicas && a.To != nil }
 
-func limitsRetention(a Alteration) bool {
+func limitsRetention(a ConfigAlteration) bool {
 	return (a.Key == "retention.ms" || a.Key == "retention.bytes") && a.To != nil && !strings.HasPrefix(*a.To, "-")
 }
 
-// WarnOfIneffective warns of topic settings that the brokers accept, but that do not have the effect
+// WarnOfIneffectiveConfigs warns of topic settings that the brokers accept, but that do not have the effect
 // that their values suggest.
-func (c Client) WarnOfIneffective(ctx context.Context, changes []Alteration) {
+func (c Client) WarnOfIneffectiveConfigs(ctx context.Context, changes []ConfigAlteration) {
 	var names []string
 	for _, a := range changes {
 		if a.Resource.Kind == kmsg.ConfigResourceTypeTopic && (setsMinISR(a) || limitsRetention(a)) {
@@ -42,8 +42,8 @@ func (c Client) WarnOfIneffective(ctx context.Context, changes []Alteration) {
 	ctx, cancel := context.WithTimeout(ctx, min(ResponseTimeout, c.Timeout/4))
 	defer cancel()
 	topics, _ := c.Topics(ctx, names, true) // the change does not depend on the warnings
-	policies, _ := c.TopicValues(ctx, cleanupPolicy, names...)
-	traits := map[Resource]topicTraits{}
+	policies, _ := c.TopicConfigValues(ctx, cleanupPolicy, names...)
+	traits := map[ConfigResource]topicTraits{}
 	for _, t := range topics {
 		own := topicTraits{policy: policies[*t.Topic]}
 		for _, p := range t.Partitions {
@@ -63,8 +63,8 @@ func (c Client) WarnOfIneffective(ctx context.Context, changes []Alteration) {
 	c.warnOfIneffective(changes, traits)
 }
 
-func createdTraits(outcomes []TopicOutcome) map[Resource]topicTraits {
-	traits := map[Resource]topicTraits{}
+func createdTraits(outcomes []TopicOutcome) map[ConfigResource]topicTraits {
+	traits := map[ConfigResource]topicTraits{}
 	for _, o := range outcomes {
 		own := topicTraits{replicas: max(0, int(o.Created.ReplicationFactor))}
 		for _, s := range o.Created.Configs {
@@ -79,7 +79,7 @@ func createdTraits(outcomes []TopicOutcome) map[Resource]topicTraits {
 	return traits
 }
 
-func (c Client) warnOfIneffective(changes []Alteration, traits map[Resource]topicTraits) {
+func (c Client) warnOfIneffective(changes []ConfigAlteration, traits map[ConfigResource]topicTraits) {
 	for _, a := range changes {
 		switch t := traits[a.Resource]; {
 		case limitsRetention(a) && t.policy != "" && !strings.Contains(t.policy, "delete"):

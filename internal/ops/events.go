@@ -13,18 +13,18 @@ import (
 
 // Events reads the cluster's event history from any broker that keeps one. A zero until means no
 // limit. Each page has its own timeout, so ctx needs none.
-func (c Client) Events(ctx context.Context, since, until time.Time) (kctlmsg.Events, error) {
+func (c Client) Events(ctx context.Context, since, until time.Time) (kctlmsg.EventPage, error) {
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	b, err := c.BrokerSupporting(limited, kctlmsg.ListEvents.Key(), &operr.Error{
-		Kind: operr.Precondition, Text: "these brokers do not record an event history",
+		Kind: operr.KindPrecondition, Text: "these brokers do not record an event history",
 		Advice: "only Karst records one; check that -b does not specify an Apache Kafka cluster",
 	})
 	if err != nil {
-		return kctlmsg.Events{}, err
+		return kctlmsg.EventPage{}, err
 	}
-	return ReadEvents(since, until, 0, func(q kctlmsg.EventQuery) (kctlmsg.Events, error) {
-		ctx, cancel := context.WithTimeout(ctx, kctlmsg.Timeout)
+	return ReadEvents(since, until, 0, func(q kctlmsg.EventQuery) (kctlmsg.EventPage, error) {
+		ctx, cancel := context.WithTimeout(ctx, kctlmsg.WorkerTimeout)
 		defer cancel()
 		page, err := kctlmsg.ListEvents.Call(ctx, b, q)
 		return page, cmp.Or(err, page.Err())
@@ -33,17 +33,17 @@ func (c Client) Events(ctx context.Context, since, until time.Time) (kctlmsg.Eve
 
 // ReadEvents reads and joins the pages of a history, the newest first. If it stops because it has
 // read maxPages, the result has a Next; 0 is no limit.
-func ReadEvents(since, until time.Time, maxPages int, read func(kctlmsg.EventQuery) (kctlmsg.Events, error),
-) (kctlmsg.Events, error) {
+func ReadEvents(since, until time.Time, maxPages int, read func(kctlmsg.EventQuery) (kctlmsg.EventPage, error),
+) (kctlmsg.EventPage, error) {
 	q := kctlmsg.EventQuery{Since: since}
 	if !until.IsZero() {
 		q.Before = &kctlmsg.EventCursor{Time: until}
 	}
-	var pages []kctlmsg.Events
+	var pages []kctlmsg.EventPage
 	for {
 		page, err := read(q)
 		if err != nil {
-			return kctlmsg.Events{}, err
+			return kctlmsg.EventPage{}, err
 		}
 		pages, q.Before = append(pages, page), page.Next
 		if page.Next == nil || len(pages) == maxPages {
@@ -57,7 +57,7 @@ func ReadEvents(since, until time.Time, maxPages int, read func(kctlmsg.EventQue
 // bundleEvents returns the event history without the identity of those who made changes. It is
 // redacted as for a user who has only Describe permissions, and so contains no settings, users or
 // ACLs.
-func (c Client) bundleEvents(ctx context.Context) (*kctlmsg.Events, error) {
+func (c Client) bundleEvents(ctx context.Context) (*kctlmsg.EventPage, error) {
 	all, err := c.Events(ctx, time.Time{}, time.Time{})
 	if err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func (c Client) bundleEvents(ctx context.Context) (*kctlmsg.Events, error) {
 	for i := range all.Events {
 		all.Events[i].User, all.Events[i].Address, all.Events[i].ClientID = "", "", ""
 		e := &all.Events[i]
-		f := health.WithoutUsers(health.Finding{ID: e.Name, Subject: e.Subject, Evidence: e.Text, Fix: e.Fix})
+		f := health.RedactClientDetails(health.Finding{ID: e.Name, Subject: e.Subject, Evidence: e.Text, Fix: e.Fix})
 		e.Subject, e.Text, e.Fix = f.Subject, f.Evidence, f.Fix
 	}
 	return &all, nil

@@ -22,10 +22,10 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Gather builds the snapshot that the given health checks need, starting from the result of Survey.
+// GatherHealthSnapshot builds the snapshot that the given health checks need, starting from the result of SurveyCluster.
 // The parameter cluster is empty for Apache Kafka.
-func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []health.Check) (*health.Snapshot, error) {
-	if cluster.Source != "" && cluster.CountInState("no answer") > 0 { // the client might wait for that broker
+func (c Client) GatherHealthSnapshot(ctx context.Context, cluster health.Cluster, checks []health.Check) (*health.Snapshot, error) {
+	if cluster.Source != "" && cluster.CountBrokersInState("no answer") > 0 { // the client might wait for that broker
 		near, err := c.Derive(kgo.SeedBrokers(cluster.Source))
 		if err != nil {
 			return nil, err
@@ -37,8 +37,8 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	for _, k := range checks {
 		needs |= k.Needs
 	}
-	s := &health.Snapshot{Cluster: cluster, Taken: time.Now(), Growth: needs&health.PartDisks != 0}
-	if needs&^(health.PartMirrors|health.PartStore|health.PartBalance|health.PartGroups) != 0 {
+	s := &health.Snapshot{Cluster: cluster, Taken: time.Now(), Growth: needs&health.SnapshotDisks != 0}
+	if needs&^(health.SnapshotMirrors|health.SnapshotArchive|health.SnapshotBalance|health.SnapshotGroups) != 0 {
 		if err := c.gatherTopics(ctx, s); err != nil {
 			return nil, err
 		}
@@ -59,62 +59,62 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 		}
 	}
 	isKarst := len(s.Nodes) > 0
-	if needs&health.PartTransactions != 0 { // leaders report them with their logs
-		needs |= health.PartLogs
+	if needs&health.SnapshotTransactions != 0 { // leaders report them with their logs
+		needs |= health.SnapshotLogs
 	}
 	if !isKarst {
-		needs &^= health.PartLogs | health.PartGroups
+		needs &^= health.SnapshotLogs | health.SnapshotGroups
 	} else if s.Controller < 0 {
-		needs &^= health.PartGroups
+		needs &^= health.SnapshotGroups
 	}
-	gather(health.PartTopics, true, c.gatherSettings, c.gatherReassignments)
-	gather(health.PartDisks, !isKarst, c.gatherDisks)
-	gather(health.PartLogs, true, c.gatherLogs)
-	gather(health.PartTransactions, true, c.gatherHanging)
-	gather(health.PartMirrors, cluster.Mirrors > 0, c.gatherMirrors)
-	gather(health.PartGroups, true, func(ctx context.Context, s *health.Snapshot) { gatherGroups(ctx, c, s) })
-	gather(health.PartStore, true, c.gatherArchive)
-	gather(health.PartBalance, true, c.gatherBalance)
+	gather(health.SnapshotTopics, true, c.gatherSettings, c.gatherReassignments)
+	gather(health.SnapshotDisks, !isKarst, c.gatherDisks)
+	gather(health.SnapshotLogs, true, c.gatherLogs)
+	gather(health.SnapshotTransactions, true, c.gatherHanging)
+	gather(health.SnapshotMirrors, cluster.Mirrors > 0, c.gatherMirrors)
+	gather(health.SnapshotGroups, true, func(ctx context.Context, s *health.Snapshot) { gatherGroups(ctx, c, s) })
+	gather(health.SnapshotArchive, true, c.gatherArchive)
+	gather(health.SnapshotBalance, true, c.gatherBalance)
 	gatherLargest(ctx, c, s, checks)
 	return s, nil
 }
 
 func (c Client) gatherArchive(ctx context.Context, s *health.Snapshot) {
-	reports, gaps := c.ArchiveOf(ctx, s.Cluster)
+	reports, gaps := c.QueryClusterArchive(ctx, s.Cluster)
 	s.Archive, s.Gaps = reports, append(s.Gaps, gaps...)
 }
 
 func (c Client) gatherBalance(ctx context.Context, s *health.Snapshot) {
-	balance, gaps := BalanceOf(ctx, c, s.Cluster)
+	balance, gaps := ClusterBalanceStatus(ctx, c, s.Cluster)
 	s.Balance, s.Gaps = balance, append(s.Gaps, gaps...)
 }
 
-// RunHealthChecks runs all of health.Checks, starting from the result of Survey.
+// RunHealthChecks runs all of health.Checks, starting from the result of SurveyCluster.
 func (c Client) RunHealthChecks(ctx context.Context, cluster health.Cluster) (health.Result, error) {
 	checks := health.Checks()
-	s, err := c.Gather(ctx, cluster, checks)
+	s, err := c.GatherHealthSnapshot(ctx, cluster, checks)
 	if err != nil {
 		return health.Result{}, err
 	}
-	c.Recheck(ctx, s, checks)
-	return health.ResultOf(s), nil
+	c.GatherRecheckSnapshot(ctx, s, checks)
+	return health.RunAllChecks(s), nil
 }
 
-// GapOf describes what could not be gathered because a request failed.
-func GapOf(what string, err error) health.DataGap {
-	return health.DataGap{
+// DataGapFromError describes what could not be gathered because a request failed.
+func DataGapFromError(what string, err error) health.MissingInput {
+	return health.MissingInput{
 		What: what, Why: strings.ReplaceAll(operr.Text(err), "\n", "; "),
 		Excused: operr.IsDenied(err) || operr.IsUnsupported(err),
 	}
 }
 
 // topicFailures collects the errors of single topics, so that a thousand topics with the same error
-// are reported as one health.DataGap.
+// are reported as one health.MissingInput.
 type topicFailures map[int16][]string // by error code
 
-func (f topicFailures) gaps(what string) (gaps []health.DataGap) {
+func (f topicFailures) gaps(what string) (gaps []health.MissingInput) {
 	for _, code := range slices.Sorted(maps.Keys(f)) {
-		gap := GapOf(what+" of "+humanize.Count(len(f[code]), "topic"), operr.Wrap(f[code][0], kerr.ErrorForCode(code)))
+		gap := DataGapFromError(what+" of "+humanize.Count(len(f[code]), "topic"), operr.Wrap(f[code][0], kerr.ErrorForCode(code)))
 		gap.Names = []health.Resource{{Type: acl.Topic, Name: f[code][0]}}
 		gaps = append(gaps, gap)
 	}
@@ -129,10 +129,10 @@ func (f topicFailures) add(topic string, code int16) {
 	}
 }
 
-// Recheck gathers a second snapshot into s.Recheck if a check needs one to rule out a transient
-// problem. That takes up to two seconds and another Survey. If it fails, the checks use the first
-// snapshot, which gets a health.DataGap.
-func (c Client) Recheck(ctx context.Context, s *health.Snapshot, checks []health.Check) {
+// GatherRecheckSnapshot gathers a second snapshot into s.Recheck if a check needs one to rule out a transient
+// problem. That takes up to two seconds and another SurveyCluster. If it fails, the checks use the first
+// snapshot, which gets a health.MissingInput.
+func (c Client) GatherRecheckSnapshot(ctx context.Context, s *health.Snapshot, checks []health.Check) {
 	delay := s.RecheckDelay(checks)
 	if delay == 0 {
 		return
@@ -142,13 +142,13 @@ func (c Client) Recheck(ctx context.Context, s *health.Snapshot, checks []health
 	if !timeutil.Sleep(ctx.Done(), delay) {
 		err = ctx.Err()
 	} else if len(s.Nodes) > 0 {
-		cluster, err = c.Survey(ctx)
+		cluster, err = c.SurveyCluster(ctx)
 	}
 	if err == nil {
-		s.Recheck, err = c.Gather(ctx, cluster, health.WithoutGroupChecks(checks))
+		s.Recheck, err = c.GatherHealthSnapshot(ctx, cluster, health.WithoutGroupChecks(checks))
 	}
 	if err != nil {
-		s.Gaps = append(s.Gaps, GapOf("what only a second look shows", err))
+		s.Gaps = append(s.Gaps, DataGapFromError("what only a second look shows", err))
 	}
 }
 
@@ -226,9 +226,9 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 	if len(req.Resources) == 0 {
 		return
 	}
-	resp, err := req.RequestWith(ctx, Chunked(c.RequestorFor(c.preferController(s))))
+	resp, err := req.RequestWith(ctx, ChunkingRequestor(c.RequestorFor(c.preferController(s))))
 	if err != nil {
-		s.Gaps = append(s.Gaps, GapOf("settings of topics", err))
+		s.Gaps = append(s.Gaps, DataGapFromError("settings of topics", err))
 		return
 	}
 	failed := topicFailures{}
@@ -264,7 +264,7 @@ func (c Client) gatherReassignments(ctx context.Context, s *health.Snapshot) {
 		err = operr.FromCode(resp.ErrorCode, resp.ErrorMessage)
 	}
 	if err != nil {
-		s.Gaps = append(s.Gaps, GapOf("running moves", err))
+		s.Gaps = append(s.Gaps, DataGapFromError("running moves", err))
 		return
 	}
 	for _, moved := range resp.Topics {
@@ -315,12 +315,12 @@ func (c Client) gatherDisks(ctx context.Context, s *health.Snapshot) {
 	})
 	for i, id := range ids {
 		if errs[i] != nil {
-			s.Gaps = append(s.Gaps, GapOf("disks of "+health.BrokerSubject(id), errs[i]))
+			s.Gaps = append(s.Gaps, DataGapFromError("disks of "+health.FindingSubjectForBroker(id), errs[i]))
 			continue
 		}
 		for _, d := range responses[i].Dirs {
 			if err := kerr.ErrorForCode(d.ErrorCode); err != nil {
-				s.Gaps = append(s.Gaps, GapOf(d.Dir+" of "+health.BrokerSubject(id), err))
+				s.Gaps = append(s.Gaps, DataGapFromError(d.Dir+" of "+health.FindingSubjectForBroker(id), err))
 				continue
 			}
 			s.Disks = append(s.Disks, health.Disk{Broker: id, Path: d.Dir, Total: d.TotalBytes, Usable: d.UsableBytes})
@@ -331,7 +331,7 @@ func (c Client) gatherDisks(ctx context.Context, s *health.Snapshot) {
 func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 	ids := responsiveBrokers(s)
 	responses, errs := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.DescribeLogsResponse, error) {
-		logs, err := kctlmsg.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.Empty{})
+		logs, err := kctlmsg.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.EmptyRequest{})
 		return logs, cmp.Or(err, logs.Err())
 	})
 	s.LogErrors = map[int32]string{}
@@ -342,8 +342,8 @@ func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 		}
 		s.Logs = append(s.Logs, responses[i])
 		if more := responses[i].More; more > 0 {
-			s.Gaps = append(s.Gaps, health.DataGap{
-				What: "logs of " + health.BrokerSubject(id), Why: "the broker's report is truncated, and omits " +
+			s.Gaps = append(s.Gaps, health.MissingInput{
+				What: "logs of " + health.FindingSubjectForBroker(id), Why: "the broker's report is truncated, and omits " +
 					humanize.Count(more, "more problem"),
 			})
 		}
@@ -353,13 +353,13 @@ func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
 	defer cancel()
-	status, err := kctlmsg.DescribeMirrors.Call(ctx, c.preferController(s), kctlmsg.MirrorsRequest{})
+	status, err := kctlmsg.DescribeMirrors.Call(ctx, c.preferController(s), kctlmsg.DescribeMirrorsRequest{})
 	if err = cmp.Or(err, status.Err()); err != nil {
-		s.Gaps = append(s.Gaps, GapOf("mirrors", err))
+		s.Gaps = append(s.Gaps, DataGapFromError("mirrors", err))
 	}
 	for _, id := range status.Unreachable {
 		if _, alive := s.Nodes[id]; alive { // the others are reported as down
-			s.Gaps = append(s.Gaps, health.DataGap{What: "mirrors on " + health.BrokerSubject(id), Why: "the broker has " +
+			s.Gaps = append(s.Gaps, health.MissingInput{What: "mirrors on " + health.FindingSubjectForBroker(id), Why: "the broker has " +
 				"not reported its mirror status"})
 		}
 	}
@@ -369,18 +369,18 @@ func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
 	defer cancel()
-	q := kctlmsg.LagsRequest{Progress: true, ProblemsOnly: true}
+	q := kctlmsg.GroupLagsRequest{Progress: true, ProblemsOnly: true}
 	lags, err := kctlmsg.GroupLags.Call(ctx, c.preferController(s), q)
-	if lags.Partial && timeutil.Sleep(ctx.Done(), health.SettleTime) { // a briefly loading coordinator is not a finding
+	if lags.Partial && timeutil.Sleep(ctx.Done(), health.LagGracePeriod) { // a briefly loading coordinator is not a finding
 		lags, err = kctlmsg.GroupLags.Call(ctx, c.preferController(s), q)
 	}
 	s.Groups, s.UnsureGroups = lags.Progress, lags.Unsure
 	s.GroupsLeftOut, s.LiveGroupsLeftOut = lags.LeftOut, lags.LiveLeftOut
 	switch {
 	case err != nil:
-		s.Gaps = append(s.Gaps, GapOf("groups", err))
+		s.Gaps = append(s.Gaps, DataGapFromError("groups", err))
 	case lags.Partial:
-		s.Gaps = append(s.Gaps, health.DataGap{
+		s.Gaps = append(s.Gaps, health.MissingInput{
 			What: "some groups", Why: "their group coordinator is loading or did not respond",
 		})
 	}

@@ -26,11 +26,11 @@ func (c Client) FindHangingTxns(ctx context.Context, topics kadm.TopicDetails) (
 	if len(first) == 0 {
 		return nil, err
 	}
-	if !timeutil.Sleep(ctx.Done(), health.SettleTime) { // after startup, a coordinator rewrites lost markers
+	if !timeutil.Sleep(ctx.Done(), health.LagGracePeriod) { // after startup, a coordinator rewrites lost markers
 		return first, err
 	}
 	second, err := c.searchHangingOnce(ctx, topics)
-	return health.StillHanging(first, second), err
+	return health.StillHangingTxns(first, second), err
 }
 
 func (c Client) searchHangingOnce(ctx context.Context, topics kadm.TopicDetails) ([]kctlmsg.OpenTxn, error) {
@@ -46,7 +46,7 @@ func (c Client) searchHangingOnce(ctx context.Context, topics kadm.TopicDetails)
 	}
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(led)), func(id int32) bool { return id < 0 })
 	reports, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.DescribeLogsResponse, error) {
-		return kctlmsg.DescribeLogs.Call(ctx, Optional(c.Kafka.Broker(int(id))), kctlmsg.Empty{})
+		return kctlmsg.DescribeLogs.Call(ctx, BestEffortRequestor(c.Kafka.Broker(int(id))), kctlmsg.EmptyRequest{})
 	})
 	found, err := c.findRemainingHanging(ctx, led, reports)
 	found = slices.DeleteFunc(found, func(t kctlmsg.OpenTxn) bool { return !topics.Has(t.Topic) })
@@ -77,7 +77,7 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	defer cancel()
 	var err error
 	if s.Hanging, err = c.findRemainingHanging(ctx, led, s.Logs); err != nil {
-		gap := GapOf(health.HangingTxnsGap, err)
+		gap := DataGapFromError(health.InputHangingTxns, err)
 		gap.Names = []health.Resource{{Type: acl.Topic}} // the error may mention any topic
 		s.Gaps = append(s.Gaps, gap)
 	}
@@ -109,17 +109,17 @@ func (c Client) findRemainingHanging(ctx context.Context, led map[int32]kadm.Top
 	return found, err
 }
 
-// HangingSearch finds hanging transactions from outside the leaders (KIP-664). Its two sources are
+// HangingTxnSearch finds hanging transactions from outside the leaders (KIP-664). Its two sources are
 // functions, so that a caller inside a broker can read the metadata in place of the coordinators.
-type HangingSearch struct {
+type HangingTxnSearch struct {
 	// Producers has the contract of Client.Producers.
 	Producers func(kadm.TopicsSet) ([]kadm.DescribedProducer, error)
 	// QueryCoordinators returns the transactions with their Coordinator field set.
 	QueryCoordinators func([]kctlmsg.OpenTxn) ([]kctlmsg.OpenTxn, error)
 }
 
-func (c Client) searchByRequests(ctx context.Context) HangingSearch {
-	return HangingSearch{
+func (c Client) searchByRequests(ctx context.Context) HangingTxnSearch {
+	return HangingTxnSearch{
 		Producers: func(set kadm.TopicsSet) ([]kadm.DescribedProducer, error) { return c.Producers(ctx, set) },
 		QueryCoordinators: func(open []kctlmsg.OpenTxn) ([]kctlmsg.OpenTxn, error) {
 			return open, queryCoordinators(ctx, kadm.NewClient(c.Kafka), open)
@@ -128,8 +128,8 @@ func (c Client) searchByRequests(ctx context.Context) HangingSearch {
 }
 
 // Run returns the hanging transactions. It reads producers and coordinators in the order that
-// health.IsHanging requires.
-func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]kctlmsg.OpenTxn, error) {
+// health.IsHangingTxn requires.
+func (s HangingTxnSearch) Run(partitions kadm.TopicsSet) ([]kctlmsg.OpenTxn, error) {
 	open, incomplete := s.openTransactions(partitions)
 	if len(open) == 0 {
 		return nil, incomplete
@@ -139,7 +139,7 @@ func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]kctlmsg.OpenTxn, error)
 		return nil, err
 	}
 	var again kadm.TopicsSet
-	open = slices.DeleteFunc(open, func(t kctlmsg.OpenTxn) bool { return !health.IsHanging(t) })
+	open = slices.DeleteFunc(open, func(t kctlmsg.OpenTxn) bool { return !health.IsHangingTxn(t) })
 	for _, t := range open {
 		again.Add(t.Topic, t.Partition)
 	}
@@ -147,10 +147,10 @@ func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]kctlmsg.OpenTxn, error)
 		return nil, incomplete
 	}
 	still, err := s.openTransactions(again)
-	return health.StillHanging(still, open), cmp.Or(incomplete, err)
+	return health.StillHangingTxns(still, open), cmp.Or(incomplete, err)
 }
 
-func (s HangingSearch) openTransactions(partitions kadm.TopicsSet) (open []kctlmsg.OpenTxn, err error) {
+func (s HangingTxnSearch) openTransactions(partitions kadm.TopicsSet) (open []kctlmsg.OpenTxn, err error) {
 	producers, err := s.Producers(partitions)
 	for _, p := range producers {
 		if p.CurrentTxnStartOffset >= 0 {
@@ -174,7 +174,7 @@ func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kad
 	if len(partitions) == 0 { // an empty set would ask for all topics
 		return nil, nil
 	}
-	described, err := PartitionsInChunks(ctx, kadm.NewClient(c.Kafka).DescribeProducers, partitions)
+	described, err := RequestPartitionsInChunks(ctx, kadm.NewClient(c.Kafka).DescribeProducers, partitions)
 	for _, p := range described.SortedPartitions() {
 		if err == nil && p.Err != nil {
 			err = fmt.Errorf("cannot describe the producers of %s-%d: %w", p.Topic, p.Partition, p.Err)
@@ -204,7 +204,7 @@ func queryCoordinators(ctx context.Context, adm *kadm.Client, open []kctlmsg.Ope
 	if len(ids) < len(producers) {
 		ids = append(ids, probeID)
 	}
-	described, err := InChunks(ctx, adm.DescribeTransactions, ids)
+	described, err := RequestInChunks(ctx, adm.DescribeTransactions, ids)
 	if err != nil {
 		return fmt.Errorf("describe transactions: %w", err)
 	}

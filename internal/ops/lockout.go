@@ -46,9 +46,9 @@ func (c Client) findLockout(ctx context.Context, change AccessChange, self func(
 	if len(change.DeletedUsers) == 0 && !slices.ContainsFunc(slices.Concat(change.Add, change.Remove), ofCluster) {
 		return ""
 	}
-	a := adminAccess{AccessChange: change, caller: c.Caller(ctx)}
+	a := adminAccess{AccessChange: change, caller: c.CallerIdentity(ctx)}
 	var err error
-	if a.acls, err = c.Optionally().ACLs(ctx); errors.Is(err, kerr.SecurityDisabled) {
+	if a.acls, err = c.BestEffort().ACLs(ctx); errors.Is(err, kerr.SecurityDisabled) {
 		a.caller, err = self(), nil
 		if a.caller != nil {
 			a.caller.AllowIfNoACL = true // every user is an administrator
@@ -85,7 +85,7 @@ func (c Client) configuredSuperUsers(ctx context.Context) (principals []string) 
 	if len(ids) == 0 {
 		return nil
 	}
-	for p := range strings.SplitSeq(c.BrokerValues(ctx, ids[0], "super.users")["super.users"], ";") {
+	for p := range strings.SplitSeq(c.BrokerConfigValues(ctx, ids[0], "super.users")["super.users"], ";") {
 		if p = strings.TrimSpace(p); p != "" {
 			principals = append(principals, p)
 		}
@@ -110,7 +110,7 @@ func (a adminAccess) lockout() string {
 	before, after := ACLReplacement{Have: a.acls, Add: a.Add, Remove: a.Remove}.sets()
 	candidates := slices.AppendSeq([]string{a.caller.Principal}, maps.Keys(a.methods))
 	for b := range after.All() {
-		if b.ForGroup() {
+		if b.HasGroupPrincipal() {
 			candidates = append(candidates, b.Principal)
 		}
 	}
@@ -120,19 +120,19 @@ func (a adminAccess) lockout() string {
 	var lost, possible []string
 	for _, p := range slices.Compact(slices.Sorted(slices.Values(candidates))) {
 		name, methods := strings.TrimPrefix(p, "User:"), slices.Clone(a.methods[p])
-		exists := p == a.caller.Principal || slices.ContainsFunc(methods, kctlmsg.ImpliesUserExists)
+		exists := p == a.caller.Principal || slices.ContainsFunc(methods, kctlmsg.AuthImpliesUserExists)
 		if exists && a.administers(before, p) {
 			lost = append(lost, p)
 		}
 		if slices.Contains(a.DeletedUsers, name) {
 			methods = slices.DeleteFunc(methods, func(kind string) bool { return kind == kctlmsg.AuthByPassword })
-			exists = slices.ContainsFunc(methods, kctlmsg.ImpliesUserExists)
+			exists = slices.ContainsFunc(methods, kctlmsg.AuthImpliesUserExists)
 		}
 		switch {
 		case !a.administers(after, p):
 		case exists || slices.Contains(a.NewUsers, name):
 			return ""
-		case len(methods) > 0 || strings.HasPrefix(p, acl.GroupPrefix):
+		case len(methods) > 0 || strings.HasPrefix(p, acl.GroupPrincipalPrefix):
 			possible = append(possible, p)
 		}
 	}
@@ -149,8 +149,8 @@ func (a adminAccess) lockout() string {
 
 // administers reports whether a principal may alter the cluster from some host.
 func (a adminAccess) administers(set *acl.Set, principal string) bool {
-	q := acl.Request{Principal: principal, Operation: acl.Alter, Type: acl.Cluster, Name: acl.ClusterName}
-	if strings.HasPrefix(principal, acl.GroupPrefix) {
+	q := acl.Request{Principal: principal, Operation: acl.Alter, Type: acl.Cluster, Name: acl.ClusterResourceName}
+	if strings.HasPrefix(principal, acl.GroupPrincipalPrefix) {
 		q.Groups = []string{principal}
 	} else if principal == a.caller.Principal {
 		q.Groups = a.caller.Groups

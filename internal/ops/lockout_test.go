@@ -11,11 +11,11 @@ import (
 func TestLockoutIsDetectedWhenTheLastAdministratorLosesAccess(t *testing.T) {
 	grant := func(principal string) acl.Binding {
 		return acl.Binding{
-			Type: acl.Cluster, Name: acl.ClusterName, Pattern: acl.Literal, Principal: principal, Host: acl.Wildcard,
+			Type: acl.Cluster, Name: acl.ClusterResourceName, Pattern: acl.Literal, Principal: principal, Host: acl.Wildcard,
 			Operation: acl.All, Permission: acl.Allow,
 		}
 	}
-	own, denial, fromOffice := grant("User:root"), grant(acl.Everyone), grant("User:bob")
+	own, denial, fromOffice := grant("User:root"), grant(acl.WildcardPrincipal), grant("User:bob")
 	denial.Permission, fromOffice.Host = acl.Deny, "10.0.0.0/8"
 	leaves := AccessChange{DeletedUsers: []string{"root"}}
 	const locked, open = "manage users or ACLs", ""
@@ -34,7 +34,7 @@ func TestLockoutIsDetectedWhenTheLastAdministratorLosesAccess(t *testing.T) {
 		"an ordinary user":           {change: AccessChange{DeletedUsers: []string{"bob"}}, want: open},
 		"another administrator":      {change: leaves, other: fromOffice, want: open},
 		"a super user":               {change: leaves, superUsers: []string{"User:bob"}, want: open},
-		"an ACL for everyone":        {change: leaves, other: grant(acl.Everyone), want: open},
+		"an ACL for everyone":        {change: leaves, other: grant(acl.WildcardPrincipal), want: open},
 		"a new administrator": {want: open, change: AccessChange{
 			Remove: []acl.Binding{own}, Add: []acl.Binding{grant("User:new")}, NewUsers: []string{"new"},
 		}},

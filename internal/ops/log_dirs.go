@@ -11,11 +11,11 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Directories returns a broker's log directories for kctlmsg.Disks, given its DescribeLogDirs
+// LogDirs returns a broker's log directories for kctlmsg.GroupDirsByDisk, given its DescribeLogDirs
 // response. That response does not show which directories share a file system, so a broker with
 // several directories is also sent Karst's own request. If that fails, the result is based on the
 // response alone.
-func (c Client) Directories(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse,
+func (c Client) LogDirs(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse,
 ) []kctlmsg.LogDir {
 	if len(described.Dirs) > 1 {
 		if dirs := c.configuredDirs(ctx, id); len(dirs) == len(described.Dirs) {
@@ -40,13 +40,13 @@ func (c Client) Directories(ctx context.Context, id int32, described *kmsg.Descr
 func (c Client) configuredDirs(ctx context.Context, id int32) []kctlmsg.LogDir {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	node, _ := kctlmsg.DescribeNode.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.Empty{})
+	node, _ := kctlmsg.DescribeNode.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.EmptyRequest{})
 	return node.Dirs
 }
 
-// DescribedPath returns the path under which DescribeLogDirs lists a directory of a broker's
+// ReportedLogDirPath returns the path under which DescribeLogDirs lists a directory of a broker's
 // log.dirs. It returns dir itself if that is absolute or unknown.
-func (c Client) DescribedPath(ctx context.Context, id int32, dir string) string {
+func (c Client) ReportedLogDirPath(ctx context.Context, id int32, dir string) string {
 	if path.IsAbs(dir) {
 		return dir
 	}

@@ -25,21 +25,21 @@ type TestMessage struct {
 	Reason string // why the delivery failed; empty on success
 }
 
-// SendTestMessages makes every registered broker send a test message to its webhook, since any of
+// TestWebhooks makes every registered broker send a test message to its webhook, since any of
 // them may have to send the next real one. The brokers send one second apart, because some chat
 // services accept only one message per second.
-func (c Client) SendTestMessages(ctx context.Context) ([]TestMessage, error) {
+func (c Client) TestWebhooks(ctx context.Context) ([]TestMessage, error) {
 	errUnsupported := errors.New("no broker in this cluster supports notifications, which require Karst")
-	if _, err := c.BrokerSupporting(ctx, kctlmsg.NotifyTestKey, errUnsupported); err != nil {
+	if _, err := c.BrokerSupporting(ctx, kctlmsg.SendTestNotificationKey, errUnsupported); err != nil {
 		return nil, err
 	}
-	cluster, err := c.Survey(ctx)
+	cluster, err := c.SurveyCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var sent []TestMessage
 	posted := func(m TestMessage) bool { return m.ID != "" }
-	for _, m := range cluster.Members() {
+	for _, m := range cluster.RegisteredBrokers() {
 		var message TestMessage
 		switch {
 		case !m.Responded:
@@ -57,9 +57,9 @@ func (c Client) SendTestMessages(ctx context.Context) ([]TestMessage, error) {
 }
 
 func (c Client) sendTestMessage(ctx context.Context, broker int32) (TestMessage, error) {
-	ctx, cancel := context.WithTimeout(ctx, kctlmsg.NotifyTestTimeout+ResponseTimeout)
+	ctx, cancel := context.WithTimeout(ctx, kctlmsg.SendTestNotificationTimeout+ResponseTimeout)
 	defer cancel()
-	a, err := kctlmsg.NotifyTest.Call(ctx, c.Kafka.Broker(int(broker)), kctlmsg.Empty{})
+	a, err := kctlmsg.SendTestNotification.Call(ctx, c.Kafka.Broker(int(broker)), kctlmsg.EmptyRequest{})
 	m := TestMessage{Broker: broker, Result: "delivered", ID: a.ID, Reason: a.Reason}
 	if err != nil {
 		m.Result, m.Reason = "unknown", operr.Text(err)
@@ -73,15 +73,15 @@ func (c Client) sendTestMessage(ctx context.Context, broker int32) (TestMessage,
 // The broker edits the list, so that concurrent changes do not overwrite each other's entries.
 // During a rolling upgrade, the request must go to a broker that knows the setting.
 func (c Client) AcceptFindingsChange(entries []string, undo bool) Change {
-	a := Alteration{
-		Resource: Resource{Kind: kmsg.ConfigResourceTypeBroker}, Key: config.AcceptedFindings,
+	a := ConfigAlteration{
+		Resource: ConfigResource{Kind: kmsg.ConfigResourceTypeBroker}, Key: config.AcceptedFindingsKey,
 		To: new(strings.Join(entries, ",")), Op: kmsg.IncrementalAlterConfigOpAppend,
 	}
 	if undo {
 		a.Op = kmsg.IncrementalAlterConfigOpSubtract
 	}
 	isDone := func(n kctlmsg.Node) bool {
-		return !slices.ContainsFunc(health.AcceptDigests(entries), func(d string) bool {
+		return !slices.ContainsFunc(health.AcceptedEntryDigests(entries), func(d string) bool {
 			return slices.Contains(n.Accepted, d) == undo
 		})
 	}
@@ -95,43 +95,43 @@ func (c Client) AcceptFindingsChange(entries []string, undo bool) Change {
 				"current value of %s", a.Key)
 		}
 		req := kmsg.IncrementalAlterConfigsRequest{ValidateOnly: dry}
-		req.Resources = append(req.Resources, AlterResource(a.Resource, []Alteration{a}))
+		req.Resources = append(req.Resources, AlterConfigsResource(a.Resource, []ConfigAlteration{a}))
 		responses, err := alterConfigsInChunks(ctx, c.Kafka.Broker(int(n.ID)), req)
-		return operr.Join(err, operr.ForEach(responses, func(r kmsg.IncrementalAlterConfigsResponseResource) error {
+		return operr.Join(err, operr.ForEachJoinErrors(responses, func(r kmsg.IncrementalAlterConfigsResponseResource) error {
 			return operr.FromCode(r.ErrorCode, r.ErrorMessage)
 		}))
 	}
-	return ValidatedChange(send, func(ctx context.Context) error {
+	return ChangeWithDryRun(send, func(ctx context.Context) error {
 		return c.WaitOnAllBrokers(ctx, "the new setting", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
-			n, err := kctlmsg.DescribeNode.Call(ctx, b, kctlmsg.Empty{})
+			n, err := kctlmsg.DescribeNode.Call(ctx, b, kctlmsg.EmptyRequest{})
 			return err == nil && isDone(n), err
 		})
 	})
 }
 
-// UnmatchedEntries returns those of the entries for a finding id that match no current finding,
+// UnmatchedAcceptedFindings returns those of the entries for a finding id that match no current finding,
 // which suggests a mistyped subject. It returns none if the findings cannot be determined.
-func (c Client) UnmatchedEntries(ctx context.Context, id string, entries []string) []string {
-	checks := health.ChecksAcceptedAs(id)
+func (c Client) UnmatchedAcceptedFindings(ctx context.Context, id string, entries []string) []string {
+	checks := health.ChecksForAcceptedID(id)
 	if len(checks) == 0 { // only `kctl doctor` runs this check
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	c = c.Optionally()
-	cluster, err := c.Survey(ctx)
+	c = c.BestEffort()
+	cluster, err := c.SurveyCluster(ctx)
 	if err != nil {
 		return nil
 	}
-	s, err := c.Gather(ctx, cluster, checks)
+	s, err := c.GatherHealthSnapshot(ctx, cluster, checks)
 	if err != nil {
 		return nil
 	}
-	c.Recheck(ctx, s, checks)
+	c.GatherRecheckSnapshot(ctx, s, checks)
 	found := health.RunChecks(s, checks)
 	return slices.DeleteFunc(slices.Clone(entries), func(entry string) bool {
 		return slices.ContainsFunc(found, func(f health.Finding) bool {
-			return f.ID == health.NotCheckedID || slices.Contains(f.AcceptEntries(), entry)
+			return f.ID == health.FindingIDNotChecked || slices.Contains(f.AcceptingEntries(), entry)
 		})
 	})
 }
@@ -139,11 +139,11 @@ func (c Client) UnmatchedEntries(ctx context.Context, id string, entries []strin
 // brokerForAcceptedFindings returns a broker that has reported the accepted findings, preferably
 // the controller.
 func (c Client) brokerForAcceptedFindings(ctx context.Context) (found kctlmsg.Node, _ error) {
-	cluster, err := c.Survey(ctx)
+	cluster, err := c.SurveyCluster(ctx)
 	if err != nil {
 		return found, err
 	}
-	for _, m := range cluster.Members() {
+	for _, m := range cluster.RegisteredBrokers() {
 		if m.Responded && (found.Accepted == nil || m.ID == cluster.Controller) {
 			found = m.Node
 		}

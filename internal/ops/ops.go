@@ -4,14 +4,14 @@
 // prints nothing.
 //
 // A read-only operation returns data. An operation that modifies the cluster returns a Change,
-// which a Runner executes: it shows what would be lost, prompts for approval, applies the change,
+// which a ChangeRunner executes: it shows what would be lost, prompts for approval, applies the change,
 // and waits until the effect is visible on every broker.
 //
 // The package also has the building blocks of such operations:
 //   - Chunks splits a request whose size grows with the cluster.
 //   - Optional fetches nonessential data without causing authorization errors.
 //   - Retry repeats a request during a failover.
-//   - Client.Survey and Client.Gather collect the input of the health checks.
+//   - Client.SurveyCluster and Client.GatherHealthSnapshot collect the input of the health checks.
 //
 // Subpackages have the operations on groups, partitions, records, mirrors, backups, schemas and
 // transactions. Package operr classifies their errors.
@@ -47,5 +47,5 @@ type Client struct {
 	// Warn reports something that the user should know although the operation succeeds.
 	Warn func(format string, args ...any)
 
-	optional bool // see Optionally
+	optional bool // see BestEffort
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Optional returns a requestor for data that an operation can do without, such as the sizes in a
+// BestEffortRequestor returns a requestor for data that an operation can do without, such as the sizes in a
 // list of topics. It first fetches the user's authorized operations (KIP-430), and fails a
 // forbidden request without sending it. The audit log thus contains only denials of what the user
 // has actually attempted. A flag in the request would save the round trip, but any client could use
@@ -21,19 +21,19 @@ import (
 //
 // It supports DescribeConfigs, DescribeClientQuotas, and all requests that require Describe on the
 // cluster, or required it in the previous release.
-func Optional(to kmsg.Requestor) kmsg.Requestor { return optional{to} }
+func BestEffortRequestor(to kmsg.Requestor) kmsg.Requestor { return optional{to} }
 
-// Optionally returns a client that sends its queries through Optional. It is for a caller that can
+// BestEffort returns a client that sends its queries through BestEffortRequestor. It is for a caller that can
 // do without the result of an operation which other callers need.
-func (c Client) Optionally() Client {
+func (c Client) BestEffort() Client {
 	c.optional = true
 	return c
 }
 
-// RequestorFor returns Optional(to) if c comes from Optionally, and otherwise to itself.
+// RequestorFor returns BestEffortRequestor(to) if c comes from BestEffort, and otherwise to itself.
 func (c Client) RequestorFor(to kmsg.Requestor) kmsg.Requestor {
 	if c.optional {
-		return Optional(to)
+		return BestEffortRequestor(to)
 	}
 	return to
 }
@@ -49,8 +49,8 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 	if _, ok := req.(*kmsg.DescribeClientQuotasRequest); ok {
 		op = acl.DescribeConfigs
 	}
-	if Forbidden(ctx, o.to, op, acl.Cluster, acl.ClusterName)[acl.ClusterName] && o.needsCluster(ctx, req.Key()) {
-		return nil, MissingPermission(op, acl.Cluster)
+	if ForbiddenResources(ctx, o.to, op, acl.Cluster, acl.ClusterResourceName)[acl.ClusterResourceName] && o.needsCluster(ctx, req.Key()) {
+		return nil, MissingPermissionError(op, acl.Cluster)
 	}
 	return o.to.Request(ctx, req)
 }
@@ -76,7 +76,7 @@ func (o optional) describeConfigs(ctx context.Context, req kmsg.DescribeConfigsR
 		names[t] = append(names[t], name)
 	}
 	for t := range names {
-		forbidden[t] = Forbidden(ctx, o.to, acl.DescribeConfigs, t, names[t]...)
+		forbidden[t] = ForbiddenResources(ctx, o.to, acl.DescribeConfigs, t, names[t]...)
 	}
 	var denied []kmsg.DescribeConfigsResponseResource
 	req.Resources = slices.DeleteFunc(slices.Clone(req.Resources), func(r kmsg.DescribeConfigsRequestResource) bool {
@@ -108,14 +108,14 @@ func aclResourceOfConfig(r kmsg.DescribeConfigsRequestResource) (_ acl.ResourceT
 	case kmsg.ConfigResourceTypeGroupConfig:
 		return acl.Group, r.ResourceName, kerr.GroupAuthorizationFailed.Code
 	}
-	return acl.Cluster, acl.ClusterName, kerr.ClusterAuthorizationFailed.Code
+	return acl.Cluster, acl.ClusterResourceName, kerr.ClusterAuthorizationFailed.Code
 }
 
-// Forbidden returns the resources on which the user is known not to have a permission. It can check
+// ForbiddenResources returns the resources on which the user is known not to have a permission. It can check
 // the cluster, and topics or groups that the user may describe. If the broker does not report the
 // authorized operations, nothing counts as forbidden. Without Describe on the cluster, brokers
 // report no other permission on the cluster either.
-func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.ResourceType, names ...string,
+func ForbiddenResources(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.ResourceType, names ...string,
 ) map[string]bool {
 	forbidden := map[string]bool{}
 	note := func(name string, operations int32) {
@@ -127,7 +127,7 @@ func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.R
 	case t == acl.Topic:
 		req := MetadataRequest(names)
 		req.IncludeTopicAuthorizedOperations = true
-		if resp, err := req.RequestWith(ctx, Chunked(to)); err == nil {
+		if resp, err := req.RequestWith(ctx, ChunkingRequestor(to)); err == nil {
 			for _, topic := range resp.Topics {
 				if topic.Topic != nil {
 					note(*topic.Topic, topic.AuthorizedOperations)
@@ -136,7 +136,7 @@ func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.R
 		}
 	case t == acl.Group:
 		req := kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: true}
-		if resp, err := req.RequestWith(ctx, Chunked(to)); err == nil {
+		if resp, err := req.RequestWith(ctx, ChunkingRequestor(to)); err == nil {
 			for _, g := range resp.Groups {
 				note(g.Group, g.AuthorizedOperations)
 			}
@@ -145,14 +145,14 @@ func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.R
 		req := kmsg.NewPtrDescribeClusterRequest()
 		req.IncludeClusterAuthorizedOperations = true
 		if resp, err := req.RequestWith(ctx, to); err == nil && resp.ErrorCode == 0 {
-			note(acl.ClusterName, resp.ClusterAuthorizedOperations)
+			note(acl.ClusterResourceName, resp.ClusterAuthorizedOperations)
 		}
 	}
 	return forbidden
 }
 
-// MissingPermission is the error for a resource that Forbidden has returned.
-func MissingPermission(op acl.Operation, t acl.ResourceType) error {
+// MissingPermissionError is the error for a resource that ForbiddenResources has returned.
+func MissingPermissionError(op acl.Operation, t acl.ResourceType) error {
 	code, resource := kerr.ClusterAuthorizationFailed, "cluster"
 	switch t {
 	case acl.Topic:
@@ -170,7 +170,7 @@ func MissingPermission(op acl.Operation, t acl.ResourceType) error {
 func (c Client) DropHiddenGroups(ctx context.Context, listed kadm.ListedGroups) (hidden []string) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	me := c.Caller(ctx)
+	me := c.CallerIdentity(ctx)
 	if me == nil || me.SuperUser {
 		return nil
 	}

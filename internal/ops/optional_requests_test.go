@@ -24,7 +24,7 @@ func (p brokerWithPermissions) Request(_ context.Context, req kmsg.Request) (kms
 
 func TestOptionalRequestIsSentUnlessForbidden(t *testing.T) {
 	for broker, forbidden := range map[brokerWithPermissions]bool{0: true, 1 << acl.Describe: false, math.MinInt32: false} {
-		_, err := kmsg.NewPtrDescribeLogDirsRequest().RequestWith(t.Context(), Optional(broker))
+		_, err := kmsg.NewPtrDescribeLogDirsRequest().RequestWith(t.Context(), BestEffortRequestor(broker))
 		if operr.IsDenied(err) != forbidden {
 			t.Errorf("with the operations %b: %v", broker, err)
 		}
@@ -48,11 +48,11 @@ func (s brokerWithAPIs) Request(ctx context.Context, req kmsg.Request) (kmsg.Res
 // A broker of 0.8.0 would deny the request, and write that to its audit log.
 func TestGroupReportNeedsTheClusterPermissionOnlyOnOlderBrokers(t *testing.T) {
 	older := brokerWithAPIs{kctlmsg.GroupLags.Key()}
-	if _, err := kctlmsg.GroupLags.Call(t.Context(), Optional(older), kctlmsg.LagsRequest{}); !operr.IsDenied(err) {
+	if _, err := kctlmsg.GroupLags.Call(t.Context(), BestEffortRequestor(older), kctlmsg.GroupLagsRequest{}); !operr.IsDenied(err) {
 		t.Errorf("an older broker: %v", err)
 	}
 	current := append(older, kctlmsg.DescribeTopics.Key())
-	if _, err := kctlmsg.GroupLags.Call(t.Context(), Optional(current), kctlmsg.LagsRequest{}); err != nil {
+	if _, err := kctlmsg.GroupLags.Call(t.Context(), BestEffortRequestor(current), kctlmsg.GroupLagsRequest{}); err != nil {
 		t.Errorf("a current broker: %v", err)
 	}
 }

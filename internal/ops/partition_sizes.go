@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Sizes holds the local sizes of leader replicas.
-type Sizes struct {
+// PartitionSizes holds the local sizes of leader replicas.
+type PartitionSizes struct {
 	Bytes        map[TopicPartition]int64 // a missing size is unknown
 	Unresponsive []int32                  // the brokers that did not respond
 	// Denied means that a broker reports sizes only to users who may describe the cluster.
@@ -25,7 +25,7 @@ type Sizes struct {
 // LeaderSizes asks each live broker for the sizes of the replicas that it leads. Kafka's
 // DescribeLogDirs requires Describe on the cluster, so other users send Karst's DescribeTopics
 // instead.
-func LeaderSizes(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) (sizes Sizes) {
+func LeaderSizes(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) (sizes PartitionSizes) {
 	if len(topics) == 0 { // an empty set would ask for all partitions
 		return sizes
 	}
@@ -75,7 +75,7 @@ type replicaSize struct {
 func (c Client) sizesInLogDirs(ctx context.Context, broker int32, topics []kmsg.DescribeLogDirsRequestTopic,
 ) (replicas []replicaSize, _ error) {
 	req := kmsg.DescribeLogDirsRequest{Topics: topics}
-	resp, err := req.RequestWith(ctx, Optional(Chunked(c.Kafka.Broker(int(broker)))))
+	resp, err := req.RequestWith(ctx, BestEffortRequestor(ChunkingRequestor(c.Kafka.Broker(int(broker)))))
 	if err != nil {
 		return nil, err
 	}
@@ -93,8 +93,8 @@ func (c Client) sizesInLogDirs(ctx context.Context, broker int32, topics []kmsg.
 
 func (c Client) sizesOfTopics(ctx context.Context, broker int32, topics []string,
 ) (replicas []replicaSize, first error) {
-	for _, some := range Chunks(topics, NameSize) {
-		a, err := c.describeTopics(ctx, broker, kctlmsg.TopicsRequest{Topics: some})
+	for _, some := range SplitIntoChunks(topics, NameWireSize) {
+		a, err := c.describeTopics(ctx, broker, kctlmsg.DescribeTopicsRequest{Topics: some})
 		first = cmp.Or(first, err)
 		for _, t := range a.Topics {
 			for partition, bytes := range t.Sizes {

@@ -30,46 +30,46 @@ const PositionGrammar = "start, end, OFFSET, -N (N before the end), +N (N after 
 type positionKind int8
 
 const (
-	AtStart positionKind = iota
-	AtEnd
-	AtOffset
-	beforeEnd
-	AfterStart
-	atTime
-	PerPartition
+	PositionAtStart positionKind = iota
+	PositionAtEnd
+	PositionAtOffset
+	positionBeforeEnd
+	PositionAfterStart
+	positionAtTime
+	PositionPerPartition
 )
 
 // Position names an offset in each of a topic's partitions, as a user writes it. Resolve finds the
 // offsets.
 type Position struct {
 	Kind       positionKind
-	N          int64           // AtOffset, beforeEnd, AfterStart
+	N          int64           // PositionAtOffset, positionBeforeEnd, PositionAfterStart
 	repeated   []int32         // partitions that were given several offsets; the last one counts
 	time       string          // for positionAtTime; parsed in ResolvePosition, since it may be relative ("-2h")
-	partitions map[int32]int64 // PerPartition; the others are left out
+	partitions map[int32]int64 // PositionPerPartition; the others are left out
 }
 
 // timeForm matches the beginning of an age with a unit, an ISO date or an HTTP date.
 var timeForm = lazyregexp.New(`^(@|now$|-[\d.]+ *\pL|\d{4}-\d\d-|[A-Z][a-z]{2}, )`)
 
-// IsTime reports whether a position is written as a time, valid or not. The @ is required only
+// IsTimePosition reports whether a position is written as a time, valid or not. The @ is required only
 // before a number of milliseconds, which would otherwise be an offset.
-func IsTime(position string) bool { return timeForm().MatchString(position) }
+func IsTimePosition(position string) bool { return timeForm().MatchString(position) }
 
 func ParsePosition(s string) (Position, error) {
 	bad := operr.Invalidf("invalid position %q: expected %s", s, PositionGrammar)
 	switch {
 	case s == "start" || s == "beginning" || s == "earliest":
-		return Position{Kind: AtStart}, nil
+		return Position{Kind: PositionAtStart}, nil
 	case s == "end" || s == "latest":
-		return Position{Kind: AtEnd}, nil
-	case IsTime(s):
+		return Position{Kind: PositionAtEnd}, nil
+	case IsTimePosition(s):
 		if _, err := timeparse.Time(s, time.Now()); err != nil {
 			return Position{}, operr.Invalidf("%s", err)
 		}
-		return Position{Kind: atTime, time: strings.TrimPrefix(s, "@")}, nil
+		return Position{Kind: positionAtTime, time: strings.TrimPrefix(s, "@")}, nil
 	case strings.Contains(s, ":"):
-		p := Position{Kind: PerPartition, partitions: map[int32]int64{}}
+		p := Position{Kind: PositionPerPartition, partitions: map[int32]int64{}}
 		for pair := range strings.SplitSeq(s, ",") {
 			number, offset, _ := strings.Cut(strings.TrimSpace(pair), ":")
 			part, err := strconv.ParseInt(number, 10, 32)
@@ -93,19 +93,19 @@ func ParsePosition(s string) (Position, error) {
 	}
 	switch s[0] {
 	case '-':
-		return Position{Kind: beforeEnd, N: n}, nil
+		return Position{Kind: positionBeforeEnd, N: n}, nil
 	case '+':
-		return Position{Kind: AfterStart, N: n}, nil
+		return Position{Kind: PositionAfterStart, N: n}, nil
 	}
-	return Position{Kind: AtOffset, N: n}, nil
+	return Position{Kind: PositionAtOffset, N: n}, nil
 }
 
 // TimePosition formats a time for ParsePosition. It does not use milliseconds, because a few such
 // numbers look like dates and are rejected.
 func TimePosition(t time.Time) string { return "@" + humanize.Timestamp(max(0, t.UnixMilli())) }
 
-// PartitionLog holds a partition's current start and end offsets.
-type PartitionLog struct {
+// LogRange holds a partition's current start and end offsets.
+type LogRange struct {
 	TopicPartition
 	Leader     int32
 	Epoch      int32
@@ -116,10 +116,10 @@ type PartitionLog struct {
 // FailoverTimeout is how long commands wait for a leader change.
 const FailoverTimeout = 10 * time.Second
 
-// Logs returns the start and end offsets of the topics' partitions, sorted. It retries during leader changes.
-func (c Client) Logs(ctx context.Context, topics []string,
+// LogRanges returns the start and end offsets of the topics' partitions, sorted. It retries during leader changes.
+func (c Client) LogRanges(ctx context.Context, topics []string,
 	isolation kgo.IsolationLevel,
-) (out []PartitionLog, err error) {
+) (out []LogRange, err error) {
 	err = retryFailover(ctx, min(c.Timeout, FailoverTimeout), func() error {
 		out, err = c.logsNow(ctx, topics, isolation)
 		return err
@@ -131,14 +131,14 @@ func (c Client) Logs(ctx context.Context, topics []string,
 func retryFailover(ctx context.Context, timeout time.Duration, ask func() error) error {
 	changing := func(err error) bool {
 		return errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.NotLeaderForPartition) ||
-			errors.Is(err, kerr.OffsetNotAvailable) || IsBrokerLost(err)
+			errors.Is(err, kerr.OffsetNotAvailable) || IsBrokerUnreachable(err)
 	}
 	return Retry{Retriable: changing, Backoff: 20 * time.Millisecond, maxBackoff: 250 * time.Millisecond, Timeout: timeout}.Do(ctx, ask)
 }
 
-// IsBrokerLost reports whether a request failed because its broker is unreachable. The metadata
+// IsBrokerUnreachable reports whether a request failed because its broker is unreachable. The metadata
 // still lists a killed broker for a moment.
-func IsBrokerLost(err error) bool {
+func IsBrokerUnreachable(err error) bool {
 	if errors.As(err, new(*net.DNSError)) {
 		return false // a wrong advertised name, which waiting does not fix
 	}
@@ -146,10 +146,10 @@ func IsBrokerLost(err error) bool {
 	return unanswered || errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF)
 }
 
-// RetryLostBroker repeats a request that goes to several brokers until a dead broker has left the
+// RetryIfBrokerUnreachable repeats a request that goes to several brokers until a dead broker has left the
 // metadata. It leaves half of --timeout for the rest of the command.
-func RetryLostBroker[T any](ctx context.Context, c Client, ask func() (T, error)) (result T, err error) {
-	failover := Retry{Retriable: IsBrokerLost, Backoff: 100 * time.Millisecond, Timeout: min(c.Timeout/2, FailoverTimeout)}
+func RetryIfBrokerUnreachable[T any](ctx context.Context, c Client, ask func() (T, error)) (result T, err error) {
+	failover := Retry{Retriable: IsBrokerUnreachable, Backoff: 100 * time.Millisecond, Timeout: min(c.Timeout/2, FailoverTimeout)}
 	err = failover.Do(ctx, func() error {
 		result, err = ask()
 		return err
@@ -157,12 +157,12 @@ func RetryLostBroker[T any](ctx context.Context, c Client, ask func() (T, error)
 	return result, err
 }
 
-func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.IsolationLevel) ([]PartitionLog, error) {
+func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.IsolationLevel) ([]LogRange, error) {
 	meta, err := c.Topics(ctx, topics, true)
 	if err != nil {
 		return nil, err
 	}
-	starts, err := InChunks(ctx, c.Admin.ListStartOffsets, topics)
+	starts, err := RequestInChunks(ctx, c.Admin.ListStartOffsets, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -170,14 +170,14 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 	if isolation == kgo.ReadCommitted() {
 		list = c.Admin.ListCommittedOffsets
 	}
-	ends, err := InChunks(ctx, list, topics)
+	ends, err := RequestInChunks(ctx, list, topics)
 	if err != nil {
 		return nil, err
 	}
-	var out []PartitionLog
+	var out []LogRange
 	for _, t := range meta {
 		for _, p := range t.Partitions {
-			g := PartitionLog{TopicPartition: TopicPartition{*t.Topic, p.Partition}, Leader: p.Leader, Epoch: p.LeaderEpoch}
+			g := LogRange{TopicPartition: TopicPartition{*t.Topic, p.Partition}, Leader: p.Leader, Epoch: p.LeaderEpoch}
 			if p.Leader < 0 {
 				return nil, operr.Wrap(g.String(), kerr.LeaderNotAvailable)
 			}
@@ -200,36 +200,36 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 	return out, nil
 }
 
-// Resolve returns an offset for each partition that the position covers. The offset may be outside the log.
-func (c Client) Resolve(ctx context.Context, p Position, logs []PartitionLog) (map[TopicPartition]int64, error) {
+// ResolvePosition returns an offset for each partition that the position covers. The offset may be outside the log.
+func (c Client) ResolvePosition(ctx context.Context, p Position, logs []LogRange) (map[TopicPartition]int64, error) {
 	for _, partition := range p.repeated {
 		c.Warn("you specified partition %d more than once; only the last value is used", partition)
 	}
 	out := map[TopicPartition]int64{}
-	if p.Kind == atTime {
+	if p.Kind == positionAtTime {
 		return c.offsetsAt(ctx, p.time, logs)
 	}
 	for _, g := range logs {
 		switch p.Kind {
-		case AtStart:
+		case PositionAtStart:
 			out[g.TopicPartition] = g.Start
-		case AtEnd:
+		case PositionAtEnd:
 			out[g.TopicPartition] = g.End
-		case AtOffset:
+		case PositionAtOffset:
 			out[g.TopicPartition] = p.N
-		case beforeEnd:
+		case positionBeforeEnd:
 			out[g.TopicPartition] = max(g.Start, g.End-p.N)
-		case AfterStart:
+		case PositionAfterStart:
 			out[g.TopicPartition] = ShiftOffset(g.Start, p.N)
-		case PerPartition:
+		case PositionPerPartition:
 			if n, ok := p.partitions[g.Partition]; ok {
 				out[g.TopicPartition] = n
 			}
 		}
 	}
 	for n := range p.partitions {
-		if !slices.ContainsFunc(logs, func(g PartitionLog) bool { return g.Partition == n }) {
-			return nil, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("there is no partition %d", n)}
+		if !slices.ContainsFunc(logs, func(g LogRange) bool { return g.Partition == n }) {
+			return nil, &operr.Error{Kind: operr.KindNotFound, Text: fmt.Sprintf("there is no partition %d", n)}
 		}
 	}
 	return out, nil
@@ -237,7 +237,7 @@ func (c Client) Resolve(ctx context.Context, p Position, logs []PartitionLog) (m
 
 // offsetsAt returns each partition's first offset at or after a time, or its end offset if it has
 // no such record.
-func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog) (map[TopicPartition]int64, error) {
+func (c Client) offsetsAt(ctx context.Context, text string, logs []LogRange) (map[TopicPartition]int64, error) {
 	at, err := timeparse.Time(text, c.Now())
 	if err != nil {
 		return nil, operr.Invalidf("%s", err)
@@ -251,8 +251,8 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 		topics = append(topics, g.Topic)
 	}
 	topics = slices.Compact(topics)
-	listed, err := RetryLostBroker(ctx, c, func() (kadm.ListedOffsets, error) {
-		return c.OffsetsAfter(ctx, ms, topics)
+	listed, err := RetryIfBrokerUnreachable(ctx, c, func() (kadm.ListedOffsets, error) {
+		return c.OffsetsAfterTimestamp(ctx, ms, topics)
 	})
 	if err != nil {
 		return nil, err
@@ -274,23 +274,23 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 	return out, nil
 }
 
-// OffsetsAfter is kadm's ListOffsetsAfterMilli for any number of topics.
-func (c Client) OffsetsAfter(ctx context.Context, ms int64, topics []string) (kadm.ListedOffsets, error) {
-	return InChunks(ctx, func(ctx context.Context, some ...string) (kadm.ListedOffsets, error) {
+// OffsetsAfterTimestamp is kadm's ListOffsetsAfterMilli for any number of topics.
+func (c Client) OffsetsAfterTimestamp(ctx context.Context, ms int64, topics []string) (kadm.ListedOffsets, error) {
+	return RequestInChunks(ctx, func(ctx context.Context, some ...string) (kadm.ListedOffsets, error) {
 		return c.Admin.ListOffsetsAfterMilli(ctx, ms, some...)
 	}, topics)
 }
 
 // SelectPartitions returns the logs of the wanted partitions, or all logs if wanted is nil. It
 // fails if a wanted partition exists in none of the topics.
-func SelectPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
+func SelectPartitions(logs []LogRange, wanted []int32) ([]LogRange, error) {
 	if wanted == nil {
 		return logs, nil
 	}
-	kept := slices.DeleteFunc(slices.Clone(logs), func(g PartitionLog) bool { return !slices.Contains(wanted, g.Partition) })
+	kept := slices.DeleteFunc(slices.Clone(logs), func(g LogRange) bool { return !slices.Contains(wanted, g.Partition) })
 	for _, w := range wanted {
-		if !slices.ContainsFunc(kept, func(g PartitionLog) bool { return g.Partition == w }) {
-			return nil, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("there is no partition %d", w)}
+		if !slices.ContainsFunc(kept, func(g LogRange) bool { return g.Partition == w }) {
+			return nil, &operr.Error{Kind: operr.KindNotFound, Text: fmt.Sprintf("there is no partition %d", w)}
 		}
 	}
 	return kept, nil
@@ -300,7 +300,7 @@ func SelectPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, erro
 // does not respond are missing from the result.
 func (c Client) MaxTimestamps(ctx context.Context, topics ...string) map[TopicPartition]int64 {
 	out := map[TopicPartition]int64{}
-	listed, err := InChunks(ctx, c.Admin.ListMaxTimestampOffsets, topics)
+	listed, err := RequestInChunks(ctx, c.Admin.ListMaxTimestampOffsets, topics)
 	if err != nil {
 		return out
 	}
@@ -315,7 +315,7 @@ func (c Client) MaxTimestamps(ctx context.Context, topics ...string) map[TopicPa
 // EligibleLeaders returns the eligible leader replicas (KIP-966), or nil if they are unavailable.
 func (c Client) EligibleLeaders(ctx context.Context, topics []string) map[TopicPartition][]int32 {
 	out := map[TopicPartition][]int32{}
-	for _, some := range Chunks(topics, NameSize) {
+	for _, some := range SplitIntoChunks(topics, NameWireSize) {
 		if c.addEligibleLeaders(ctx, out, some) != nil {
 			return nil
 		}

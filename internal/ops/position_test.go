@@ -8,17 +8,17 @@ import (
 
 func TestPositionGrammar(t *testing.T) {
 	for in, want := range map[string]Position{
-		"start": {Kind: AtStart}, "beginning": {Kind: AtStart}, "end": {Kind: AtEnd}, "0": {Kind: AtOffset}, "17": {Kind: AtOffset, N: 17},
-		"-10": {Kind: beforeEnd, N: 10}, "+5": {Kind: AfterStart, N: 5}, "@-2h": {Kind: atTime, time: "-2h"},
-		"@2026-01-01":        {Kind: atTime, time: "2026-01-01"},
-		"@2026-01-01T00:00Z": {Kind: atTime, time: "2026-01-01T00:00Z"},
-		"-2h":                {Kind: atTime, time: "-2h"},
-		"-1.5 min":           {Kind: atTime, time: "-1.5 min"},
-		"now":                {Kind: atTime, time: "now"},
-		"2026-01-01":         {Kind: atTime, time: "2026-01-01"},
-		"2026-01-01 14:00":   {Kind: atTime, time: "2026-01-01 14:00"},
-		"20260101":           {Kind: AtOffset, N: 20260101},
-		"0:17,3:9":           {Kind: PerPartition, partitions: map[int32]int64{0: 17, 3: 9}},
+		"start": {Kind: PositionAtStart}, "beginning": {Kind: PositionAtStart}, "end": {Kind: PositionAtEnd}, "0": {Kind: PositionAtOffset}, "17": {Kind: PositionAtOffset, N: 17},
+		"-10": {Kind: positionBeforeEnd, N: 10}, "+5": {Kind: PositionAfterStart, N: 5}, "@-2h": {Kind: positionAtTime, time: "-2h"},
+		"@2026-01-01":        {Kind: positionAtTime, time: "2026-01-01"},
+		"@2026-01-01T00:00Z": {Kind: positionAtTime, time: "2026-01-01T00:00Z"},
+		"-2h":                {Kind: positionAtTime, time: "-2h"},
+		"-1.5 min":           {Kind: positionAtTime, time: "-1.5 min"},
+		"now":                {Kind: positionAtTime, time: "now"},
+		"2026-01-01":         {Kind: positionAtTime, time: "2026-01-01"},
+		"2026-01-01 14:00":   {Kind: positionAtTime, time: "2026-01-01 14:00"},
+		"20260101":           {Kind: PositionAtOffset, N: 20260101},
+		"0:17,3:9":           {Kind: PositionPerPartition, partitions: map[int32]int64{0: 17, 3: 9}},
 	} {
 		got, err := ParsePosition(in)
 		if err != nil {
@@ -38,7 +38,7 @@ func TestPositionGrammar(t *testing.T) {
 }
 
 func TestPositionsResolveToOffsets(t *testing.T) {
-	logs := []PartitionLog{
+	logs := []LogRange{
 		{TopicPartition: TopicPartition{"t", 0}, Start: 5, End: 20}, {TopicPartition: TopicPartition{"t", 1}, Start: 0, End: 3},
 	}
 	c := Client{}
@@ -47,7 +47,7 @@ func TestPositionsResolveToOffsets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := c.Resolve(t.Context(), p, logs)
+		got, err := c.ResolvePosition(t.Context(), p, logs)
 		if err != nil {
 			t.Errorf("%s: %v", in, err)
 		}
@@ -62,7 +62,7 @@ func TestPositionsResolveToOffsets(t *testing.T) {
 		}
 	}
 	p, _ := ParsePosition("9:1")
-	if _, err := c.Resolve(t.Context(), p, logs); err == nil {
+	if _, err := c.ResolvePosition(t.Context(), p, logs); err == nil {
 		t.Error("a partition that does not exist was accepted")
 	}
 }

@@ -106,7 +106,7 @@ func (c Client) AlterQuota(ctx context.Context, q Quota, validateOnly bool) erro
 	req.Entries, req.ValidateOnly = append(req.Entries, entry), validateOnly
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil || len(resp.Entries) == 0 {
-		return cmp.Or(err, operr.ErrNoResult)
+		return cmp.Or(err, operr.ErrMissingFromResponse)
 	}
 	return operr.FromCode(resp.Entries[0].ErrorCode, resp.Entries[0].ErrorMessage)
 }
@@ -136,7 +136,7 @@ func (c Client) QuotaChange(q Quota) Change {
 	if caveat := q.Caveat(); caveat != "" {
 		c.Warn("%s", caveat)
 	}
-	return ValidatedChange(func(ctx context.Context, dry bool) error { return c.AlterQuota(ctx, q, dry) },
+	return ChangeWithDryRun(func(ctx context.Context, dry bool) error { return c.AlterQuota(ctx, q, dry) },
 		func(ctx context.Context) error { return c.WaitForQuota(ctx, q) })
 }
 
@@ -147,7 +147,7 @@ func (c Client) QuotaRemoval(ctx context.Context, e QuotaEntity, keys ...string)
 	maps.DeleteFunc(limits, func(key string, _ float64) bool { return len(keys) > 0 && !slices.Contains(keys, key) })
 	if err == nil && len(limits) == 0 {
 		err = &operr.Error{
-			Kind: operr.NotFound, Text: e.String() + " has no such quota", Advice: "`kctl quota list` shows the " +
+			Kind: operr.KindNotFound, Text: e.String() + " has no such quota", Advice: "`kctl quota list` shows the " +
 				"existing quotas",
 		}
 	}

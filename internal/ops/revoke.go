@@ -14,16 +14,18 @@ import (
 var ErrCannotRevoke = errors.New("no broker in this cluster supports closing a user's connections")
 
 // Revocation is a stored revocation, with the brokers that have not confirmed it.
-type Revocation struct{ kctlmsg.RevokeResponse }
+type Revocation struct {
+	kctlmsg.RevokePrincipalResponse
+}
 
 // Revoke ends a principal's access on all brokers. After an error, the revocation may or may not be
 // stored.
-func (c Client) Revoke(ctx context.Context, q kctlmsg.RevokeRequest) (Revocation, error) {
-	b, err := c.BrokerSupporting(ctx, kctlmsg.RevokeKey, ErrCannotRevoke)
+func (c Client) Revoke(ctx context.Context, q kctlmsg.RevokePrincipalRequest) (Revocation, error) {
+	b, err := c.BrokerSupporting(ctx, kctlmsg.RevokePrincipalKey, ErrCannotRevoke)
 	if err != nil {
 		return Revocation{}, err
 	}
-	resp, err := kctlmsg.Revoke.Call(ctx, b, q)
+	resp, err := kctlmsg.RevokePrincipal.Call(ctx, b, q)
 	if err == nil && resp.Err() != nil {
 		err = operr.FromCode(resp.Code, &resp.Reason)
 	}

@@ -9,13 +9,13 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// FreedBytes returns the disk space that the leaders reclaim if the partitions of a topic are
+// BytesFreedByTrim returns the disk space that the leaders reclaim if the partitions of a topic are
 // trimmed to the given start offsets. known is false unless the leaders of all those partitions
 // describe their segments.
-func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]int64) (freed int64, known bool) {
+func BytesFreedByTrim(ctx context.Context, c Client, topic string, starts map[int32]int64) (freed int64, known bool) {
 	logs := LeaderSegments(ctx, c, topic, func(partition int32) bool { _, ok := starts[partition]; return ok })
 	for partition, l := range logs {
-		freed += l.Freed(starts[partition], -1)
+		freed += l.BytesFreedByDeletion(starts[partition], -1)
 	}
 	return freed, len(logs) == len(starts)
 }
@@ -35,9 +35,9 @@ func LeaderSegments(ctx context.Context, c Client, topic string, wanted func(par
 		}
 	}
 	ids := slices.Compact(slices.Sorted(maps.Values(leaders)))
-	responses, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.Segments, error) {
-		leader := Optional(c.Kafka.Broker(int(id)))
-		return kctlmsg.DescribeSegments.Call(ctx, leader, kctlmsg.SegmentsRequest{Topic: topic})
+	responses, _ := queryEach(ctx, ids, func(ctx context.Context, id int32) (kctlmsg.DescribeSegmentsResponse, error) {
+		leader := BestEffortRequestor(c.Kafka.Broker(int(id)))
+		return kctlmsg.DescribeSegments.Call(ctx, leader, kctlmsg.DescribeSegmentsRequest{Topic: topic})
 	})
 	logs := map[int32]kctlmsg.LogSegments{}
 	for i, a := range responses {
@@ -51,14 +51,14 @@ func LeaderSegments(ctx context.Context, c Client, topic string, wanted func(par
 }
 
 // gatherLargest fetches the largest logs of nearly full disks, which the advice for those disks
-// needs. A failure is not a health.DataGap: the findings remain valid, with generic advice.
+// needs. A failure is not a health.MissingInput: the findings remain valid, with generic advice.
 func gatherLargest(ctx context.Context, c Client, s *health.Snapshot, checks []health.Check) {
 	disks := health.LowSpaceDisks(s, checks)
 	if len(disks) == 0 {
 		return
 	}
-	responses, _ := queryEach(ctx, disks, func(ctx context.Context, d health.LowSpaceDisk) (kctlmsg.Segments, error) {
-		return kctlmsg.DescribeSegments.Call(ctx, c.Kafka.Broker(int(d.Broker)), kctlmsg.SegmentsRequest{Dirs: d.Paths})
+	responses, _ := queryEach(ctx, disks, func(ctx context.Context, d health.LowSpaceDisk) (kctlmsg.DescribeSegmentsResponse, error) {
+		return kctlmsg.DescribeSegments.Call(ctx, c.Kafka.Broker(int(d.Broker)), kctlmsg.DescribeSegmentsRequest{Dirs: d.Paths})
 	})
 	for i, a := range responses {
 		disks[i].Largest = a.Logs

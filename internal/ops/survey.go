@@ -26,11 +26,11 @@ func (e *NoResponseError) Error() string {
 
 func (e *NoResponseError) Unwrap() []error { return e.Causes }
 
-// Survey asks all brokers concurrently to describe themselves and the cluster, and keeps the newest
+// SurveyCluster asks all brokers concurrently to describe themselves and the cluster, and keeps the newest
 // description of the cluster. An unresponsive broker delays it until the cluster has fenced that
 // broker, and by at most ResponseTimeout. If brokers of several clusters respond, the result
 // describes the cluster of the first seed broker, and has its Split field set.
-func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
+func (c Client) SurveyCluster(ctx context.Context) (health.Cluster, error) {
 	sv := &survey{c: c, responses: make(chan surveyResponse)}
 	defer sv.close()
 	ctx, cancel := context.WithCancel(ctx)
@@ -48,7 +48,7 @@ func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
 	return sv.sn, nil
 }
 
-// survey is the state of one Survey call.
+// survey is the state of one SurveyCluster call.
 type survey struct {
 	c         Client
 	sn        health.Cluster
@@ -115,8 +115,8 @@ func (sv *survey) ask(ctx context.Context, to target) {
 		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 		defer cancel()
 		a := surveyResponse{from: to}
-		if a.node, a.err = kctlmsg.DescribeNode.Call(ctx, sv.c.RequestorFor(to.broker), kctlmsg.Empty{}); a.err == nil {
-			a.cluster, a.err = kctlmsg.DescribeCluster.Call(ctx, to.broker, kctlmsg.Empty{})
+		if a.node, a.err = kctlmsg.DescribeNode.Call(ctx, sv.c.RequestorFor(to.broker), kctlmsg.EmptyRequest{}); a.err == nil {
+			a.cluster, a.err = kctlmsg.DescribeCluster.Call(ctx, to.broker, kctlmsg.EmptyRequest{})
 		}
 		sv.responses <- a
 	}()
@@ -137,7 +137,7 @@ func (sv *survey) collectResponses(ctx context.Context) error {
 				return err
 			}
 		case <-stragglers:
-			if sv.sn.Controller >= 0 && sv.sn.CountInState("no answer") == 0 {
+			if sv.sn.Controller >= 0 && sv.sn.CountBrokersInState("no answer") == 0 {
 				return nil
 			}
 			if time.Since(began) < ResponseTimeout {
@@ -187,7 +187,7 @@ func (sv *survey) mergeResponses() {
 			sv.sn.Cluster, sv.sn.Source, sv.source = a.cluster, a.from.addr, a.from
 		}
 	}
-	sv.sn.Split = health.DetectSplit(contacts)
+	sv.sn.Split = health.DetectClusterIDMismatch(contacts)
 }
 
 // close waits for the outstanding requests to return. Their context must have ended.

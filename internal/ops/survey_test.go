@@ -19,8 +19,8 @@ func TestSurveyDoesNotWaitForAFencedBroker(t *testing.T) {
 			ClusterID: "c", Controller: 1, Brokers: []kctlmsg.Broker{{ID: 1, Addr: "a", State: "alive"}, {ID: 2, Addr: "b", State: "fenced"}},
 		}}
 		timeout := time.AfterFunc(ResponseTimeout, func() { sv.responses <- surveyResponse{err: context.DeadlineExceeded} })
-		if err := sv.collectResponses(t.Context()); err != nil || !timeout.Stop() || sv.sn.CountInState("dead") != 1 {
-			t.Errorf("waited for the timeout, or: %v, %+v", err, sv.sn.Members())
+		if err := sv.collectResponses(t.Context()); err != nil || !timeout.Stop() || sv.sn.CountBrokersInState("dead") != 1 {
+			t.Errorf("waited for the timeout, or: %v, %+v", err, sv.sn.RegisteredBrokers())
 		}
 	})
 }
@@ -36,7 +36,7 @@ func TestSurveyDescribesTheClusterOfTheFirstSeed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	want := health.SplitCluster{{Addr: "a", ClusterID: "A"}, {Addr: "b", ClusterID: "B"}}
+	want := health.ClusterIDMismatch{{Addr: "a", ClusterID: "A"}, {Addr: "b", ClusterID: "B"}}
 	if sv.sn.ClusterID != "A" || sv.sn.Nodes[1].Version != "a" || !slices.Equal(sv.sn.Split, want) {
 		t.Errorf("%+v", sv.sn)
 	}

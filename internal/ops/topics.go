@@ -68,7 +68,7 @@ func (c Client) Topics(ctx context.Context, names []string, internal bool) ([]km
 
 // Metadata queries any broker, bypassing the client's cache. Without names it requests all topics.
 func (c Client) Metadata(ctx context.Context, names []string) (*kmsg.MetadataResponse, error) {
-	return MetadataRequest(names).RequestWith(ctx, Chunked(c.Kafka))
+	return MetadataRequest(names).RequestWith(ctx, ChunkingRequestor(c.Kafka))
 }
 
 func MetadataRequest(names []string) *kmsg.MetadataRequest {
@@ -85,9 +85,11 @@ func MetadataRequest(names []string) *kmsg.MetadataRequest {
 // TopicID formats a topic id as Kafka does.
 func TopicID(id [16]byte) string { return base64.RawURLEncoding.EncodeToString(id[:]) }
 
-func MissingTopic(name string) error { return operr.Wrap("topic "+name, kerr.UnknownTopicOrPartition) }
+func MissingTopicError(name string) error {
+	return operr.Wrap("topic "+name, kerr.UnknownTopicOrPartition)
+}
 
-func MissingPartition(tp TopicPartition) error {
+func MissingPartitionError(tp TopicPartition) error {
 	return operr.Wrap(tp.String(), kerr.UnknownTopicOrPartition)
 }
 

@@ -31,16 +31,16 @@ func (c Client) CreateTopics(ctx context.Context, dry bool,
 		return nil, err
 	}
 	size := func(t topic) int {
-		return TopicSize(t.Topic, int(t.NumPartitions)+len(t.ReplicaAssignment)+len(t.Configs))
+		return TopicWireSize(t.Topic, int(t.NumPartitions)+len(t.ReplicaAssignment)+len(t.Configs))
 	}
-	return alterInChunks(Chunks(topics, size), func(t topic) string { return t.Topic },
+	return alterInChunks(SplitIntoChunks(topics, size), func(t topic) string { return t.Topic },
 		func(some []topic) ([]TopicOutcome, error) { return c.createTopics(ctx, dry, some) })
 }
 
-func settingsOf(topics ...kmsg.CreateTopicsRequestTopic) (settings []Alteration) {
+func settingsOf(topics ...kmsg.CreateTopicsRequestTopic) (settings []ConfigAlteration) {
 	for _, t := range topics {
 		for _, s := range t.Configs {
-			settings = append(settings, Alteration{Resource: TopicResource(t.Topic), Key: s.Name, To: s.Value})
+			settings = append(settings, ConfigAlteration{Resource: TopicResource(t.Topic), Key: s.Name, To: s.Value})
 		}
 	}
 	return settings
@@ -87,8 +87,8 @@ func (c Client) AddPartitions(ctx context.Context, dry bool,
 	topics ...kmsg.CreatePartitionsRequestTopic,
 ) ([]TopicOutcome, error) {
 	type topic = kmsg.CreatePartitionsRequestTopic
-	size := func(t topic) int { return TopicSize(t.Topic, int(t.Count)) }
-	return alterInChunks(Chunks(topics, size), func(t topic) string { return t.Topic },
+	size := func(t topic) int { return TopicWireSize(t.Topic, int(t.Count)) }
+	return alterInChunks(SplitIntoChunks(topics, size), func(t topic) string { return t.Topic },
 		func(some []topic) ([]TopicOutcome, error) { return c.addPartitions(ctx, dry, some) })
 }
 
@@ -117,7 +117,7 @@ func (c Client) DeleteTopics(ctx context.Context, names ...string) ([]TopicOutco
 // newer topic of the same name.
 func (c Client) deleteByID(ctx context.Context, names []string, ids map[string][16]byte,
 ) ([]TopicOutcome, error) {
-	return alterInChunks(Chunks(names, NameSize), func(name string) string { return name },
+	return alterInChunks(SplitIntoChunks(names, NameWireSize), func(name string) string { return name },
 		func(some []string) ([]TopicOutcome, error) { return c.deleteTopics(ctx, some, ids) })
 }
 
@@ -140,7 +140,7 @@ func (c Client) deleteTopics(ctx context.Context, names []string, ids map[string
 	for _, t := range resp.Topics {
 		o := TopicOutcome{Topic: *cmp.Or(t.Topic, new(byID[t.TopicID])), Err: operr.FromCode(t.ErrorCode, t.ErrorMessage)}
 		if t.ErrorCode == kerr.UnknownTopicID.Code {
-			o.Err = ErrRecreated
+			o.Err = ErrTopicRecreated
 		}
 		out = append(out, o)
 	}
@@ -150,9 +150,9 @@ func (c Client) deleteTopics(ctx context.Context, names []string, ids map[string
 // TopicErrors reduces the result of CreateTopics, AddPartitions or DeleteTopics to its failures.
 func TopicErrors(outcomes []TopicOutcome, err error) error {
 	if err == nil && len(outcomes) == 0 {
-		return operr.ErrNoResult
+		return operr.ErrMissingFromResponse
 	}
-	return cmp.Or(err, operr.ForEach(outcomes, TopicOutcome.Failure))
+	return cmp.Or(err, operr.ForEachJoinErrors(outcomes, TopicOutcome.Failure))
 }
 
 func (c Client) timeoutMillis() int32 { return int32(c.Timeout.Milliseconds()) }

@@ -42,8 +42,8 @@ func (c Client) PartitionAddition(topics []kmsg.CreatePartitionsRequestTopic, on
 	})
 }
 
-// TopicDeletion returns the steps of a topic deletion; configops.Deletion adds the losses.
-// undeletable returns the result of Undeletable for the topics.
+// TopicDeletion returns the steps of a topic deletion; configops.DeleteTopicsChange adds the losses.
+// undeletable returns the result of UndeletableTopics for the topics.
 func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, undeletable func() ([]TopicOutcome, error),
 	onOutcome func(TopicOutcome) error,
 ) Change {
@@ -79,17 +79,17 @@ func topicChange(onOutcome func(TopicOutcome) error, send func(context.Context, 
 	wait func(context.Context, []string) error,
 ) Change {
 	var accepted []string
-	return ValidatedChange(func(ctx context.Context, dry bool) error {
+	return ChangeWithDryRun(func(ctx context.Context, dry bool) error {
 		outcomes, err := send(ctx, dry)
 		if err != nil || len(outcomes) == 0 {
-			return cmp.Or(err, operr.ErrNoResult)
+			return cmp.Or(err, operr.ErrMissingFromResponse)
 		}
 		for _, o := range outcomes {
 			if o.Err == nil {
 				accepted = append(accepted, o.Topic)
 			}
 		}
-		return PartialFailure(len(accepted), operr.ForEach(outcomes, onOutcome))
+		return PartialFailure(len(accepted), operr.ForEachJoinErrors(outcomes, onOutcome))
 	}, func(ctx context.Context) error {
 		if len(accepted) == 0 {
 			return nil

@@ -14,26 +14,26 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// WithoutInternal removes the topics that a deletion by pattern must not include: internal topics,
+// WithoutInternalTopics removes the topics that a deletion by pattern must not include: internal topics,
 // the topic of Karst's schema registry, and the default topic of a schema registry even if another
 // registry uses it.
-func WithoutInternal(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic,
+func WithoutInternalTopics(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic,
 ) ([]kmsg.MetadataResponseTopic, error) {
-	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
+	owned, err := c.TopicConfigValues(ctx, config.RegistryOwnerKey, namesOf(topics)...)
 	return slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool {
 		return t.IsInternal || *t.Topic == config.DefaultSchemasTopic || owned[*t.Topic] == "true"
 	}), err
 }
 
-// Undeletable returns the outcomes of the topics that brokers will not delete. It emulates a dry
+// UndeletableTopics returns the outcomes of the topics that brokers will not delete. It emulates a dry
 // run, which DeleteTopics does not support. Settings that the user may not see are assumed to allow
 // the deletion.
-func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) ([]TopicOutcome, error) {
-	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
+func UndeletableTopics(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) ([]TopicOutcome, error) {
+	owned, err := c.TopicConfigValues(ctx, config.RegistryOwnerKey, namesOf(topics)...)
 	if err != nil {
 		return nil, err
 	}
-	protection, err := c.Protection(ctx, namesOf(topics)...)
+	protection, err := c.TopicProtection(ctx, namesOf(topics)...)
 	if err != nil {
 		return nil, err
 	}
@@ -64,12 +64,12 @@ func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataRespons
 	for _, o := range undeletable {
 		rejections[o.Topic] = o.Failure()
 	}
-	forbidden := Forbidden(ctx, c.Kafka, acl.Delete, acl.Topic, namesOf(topics)...)
+	forbidden := ForbiddenResources(ctx, c.Kafka, acl.Delete, acl.Topic, namesOf(topics)...)
 	maps.DeleteFunc(forbidden, func(_ string, is bool) bool { return !is })
 	// Apache Kafka also accepts Delete on the cluster, which it does not report.
 	if len(forbidden) > 0 && c.isKarst(ctx) {
 		for name := range forbidden {
-			rejections[name] = operr.Wrap("topic "+name, MissingPermission(acl.Delete, acl.Topic))
+			rejections[name] = operr.Wrap("topic "+name, MissingPermissionError(acl.Delete, acl.Topic))
 		}
 	}
 	var sorted []error
@@ -85,8 +85,8 @@ func (c Client) isKarst(ctx context.Context) bool {
 	return slices.Contains(keys, kctlmsg.GroupLags.Key())
 }
 
-// ErrRecreated is the outcome for a topic that no longer has the id with which a change was planned.
-var ErrRecreated = operr.WithMessage(kerr.UnknownTopicOrPartition,
+// ErrTopicRecreated is the outcome for a topic that no longer has the id with which a change was planned.
+var ErrTopicRecreated = operr.WithMessage(kerr.UnknownTopicOrPartition,
 	"the topic was deleted or recreated after the change was planned")
 
 func namesOf(topics []kmsg.MetadataResponseTopic) (names []string) {

@@ -11,17 +11,17 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// TopicValues returns the value of one setting for each topic that has it, and whose settings the
+// TopicConfigValues returns the value of one setting for each topic that has it, and whose settings the
 // user may see.
-func (c Client) TopicValues(ctx context.Context, setting string, topics ...string) (map[string]string, error) {
+func (c Client) TopicConfigValues(ctx context.Context, setting string, topics ...string) (map[string]string, error) {
 	if len(topics) == 0 {
 		return nil, nil
 	}
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, name := range topics {
-		req.Resources = append(req.Resources, TopicResource(name).Describe([]string{setting}).Resources...)
+		req.Resources = append(req.Resources, TopicResource(name).DescribeRequest([]string{setting}).Resources...)
 	}
-	resp, err := req.RequestWith(ctx, Optional(Chunked(c.Kafka)))
+	resp, err := req.RequestWith(ctx, BestEffortRequestor(ChunkingRequestor(c.Kafka)))
 	if err != nil {
 		return nil, err
 	}
@@ -36,11 +36,11 @@ func (c Client) TopicValues(ctx context.Context, setting string, topics ...strin
 	return values, nil
 }
 
-// Protection determines which of the topics are protected. It is for the requests that have no dry
+// TopicProtection determines which of the topics are protected. It is for the requests that have no dry
 // run or no error message. A topic counts as unprotected if the brokers do not report the setting,
 // also after an error.
-func (c Client) Protection(ctx context.Context, topics ...string) (controller.TopicProtection, error) {
-	values, err := c.TopicValues(ctx, config.ProtectedTopics, topics...)
+func (c Client) TopicProtection(ctx context.Context, topics ...string) (controller.TopicProtection, error) {
+	values, err := c.TopicConfigValues(ctx, config.ProtectedTopicsKey, topics...)
 	return func(topic string) bool { return values[topic] == "true" }, err
 }
 

@@ -20,7 +20,7 @@ type TrimResult struct {
 // DeleteRecords deletes the records before the offsets. Every partition has an outcome, even if a
 // request failed and an error is returned.
 func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[TopicPartition]TrimResult, error) {
-	resp, err := PartitionsInChunks(ctx, func(ctx context.Context, topics kadm.TopicsSet) (kadm.DeleteRecordsResponses, error) {
+	resp, err := RequestPartitionsInChunks(ctx, func(ctx context.Context, topics kadm.TopicsSet) (kadm.DeleteRecordsResponses, error) {
 		chunk := kadm.Offsets{}
 		for t := range topics {
 			chunk[t] = before[t]
@@ -35,18 +35,18 @@ func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[Top
 	return out, err
 }
 
-// LogsFor is Logs for only those partitions of a topic that a position names, so that it succeeds
+// LogRangesForPosition is Logs for only those partitions of a topic that a position names, so that it succeeds
 // even if another partition has no leader.
-func (c Client) LogsFor(ctx context.Context, t kmsg.MetadataResponseTopic, p Position) (logs []PartitionLog, _ error) {
-	if p.Kind != PerPartition {
-		return c.Logs(ctx, []string{*t.Topic}, kgo.ReadUncommitted())
+func (c Client) LogRangesForPosition(ctx context.Context, t kmsg.MetadataResponseTopic, p Position) (logs []LogRange, _ error) {
+	if p.Kind != PositionPerPartition {
+		return c.LogRanges(ctx, []string{*t.Topic}, kgo.ReadUncommitted())
 	}
 	const earliest, latest = -2, -1
 	for _, m := range t.Partitions {
 		if _, named := p.partitions[m.Partition]; !named {
 			continue
 		}
-		g := PartitionLog{TopicPartition: TopicPartition{*t.Topic, m.Partition}, Leader: m.Leader, Epoch: m.LeaderEpoch}
+		g := LogRange{TopicPartition: TopicPartition{*t.Topic, m.Partition}, Leader: m.Leader, Epoch: m.LeaderEpoch}
 		err := retryFailover(ctx, min(c.Timeout, FailoverTimeout), func() (err error) {
 			if g.Start, err = c.listOffset(ctx, g.TopicPartition, earliest); err == nil {
 				g.End, err = c.listOffset(ctx, g.TopicPartition, latest)
@@ -67,7 +67,7 @@ func (c Client) listOffset(ctx context.Context, tp TopicPartition, timestamp int
 	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: tp.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil || len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
-		return 0, cmp.Or(err, operr.ErrNoResult)
+		return 0, cmp.Or(err, operr.ErrMissingFromResponse)
 	}
 	result := resp.Topics[0].Partitions[0]
 	return result.Offset, operr.FromCode(result.ErrorCode, nil)

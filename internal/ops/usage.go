@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Usage shows whether a topic is in use.
-type Usage struct {
+// TopicUsage shows whether a topic is in use.
+type TopicUsage struct {
 	// LastWrite is zero if it is unknown, or if the topic has no records and no known producer.
 	LastWrite time.Time
 	// FromTimestamp means that LastWrite is the largest record timestamp, which a producer chose.
@@ -35,37 +35,37 @@ type Usage struct {
 	GroupsMissing []string
 }
 
-// HiddenGroups is the entry of Usage.GroupsMissing for a user who may not see every group.
-const HiddenGroups = "you are not authorized to describe all groups"
+// HiddenGroupsReason is the entry of Usage.GroupsMissing for a user who may not see every group.
+const HiddenGroupsReason = "you are not authorized to describe all groups"
 
 // LastWriteText formats the last write as an age.
-func (u *Usage) LastWriteText(now time.Time) string {
+func (u *TopicUsage) LastWriteText(now time.Time) string {
 	switch {
 	case u.LastWriteMissing != "":
 		return "unknown"
 	case u.LastWrite.IsZero():
 		return "no records"
 	case u.FromTimestamp:
-		return Ago(now.Sub(u.LastWrite)) + " (record timestamp)"
+		return FormatAge(now.Sub(u.LastWrite)) + " (record timestamp)"
 	}
-	return Ago(now.Sub(u.LastWrite))
+	return FormatAge(now.Sub(u.LastWrite))
 }
 
-// Ago formats an age. A negative age, which comes from another machine's clock, counts as 0.
-func Ago(age time.Duration) string { return humanize.Duration(max(0, age)) + " ago" }
+// FormatAge formats an age. A negative age, which comes from another machine's clock, counts as 0.
+func FormatAge(age time.Duration) string { return humanize.Duration(max(0, age)) + " ago" }
 
-// KnownGroups returns the number of groups, which is a lower bound if some may be missing. A lower
+// KnownGroupCount returns the number of groups, which is a lower bound if some may be missing. A lower
 // bound of 0 is meaningless, so it returns -1 instead.
-func (u *Usage) KnownGroups() int64 {
+func (u *TopicUsage) KnownGroupCount() int64 {
 	if u.GroupCount == 0 && len(u.GroupsMissing) > 0 {
 		return -1
 	}
 	return int64(u.GroupCount)
 }
 
-// GroupCountText formats KnownGroups as "2", "2+" or "unknown".
-func (u *Usage) GroupCountText() string {
-	switch n := u.KnownGroups(); {
+// GroupCountText formats KnownGroupCount as "2", "2+" or "unknown".
+func (u *TopicUsage) GroupCountText() string {
+	switch n := u.KnownGroupCount(); {
 	case n < 0:
 		return "unknown"
 	case len(u.GroupsMissing) > 0:
@@ -94,21 +94,21 @@ func UnavailableReason(broker int32, err error) string {
 	return fmt.Sprintf("the request to broker %d failed: %s", broker, operr.Text(err))
 }
 
-// UsageQuery selects what Client.Usage asks for.
-type UsageQuery struct {
+// TopicUsageQuery selects what Client.TopicUsage asks for.
+type TopicUsageQuery struct {
 	Brokers    []int32
 	Partitions map[string]int // the number of partitions of each topic
 	// GroupNames fills in Usage.Groups. The query then also waits briefly for a loading coordinator.
 	GroupNames bool
 }
 
-// Usage asks the brokers for the usage of topics, and returns an entry for each topic. If a broker
+// TopicUsage asks the brokers for the usage of topics, and returns an entry for each topic. If a broker
 // does not support the request, supported is false, and the groups of that broker are missing.
-func (c Client) Usage(ctx context.Context, q UsageQuery) (all map[string]*Usage, supported bool) {
-	all, supported = make(map[string]*Usage, len(q.Partitions)), true
+func (c Client) TopicUsage(ctx context.Context, q TopicUsageQuery) (all map[string]*TopicUsage, supported bool) {
+	all, supported = make(map[string]*TopicUsage, len(q.Partitions)), true
 	var undated []string
-	for _, some := range Chunks(slices.Collect(maps.Keys(q.Partitions)), NameSize) {
-		r := c.askUsage(ctx, q.Brokers, kctlmsg.TopicsRequest{Topics: some, Usage: true, GroupNames: q.GroupNames})
+	for _, some := range SplitIntoChunks(slices.Collect(maps.Keys(q.Partitions)), NameWireSize) {
+		r := c.askUsage(ctx, q.Brokers, kctlmsg.DescribeTopicsRequest{Topics: some, Usage: true, GroupNames: q.GroupNames})
 		supported = supported && !slices.ContainsFunc(r.errs, operr.IsUnsupported)
 		undated = append(undated, r.addTo(all, some, q.Partitions)...)
 	}
@@ -121,20 +121,20 @@ func (c Client) Usage(ctx context.Context, q UsageQuery) (all map[string]*Usage,
 // topicResponses holds the outcome of a DescribeTopics request for each broker.
 type topicResponses struct {
 	brokers   []int32
-	responses []kctlmsg.Topics
+	responses []kctlmsg.DescribeTopicsResponse
 	errs      []error
 }
 
-func (c Client) describeTopics(ctx context.Context, broker int32, q kctlmsg.TopicsRequest) (kctlmsg.Topics, error) {
+func (c Client) describeTopics(ctx context.Context, broker int32, q kctlmsg.DescribeTopicsRequest) (kctlmsg.DescribeTopicsResponse, error) {
 	a, err := kctlmsg.DescribeTopics.Call(ctx, c.Kafka.Broker(int(broker)), q)
 	return a, cmp.Or(err, a.Err())
 }
 
-func (c Client) askUsage(ctx context.Context, brokers []int32, q kctlmsg.TopicsRequest) topicResponses {
+func (c Client) askUsage(ctx context.Context, brokers []int32, q kctlmsg.DescribeTopicsRequest) topicResponses {
 	const attempts, delay = 10, 100 * time.Millisecond
 	r := topicResponses{brokers: brokers}
 	for attempt := 1; ; attempt++ {
-		r.responses, r.errs = queryEach(ctx, brokers, func(ctx context.Context, id int32) (kctlmsg.Topics, error) {
+		r.responses, r.errs = queryEach(ctx, brokers, func(ctx context.Context, id int32) (kctlmsg.DescribeTopicsResponse, error) {
 			return c.describeTopics(ctx, id, q)
 		})
 		loading := !r.coverAllGroups() && errors.Join(r.errs...) == nil
@@ -171,7 +171,7 @@ func (r topicResponses) groupsMissing() (reasons []string) {
 	}
 	for i, a := range r.responses {
 		if r.errs[i] == nil && !a.SeesAllGroups {
-			return append(reasons, HiddenGroups)
+			return append(reasons, HiddenGroupsReason)
 		}
 	}
 	return reasons
@@ -180,7 +180,7 @@ func (r topicResponses) groupsMissing() (reasons []string) {
 // addTo merges the responses into an entry for each of the topics. It returns the topics whose last
 // write only a record timestamp can show: a leader does not support the request, or all records are
 // in the object store.
-func (r topicResponses) addTo(all map[string]*Usage, topics []string, partitions map[string]int) (undated []string) {
+func (r topicResponses) addTo(all map[string]*TopicUsage, topics []string, partitions map[string]int) (undated []string) {
 	parts := make(map[string][]kctlmsg.Topic, len(topics))
 	for _, a := range r.responses {
 		for _, t := range a.Topics {
@@ -190,7 +190,7 @@ func (r topicResponses) addTo(all map[string]*Usage, topics []string, partitions
 	groupsMissing, unsupported := r.groupsMissing(), slices.ContainsFunc(r.errs, operr.IsUnsupported)
 	unreported := cmp.Or(r.firstFailure(), "a partition is offline or still loading")
 	for _, topic := range topics {
-		u := &Usage{GroupsMissing: groupsMissing}
+		u := &TopicUsage{GroupsMissing: groupsMissing}
 		var reported []int32
 		var lastMs int64
 		hasRecords := false
@@ -215,12 +215,12 @@ func (r topicResponses) addTo(all map[string]*Usage, topics []string, partitions
 }
 
 // addRecordTimestamps uses the largest record timestamp of each topic as its last write.
-func (c Client) addRecordTimestamps(ctx context.Context, all map[string]*Usage, topics []string,
+func (c Client) addRecordTimestamps(ctx context.Context, all map[string]*TopicUsage, topics []string,
 	partitions map[string]int,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	listed, err := InChunks(ctx, c.Admin.ListMaxTimestampOffsets, topics)
+	listed, err := RequestInChunks(ctx, c.Admin.ListMaxTimestampOffsets, topics)
 	for _, topic := range topics {
 		ms, failure := largestTimestamp(listed[topic], partitions[topic])
 		u := all[topic]

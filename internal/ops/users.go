@@ -103,7 +103,7 @@ func (c Client) HasPassword(ctx context.Context, user string, have Credentials, 
 		if err = cmp.Or(err, a.Err()); err != nil {
 			return false, err
 		}
-		credential, err := scram.Derive(m, password, a.Salt, iterations)
+		credential, err := scram.DeriveCredential(m, password, a.Salt, iterations)
 		if err != nil {
 			return false, err
 		}

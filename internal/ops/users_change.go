@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// UserName reads a text of the form NAME or User:NAME.
-func UserName(given string) (string, error) {
+// ParseUserName reads a text of the form NAME or User:NAME.
+func ParseUserName(given string) (string, error) {
 	if name := strings.TrimPrefix(given, "User:"); name != "" {
 		return name, nil
 	}
@@ -31,17 +31,17 @@ func UserName(given string) (string, error) {
 func CheckNewUser(name string) error {
 	switch {
 	case name == acl.Wildcard:
-		return operr.Invalidf("a user cannot be named *, because the ACLs of %s apply to all users", acl.Everyone)
+		return operr.Invalidf("a user cannot be named *, because the ACLs of %s apply to all users", acl.WildcardPrincipal)
 	case name != strings.TrimSpace(name):
 		return operr.Invalidf("the user name %q begins or ends with a space", name)
 	}
 	return nil
 }
 
-// MissingUser is the error for a name that has no credentials.
-func MissingUser(name string) error {
+// MissingUserError is the error for a name that has no credentials.
+func MissingUserError(name string) error {
 	return &operr.Error{
-		Kind: operr.NotFound, Text: "there is no user " + humanize.ShellQuote(name),
+		Kind: operr.KindNotFound, Text: "there is no user " + humanize.ShellQuote(name),
 		Advice: "`kctl user list` shows the existing users",
 	}
 }
@@ -78,7 +78,7 @@ func (have Credentials) each(change func(scram.Mechanism) error) error {
 func (c Client) UserCreation(user string, have, want Credentials, password func() (string, error)) (Change, error) {
 	if len(have) > 0 {
 		return Change{}, &operr.Error{
-			Kind: operr.Conflict, Text: "user " + user + " already exists", Advice: "use `kctl user set-password` to change " +
+			Kind: operr.KindConflict, Text: "user " + user + " already exists", Advice: "use `kctl user set-password` to change " +
 				"the password",
 		}
 	}
@@ -87,7 +87,7 @@ func (c Client) UserCreation(user string, have, want Credentials, password func(
 	ch.Losses = func(ctx context.Context) ([]string, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
-		acls, err := c.Optionally().ACLs(ctx)
+		acls, err := c.BestEffort().ACLs(ctx)
 		if err != nil && !errors.Is(err, kerr.SecurityDisabled) && !operr.IsDenied(err) { // Apply reports a denial
 			c.Warn("cannot determine whether user %s will inherit ACLs: %s", user, operr.Text(err))
 		}
@@ -149,9 +149,9 @@ func (c Client) PasswordChange(user string, have, want Credentials, password fun
 func (c Client) UserDeletion(user string, have Credentials, result *Revocation, removed ...acl.Binding,
 ) (Change, error) {
 	if len(have) == 0 {
-		return Change{}, MissingUser(user)
+		return Change{}, MissingUserError(user)
 	}
-	revoke := c.RevocationChange(kctlmsg.RevokeRequest{Principal: "User:" + user, Delete: true}, result, removed...)
+	revoke := c.RevocationChange(kctlmsg.RevokePrincipalRequest{Principal: "User:" + user, Delete: true}, result, removed...)
 	onlyCredentials := false
 	return Change{
 		Losses: KnownLosses("user " + user + " will no longer be able to log in"), ApprovalWord: user, DryRun: revoke.DryRun,
@@ -173,18 +173,18 @@ func (c Client) UserDeletion(user string, have Credentials, result *Revocation, 
 	}, nil
 }
 
-// RevokeRequest parses the name of a user to revoke. It rejects a name that probably matches no
+// ParseRevokeRequest parses the name of a user to revoke. It rejects a name that probably matches no
 // user, because the change would report "done" and leave the intended user connected.
-func RevokeRequest(given string, undo bool) (kctlmsg.RevokeRequest, error) {
-	name, err := UserName(given)
-	q := kctlmsg.RevokeRequest{Principal: "User:" + name, Undo: undo}
+func ParseRevokeRequest(given string, undo bool) (kctlmsg.RevokePrincipalRequest, error) {
+	name, err := ParseUserName(given)
+	q := kctlmsg.RevokePrincipalRequest{Principal: "User:" + name, Undo: undo}
 	bare := name
 	if kind, rest, typed := strings.Cut(name, ":"); typed && strings.EqualFold(strings.TrimSpace(kind), "User") {
 		bare = rest
 	}
 	switch meant := strings.TrimPrefix(acl.NormalizePrincipal("User:"+bare), "User:"); {
 	case err != nil || undo:
-	case name == acl.Wildcard || strings.HasPrefix(given, acl.GroupPrefix): // only ACLs have these spellings
+	case name == acl.Wildcard || strings.HasPrefix(given, acl.GroupPrincipalPrefix): // only ACLs have these spellings
 		err = operr.Invalidf("%s is not a single user; revoke each user separately, or block them all with `kctl acl "+
 			"create --deny`", given)
 	case meant != name && given == name:
@@ -195,7 +195,7 @@ func RevokeRequest(given string, undo bool) (kctlmsg.RevokeRequest, error) {
 }
 
 // RevocationChange returns Revoke as a Change, which stores the brokers' response in result.
-func (c Client) RevocationChange(q kctlmsg.RevokeRequest, result *Revocation, removed ...acl.Binding) Change {
+func (c Client) RevocationChange(q kctlmsg.RevokePrincipalRequest, result *Revocation, removed ...acl.Binding) Change {
 	ch := Change{
 		ApprovalWord: strings.TrimPrefix(q.Principal, "User:"), Explicit: true,
 		DryRun: func(ctx context.Context) error {
@@ -206,7 +206,7 @@ func (c Client) RevocationChange(q kctlmsg.RevokeRequest, result *Revocation, re
 			c.WarnOfRemainingAccess(ctx, q, removed...)
 			if *result, err = c.Revoke(ctx, q); errors.Is(err, ErrCannotRevoke) {
 				return &operr.Error{
-					Kind: operr.Precondition, Err: err, Advice: "with Apache Kafka, add a Deny ACL for the user instead",
+					Kind: operr.KindPrecondition, Err: err, Advice: "with Apache Kafka, add a Deny ACL for the user instead",
 				}
 			}
 			if remarks := result.Warning(); remarks != "" {
@@ -219,8 +219,8 @@ func (c Client) RevocationChange(q kctlmsg.RevokeRequest, result *Revocation, re
 				return nil
 			}
 			return &operr.Error{
-				Kind: operr.Timeout, Text: "the change was saved, but has not been confirmed by " +
-					health.BrokerList(result.Unreachable),
+				Kind: operr.KindTimeout, Text: "the change was saved, but has not been confirmed by " +
+					health.FormatBrokerIDs(result.Unreachable),
 				Advice: "`kctl cluster status` shows the brokers",
 			}
 		},

@@ -23,7 +23,7 @@ import (
 // that progress, and no broker reports it to a user who may not describe the cluster. In those
 // cases the controller's response to the change is taken as confirmation.
 func (c Client) WaitForMetadata(ctx context.Context) error {
-	sn, _ := c.Optionally().Survey(ctx) // empty if the brokers do not report it
+	sn, _ := c.BestEffort().SurveyCluster(ctx) // empty if the brokers do not report it
 	want := sn.Applied
 	lags := func(b kctlmsg.Broker) bool {
 		n, responded := sn.Nodes[b.ID]
@@ -31,7 +31,7 @@ func (c Client) WaitForMetadata(ctx context.Context) error {
 	}
 	for slices.ContainsFunc(sn.Brokers, lags) || len(sn.Nodes) == 0 && ctx.Err() != nil {
 		if timeutil.Sleep(ctx.Done(), 25*time.Millisecond) {
-			sn, _ = c.Optionally().Survey(ctx) // likewise
+			sn, _ = c.BestEffort().SurveyCluster(ctx) // likewise
 		}
 		if ctx.Err() != nil { // the lagging broker may only seem unresponsive because of ctx
 			return operr.Wrap("the change was made, but is not yet visible on every broker", ctx.Err())
@@ -61,7 +61,7 @@ func (c Client) WaitOnAllBrokers(ctx context.Context, what string,
 					break // the broker has died since; it catches up before it serves again
 				}
 			}
-			if err != nil && !kerr.IsRetriable(err) && !IsBrokerLost(err) && ctx.Err() == nil {
+			if err != nil && !kerr.IsRetriable(err) && !IsBrokerUnreachable(err) && ctx.Err() == nil {
 				return err
 			}
 			if !timeutil.Sleep(ctx.Done(), backoff.Delay(attempts)) {
@@ -69,7 +69,7 @@ func (c Client) WaitOnAllBrokers(ctx context.Context, what string,
 					return ctx.Err()
 				}
 				return &operr.Error{
-					Kind: operr.Timeout,
+					Kind: operr.KindTimeout,
 					Text: fmt.Sprintf("the change was made, but broker %d still does not report %s after %s",
 						id, what, c.Timeout),
 					Advice: "run `kctl doctor` to check the broker; if it is only slow, increase --timeout or " +
@@ -146,7 +146,7 @@ func (c Client) leadersHaveLogs(ctx context.Context, b *kgo.Broker, names []stri
 		}
 	}
 	for id, req := range requests {
-		resp, err := req.RequestWith(ctx, Chunked(c.Kafka.Broker(int(id))))
+		resp, err := req.RequestWith(ctx, ChunkingRequestor(c.Kafka.Broker(int(id))))
 		if err != nil {
 			return false, err
 		}
@@ -207,14 +207,14 @@ func MetadataOf(ctx context.Context, b *kgo.Broker, names []string) (*kmsg.Metad
 }
 
 // WaitForConfigs waits until every broker shows the values; nil stands for a value that is not set on the resource.
-func (c Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]*string) error {
+func (c Client) WaitForConfigs(ctx context.Context, r ConfigResource, want map[string]*string) error {
 	// A broker omits a cluster default that it has not applied yet, but also one that it does not know.
 	isDefault, graceEnd := r.Kind == kmsg.ConfigResourceTypeBroker && r.Name == "", time.Now().Add(2*time.Second)
 	return c.WaitOnAllBrokers(ctx, "the new settings", func(ctx context.Context, id int32, b *kgo.Broker) (bool, error) {
 		if r.Kind == kmsg.ConfigResourceTypeBroker && r.Name != "" && r.Name != fmt.Sprint(id) {
 			return true, nil // only the broker itself reports its settings
 		}
-		resp, err := b.RetriableRequest(ctx, r.Describe(slices.Sorted(maps.Keys(want))))
+		resp, err := b.RetriableRequest(ctx, r.DescribeRequest(slices.Sorted(maps.Keys(want))))
 		if err != nil {
 			return false, err
 		}
@@ -241,11 +241,11 @@ func omitsAny(listed []kmsg.DescribeConfigsResponseResourceConfig, want map[stri
 	return false
 }
 
-func configMatches(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r Resource) bool {
+func configMatches(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r ConfigResource) bool {
 	if want == nil {
 		return c.Source != r.Source()
 	}
-	return c.Value != nil && Canonical(r.Scope(), c.Name, *c.Value) == Canonical(r.Scope(), c.Name, *want)
+	return c.Value != nil && CanonicalConfigValue(r.Scope(), c.Name, *c.Value) == CanonicalConfigValue(r.Scope(), c.Name, *want)
 }
 
 // waitWhileAllowed is WaitOnAllBrokers for changes that may revoke the caller's credentials or

@@ -11,23 +11,23 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Writers lists the producer clients that have written to some topics, based on the counters that
+// TopicProducers lists the producer clients that have written to some topics, based on the counters that
 // each broker has kept since its startup.
-type Writers struct {
+type TopicProducers struct {
 	// ByTopic lists the most recently active writers first. It is nil if no broker has responded.
 	ByTopic map[string][]kctlmsg.ProducerStats
 	// Missing has a sentence for each reason why writers may be missing.
 	Missing []string
 }
 
-// Writers asks brokers for the writers of topics. brokers should include all that host a replica,
+// TopicProducers asks brokers for the writers of topics. brokers should include all that host a replica,
 // since any of them may have been a leader.
-func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) (out Writers) {
+func (c Client) TopicProducers(ctx context.Context, brokers []int32, topics ...string) (out TopicProducers) {
 	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
 	responses, errs := queryEach(ctx, brokers, func(ctx context.Context, id int32) (kctlmsg.ProducerStatsResponse, error) {
-		b := Optional(c.Broker(id))
+		b := BestEffortRequestor(c.Broker(id))
 		var sum kctlmsg.ProducerStatsResponse
-		for _, some := range Chunks(topics, NameSize) {
+		for _, some := range SplitIntoChunks(topics, NameWireSize) {
 			a, err := kctlmsg.DescribeProducerStats.Call(ctx, b, kctlmsg.ProducerStatsRequest{Topics: some})
 			if err = cmp.Or(err, a.Err()); err != nil {
 				return sum, err
@@ -40,7 +40,7 @@ func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) 
 	for i, id := range brokers {
 		switch err := errs[i]; {
 		case operr.IsDenied(err):
-			return Writers{Missing: []string{"listing producers requires the Describe permission on the cluster"}}
+			return TopicProducers{Missing: []string{"listing producers requires the Describe permission on the cluster"}}
 		case operr.IsUnsupported(err):
 			out.Missing = append(out.Missing, fmt.Sprintf("broker %d does not track producers", id))
 		case err != nil:

@@ -2,8 +2,8 @@ package schema
 
 import "sync"
 
-// ParsedBytes estimates the memory that the source uses once it is parsed.
-func (s Source) ParsedBytes() int {
+// EstimateParsedSize estimates the memory that the source uses once it is parsed.
+func (s Source) EstimateParsedSize() int {
 	const perSchema, perTextByte = 2048, 16
 	text := len(s.Text)
 	for _, i := range s.Imports {

@@ -10,8 +10,8 @@ import (
 // The record headers that identify the schema of a key or value. If a header is repeated, the last
 // one is used.
 const (
-	KeyHeader   = "__key_schema_id"
-	ValueHeader = "__value_schema_id"
+	KeySchemaIDHeader   = "__key_schema_id"
+	ValueSchemaIDHeader = "__value_schema_id"
 )
 
 const (
@@ -19,8 +19,8 @@ const (
 	magicGUID = 1 // a 16-byte GUID follows
 )
 
-// ErrNoFrame is returned for a key or value that has no schema id, in either a prefix or a header.
-var ErrNoFrame = errors.New("the data does not start with a schema id (magic byte 0 followed by a 4-byte id), and no " +
+// ErrNoSchemaID is returned for a key or value that has no schema id, in either a prefix or a header.
+var ErrNoSchemaID = errors.New("the data does not start with a schema id (magic byte 0 followed by a 4-byte id), and no " +
 	"record header contains a schema id")
 
 // Payload is a record's key or value without the schema id prefix.
@@ -47,7 +47,7 @@ type Frame struct {
 	inHeader bool
 }
 
-// ParseFrame parses the frame of a key or value. header is the value of KeyHeader or ValueHeader,
+// ParseFrame parses the frame of a key or value. header is the value of KeySchemaIDHeader or ValueSchemaIDHeader,
 // or nil; it takes precedence over a prefix. ParseFrame does not allocate unless it fails.
 func ParseFrame(header, data []byte) (Frame, error) {
 	f, id := Frame{data: data, inHeader: len(header) > 0}, data
@@ -62,7 +62,7 @@ func ParseFrame(header, data []byte) (Frame, error) {
 	case f.inHeader:
 		return Frame{}, errors.New("the schema header contains neither an id nor a GUID")
 	default:
-		return Frame{}, ErrNoFrame
+		return Frame{}, ErrNoSchemaID
 	}
 	return f, nil
 }

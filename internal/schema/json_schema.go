@@ -7,34 +7,34 @@ import "time"
 type JSONSchema interface {
 	// WithAllPatterns returns a schema that also enforces those patterns, and that gives . and \s
 	// their usual meaning instead of Go's. Like t, the result is not safe for concurrent use.
-	WithAllPatterns(t *PatternBudget) Schema
+	WithAllPatterns(t *RegexTimeBudget) Schema
 	// UnenforcedRules returns one sentence for each rule that validation skips.
 	UnenforcedRules(allPatterns bool) []string
 	// EncodeProxyKey is Encode with the bytes that Confluent's REST Proxy writes.
 	EncodeProxyKey(json []byte) (Payload, error)
 }
 
-// MaxPatternTime is the time allowed for backtracking patterns, in addition to the allowance that
+// MaxRegexMatchTime is the time allowed for backtracking patterns, in addition to the allowance that
 // each record gets for its size.
-const MaxPatternTime = time.Second
+const MaxRegexMatchTime = time.Second
 
-// PatternBudget limits the time spent on backtracking patterns, whose steps cannot be counted. The
+// RegexTimeBudget limits the time spent on backtracking patterns, whose steps cannot be counted. The
 // records of a request share one budget, so many slow matches exhaust it just as one very slow
 // match does.
-type PatternBudget struct {
+type RegexTimeBudget struct {
 	Now   func() time.Time
 	spent time.Duration
 }
 
 // StartRecord starts the validation of a record, and adds 5 µs of matching time for each of its
 // bytes. The unused allowance of earlier records does not carry over.
-func (t *PatternBudget) StartRecord(bytes int) {
+func (t *RegexTimeBudget) StartRecord(bytes int) {
 	t.spent = max(t.spent, 0) - time.Duration(bytes)*5*time.Microsecond
 }
 
 // RunMatch runs a match unless the budget is exhausted, and reports whether it ran.
-func (t *PatternBudget) RunMatch(match func()) bool {
-	if t.spent > MaxPatternTime {
+func (t *RegexTimeBudget) RunMatch(match func()) bool {
+	if t.spent > MaxRegexMatchTime {
 		return false
 	}
 	start := t.Now()

@@ -17,14 +17,14 @@ type Import struct {
 	Text string
 }
 
-// Lookup returns the text and the references of a referenced version. If the registry has contexts,
+// ReferenceLookup returns the text and the references of a referenced version. If the registry has contexts,
 // the subjects of the returned references must be qualified with their context.
-type Lookup func(Reference) (text string, references []Reference, err error)
+type ReferenceLookup func(Reference) (text string, references []Reference, err error)
 
-// Resolve returns all directly and indirectly referenced schemas, each after its own dependencies.
+// ResolveReferences returns all directly and indirectly referenced schemas, each after its own dependencies.
 // Each name appears only once, so reference cycles terminate. A direct reference takes precedence
 // over an indirect one of the same name.
-func Resolve(references []Reference, lookup Lookup) ([]Import, error) {
+func ResolveReferences(references []Reference, lookup ReferenceLookup) ([]Import, error) {
 	r := resolver{lookup: lookup, direct: map[string]Reference{}, seen: map[string]bool{}}
 	for _, ref := range references {
 		if first, ok := r.direct[ref.Name]; ok && first != ref {
@@ -39,7 +39,7 @@ func Resolve(references []Reference, lookup Lookup) ([]Import, error) {
 }
 
 type resolver struct {
-	lookup  Lookup
+	lookup  ReferenceLookup
 	direct  map[string]Reference
 	seen    map[string]bool
 	imports []Import

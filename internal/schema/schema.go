@@ -38,7 +38,7 @@ func ParseType(name string) (Type, error) {
 type Source struct {
 	Type Type
 	Text string
-	// Imports holds all referenced schemas, direct and indirect, as Resolve returns them.
+	// Imports holds all referenced schemas, direct and indirect, as ResolveReferences returns them.
 	Imports []Import
 	// IsNew is set for a schema that is about to be registered. The parser then rejects errors that
 	// it tolerates in stored schemas, such as an Avro default of the wrong type.
@@ -54,8 +54,8 @@ type Source struct {
 type Schema interface {
 	Type() Type
 	// Text prints the schema in the given form. If the format does not support that form, it uses
-	// FormStored.
-	Text(Form) string
+	// TextFormStored.
+	Text(TextForm) string
 	// Key returns a string that is equal for two texts of the same schema. It ignores references,
 	// metadata and rules, which the caller must compare. With normalize, it is the key of the
 	// normalized text, except that Protobuf messages keep their positions.
@@ -64,7 +64,7 @@ type Schema interface {
 	// MaxIncompatibilities of them. It returns none if the schemas are compatible. old must have
 	// the same Type; formats.CheckCanRead accepts any pair. The error is ErrTooComplex, or explains
 	// why the two cannot be compared.
-	CheckCanRead(old Schema, p Policy) ([]Incompatibility, error)
+	CheckCanRead(old Schema, p CompatibilityPolicy) ([]Incompatibility, error)
 	// RecordName is the name that the record name strategies use: Avro's full name, the full name
 	// of the Protobuf message at the path, or JSON Schema's title. It is "" if there is none.
 	RecordName(message []int) string
@@ -78,9 +78,9 @@ type Schema interface {
 	Validate(Payload) error
 }
 
-// StandardEncoder is a Schema whose format specifies its own JSON encoding, which differs from the
+// StandardJSONEncoder is a Schema whose format specifies its own JSON encoding, which differs from the
 // JSON that Encode accepts.
-type StandardEncoder interface {
+type StandardJSONEncoder interface {
 	EncodeStandard(json []byte) (Payload, error)
 }
 
@@ -96,9 +96,9 @@ type EquivalenceFinder interface {
 	ClosestText(texts []string, normalize bool) int
 }
 
-// WarningChecker is a Schema that can detect changes which alter data or make it unreadable, but
+// CompatibilityWarner is a Schema that can detect changes which alter data or make it unreadable, but
 // which CheckCanRead accepts because Confluent's registry does.
-type WarningChecker interface {
+type CompatibilityWarner interface {
 	// Warnings describes what may go wrong when this schema reads data written with earlier.
 	// CheckCanRead must have accepted the pair.
 	Warnings(earlier Schema) []string
@@ -112,9 +112,9 @@ type MessageIndexChecker interface {
 	IndexMismatches() []string
 }
 
-// MultiMessage is a Schema that defines several message types, as Protobuf does. It can decode a
+// MultiMessageSchema is a Schema that defines several message types, as Protobuf does. It can decode a
 // record that has no frame if the caller knows the name of the record's message.
-type MultiMessage interface {
+type MultiMessageSchema interface {
 	// Messages returns the full names of the messages, each followed by those nested in it. The
 	// messages of imported files come last.
 	Messages() []string
@@ -142,40 +142,40 @@ type PartialDecoder interface {
 	OpaqueBytes(Payload) ([][]byte, error)
 }
 
-// UnknownKey is the key under which the JSON of a PartialDecoder lists the fields and types that
+// UnknownFieldsKey is the key under which the JSON of a PartialDecoder lists the fields and types that
 // the schema does not define. Encode rejects it, so that editing and resending the JSON cannot lose
 // that data.
-const UnknownKey = "@unknown"
+const UnknownFieldsKey = "@unknown"
 
-// Form is a way to print a schema. The values of FormResolved and FormSerialized are those of the
+// TextForm is a way to print a schema. The values of TextFormResolved and TextFormSerialized are those of the
 // API's "format" parameter.
-type Form string
+type TextForm string
 
 // The forms.
 const (
-	// FormStored is the text that the registry stores, except in IMPORT mode.
-	FormStored Form = ""
-	// FormNormalized is the text that the registry stores with normalize=true.
-	FormNormalized Form = "normalized"
-	// FormLossy is Avro without the parts that Confluent's registry drops when it normalizes. It is
+	// TextFormStored is the text that the registry stores, except in IMPORT mode.
+	TextFormStored TextForm = ""
+	// TextFormNormalized is the text that the registry stores with normalize=true.
+	TextFormNormalized TextForm = "normalized"
+	// TextFormLossy is Avro without the parts that Confluent's registry drops when it normalizes. It is
 	// used only to look up schemas that Confluent's registry has stored.
-	FormLossy Form = "lossy"
-	// FormResolved is Avro with its references inlined.
-	FormResolved Form = "resolved"
-	// FormSerialized is Protobuf as a FileDescriptorProto in base64.
-	FormSerialized Form = "serialized"
+	TextFormLossy TextForm = "lossy"
+	// TextFormResolved is Avro with its references inlined.
+	TextFormResolved TextForm = "resolved"
+	// TextFormSerialized is Protobuf as a FileDescriptorProto in base64.
+	TextFormSerialized TextForm = "serialized"
 )
 
-// Policy is the value of the compatibilityPolicy setting. Only JSON Schema uses it; "" means
+// CompatibilityPolicy is the value of the compatibilityPolicy setting. Only JSON Schema uses it; "" means
 // PolicyStrict.
-type Policy string
+type CompatibilityPolicy string
 
-// The values of Policy.
+// The values of CompatibilityPolicy.
 const (
-	PolicyStrict Policy = "STRICT"
+	PolicyStrict CompatibilityPolicy = "STRICT"
 	// PolicyLenient allows adding optional properties, removing any property, and closing an
 	// object's content model.
-	PolicyLenient Policy = "LENIENT"
+	PolicyLenient CompatibilityPolicy = "LENIENT"
 )
 
 // Incompatibility is one reason why a schema cannot read data written with another. The caller adds

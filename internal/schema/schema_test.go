@@ -25,8 +25,8 @@ func TestParseAndEncodeFrame(t *testing.T) {
 		{"the header wins", "\x00\x00\x00\x00\x07", id + "x", Avro, `7 [] "\x00\x00\x00\x01\x02x"`},
 		{"GUID", guid, "x", Avro, `30313233-3435-3637-3839-616263646566 [] "x"`},
 		{"path in the header", guid + "\x02\x06", "x", Protobuf, `30313233-3435-3637-3839-616263646566 [3] "x"`},
-		{"plain text", "", "hello", Avro, ErrNoFrame.Error()},
-		{"short", "", id[:4], Avro, ErrNoFrame.Error()},
+		{"plain text", "", "hello", Avro, ErrNoSchemaID.Error()},
+		{"short", "", id[:4], Avro, ErrNoSchemaID.Error()},
 		{"short header", guid[:16], id, Avro, "neither an id nor a GUID"},
 		{"no path", id, "", Protobuf, "Protobuf message indexes are missing"},
 		{"huge count", id + "\xfe\xff\xff\xff\x7f", "", Protobuf, "Protobuf message indexes are missing"},
@@ -83,19 +83,19 @@ func TestResolveReferences(t *testing.T) {
 		}
 		return fmt.Sprint(r.Subject, r.Version), uses[r.Subject], nil
 	}
-	got, err := Resolve([]Reference{ref("left", 1), ref("right", 1), ref("base", 2)}, lookup)
+	got, err := ResolveReferences([]Reference{ref("left", 1), ref("right", 1), ref("base", 2)}, lookup)
 	if diff := cmp.Diff([]Import{{"base", "base2"}, {"left", "left1"}, {"right", "right1"}}, got); diff != "" {
 		t.Error(diff, err)
 	}
-	if _, err := Resolve([]Reference{ref("broken", 1)}, lookup); !errors.Is(err, gone) ||
+	if _, err := ResolveReferences([]Reference{ref("broken", 1)}, lookup); !errors.Is(err, gone) ||
 		!strings.Contains(err.Error(), `subject "gone", version 3`) {
 		t.Errorf("a missing version: %v", err)
 	}
-	if _, err := Resolve([]Reference{ref("base", 1), ref("base", 2)}, lookup); err == nil {
+	if _, err := ResolveReferences([]Reference{ref("base", 1), ref("base", 2)}, lookup); err == nil {
 		t.Error("one name stands for two versions")
 	}
 	for text, want := range map[string]string{"": "1000 references", strings.Repeat("x", MaxBytes): "bytes in total"} {
-		_, err := Resolve([]Reference{ref("a", 1)}, func(r Reference) (string, []Reference, error) {
+		_, err := ResolveReferences([]Reference{ref("a", 1)}, func(r Reference) (string, []Reference, error) {
 			return text, []Reference{ref(r.Name+"a", 1)}, nil
 		})
 		if err == nil || !strings.Contains(err.Error(), want) {

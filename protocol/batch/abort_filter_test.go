@@ -14,9 +14,9 @@ func scriptedBatch(t *testing.T, word string) Batch {
 	r := Record{}
 	switch word[0] {
 	case 'a', 'c':
-		return EndTxnMarker(Marker{ProducerID: producer, Commit: word[0] == 'c'})
+		return EndTxnMarker(TxnMarker{ProducerID: producer, Commit: word[0] == 'c'})
 	case 'e':
-		return WithoutRecords(EndTxnMarker(Marker{ProducerID: producer}))
+		return WithoutRecords(EndTxnMarker(TxnMarker{ProducerID: producer}))
 	case 'o':
 		o.Control, r.Key = true, []byte{0, 0, 0, 9}
 	}

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Rules are a topic's validation rules. They are read only. Now and NoZstd vary by request, so callers copy the topic's
+// ValidationRules are a topic's validation rules. They are read only. Now and NoZstd vary by request, so callers copy the topic's
 // rules and set those two.
-type Rules struct {
+type ValidationRules struct {
 	// MaxBytes is max.message.bytes: the largest batch as sent and as stored, header included. 0 is no limit.
 	MaxBytes int
 	// MaxDecompressedRecordBytes is max.decompressed.message.bytes: the largest record in a
@@ -26,7 +26,7 @@ type Rules struct {
 	// LogAppendTime stamps Now over the producer's timestamps (message.timestamp.type).
 	LogAppendTime bool
 	// BeforeMax and AfterMax bound how far a producer's timestamp may lie before and after Now
-	// (message.timestamp.before.max.ms and after.max.ms). NoLimit switches a bound off; neither applies to records
+	// (message.timestamp.before.max.ms and after.max.ms). NoTimestampLimit switches a bound off; neither applies to records
 	// without a timestamp (-1) nor with LogAppendTime.
 	BeforeMax, AfterMax time.Duration
 	// KeepProducerCodec keeps the producer's codec (compression.type=producer). Otherwise batches
@@ -48,12 +48,12 @@ type Rules struct {
 	Check RecordCheck
 }
 
-// NoLimit as BeforeMax or AfterMax switches the bound off.
-const NoLimit = time.Duration(1<<63 - 1)
+// NoTimestampLimit as BeforeMax or AfterMax switches the bound off.
+const NoTimestampLimit = time.Duration(1<<63 - 1)
 
-// Admitted is a batch that has passed validation and may be appended.
-type Admitted struct {
-	// Batch aliases the bytes given to Admit, which were stamped in place, unless Rebuilt. Base offset and leader epoch are
+// Validated is a batch that has passed validation and may be appended.
+type Validated struct {
+	// Batch aliases the bytes given to ValidateProduced, which were stamped in place, unless Rebuilt. Base offset and leader epoch are
 	// still the producer's: the log stamps them.
 	Batch Batch
 	// Records is the number of records.
@@ -62,30 +62,30 @@ type Admitted struct {
 	Rebuilt bool
 }
 
-// Admit validates the records that a Produce request of version 3 or later carries for a partition,
+// ValidateProduced validates the records that a Produce request of version 3 or later carries for a partition,
 // which must be exactly one batch of magic 2. Trailing bytes that do not form a whole batch are
 // ignored, as in Kafka. The batch is stamped with the timestamp type and the true maximum
 // timestamp, and recompressed if the topic has its own codec.
 //
 // The errors are *CorruptError, *InvalidError, *TimestampError, *TooLargeError,
-// *UnsupportedCodecError and ErrProducerEpoch. On an error the bytes are unchanged. Kafka's
+// *UnsupportedCodecError and ErrMissingProducerEpoch. On an error the bytes are unchanged. Kafka's
 // equivalent is LogValidator.
-func Admit(set []byte, r *Rules) (Admitted, error) {
+func ValidateProduced(set []byte, r *ValidationRules) (Validated, error) {
 	b, err := onlyBatch(set)
 	if err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	if b.Codec() == Zstd && r.NoZstd {
-		return Admitted{}, &UnsupportedCodecError{Codec: Zstd}
+		return Validated{}, &UnsupportedCodecError{Codec: Zstd}
 	}
 	if r.MaxBytes > 0 && len(b) > r.MaxBytes {
-		return Admitted{}, &TooLargeError{Size: len(b), Max: r.MaxBytes}
+		return Validated{}, &TooLargeError{Size: len(b), Max: r.MaxBytes}
 	}
 	if err := b.Check(); err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	if err := checkHeader(b, r); err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	target := r.storedCodec(b.Codec())
 	if r.skipsRecords() && target == b.Codec() {
@@ -94,10 +94,10 @@ func Admit(set []byte, r *Rules) (Admitted, error) {
 	return admitRecords(b, r, target)
 }
 
-func (r *Rules) skipsRecords() bool { return r.HeaderOnly && !r.Compacted && r.Check == nil }
+func (r *ValidationRules) skipsRecords() bool { return r.HeaderOnly && !r.Compacted && r.Check == nil }
 
 // storedCodec is the codec that a batch of codec c is stored with.
-func (r *Rules) storedCodec(c Codec) Codec {
+func (r *ValidationRules) storedCodec(c Codec) Codec {
 	if r.KeepProducerCodec {
 		return c
 	}
@@ -153,7 +153,7 @@ func cutEntry(p []byte) (entry, rest []byte, err error) {
 	return p[:size:size], p[size:], nil
 }
 
-func checkHeader(b Batch, r *Rules) error {
+func checkHeader(b Batch, r *ValidationRules) error {
 	switch {
 	case b.BaseOffset() != 0:
 		return invalidf("the base offset of the record batch should be 0, but it is %d", b.BaseOffset())
@@ -176,25 +176,25 @@ func checkHeader(b Batch, r *Rules) error {
 		return invalidf("invalid sequence number %d in a record batch with producer id %d", b.BaseSequence(), b.ProducerID())
 	}
 	if b.ProducerEpoch() < 0 {
-		return ErrProducerEpoch
+		return ErrMissingProducerEpoch
 	}
 	return nil
 }
 
 // admitHeader trusts the header and checks only that its two timestamps are within the topic's bounds.
-func admitHeader(b Batch, r *Rules) (Admitted, error) {
+func admitHeader(b Batch, r *ValidationRules) (Validated, error) {
 	bounds := r.bounds()
 	for _, ts := range [...]int64{b.BaseTimestamp(), b.MaxTimestamp()} {
 		if !bounds.contains(ts) {
-			return Admitted{}, &TimestampError{Records: []RecordError{{Message: bounds.errorMessage(ts)}}}
+			return Validated{}, &TimestampError{Records: []RecordError{{Message: bounds.errorMessage(ts)}}}
 		}
 	}
 	r.stampTimestamps(b, b.MaxTimestamp(), false)
-	return Admitted{Batch: b, Records: int(b.RecordCount())}, nil
+	return Validated{Batch: b, Records: int(b.RecordCount())}, nil
 }
 
 // admitRecords validates each record, and recompresses in the same pass if the codec changes.
-func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
+func admitRecords(b Batch, r *ValidationRules, target Codec) (Validated, error) {
 	var s stream
 	recompress := target != b.Codec()
 	if recompress {
@@ -205,18 +205,18 @@ func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
 	tee := s.tee
 	c := newChecker(b, r)
 	if err := c.check(&s, b); err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	if recompress {
 		out, err := tee.finish()
 		if err != nil {
-			return Admitted{}, err
+			return Validated{}, err
 		}
 		b = Batch(out)
 		b.setCodec(target)
 	}
 	r.stampTimestamps(b, c.maxTimestamp, recompress)
-	return Admitted{Batch: b, Records: int(b.RecordCount()), Rebuilt: recompress}, nil
+	return Validated{Batch: b, Records: int(b.RecordCount()), Rebuilt: recompress}, nil
 }
 
 // setCodec puts length and codec into the header of a batch whose records were replaced; the CRC is stale afterwards.
@@ -227,7 +227,7 @@ func (b Batch) setCodec(c Codec) {
 
 // stampTimestamps sets the header's timestamp fields as the topic requires. Only the cleaner may
 // set a delete horizon. It recomputes the CRC if it changed a field or stale is set.
-func (r *Rules) stampTimestamps(b Batch, maxTimestamp int64, stale bool) {
+func (r *ValidationRules) stampTimestamps(b Batch, maxTimestamp int64, stale bool) {
 	attrs := b.Attributes() &^ (bitAppend | bitHorizon)
 	if r.LogAppendTime {
 		attrs |= bitAppend

@@ -2,46 +2,46 @@ package batch
 
 import "io"
 
-// AdmitLegacy validates the records of a Produce request of version 0 to 2: a message set of magic
+// ValidateProducedLegacy validates the records of a Produce request of version 0 to 2: a message set of magic
 // 0 or 1, which is converted to one batch of magic 2, or a batch of magic 2, which Kafka 3.9 also
-// accepts in these versions. Admitted.Batch is nil if the set has no complete entry; there is
-// nothing to append then, and that is not an error. The errors are those of Admit.
+// accepts in these versions. Validated.Batch is nil if the set has no complete entry; there is
+// nothing to append then, and that is not an error. The errors are those of ValidateProduced.
 //
 // A set consists either of uncompressed entries of one magic, or of one wrapper message, whose
 // value is a compressed set of such entries (KIP-31). Timestamps, keys and values are kept. The
 // wrapper's key is dropped, as are all offsets, which the log assigns.
-func AdmitLegacy(set []byte, r *Rules) (Admitted, error) {
+func ValidateProducedLegacy(set []byte, r *ValidationRules) (Validated, error) {
 	first, rest, err := cutEntry(set)
 	if err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	if first == nil {
-		return Admitted{}, nil
+		return Validated{}, nil
 	}
 	if first[posMagic] == magicV2 {
-		return Admit(set, r)
+		return ValidateProduced(set, r)
 	}
 	if err := r.checkEntrySize(first); err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	m, err := messageSetEntry(first).parse()
 	if err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	if m.codec == None {
 		return admitUncompressedSet(set, m.magic, r)
 	}
 	second, _, err := cutEntry(rest)
 	if err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	if second != nil {
-		return Admitted{}, invalidf("a compressed message must be the only entry in its message set")
+		return Validated{}, invalidf("a compressed message must be the only entry in its message set")
 	}
 	return admitWrapper(&m, r)
 }
 
-func (r *Rules) checkEntrySize(entry []byte) error {
+func (r *ValidationRules) checkEntrySize(entry []byte) error {
 	if r.MaxBytes > 0 && len(entry) > r.MaxBytes {
 		return &TooLargeError{Size: len(entry), Max: r.MaxBytes}
 	}
@@ -54,7 +54,7 @@ type converter struct {
 	w *Builder
 }
 
-func newConverter(r *Rules, source Codec) *converter {
+func newConverter(r *ValidationRules, source Codec) *converter {
 	return &converter{
 		bounds: r.bounds(), compacted: r.Compacted, content: r.Check,
 		w: NewBuilder(BuilderOptions{
@@ -84,48 +84,48 @@ func (c *converter) add(m *legacyRecord) error {
 	return c.w.Append(Record{Timestamp: m.timestamp, Key: m.key, Value: m.value})
 }
 
-func (c *converter) finish() (Admitted, error) {
+func (c *converter) finish() (Validated, error) {
 	defer c.w.Discard()
 	if err := c.rejectedRecordsError(); err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	n := c.w.Len()
 	b, err := c.w.Build()
 	if err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
-	return Admitted{Batch: b, Records: n, Rebuilt: true}, nil
+	return Validated{Batch: b, Records: n, Rebuilt: true}, nil
 }
 
 // admitUncompressedSet rewrites a set of entries without a codec. A last entry that is not whole is
 // ignored.
-func admitUncompressedSet(set []byte, magic int8, r *Rules) (Admitted, error) {
+func admitUncompressedSet(set []byte, magic int8, r *ValidationRules) (Validated, error) {
 	c := newConverter(r, None)
 	defer c.w.Discard()
 	for {
 		e, rest, err := cutEntry(set)
 		if err != nil {
-			return Admitted{}, err
+			return Validated{}, err
 		}
 		if e == nil {
 			return c.finish()
 		}
 		set = rest
 		if err := r.checkEntrySize(e); err != nil {
-			return Admitted{}, err
+			return Validated{}, err
 		}
 		m, err := parsePlain(e)
 		if err != nil {
-			return Admitted{}, err
+			return Validated{}, err
 		}
 		if m.magic != magic {
-			return Admitted{}, invalidf("message set has entries of magic %d and %d", magic, m.magic)
+			return Validated{}, invalidf("message set has entries of magic %d and %d", magic, m.magic)
 		}
 		if m.codec != None {
-			return Admitted{}, invalidf("a compressed message must be the only entry in its message set")
+			return Validated{}, invalidf("a compressed message must be the only entry in its message set")
 		}
 		if err := c.add(&m); err != nil {
-			return Admitted{}, err
+			return Validated{}, err
 		}
 	}
 }
@@ -138,16 +138,16 @@ func parsePlain(e []byte) (legacyRecord, error) {
 }
 
 // admitWrapper rewrites the messages inside a compressed one.
-func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
+func admitWrapper(wrapper *legacyRecord, r *ValidationRules) (Validated, error) {
 	if wrapper.codec > LZ4 {
-		return Admitted{}, invalidf("message set of magic %d cannot be compressed with %s", wrapper.magic, wrapper.codec)
+		return Validated{}, invalidf("message set of magic %d cannot be compressed with %s", wrapper.magic, wrapper.codec)
 	}
 	if wrapper.value == nil {
-		return Admitted{}, invalidf("compressed message has no value")
+		return Validated{}, invalidf("compressed message has no value")
 	}
 	var s stream
 	if err := s.openAs(wrapper.codec, wrapper.value, r.MaxDecompressedBytes, wrapper.magic == 0); err != nil {
-		return Admitted{}, err
+		return Validated{}, err
 	}
 	defer s.close()
 	s.maxTake, s.maxRecord = r.MaxRecordBytes, r.MaxDecompressedRecordBytes
@@ -159,18 +159,18 @@ func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
 			break
 		}
 		if err != nil {
-			return Admitted{}, err
+			return Validated{}, err
 		}
 		m, err := parseInnerMessage(e, wrapper)
 		if err != nil {
-			return Admitted{}, err
+			return Validated{}, err
 		}
 		if err := c.add(&m); err != nil {
-			return Admitted{}, err
+			return Validated{}, err
 		}
 	}
 	if c.index == 0 {
-		return Admitted{}, invalidf("compressed message has no messages inside")
+		return Validated{}, invalidf("compressed message has no messages inside")
 	}
 	return c.finish()
 }

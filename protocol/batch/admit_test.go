@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-func admit(t testing.TB, b Batch, r *Rules) Admitted {
+func admit(t testing.TB, b Batch, r *ValidationRules) Validated {
 	t.Helper()
-	a, err := Admit(b, r)
+	a, err := ValidateProduced(b, r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,9 +22,9 @@ func admit(t testing.TB, b Batch, r *Rules) Admitted {
 	return a
 }
 
-func wantRejected[E error](t testing.TB, b []byte, r *Rules) E {
+func wantRejected[E error](t testing.TB, b []byte, r *ValidationRules) E {
 	t.Helper()
-	_, err := Admit(b, r)
+	_, err := ValidateProduced(b, r)
 	return wantError[E](t, err)
 }
 
@@ -102,7 +102,7 @@ func TestAdmitRejectsInconsistentHeader(t *testing.T) {
 			t.Run(fmt.Sprint(name, headerOnly), func(t *testing.T) { _ = wantRejected[*InvalidError](t, withHeaderEdit(three, f), r) })
 		}
 		noEpoch := withHeaderEdit(three, func(b Batch) { b[posPID] = 0; putInt32(b[posSeq:], 0) })
-		if _, err := Admit(noEpoch, r); err != ErrProducerEpoch {
+		if _, err := ValidateProduced(noEpoch, r); err != ErrMissingProducerEpoch {
 			t.Error(err)
 		}
 	}
@@ -111,7 +111,7 @@ func TestAdmitRejectsInconsistentHeader(t *testing.T) {
 	admit(t, withHeaderEdit(three, func(b Batch) { b[posAttrs+1] |= 0x80 }), permissiveRules())   // bit 7 means nothing
 	r := permissiveRules()
 	r.AllowControl = true
-	admit(t, EndTxnMarker(Marker{Timestamp: start}), r)
+	admit(t, EndTxnMarker(TxnMarker{Timestamp: start}), r)
 }
 
 // badRecords has the bytes of single malformed records in hex, keyed by their defect.
@@ -188,7 +188,7 @@ func TestAdmitRejectsInvalidPayloadOfEveryCodec(t *testing.T) {
 		whole, _ := Compress(nil, c, 0, build(t, BuilderOptions{}, smallRecords(50)...).Payload())
 		for n := range whole {
 			fifty := withHeaderEdit(one, func(b Batch) { putInt32(b[posCount:], 50); putInt32(b[posLast:], 49) })
-			if _, err := Admit(withPayload(fifty, c, whole[:n]), permissiveRules()); err == nil {
+			if _, err := ValidateProduced(withPayload(fifty, c, whole[:n]), permissiveRules()); err == nil {
 				t.Errorf("%s: %d of %d bytes are enough", c, n, len(whole))
 			}
 		}
@@ -217,7 +217,7 @@ func TestAdmitClearsClientLogAppendTimeAndDeleteHorizon(t *testing.T) {
 
 func TestAdmitStampsLogAppendTime(t *testing.T) {
 	for _, headerOnly := range []bool{false, true} {
-		r := &Rules{LogAppendTime: true, Now: start + 12345, KeepProducerCodec: true, HeaderOnly: headerOnly, AfterMax: 0}
+		r := &ValidationRules{LogAppendTime: true, Now: start + 12345, KeepProducerCodec: true, HeaderOnly: headerOnly, AfterMax: 0}
 		a := admit(t, build(t, BuilderOptions{}, Record{Timestamp: start * 2}), r)
 		if !a.Batch.LogAppendTime() || a.Batch.MaxTimestamp() != r.Now || records(t, a.Batch)[0].Timestamp != r.Now {
 			t.Error(a.Batch.LogAppendTime(), a.Batch.MaxTimestamp())
@@ -330,7 +330,7 @@ func TestAdmitDoesNotAllocatePerRecord(t *testing.T) {
 		admit(t, b, r) // fills the pools
 		// Nothing is allocated per record. A pool that the garbage collector (or the race detector)
 		// has emptied causes a few allocations.
-		if n := testing.AllocsPerRun(50, func() { _, _ = Admit(b, r) }); n > 100 {
+		if n := testing.AllocsPerRun(50, func() { _, _ = ValidateProduced(b, r) }); n > 100 {
 			t.Errorf("%s: %v allocations for 2000 records", c, n)
 		}
 	}

@@ -3,7 +3,7 @@
 //
 // A Batch is a view over encoded bytes. Admit validates what a producer sends and sets its
 // timestamps, a Reader iterates over the records, and a Builder encodes a new batch. UpConvert and
-// DownConvert convert between the formats, and Filter removes records for compaction. Nothing here
+// DownConvert convert between the formats, and FilterRecords removes records for compaction. Nothing here
 // reads a clock, a file or a socket.
 //
 // The format is that of KIP-98 (batches), KIP-82 (record headers), KIP-32 (timestamps) and KIP-31
@@ -48,14 +48,14 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Batch is a view over exactly one batch of magic 2: header and records. It owns no bytes; its creator controls their
-// lifetime. Next, Check, Admit and Builder make one; the accessors expect at least HeaderSize bytes and panic on less.
+// lifetime. Next, Check, ValidateProduced and Builder make one; the accessors expect at least HeaderSize bytes and panic on less.
 type Batch []byte
 
-// Next cuts the first whole batch off p. The error is ErrShort when p ends inside that batch (or is empty), and a
+// SplitFirst cuts the first whole batch off p. The error is ErrTruncated when p ends inside that batch (or is empty), and a
 // *CorruptError when its length or magic is impossible. The CRC is verified by Check.
-func Next(p []byte) (b Batch, rest []byte, err error) {
+func SplitFirst(p []byte) (b Batch, rest []byte, err error) {
 	if len(p) < overhead {
-		return nil, p, ErrShort
+		return nil, p, ErrTruncated
 	}
 	size := int(int32(binary.BigEndian.Uint32(p[posSize:]))) + overhead
 	if size < MinSize {
@@ -65,7 +65,7 @@ func Next(p []byte) (b Batch, rest []byte, err error) {
 		return nil, p, badMagic(int8(p[posMagic]))
 	}
 	if len(p) < size {
-		return nil, p, ErrShort
+		return nil, p, ErrTruncated
 	}
 	return Batch(p[:size:size]), p[size:], nil
 }

@@ -15,7 +15,7 @@ const (
 )
 
 func TestSingleRecordTestVectorRoundTrip(t *testing.T) {
-	b, rest, err := Next(unhex(t, oneRecordHex))
+	b, rest, err := SplitFirst(unhex(t, oneRecordHex))
 	if err != nil || len(rest) != 0 {
 		t.Fatal(err, rest)
 	}
@@ -35,10 +35,10 @@ func TestCommitMarkerTestVectorRoundTrip(t *testing.T) {
 	if kind != ControlCommit || epoch != 0 || err != nil {
 		t.Fatal(kind, epoch, err)
 	}
-	got := EndTxnMarker(Marker{ProducerID: 1, ProducerEpoch: 1, Commit: true, Timestamp: 0x1a227b9713d})
+	got := EndTxnMarker(TxnMarker{ProducerID: 1, ProducerEpoch: 1, Commit: true, Timestamp: 0x1a227b9713d})
 	got.SetBaseOffset(1)
 	wantSame(t, got, want)
-	kind, epoch, err = ParseControl(EndTxnMarker(Marker{ProducerID: 7, CoordinatorEpoch: 9}))
+	kind, epoch, err = ParseControl(EndTxnMarker(TxnMarker{ProducerID: 7, CoordinatorEpoch: 9}))
 	if kind != ControlAbort || epoch != 9 || err != nil {
 		t.Fatal(kind, epoch, err)
 	}
@@ -63,8 +63,8 @@ func TestParseControlToleratesUnknownTypesAndLaterVersions(t *testing.T) {
 func TestOnlyACompleteMarkerEndsATransaction(t *testing.T) {
 	for name, b := range map[string]Batch{
 		"data":              build(t, BuilderOptions{}, Record{Key: []byte{0, 0, 0, 1}, Value: make([]byte, 6)}),
-		"an emptied commit": WithoutRecords(EndTxnMarker(Marker{ProducerID: 7, Commit: true})),
-		"an emptied abort":  WithoutRecords(EndTxnMarker(Marker{ProducerID: 7})),
+		"an emptied commit": WithoutRecords(EndTxnMarker(TxnMarker{ProducerID: 7, Commit: true})),
+		"an emptied abort":  WithoutRecords(EndTxnMarker(TxnMarker{ProducerID: 7})),
 	} {
 		if kind, _, err := ParseControl(b); kind != ControlNone || kind.EndsTxn() || err != nil {
 			t.Errorf("%s is of type %d: %v", name, kind, err)
@@ -96,11 +96,11 @@ func TestBuilderOutputMatchesJavaClient(t *testing.T) {
 func TestNextRejectsInvalidBatch(t *testing.T) {
 	one := unhex(t, oneRecordHex)
 	for n := range one {
-		if _, _, err := Next(one[:n]); !errors.Is(err, ErrShort) {
+		if _, _, err := SplitFirst(one[:n]); !errors.Is(err, ErrTruncated) {
 			t.Fatalf("%d bytes: %v", n, err)
 		}
 	}
-	b, rest, err := Next(append(slices.Clone(one), one[:5]...))
+	b, rest, err := SplitFirst(append(slices.Clone(one), one[:5]...))
 	if err != nil || !bytes.Equal(b, one) || len(rest) != 5 {
 		t.Error(err, rest)
 	}
@@ -110,7 +110,7 @@ func TestNextRejectsInvalidBatch(t *testing.T) {
 	} {
 		c := slices.Clone(one)
 		break_(c)
-		_, _, err := Next(c)
+		_, _, err := SplitFirst(c)
 		_ = wantError[*CorruptError](t, err)
 		_ = wantError[*CorruptError](t, Batch(c).Check())
 	}

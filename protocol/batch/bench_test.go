@@ -44,9 +44,9 @@ func eachShape(b *testing.B, f func(b *testing.B, batch Batch)) {
 
 func BenchmarkAdmit(b *testing.B) {
 	eachShape(b, func(b *testing.B, batch Batch) {
-		r := &Rules{KeepProducerCodec: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoLimit, AfterMax: hour}
+		r := &ValidationRules{KeepProducerCodec: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoTimestampLimit, AfterMax: hour}
 		for b.Loop() {
-			if _, err := Admit(batch, r); err != nil {
+			if _, err := ValidateProduced(batch, r); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -55,9 +55,9 @@ func BenchmarkAdmit(b *testing.B) {
 
 func BenchmarkAdmitHeaderOnly(b *testing.B) {
 	eachShape(b, func(b *testing.B, batch Batch) {
-		r := &Rules{KeepProducerCodec: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoLimit, AfterMax: hour, HeaderOnly: true}
+		r := &ValidationRules{KeepProducerCodec: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoTimestampLimit, AfterMax: hour, HeaderOnly: true}
 		for b.Loop() {
-			if _, err := Admit(batch, r); err != nil {
+			if _, err := ValidateProduced(batch, r); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -67,12 +67,12 @@ func BenchmarkAdmitHeaderOnly(b *testing.B) {
 // BenchmarkRecompress is None to each codec and each codec to None.
 func BenchmarkRecompress(b *testing.B) {
 	eachShape(b, func(b *testing.B, batch Batch) {
-		r := &Rules{Target: None, BeforeMax: NoLimit, AfterMax: NoLimit}
+		r := &ValidationRules{Target: None, BeforeMax: NoTimestampLimit, AfterMax: NoTimestampLimit}
 		if batch.Codec() == None {
 			r.Target = LZ4
 		}
 		for b.Loop() {
-			if _, err := Admit(batch, r); err != nil {
+			if _, err := ValidateProduced(batch, r); err != nil {
 				b.Fatal(err)
 			}
 		}

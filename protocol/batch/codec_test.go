@@ -269,7 +269,7 @@ func TestDecompressionBombsAreRejectedInBoundedMemory(t *testing.T) {
 			r := *r
 			r.KeepProducerCodec, r.Target, r.MaxBytes = false, None, 1<<20
 			n := allocated(func() {
-				if _, err := Admit(b, &r); err == nil {
+				if _, err := ValidateProduced(b, &r); err == nil {
 					t.Error("accepted")
 				}
 			})
@@ -296,7 +296,7 @@ func TestDecompressionBombsAreRejectedInBoundedMemory(t *testing.T) {
 			r := *r
 			r.MaxDecompressedBytes = 8 << 20
 			n := allocated(func() {
-				if _, err := AdmitLegacy(set, &r); err == nil {
+				if _, err := ValidateProducedLegacy(set, &r); err == nil {
 					t.Error("accepted")
 				}
 			})
@@ -374,7 +374,7 @@ func TestArbitraryRecordsRoundTrip(t *testing.T) {
 		}
 		r := permissiveRules()
 		r.KeepProducerCodec, r.Target = rapid.Bool().Draw(t, "keep"), Codec(rapid.IntRange(0, 4).Draw(t, "target"))
-		a, err := Admit(b, r)
+		a, err := ValidateProduced(b, r)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,11 +16,11 @@ type FilterOptions struct {
 	MaxDecompressedBytes int
 }
 
-// Filter returns a new batch with only the kept records of b. Offsets, producer, sequence, codec, attributes and record
+// FilterRecords returns a new batch with only the kept records of b. Offsets, producer, sequence, codec, attributes and record
 // timestamps are unchanged (Kafka: MemoryRecords.filterTo). The base offset and last offset delta stay even if the first or
 // last record is removed. If no record is kept, the result equals that of WithoutRecords. Errors are *InvalidError and
 // *TooLargeError.
-func Filter(b Batch, k FilterOptions) (Batch, error) {
+func FilterRecords(b Batch, k FilterOptions) (Batch, error) {
 	base := b.BaseTimestamp()
 	horizon, has := b.DeleteHorizon()
 	if k.Horizon >= 0 {
@@ -66,7 +66,7 @@ func (w *Builder) appendKept(b Batch, k FilterOptions) error {
 		switch size, ok := r.nextSize(); {
 		case !ok:
 			return r.Err()
-		case size > WholeRecordBytes:
+		case size > MaxUnchunkedRecordBytes:
 			err = w.copyLargeRecord(r, size, k.Keep(i))
 		case r.readWholeRecord(size) && k.Keep(i):
 			err = w.Append(*r.Record())

@@ -15,8 +15,8 @@ const (
 // EndsTxn reports whether t is a commit or an abort.
 func (t ControlType) EndsTxn() bool { return t == ControlAbort || t == ControlCommit }
 
-// Marker describes how a transaction ended (EndTransactionMarker in Kafka, KIP-98).
-type Marker struct {
+// TxnMarker describes how a transaction ended (EndTransactionMarker in Kafka, KIP-98).
+type TxnMarker struct {
 	ProducerID       int64
 	ProducerEpoch    int16
 	CoordinatorEpoch int32
@@ -33,7 +33,7 @@ const maxMarkerBytes = 128
 
 // EndTxnMarker makes the control batch that ends a transaction in a partition. Base offset and leader epoch are for the
 // log to stamp.
-func EndTxnMarker(m Marker) Batch {
+func EndTxnMarker(m TxnMarker) Batch {
 	kind := ControlAbort
 	if m.Commit {
 		kind = ControlCommit
@@ -92,7 +92,7 @@ func ParseControl(b Batch) (kind ControlType, coordinatorEpoch int32, err error)
 	return kind, int32(binary.BigEndian.Uint32(value[2:])), nil
 }
 
-// MarkerDecision returns Marker.Decision of a commit or abort marker, or 0 if it has none.
+// MarkerDecision returns TxnMarker.Decision of a commit or abort marker, or 0 if it has none.
 func MarkerDecision(b Batch) uint64 {
 	r := NewReader(0)
 	defer r.Close()

@@ -35,7 +35,7 @@ func DownConvert(dst []byte, batches []byte, magic int8, o DownConvertOptions) (
 	defer d.r.Close()
 	d.r.maxRecord, d.r.noHeaders = o.MaxRecordBytes, true
 	for next = o.From; ; {
-		b, rest, err := Next(batches)
+		b, rest, err := SplitFirst(batches)
 		if err == nil {
 			batches = rest
 			err = d.convertBatch(b)
@@ -44,7 +44,7 @@ func DownConvert(dst []byte, batches []byte, magic int8, o DownConvertOptions) (
 			next = max(next, b.NextOffset())
 			continue
 		}
-		if len(d.dst) > d.start || errors.Is(err, ErrShort) || errors.Is(err, errFull) {
+		if len(d.dst) > d.start || errors.Is(err, ErrTruncated) || errors.Is(err, errFull) {
 			return d.dst, next, nil
 		}
 		return dst, next, err

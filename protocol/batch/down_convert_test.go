@@ -136,7 +136,7 @@ func TestDownConvertMarksAppendTime(t *testing.T) {
 
 func TestDownConvertDropsControlAndOlderBatches(t *testing.T) {
 	first, second := build(t, BuilderOptions{}, smallRecords(4)...), build(t, BuilderOptions{BaseOffset: 5}, smallRecords(2)...)
-	marker := EndTxnMarker(Marker{Commit: true})
+	marker := EndTxnMarker(TxnMarker{Commit: true})
 	marker.SetBaseOffset(4)
 	all := slices.Concat(first, marker, second, first[:40])
 	offsets := func(o DownConvertOptions) (out []int64) {

@@ -5,13 +5,13 @@ import (
 	"fmt"
 )
 
-// ErrShort indicates that the bytes end inside a batch. The caller should read more, or truncate
+// ErrTruncated indicates that the bytes end inside a batch. The caller should read more, or truncate
 // the tail.
-var ErrShort = errors.New("batch is truncated")
+var ErrTruncated = errors.New("batch is truncated")
 
-// ErrProducerEpoch rejects a batch that has a producer id but no producer epoch (Kafka:
+// ErrMissingProducerEpoch rejects a batch that has a producer id but no producer epoch (Kafka:
 // INVALID_PRODUCER_EPOCH).
-var ErrProducerEpoch = errors.New("batch has a producer id but no producer epoch")
+var ErrMissingProducerEpoch = errors.New("batch has a producer id but no producer epoch")
 
 // CorruptError indicates that the lengths, magic or CRC do not match the bytes. They were corrupted
 // in transit, so a retry may succeed (Kafka: CORRUPT_MESSAGE).

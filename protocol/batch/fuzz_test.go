@@ -46,7 +46,7 @@ func FuzzNext(f *testing.F) {
 	seed(f, "v2")
 	f.Fuzz(func(t *testing.T, p []byte) {
 		for len(p) > 0 {
-			b, rest, err := Next(p)
+			b, rest, err := SplitFirst(p)
 			if err != nil {
 				return
 			}
@@ -65,26 +65,26 @@ func FuzzNext(f *testing.F) {
 func FuzzAdmit(f *testing.F) {
 	seed(f, "")
 	f.Fuzz(func(t *testing.T, p []byte) {
-		for _, r := range []*Rules{
-			{KeepProducerCodec: true, BeforeMax: NoLimit, AfterMax: NoLimit, MaxDecompressedBytes: fuzzLimit},
+		for _, r := range []*ValidationRules{
+			{KeepProducerCodec: true, BeforeMax: NoTimestampLimit, AfterMax: NoTimestampLimit, MaxDecompressedBytes: fuzzLimit},
 			{Target: LZ4, LogAppendTime: true, Now: start, MaxBytes: fuzzLimit, MaxDecompressedBytes: fuzzLimit},
 			{KeepProducerCodec: true, Compacted: true, BeforeMax: hour, AfterMax: hour, Now: start, MaxDecompressedBytes: fuzzLimit},
 		} {
-			a, err := Admit(withValidCRC(p), r)
+			a, err := ValidateProduced(withValidCRC(p), r)
 			if err != nil {
 				continue
 			}
 			readAll(t, a)
-			again, err := Admit(slices.Clone(a.Batch), r)
+			again, err := ValidateProduced(slices.Clone(a.Batch), r)
 			if err != nil || !bytes.Equal(again.Batch, a.Batch) {
 				t.Fatal("admitted, and not again:", err)
 			}
 		}
-		_, _ = Admit(withValidCRC(p), &Rules{KeepProducerCodec: true, HeaderOnly: true})
+		_, _ = ValidateProduced(withValidCRC(p), &ValidationRules{KeepProducerCodec: true, HeaderOnly: true})
 	})
 }
 
-func readAll(t *testing.T, a Admitted) {
+func readAll(t *testing.T, a Validated) {
 	if err := a.Batch.Check(); err != nil {
 		t.Fatal(err)
 	}
@@ -107,13 +107,13 @@ func readAll(t *testing.T, a Admitted) {
 func FuzzAdmitLegacy(f *testing.F) {
 	seed(f, "")
 	f.Fuzz(func(t *testing.T, p []byte) {
-		for _, r := range []*Rules{
-			{KeepProducerCodec: true, BeforeMax: NoLimit, AfterMax: NoLimit, MaxDecompressedBytes: fuzzLimit},
+		for _, r := range []*ValidationRules{
+			{KeepProducerCodec: true, BeforeMax: NoTimestampLimit, AfterMax: NoTimestampLimit, MaxDecompressedBytes: fuzzLimit},
 			{Target: Snappy, Compacted: true, LogAppendTime: true, MaxBytes: fuzzLimit, MaxDecompressedBytes: fuzzLimit},
 		} {
 			set := slices.Clone(p)
 			updateSetCRCs(set)
-			a, err := AdmitLegacy(set, r)
+			a, err := ValidateProducedLegacy(set, r)
 			if err == nil && a.Batch != nil {
 				readAll(t, a)
 			}
@@ -167,7 +167,7 @@ func FuzzDownConvert(f *testing.F) {
 func FuzzReader(f *testing.F) {
 	seed(f, "v2")
 	f.Fuzz(func(t *testing.T, p []byte) {
-		b, _, err := Next(p)
+		b, _, err := SplitFirst(p)
 		if err != nil {
 			return
 		}
@@ -221,9 +221,9 @@ func FuzzDecompress(f *testing.F) {
 
 func FuzzParseControl(f *testing.F) {
 	seed(f, "v2-none")
-	f.Add([]byte(EndTxnMarker(Marker{Commit: true})))
+	f.Add([]byte(EndTxnMarker(TxnMarker{Commit: true})))
 	f.Fuzz(func(t *testing.T, p []byte) {
-		if b, _, err := Next(p); err == nil {
+		if b, _, err := SplitFirst(p); err == nil {
 			_, _, _ = ParseControl(b)
 		}
 	})

@@ -19,8 +19,8 @@ const start = 1700000000000 // ms: the timestamp of most records in these tests
 var allCodecs = []Codec{None, Gzip, Snappy, LZ4, Zstd}
 
 // permissiveRules returns rules that accept everything and change nothing.
-func permissiveRules() *Rules {
-	return &Rules{KeepProducerCodec: true, BeforeMax: NoLimit, AfterMax: NoLimit, Now: start}
+func permissiveRules() *ValidationRules {
+	return &ValidationRules{KeepProducerCodec: true, BeforeMax: NoTimestampLimit, AfterMax: NoTimestampLimit, Now: start}
 }
 
 func unhex(t testing.TB, s string) []byte {

@@ -5,13 +5,13 @@ import "hash/crc32"
 // A compressed batch of a few kilobytes can hold a record of 2 GiB. The broker's background work
 // therefore streams a large record in chunks, and keeps only its key in memory.
 
-// WholeRecordBytes is the size up to which a record is read whole, because reading it in chunks
+// MaxUnchunkedRecordBytes is the size up to which a record is read whole, because reading it in chunks
 // would save little.
-const WholeRecordBytes = 1 << 20
+const MaxUnchunkedRecordBytes = 1 << 20
 
-// NextWithin is Next, but a record above limit bytes is returned without its content: it has no
+// NextWithSizeLimit is Next, but a record above limit bytes is returned without its content: it has no
 // headers, and its value is empty unless it is null.
-func (r *Reader) NextWithin(limit int) bool {
+func (r *Reader) NextWithSizeLimit(limit int) bool {
 	size, ok := r.nextSize()
 	if !ok || size <= limit {
 		return ok && r.readWholeRecord(size)
@@ -30,11 +30,11 @@ func (r *Reader) NextWithin(limit int) bool {
 	return r.err == nil
 }
 
-// ValueOmitted reports whether NextWithin has omitted the value and the headers of the current
+// ValueOmitted reports whether NextWithSizeLimit has omitted the value and the headers of the current
 // record.
 func (r *Reader) ValueOmitted() bool { return r.valueOmitted }
 
-// ValueCRC is the CRC-32C of the current record's value, also if NextWithin has left the value out.
+// ValueCRC is the CRC-32C of the current record's value, also if NextWithSizeLimit has left the value out.
 func (r *Reader) ValueCRC() uint32 {
 	if r.valueOmitted {
 		return r.omittedCRC

@@ -7,7 +7,7 @@ import (
 )
 
 func TestLargeRecordsAreStreamedInChunks(t *testing.T) {
-	value := slices.Repeat(noise(1000), WholeRecordBytes/1000+1)
+	value := slices.Repeat(noise(1000), MaxUnchunkedRecordBytes/1000+1)
 	records := []Record{
 		{Offset: 0, Timestamp: 100, Key: []byte("dropped"), Value: value},
 		{Offset: 1, Timestamp: 101, Key: []byte{}, Value: value, Headers: []Header{{Key: []byte("h"), Value: []byte("v")}}},
@@ -31,11 +31,11 @@ func TestLargeRecordsAreStreamedInChunks(t *testing.T) {
 			if i < 3 {
 				want.Value, want.Headers = want.Value[:0], nil
 			}
-			if !r.NextWithin(WholeRecordBytes) || !same(*r.Record(), want) || r.ValueOmitted() != (i < 3) || r.ValueCRC() != sum {
+			if !r.NextWithSizeLimit(MaxUnchunkedRecordBytes) || !same(*r.Record(), want) || r.ValueOmitted() != (i < 3) || r.ValueCRC() != sum {
 				t.Fatalf("%s: record %d is read wrongly: %v", codec, i, r.Err())
 			}
 		}
-		if b, err = Filter(b, FilterOptions{Keep: func(i int) bool { return i > 0 }, Horizon: 5000}); err != nil {
+		if b, err = FilterRecords(b, FilterOptions{Keep: func(i int) bool { return i > 0 }, Horizon: 5000}); err != nil {
 			t.Fatal(err)
 		}
 		_ = r.Reset(b)
@@ -50,7 +50,7 @@ func TestLargeRecordsAreStreamedInChunks(t *testing.T) {
 func TestFilterDoesNotBufferAHugeRecord(t *testing.T) {
 	b := hugeRecord(t, LZ4)
 	n := coldAllocs(func() {
-		if _, err := Filter(b, FilterOptions{Keep: func(i int) bool { return i > 0 }, Horizon: -1}); err != nil {
+		if _, err := FilterRecords(b, FilterOptions{Keep: func(i int) bool { return i > 0 }, Horizon: -1}); err != nil {
 			t.Error(err)
 		}
 	})

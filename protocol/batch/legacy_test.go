@@ -10,18 +10,18 @@ import (
 
 var oldCodecs = []Codec{None, Gzip, Snappy, LZ4}
 
-func admitLegacy(t testing.TB, set []byte, r *Rules) Admitted {
+func admitLegacy(t testing.TB, set []byte, r *ValidationRules) Validated {
 	t.Helper()
-	a, err := AdmitLegacy(set, r)
+	a, err := ValidateProducedLegacy(set, r)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return a
 }
 
-func wantLegacyRejected[E error](t testing.TB, set []byte, r *Rules) E {
+func wantLegacyRejected[E error](t testing.TB, set []byte, r *ValidationRules) E {
 	t.Helper()
-	a, err := AdmitLegacy(set, r)
+	a, err := ValidateProducedLegacy(set, r)
 	if a.Batch != nil {
 		t.Error("refused, and yet a batch")
 	}
@@ -235,7 +235,7 @@ func TestTopicRulesApplyToMessageSets(t *testing.T) {
 	r.MaxBytes = 60 // each entry fits, the batch does not
 	_ = wantLegacyRejected[*TooLargeError](t, plain, r)
 
-	r = &Rules{KeepProducerCodec: true, LogAppendTime: true, Now: start + 1000}
+	r = &ValidationRules{KeepProducerCodec: true, LogAppendTime: true, Now: start + 1000}
 	a := admitLegacy(t, plain, r)
 	if !a.Batch.LogAppendTime() || a.Batch.MaxTimestamp() != start+1000 {
 		t.Error("no append time")

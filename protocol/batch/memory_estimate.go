@@ -18,14 +18,14 @@ const (
 	// zstdStreamBytes bounds the memory of a zstd decoder that first tries to decompress a payload
 	// in one call, and then falls back to streaming with a window.
 	zstdStreamBytes = zstdWhole + zstdWindow + 2<<20
-	// StoredDecodeBytes bounds the decoder's memory for a stored batch, for callers that must
+	// MaxStoredDecodeMemory bounds the decoder's memory for a stored batch, for callers that must
 	// reserve it before they read the batch. A Snappy block, or a zstd window above 8 MiB, may need
 	// more.
-	StoredDecodeBytes = zstdStreamBytes
+	MaxStoredDecodeMemory = zstdStreamBytes
 )
 
-// AdmitMemory bounds what Admit or AdmitLegacy allocates for a set. It is 0 if they allocate nothing.
-func AdmitMemory(set []byte, r *Rules) int {
+// ValidationMemory bounds what ValidateProduced or ValidateProducedLegacy allocates for a set. It is 0 if they allocate nothing.
+func ValidationMemory(set []byte, r *ValidationRules) int {
 	if len(set) <= posMagic {
 		return 0
 	}
@@ -48,7 +48,7 @@ func AdmitMemory(set []byte, r *Rules) int {
 	return n
 }
 
-func admitLegacyMemory(set []byte, r *Rules) int {
+func admitLegacyMemory(set []byte, r *ValidationRules) int {
 	const posAttributes = posMagic + 1
 	if len(set) <= posAttributes {
 		return 0
@@ -72,7 +72,7 @@ func admitLegacyMemory(set []byte, r *Rules) int {
 
 // recompressionMemory bounds the memory for the encoder and for the new batch, whose buffer grows
 // by doubling.
-func (r *Rules) recompressionMemory(source Codec, size int) int {
+func (r *ValidationRules) recompressionMemory(source Codec, size int) int {
 	if source != None {
 		size = decompressLimitOrDefault(r.MaxDecompressedBytes)
 	}

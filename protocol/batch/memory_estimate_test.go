@@ -36,7 +36,7 @@ func hugeRecord(t *testing.T, c Codec) Batch {
 func TestAdmitMemoryBoundsActualAllocation(t *testing.T) {
 	testkit.Slow(t)
 	one := Batch(unhex(t, oneRecordHex))
-	if n := AdmitMemory(one, permissiveRules()); n != 0 {
+	if n := ValidationMemory(one, permissiveRules()); n != 0 {
 		t.Errorf("%d bytes for an uncompressed batch", n)
 	}
 	sets := map[string]Batch{}
@@ -50,7 +50,7 @@ func TestAdmitMemoryBoundsActualAllocation(t *testing.T) {
 		for _, limit := range []int{1 << 20, 0} {
 			r := permissiveRules()
 			r.MaxDecompressedBytes = limit
-			if got, claimed := coldAllocs(func() { _, _ = Admit(b, r) }), AdmitMemory(b, r); got > claimed {
+			if got, claimed := coldAllocs(func() { _, _ = ValidateProduced(b, r) }), ValidationMemory(b, r); got > claimed {
 				t.Errorf("%s, limit %d: %d KiB allocated, %d KiB claimed", name, limit, got>>10, claimed>>10)
 			}
 		}
@@ -65,11 +65,11 @@ func TestHugeRecordIsNotBuffered(t *testing.T) {
 		defer r.Close()
 		_ = r.Reset(b)
 		for want := range int64(3) {
-			if !r.NextPosition() || r.Record().Offset != want || r.Record().Timestamp != 100+want {
+			if !r.NextOffsetAndTimestamp() || r.Record().Offset != want || r.Record().Timestamp != 100+want {
 				t.Errorf("record %d: %+v, %v", want, r.Record(), r.Err())
 			}
 		}
-		if r.NextPosition() || r.Err() != nil {
+		if r.NextOffsetAndTimestamp() || r.Err() != nil {
 			t.Errorf("after the last record: %v", r.Err())
 		}
 	})
@@ -90,7 +90,7 @@ func TestHugeRecordIsNotBuffered(t *testing.T) {
 	r := permissiveRules()
 	r.MaxRecordBytes = 1 << 20
 	n = coldAllocs(func() {
-		_, err := AdmitLegacy(set, r)
+		_, err := ValidateProducedLegacy(set, r)
 		_ = wantError[*TooLargeError](t, err)
 	})
 	if n > few {

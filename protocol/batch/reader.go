@@ -28,8 +28,8 @@ type Reader struct {
 	maxRecord int  // of a record that spans chunks; 0: no limit
 	noHeaders bool // headers are checked, but not returned
 
-	valueOmitted bool   // see NextWithin
-	omittedCRC   uint32 // checksum of the value that NextWithin left out
+	valueOmitted bool   // see NextWithSizeLimit
+	omittedCRC   uint32 // checksum of the value that NextWithSizeLimit left out
 
 	left          int32 // records to come
 	baseOffset    int64
@@ -89,9 +89,9 @@ func (r *Reader) readWholeRecord(size int) bool {
 	return err == nil
 }
 
-// NextPosition is Next for a caller that needs only Offset and Timestamp. It takes no memory for the record, which a
+// NextOffsetAndTimestamp is Next for a caller that needs only Offset and Timestamp. It takes no memory for the record, which a
 // small compressed batch can make as large as 2 GiB.
-func (r *Reader) NextPosition() bool {
+func (r *Reader) NextOffsetAndTimestamp() bool {
 	if r.err != nil || r.left <= 0 {
 		return false
 	}
@@ -149,10 +149,10 @@ func (r *Reader) parse(body []byte) error {
 	return nil
 }
 
-// EveryKey reports whether test accepts every record of an uncompressed payload. It passes test the
+// AllKeysMatch reports whether test accepts every record of an uncompressed payload. It passes test the
 // key and the encoded headers, and is faster than a Reader because it decodes nothing else. It
 // returns false at a malformed record; use a Reader to get the error.
-func EveryKey(payload []byte, test func(key, headers []byte) bool) bool {
+func AllKeysMatch(payload []byte, test func(key, headers []byte) bool) bool {
 	for records := (cursor{p: payload}); len(records.p) > 0; {
 		c := cursor{p: records.field()}
 		c.byte()     // attributes

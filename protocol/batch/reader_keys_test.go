@@ -19,10 +19,10 @@ func TestEveryKeyFindsKeysOfEveryLength(t *testing.T) {
 			seen++
 			return len(key) == len(r.Key) && string(headers) == "\x02\x02h\x01"
 		}
-		if p := b.Payload(); !EveryKey(p, fits) || EveryKey(p[:len(p)-1], fits) || seen != 1 {
+		if p := b.Payload(); !AllKeysMatch(p, fits) || AllKeysMatch(p[:len(p)-1], fits) || seen != 1 {
 			t.Fatalf("length %d: the key is missed, or a record that ends early is accepted", size)
 		}
-		if EveryKey(b.Payload(), func(_, _ []byte) bool { return false }) {
+		if AllKeysMatch(b.Payload(), func(_, _ []byte) bool { return false }) {
 			t.Fatalf("length %d: the test's answer is ignored", size)
 		}
 	}

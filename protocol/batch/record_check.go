@@ -8,33 +8,33 @@ import (
 // RecordCheck is a rule about the content of records, such as their schema.
 type RecordCheck interface {
 	// Check returns the reason why a record is rejected, or nil. The arguments are valid only
-	// during the call. An error that wraps ErrUndecided ends the batch's validation and is returned
+	// during the call. An error that wraps ErrValidationUnavailable ends the batch's validation and is returned
 	// unchanged.
 	Check(key, value []byte, headers []Header) error
 	// Bytes is the most memory that Check uses at a time. If a record needs more, Check raises this
-	// value and returns ErrUndecided.
+	// value and returns ErrValidationUnavailable.
 	Bytes() int
 	// Needs returns the parts of a key and a value that determine the result for a record without
 	// headers. If a record has the same parts as the last one that Check accepted, Check need not
 	// be called for it.
-	Needs() (key, value Need)
+	Needs() (key, value RequiredContent)
 }
 
-// Need specifies which part of a key or value a RecordCheck must see.
-type Need uint64
+// RequiredContent specifies which part of a key or value a RecordCheck must see.
+type RequiredContent uint64
 
-// The values of Need. Each is a bit mask for the result of prefixOf, which never sets the highest
+// The values of RequiredContent. Each is a bit mask for the result of prefixOf, which never sets the highest
 // bit.
 const (
-	NeedsNothing Need = 0
-	NeedsPrefix  Need = 1<<42 - 1 // the first five bytes, or that it is shorter or null
-	NeedsAll     Need = 1<<64 - 1
+	RequiresNoContent     RequiredContent = 0
+	RequiresContentPrefix RequiredContent = 1<<42 - 1 // the first five bytes, or that it is shorter or null
+	RequiresFullContent   RequiredContent = 1<<64 - 1
 )
 
-func prefixOf(b []byte) Need {
+func prefixOf(b []byte) RequiredContent {
 	switch {
 	case len(b) >= 5:
-		return Need(b[4])<<32 | Need(binary.LittleEndian.Uint32(b))
+		return RequiredContent(b[4])<<32 | RequiredContent(binary.LittleEndian.Uint32(b))
 	case b == nil:
 		return 1 << 40
 	}
@@ -43,11 +43,11 @@ func prefixOf(b []byte) Need {
 
 // lastAcceptedPart remembers, for the last record that the RecordCheck accepted, the part of its
 // key or value on which that result depended.
-type lastAcceptedPart struct{ need, prefix Need }
+type lastAcceptedPart struct{ need, prefix RequiredContent }
 
-// ErrUndecided indicates that a RecordCheck cannot accept or reject a record yet, for example
+// ErrValidationUnavailable indicates that a RecordCheck cannot accept or reject a record yet, for example
 // because it needs more memory. The batch is unchanged, and the caller may validate it again.
-var ErrUndecided = errors.New("the records cannot be validated at the moment")
+var ErrValidationUnavailable = errors.New("the records cannot be validated at the moment")
 
 const (
 	// checkedRecordBytes bounds the size of a decompressed record, which a RecordCheck needs in
@@ -59,11 +59,11 @@ const (
 	badHeaderCount    = "a record in a topic with schema validation has more than 10000 headers"
 )
 
-func (r *Rules) checkedRecordLimit() int { return max(checkedRecordBytes, r.MaxBytes) }
+func (r *ValidationRules) checkedRecordLimit() int { return max(checkedRecordBytes, r.MaxBytes) }
 
 // recordCheckMemory estimates the memory of the RecordCheck and of the records that are passed to
 // it.
-func (r *Rules) recordCheckMemory(c Codec) int {
+func (r *ValidationRules) recordCheckMemory(c Codec) int {
 	if r.Check == nil {
 		return 0
 	}
@@ -78,7 +78,7 @@ func (c *checker) checkRecordsWithContent(s *stream, count int32) error {
 	var headers []Header
 	ofKey, ofValue := c.content.Needs()
 	// No record has this prefix, so the first is always checked.
-	c.key, c.value = lastAcceptedPart{ofKey, NeedsAll}, lastAcceptedPart{ofValue, NeedsAll}
+	c.key, c.value = lastAcceptedPart{ofKey, RequiresFullContent}, lastAcceptedPart{ofValue, RequiresFullContent}
 	for c.index < count {
 		c.skipValidRecords(s, count)
 		if c.index == count {
@@ -104,7 +104,7 @@ func (c *checker) checkRecordsWithContent(s *stream, count int32) error {
 			continue
 		}
 		c.checkRecord(h)
-		if len(headers) == 0 && ofKey != NeedsAll && ofValue != NeedsAll {
+		if len(headers) == 0 && ofKey != RequiresFullContent && ofValue != RequiresFullContent {
 			c.key.prefix, c.value.prefix = prefixOf(key)&ofKey, prefixOf(value)&ofValue
 		}
 	}
@@ -123,9 +123,9 @@ func (c *checker) takeRecord(s *stream) ([]byte, error) {
 }
 
 // rejectContent records that the RecordCheck has rejected the current record. If err wraps
-// ErrUndecided, it returns err instead.
+// ErrValidationUnavailable, it returns err instead.
 func (c *checker) rejectContent(err error) error {
-	if errors.Is(err, ErrUndecided) {
+	if errors.Is(err, ErrValidationUnavailable) {
 		return err
 	}
 	c.rejectedCount++

@@ -19,11 +19,11 @@ type recordingCheck struct {
 
 func (w *recordingCheck) Bytes() int { return 0 }
 
-func (w *recordingCheck) Needs() (key, value Need) {
+func (w *recordingCheck) Needs() (key, value RequiredContent) {
 	if w.prefixes {
-		return NeedsNothing, NeedsPrefix
+		return RequiresNoContent, RequiresContentPrefix
 	}
-	return NeedsAll, NeedsAll
+	return RequiresFullContent, RequiresFullContent
 }
 
 func (w *recordingCheck) Check(key, value []byte, headers []Header) error {
@@ -64,17 +64,17 @@ func TestRecordCheckSeesEachRecordWhole(t *testing.T) {
 		r, w := permissiveRules(), &recordingCheck{}
 		r.Check, r.HeaderOnly = w, true
 		b := checkedBatch(t, c, records)
-		if _, err := Admit(slices.Clone(b), r); err != nil || !reflect.DeepEqual(w.seen, records) {
+		if _, err := ValidateProduced(slices.Clone(b), r); err != nil || !reflect.DeepEqual(w.seen, records) {
 			t.Errorf("%s: %v, and the check saw %d records", c, err, len(w.seen))
 		}
 		w.bad = errors.New("no")
-		_, err := Admit(slices.Clone(b), r)
+		_, err := ValidateProduced(slices.Clone(b), r)
 		if invalid, ok := errors.AsType[*InvalidError](err); !ok || !slices.Equal(invalid.Records, []RecordError{{5, "no"}}) {
 			t.Errorf("%s: a refusal gives %v", c, err)
 		}
-		w.bad = ErrUndecided
+		w.bad = ErrValidationUnavailable
 		again := slices.Clone(b)
-		if _, err := Admit(again, r); err != ErrUndecided || !bytes.Equal(again, b) {
+		if _, err := ValidateProduced(again, r); err != ErrValidationUnavailable || !bytes.Equal(again, b) {
 			t.Errorf("%s: no verdict gives %v, or changes the batch", c, err)
 		}
 	}
@@ -95,7 +95,7 @@ func TestRecordCheckIsSkippedOnlyForRepeatedPrefixes(t *testing.T) {
 	}
 	r, w := permissiveRules(), &recordingCheck{prefixes: true, bad: errors.New("no")}
 	r.Check = w
-	_, err := Admit(checkedBatch(t, None, records), r)
+	_, err := ValidateProduced(checkedBatch(t, None, records), r)
 	if err == nil || len(w.seen) != len(records)-1 || w.seen[1].Key != nil {
 		t.Errorf("%v, and the check saw %v", err, w.seen)
 	}
@@ -108,7 +108,7 @@ func TestRecordCheckSeesEachNewPrefixOfAKey(t *testing.T) {
 	}
 	r, w := permissiveRules(), &keyPrefixCheck{}
 	r.Check = w
-	_, err := Admit(checkedBatch(t, None, records), r)
+	_, err := ValidateProduced(checkedBatch(t, None, records), r)
 	if want := []Record{records[0], records[2], records[3], records[5], records[7]}; !reflect.DeepEqual(w.seen, want) {
 		t.Errorf("%v, and the check saw %v", err, w.seen)
 	}
@@ -116,7 +116,9 @@ func TestRecordCheckSeesEachNewPrefixOfAKey(t *testing.T) {
 
 type keyPrefixCheck struct{ recordingCheck }
 
-func (*keyPrefixCheck) Needs() (key, value Need) { return NeedsPrefix, NeedsNothing }
+func (*keyPrefixCheck) Needs() (key, value RequiredContent) {
+	return RequiresContentPrefix, RequiresNoContent
+}
 
 func BenchmarkAdmitWithRecordCheck(b *testing.B) {
 	set := checkedBatch(b, None, slices.Repeat([]Record{{Value: make([]byte, 100)}}, 600))
@@ -124,7 +126,7 @@ func BenchmarkAdmitWithRecordCheck(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			r := permissiveRules()
 			for r.Check = check; b.Loop(); {
-				if _, err := Admit(set, r); err != nil {
+				if _, err := ValidateProduced(set, r); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -135,8 +137,8 @@ func BenchmarkAdmitWithRecordCheck(b *testing.B) {
 func TestRecordCheckGetsNoRecordAboveMemoryEstimate(t *testing.T) {
 	b, r := checkedBatch(t, LZ4, []Record{{Value: make([]byte, checkedRecordBytes+1<<20)}}), permissiveRules()
 	r.Check = &recordingCheck{}
-	if _, err := Admit(b, r); !errors.As(err, new(*TooLargeError)) || AdmitMemory(b, r) < checkedRecordBytes {
-		t.Errorf("%v, with a claim of %d bytes", err, AdmitMemory(b, r))
+	if _, err := ValidateProduced(b, r); !errors.As(err, new(*TooLargeError)) || ValidationMemory(b, r) < checkedRecordBytes {
+		t.Errorf("%v, with a claim of %d bytes", err, ValidationMemory(b, r))
 	}
 }
 

@@ -47,7 +47,7 @@ type walked struct {
 
 func (w walk) run(r *Reader) (all []walked, err error) {
 	next := map[string]func() bool{
-		"Next": r.Next, "NextPosition": r.NextPosition, "NextWithin": func() bool { return r.NextWithin(20) },
+		"Next": r.Next, "NextPosition": r.NextOffsetAndTimestamp, "NextWithin": func() bool { return r.NextWithSizeLimit(20) },
 	}
 	_ = r.Reset(w.batch) // Err repeats it
 	for _, call := range w.calls {
@@ -64,10 +64,10 @@ func (w walk) run(r *Reader) (all []walked, err error) {
 func TestReusedReaderAndDecompressorsHaveNoStaleState(t *testing.T) {
 	for _, c := range []Codec{Gzip, Snappy, LZ4, Zstd} {
 		t.Run(c.String(), func(t *testing.T) {
-			reuse.Check(t, func(rt *rapid.T) walk {
+			reuse.CheckDecoder(t, func(rt *rapid.T) walk {
 				return drawWalk(t, rt, rapid.SampledFrom([]Codec{c, c, None}).Draw(rt, "codec"))
 			}, func() func(walk) ([]walked, error) {
-				// reuse.EmptyPools would also drop the compressors, which are costly to make.
+				// reuse.EmptySyncPools would also drop the compressors, which are costly to make.
 				for _, pool := range []*sync.Pool{&gzipDecompressors, &snappyDecompressors, &lz4Decompressors, &zstdDecompressors} {
 					*pool = sync.Pool{New: pool.New}
 				}

@@ -30,7 +30,7 @@ type stream struct {
 	scratch []byte      // where take joins bytes from several chunks
 	tee     *compressor // receives every chunk, to recompress during validation
 
-	maxRecord int // see Rules.MaxDecompressedRecordBytes
+	maxRecord int // see ValidationRules.MaxDecompressedRecordBytes
 }
 
 // open begins with the payload of a batch.

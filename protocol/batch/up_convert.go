@@ -7,7 +7,7 @@ import (
 )
 
 // The functions in this file build batches for a log that ingests the records of another log.
-// Unlike AdmitLegacy, they keep the offsets, and apply none of the topic's rules.
+// Unlike ValidateProducedLegacy, they keep the offsets, and apply none of the topic's rules.
 
 // plainRunBytes bounds the uncompressed messages that become one batch, so that a consumer with a
 // small fetch size is not sent much more than the source would send.
@@ -20,14 +20,14 @@ func IsLegacy(p []byte) bool { return len(p) > posMagic && p[posMagic] < magicV2
 // message, or a run of plain ones. Offsets, timestamps and their type, and the codec stay. Messages
 // below from are left out, and b is nil if none remains. The batch has no leader epoch.
 //
-// Errors: ErrShort if set ends inside its first message, *CorruptError, *InvalidError.
+// Errors: ErrTruncated if set ends inside its first message, *CorruptError, *InvalidError.
 func UpConvert(set []byte, from int64) (b Batch, rest []byte, err error) {
 	e, rest, err := cutEntry(set)
 	if err != nil {
 		return nil, set, err
 	}
 	if e == nil {
-		return nil, set, ErrShort
+		return nil, set, ErrTruncated
 	}
 	first, err := parsePlain(e)
 	if err != nil {
@@ -144,9 +144,9 @@ func eachWrapped(wrapper *legacyRecord, visit func(offset int64, m *legacyRecord
 	}
 }
 
-// NewFiller returns a batch without records that covers the offsets [from, to). A batch spans at
+// NewGapFiller returns a batch without records that covers the offsets [from, to). A batch spans at
 // most 2^31 offsets, so for a longer range it covers the last ones.
-func NewFiller(from, to int64, epoch int32) Batch {
+func NewGapFiller(from, to int64, epoch int32) Batch {
 	from = max(from, to-math.MaxInt32)
 	w := NewBuilder(BuilderOptions{BaseOffset: from, LeaderEpoch: epoch})
 	defer w.Discard()
@@ -157,13 +157,13 @@ func NewFiller(from, to int64, epoch int32) Batch {
 	return b
 }
 
-// IsFiller reports whether b was made by NewFiller to fill a gap in the offsets. A batch that
+// IsGapFiller reports whether b was made by NewGapFiller to fill a gap in the offsets. A batch that
 // compaction has emptied has no records either, but it keeps its timestamp.
-func (b Batch) IsFiller() bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
+func (b Batch) IsGapFiller() bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
 
-// Tail returns a new batch with the offsets of b from the given one on, which must lie within b.
+// SliceFromOffset returns a new batch with the offsets of b from the given one on, which must lie within b.
 // Its records and its last sequence number are those of b.
-func Tail(b Batch, from int64) (Batch, error) {
+func SliceFromOffset(b Batch, from int64) (Batch, error) {
 	sequence := b.BaseSequence()
 	if sequence >= 0 {
 		sequence = int32((int64(sequence) + from - b.BaseOffset()) & math.MaxInt32)

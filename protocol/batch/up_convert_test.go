@@ -13,7 +13,7 @@ func upConvertAll(t *testing.T, set []byte, from int64) (all []Batch, got []Reco
 	t.Helper()
 	for {
 		b, rest, err := UpConvert(set, from)
-		if errors.Is(err, ErrShort) {
+		if errors.Is(err, ErrTruncated) {
 			return all, got
 		}
 		if err != nil {
@@ -113,7 +113,7 @@ func FuzzUpConvert(f *testing.F) {
 
 func TestFillerBatchEndsAtRequestedOffset(t *testing.T) {
 	for _, to := range []int64{6, 1000, 1 << 40} {
-		b := NewFiller(5, to, 3)
+		b := NewGapFiller(5, to, 3)
 		if b.Check() != nil || b.NextOffset() != to || b.BaseOffset() != max(5, to-math.MaxInt32) ||
 			b.LeaderEpoch() != 3 || b.ProducerID() != -1 || len(records(t, b)) != 0 {
 			t.Errorf("to %d: %x", to, b)
@@ -131,7 +131,7 @@ func TestTailKeepsRecordsAndSequence(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, b := range []Batch{b, WithoutRecords(b)} {
-		tail, err := Tail(b, 13)
+		tail, err := SliceFromOffset(b, 13)
 		if err != nil || tail.Check() != nil || tail.BaseOffset() != 13 || tail.NextOffset() != 15 ||
 			tail.LastSequence() != 104 {
 			t.Fatalf("%x: %v", tail, err)

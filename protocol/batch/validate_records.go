@@ -19,15 +19,15 @@ type timeBounds struct {
 	first, last int64
 }
 
-func (r *Rules) bounds() timeBounds {
+func (r *ValidationRules) bounds() timeBounds {
 	b := timeBounds{math.MinInt64, math.MaxInt64}
 	if r.LogAppendTime {
 		return b
 	}
-	if r.BeforeMax != NoLimit {
+	if r.BeforeMax != NoTimestampLimit {
 		b.first = r.Now - int64(r.BeforeMax/time.Millisecond)
 	}
-	if r.AfterMax != NoLimit {
+	if r.AfterMax != NoTimestampLimit {
 		b.last = r.Now + int64(r.AfterMax/time.Millisecond)
 	}
 	return b
@@ -61,7 +61,7 @@ type checker struct {
 	invalidTimestamp bool
 }
 
-func newChecker(b Batch, r *Rules) checker {
+func newChecker(b Batch, r *ValidationRules) checker {
 	return checker{
 		bounds: r.bounds(), baseTimestamp: b.BaseTimestamp(), compacted: r.Compacted,
 		maxDecompressed: r.MaxDecompressedBytes, maxDecompressedRecord: r.MaxDecompressedRecordBytes, maxTimestamp: noTimestamp,

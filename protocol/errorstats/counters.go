@@ -28,8 +28,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Connect is the request name of errors that occur before authentication.
-const Connect = "Connect"
+// ConnectRequestName is the request name of errors that occur before authentication.
+const ConnectRequestName = "Connect"
 
 const produce = "Produce"
 
@@ -129,7 +129,7 @@ type Counters struct {
 func NewCounters(now func() time.Time, log *slog.Logger, registry prometheus.Registerer) *Counters {
 	l := &Counters{now: now, log: log, named: map[streakKey]*streak{}, unnamed: map[streakKey]*streak{}, ownerCounts: ownerCounts{}}
 	l.producers.all, l.producers.ownerCounts = map[producerKey]*producerEntry{}, ownerCounts{}
-	l.denials.byUser = map[string][]*Denial{}
+	l.denials.byUser = map[string][]*ACLDenial{}
 	l.total = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "karst_refusals_total",
 		Help: "Errors returned to clients on any port, by request, error and class: step (a normal part of the " +
@@ -143,15 +143,15 @@ func NewCounters(now func() time.Time, log *slog.Logger, registry prometheus.Reg
 // keeps its user name only if that user exists: an unauthenticated client can invent any number of
 // names, and a name may be a misplaced password.
 func (l *Counters) AddRejectedConn(who Caller, name, reason string) {
-	if l != nil && name == AuthFailed && who.Principal != "" && (l.HasUser == nil || !l.HasUser(who.Principal)) {
+	if l != nil && name == NameAuthFailed && who.Principal != "" && (l.HasUser == nil || !l.HasUser(who.Principal)) {
 		who.Principal = ""
 	}
-	l.Add(ClientError{Caller: who, Request: Connect, Error: name, Class: ClassOf(Connect, name), Reason: reason})
+	l.Add(ClientError{Caller: who, Request: ConnectRequestName, Error: name, Class: ClassOf(ConnectRequestName, name), Reason: reason})
 }
 
 // AddFailedHandshake counts a TLS handshake that either side has rejected.
 func (l *Counters) AddFailedHandshake(who Caller, reason string) {
-	l.Add(ClientError{Caller: who, Request: Connect, Error: AuthFailed, Class: ClientFault, Reason: reason, Handshake: true})
+	l.Add(ClientError{Caller: who, Request: ConnectRequestName, Error: NameAuthFailed, Class: ClassClientFault, Reason: reason, Handshake: true})
 }
 
 // Add counts an error.
@@ -160,7 +160,7 @@ func (l *Counters) Add(r ClientError) {
 		return
 	}
 	l.total.WithLabelValues(r.Request, r.Error, r.Class.String()).Inc()
-	if r.Class == Expected || r.Class == DeniedListing {
+	if r.Class == ClassExpected || r.Class == ClassDeniedListing {
 		return
 	}
 	now, sender := l.now(), r.Caller
@@ -170,7 +170,7 @@ func (l *Counters) Add(r ClientError) {
 	}
 	l.mu.Lock()
 	s, began := l.addLocked(now, &r)
-	counts := r.Class != ExpectedOnce || s != nil && s.persistent
+	counts := r.Class != ClassExpectedOnce || s != nil && s.persistent
 	l.mu.Unlock()
 	if !r.WritesTo.IsZero() && counts {
 		l.producers.addError(now, sender, &r, s)
@@ -202,9 +202,9 @@ func (l *Counters) addLocked(now time.Time, r *ClientError) (own *streak, began 
 	key := streakKey{request: r.Request, error: r.Error, class: r.Class, handshake: r.Handshake}
 	own = l.namedLocked(key, r)
 	continues := own != nil && add(own).Count > 1
-	// Some errors are normal for many names at a time: every failover causes ExpectedOnce errors,
+	// Some errors are normal for many names at a time: every failover causes ClassExpectedOnce errors,
 	// and every topic is unknown before it is created.
-	if continues || r.Class == ExpectedOnce || r.Error == unknownTopic {
+	if continues || r.Class == ClassExpectedOnce || r.Error == unknownTopic {
 		return own, began
 	}
 	if l.unnamed[key] == nil {
@@ -221,7 +221,7 @@ func (l *Counters) namedLocked(key streakKey, r *ClientError) *streak {
 	switch {
 	case r.IsFencing():
 		key = streakKey{fencedID: r.TxnID}
-	case r.Request == Connect && r.Principal == "": // only the caller distinguishes these, and anybody can cause them
+	case r.Request == ConnectRequestName && r.Principal == "": // only the caller distinguishes these, and anybody can cause them
 		key.who, o = r.Caller, owner{}
 	}
 	if l.named[key] == nil && l.ownerCounts[o] < maxStreaksPerOwner && len(l.named) < maxStreaks {
@@ -242,16 +242,18 @@ func (l *Counters) sweepLocked(now time.Time) {
 	}
 }
 
-// Persistent lists the streaks of errors that have continued long enough to be reported: the
+// PersistentStreaks lists the streaks of errors that have continued long enough to be reported: the
 // cluster's faults first, and then the oldest first.
-func (l *Counters) Persistent() []Streak {
+func (l *Counters) PersistentStreaks() []Streak {
 	return l.list(func(s *streak, _ time.Duration) bool { return s.persistent })
 }
 
-// Pending lists the streaks that may yet become persistent. After a restart or a leader change,
+// PendingStreaks lists the streaks that may yet become persistent. After a restart or a leader change,
 // they show that a problem which other Counters have reported is not over.
-func (l *Counters) Pending() []Streak {
-	return l.list(func(s *streak, ago time.Duration) bool { return !s.persistent && ago <= max(ReportAfter/2, 2*s.gap) })
+func (l *Counters) PendingStreaks() []Streak {
+	return l.list(func(s *streak, ago time.Duration) bool {
+		return !s.persistent && ago <= max(MinReportedStreakDuration/2, 2*s.gap)
+	})
 }
 
 func (l *Counters) list(chosen func(s *streak, ago time.Duration) bool) (all []Streak) {

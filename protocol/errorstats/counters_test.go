@@ -85,7 +85,7 @@ func TestWhenErrorStreaksAreReportedAndEnd(t *testing.T) {
 					}
 					r.Add(one)
 				}
-				switch n := len(r.Persistent()); {
+				switch n := len(r.PersistentStreaks()); {
 				case n > 1, n == 1 && from != never && until != second-1:
 					t.Fatalf("second %d has %d streaks, and the one before ended at %d", second, n, until)
 				case n == 1 && from == never:
@@ -110,19 +110,19 @@ func TestFloodOfNamesIsBoundedAndDoesNotHideOtherClients(t *testing.T) {
 			junk.Principal, junk.Topic = "", fmt.Sprint(second, i, strings.Repeat("x", 1000))
 			junk.ClientID = "\x1b[2J" + junk.Topic
 			r.Add(junk)
-			r.AddRejectedConn(Caller{ClientID: junk.Topic}, AuthFailed, "wrong password")
-			r.AddWrite(new(ProducerCache), junk.Caller, Write{At: r.at, Topic: orders})
+			r.AddRejectedConn(Caller{ClientID: junk.Topic}, NameAuthFailed, "wrong password")
+			r.AddProducedBatch(new(ProducerCache), junk.Caller, ProducedBatch{At: r.at, Topic: orders})
 		}
 		r.Add(newClientError(produce, "MESSAGE_TOO_LARGE"))
 		r.advance(1)
 	}
-	r.AddWrite(new(ProducerCache), alice, Write{At: r.at, Topic: orders})
+	r.AddProducedBatch(new(ProducerCache), alice, ProducedBatch{At: r.at, Topic: orders})
 	writers, partial := r.Producers(func(uuid.UUID) bool { return true })
 	if len(r.named) != 2*maxStreaksPerOwner+1 || len(writers) != maxProducersPerOwner+1 || !partial {
 		t.Errorf("%d streaks and %d writers; partial: %t", len(r.named), len(writers), partial)
 	}
 	var got []string
-	for _, s := range r.Persistent() {
+	for _, s := range r.PersistentStreaks() {
 		got = append(got, fmt.Sprint(s.Request, " ", s.Various, " ", s.Count))
 		if len(s.Topic) > maxName || strings.Contains(s.ClientID, "\x1b") || len(s.Clients) > maxClients {
 			t.Errorf("kept %+v", s)
@@ -134,9 +134,9 @@ func TestFloodOfNamesIsBoundedAndDoesNotHideOtherClients(t *testing.T) {
 	}
 
 	r.advance(4000)
-	r.AddWrite(new(ProducerCache), Caller{Host: alice.Host, ClientID: "live"}, Write{At: r.at, Topic: uuid.UUID{2}})
+	r.AddProducedBatch(new(ProducerCache), Caller{Host: alice.Host, ClientID: "live"}, ProducedBatch{At: r.at, Topic: uuid.UUID{2}})
 	writers, partial = r.Producers(func(id uuid.UUID) bool { return id != orders })
-	if len(r.Persistent())+len(r.named)+len(r.ownerCounts) != 0 || len(writers) != 1 || partial {
+	if len(r.PersistentStreaks())+len(r.named)+len(r.ownerCounts) != 0 || len(writers) != 1 || partial {
 		t.Errorf("what is idle has not given way: %d streaks, writers %v", len(r.named), writers)
 	}
 }
@@ -144,7 +144,7 @@ func TestFloodOfNamesIsBoundedAndDoesNotHideOtherClients(t *testing.T) {
 func TestProducerRatesAndRecoveryAfterSuccessfulWrite(t *testing.T) {
 	r, cache := newFixture(), new(ProducerCache)
 	write := func(partition int32) {
-		r.AddWrite(cache, alice, Write{At: r.at, Topic: orders, Partition: partition, Records: 5, Bytes: 500})
+		r.AddProducedBatch(cache, alice, ProducedBatch{At: r.at, Topic: orders, Partition: partition, Records: 5, Bytes: 500})
 	}
 	for range 100 {
 		failed := newClientError(produce, "NOT_ENOUGH_REPLICAS")
@@ -157,14 +157,14 @@ func TestProducerRatesAndRecoveryAfterSuccessfulWrite(t *testing.T) {
 	if w := all[0]; len(all) != 1 || w.Records != 500 || w.RecordRate != 5 || w.ByteRate != 500 || w.ErrorCount != 100 {
 		t.Errorf("writers: %+v", all)
 	}
-	if !r.Persistent()[0].Current {
+	if !r.PersistentStreaks()[0].Current {
 		t.Error("a write to another partition counts as the cure")
 	}
 	write(0)
-	if r.Persistent()[0].Current {
+	if r.PersistentStreaks()[0].Current {
 		t.Error("a write to the refused partition does not")
 	}
-	twoTopics := func() { write(0); r.AddWrite(cache, alice, Write{At: r.at, Topic: uuid.UUID{2}}) }
+	twoTopics := func() { write(0); r.AddProducedBatch(cache, alice, ProducedBatch{At: r.at, Topic: uuid.UUID{2}}) }
 	if n := testing.AllocsPerRun(10, twoTopics); n != 0 {
 		t.Errorf("writes allocate %v times", n)
 	}
@@ -177,7 +177,7 @@ func TestOnlyAClientThatWaitsForAMissingTopicIsReported(t *testing.T) {
 			r.advance(gap)
 			r.Add(newClientError("Metadata", unknownTopic))
 		}
-		if got := len(r.Persistent()); got != want {
+		if got := len(r.PersistentStreaks()); got != want {
 			t.Errorf("every %d s: %d streaks, want %d", gap, got, want)
 		}
 	}
@@ -193,7 +193,7 @@ func TestOnlyDeniedAdminListingsAreNotReported(t *testing.T) {
 			r.advance(10)
 			r.Add(newClientError(request, "TOPIC_AUTHORIZATION_FAILED"))
 		}
-		if got := len(r.Persistent()); got != want {
+		if got := len(r.PersistentStreaks()); got != want {
 			t.Errorf("%s: %d streaks, want %d", request, got, want)
 		}
 	}

@@ -21,9 +21,9 @@ type Permission struct {
 	DenyACL                 string // the Deny ACL that matched; empty if no ACL matched
 }
 
-// Denial describes the requests of one user that failed because of one missing permission. Unlike a
+// ACLDenial describes the requests of one user that failed because of one missing permission. Unlike a
 // Streak, it is listed from the first request, because many programs exit at that point.
-type Denial struct {
+type ACLDenial struct {
 	Caller // of the last request, as are Groups and Request
 	Permission
 	Groups  []string // the user's groups, which ACLs can also name
@@ -37,12 +37,12 @@ type Denial struct {
 // denials holds the recent denials of each principal, the oldest first.
 type denials struct {
 	mu     sync.Mutex
-	byUser map[string][]*Denial
+	byUser map[string][]*ACLDenial
 	total  int
 }
 
 // AddDenial records an authorization failure. It ignores clients that have not authenticated.
-func (l *Counters) AddDenial(d Denial) {
+func (l *Counters) AddDenial(d ACLDenial) {
 	if l == nil || d.Principal == "" {
 		return
 	}
@@ -52,7 +52,7 @@ func (l *Counters) AddDenial(d Denial) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	own := t.byUser[d.Principal]
-	same := slices.IndexFunc(own, func(old *Denial) bool {
+	same := slices.IndexFunc(own, func(old *ACLDenial) bool {
 		return old.Operation == d.Operation && old.ResourceType == d.ResourceType && old.Resource == d.Resource
 	})
 	switch {
@@ -73,7 +73,7 @@ func (l *Counters) AddDenial(d Denial) {
 // userToEvictLocked returns a user with an expired denial, or else the user with the most denials.
 // A client that polls many resources therefore cannot evict the few entries of an application.
 func (t *denials) userToEvictLocked(now time.Time) (user string) {
-	var most []*Denial
+	var most []*ACLDenial
 	for name, own := range t.byUser {
 		switch {
 		case now.Sub(own[0].last) >= denialTTL:
@@ -93,7 +93,7 @@ func (t *denials) removeLocked(user string, i int) {
 }
 
 // Denials lists the recent denials, ordered by user and then from the oldest to the newest.
-func (l *Counters) Denials() (all []Denial) {
+func (l *Counters) Denials() (all []ACLDenial) {
 	if l == nil {
 		return nil
 	}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-func denial(user, resource string) Denial {
-	return Denial{Principal: user, Operation: 3, ResourceType: 2, Resource: resource}
+func denial(user, resource string) ACLDenial {
+	return ACLDenial{Principal: user, Operation: 3, ResourceType: 2, Resource: resource}
 }
 
 func TestDenialIsListedFromTheFirstRequestForAnHour(t *testing.T) {
@@ -36,7 +36,7 @@ func TestPollingUsersDoNotEvictAnApplicationsDenial(t *testing.T) {
 		}
 		r.AddDenial(denial("User:app", "t"))
 		all := r.Denials()
-		hasNewest := slices.ContainsFunc(all, func(d Denial) bool { return d.Resource == fmt.Sprint(200*users-1) })
+		hasNewest := slices.ContainsFunc(all, func(d ACLDenial) bool { return d.Resource == fmt.Sprint(200*users-1) })
 		if len(all) != want || all[0].Principal != "User:app" || all[0].Count != 2 || !hasNewest {
 			t.Errorf("%d users: %d denials, newest listed: %t, first: %+v", users, len(all), hasNewest, all[0])
 		}

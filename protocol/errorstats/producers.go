@@ -67,8 +67,8 @@ type producerTable struct {
 // connections share.
 type ProducerCache struct{ last atomic.Pointer[producerEntry] }
 
-// Write is a batch that a partition has accepted.
-type Write struct {
+// ProducedBatch is a batch that a partition has accepted.
+type ProducedBatch struct {
 	At             time.Time
 	Topic          uuid.UUID
 	Partition      int32
@@ -77,8 +77,8 @@ type Write struct {
 	Acks           int16
 }
 
-// AddWrite counts a successful write. It allocates only for a new producer.
-func (l *Counters) AddWrite(cache *ProducerCache, who Caller, b Write) {
+// AddProducedBatch counts a successful write. It allocates only for a new producer.
+func (l *Counters) AddProducedBatch(cache *ProducerCache, who Caller, b ProducedBatch) {
 	if l == nil {
 		return
 	}
@@ -97,7 +97,7 @@ func (l *Counters) AddWrite(cache *ProducerCache, who Caller, b Write) {
 }
 
 // add counts a write, and returns the streak from which the write shows a recovery, if any.
-func (w *producerEntry) add(b Write) (recovered *streak) {
+func (w *producerEntry) add(b ProducedBatch) (recovered *streak) {
 	number := b.At.Unix() / slotSeconds
 	w.mu.Lock()
 	defer w.mu.Unlock()

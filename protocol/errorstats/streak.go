@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// ReportAfter is how long errors must continue before they are reported.
-const ReportAfter = time.Minute
+// MinReportedStreakDuration is how long errors must continue before they are reported.
+const MinReportedStreakDuration = time.Minute
 
 // The longest gap between two errors of a streak that has not been reported yet.
 const (
-	retryGap        = 12 * time.Second  // Transient and ExpectedOnce: longer than clients back off
+	retryGap        = 12 * time.Second  // Transient and ClassExpectedOnce: longer than clients back off
 	variousNamesGap = 30 * time.Second  // errors that concern a different name each time
 	defaultGap      = 90 * time.Second  // allows for a job that runs every minute
 	writeGap        = 330 * time.Second // a rejected record may be lost, so rare errors count too
@@ -64,7 +64,7 @@ func (s *streak) endedBy(now time.Time) bool {
 	case s.persistent:
 		allowed = min(max(3*s.gap, minSilence), maxSilence)
 	case s.IsFencing(): // the fenced instance has to start again
-	case s.Class == Transient || s.Class == ExpectedOnce:
+	case s.Class == ClassTransient || s.Class == ClassExpectedOnce:
 		allowed = retryGap + s.Waited
 	case s.Error == unknownTopic && s.Request == "Metadata":
 		allowed = retryGap // a client that does not wait for a deleted topic still names it at each refresh
@@ -78,7 +78,7 @@ func (s *streak) endedBy(now time.Time) bool {
 
 // isContinuedBy reports whether an error with the streak's key continues the streak.
 func (s *streak) isContinuedBy(r *ClientError) bool {
-	return r.Class != ExpectedOnce || r.IsFencing() ||
+	return r.Class != ClassExpectedOnce || r.IsFencing() ||
 		r.Caller == s.Caller && r.Partition == s.Partition && r.TxnID == s.TxnID && r.Name == s.Name
 }
 
@@ -89,7 +89,7 @@ func (s *streak) add(now time.Time, r *ClientError) {
 	switch gap := now.Sub(s.last); {
 	case 2*gap >= s.gap:
 		s.gap, s.gapEndedAt, s.countBefore = max(s.gap, gap), now, s.Count
-	case now.Sub(s.gapEndedAt) >= ReportAfter:
+	case now.Sub(s.gapEndedAt) >= MinReportedStreakDuration:
 		if !s.persistent { // the errors before that gap were isolated
 			s.first, s.Count = s.gapEndedAt, s.Count-s.countBefore
 		}
@@ -101,7 +101,7 @@ func (s *streak) add(now time.Time, r *ClientError) {
 	// request waited does not count as a gap, so requests that time out are persistent however few
 	// they are.
 	s.For = now.Sub(s.first)
-	s.persistent = s.persistent || s.For >= ReportAfter && s.For > 2*(s.gap-r.Waited.Truncate(time.Second))
+	s.persistent = s.persistent || s.For >= MinReportedStreakDuration && s.For > 2*(s.gap-r.Waited.Truncate(time.Second))
 
 	others := slices.DeleteFunc(s.Clients, func(c Caller) bool { return c == r.Caller })
 	s.Clients = slices.Insert(others[:min(len(others), maxClients-1)], 0, r.Caller)

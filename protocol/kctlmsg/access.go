@@ -27,7 +27,7 @@ type CheckACLRequest struct {
 // ACLDecision is the authorizer's decision, and the response to CheckACL.
 type ACLDecision struct {
 	Allowed bool   `json:"allowed"`
-	Basis   string `json:"basis"`         // SuperUser, MatchingAcl, DefaultAllow, DefaultDeny or NoAuthorizer
+	Basis   string `json:"basis"`         // SuperUser, MatchingAcl, ReasonDefaultAllow, ReasonDefaultDeny or ReasonNoAuthorizer
 	ACL     string `json:"acl,omitempty"` // the deciding ACL in words, for MatchingAcl
 
 	Group string `json:"group,omitempty"` // the principal of that ACL, if it is a group
@@ -51,9 +51,9 @@ const (
 	AuthByOAuth       = "a new OAuth token"
 )
 
-// ImpliesUserExists reports whether an authentication method shows that a user exists. A broker
+// AuthImpliesUserExists reports whether an authentication method shows that a user exists. A broker
 // does not know for which names certificates and tokens are issued.
-func ImpliesUserExists(kind string) bool { return kind != AuthByCertificate && kind != AuthByOAuth }
+func AuthImpliesUserExists(kind string) bool { return kind != AuthByCertificate && kind != AuthByOAuth }
 
 // Caller is the sender of the request as the authorizer sees it. With it, a client can work out
 // what a different set of ACLs would allow it to do.
@@ -92,13 +92,13 @@ type DeniedError struct{ Reason string }
 func (e *DeniedError) Error() string { return e.Reason }
 func (e *DeniedError) Unwrap() error { return kerr.ClusterAuthorizationFailed }
 
-// Deny responds to a call of any method with an authorization failure, whether or not the method's
+// ReplyDenied responds to a call of any method with an authorization failure, whether or not the method's
 // response type has a Failure.
-func Deny(c *protocol.Call, reason error) {
-	Method[Empty, Failure]{c.Key()}.Reply(c, Failure{Code: kerr.ClusterAuthorizationFailed.Code, Reason: reason.Error()})
+func ReplyDenied(c *protocol.Call, reason error) {
+	Method[EmptyRequest, Failure]{c.Key()}.Reply(c, Failure{Code: kerr.ClusterAuthorizationFailed.Code, Reason: reason.Error()})
 }
 
-// ReadFrom is part of kmsg.Response. It recognizes the response that Deny sends.
+// ReadFrom is part of kmsg.Response. It recognizes the response that ReplyDenied sends.
 func (r *response) ReadFrom(b []byte) error {
 	var f Failure
 	if json.Unmarshal(b, &f) == nil && f.Code == kerr.ClusterAuthorizationFailed.Code {
@@ -108,9 +108,9 @@ func (r *response) ReadFrom(b []byte) error {
 	return r.frame.ReadFrom(b)
 }
 
-// IsStatusPoll reports whether a request only asks for the progress of a decommission. A dry run
+// IsDecommissionPoll reports whether a request only asks for the progress of a decommission. A dry run
 // reveals more, because its error names topics.
-func IsStatusPoll(key int16, body []byte) bool {
+func IsDecommissionPoll(key int16, body []byte) bool {
 	var q DecommissionRequest
 	return key == Decommission.key && json.Unmarshal(body, &q) == nil && q.Status && !q.Cancel && !q.DryRun
 }

@@ -3,9 +3,9 @@ package kctlmsg
 // The requests about the object store. Each broker reports only its own state, so a client asks all
 // of them.
 var (
-	DescribeArchive = Method[ArchiveRequest, ArchiveStatus]{DescribeArchiveKey}
-	// CheckStore tries each operation on the store.
-	CheckStore = Method[Empty, StoreCheck]{10071}
+	DescribeArchive = Method[DescribeArchiveRequest, ArchiveStatus]{DescribeArchiveKey}
+	// CheckObjectStore tries each operation on the store.
+	CheckObjectStore = Method[EmptyRequest, ObjectStoreCheck]{10071}
 	// ClaimStore makes the cluster the owner of its object store. It is sent to the controller.
 	ClaimStore = Method[ClaimStoreRequest, ClaimStoreResponse]{10072}
 )
@@ -13,9 +13,9 @@ var (
 // DescribeArchiveKey is the API key of DescribeArchive.
 const DescribeArchiveKey = 10070
 
-// ArchiveRequest asks a broker for the status of tiering and backups. The broker responds without
+// DescribeArchiveRequest asks a broker for the status of tiering and backups. The broker responds without
 // contacting the object store.
-type ArchiveRequest struct {
+type DescribeArchiveRequest struct {
 	// Topic limits the response to one topic, and adds its partitions.
 	Topic string `json:"topic,omitempty"`
 }
@@ -87,15 +87,15 @@ type ArchivedPartition struct {
 	UploadStatus
 }
 
-// StoreCheck reports which operations on the object store succeeded for one broker.
-type StoreCheck struct {
+// ObjectStoreCheck reports which operations on the object store succeeded for one broker.
+type ObjectStoreCheck struct {
 	Failure
 	Broker int32       `json:"broker"`
 	Store  string      `json:"store"`
 	Steps  []StoreStep `json:"steps"`
 }
 
-// StoreStep is one operation of a StoreCheck.
+// StoreStep is one operation of a ObjectStoreCheck.
 type StoreStep struct {
 	Operation string `json:"operation"` // such as put, get, list, delete, owner
 	Ms        int64  `json:"ms"`

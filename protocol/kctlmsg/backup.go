@@ -1,7 +1,7 @@
 package kctlmsg
 
 // The requests for backups and restores. Those that change something go to the controller; other
-// brokers respond with NOT_CONTROLLER. None takes longer than Timeout: long work is polled or done
+// brokers respond with NOT_CONTROLLER. None takes longer than WorkerTimeout: long work is polled or done
 // in steps. Times are Unix milliseconds.
 var (
 	ListBackups   = Method[ListBackupsRequest, BackupList]{10073}
@@ -204,7 +204,7 @@ type RestoreRequest struct {
 	DryRun   bool   `json:"dry_run,omitempty"`
 	// OwnerIsGone makes a takeover skip the check that the store's owner is no longer running.
 	OwnerIsGone bool `json:"owner_is_gone,omitempty"`
-	// Deleted is the id of a deleted topic to restore instead of a backup. Only Undelete sets it.
+	// Deleted is the id of a deleted topic to restore instead of a backup. Only UndeleteTopic sets it.
 	Deleted string `json:"-"`
 }
 
@@ -234,8 +234,8 @@ type RestorePlan struct {
 	Groups []string `json:"groups,omitempty"`
 }
 
-// Busy reports whether the controller is still working on the request.
-func (p RestorePlan) Busy() bool { return p.Waiting != "" }
+// InProgress reports whether the controller is still working on the request.
+func (p RestorePlan) InProgress() bool { return p.Waiting != "" }
 
 // RestoredTopic is a topic of a RestorePlan.
 type RestoredTopic struct {

@@ -19,7 +19,7 @@ type ClientErrors struct {
 	// Begun has the streaks that have not continued long enough yet. Only the brokers' own health
 	// checks receive them.
 	Begun []ErrorStreak `json:"begun,omitempty"`
-	// Denied has the recent authorization failures that the caller may see; see errorstats.Denial.
+	// Denied has the recent authorization failures that the caller may see; see errorstats.ACLDenial.
 	Denied []ErrorStreak `json:"denied,omitempty"`
 }
 
@@ -62,10 +62,12 @@ type ErrorStreak struct {
 	Lacks *Permission `json:"lacks,omitempty"`
 }
 
-// NeedsSettings reports whether a user needs DescribeConfigs on the cluster to see the details.
+// RequiresDescribeConfigs reports whether a user needs DescribeConfigs on the cluster to see the details.
 // That is the case if no ACL of a topic, group or transactional id covers the reason, which may
 // then name users or settings.
-func (r ErrorStreak) NeedsSettings() bool { return r.Topic == "" && r.Group == "" && r.TxnID == "" }
+func (r ErrorStreak) RequiresDescribeConfigs() bool {
+	return r.Topic == "" && r.Group == "" && r.TxnID == ""
+}
 
 // ProducerStatsRequest names topics. Those that the caller may not describe are left out of the
 // response.

@@ -1,20 +1,20 @@
 package kctlmsg
 
 // GroupLags asks any broker for the lag of all groups, measured after the request arrived.
-var GroupLags = Method[LagsRequest, Lags]{10044}
+var GroupLags = Method[GroupLagsRequest, GroupLagsResponse]{10044}
 
-// LagsRequest holds the options of GroupLags.
-type LagsRequest struct {
-	Progress bool     `json:"progress,omitempty"` // also fill in Lags.Progress
+// GroupLagsRequest holds the options of GroupLags.
+type GroupLagsRequest struct {
+	Progress bool     `json:"progress,omitempty"` // also fill in GroupLagsResponse.Progress
 	Groups   []string `json:"groups,omitempty"`   // only these; empty: all
 	// ProblemsOnly asks only for the progress of the groups that have a problem. In a large cluster
 	// the result may be some seconds old.
 	ProblemsOnly bool `json:"trouble,omitempty"`
 }
 
-// Lags is the response to GroupLags. It leaves out the groups that could not be measured
+// GroupLagsResponse is the response to GroupLags. It leaves out the groups that could not be measured
 // completely.
-type Lags struct {
+type GroupLagsResponse struct {
 	Groups map[string]TotalLag `json:"groups"`
 	// Progress also has the groups that were measured in part.
 	Progress []GroupProgress `json:"progress,omitempty"`
@@ -36,7 +36,7 @@ type TotalLag struct {
 
 // The calls of package clusterview, which encodes their bodies. They use the cluster port only.
 var (
-	ViewLogEnds = Method[[]byte, []byte]{10041}
-	ViewGroup   = Method[[]byte, []byte]{10042}
-	ViewHistory = Method[[]byte, []byte]{10043}
+	ClusterViewLogEnds = Method[[]byte, []byte]{10041}
+	ClusterViewGroup   = Method[[]byte, []byte]{10042}
+	ClusterViewHistory = Method[[]byte, []byte]{10043}
 )

@@ -26,16 +26,16 @@ type LostRecords struct {
 	Reason    string `json:"reason"` // a full clause
 	AtMs      int64  `json:"at_ms"`  // when it was noticed, since 1970
 	// Path is the stray log that has the records, and Bytes its size. Path is empty without one.
-	Path        string      `json:"path,omitempty"`
-	Bytes       int64       `json:"bytes,omitempty"`
-	OtherCopies OtherCopies `json:"copies,omitzero"`
+	Path        string           `json:"path,omitempty"`
+	Bytes       int64            `json:"bytes,omitempty"`
+	OtherCopies NonReplicaCopies `json:"copies,omitzero"`
 }
 
 // MirrorClientID is the client id with which a mirror connects to its source.
 const MirrorClientID = "karst-mirror"
 
-// OtherCopies describes where a partition's records are stored besides its replicas.
-type OtherCopies struct {
+// NonReplicaCopies describes where a partition's records are stored besides its replicas.
+type NonReplicaCopies struct {
 	// The object store has the offsets from ArchivedFrom up to ArchivedTo.
 	ArchivedFrom int64 `json:"archived_from,omitempty"`
 	ArchivedTo   int64 `json:"archived_to,omitempty"`

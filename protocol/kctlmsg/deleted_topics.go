@@ -1,15 +1,15 @@
 package kctlmsg
 
-// The requests about deleted topics. The controller serves Undelete, and any broker serves the
+// The requests about deleted topics. The controller serves UndeleteTopic, and any broker serves the
 // others.
 var (
-	ListDeleted = Method[ListDeletedRequest, DeletedTopics]{10087}
-	Undelete    = Method[UndeleteRequest, UndeleteResponse]{10088}
-	Purge       = Method[PurgeRequest, PurgeResponse]{10089}
+	ListDeletedTopics  = Method[ListDeletedTopicsRequest, DeletedTopics]{10087}
+	UndeleteTopic      = Method[UndeleteRequest, UndeleteResponse]{10088}
+	PurgeDeletedTopics = Method[PurgeRequest, PurgeResponse]{10089}
 )
 
-// ListDeletedRequest asks for the deleted topics that have one of some names or ids, or for all.
-type ListDeletedRequest struct {
+// ListDeletedTopicsRequest asks for the deleted topics that have one of some names or ids, or for all.
+type ListDeletedTopicsRequest struct {
 	Topics []string `json:"topics,omitempty"`
 	// GraceOnly asks for no topics, so that the response does not wait for other brokers.
 	GraceOnly bool `json:"grace_only,omitempty"`
@@ -67,7 +67,7 @@ type PurgeRequest struct {
 	DryRun bool       `json:"dry_run,omitempty"`
 }
 
-// PurgeResponse is the response to Purge.
+// PurgeResponse is the response to PurgeDeletedTopics.
 type PurgeResponse struct {
 	Failure
 	// Unresponsive has the errors of the brokers that have not erased the topics, and that may

@@ -11,7 +11,7 @@ type Disk struct {
 // Used is the used share, from 0 to 1.
 func (d Disk) Used() float64 { return 1 - float64(d.Usable)/float64(d.Total) }
 
-// Disks groups the log directories of one broker by their file system. Each directory reports the
+// GroupDirsByDisk groups the log directories of one broker by their file system. Each directory reports the
 // space of its whole file system, so any sum or check of disk space must use this grouping.
 // Directories that are offline, or whose size is unknown, are left out.
 //
@@ -19,7 +19,7 @@ func (d Disk) Used() float64 { return 1 - float64(d.Usable)/float64(d.Total) }
 // they report the same size, and free space that differs by at most 1 % of it, since they are not
 // measured at the same moment. That errs on the safe side: two identical disks that are equally
 // full seem smaller than they are, and neither hides the other.
-func Disks(dirs []LogDir) (disks []Disk) {
+func GroupDirsByDisk(dirs []LogDir) (disks []Disk) {
 	var first []LogDir // the first directory of each disk
 	for _, d := range dirs {
 		if d.Error != "" || d.Total <= 0 || d.Usable < 0 {

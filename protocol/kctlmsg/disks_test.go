@@ -16,7 +16,7 @@ func TestSharedFileSystemIsCountedOnce(t *testing.T) {
 		"[{[a] 1000 500} {[b] 999 500}]":    {dir("a", "", 1000, 500), dir("b", "", 999, 500)},
 		"[]":                                {dir("a", "1", -1, -1), {Path: "b", Total: 9, Usable: 9, Error: "offline"}},
 	} {
-		if got := fmt.Sprint(Disks(dirs)); got != want {
+		if got := fmt.Sprint(GroupDirsByDisk(dirs)); got != want {
 			t.Errorf("%+v: %s, want %s", dirs, got, want)
 		}
 	}

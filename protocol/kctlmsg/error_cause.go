@@ -10,8 +10,8 @@ const (
 	CauseStoreUnclaimed Cause = "store-unclaimed"
 	// CauseTakeOverCancelled means that the cluster released its object store by cancelling a takeover.
 	CauseTakeOverCancelled Cause = "take-over-cancelled"
-	// CauseStoreThrottles means that the object store has throttled a request.
-	CauseStoreThrottles Cause = "store-throttles"
+	// CauseStoreThrottled means that the object store has throttled a request.
+	CauseStoreThrottled Cause = "store-throttles"
 	// CauseMetadataOlderThanLog means that a log has a newer leader epoch than the metadata.
 	CauseMetadataOlderThanLog Cause = "metadata-older-than-log"
 	// CauseBatchTooLarge means that a batch exceeds its size limit.

@@ -15,7 +15,7 @@ func (c Cause) Is(want Cause, text string) bool {
 		return strings.Contains(text, "run kctl store claim")
 	case CauseTakeOverCancelled:
 		return strings.Contains(text, "the take-over was cancelled")
-	case CauseStoreThrottles:
+	case CauseStoreThrottled:
 		return strings.Contains(text, "the object store throttles requests")
 	case CauseMetadataOlderThanLog:
 		return strings.HasPrefix(text, "the metadata is older than the log")

@@ -10,7 +10,7 @@ func TestErrorTextIsMatchedOnlyWithoutACause(t *testing.T) {
 		want bool
 	}{
 		{CauseStoreUnclaimed, "other words", true},
-		{CauseStoreThrottles, text, false},
+		{CauseStoreThrottled, text, false},
 		{"", text, true},
 		{"", "other words", false},
 	} {

@@ -9,17 +9,17 @@ import (
 )
 
 // ListEvents reads a page of the cluster's history, which the broker merges from all brokers.
-var ListEvents = Method[EventQuery, Events]{10090}
+var ListEvents = Method[EventQuery, EventPage]{10090}
 
 // EventKind is the type of an event.
 type EventKind string
 
 // The kinds of events.
 const (
-	EventFindingBegan EventKind = "began"  // a finding has begun
-	EventFindingEnded EventKind = "ended"  // a finding has ended
-	EventChange       EventKind = "change" // a user has changed something
-	EventBroker       EventKind = "broker" // a broker has started or stopped, or has let offsets expire
+	EventKindFindingBegan EventKind = "began"  // a finding has begun
+	EventKindFindingEnded EventKind = "ended"  // a finding has ended
+	EventKindUserChange   EventKind = "change" // a user has changed something
+	EventKindBroker       EventKind = "broker" // a broker has started or stopped, or has let offsets expire
 )
 
 // Event is an entry of the history. Brokers also store it in this form.
@@ -65,7 +65,7 @@ type Event struct {
 // with any details after the first colon: a user without the permissions for Setting or Names sees
 // only the sentence.
 func NewChangeEvent(who *protocol.Identity, clientID string, e Event) Event {
-	e.Kind, e.User, e.ClientID = EventChange, who.Principal, clientID
+	e.Kind, e.User, e.ClientID = EventKindUserChange, who.Principal, clientID
 	if who.Host.IsValid() {
 		e.Address = who.Host.String()
 	}
@@ -83,7 +83,9 @@ type EventResource struct {
 }
 
 // IsFinding reports whether the event is the beginning or the end of a finding.
-func (e *Event) IsFinding() bool { return e.Kind == EventFindingBegan || e.Kind == EventFindingEnded }
+func (e *Event) IsFinding() bool {
+	return e.Kind == EventKindFindingBegan || e.Kind == EventKindFindingEnded
+}
 
 // EventCursor is a position in the history.
 type EventCursor struct {
@@ -109,8 +111,8 @@ type EventQuery struct {
 	Before *EventCursor `json:"before,omitempty"` // Events.Next of the last page; nil: the first page
 }
 
-// Events is a part of the history.
-type Events struct {
+// EventPage is a part of the history.
+type EventPage struct {
 	Events []Event      `json:"events"` // the newest first
 	Gaps   []EventGap   `json:"gaps,omitempty"`
 	Next   *EventCursor `json:"next,omitempty"` // set if there are older events, even on an empty page
@@ -119,33 +121,33 @@ type Events struct {
 
 // EventGap describes how one broker's part of the history is incomplete.
 type EventGap struct {
-	Broker int32     `json:"broker"`
-	Reason GapReason `json:"reason"`
-	Until  time.Time `json:"until,omitzero"` // if set, only events up to this time are concerned
+	Broker int32          `json:"broker"`
+	Reason EventGapReason `json:"reason"`
+	Until  time.Time      `json:"until,omitzero"` // if set, only events up to this time are concerned
 }
 
-// GapReason is the reason why events may be missing.
-type GapReason string
+// EventGapReason is the reason why events may be missing.
+type EventGapReason string
 
 // The reasons of gaps.
 const (
-	GapUnreachable GapReason = "unreachable"
-	GapUnreadable  GapReason = "unreadable"
-	GapBeginsLater GapReason = "begins-later" // the file is younger, or older events have expired
-	GapSizeLimit   GapReason = "size-limit"
-	GapCorrupt     GapReason = "damaged"
-	GapNoFindings  GapReason = "no-findings" // it runs no health checks
-	GapClock       GapReason = "clock"       // its clock differs, so its events may lie outside the span
+	EventGapUnreachable    EventGapReason = "unreachable"
+	EventGapUnreadable     EventGapReason = "unreadable"
+	EventGapBeginsLater    EventGapReason = "begins-later" // the file is younger, or older events have expired
+	EventGapSizeLimit      EventGapReason = "size-limit"
+	EventGapCorrupt        EventGapReason = "damaged"
+	EventGapNoHealthChecks EventGapReason = "no-findings" // it runs no health checks
+	EventGapClockSkew      EventGapReason = "clock"       // its clock differs, so its events may lie outside the span
 )
 
 // CoversAllEvents reports whether the gap is the broker's entire part of the history.
-func (r GapReason) CoversAllEvents() bool {
-	return r == GapUnreachable || r == GapUnreadable
+func (r EventGapReason) CoversAllEvents() bool {
+	return r == EventGapUnreachable || r == EventGapUnreadable
 }
 
 // MergeEvents joins pages, or the parts of several brokers. Of an event that was recorded more
 // than once, it keeps the earliest record. It sets no Next.
-func MergeEvents(parts ...Events) (all Events) {
+func MergeEvents(parts ...EventPage) (all EventPage) {
 	for _, p := range parts {
 		all.Events, all.Gaps = append(all.Events, p.Events...), append(all.Gaps, p.Gaps...)
 	}
@@ -153,7 +155,7 @@ func MergeEvents(parts ...Events) (all Events) {
 	seen := map[[4]string]bool{}
 	all.Events = slices.DeleteFunc(all.Events, func(e Event) bool {
 		key := [4]string{e.ID, string(e.Kind)}
-		if e.Kind == EventFindingBegan {
+		if e.Kind == EventKindFindingBegan {
 			key[2], key[3] = e.Name, e.Severity
 		}
 		repeated := seen[key]

@@ -12,13 +12,13 @@ type ExpiryStatus struct {
 	JumpAtStartup bool  `json:"leap_at_start,omitempty"`
 	// SkewMs has, for each broker whose clock is far off, how far that clock is ahead of the
 	// median. With NoMajority, the median itself may be wrong.
-	SkewMs     map[int32]int64   `json:"skew_ms,omitempty"`
-	NoMajority bool              `json:"no_majority,omitempty"`
-	Mismatches []DefaultMismatch `json:"differences,omitempty"`
+	SkewMs     map[int32]int64          `json:"skew_ms,omitempty"`
+	NoMajority bool                     `json:"no_majority,omitempty"`
+	Mismatches []DefaultSettingMismatch `json:"differences,omitempty"`
 }
 
-// DefaultMismatch describes a default setting that differs between brokers.
-type DefaultMismatch struct {
+// DefaultSettingMismatch describes a default setting that differs between brokers.
+type DefaultSettingMismatch struct {
 	Names   []string         `json:"names"`             // the setting and its synonyms; the values are those of the first
 	Values  map[int32]string `json:"values"`            // nil for a user who may not describe settings
 	Dynamic []int32          `json:"dynamic,omitempty"` // the brokers for which it is set at run time

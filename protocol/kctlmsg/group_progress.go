@@ -5,12 +5,12 @@ package kctlmsg
 
 // GroupProgress describes how well a consumer group keeps up with its topics.
 type GroupProgress struct {
-	Group      string          `json:"group"`
-	AtMs       int64           `json:"at_ms"` // on the coordinator's clock
-	Members    int             `json:"members"`
-	Topics     []TopicProgress `json:"topics,omitempty"`
-	Rebalances []Rebalance     `json:"rebalances,omitempty"` // recent ones that lost a member, oldest first
-	Hidden     bool            `json:"hidden,omitempty"`     // topics are omitted because of missing permissions
+	Group      string           `json:"group"`
+	AtMs       int64            `json:"at_ms"` // on the coordinator's clock
+	Members    int              `json:"members"`
+	Topics     []TopicProgress  `json:"topics,omitempty"`
+	Rebalances []GroupRebalance `json:"rebalances,omitempty"` // recent ones that lost a member, oldest first
+	Hidden     bool             `json:"hidden,omitempty"`     // topics are omitted because of missing permissions
 
 	Activity Activity `json:"activity,omitzero"`
 	// Replaced indicates that the group's application has continued under a newly generated group
@@ -47,11 +47,11 @@ type Activity struct {
 	// Joined indicates that the last consumer was a member of the group. Other consumers are
 	// visible only through their commits.
 	Joined bool `json:"joined,omitempty"`
-	// OnceLong indicates that RanLong was true before an idle period was subtracted from RanMs, or
+	// OnceLong indicates that HasRunLong was true before an idle period was subtracted from RanMs, or
 	// that a busy member died.
 	OnceLong bool `json:"once_long,omitempty"`
 	// Returns counts how often the consumers have come back after stopping, up to
-	// MinRegularReturns.
+	// MinRestartsOfRegularGroup.
 	Returns int8 `json:"returns,omitempty"`
 	// BackMs is when the consumers last came back, and MovedMs when a commit last changed an
 	// offset; 0: not known.
@@ -69,32 +69,34 @@ type TypicalCommitDelay struct {
 	OpenMs int64 `json:"-"`
 }
 
-// MinRegularReturns is how often a group's consumers must have come back for the group to count as
+// MinRestartsOfRegularGroup is how often a group's consumers must have come back for the group to count as
 // regular and not ad hoc.
-const MinRegularReturns = 3
+const MinRestartsOfRegularGroup = 3
 
 // UsedByConsumer reports whether the group was last used by a consumer. A single commit without a
 // member is attributed to an admin tool, unless it recurs.
 func (a Activity) UsedByConsumer() bool {
-	return a.Joined || a.RanMs > 0 || a.Returns >= MinRegularReturns
+	return a.Joined || a.RanMs > 0 || a.Returns >= MinRestartsOfRegularGroup
 }
 
-// ExpectedToReturn reports whether consumers that have stopped should come back, unlike those of an
+// ExpectedToRestart reports whether consumers that have stopped should come back, unlike those of an
 // ad hoc group.
-func (a Activity) ExpectedToReturn() bool {
-	return a.UsedByConsumer() && a.RanLong() || a.Returns >= MinRegularReturns
+func (a Activity) ExpectedToRestart() bool {
+	return a.UsedByConsumer() && a.HasRunLong() || a.Returns >= MinRestartsOfRegularGroup
 }
 
-// CommitGapMs is how long after its last commit a consumer that is not a group member counts as
+// ActiveAfterCommitMs is how long after its last commit a consumer that is not a group member counts as
 // running.
-const CommitGapMs = 6 * 60_000
+const ActiveAfterCommitMs = 6 * 60_000
 
-// RanLong reports whether the consumers have ever run for ten minutes, which is longer than an ad
+// HasRunLong reports whether the consumers have ever run for ten minutes, which is longer than an ad
 // hoc consumer does.
-func (a Activity) RanLong() bool { return a.OnceLong || a.RanMs >= 10*60_000 }
+func (a Activity) HasRunLong() bool { return a.OnceLong || a.RanMs >= 10*60_000 }
 
-// Established reports whether the consumers have run for long, or have come back over half a day.
-func (a Activity) Established() bool { return a.RanLong() || a.LastMs-a.FirstMs >= 12*3_600_000 }
+// IsEstablishedGroup reports whether the consumers have run for long, or have come back over half a day.
+func (a Activity) IsEstablishedGroup() bool {
+	return a.HasRunLong() || a.LastMs-a.FirstMs >= 12*3_600_000
+}
 
 // MissedRecords counts the records that were deleted before a group read them, and that it has
 // skipped.
@@ -129,13 +131,13 @@ type TopicProgress struct {
 	Read    int64 `json:"read,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
 
-	ByAge  RetentionUsage   `json:"by_age,omitzero"`
-	BySize RetentionUsage   `json:"by_size,omitzero"`
-	Stuck  WaitingPartition `json:"stuck,omitzero"` // partitions that have a member, and an unusually long wait
-	Held   WaitingPartition `json:"held,omitzero"`  // partitions blocked by an open transaction
+	ByAge  RetentionUsage          `json:"by_age,omitzero"`
+	BySize RetentionUsage          `json:"by_size,omitzero"`
+	Stuck  LongestStalledPartition `json:"stuck,omitzero"` // partitions that have a member, and an unusually long wait
+	Held   LongestStalledPartition `json:"held,omitzero"`  // partitions blocked by an open transaction
 	// Waiting has all partitions with due records beyond a committed offset, also without members.
-	Waiting WaitingPartition `json:"waiting,omitzero"`
-	// Stalled indicates that lag.Stalled has been true, and that a wait from that time still
+	Waiting LongestStalledPartition `json:"waiting,omitzero"`
+	// Stalled indicates that lag.IsStalled has been true, and that a wait from that time still
 	// continues.
 	Stalled bool `json:"stalled,omitempty"`
 	// Unobserved means that a client has measured the lag itself, so the rates will stay unknown.
@@ -144,8 +146,8 @@ type TopicProgress struct {
 	// Slowest is the partition with the largest time lag, which is TimeLagMs. OthersTimeLagMs is
 	// the median time lag of the other partitions with a committed offset. Slowest.Partitions is 0
 	// if there are none, and otherwise 1.
-	Slowest         WaitingPartition `json:"slowest,omitzero"`
-	OthersTimeLagMs int64            `json:"others_time_lag_ms,omitempty"`
+	Slowest         LongestStalledPartition `json:"slowest,omitzero"`
+	OthersTimeLagMs int64                   `json:"others_time_lag_ms,omitempty"`
 	// WatchedMs is how long the coordinator has been measuring.
 	WatchedMs int64 `json:"watched_ms,omitempty"`
 	// Throttled counts the partitions in which karst.replay.bytes.per.second slows the group down.
@@ -176,9 +178,9 @@ type RetentionUsage struct {
 	Limit int64 `json:"limit,omitempty"`
 }
 
-// WaitingPartition describes the partition in which a group's committed offset has not moved for the
+// LongestStalledPartition describes the partition in which a group's committed offset has not moved for the
 // longest time.
-type WaitingPartition struct {
+type LongestStalledPartition struct {
 	Partitions int    `json:"partitions"` // how many partitions make no progress; 0: none
 	Partition  int32  `json:"partition"`
 	Offset     int64  `json:"offset"`

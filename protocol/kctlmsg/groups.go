@@ -3,7 +3,7 @@ package kctlmsg
 // Requests about consumer groups.
 var (
 	// DescribeGroups is served by the coordinator of each group.
-	DescribeGroups = Method[GroupsRequest, Groups]{10020}
+	DescribeGroups = Method[DescribeGroupsRequest, DescribeGroupsResponse]{10020}
 	// MeasureLag asks a leader how far offsets are from the ends of their logs. Brokers send it to
 	// each other on the cluster port only. Its body stays JSON because the previous release uses
 	// it; new calls between brokers go in cluster/wire.
@@ -42,22 +42,22 @@ type DismissGroupLossesRequest struct {
 	ThroughMs int64  `json:"through_ms"`
 }
 
-// GroupsRequest names groups.
-type GroupsRequest struct {
+// DescribeGroupsRequest names groups.
+type DescribeGroupsRequest struct {
 	Groups []string `json:"groups"`
 }
 
-// Groups is the response to DescribeGroups, in the order of the request.
-type Groups struct {
+// DescribeGroupsResponse is the response to DescribeGroups, in the order of the request.
+type DescribeGroupsResponse struct {
 	Groups []Group `json:"groups"`
 }
 
 // Group holds the details of a group that Kafka's APIs do not report.
 type Group struct {
-	Group      string      `json:"group"`
-	State      string      `json:"state"`
-	Partitions []GroupLag  `json:"partitions"`
-	Rebalances []Rebalance `json:"rebalances"` // the last ones that this coordinator saw, oldest first
+	Group      string           `json:"group"`
+	State      string           `json:"state"`
+	Partitions []GroupLag       `json:"partitions"`
+	Rebalances []GroupRebalance `json:"rebalances"` // the last ones that this coordinator saw, oldest first
 	Failure
 }
 
@@ -86,8 +86,8 @@ type GroupLag struct {
 	Discarded DiscardedRecords `json:"given_up,omitzero"`
 }
 
-// Rebalance is a finished rebalance.
-type Rebalance struct {
+// GroupRebalance is a finished rebalance.
+type GroupRebalance struct {
 	Generation int32  `json:"generation"`
 	Cause      string `json:"cause"`
 	Member     string `json:"member_id"`

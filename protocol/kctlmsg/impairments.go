@@ -27,16 +27,16 @@ type ImpairedLink struct {
 	B          int32  `json:"b"`
 	Cause      string `json:"cause"`
 	Recovering bool   `json:"recovering,omitempty"`
-	// Blamed is the broker whose impairment explains the bad link, or NeitherBroker.
+	// Blamed is the broker whose impairment explains the bad link, or BlamedOnNetwork.
 	Blamed int32 `json:"blamed"`
 	// Blocked counts the partitions that commit nothing, because one end leads them and cannot
 	// reach the other, which is in their ISR.
 	Blocked int `json:"blocked_partitions,omitempty"`
 }
 
-// NeitherBroker is the value of ImpairedLink.Blamed if the fault lies in the network between the
+// BlamedOnNetwork is the value of ImpairedLink.Blamed if the fault lies in the network between the
 // brokers.
-const NeitherBroker = -1
+const BlamedOnNetwork = -1
 
 // Broker finds an impaired broker.
 func (v Impairments) Broker(id int32) (ImpairedBroker, bool) {

@@ -1,6 +1,6 @@
 // Package kctlmsg defines Karst's own requests for cluster status and maintenance, which Kafka's
 // protocol does not have. Each is a Method with a request type and a response type: kctl sends it
-// with Method.Call, and a broker serves it with Method.Route or Method.Queue. They use API keys
+// with Method.Call, and a broker serves it with Method.API or Method.QueuedAPI. They use API keys
 // that Apache Kafka will never use. Apart from a few calls between brokers, they are served on the
 // client listeners, where ApiVersions lists them only to kctl.
 //
@@ -32,16 +32,16 @@ import (
 
 // The requests for the status and the maintenance of the cluster.
 var (
-	DescribeCluster = Method[Empty, Cluster]{10000}
-	DescribeNode    = Method[Empty, Node]{10001}
-	Drain           = Method[DrainRequest, ChangeResponse]{10002}
-	Decommission    = Method[DecommissionRequest, DecommissionProgress]{10003}
-	Remove          = Method[RemoveRequest, ChangeResponse]{10004}
-	TransferRaft    = Method[Empty, ChangeResponse]{10005}
+	DescribeCluster        = Method[EmptyRequest, Cluster]{10000}
+	DescribeNode           = Method[EmptyRequest, Node]{10001}
+	DrainBroker            = Method[DrainRequest, ChangeResponse]{10002}
+	Decommission           = Method[DecommissionRequest, DecommissionProgress]{10003}
+	RemoveBroker           = Method[RemoveBrokerRequest, ChangeResponse]{10004}
+	TransferRaftLeadership = Method[EmptyRequest, ChangeResponse]{10005}
 )
 
-// Empty is a request without parameters.
-type Empty struct{}
+// EmptyRequest is a request without parameters.
+type EmptyRequest struct{}
 
 // Cluster is the responding broker's view of the cluster. It may be stale while the metadata log has no leader.
 type Cluster struct {
@@ -120,9 +120,9 @@ type Node struct {
 	SupportedLevel int32 `json:"supported_level"`
 	ClusterLevel   int32 `json:"cluster_level"`
 
-	DirProblems   []DirProblem    `json:"log_dir_problems,omitempty"`
-	MetadataError string          `json:"metadata_error,omitempty"` // why its metadata log cannot be written
-	Strangers     []ForeignBroker `json:"strangers,omitempty"`
+	DirProblems   []DirProblem         `json:"log_dir_problems,omitempty"`
+	MetadataError string               `json:"metadata_error,omitempty"` // why its metadata log cannot be written
+	Strangers     []OtherClusterBroker `json:"strangers,omitempty"`
 	// OfflineReplicas counts the replicas that the broker cannot serve. If such a replica is the
 	// last of its partition, the metadata still shows it as the leader.
 	OfflineReplicas int `json:"offline_replicas,omitempty"`
@@ -214,9 +214,9 @@ type ClientCertificate struct {
 	Untrusted bool      `json:"untrusted,omitempty"` // its CA has left the trust store
 }
 
-// ForeignBroker is a broker of another cluster, found at an address where a member of this cluster was
+// OtherClusterBroker is a broker of another cluster, found at an address where a member of this cluster was
 // expected.
-type ForeignBroker struct {
+type OtherClusterBroker struct {
 	Addr      string `json:"address"`
 	ClusterID string `json:"cluster_id"`
 	// Visitor indicates that the foreign broker initiated the contact, from an address at which
@@ -316,8 +316,8 @@ func (p DecommissionProgress) CancelledSince(before DecommissionProgress) bool {
 	return undrained || p.Reassigning < before.Reassigning && p.Left-p.Reassigning > before.Left-before.Reassigning
 }
 
-// RemoveRequest unregisters a broker that is permanently lost.
-type RemoveRequest struct {
+// RemoveBrokerRequest unregisters a broker that is permanently lost.
+type RemoveBrokerRequest struct {
 	Broker int32 `json:"broker"`
 	// Force unregisters it even if it still has replicas.
 	Force  bool `json:"force"`
@@ -391,12 +391,12 @@ func call(ctx context.Context, to Requester, req *request) (any, error) {
 	return r.body, r.denied
 }
 
-// Route returns the protocol.API that serves the method. serve must respond with Reply, immediately
+// API returns the protocol.API that serves the method. serve must respond with Reply, immediately
 // or later.
 //
 //go:noinline
-func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
-	return protocol.RouteNew(m.key, 0, 0, func() *request { return &request{frame: frame{protocol.KarstAPIKey(m.key), new(Q)}} },
+func (m Method[Q, A]) API(serve func(*protocol.Call, Q)) protocol.API {
+	return protocol.NewCustomAPI(m.key, 0, 0, func() *request { return &request{frame: frame{protocol.KarstAPIKey(m.key), new(Q)}} },
 		func(c *protocol.Call, r *request) { serve(c, *r.body.(*Q)) })
 }
 
@@ -410,13 +410,13 @@ func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
 // Key is the method's API key.
 func (m Method[Q, A]) Key() int16 { return m.key }
 
-// Bodies returns the request and response bodies of the messages that protocol.API.Observe
+// DecodeBodies returns the request and response bodies of the messages that protocol.API.Observe
 // receives.
 //
 //go:noinline
-func (m Method[Q, A]) Bodies(req kmsg.Request, resp kmsg.Response) (q Q, a A, ok bool) {
+func (m Method[Q, A]) DecodeBodies(req kmsg.Request, resp kmsg.Response) (q Q, a A, ok bool) {
 	if r, own := resp.(*response); own {
-		a, ok = r.body.(A) // the response of Deny has another type
+		a, ok = r.body.(A) // the response of ReplyDenied has another type
 	}
 	return *req.(*request).body.(*Q), a, ok
 }

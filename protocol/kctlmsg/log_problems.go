@@ -3,10 +3,10 @@ package kctlmsg
 // Requests about the logs of partitions.
 var (
 	// DescribeLogs is served by each broker for its own logs.
-	DescribeLogs = Method[Empty, DescribeLogsResponse]{10006}
-	// Checksum is sent by followers to leaders, on the cluster port only. Its body stays JSON
+	DescribeLogs = Method[EmptyRequest, DescribeLogsResponse]{10006}
+	// ChecksumLogRange is sent by followers to leaders, on the cluster port only. Its body stays JSON
 	// because the previous release uses it; new calls between brokers go in cluster/wire.
-	Checksum = Method[ChecksumRequest, ChecksumResponse]{10022}
+	ChecksumLogRange = Method[ChecksumRequest, ChecksumResponse]{10022}
 )
 
 // HiddenName replaces the name of a topic or setting that the caller may not describe. No topic can
@@ -26,20 +26,20 @@ type DescribeLogsResponse struct {
 	Expiry      *ExpiryStatus `json:"agreement,omitempty"`
 	// Settings lists the configuration values that keep the meaning which an earlier release gave
 	// them. Every broker reports such values of all topics and of the cluster.
-	Settings []LegacySetting `json:"settings,omitempty"`
+	Settings []IncompatibleStoredSetting `json:"settings,omitempty"`
 	// Ephemeral describes which of the broker's directories will be lost with its container, and
 	// why.
 	Ephemeral string `json:"ephemeral,omitempty"`
 	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
-	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
+	UnknownPolicy []UnknownCleanupPolicy `json:"unknown_policy,omitempty"`
 	// Raised lists the first of the retention limits that a restore has raised.
-	Raised []RaisedLimit `json:"raised_limits,omitempty"`
+	Raised []LimitRaisedByRestore `json:"raised_limits,omitempty"`
 	// Hanging lists the hanging transactions in the partitions that the broker leads. TxnsSearched
 	// is false if the broker has not searched for them, because its metadata is not current.
 	Hanging      []OpenTxn `json:"hanging_transactions,omitempty"`
 	TxnsSearched bool      `json:"transactions_searched,omitempty"`
 	// Security is nil for a user who may not describe settings.
-	Security *SecurityFacts `json:"security,omitempty"`
+	Security *SecuritySummary `json:"security,omitempty"`
 	// Failing is Node.Background with the details that the caller may see.
 	Failing []FailingTask `json:"failing,omitempty"`
 	// Strays summarizes the stray logs, which are on disk but not served, by topic and reason.
@@ -52,9 +52,9 @@ type DescribeLogsResponse struct {
 	GossipUnreachable []int32 `json:"gossip_unreached,omitempty"`
 }
 
-// LegacySetting is a value that an earlier release stored or ran with, and that this release would
+// IncompatibleStoredSetting is a value that an earlier release stored or ran with, and that this release would
 // reject or interpret differently.
-type LegacySetting struct {
+type IncompatibleStoredSetting struct {
 	Resource string `json:"resource"` // "topic orders", "broker 2" or "broker default"
 	Name     string `json:"name"`     // the option
 	Reason   string `json:"reason"`   // how it is read here, as a full clause without secrets
@@ -64,16 +64,16 @@ type LegacySetting struct {
 	Set string `json:"set,omitempty"`
 }
 
-// RaisedLimit is a topic's setting that a restore has raised, and that nobody has set since.
-type RaisedLimit struct {
+// LimitRaisedByRestore is a topic's setting that a restore has raised, and that nobody has set since.
+type LimitRaisedByRestore struct {
 	Topic  string `json:"topic"`
 	Name   string `json:"name"`
 	Value  string `json:"value"`
 	Before string `json:"before,omitempty"` // "": the brokers' default
 }
 
-// UnknownPolicy is an imported topic whose cleanup policy nobody has set since the import.
-type UnknownPolicy struct {
+// UnknownCleanupPolicy is an imported topic whose cleanup policy nobody has set since the import.
+type UnknownCleanupPolicy struct {
 	Topic string `json:"topic"`
 	// KeepsAll is true if the import configured the topic to keep every record. Otherwise an
 	// earlier release imported the topic, and retention runs with the broker's defaults.
@@ -82,9 +82,9 @@ type UnknownPolicy struct {
 
 // The problems that a log directory can have.
 const (
-	DirOffline = "offline" // it had an I/O error and is not used until the broker restarts
-	DirStalled = "stalled" // an operation is overdue
-	DirFull    = "full"    // its disk has reached the reserve
+	DirProblemOffline = "offline" // it had an I/O error and is not used until the broker restarts
+	DirProblemStalled = "stalled" // an operation is overdue
+	DirProblemFull    = "full"    // its disk has reached the reserve
 )
 
 // DirProblem describes a log directory that rejects writes.
@@ -96,12 +96,12 @@ type DirProblem struct {
 
 // The problems that a log can have.
 const (
-	LogCorrupt        = "damaged"  // its bytes are not those that were written
-	LogOpenFailed     = "unopened" // it cannot be opened, for a reason other than corruption
-	LogDiffers        = "differs"  // bytes are not the leader's
-	LogCleanupBlocked = "held"     // it is not deleted or compacted although it should be
-	LogAheadOfLeader  = "ahead"    // an in-sync follower will not truncate committed records (From to To) that its leader is missing
-	LogAwaitsArchive  = "awaits"   // a leader is missing archived records (From to To), and serves no clients until it has them
+	LogCorrupt                = "damaged"  // its bytes are not those that were written
+	LogOpenFailed             = "unopened" // it cannot be opened, for a reason other than corruption
+	LogDiffersFromLeader      = "differs"  // bytes are not the leader's
+	LogCleanupBlocked         = "held"     // it is not deleted or compacted although it should be
+	LogAheadOfLeader          = "ahead"    // an in-sync follower will not truncate committed records (From to To) that its leader is missing
+	LogMissingArchivedRecords = "awaits"   // a leader is missing archived records (From to To), and serves no clients until it has them
 )
 
 // LogProblem describes the problem of one log.
@@ -118,8 +118,8 @@ type LogProblem struct {
 	// HeldBy is the cause of LogCleanupBlocked: timestamps, replicas, transaction, room or failure.
 	HeldBy string `json:"held_by,omitempty"`
 	// Dir is the absolute path of its directory, if the broker knows it.
-	Dir         string      `json:"dir,omitempty"`
-	OtherCopies OtherCopies `json:"copies,omitzero"` // of a corrupt log
+	Dir         string           `json:"dir,omitempty"`
+	OtherCopies NonReplicaCopies `json:"copies,omitzero"` // of a corrupt log
 }
 
 // ChecksumRequest asks for the checksum of a range of offsets.

@@ -5,7 +5,7 @@ import "slices"
 // The requests for mirrors. Any broker serves them.
 var (
 	// DescribeMirrors gives the whole status, gathered from the leaders and the controller.
-	DescribeMirrors = Method[MirrorsRequest, Mirrors]{DescribeMirrorsKey}
+	DescribeMirrors = Method[DescribeMirrorsRequest, DescribeMirrorsResponse]{DescribeMirrorsKey}
 	CreateMirror    = Method[CreateMirrorRequest, MirrorPlan]{CreateMirrorKey}
 	ChangeMirror    = Method[ChangeMirrorRequest, ChangeMirrorResponse]{ChangeMirrorKey}
 )
@@ -20,17 +20,17 @@ const (
 // The states of mirrors, topics and partitions, as KIP-1279 names them. STOPPING lasts until the
 // partitions take writes. RETURNING and RETURNED are Karst's, for `kctl mirror back`.
 const (
-	StateMirroring = "MIRRORING"
-	StatePaused    = "PAUSED"
-	StateStopping  = "STOPPING"
-	StateStopped   = "STOPPED"
-	StateFailed    = "FAILED"
-	StateReturning = "RETURNING"
-	StateReturned  = "RETURNED"
+	MirrorStateMirroring   = "MIRRORING"
+	MirrorStatePaused      = "PAUSED"
+	MirrorStateStopping    = "STOPPING"
+	MirrorStateStopped     = "STOPPED"
+	MirrorStateFailed      = "FAILED"
+	MirrorStateFailingBack = "RETURNING"
+	MirrorStateFailedBack  = "RETURNED"
 )
 
-// MirrorsRequest asks for one mirror, or for all if Name is empty.
-type MirrorsRequest struct {
+// DescribeMirrorsRequest asks for one mirror, or for all if Name is empty.
+type DescribeMirrorsRequest struct {
 	Name       string `json:"name,omitempty"`
 	Partitions bool   `json:"partitions,omitempty"` // list every partition, not only those with an error
 	// WithinMs, unless it is 0, asks for source information that is at most this many milliseconds
@@ -39,8 +39,8 @@ type MirrorsRequest struct {
 	WithinMs int64 `json:"within_ms,omitempty"`
 }
 
-// Mirrors is the status of mirrors.
-type Mirrors struct {
+// DescribeMirrorsResponse is the status of mirrors.
+type DescribeMirrorsResponse struct {
 	Failure
 	Mirrors []Mirror `json:"mirrors"`
 	// Unreachable lists the brokers that did not report. The lag of their partitions is unknown.
@@ -59,7 +59,7 @@ type Mirror struct {
 	// the age of the last poll that succeeded; -1: none has.
 	SourceError string        `json:"source_error,omitempty"`
 	PolledMs    int64         `json:"polled_ms"`
-	Stale       bool          `json:"stale,omitempty"` // see MirrorsRequest.WithinMs
+	Stale       bool          `json:"stale,omitempty"` // see DescribeMirrorsRequest.WithinMs
 	Topics      []MirrorTopic `json:"topics"`
 	MirrorMetadata
 	// Waiting is what a cutover waits for, or what was still active when the cutover was abandoned.
@@ -111,13 +111,13 @@ type MirrorNote struct {
 
 // The values of MirrorNote.Kind.
 const (
-	NoteNotMirrored  = "uncopied"      // a selected topic is not being mirrored
-	NoteOtherSchemas = "other-schemas" // the source's schemas are left out, and Topic has different ones here
-	NoteTokenURL     = "token-url"     // the mirror's token endpoint is not among the allowed URLs
-	NoteDeniedGroups = "denied-groups" // in MissingPermissions: offsets are not mirrored, which blocks a cutover
-	NoteFreezeFailed = "unfreezable"   // in Waiting: the cutover was abandoned, and Text explains what to do
-	NoteRepeatedJobs = "jobs"          // a share group would run finished jobs again
-	NoteWarning      = "warning"       // anything else that can do harm
+	MirrorNoteTopicNotMirrored   = "uncopied"      // a selected topic is not being mirrored
+	MirrorNoteSchemasDiffer      = "other-schemas" // the source's schemas are left out, and Topic has different ones here
+	MirrorNoteTokenURLNotAllowed = "token-url"     // the mirror's token endpoint is not among the allowed URLs
+	MirrorNoteDeniedGroups       = "denied-groups" // in MissingPermissions: offsets are not mirrored, which blocks a cutover
+	MirrorNoteFreezeFailed       = "unfreezable"   // in Waiting: the cutover was abandoned, and Text explains what to do
+	MirrorNoteShareRedelivery    = "jobs"          // a share group would run finished jobs again
+	MirrorNoteWarning            = "warning"       // anything else that can do harm
 )
 
 // MirrorLag is the progress of a partition, or the sum of several. -1 is "unknown".
@@ -132,7 +132,7 @@ type MirrorLag struct {
 	LeftMs           int64   `json:"left_ms"` // until the lag is gone; -1 also if it does not shrink
 	// Last is the last known lag, and is set while the source cluster does not respond. LagRecords
 	// is then only a lower bound, so a lag of 0 is reported as -1 (unknown).
-	Last *LastLag `json:"last,omitempty"`
+	Last *LastKnownMirrorLag `json:"last,omitempty"`
 	// UncheckedPartitions counts the partitions that may have keys which the source has deleted.
 	// They have not caught up, whatever their lag, until their keys have been compared with the
 	// source's.
@@ -144,8 +144,8 @@ type MirrorLag struct {
 	OffsetsDue     bool `json:"offsets_due,omitempty"`
 }
 
-// LastLag is the lag when the source last responded, which was AgeMs ago; -1: at an unknown time.
-type LastLag struct {
+// LastKnownMirrorLag is the lag when the source last responded, which was AgeMs ago; -1: at an unknown time.
+type LastKnownMirrorLag struct {
 	Records int64 `json:"records"`
 	AgeMs   int64 `json:"age_ms"`
 }
@@ -222,14 +222,14 @@ type CreateMirrorRequest struct {
 // plan as is known.
 type MirrorPlan struct {
 	Failure
-	SourceID string         `json:"source_cluster_id"`
-	Topics   []PlannedTopic `json:"topics"`
+	SourceID string            `json:"source_cluster_id"`
+	Topics   []MirrorPlanTopic `json:"topics"`
 	MirrorMetadata
-	Missing []MissingItem `json:"missing,omitempty"`
+	Missing []UnmirroredItem `json:"missing,omitempty"`
 }
 
-// PlannedTopic is a topic that the filters select. -1 is "unknown".
-type PlannedTopic struct {
+// MirrorPlanTopic is a topic that the filters select. -1 is "unknown".
+type MirrorPlanTopic struct {
 	Name         string `json:"name"`
 	Partitions   int    `json:"partitions"`
 	Records      int64  `json:"records"` // counts offsets, including gaps
@@ -243,16 +243,16 @@ type MirrorAction string
 
 // The values of MirrorAction.
 const (
-	MirrorAlter  MirrorAction = "alter"
-	MirrorPause  MirrorAction = "pause"
-	MirrorResume MirrorAction = "resume" // also mirrors again the stopped topics that were deleted here
-	// MirrorCutover returns immediately. The topics are STOPPING until they are STOPPED, or
-	// MIRRORING again after the timeout or MirrorCancel.
-	MirrorCutover  MirrorAction = "cutover"
-	MirrorCancel   MirrorAction = "cancel"
-	MirrorFailover MirrorAction = "failover"
-	MirrorRecover  MirrorAction = "recover"
-	MirrorDelete   MirrorAction = "delete"
+	MirrorActionAlter  MirrorAction = "alter"
+	MirrorActionPause  MirrorAction = "pause"
+	MirrorActionResume MirrorAction = "resume" // also mirrors again the stopped topics that were deleted here
+	// MirrorActionCutover returns immediately. The topics are STOPPING until they are STOPPED, or
+	// MIRRORING again after the timeout or MirrorActionCancel.
+	MirrorActionCutover  MirrorAction = "cutover"
+	MirrorActionCancel   MirrorAction = "cancel"
+	MirrorActionFailover MirrorAction = "failover"
+	MirrorActionRecover  MirrorAction = "recover"
+	MirrorActionDelete   MirrorAction = "delete"
 )
 
 // ChangeMirrorRequest changes a mirror.
@@ -263,25 +263,25 @@ type ChangeMirrorRequest struct {
 	Topics []string `json:"topics,omitempty"`
 	DryRun bool     `json:"dry_run,omitempty"`
 
-	Settings  map[string]string `json:"settings,omitempty"`   // of MirrorAlter; "" removes one
-	Freeze    bool              `json:"freeze,omitempty"`     // of MirrorCutover
-	TimeoutMs int64             `json:"timeout_ms,omitempty"` // of MirrorCutover; 0: five minutes
-	Deletions DeletionsChoice   `json:"deletions,omitempty"`  // of MirrorCutover
+	Settings  map[string]string     `json:"settings,omitempty"`   // of MirrorActionAlter; "" removes one
+	Freeze    bool                  `json:"freeze,omitempty"`     // of MirrorActionCutover
+	TimeoutMs int64                 `json:"timeout_ms,omitempty"` // of MirrorActionCutover; 0: five minutes
+	Deletions PendingDeletionPolicy `json:"deletions,omitempty"`  // of MirrorActionCutover
 	// RepeatJobs lets a cutover proceed although share groups will process finished records again.
-	// DeleteAll implies it.
+	// PendingDeletionApply implies it.
 	RepeatJobs bool `json:"repeat_jobs,omitempty"`
 }
 
-// DeletionsChoice specifies what a cutover does with the source's deletions that are still pending
+// PendingDeletionPolicy specifies what a cutover does with the source's deletions that are still pending
 // here.
-type DeletionsChoice string
+type PendingDeletionPolicy string
 
-// The values of DeletionsChoice.
+// The values of PendingDeletionPolicy.
 const (
-	DeleteUnlessEmpty DeletionsChoice = ""     // fail if they would empty a partition
-	DeleteAfterAsking DeletionsChoice = "ask"  // fail if there are any; the response lists them
-	DeleteAll         DeletionsChoice = "all"  // apply them
-	DeleteNothing     DeletionsChoice = "keep" // drop them, and keep the records
+	PendingDeletionApplyUnlessEmptying PendingDeletionPolicy = ""     // fail if they would empty a partition
+	PendingDeletionAsk                 PendingDeletionPolicy = "ask"  // fail if there are any; the response lists them
+	PendingDeletionApply               PendingDeletionPolicy = "all"  // apply them
+	PendingDeletionDiscard             PendingDeletionPolicy = "keep" // drop them, and keep the records
 )
 
 // ChangeMirrorResponse describes what a change did, or would do.
@@ -292,11 +292,11 @@ type ChangeMirrorResponse struct {
 	Losses []MirrorLoss `json:"losses,omitempty"`
 	Notes  []MirrorNote `json:"notes,omitempty"`
 	// Deletions are what a cutover deletes here beyond the retention, or would have deleted if it
-	// had not been rejected. KeepsRecords confirms DeleteNothing: the deletions are dropped.
+	// had not been rejected. KeepsRecords confirms PendingDeletionDiscard: the deletions are dropped.
 	Deletions    []MirrorDeletion `json:"deletions,omitempty"`
 	KeepsRecords bool             `json:"keeps,omitempty"`
 	// Missing is what clients would miss after a cut-over at the time of the request.
-	Missing []MissingItem `json:"missing,omitempty"`
+	Missing []UnmirroredItem `json:"missing,omitempty"`
 }
 
 // MirrorDeletion is a deletion that a cut-over takes over from the source. It is a changed setting
@@ -330,41 +330,41 @@ type MirrorLoss struct {
 
 // IsMirroring reports whether the mirror is currently reading from its source cluster.
 func (m Mirror) IsMirroring() bool {
-	return m.State == StateMirroring || m.State == StateFailed || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool {
-		return m.State != StatePaused && t.State != StatePaused && !t.Ended()
+	return m.State == MirrorStateMirroring || m.State == MirrorStateFailed || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool {
+		return m.State != MirrorStatePaused && t.State != MirrorStatePaused && !t.MirroringEnded()
 	})
 }
 
-// Ending reports whether a cut-over or a failover of some topics is under way.
-func (m Mirror) Ending() bool {
-	return m.State == StateStopping || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool { return t.State == StateStopping })
+// IsStopping reports whether a cut-over or a failover of some topics is under way.
+func (m Mirror) IsStopping() bool {
+	return m.State == MirrorStateStopping || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool { return t.State == MirrorStateStopping })
 }
 
-// Ended reports whether mirroring of the topic has ended.
-func (t MirrorTopic) Ended() bool {
-	return t.EndedAtMs != 0 || t.State == StateStopped || t.State == StateReturning || t.State == StateReturned
+// MirroringEnded reports whether mirroring of the topic has ended.
+func (t MirrorTopic) MirroringEnded() bool {
+	return t.EndedAtMs != 0 || t.State == MirrorStateStopped || t.State == MirrorStateFailingBack || t.State == MirrorStateFailedBack
 }
 
 // FailedOver reports whether a failover has ended the mirroring of the topic.
 func (t MirrorTopic) FailedOver() bool { return t.EndedAtMs != 0 && len(t.Ends) == 0 }
 
-// Missed counts the offsets that the source deleted before they were copied.
-func (t MirrorTopic) Missed() (n int64) {
+// MissedOffsets counts the offsets that the source deleted before they were copied.
+func (t MirrorTopic) MissedOffsets() (n int64) {
 	for _, p := range t.Partitions {
 		n += p.Missed
 	}
 	return n
 }
 
-// SkippedOfKind returns the notes in Skipped that have a kind.
-func (x MirrorMetadata) SkippedOfKind(kind string) []MirrorNote {
+// SkippedNotesOfKind returns the notes in Skipped that have a kind.
+func (x MirrorMetadata) SkippedNotesOfKind(kind string) []MirrorNote {
 	return slices.DeleteFunc(slices.Clone(x.Skipped), func(n MirrorNote) bool { return n.Kind != kind })
 }
 
-// NotMirrored returns a note for each topic that a running mirror selects but does not mirror.
-func (m Mirror) NotMirrored() []MirrorNote {
+// UnmirroredTopicNotes returns a note for each topic that a running mirror selects but does not mirror.
+func (m Mirror) UnmirroredTopicNotes() []MirrorNote {
 	if !m.IsMirroring() {
 		return nil
 	}
-	return m.SkippedOfKind(NoteNotMirrored)
+	return m.SkippedNotesOfKind(MirrorNoteTopicNotMirrored)
 }

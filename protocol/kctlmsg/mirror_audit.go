@@ -16,7 +16,7 @@ func RedactForAudit(key int16, body []byte) []byte {
 	}
 	var q ChangeMirrorRequest    // it has all fields of CreateMirrorRequest
 	_ = json.Unmarshal(body, &q) // what does not decode is left out
-	q.Settings = RedactSettings(q.Settings)
+	q.Settings = RedactMirrorSettings(q.Settings)
 	if key == CreateMirrorKey {
 		q.Action = "create"
 	}
@@ -24,8 +24,8 @@ func RedactForAudit(key int16, body []byte) []byte {
 	return shown
 }
 
-// RedactSettings returns a mirror's settings as RedactForAudit shows them.
-func RedactSettings(settings map[string]string) map[string]string {
+// RedactMirrorSettings returns a mirror's settings as RedactForAudit shows them.
+func RedactMirrorSettings(settings map[string]string) map[string]string {
 	shown := maps.Clone(settings)
 	for name, value := range shown {
 		switch filter := strings.HasSuffix(name, ".include") || strings.HasSuffix(name, ".exclude"); {

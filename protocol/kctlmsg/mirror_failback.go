@@ -12,12 +12,12 @@ type FailbackStep string
 
 // The values of FailbackStep.
 const (
-	FailbackRead           FailbackStep = "read"   // changes nothing
-	FailbackBegin          FailbackStep = "begin"  // makes stopped topics read-only and pauses their cleanup
-	FailbackUnfreeze       FailbackStep = "thaw"   // lifts the freeze at the source
-	FailbackSaveCheckpoint FailbackStep = "mark"   // replaces one topic's checkpoint Prev with Next
-	FailbackDone           FailbackStep = "done"   // records that the source has everything
-	FailbackCancel         FailbackStep = "cancel" // makes the topics writable again, and keeps their checkpoints
+	FailbackStepRead           FailbackStep = "read"   // changes nothing
+	FailbackStepBegin          FailbackStep = "begin"  // makes stopped topics read-only and pauses their cleanup
+	FailbackStepUnfreeze       FailbackStep = "thaw"   // lifts the freeze at the source
+	FailbackStepSaveCheckpoint FailbackStep = "mark"   // replaces one topic's checkpoint Prev with Next
+	FailbackStepDone           FailbackStep = "done"   // records that the source has everything
+	FailbackStepCancel         FailbackStep = "cancel" // makes the topics writable again, and keeps their checkpoints
 )
 
 // FailbackRequest asks for one step of `kctl mirror back` on some topics of a mirror.
@@ -50,12 +50,12 @@ type FailbackState struct {
 	Topics []FailbackTopic `json:"topics"`
 }
 
-// FailbackTopic has the partitions of a topic, in order. After FailbackSaveCheckpoint, it has only that partition.
+// FailbackTopic has the partitions of a topic, in order. After FailbackStepSaveCheckpoint, it has only that partition.
 type FailbackTopic struct {
 	Partitions []FailbackPartition `json:"partitions"`
 }
 
-// FailbackPartition is the stored state of a partition. After FailbackBegin, a leader with this
+// FailbackPartition is the stored state of a partition. After FailbackStepBegin, a leader with this
 // epoch or a later one rejects producers.
 type FailbackPartition struct {
 	LeaderEpoch int32              `json:"leader_epoch"`

@@ -1,13 +1,13 @@
 package kctlmsg
 
-// MissingItem is something that clients have at a mirror's source, and that will be missing in this
+// UnmirroredItem is something that clients have at a mirror's source, and that will be missing in this
 // cluster.
-type MissingItem struct {
-	Kind MissingKind `json:"kind"`
+type UnmirroredItem struct {
+	Kind UnmirroredKind `json:"kind"`
 	// Topics and Groups have all names that the texts and the command mention.
 	Topics []string `json:"topics,omitempty"`
 	Groups []string `json:"groups,omitempty"`
-	Count  int64    `json:"count,omitempty"` // of MissingJobs
+	Count  int64    `json:"count,omitempty"` // of UnmirroredShareAcks
 	Text   string   `json:"text"`
 	Advice string   `json:"advice"`
 	// TransactionalIDs has the ids that the entry takes from the source's list of transactions.
@@ -18,32 +18,32 @@ type MissingItem struct {
 	BlocksCutover bool   `json:"waits,omitempty"`   // a cutover waits for it
 }
 
-// MissingKind is the type of a MissingItem.
-type MissingKind string
+// UnmirroredKind is the type of a UnmirroredItem.
+type UnmirroredKind string
 
-// The values of MissingKind.
+// The values of UnmirroredKind.
 const (
-	MissingGroups      MissingKind = "groups"      // the offsets of groups that the source does not show
-	MissingJobs        MissingKind = "jobs"        // the records that share groups have finished above their start offsets
-	MissingPermissions MissingKind = "permissions" // those that no copied ACL carries over
-	MissingACLs        MissingKind = "acls"        // the effect of copied ACLs that match nothing here
-	MissingSchemas     MissingKind = "schemas"
-	MissingTopics      MissingKind = "topics"   // those that nobody has chosen to leave out
-	MissingSettings    MissingKind = "settings" // size limits that an earlier freeze hides
-	MissingUnchecked   MissingKind = "answer"   // nothing could be checked
+	UnmirroredGroups      UnmirroredKind = "groups"      // the offsets of groups that the source does not show
+	UnmirroredShareAcks   UnmirroredKind = "jobs"        // the records that share groups have finished above their start offsets
+	UnmirroredPermissions UnmirroredKind = "permissions" // those that no copied ACL carries over
+	UnmirroredACLs        UnmirroredKind = "acls"        // the effect of copied ACLs that match nothing here
+	UnmirroredSchemas     UnmirroredKind = "schemas"
+	UnmirroredTopics      UnmirroredKind = "topics"   // those that nobody has chosen to leave out
+	UnmirroredSettings    UnmirroredKind = "settings" // size limits that an earlier freeze hides
+	UnmirroredKindUnknown UnmirroredKind = "answer"   // nothing could be checked
 )
 
 // String returns the whole entry as one line.
-func (m MissingItem) String() string {
+func (m UnmirroredItem) String() string {
 	if m.Command == "" {
-		return m.Note("").Text
+		return m.ToMirrorNote("").Text
 	}
-	return m.Note("").Text + " (`" + m.Command + "`)"
+	return m.ToMirrorNote("").Text + " (`" + m.Command + "`)"
 }
 
-// Note returns the item as a note for a mirror's status. ACLs can hide a note only for one topic
+// ToMirrorNote returns the item as a note for a mirror's status. ACLs can hide a note only for one topic
 // and one group, so the note omits the command, and the item's texts must name no more than those.
-func (m MissingItem) Note(kind string) MirrorNote {
+func (m UnmirroredItem) ToMirrorNote(kind string) MirrorNote {
 	n := MirrorNote{Kind: kind, Text: m.Text + "; " + m.Advice}
 	if len(m.Topics) == 1 {
 		n.Topic = m.Topics[0]

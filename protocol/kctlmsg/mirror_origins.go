@@ -2,23 +2,23 @@ package kctlmsg
 
 // MirrorOrigins asks a cluster what it has copied from another one. A mirror asks its source that
 // about its own cluster.
-var MirrorOrigins = Method[OriginsRequest, Origins]{MirrorOriginsKey}
+var MirrorOrigins = Method[MirrorOriginsRequest, MirrorOriginsResponse]{MirrorOriginsKey}
 
 // MirrorOriginsKey is the API key of MirrorOrigins.
 const MirrorOriginsKey = 10064
 
-// OriginsRequest names the cluster from which the topics were mirrored.
-type OriginsRequest struct {
+// MirrorOriginsRequest names the cluster from which the topics were mirrored.
+type MirrorOriginsRequest struct {
 	ClusterID string `json:"cluster_id"`
 	// RestoredTopics are the ids of its topics, if the cluster was restored from a backup.
 	RestoredTopics []string `json:"restored_topics,omitempty"`
 }
 
-// Origins lists what a cluster's mirrors have copied from another cluster.
-type Origins struct {
+// MirrorOriginsResponse lists what a cluster's mirrors have copied from another cluster.
+type MirrorOriginsResponse struct {
 	Failure
-	Topics []OriginTopic `json:"topics"` // sorted by name
-	Rules  []OriginRule  `json:"rules"`
+	Topics []MirrorOriginTopic  `json:"topics"` // sorted by name
+	Rules  []MirroredACLOrQuota `json:"rules"`
 	// Version rises with each change of a running mirror of that cluster.
 	Version uint64 `json:"version"`
 	// Restored indicates that the topics were mirrored from the clusters that the caller replaces.
@@ -27,8 +27,8 @@ type Origins struct {
 	Filters  []map[string]string `json:"filters,omitempty"`
 }
 
-// OriginTopic is a mirror topic, or a former one.
-type OriginTopic struct {
+// MirrorOriginTopic is a mirror topic, or a former one.
+type MirrorOriginTopic struct {
 	Name     string   `json:"name"`
 	ID       string   `json:"id"`        // of the mirror topic
 	SourceID string   `json:"source_id"` // of the topic that it was copied from
@@ -50,8 +50,8 @@ type EndedSettings struct {
 	FailedOver bool `json:"failed_over"`
 }
 
-// OriginRule is an ACL or a quota that was copied. It may have been removed since.
-type OriginRule struct {
+// MirroredACLOrQuota is an ACL or a quota that was copied. It may have been removed since.
+type MirroredACLOrQuota struct {
 	Rule    []byte `json:"rule"`    // in the encoding of the metadata log, which keeps names that are not UTF-8
 	Running bool   `json:"running"` // the mirrored rule still follows its source
 }

@@ -2,19 +2,19 @@ package kctlmsg
 
 import "time"
 
-// NotifyTest makes a broker send a test message to its webhook.
-var NotifyTest = Method[Empty, NotifyTestResponse]{NotifyTestKey}
+// SendTestNotification makes a broker send a test message to its webhook.
+var SendTestNotification = Method[EmptyRequest, SendTestNotificationResponse]{SendTestNotificationKey}
 
 const (
-	// NotifyTestKey is the API key of NotifyTest.
-	NotifyTestKey = 10081
-	// NotifyTestTimeout is how long the broker waits for the receiver.
-	NotifyTestTimeout = 8 * time.Second
+	// SendTestNotificationKey is the API key of SendTestNotification.
+	SendTestNotificationKey = 10081
+	// SendTestNotificationTimeout is how long the broker waits for the receiver.
+	SendTestNotificationTimeout = 8 * time.Second
 )
 
-// NotifyTestResponse is the response to NotifyTest. Without a Failure, the receiver has accepted
+// SendTestNotificationResponse is the response to SendTestNotification. Without a Failure, the receiver has accepted
 // the message.
-type NotifyTestResponse struct {
+type SendTestNotificationResponse struct {
 	Failure
 	ID string `json:"id,omitempty"` // of the message; empty if none was sent
 }

@@ -6,7 +6,7 @@ var (
 	StartReassignments = Method[ReassignRequest, ReassignResponse]{StartReassignmentsKey}
 	// DescribeBalance asks the controller how evenly replicas are spread over the brokers, and
 	// which reassignments it is running or planning.
-	DescribeBalance = Method[BalanceRequest, BalanceStatus]{DescribeBalanceKey}
+	DescribeBalance = Method[DescribeBalanceRequest, BalanceStatus]{DescribeBalanceKey}
 )
 
 // The API keys of those requests. A client looks for them in the ApiVersions response.
@@ -15,8 +15,8 @@ const (
 	DescribeBalanceKey    = 10011
 )
 
-// MinThrottle is the lowest throttle of a reassignment, in bytes per second.
-const MinThrottle = 1024
+// MinReassignmentThrottle is the lowest throttle of a reassignment, in bytes per second.
+const MinReassignmentThrottle = 1024
 
 // ReassignRequest assigns partitions to new sets of replicas.
 type ReassignRequest struct {
@@ -37,9 +37,9 @@ type ReassignResponse struct {
 	Failure
 }
 
-// BalanceRequest asks for the state of balancing. With Inputs, the response has the data that kctl
+// DescribeBalanceRequest asks for the state of balancing. With Inputs, the response has the data that kctl
 // needs to make its own plan, instead of the controller's plan.
-type BalanceRequest struct {
+type DescribeBalanceRequest struct {
 	Inputs bool `json:"inputs"`
 }
 
@@ -78,15 +78,15 @@ type BrokerRack struct {
 
 // RebalancePlan summarizes the reassignments of a rebalance. It names no topic.
 type RebalancePlan struct {
-	Brokers    []BrokerPlan `json:"brokers"`       // by id
-	Partitions int          `json:"partitions"`    // that change
-	Replicas   int          `json:"replicas"`      // that are copied
-	Bytes      int64        `json:"bytes"`         // that are copied
-	Estimated  int          `json:"unknown_sizes"` // partitions whose size is estimated from others
+	Brokers    []BrokerRebalancePlan `json:"brokers"`       // by id
+	Partitions int                   `json:"partitions"`    // that change
+	Replicas   int                   `json:"replicas"`      // that are copied
+	Bytes      int64                 `json:"bytes"`         // that are copied
+	Estimated  int                   `json:"unknown_sizes"` // partitions whose size is estimated from others
 }
 
-// BrokerPlan is one broker's part in a rebalance plan.
-type BrokerPlan struct {
+// BrokerRebalancePlan is one broker's part in a rebalance plan.
+type BrokerRebalancePlan struct {
 	Broker int32      `json:"broker"`
 	Before BrokerLoad `json:"before"`
 	After  BrokerLoad `json:"after"`

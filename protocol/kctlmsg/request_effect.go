@@ -13,12 +13,12 @@ type RequestEffect struct {
 	FirstRequest []byte
 }
 
-// EffectOf decodes a request's body exactly as its handler will, so that a field which the handler
+// RequestEffectOf decodes a request's body exactly as its handler will, so that a field which the handler
 // ignores cannot disguise a change as a dry run.
-func EffectOf(key int16, body []byte) (in RequestEffect) {
+func RequestEffectOf(key int16, body []byte) (in RequestEffect) {
 	switch key {
-	case Drain.key:
-		q := Drain.decode(body)
+	case DrainBroker.key:
+		q := DrainBroker.decode(body)
 		in = RequestEffect{ReadOnly: q.DryRun, Async: !q.Undo}
 		if q.ContinueOnly && !q.Undo {
 			q.ContinueOnly = false
@@ -31,12 +31,12 @@ func EffectOf(key int16, body []byte) (in RequestEffect) {
 			q.Since = nil
 			in.FirstRequest, _ = json.Marshal(q) // likewise
 		}
-	case Remove.key:
-		in.ReadOnly = Remove.decode(body).DryRun
+	case RemoveBroker.key:
+		in.ReadOnly = RemoveBroker.decode(body).DryRun
 	case StartReassignments.key:
 		in.Async = true
-	case Prune.key:
-		in.ReadOnly = len(Prune.decode(body).Paths) == 0
+	case PruneStrayLogs.key:
+		in.ReadOnly = len(PruneStrayLogs.decode(body).Paths) == 0
 	case DismissLosses.key:
 		in.ReadOnly = len(DismissLosses.decode(body).IDs) == 0
 	case CreateMirror.key:
@@ -44,9 +44,9 @@ func EffectOf(key int16, body []byte) (in RequestEffect) {
 	case ChangeMirror.key:
 		q := ChangeMirror.decode(body)
 		in.ReadOnly = q.DryRun
-		in.Async = q.Action == MirrorCutover || q.Action == MirrorFailover || q.Action == MirrorRecover
+		in.Async = q.Action == MirrorActionCutover || q.Action == MirrorActionFailover || q.Action == MirrorActionRecover
 	case MirrorFailback.key:
-		in.ReadOnly = MirrorFailback.decode(body).Step == FailbackRead
+		in.ReadOnly = MirrorFailback.decode(body).Step == FailbackStepRead
 	case ClaimStore.key:
 		in.ReadOnly = ClaimStore.decode(body).DryRun
 	case DeleteBackup.key:
@@ -55,7 +55,7 @@ func EffectOf(key int16, body []byte) (in RequestEffect) {
 		in = RequestEffect{ReadOnly: StartRestore.decode(body).DryRun, Async: true}
 	case CancelRestore.key:
 		in.ReadOnly = CancelRestore.decode(body).DryRun
-	case CheckStore.key, VerifyBackup.key, NotifyTest.key:
+	case CheckObjectStore.key, VerifyBackup.key, SendTestNotification.key:
 		in.ReadOnly = true
 	}
 	return in

@@ -1,21 +1,21 @@
 package kctlmsg
 
-// Schemas carries one call of the schema registry's REST API, so that kctl needs no URL. The
+// CallSchemaRegistry carries one call of the schema registry's REST API, so that kctl needs no URL. The
 // registry checks the permissions for each subject.
-var Schemas = Method[SchemaRequest, SchemaResponse]{SchemasKey}
+var CallSchemaRegistry = Method[SchemaRegistryRequest, SchemaRegistryResponse]{CallSchemaRegistryKey}
 
-// SchemasKey is the API key of Schemas.
-const SchemasKey = 10080
+// CallSchemaRegistryKey is the API key of CallSchemaRegistry.
+const CallSchemaRegistryKey = 10080
 
-// SchemaRequest is an HTTP request without its headers.
-type SchemaRequest struct {
+// SchemaRegistryRequest is an HTTP request without its headers.
+type SchemaRegistryRequest struct {
 	Method string `json:"method"`
 	URI    string `json:"uri"` // the escaped path and the query
 	Body   []byte `json:"body,omitempty"`
 }
 
-// SchemaResponse is an HTTP response without its headers.
-type SchemaResponse struct {
+// SchemaRegistryResponse is an HTTP response without its headers.
+type SchemaRegistryResponse struct {
 	Status int    `json:"status"`
 	Body   []byte `json:"body,omitempty"`
 	// AllPatterns reports to encoders, whose users may not be allowed to describe settings, that

@@ -1,8 +1,8 @@
 package kctlmsg
 
-// SecurityFacts describes a broker's security configuration, without secrets or principals. Package
+// SecuritySummary describes a broker's security configuration, without secrets or principals. Package
 // health evaluates it.
-type SecurityFacts struct {
+type SecuritySummary struct {
 	Listeners []PortSecurity `json:"listeners"`
 	// The other ports are zero if they are not open.
 	HTTP    PortSecurity `json:"http"`

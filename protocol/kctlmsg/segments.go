@@ -2,18 +2,18 @@ package kctlmsg
 
 // DescribeSegments asks a broker how its logs are divided into segments, which decides what a
 // deletion frees.
-var DescribeSegments = Method[SegmentsRequest, Segments]{10096}
+var DescribeSegments = Method[DescribeSegmentsRequest, DescribeSegmentsResponse]{10096}
 
-// SegmentsRequest selects the logs of a topic. With Dirs, it selects instead those of the largest
+// DescribeSegmentsRequest selects the logs of a topic. With Dirs, it selects instead those of the largest
 // topics in these log directories that retention.bytes would shrink.
-type SegmentsRequest struct {
+type DescribeSegmentsRequest struct {
 	Topic string   `json:"topic,omitempty"`
 	Dirs  []string `json:"dirs,omitempty"`
 }
 
-// Segments is the response to DescribeSegments. It omits the logs that cannot be read, and further
+// DescribeSegmentsResponse is the response to DescribeSegments. It omits the logs that cannot be read, and further
 // logs if it would be very long.
-type Segments struct {
+type DescribeSegmentsResponse struct {
 	Failure
 	Logs []LogSegments `json:"logs"`
 }
@@ -42,10 +42,10 @@ func (l LogSegments) FirstWrittenWithin(ms int64) int {
 	return -1
 }
 
-// Freed returns the bytes that are deleted if the log start offset moves to start and
+// BytesFreedByDeletion returns the bytes that are deleted if the log start offset moves to start and
 // retention.bytes is keep, which may be -1. Only whole segments are deleted, and the active segment
 // is never deleted for its size.
-func (l LogSegments) Freed(start, keep int64) (freed int64) {
+func (l LogSegments) BytesFreedByDeletion(start, keep int64) (freed int64) {
 	var left int64
 	for _, size := range l.Sizes {
 		left += size

@@ -23,15 +23,15 @@ type DeferredRecords struct {
 	// log.
 	Full bool `json:"full,omitempty"`
 
-	Locks LockStats `json:"locks,omitzero"`
+	Locks AcquisitionLockStats `json:"locks,omitzero"`
 	// Counted is newer than the stored counts, and covers all deleted records. If it is nil,
 	// Counting indicates that the leader is about to count those.
 	Counted  *DiscardedRecords `json:"counted,omitempty"`
 	Counting bool              `json:"counting,omitempty"`
 }
 
-// LockStats counts the renewed and expired acquisition locks of a share group's members.
-type LockStats struct {
+// AcquisitionLockStats counts the renewed and expired acquisition locks of a share group's members.
+type AcquisitionLockStats struct {
 	// Renewed counts the records that are held under a renewed lock, the oldest for RunningMs.
 	Renewed   int64 `json:"renewed,omitempty"`
 	RunningMs int64 `json:"running_ms,omitempty"`
@@ -43,18 +43,18 @@ type LockStats struct {
 }
 
 // Add includes the locks of another partition.
-func (l *LockStats) Add(o LockStats) {
+func (l *AcquisitionLockStats) Add(o AcquisitionLockStats) {
 	l.Renewed, l.RunningMs = l.Renewed+o.Renewed, max(l.RunningMs, o.RunningMs)
 	l.Expired, l.DurationMs, l.Again = l.Expired+o.Expired, max(l.DurationMs, o.DurationMs), l.Again || o.Again
 }
 
-// LongJobMs is how long the processing of one record counts as the reason why other records wait.
-const LongJobMs = 3_600_000
+// LongProcessingMs is how long the processing of one record counts as the reason why other records wait.
+const LongProcessingMs = 3_600_000
 
-// KeepMembersBusy reports whether long-running jobs explain why the members take no other records.
+// AllMembersBusy reports whether long-running jobs explain why the members take no other records.
 // Half of the members are enough, because a job is visible only from its first lock renewal on.
-func (l LockStats) KeepMembersBusy(members int) bool {
-	return l.Renewed > 0 && 2*l.Renewed >= int64(members) && l.RunningMs < LongJobMs
+func (l AcquisitionLockStats) AllMembersBusy(members int) bool {
+	return l.Renewed > 0 && 2*l.Renewed >= int64(members) && l.RunningMs < LongProcessingMs
 }
 
 // DiscardedRecords counts the records of a partition that a share group has finished without accepting them,
@@ -106,8 +106,8 @@ type ShareProgress struct {
 	// Measured counts the partitions whose leader has reported these values.
 	Measured int `json:"measured,omitempty"`
 
-	Locks     LockStats `json:"locks,omitzero"`
-	Compacted bool      `json:"compacted,omitempty"` // the topic's cleanup.policy has compact
+	Locks     AcquisitionLockStats `json:"locks,omitzero"`
+	Compacted bool                 `json:"compacted,omitempty"` // the topic's cleanup.policy has compact
 	// Kept counts the records that are waiting to be written to the dead-letter topic, which are
 	// not part of Lag. Failed is the sum of DeferredRecords.Failed.
 	Kept   int64 `json:"kept,omitempty"`

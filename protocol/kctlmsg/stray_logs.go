@@ -1,19 +1,19 @@
 package kctlmsg
 
-// Prune deletes the stray logs of the responding broker.
-var Prune = Method[PruneRequest, PruneResponse]{10012}
+// PruneStrayLogs deletes the stray logs of the responding broker.
+var PruneStrayLogs = Method[PruneStrayLogsRequest, PruneStrayLogsResponse]{10012}
 
-// PruneRequest names the stray logs to delete. Without Paths, it deletes nothing and lists all
+// PruneStrayLogsRequest names the stray logs to delete. Without Paths, it deletes nothing and lists all
 // stray logs.
-type PruneRequest struct {
+type PruneStrayLogsRequest struct {
 	// Kept allows the deletion of stray logs that contain a karst.keep file.
 	Kept  bool     `json:"kept,omitempty"`
 	Paths []string `json:"paths,omitempty"`
 }
 
-// PruneResponse lists the stray logs that were deleted, even if a later deletion failed. For a request
+// PruneStrayLogsResponse lists the stray logs that were deleted, even if a later deletion failed. For a request
 // without Paths it lists all stray logs.
-type PruneResponse struct {
+type PruneStrayLogsResponse struct {
 	Strays []StrayLog `json:"strays"`
 	Failure
 }

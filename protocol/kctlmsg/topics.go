@@ -3,18 +3,18 @@ package kctlmsg
 // DescribeTopics asks a broker for the size and the usage of topics. The response covers the
 // partitions that the broker leads and the groups that it coordinates. It omits the topics and
 // groups that the caller may not describe.
-var DescribeTopics = Method[TopicsRequest, Topics]{10045}
+var DescribeTopics = Method[DescribeTopicsRequest, DescribeTopicsResponse]{10045}
 
-// TopicsRequest names topics.
-type TopicsRequest struct {
+// DescribeTopicsRequest names topics.
+type DescribeTopicsRequest struct {
 	Topics []string `json:"topics"`
 	// Usage also asks for the last write and the number of groups, and GroupNames for the groups.
 	Usage      bool `json:"usage,omitempty"`
 	GroupNames bool `json:"group_names,omitempty"`
 }
 
-// Topics is the response to DescribeTopics.
-type Topics struct {
+// DescribeTopicsResponse is the response to DescribeTopics.
+type DescribeTopicsResponse struct {
 	Failure
 	Topics []Topic `json:"topics"`
 	// OffsetsPartitions is the number of partitions of __consumer_offsets, and Coordinated lists

@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Timeout bounds the work on one queued request. If work on a backup or the object store takes
+// WorkerTimeout bounds the work on one queued request. If work on a backup or the object store takes
 // longer, kctl repeats its request.
-const Timeout = 10 * time.Second
+const WorkerTimeout = 10 * time.Second
 
 const (
 	maxQueued   = 64
@@ -41,7 +41,7 @@ func (w *Workers) work(ctx context.Context) {
 	for {
 		select {
 		case f := <-w.queue:
-			limited, cancel := context.WithTimeout(ctx, Timeout)
+			limited, cancel := context.WithTimeout(ctx, WorkerTimeout)
 			f(limited)
 			cancel()
 		case <-ctx.Done():
@@ -50,20 +50,20 @@ func (w *Workers) work(ctx context.Context) {
 	}
 }
 
-// Queue returns the protocol.API that serves the method on a worker. If the queue is full, the
+// QueuedAPI returns the protocol.API that serves the method on a worker. If the queue is full, the
 // value busy is sent as the response.
 //
 //go:noinline
-func (m Method[Q, A]) Queue(w *Workers, busy A, serve func(context.Context, Q) A) protocol.API {
-	return m.QueueCall(w, busy, func(ctx context.Context, _ *protocol.Call, q Q) A { return serve(ctx, q) })
+func (m Method[Q, A]) QueuedAPI(w *Workers, busy A, serve func(context.Context, Q) A) protocol.API {
+	return m.QueuedAPIWithCall(w, busy, func(ctx context.Context, _ *protocol.Call, q Q) A { return serve(ctx, q) })
 }
 
-// QueueCall is like Queue, but also passes the call to serve, for responses that depend on the
+// QueuedAPIWithCall is like Queue, but also passes the call to serve, for responses that depend on the
 // caller or on its listener.
 //
 //go:noinline
-func (m Method[Q, A]) QueueCall(w *Workers, busy A, serve func(context.Context, *protocol.Call, Q) A) protocol.API {
-	return m.Route(func(c *protocol.Call, q Q) {
+func (m Method[Q, A]) QueuedAPIWithCall(w *Workers, busy A, serve func(context.Context, *protocol.Call, Q) A) protocol.API {
+	return m.API(func(c *protocol.Call, q Q) {
 		select {
 		case w.queue <- func(ctx context.Context) { m.Reply(c, serve(ctx, c, q)) }:
 		default:

@@ -10,7 +10,7 @@ import (
 )
 
 func TestReusedBufferHasNoStaleState(t *testing.T) {
-	reuse.Check(t, func(t *rapid.T) []byte {
+	reuse.CheckDecoder(t, func(t *rapid.T) []byte {
 		resp := kmsg.SyncGroupResponse{MemberAssignment: rapid.SliceOf(rapid.Byte()).Draw(t, "assignment")}
 		return reuse.MaybeCorrupt(t, resp.AppendTo(make([]byte, 4)))
 	}, func() func([]byte) ([]byte, error) {

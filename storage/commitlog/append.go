@@ -30,18 +30,18 @@ type AppendOptions struct {
 	// coordinator. Records are rejected if a marker has been written since, because their
 	// transaction has then ended. A marker is rejected if a transaction has started or ended since.
 	Guard *producer.TxnGuard
-	// Held, unless nil, is checked under the append lock. While it is set, appends get ErrHeld.
+	// Held, unless nil, is checked under the append lock. While it is set, appends get ErrAppendsOnHold.
 	Held *atomic.Bool
 }
 
-// ErrHeld rejects an append because of AppendOptions.Held.
-var ErrHeld = errors.New("appends are on hold")
+// ErrAppendsOnHold rejects an append because of AppendOptions.Held.
+var ErrAppendsOnHold = errors.New("appends are on hold")
 
 // Append appends one batch as the leader. It sets the base offset and the leader epoch in b, writes
 // it with one system call and does not retain it.
 //
 // It rejects the batch with *StaleEpochError, *SegmentTooSmallError, the errors of
-// producer.State.Check or CheckMarker, *producer.TxnStateError if b does not match o.Marker,
+// producer.State.CheckBatch or CheckMarker, *producer.TxnStateError if b does not match o.Marker,
 // *producer.TxnChangedError for o.Guard, *files.FullError, *files.StallError, *files.OfflineError
 // or *files.CorruptError. Any other error is a failed write that was rolled back.
 func (l *Log) Append(b batch.Batch, o AppendOptions) (AppendResult, error) {
@@ -98,7 +98,7 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
 	l.writer.dropIngestedProducersLocked(l.writer.epochFence.Load() - 1)
-	return l.writer.mu.producers.Guard(producerID), nil
+	return l.writer.mu.producers.TxnGuard(producerID), nil
 }
 
 // CheckWritable returns a *StallError or a *FullError while the log directory rejects writes from

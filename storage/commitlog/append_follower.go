@@ -31,7 +31,7 @@ func (l *Log) AppendAsInSyncFollower(epoch int32, p []byte) (end int64, err erro
 }
 
 func hasControlBatch(p []byte) bool {
-	for b, rest, err := batch.Next(p); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(p); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		if b.Control() {
 			return true
 		}
@@ -98,7 +98,7 @@ func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	if start != w.end.Load() {
 		return 0, false
 	}
-	b, _, err := batch.Next(p)
+	b, _, err := batch.SplitFirst(p)
 	if err != nil || b.Check() != nil {
 		return 0, false
 	}
@@ -115,8 +115,8 @@ func (w *writer) splitBatchesLocked(follows int32, p []byte) ([]batch.Batch, err
 	var all []batch.Batch
 	next, epoch := w.end.Load(), w.epochs.Load().last
 	for {
-		b, rest, err := batch.Next(p)
-		if err == batch.ErrShort {
+		b, rest, err := batch.SplitFirst(p)
+		if err == batch.ErrTruncated {
 			return all, nil
 		}
 		if err == nil {
@@ -171,7 +171,7 @@ func (w *writer) writeBatchesLocked(why writePurpose, p []byte, batches []batch.
 	}
 	for _, b := range batches[:n] {
 		if !b.Control() {
-			w.mu.producers.Apply(b, now.UnixMilli())
+			w.mu.producers.ApplyBatch(b, now.UnixMilli())
 		}
 		w.publishLocked(b)
 	}

@@ -12,7 +12,7 @@ import (
 // later epoch, in which this replica may be the leader.
 func TestFollowerWritesWithStaleEpochAreRejected(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	if _, err := l.AppendAsFollower(3, fixture.Spec{At: 0, Leader: 3}.Build()); err != nil {
+	if _, err := l.AppendAsFollower(3, fixture.BatchSpec{At: 0, Leader: 3}.Build()); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.SetEpoch(4); err != nil {
@@ -20,7 +20,10 @@ func TestFollowerWritesWithStaleEpochAreRejected(t *testing.T) {
 	}
 	end := l.End()
 	for name, f := range map[string]func() error{
-		"copy":     func() error { _, err := l.AppendAsFollower(3, fixture.Spec{At: end, Leader: 3}.Build()); return err },
+		"copy": func() error {
+			_, err := l.AppendAsFollower(3, fixture.BatchSpec{At: end, Leader: 3}.Build())
+			return err
+		},
 		"truncate": func() error { return l.TruncateTo(3, 0) },
 		"restart":  func() error { return l.TruncateFully(3, 100) },
 	} {
@@ -42,7 +45,7 @@ func TestEpochEndOffsetsFollowReplicatedBatches(t *testing.T) {
 	}
 	var at int64
 	for _, epoch := range []int32{5, 5, 6} {
-		end, err := l.AppendAsFollower(7, fixture.Spec{At: at, Leader: epoch}.Build())
+		end, err := l.AppendAsFollower(7, fixture.BatchSpec{At: at, Leader: epoch}.Build())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,19 +66,19 @@ func TestFollowerAcceptsBatchThatSpansLogStart(t *testing.T) {
 	if err := l.TruncateFully(fixture.AnyEpoch, 22); err != nil {
 		t.Fatal(err)
 	}
-	p := append(fixture.Spec{At: 20, N: 4}.Build(), fixture.Spec{At: 24}.Build()...)
+	p := append(fixture.BatchSpec{At: 20, N: 4}.Build(), fixture.BatchSpec{At: 24}.Build()...)
 	if end, err := l.AppendAsFollower(0, p); err != nil || end != 25 || l.Start() != 20 {
 		t.Fatalf("log %d to %d, %v", l.Start(), end, err)
 	}
 	l.SetHighWatermark(25)
-	if err := l.AdvanceStart(22); err != nil || l.Start() != 22 {
+	if err := l.AdvanceStartOffset(22); err != nil || l.Start() != 22 {
 		t.Fatalf("log start %d, %v", l.Start(), err)
 	}
 	if got := logtest.BaseOffsets(logtest.ReadAll(t, l, 22)); len(got) != 2 || got[0] != 20 {
 		t.Errorf("batches at %v", got)
 	}
 	// If the log is not empty, the same batch is a late response.
-	if _, err := l.AppendAsFollower(0, fixture.Spec{At: 23, N: 4}.Build()); !errors.As(err, new(*ContinuityError)) {
+	if _, err := l.AppendAsFollower(0, fixture.BatchSpec{At: 23, N: 4}.Build()); !errors.As(err, new(*ContinuityError)) {
 		t.Errorf("a batch that overlaps the end: %v", err)
 	}
 }
@@ -95,10 +98,10 @@ func TestSetEpochDoesNotWaitForHungWrite(t *testing.T) {
 		t.Errorf("back to the older one: %v", err)
 	}
 	l.writer.mu.Unlock()
-	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(4)); !errors.As(err, new(*StaleEpochError)) {
+	if _, err := l.Append(fixture.BatchSpec{}.Build(), inEpoch(4)); !errors.As(err, new(*StaleEpochError)) {
 		t.Errorf("append of the older one: %v", err)
 	}
-	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(5)); err != nil {
+	if _, err := l.Append(fixture.BatchSpec{}.Build(), inEpoch(5)); err != nil {
 		t.Fatal(err)
 	}
 	if got := l.EndOffsetForEpoch(5); got != (EpochEnd{5, l.End()}) || l.LastEpoch() != 5 {
@@ -111,11 +114,11 @@ func TestSetEpochDoesNotWaitForHungWrite(t *testing.T) {
 // leader (KAFKA-18723).
 func TestFollowerRejectsBatchesOfNewerEpoch(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	end, err := l.AppendAsFollower(5, fixture.Spec{At: 0, Leader: 5}.Build())
+	end, err := l.AppendAsFollower(5, fixture.BatchSpec{At: 0, Leader: 5}.Build())
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := append(fixture.Spec{At: end, Leader: 5}.Build(), fixture.Spec{At: end + 1, Leader: 6}.Build()...)
+	p := append(fixture.BatchSpec{At: end, Leader: 5}.Build(), fixture.BatchSpec{At: end + 1, Leader: 6}.Build()...)
 	if _, err := l.AppendAsFollower(5, p); !errors.As(err, new(*StaleEpochError)) || l.End() != end || l.LastEpoch() != 5 {
 		t.Errorf("%v, log end %d of %d, last epoch %d", err, l.End(), end, l.LastEpoch())
 	}

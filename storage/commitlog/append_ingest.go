@@ -30,7 +30,7 @@ func (l *Log) AppendIngested(epoch int32, p []byte) (records, bytes int, err err
 		return 0, 0, err
 	}
 	last, end := max(l.LastEpoch(), 0), l.End()
-	for b, rest, err := batch.Next(p); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(p); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		// AppendAsFollower might restart an empty log here, which a leader must not do.
 		if b.BaseOffset() < end {
 			return 0, 0, &ContinuityError{End: end, Got: b.BaseOffset()}
@@ -66,14 +66,14 @@ func (l *Log) DropIngestedProducers(epoch int32) error {
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
 	l.writer.dropIngestedProducersLocked(epoch)
-	if l.writer.mu.producers.DropFormer() {
+	if l.writer.mu.producers.DropPreRecoveryProducers() {
 		l.writer.mu.snapshotAt = -1
 	}
 	return nil
 }
 
 func (w *writer) dropIngestedProducersLocked(epoch int32) {
-	if w.mu.producers.DropIngested(epoch) {
+	if w.mu.producers.DropIngestedProducers(epoch) {
 		w.mu.snapshotAt = -1 // a snapshot at the log's end still has those producers
 	}
 }

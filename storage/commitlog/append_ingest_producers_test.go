@@ -15,15 +15,15 @@ import (
 const localEpoch = producer.IngestEpochGap
 
 // firstBatchOf describes the first batch of a producer.
-func firstBatchOf(id int64, epoch int16, at int64) fixture.Spec {
-	return fixture.Spec{Idempotent: true, PID: id, Epoch: epoch, At: at}
+func firstBatchOf(id int64, epoch int16, at int64) fixture.BatchSpec {
+	return fixture.BatchSpec{Idempotent: true, PID: id, Epoch: epoch, At: at}
 }
 
 // reopenWithOldSnapshot closes a log, and opens it with a snapshot as an earlier release writes it.
 func reopenWithOldSnapshot(t *testing.T, disk vfs.FS, l *Log) *Log {
 	t.Helper()
 	ends := mustClose(t, l)
-	path := files.SegmentPath(fixture.Dir, ends.End, files.SuffixSnapshot)
+	path := files.SegmentPath(fixture.PartitionDir, ends.End, files.SuffixSnapshot)
 	p, err := files.ReadIfExists(disk, path)
 	if err != nil {
 		t.Fatal(err)
@@ -44,13 +44,13 @@ var reopenings = map[string]func(*testing.T, vfs.FS, *Log) *Log{
 	},
 	"snapshot of an earlier release": reopenWithOldSnapshot,
 	"no snapshot": func(t *testing.T, disk vfs.FS, l *Log) *Log {
-		l.Abandon()
+		l.CloseWithoutSync()
 		deleteFiles(t, disk, files.SuffixSnapshot)
 		return openTest(t, disk)
 	},
 	"all records deleted": func(t *testing.T, disk vfs.FS, l *Log) *Log {
 		l.SetHighWatermark(l.End())
-		if err := errors.Join(l.AdvanceStart(l.End()), l.ApplyRetention(fixture.T0)); err != nil {
+		if err := errors.Join(l.AdvanceStartOffset(l.End()), l.ApplyRetention(fixture.BaseTime)); err != nil {
 			t.Fatal(err)
 		}
 		return openTest(t, disk, afterCleanShutdown(mustClose(t, l)))

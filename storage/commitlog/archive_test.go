@@ -33,7 +33,7 @@ func retainWith(l *Log, a ArchiveConfig) error {
 	c := l.Config()
 	c.Archive = a
 	l.SetConfig(c)
-	return l.ApplyRetention(fixture.T0.Add(23 * time.Hour))
+	return l.ApplyRetention(fixture.BaseTime.Add(23 * time.Hour))
 }
 
 // tenSegments has one batch of two records in each segment, and a new epoch in every second one.
@@ -41,7 +41,7 @@ func tenSegments(t *testing.T, fs vfs.FS, change ...func(*Options)) *Log {
 	t.Helper()
 	l := openTest(t, fs, change...)
 	for i := range int32(10) {
-		mustAppend(t, l, fixture.Spec{N: 2, Size: 1500, Leader: i / 2})
+		mustAppend(t, l, fixture.BatchSpec{N: 2, Size: 1500, Leader: i / 2})
 	}
 	l.SetHighWatermark(20)
 	return l
@@ -117,7 +117,7 @@ func TestArchivedOffsetsSurviveLossOfCheckpoints(t *testing.T) {
 		for _, end := range []int64{12, 20} {
 			disk := fixture.NewDisk(1)
 			l := tenSegments(t, disk)
-			if err := errors.Join(l.AdvanceStart(3), retainWith(l, archivedTo(l, end)), l.Sync()); err != nil {
+			if err := errors.Join(l.AdvanceStartOffset(3), retainWith(l, archivedTo(l, end)), l.Sync()); err != nil {
 				t.Fatal(err)
 			}
 			disk.PowerLoss()
@@ -163,16 +163,16 @@ func TestMissingProducerSnapshotOfTieredLogIsCorruption(t *testing.T) {
 func TestTransactionStaysOpenBelowTheLocalStart(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	mustAppend(t, l, fixture.Spec{})
-	mustAppend(t, l, fixture.Transactional(fixture.Idempotent(0, 0, 1)))
+	mustAppend(t, l, fixture.BatchSpec{})
+	mustAppend(t, l, fixture.TransactionalSpec(fixture.IdempotentSpec(0, 0, 1)))
 	l.SetHighWatermark(2)
 	const moved = "/logs/moved"
 	if err := errors.Join(retainWith(l, archivedTo(l, 2)), disk.MkdirAll(moved, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	mustAppend(t, l, fixture.Spec{})
-	mustAppend(t, l, fixture.Spec{})
-	m := l.StartMove(disk, moved)
+	mustAppend(t, l, fixture.BatchSpec{})
+	mustAppend(t, l, fixture.BatchSpec{})
+	m := l.StartLogDirMove(disk, moved)
 	err := m.Complete(t.Context(), Options{FS: disk, Dir: moved}, func() error { return disk.SyncDir("/logs") })
 	m.Close()
 	if err != nil {
@@ -201,12 +201,12 @@ func TestCompactionStopsAtArchiveEndAndCanBePaused(t *testing.T) {
 	c.Archive = ArchiveConfig{Exists: true, End: 2}
 	l.SetConfig(c)
 	resume, ok := l.Compactor().Pause()
-	if stats := cleanLogAt(t, l, fixture.T0); !ok || stats.To != 0 {
+	if stats := cleanLogAt(t, l, fixture.BaseTime); !ok || stats.To != 0 {
 		t.Fatalf("paused: %v, and compacted up to %d", ok, stats.To)
 	}
 	resume()
 	_, err := l.Compactor().Run(t.Context(), CompactOptions{
-		Now: fixture.T0, MaxBytes: 1 << 20, Throttle: func(context.Context, int64) error {
+		Now: fixture.BaseTime, MaxBytes: 1 << 20, Throttle: func(context.Context, int64) error {
 			if _, ok := l.Compactor().Pause(); ok {
 				return errors.New("a pass that is under way was paused")
 			}
@@ -225,9 +225,9 @@ func archivedState(start int64, batches []batch.Batch) ArchivedState {
 	for _, b := range batches {
 		epochs = epochs.withEpochAt(b.LeaderEpoch(), b.BaseOffset())
 		if m, ok := producer.ParseMarker(b); ok {
-			ps.ApplyMarker(m, fixture.T0.UnixMilli())
+			ps.ApplyMarker(m, fixture.BaseTime.UnixMilli())
 		} else {
-			ps.Apply(b, fixture.T0.UnixMilli())
+			ps.ApplyBatch(b, fixture.BaseTime.UnixMilli())
 		}
 	}
 	end := batches[len(batches)-1].NextOffset()
@@ -250,7 +250,7 @@ func (x *logMachine) Offload(t *rapid.T) {
 // RestartAfterArchive restarts the log after an archive that is ahead of it.
 func (x *logMachine) RestartAfterArchive(t *rapid.T) {
 	x.m.epoch += rapid.Int32Range(0, 1).Draw(t, "epochs")
-	x.m.batches = append(x.m.batches, fixture.Spec{N: 3, At: x.m.end, Leader: x.m.epoch}.Build())
+	x.m.batches = append(x.m.batches, fixture.BatchSpec{N: 3, At: x.m.end, Leader: x.m.epoch}.Build())
 	a := archivedState(x.m.start, x.m.batches)
 	if err := x.log.RestartAfterArchive(fixture.AnyEpoch, a); err != nil {
 		t.Fatalf("restart: %v", err)
@@ -260,7 +260,7 @@ func (x *logMachine) RestartAfterArchive(t *rapid.T) {
 
 func TestTieredLogEqualsItsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.T0, opt: func(o *Options) { o.GapsTracked = true }}
+		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.BaseTime, opt: func(o *Options) { o.GapsTracked = true }}
 		x.open(t)
 		t.Repeat(map[string]func(*rapid.T){
 			"append": x.Append, "copy": x.AppendAsFollower, "truncate": x.Truncate, "watermark": x.Watermark,
@@ -292,7 +292,7 @@ func atEveryOperation(t *testing.T, prepare, step func(*history, *Log) error, ch
 			if err := prepare(h, l); err != nil {
 				t.Fatal(err)
 			}
-			faulty.CrashAt(n, vfs.MutatingKinds()...)
+			faulty.CrashAt(n, vfs.MutatingOpKinds()...)
 			if done = step(h, l) == nil && !faulty.Crashed(); !done && !faulty.Crashed() {
 				t.Fatalf("operation %d: the step fails by itself", n)
 			}

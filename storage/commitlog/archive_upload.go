@@ -62,8 +62,8 @@ func (l UploadSource) ActiveSegmentEmpty() bool {
 	return l.segments.loaded() && l.segments.active().size.Load() == 0
 }
 
-// Spans divides [from, before) by segments. It reads a few headers at most.
-func (l UploadSource) Spans(from, before int64) (spans []SegmentSpan, err error) {
+// SegmentSpans divides [from, before) by segments. It reads a few headers at most.
+func (l UploadSource) SegmentSpans(from, before int64) (spans []SegmentSpan, err error) {
 	now := l.o.Wall()
 	err = l.readWithRetry(func(segs []*segment) error {
 		spans = nil
@@ -154,19 +154,19 @@ func (l UploadSource) explainsGap(end int64) bool {
 	return !l.gaps.tracked.Load() || end <= l.removals.CompactedBelow()
 }
 
-// LossAccepted reports whether a repair has accepted the loss of the segments before localStart.
-func (l UploadSource) LossAccepted(localStart int64) bool {
+// SegmentLossAccepted reports whether a repair has accepted the loss of the segments before localStart.
+func (l UploadSource) SegmentLossAccepted(localStart int64) bool {
 	return l.Load() == nil && l.gaps.lost.get() == localStart
 }
 
-// Epochs returns the leader epoch history. Do not modify it.
-func (l UploadSource) Epochs() ([]files.EpochStart, error) {
+// LeaderEpochs returns the leader epoch history. Do not modify it.
+func (l UploadSource) LeaderEpochs() ([]files.EpochStart, error) {
 	err := l.Load()
 	return l.epochs.Load().starts, err
 }
 
-// ProducersAt rebuilds the producer state as of an offset. It may replay the headers of a segment.
-func (l UploadSource) ProducersAt(offset int64) (ps *producer.State, err error) {
+// ProducerStateAt rebuilds the producer state as of an offset. It may replay the headers of a segment.
+func (l UploadSource) ProducerStateAt(offset int64) (ps *producer.State, err error) {
 	err = l.readWithRetry(func(segs []*segment) error {
 		names, err := l.dir().names()
 		if err == nil {

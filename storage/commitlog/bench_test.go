@@ -11,7 +11,7 @@ import (
 
 // batchOfSize returns a batch of about that many bytes, in records of 100 bytes.
 func batchOfSize(bytes int) batch.Batch {
-	return fixture.Spec{N: max(1, bytes/108), Size: min(100, bytes-61)}.Build()
+	return fixture.BatchSpec{N: max(1, bytes/108), Size: min(100, bytes-61)}.Build()
 }
 
 func BenchmarkAppend(b *testing.B) {
@@ -21,7 +21,7 @@ func BenchmarkAppend(b *testing.B) {
 				l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.SegmentBytes = 256 << 20 }))
 				p := batchOfSize(size)
 				if idempotent {
-					p = fixture.Spec{N: max(1, size/108), Size: 100, Idempotent: true, PID: 7}.Build()
+					p = fixture.BatchSpec{N: max(1, size/108), Size: 100, Idempotent: true, PID: 7}.Build()
 				}
 				l.SetHighWatermark(0)
 				b.SetBytes(int64(len(p)))
@@ -92,7 +92,7 @@ func BenchmarkRead(b *testing.B) {
 func BenchmarkSliceToSocket(b *testing.B) {
 	l := onDisk(b, with(func(c *Config) { c.SegmentBytes = 64 << 20 }))
 	for l.Size() < 8<<20 {
-		mustAppend(b, l, fixture.Spec{Size: 15 << 10})
+		mustAppend(b, l, fixture.BatchSpec{Size: 15 << 10})
 	}
 	for _, how := range []string{"sendfile", "copy"} {
 		for _, size := range []int{16 << 10, 64 << 10, 1 << 20} {
@@ -151,13 +151,13 @@ func benchmarkCompaction(b *testing.B, codec batch.Codec, records, keys int) {
 		size := l.Size()
 		b.SetBytes(size)
 		b.StartTimer()
-		s, err := l.compactor.Run(b.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 128 << 20})
+		s, err := l.compactor.Run(b.Context(), CompactOptions{Now: fixture.BaseTime, MaxBytes: 128 << 20})
 		if err != nil || s.Keys != keys {
 			b.Fatal(s, err)
 		}
 		b.StopTimer()
 		b.ReportMetric(float64(l.Size())/float64(size), "left/byte")
-		l.Abandon()
+		l.CloseWithoutSync()
 		b.StartTimer()
 	}
 }

@@ -36,8 +36,8 @@ func corruptEach(t *testing.T, fs vfs.FS, suffix string) {
 // flipLog is a log with every kind of file: three segments, epochs, transactions.
 func flipLog(t testing.TB, mem *vfs.Mem) (want []batch.Batch, epochs []files.EpochStart, aborted []files.AbortedTxn, e ShutdownState) {
 	l := openTest(t, mem)
-	logtest.FillSample(t, func(b batch.Batch, epoch int32) error {
-		_, err := l.Append(b, AppendOptions{Epoch: epoch, Now: fixture.T0, Marker: b.Control()})
+	logtest.WriteSampleBatches(t, func(b batch.Batch, epoch int32) error {
+		_, err := l.Append(b, AppendOptions{Epoch: epoch, Now: fixture.BaseTime, Marker: b.Control()})
 		return err
 	})
 	l.SetHighWatermark(l.End())
@@ -124,7 +124,7 @@ func flipInAuxiliaryFile(t *testing.T, mem *vfs.Mem, name string, clean bool, sa
 			mem.KillProcess()
 			for _, n := range logtest.ListFiles(t, mem) {
 				if saved[n] == nil {
-					_ = mem.Remove(fixture.Dir + "/" + n)
+					_ = mem.Remove(fixture.PartitionDir + "/" + n)
 				}
 			}
 			for n, p := range saved {
@@ -163,7 +163,7 @@ func flipInLog(t *testing.T) {
 			mem.KillProcess()
 			for _, n := range logtest.ListFiles(t, mem) {
 				if saved[n] == nil {
-					_ = mem.Remove(fixture.Dir + "/" + n)
+					_ = mem.Remove(fixture.PartitionDir + "/" + n)
 				}
 			}
 			for n, p := range saved {

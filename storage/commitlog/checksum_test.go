@@ -13,7 +13,7 @@ import (
 func TestRangeChecksumsCompareReplicas(t *testing.T) {
 	fill := func(l *Log, n int, odd int) {
 		for i := range n {
-			s := fixture.Spec{Size: 300, N: 1 + i%3}
+			s := fixture.BatchSpec{Size: 300, N: 1 + i%3}
 			if i == odd {
 				s.Content = "another"
 			}
@@ -60,13 +60,13 @@ func TestRangeChecksumsCompareReplicas(t *testing.T) {
 func TestChecksumOfCompactedRangeIsNotComparable(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.Compact, c.Delete, c.MinDirtyRatio = true, false, 0 }))
 	for range 30 {
-		mustAppend(t, l, fixture.Spec{Size: 500})
+		mustAppend(t, l, fixture.BatchSpec{Size: 500})
 	}
 	l.SetHighWatermark(30)
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9}); err != nil {
+	if _, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.BaseTime, MaxBytes: 1 << 20, LoadFactor: 0.9}); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := l.Checksum(t.Context(), 0, 30); err != nil || s.Comparable {

@@ -36,7 +36,7 @@ func (l *Log) Close() error {
 	if err == nil {
 		l.setSynced(l.end.Load())
 	}
-	err = errors.Join(err, l.trash.Unlink(time.Time{}))
+	err = errors.Join(err, l.trash.UnlinkExpired(time.Time{}))
 	l.releaseFiles()
 	return err
 }
@@ -79,8 +79,8 @@ func (sy *syncer) closeFiles() error {
 	return nil
 }
 
-// Abandon closes the log without writing anything, after a disk failure or for a deletion. Reads in flight complete.
-func (l *Log) Abandon() {
+// CloseWithoutSync closes the log without writing anything, after a disk failure or for a deletion. Reads in flight complete.
+func (l *Log) CloseWithoutSync() {
 	l.closed.Store(true)
 	l.health.rejectAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	l.releaseFiles()

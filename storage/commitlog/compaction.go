@@ -57,12 +57,14 @@ func (cp *Compactor) Pause() (resume func(), ok bool) {
 	return func() { cp.pauses.Add(-1) }, true
 }
 
-// AllowBelow lets a log with Config.Ingesting compact the records below an offset. The permission
+// AllowCompactionBelow lets a log with Config.Ingesting compact the records below an offset. The permission
 // lasts until the log is closed, or truncated below that offset.
-func (cp *Compactor) AllowBelow(below int64) { cp.allowedBelow.Store(min(below, cp.end.Load())) }
+func (cp *Compactor) AllowCompactionBelow(below int64) {
+	cp.allowedBelow.Store(min(below, cp.end.Load()))
+}
 
-// AllowedBelow returns the offset that was set with AllowBelow, or 0.
-func (cp *Compactor) AllowedBelow() int64 { return cp.allowedBelow.Load() }
+// CompactionAllowedBelow returns the offset that was set with AllowCompactionBelow, or 0.
+func (cp *Compactor) CompactionAllowedBelow() int64 { return cp.allowedBelow.Load() }
 
 // CompactedUpTo returns the offset that compaction has reached, including a pass that is still
 // running or was interrupted. Below that offset, tombstones and superseded records may be missing
@@ -207,7 +209,7 @@ func (cp *Compactor) cleanable(now time.Time) (cleanableRange, error) {
 		limit = min(limit, config.Archive.End)
 	}
 	if cp.config.Load().Ingesting {
-		limit = min(limit, cp.AllowedBelow())
+		limit = min(limit, cp.CompactionAllowedBelow())
 	}
 	minLag := cp.config.Load().MinCompactionLag.Milliseconds()
 	for c.n+1 < len(c.segs) && c.segs[c.n+1].base <= limit {

@@ -29,17 +29,17 @@ func emptyMarkers(t *testing.T, disk vfs.FS, commit bool) *Log {
 	}
 	add(inTxn(8, 0, kv("k", "replaced")), inEpoch(0))
 	add(inTxn(7, 0, kv("k", "replaced")), inEpoch(0))
-	add(fixture.EndTxn(8, 1, commit, 1), markerIn(0)) // the producer's only batch in that epoch
+	add(fixture.EndTxnMarker(8, 1, commit, 1), markerIn(0)) // the producer's only batch in that epoch
 	add(fixture.KVBatch{Records: []fixture.KV{kv("first", "0")}}.Build(), inEpoch(0))
-	add(fixture.EndTxn(7, 0, commit, 1), markerIn(1)) // the first of a leader epoch
+	add(fixture.EndTxnMarker(7, 0, commit, 1), markerIn(1)) // the first of a leader epoch
 	add(inTxn(7, 1, kv("later", "1")), inEpoch(1))
-	add(fixture.EndTxn(7, 0, true, 1), markerIn(1))
+	add(fixture.EndTxnMarker(7, 0, true, 1), markerIn(1))
 	add(fixture.KVBatch{Records: []fixture.KV{kv("k", "2")}}.Build(), inEpoch(1))
-	add(fixture.EndTxn(7, 0, commit, 1), markerIn(1))
-	add(fixture.EndTxn(7, 0, commit, 1), markerIn(1)) // a retry, and the last of each pass
+	add(fixture.EndTxnMarker(7, 0, commit, 1), markerIn(1))
+	add(fixture.EndTxnMarker(7, 0, commit, 1), markerIn(1)) // a retry, and the last of each pass
 	for hours := range time.Duration(4) {
 		l.cleaned.Store(0) // as after the loss of the checkpoint
-		cleanLogAt(t, l, fixture.T0.Add(hours*time.Hour))
+		cleanLogAt(t, l, fixture.BaseTime.Add(hours*time.Hour))
 	}
 	var emptied []int64
 	for _, b := range logtest.ReadAll(t, l, 0) {
@@ -72,12 +72,12 @@ func TestEmptiedMarkersEndNoTransactionInFollowersOrRecovery(t *testing.T) {
 		for disk, l := range map[vfs.FS]*Log{leaderDisk: leader, followerDisk: follower} {
 			name := fmt.Sprintf("commit %v, leader %v", commit, l == leader)
 			wantAllCommitted(t, name, l)
-			l.Abandon()
+			l.CloseWithoutSync()
 			deleteFiles(t, disk, files.SuffixSnapshot)
 			l = openTest(t, disk, with(compacting))
 			wantAllCommitted(t, name+", recovered", l)
 			mustClose(t, l)
-			if _, problems, err := DeepVerify(disk, fixture.Dir); len(problems) > 0 || err != nil {
+			if _, problems, err := DeepVerify(disk, fixture.PartitionDir); len(problems) > 0 || err != nil {
 				t.Errorf("%s: %v, %v", name, problems, err)
 			}
 		}
@@ -88,11 +88,11 @@ func TestEmptiedMarkersEndNoTransactionInFollowersOrRecovery(t *testing.T) {
 func TestAnIndexEntryForAnEmptiedMarkerIsDropped(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	ends := mustClose(t, emptyMarkers(t, disk, false))
-	stale := files.EncodeTxns(nil, []files.TxnEntry{{ProducerID: 7, First: 1, Last: 4, Stable: 5}})
-	if err := files.WriteUnsynced(disk, files.SegmentPath(fixture.Dir, 0, files.SuffixTxn), stale); err != nil {
+	stale := files.EncodeTxnIndex(nil, []files.TxnIndexEntry{{ProducerID: 7, First: 1, Last: 4, Stable: 5}})
+	if err := files.WriteUnsynced(disk, files.SegmentPath(fixture.PartitionDir, 0, files.SuffixTxnIndex), stale); err != nil {
 		t.Fatal(err)
 	}
-	if _, problems, err := DeepVerify(disk, fixture.Dir); len(problems) != 1 || err != nil {
+	if _, problems, err := DeepVerify(disk, fixture.PartitionDir); len(problems) != 1 || err != nil {
 		t.Errorf("the verification finds %v, %v", problems, err)
 	}
 	wantAllCommitted(t, "after a start", openTest(t, disk, with(compacting), afterCleanShutdown(ends), recoveryPointAt(10)))

@@ -36,7 +36,7 @@ func putBatch(t testing.TB, l *Log, k fixture.KVBatch) AppendResult {
 
 func endTxnOf(t testing.TB, l *Log, pid int64, commit bool) {
 	t.Helper()
-	if _, err := l.Append(fixture.EndTxn(pid, 0, commit, 1), markerIn(0)); err != nil {
+	if _, err := l.Append(fixture.EndTxnMarker(pid, 0, commit, 1), markerIn(0)); err != nil {
 		t.Fatalf("marker: %v", err)
 	}
 }
@@ -49,7 +49,7 @@ func makeCleanable(l *Log) error {
 	}
 	l.SetHighWatermark(l.End())
 	l.writer.mu.Lock()
-	err := l.writer.rollLocked(l.end.Load(), fixture.T0)
+	err := l.writer.rollLocked(l.end.Load(), fixture.BaseTime)
 	l.writer.mu.Unlock()
 	return errors.Join(err, l.Sync())
 }
@@ -69,13 +69,13 @@ func cleanLogAt(t testing.TB, l *Log, now time.Time) CompactStats {
 // deleteFiles removes the files of a partition with that ending, as if they had been lost.
 func deleteFiles(t testing.TB, disk vfs.FS, suffix string) {
 	t.Helper()
-	es, err := disk.ReadDir(fixture.Dir)
+	es, err := disk.ReadDir(fixture.PartitionDir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range es {
 		if _, s, ok := files.ParseSegmentName(e.Name()); ok && s == suffix {
-			if err := disk.Remove(filepath.Join(fixture.Dir, e.Name())); err != nil {
+			if err := disk.Remove(filepath.Join(fixture.PartitionDir, e.Name())); err != nil {
 				t.Fatal(err)
 			}
 		}

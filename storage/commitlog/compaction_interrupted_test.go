@@ -36,9 +36,9 @@ func TestInterruptedCompactionPersistsCompactedOffset(t *testing.T) {
 		disk := fixture.NewDisk(uint64(n))
 		faulty := vfs.NewFaulty(disk)
 		l := overwrittenLate(t, faulty)
-		at := l.Checkpoint()
-		faulty.CrashAt(n, vfs.MutatingKinds()...)
-		_, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20})
+		at := l.CheckpointOffsets()
+		faulty.CrashAt(n, vfs.MutatingOpKinds()...)
+		_, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.BaseTime, MaxBytes: 1 << 20})
 		done = err == nil && !faulty.Crashed()
 		disk.PowerLoss()
 		l = openTest(t, disk, with(compacting), tracked, recoveryPointAt(at.RecoveryPoint))
@@ -57,7 +57,7 @@ func TestTruncationDuringCompactionLosesNoKey(t *testing.T) {
 		}
 		return err
 	}
-	_, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, Throttle: afterTheKeys})
+	_, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.BaseTime, MaxBytes: 1 << 20, Throttle: afterTheKeys})
 	if !errors.Is(err, ErrSegmentReplaced) || !hasOffsetZero(t, l) {
 		t.Errorf("k=1 is there: %v, after %v", hasOffsetZero(t, l), err)
 	}

@@ -140,7 +140,7 @@ func (k *keyReader) read(b batch.Batch, keys *keyMap, visit func(int, *recordKey
 	}
 	for first := 0; ; first += len(k.ahead) {
 		n := 0
-		for ; n < len(k.ahead) && r.NextWithin(batch.WholeRecordBytes); n++ {
+		for ; n < len(k.ahead) && r.NextWithSizeLimit(batch.MaxUnchunkedRecordBytes); n++ {
 			rec := r.Record()
 			k.ahead[n] = recordKey{offset: rec.Offset, hasKey: rec.Key != nil, tombstone: rec.Value == nil}
 			if keys != nil {

@@ -52,7 +52,7 @@ func cleanToEnd(t *testing.T, l *Log, maxBytes int64) {
 		t.Fatal(err)
 	}
 	for l.cleaned.Load() < l.End() {
-		s, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: maxBytes})
+		s, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.BaseTime, MaxBytes: maxBytes})
 		if err != nil || s.To <= s.From {
 			t.Fatalf("%+v %v", s, err)
 		}
@@ -76,7 +76,7 @@ func TestCompactionKeepsRecordsWithInvalidOffsets(t *testing.T) {
 		for range 10 {
 			putAll(t, l, fixture.KV{Key: "a", Value: "1"})
 		}
-		cleanLogAt(t, l, fixture.T0)
+		cleanLogAt(t, l, fixture.BaseTime)
 		if got := logtest.ReadAll(t, l, 0)[0]; !bytes.Equal(got.Payload(), b.Payload()) {
 			t.Errorf("offsets %v: records %x became %x", deltas, b.Payload(), got.Payload())
 		}

@@ -138,7 +138,7 @@ func (m *kvModel) step(l *Log, r *rand.Rand) error {
 }
 
 func (m *kvModel) end(l *Log, pid int64, commit bool) error {
-	if _, err := l.Append(fixture.EndTxn(pid, 0, commit, 1), markerIn(0)); err != nil {
+	if _, err := l.Append(fixture.EndTxnMarker(pid, 0, commit, 1), markerIn(0)); err != nil {
 		return err
 	}
 	if commit {
@@ -193,7 +193,7 @@ func TestCompactionShowsTheFinalState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 1))
 		tombstonesStay := rapid.Bool().Draw(t, "tombstones stay")
-		now := fixture.T0
+		now := fixture.BaseTime
 		disk := fixture.NewDisk(r.Uint64())
 		config := func(c *Config) {
 			compacting(c)
@@ -296,17 +296,17 @@ func (m *kvModel) isBehind(got []logtest.Record) bool {
 }
 
 func removeAll(disk vfs.FS, suffix string) {
-	es, _ := disk.ReadDir(fixture.Dir)
+	es, _ := disk.ReadDir(fixture.PartitionDir)
 	for _, e := range es {
 		if _, s, ok := files.ParseSegmentName(e.Name()); ok && s == suffix {
-			_ = disk.Remove(filepath.Join(fixture.Dir, e.Name()))
+			_ = disk.Remove(filepath.Join(fixture.PartitionDir, e.Name()))
 		}
 	}
 }
 
 // verifyOffline checks that kctl storage verify finds no problem.
 func verifyOffline(disk vfs.FS) error {
-	_, problems, err := DeepVerify(disk, fixture.Dir)
+	_, problems, err := DeepVerify(disk, fixture.PartitionDir)
 	for file, reason := range problems {
 		if !strings.HasSuffix(file, files.SuffixSnapshot) { // those are not synced
 			err = errors.Join(err, fmt.Errorf("verify: %s: %s", file, reason))
@@ -363,7 +363,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	l := openTest(t, disk, with(config))
 	m := newKVModel()
 	r := rand.New(rand.NewPCG(1, 2))
-	now := fixture.T0
+	now := fixture.BaseTime
 	pass := func(l *Log) error {
 		_, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 1 << 20, maxFile: maxFile})
 		return err
@@ -390,7 +390,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 		o.GapsTracked, o.SameBoot = true, !power
 	}
 	faulty := vfs.NewFaulty(disk)
-	faulty.CrashAt(n, vfs.MutatingKinds()...)
+	faulty.CrashAt(n, vfs.MutatingOpKinds()...)
 	l2, err := tryOpen(faulty, with(config), at)
 	if err == nil {
 		err = errors.Join(pass(l2), l2.ApplyRetention(now))
@@ -407,7 +407,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 	end()
 	if second > 0 {
 		faulty = vfs.NewFaulty(disk)
-		faulty.CrashAt(second, vfs.MutatingKinds()...)
+		faulty.CrashAt(second, vfs.MutatingOpKinds()...)
 		_, _ = tryOpen(faulty, with(config), at)
 		end()
 	}
@@ -431,7 +431,7 @@ func crashWhileCleaning(t *testing.T, n, second int, power bool, maxFile int64) 
 
 // checkNoLeftovers checks that no temporary file of an unfinished operation remains.
 func checkNoLeftovers(disk vfs.FS) error {
-	es, err := disk.ReadDir(fixture.Dir)
+	es, err := disk.ReadDir(fixture.PartitionDir)
 	for _, e := range es {
 		if _, s, ok := files.ParseSegmentName(e.Name()); ok && s != suffixRemoved &&
 			(isTemporary(s) || s != files.SuffixSnapshot && !slices.Contains(segmentSuffixes(), s)) {

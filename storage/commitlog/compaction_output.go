@@ -35,7 +35,7 @@ type outputSegment struct {
 	size      int64 // bytes so far, including those in buf
 	next      int64 // offset after the last batch
 	buf       []byte
-	aborted   []files.TxnEntry
+	aborted   []files.TxnIndexEntry
 }
 
 func newOutputWriter(p *compactionPass, group []*segment) (*outputWriter, error) {
@@ -144,11 +144,11 @@ func (w *outputWriter) complete(o *outputSegment, written time.Time) error {
 	s.hasAborted.Store(len(o.aborted) > 0)
 	s.created = written.UnixMilli()
 	err := errors.Join(
-		vfs.WriteSynced(fsys, s.stem+files.SuffixIndex+files.SuffixCleaned, files.EncodeOffsets(nil, o.x.offsets.view())),
-		vfs.WriteSynced(fsys, s.stem+files.SuffixTime+files.SuffixCleaned, files.EncodeTimes(nil, o.x.times.view())),
+		vfs.WriteSynced(fsys, s.stem+files.SuffixIndex+files.SuffixCleaned, files.EncodeOffsetIndex(nil, o.x.offsets.view())),
+		vfs.WriteSynced(fsys, s.stem+files.SuffixTimeIndex+files.SuffixCleaned, files.EncodeTimeIndex(nil, o.x.times.view())),
 	)
 	if len(o.aborted) > 0 {
-		err = errors.Join(err, vfs.WriteSynced(fsys, s.stem+files.SuffixTxn+files.SuffixCleaned, files.EncodeTxns(nil, o.aborted)))
+		err = errors.Join(err, vfs.WriteSynced(fsys, s.stem+files.SuffixTxnIndex+files.SuffixCleaned, files.EncodeTxnIndex(nil, o.aborted)))
 	}
 	if written.UnixMilli() > 0 {
 		err = errors.Join(err, fsys.SetModTime(s.path+files.SuffixCleaned, written))
@@ -179,5 +179,5 @@ func (w *outputWriter) discardUnused() {
 
 // segmentSuffixes lists the suffixes of a segment's index files and, last, of its .log file.
 func segmentSuffixes() []string {
-	return []string{files.SuffixIndex, files.SuffixTime, files.SuffixTxn, files.SuffixLog}
+	return []string{files.SuffixIndex, files.SuffixTimeIndex, files.SuffixTxnIndex, files.SuffixLog}
 }

@@ -22,7 +22,7 @@ type compactionPass struct {
 	c           cleanableRange
 	keys        *keyMap
 	upper       int64 // the key map holds all keys of the offsets [c.dirty, upper)
-	aborted     []files.TxnEntry
+	aborted     []files.TxnIndexEntry
 	txns        *txnTracker
 	lastOf      map[int64]producer.LastBatch // each producer's last batch, by producer id
 	markers     map[int64]int64              // by producer id: offset of the producer's last marker in [c.dirty, upper)
@@ -56,8 +56,8 @@ func (w *writer) lastBatches() map[int64]producer.LastBatch {
 }
 
 // abortedAmong lists the segments' aborted transactions that began below offset end.
-func (r *reader) abortedAmong(segs []*segment, end int64) ([]files.TxnEntry, error) {
-	var all []files.TxnEntry
+func (r *reader) abortedAmong(segs []*segment, end int64) ([]files.TxnIndexEntry, error) {
+	var all []files.TxnIndexEntry
 	for i, s := range segs {
 		if !s.hasAborted.Load() {
 			continue
@@ -261,13 +261,13 @@ func (c *Config) awaitsDeletion(s *segment, now time.Time) bool {
 // indexSize is the size of the larger of the two index files.
 func (s *segment) indexSize() int {
 	if x := s.mem.Load(); x != nil {
-		return max(len(x.offsets.view())*files.OffsetEntrySize, len(x.times.view())*files.TimeEntrySize)
+		return max(len(x.offsets.view())*files.OffsetIndexEntrySize, len(x.times.view())*files.TimeIndexEntrySize)
 	}
 	if d := s.disk.Load(); d != nil {
-		return max(d.nOffsets*files.OffsetEntrySize, d.nTimes*files.TimeEntrySize)
+		return max(d.nOffsets*files.OffsetIndexEntrySize, d.nTimes*files.TimeIndexEntrySize)
 	}
 	size := 0
-	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} {
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTimeIndex} {
 		if info, err := s.dir.fs.Stat(s.stem + suffix); err == nil {
 			size = max(size, int(info.Size()))
 		}
@@ -321,7 +321,7 @@ func (p *compactionPass) rewriteGroup(g []*segment) error {
 // filterBatch decides what is left of a batch: nothing, the batch itself, or a new batch with fewer
 // records. For an abort marker that stays, it also returns the entry for the transaction index
 // (Kafka: Cleaner.cleanInto).
-func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntry, error) {
+func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnIndexEntry, error) {
 	drop, txnEmpty, entry := p.txns.read(b)
 	needed := p.needsHeader(b)
 	p.epoch = b.LeaderEpoch()
@@ -352,7 +352,7 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	if mark {
 		k.Horizon = p.horizon
 	}
-	out, err := batch.Filter(b, k)
+	out, err := batch.FilterRecords(b, k)
 	return out, entry, err
 }
 
@@ -391,7 +391,7 @@ func (p *compactionPass) needsHeader(b batch.Batch) bool {
 	}
 	last, ok := p.lastOf[b.ProducerID()]
 	if !ok || b.ProducerID() < 0 {
-		return b.IsFiller() && b.ProducerID() < 0
+		return b.IsGapFiller() && b.ProducerID() < 0
 	}
 	if last.Offset >= 0 {
 		return !b.Control() && b.LastOffset() == last.Offset

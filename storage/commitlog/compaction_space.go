@@ -99,7 +99,7 @@ func (t *txnTracker) clone() *txnTracker {
 // freeReplaced unlinks the segments that the pass has replaced, if the disk needs their space.
 func (p *compactionPass) freeReplaced() {
 	if dir := p.cp.dir(); dir.space.NearlyFull() {
-		_ = p.cp.trash.Unlink(time.Time{}) // retention retries, and reports a failure
+		_ = p.cp.trash.UnlinkExpired(time.Time{}) // retention retries, and reports a failure
 		dir.remeasure()
 	}
 }

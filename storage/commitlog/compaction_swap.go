@@ -87,7 +87,7 @@ func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 	}
 	var undo error
 	for _, o := range outs { // lowest base first: without that file, recovery does not complete the swap
-		for _, suffix := range []string{files.SuffixLog, files.SuffixIndex, files.SuffixTime, files.SuffixTxn} {
+		for _, suffix := range []string{files.SuffixLog, files.SuffixIndex, files.SuffixTimeIndex, files.SuffixTxnIndex} {
 			if rerr := cp.fs().Remove(o.segment.stem + suffix + files.SuffixSwap); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 				undo = errors.Join(undo, rerr)
 			}
@@ -103,7 +103,7 @@ func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 func (d *partitionDir) renameAll(outs []*outputSegment, from, to string) error {
 	for _, o := range slices.Backward(outs) {
 		for _, suffix := range segmentSuffixes() {
-			if suffix == files.SuffixTxn && len(o.aborted) == 0 {
+			if suffix == files.SuffixTxnIndex && len(o.aborted) == 0 {
 				continue
 			}
 			if err := d.fs.Rename(o.segment.stem+suffix+from, o.segment.stem+suffix+to); err != nil {

@@ -28,15 +28,15 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 		mustClose(t, l)
 		names = map[string][]byte{}
 		for _, name := range logtest.ListFiles(t, disk) {
-			p, err := files.ReadIfExists(disk, filepath.Join(fixture.Dir, name))
+			p, err := files.ReadIfExists(disk, filepath.Join(fixture.PartitionDir, name))
 			if err != nil {
 				t.Fatal(err)
 			}
 			names[name] = p
 		}
 		l = openTest(t, disk, with(compacting), recoveryPointAt(5), func(o *Options) { o.HighWatermark = 5 })
-		cleanLogAt(t, l, fixture.T0)
-		out, err := files.ReadIfExists(disk, filepath.Join(fixture.Dir, files.SegmentName(0)+files.SuffixLog))
+		cleanLogAt(t, l, fixture.BaseTime)
+		out, err := files.ReadIfExists(disk, filepath.Join(fixture.PartitionDir, files.SegmentName(0)+files.SuffixLog))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,11 +64,11 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			names, out := whole(t)
 			disk := fixture.NewDisk(2)
-			if err := disk.MkdirAll(fixture.Dir, 0o755); err != nil {
+			if err := disk.MkdirAll(fixture.PartitionDir, 0o755); err != nil {
 				t.Fatal(err)
 			}
 			write := func(name string, p []byte) {
-				f, err := disk.OpenFile(filepath.Join(fixture.Dir, name), os.O_RDWR|os.O_CREATE, 0o644)
+				f, err := disk.OpenFile(filepath.Join(fixture.PartitionDir, name), os.O_RDWR|os.O_CREATE, 0o644)
 				if err == nil {
 					_, err = f.WriteAt(p, 0)
 				}
@@ -87,7 +87,7 @@ func TestSwapFilesAreFinishedOrUndone(t *testing.T) {
 				}
 			}
 			for _, name := range x.remove {
-				if err := disk.Remove(filepath.Join(fixture.Dir, name)); err != nil {
+				if err := disk.Remove(filepath.Join(fixture.PartitionDir, name)); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -35,15 +35,15 @@ func TestCompactionKeepsLastRecordOfEachKey(t *testing.T) {
 			putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}, {Key: "b", Value: "1"}, {Key: "a", Value: "2"}}, Codec: codec})
 			putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "c", Value: "1"}, {Key: "b", Value: "2"}}, Codec: codec})
 			putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "b", Value: "3"}}, Codec: codec})
-			cleanLogAt(t, l, fixture.T0)
+			cleanLogAt(t, l, fixture.BaseTime)
 			wantSeen(t, l, "2:a=2", "3:c=1", "5:b=3")
 			bs := logtest.ReadAll(t, l, 0)
 			if len(bs) != 3 || bs[0].Codec() != codec || bs[0].BaseOffset() != 0 || bs[0].LastOffsetDelta() != 2 || bs[0].RecordCount() != 1 ||
-				bs[1].LastOffset() != 4 || bs[1].BaseTimestamp() != fixture.T0.UnixMilli() {
+				bs[1].LastOffset() != 4 || bs[1].BaseTimestamp() != fixture.BaseTime.UnixMilli() {
 				t.Fatalf("batches %v", logtest.BaseOffsets(bs))
 			}
 			putAll(t, l, fixture.KV{Key: "a", Value: "3"})
-			cleanLogAt(t, l, fixture.T0)
+			cleanLogAt(t, l, fixture.BaseTime)
 			wantSeen(t, l, "3:c=1", "5:b=3", "6:a=3")
 			if l.End() != 7 {
 				t.Fatalf("end %d", l.End())
@@ -57,10 +57,10 @@ func TestCompactionPreservesLogEndOffset(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "a", Value: ""})
-	cleanLogAt(t, l, fixture.T0)
-	cleanLogAt(t, l, fixture.T0.Add(time.Hour))
+	cleanLogAt(t, l, fixture.BaseTime)
+	cleanLogAt(t, l, fixture.BaseTime.Add(time.Hour))
 	putAll(t, l, fixture.KV{Key: "b", Value: "1"})
-	if s := cleanLogAt(t, l, fixture.T0.Add(2*time.Hour)); s.To != 3 {
+	if s := cleanLogAt(t, l, fixture.BaseTime.Add(2*time.Hour)); s.To != 3 {
 		t.Fatalf("%+v", s)
 	}
 	wantSeen(t, l, "2:b=1")
@@ -76,21 +76,21 @@ func TestCompactionPreservesLogEndOffset(t *testing.T) {
 func TestTombstonesAreKeptUntilDeleteHorizon(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "b", Value: "1"}, fixture.KV{Key: "a", Value: ""})
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	wantSeen(t, l, "1:b=1", "2:a=")
-	if h, ok := logtest.ReadAll(t, l, 2)[0].DeleteHorizon(); !ok || h != fixture.T0.Add(time.Hour).UnixMilli() {
+	if h, ok := logtest.ReadAll(t, l, 2)[0].DeleteHorizon(); !ok || h != fixture.BaseTime.Add(time.Hour).UnixMilli() {
 		t.Fatalf("horizon %d %v", h, ok)
 	}
 	putAll(t, l, fixture.KV{Key: "x", Value: "1"})
-	cleanLogAt(t, l, fixture.T0.Add(59*time.Minute))
+	cleanLogAt(t, l, fixture.BaseTime.Add(59*time.Minute))
 	wantSeen(t, l, "1:b=1", "2:a=", "3:x=1")
-	if h, _ := logtest.ReadAll(t, l, 2)[0].DeleteHorizon(); h != fixture.T0.Add(time.Hour).UnixMilli() {
+	if h, _ := logtest.ReadAll(t, l, 2)[0].DeleteHorizon(); h != fixture.BaseTime.Add(time.Hour).UnixMilli() {
 		t.Fatalf("horizon moved to %d", h)
 	}
 	putAll(t, l, fixture.KV{Key: "y", Value: "1"})
-	cleanLogAt(t, l, fixture.T0.Add(time.Hour))
+	cleanLogAt(t, l, fixture.BaseTime.Add(time.Hour))
 	wantSeen(t, l, "1:b=1", "3:x=1", "4:y=1")
-	if rec := logtest.ReadAll(t, l, 1)[0]; rec.MaxTimestamp() != fixture.T0.UnixMilli() {
+	if rec := logtest.ReadAll(t, l, 1)[0]; rec.MaxTimestamp() != fixture.BaseTime.UnixMilli() {
 		t.Fatalf("timestamp %d", rec.MaxTimestamp())
 	}
 }
@@ -99,19 +99,19 @@ func TestTombstonesAreKeptUntilDeleteHorizon(t *testing.T) {
 // replaces the base timestamp.
 func TestDeleteHorizonKeepsTimestamps(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
-	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}, {Key: "b", Value: ""}}, Time: fixture.T0.Add(-time.Minute)})
-	cleanLogAt(t, l, fixture.T0)
+	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}, {Key: "b", Value: ""}}, Time: fixture.BaseTime.Add(-time.Minute)})
+	cleanLogAt(t, l, fixture.BaseTime)
 	b := logtest.ReadAll(t, l, 0)[0]
 	r := batch.NewReader(0)
 	if err := r.Reset(b); err != nil {
 		t.Fatal(err)
 	}
 	for r.Next() {
-		if r.Record().Timestamp != fixture.T0.Add(-time.Minute).UnixMilli() {
+		if r.Record().Timestamp != fixture.BaseTime.Add(-time.Minute).UnixMilli() {
 			t.Errorf("timestamp %d", r.Record().Timestamp)
 		}
 	}
-	if b.MaxTimestamp() != fixture.T0.Add(-time.Minute).UnixMilli() || b.BaseTimestamp() != fixture.T0.Add(time.Hour).UnixMilli() {
+	if b.MaxTimestamp() != fixture.BaseTime.Add(-time.Minute).UnixMilli() || b.BaseTimestamp() != fixture.BaseTime.Add(time.Hour).UnixMilli() {
 		t.Errorf("max %d, base %d", b.MaxTimestamp(), b.BaseTimestamp())
 	}
 }
@@ -127,7 +127,7 @@ func TestCompactionRemovesAbortedRecords(t *testing.T) {
 	endTxnOf(t, l, 7, true)
 	l.SetHighWatermark(l.End())
 	before := show(logtest.MustConsume(t, l))
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	if d := cmp.Diff(before, show(logtest.MustConsume(t, l))); d != "" {
 		t.Fatal(d)
 	}
@@ -144,12 +144,12 @@ func TestCompactionRemovesAbortedRecords(t *testing.T) {
 	// The aborted transaction has no records left. The next pass sets a delete horizon on its
 	// marker, and a later pass drops it.
 	putAll(t, l, fixture.KV{Key: "x", Value: "1"})
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	if _, ok := logtest.ReadAll(t, l, 3)[0].DeleteHorizon(); !ok {
 		t.Fatal("no horizon")
 	}
 	putAll(t, l, fixture.KV{Key: "x", Value: "2"})
-	cleanLogAt(t, l, fixture.T0.Add(time.Hour))
+	cleanLogAt(t, l, fixture.BaseTime.Add(time.Hour))
 	if d := cmp.Diff([]string{
 		"0 n=1 control=false", "2 n=1 control=false", "4 n=1 control=true", "5 n=1 control=false", "6 n=1 control=true",
 		"8 n=1 control=false",
@@ -171,10 +171,10 @@ func TestCompactionStopsAtLastStableOffset(t *testing.T) {
 		t.Fatal(err)
 	}
 	putAll(t, l, fixture.KV{Key: "a", Value: "4"})
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	wantSeen(t, l, "1:a=2")
 	endTxnOf(t, l, 7, false)
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	wantSeen(t, l, "3:a=4")
 }
 
@@ -184,7 +184,7 @@ func TestCompactionKeepsLastBatchOfProducer(t *testing.T) {
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}}, PID: 7})
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "2"}, {Key: "b", Value: "1"}}, PID: 7, Seq: 1})
 	putAll(t, l, fixture.KV{Key: "a", Value: "3"}, fixture.KV{Key: "b", Value: "2"})
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	wantSeen(t, l, "3:a=3", "4:b=2")
 	bs := logtest.ReadAll(t, l, 0)
 	if len(bs) != 3 || len(bs[0]) != batch.HeaderSize || bs[0].BaseOffset() != 1 || bs[0].LastSequence() != 2 || bs[0].ProducerID() != 7 {
@@ -198,7 +198,7 @@ func TestCompactionKeepsLastBatchOfProducer(t *testing.T) {
 		t.Fatalf("retry: %+v", a)
 	}
 	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "4"}}, PID: 7, Seq: 3})
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	if bs := logtest.ReadAll(t, l, 0); bs[0].BaseOffset() != 4 {
 		t.Fatalf("batches %v: the old last batch is not needed", logtest.BaseOffsets(bs))
 	}
@@ -211,7 +211,7 @@ func TestCompactionDropsRecordsWithoutKey(t *testing.T) {
 	c := l.Config()
 	compacting(&c)
 	l.SetConfig(c)
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	wantSeen(t, l, "1:a=1")
 }
 
@@ -226,7 +226,7 @@ func TestSmallKeyMapCompactsInSeveralPasses(t *testing.T) {
 	}
 	passes, last := 0, int64(0)
 	for last < 400 {
-		s, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1})
+		s, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.BaseTime, MaxBytes: 1})
 		if err != nil || s.To <= last {
 			t.Fatalf("%+v %v", s, err)
 		}
@@ -236,7 +236,7 @@ func TestSmallKeyMapCompactsInSeveralPasses(t *testing.T) {
 	if got := logtest.MustConsume(t, l); passes < 4 || len(got) > 400-130 {
 		t.Fatalf("%d passes, %d records left", passes, len(got))
 	}
-	c, err := l.compactor.cleanable(fixture.T0)
+	c, err := l.compactor.cleanable(fixture.BaseTime)
 	if err != nil || c.ratio() != 0 {
 		t.Fatalf("%v %v", c.ratio(), err)
 	}
@@ -244,11 +244,11 @@ func TestSmallKeyMapCompactsInSeveralPasses(t *testing.T) {
 
 func TestCleanableRangeRespectsCompactionLag(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) { c.MinCompactionLag, c.MaxCompactionLag = time.Minute, time.Hour }))
-	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}}, Time: fixture.T0})
+	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}}, Time: fixture.BaseTime})
 	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
-	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "2"}}, Time: fixture.T0.Add(30 * time.Second)})
+	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "2"}}, Time: fixture.BaseTime.Add(30 * time.Second)})
 	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
@@ -259,12 +259,12 @@ func TestCleanableRangeRespectsCompactionLag(t *testing.T) {
 	}{
 		{59 * time.Second, 0, false}, {time.Minute, 1, false}, {2 * time.Minute, 2, false}, {time.Hour, 2, false}, {time.Hour + time.Second, 2, true},
 	} {
-		if c, err := l.compactor.cleanable(fixture.T0.Add(x.at)); err != nil || c.n != x.n || c.forced != x.forced {
+		if c, err := l.compactor.cleanable(fixture.BaseTime.Add(x.at)); err != nil || c.n != x.n || c.forced != x.forced {
 			t.Errorf("after %s: %d segments forced=%v %v, want %d %v", x.at, c.n, c.forced, err, x.n, x.forced)
 		}
 	}
-	cleanLogAt(t, l, fixture.T0.Add(2*time.Minute))
-	if c, err := l.compactor.cleanable(fixture.T0.Add(3 * time.Hour)); err != nil || c.dirtyBytes != 0 || c.forced {
+	cleanLogAt(t, l, fixture.BaseTime.Add(2*time.Minute))
+	if c, err := l.compactor.cleanable(fixture.BaseTime.Add(3 * time.Hour)); err != nil || c.dirtyBytes != 0 || c.forced {
 		t.Errorf("%+v %v", c, err)
 	}
 }

@@ -12,26 +12,26 @@ import (
 // txnTracker follows a log's transactions to find aborted records and obsolete markers (Kafka:
 // CleanedTransactionMetadata). All are decided, because compaction stops at the last stable offset.
 type txnTracker struct {
-	aborted   []files.TxnEntry          // aborted transactions that begin later in the log, by first offset
+	aborted   []files.TxnIndexEntry     // aborted transactions that begin later in the log, by first offset
 	open      map[int64]*openAbortedTxn // by producer: aborted transactions that began and whose marker did not come yet
 	committed map[int64]bool            // producers with committed records since their last marker
 }
 
 type openAbortedTxn struct {
-	entry   files.TxnEntry
+	entry   files.TxnIndexEntry
 	batches bool // a batch of the transaction was seen, even an emptied one
 }
 
-func newTxnTracker(aborted []files.TxnEntry) *txnTracker {
+func newTxnTracker(aborted []files.TxnIndexEntry) *txnTracker {
 	all := slices.Clone(aborted)
-	slices.SortStableFunc(all, func(a, b files.TxnEntry) int { return cmp.Compare(a.First, b.First) })
+	slices.SortStableFunc(all, func(a, b files.TxnIndexEntry) int { return cmp.Compare(a.First, b.First) })
 	return &txnTracker{aborted: all, open: map[int64]*openAbortedTxn{}, committed: map[int64]bool{}}
 }
 
 // read processes the next batch. aborted means that the batch belongs to an aborted transaction.
 // txnEmpty means that it is a marker whose transaction has no batches left. entry is the
 // transaction index entry to keep for an abort marker.
-func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.TxnEntry) {
+func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.TxnIndexEntry) {
 	for len(t.aborted) > 0 && t.aborted[0].First <= b.LastOffset() {
 		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // skip transactions that ended earlier
 			t.open[e.ProducerID] = &openAbortedTxn{entry: e}
@@ -54,7 +54,7 @@ func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.T
 	return false, false, nil
 }
 
-func (t *txnTracker) readMarker(b batch.Batch) (txnEmpty bool, entry *files.TxnEntry) {
+func (t *txnTracker) readMarker(b batch.Batch) (txnEmpty bool, entry *files.TxnIndexEntry) {
 	m, ok := producer.ParseMarker(b)
 	if !ok || m.ProducerID == producer.ResetProducerID && t.open[m.ProducerID] == nil {
 		return false, nil // keep this marker: it ends no transaction, or belongs to producer.ResetProducerID

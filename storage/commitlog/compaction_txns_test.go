@@ -21,9 +21,9 @@ func putInTxn(t *testing.T, l *Log, seq int32) {
 func guardAfterKill(t *testing.T, l *Log, disk vfs.FS, from int64) producer.TxnGuard {
 	t.Helper()
 	end := l.End()
-	l.Abandon()
+	l.CloseWithoutSync()
 	for at := from; at <= end; at++ {
-		_ = disk.Remove(files.SegmentPath(fixture.Dir, at, files.SuffixSnapshot)) // most do not exist
+		_ = disk.Remove(files.SegmentPath(fixture.PartitionDir, at, files.SuffixSnapshot)) // most do not exist
 	}
 	g, err := openTest(t, disk, with(compacting), recoveryPointAt(end)).TxnGuard(7)
 	if err != nil {
@@ -40,7 +40,7 @@ func TestCompactionSyncsTheMarkersThatItReliesOn(t *testing.T) {
 	}
 	endTxnOf(t, l, 7, false)
 	l.SetHighWatermark(l.End())
-	stats, err := l.compactor.Run(context.Background(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20})
+	stats, err := l.compactor.Run(context.Background(), CompactOptions{Now: fixture.BaseTime, MaxBytes: 1 << 20})
 	if err != nil || stats.To != 1 || l.SyncedEnd() != 2 {
 		t.Errorf("compacted up to %d with the marker at 1 and %d synced: %v", stats.To, l.SyncedEnd(), err)
 	}
@@ -51,7 +51,7 @@ func TestCompactionKeepsLastMarkerOfProducer(t *testing.T) {
 	l := openTest(t, disk, with(compacting))
 	for seq := range int32(3) {
 		putInTxn(t, l, seq)
-		m := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Decision: uint64(10 + seq)})
+		m := batch.EndTxnMarker(batch.TxnMarker{ProducerID: 7, Decision: uint64(10 + seq)})
 		if _, err := l.Append(m, markerIn(0)); err != nil {
 			t.Fatal(err)
 		}
@@ -63,7 +63,7 @@ func TestCompactionKeepsLastMarkerOfProducer(t *testing.T) {
 	putInTxn(t, l, 3) // stays open, and is now the producer's last batch
 	for hours := range time.Duration(3) {
 		l.cleaned.Store(0)
-		cleanLogAt(t, l, fixture.T0.Add(hours*time.Hour))
+		cleanLogAt(t, l, fixture.BaseTime.Add(hours*time.Hour))
 	}
 	wantRemovedBelow(t, l, 4) // the two markers before the last
 	if g := guardAfterKill(t, l, disk, 0); g.First != 7 || g.LastDecision != 12 {
@@ -78,7 +78,7 @@ func TestRecoverySkipsSnapshotWhoseMarkerWasCompacted(t *testing.T) {
 	if err := makeCleanable(l); err != nil {
 		t.Fatal(err)
 	}
-	path := files.SegmentPath(fixture.Dir, 1, files.SuffixSnapshot)
+	path := files.SegmentPath(fixture.PartitionDir, 1, files.SuffixSnapshot)
 	open, err := files.ReadIfExists(disk, path)
 	if err != nil || len(open) == 0 {
 		t.Fatalf("no snapshot: %v", err)

@@ -34,7 +34,7 @@ func parseDirListing(entries []fs.DirEntry) (dirListing, error) {
 			}
 			y.Bases, y.Size = append(y.Bases, base), y.Size+info.Size()
 			y.infos = append(y.infos, info)
-		case suffix == files.SuffixIndex || suffix == files.SuffixTime:
+		case suffix == files.SuffixIndex || suffix == files.SuffixTimeIndex:
 			y.orphans = append(y.orphans, base)
 		case suffix == files.SuffixLog+files.SuffixCorrupt:
 			y.repaired = true

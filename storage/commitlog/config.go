@@ -48,7 +48,7 @@ type Config struct {
 	// The next three fields are not topic settings. They come from the state of a partition that
 	// ingests its records from another cluster or from a backup.
 	SuspendCleanup     bool  // neither retention nor compaction removes anything
-	Ingesting          bool  // compaction stops at Compactor.AllowedBelow
+	Ingesting          bool  // compaction stops at Compactor.CompactionAllowedBelow
 	KeepProducersBelow int64 // producers with a lower id do not expire
 
 	Archive ArchiveConfig
@@ -178,7 +178,7 @@ type Options struct {
 	// BeforeLongRecovery is called before a log of more than 1 MiB is recovered from a crash. It
 	// may block, to limit how many such recoveries run at a time.
 	BeforeLongRecovery func()
-	// OnRetentionDue is called when ApplyRetention should run soon: AdvanceStart has left a whole
+	// OnRetentionDue is called when ApplyRetention should run soon: AdvanceStartOffset has left a whole
 	// segment to delete, the archive has grown while the disk is full or during a restore, or
 	// retention was shortened while the disk is nearly full. It must not block.
 	OnRetentionDue func(l *Log)

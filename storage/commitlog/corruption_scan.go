@@ -21,7 +21,7 @@ import (
 // Recovery stops at the first corruption and trusts what lies below the recovery point. This scan
 // does neither: after a corrupt range it searches for the next valid batch and continues, so that a
 // repair discards only the records that cannot be read. Call NewCorruptionScan, then ScanSegment
-// for each segment, then Finish. Only FillGaps changes files.
+// for each segment, then Finish. Only FillOffsetGaps changes files.
 type CorruptionScan struct {
 	completenessCheck
 	Entries  []fs.DirEntry
@@ -258,8 +258,8 @@ func (s *CorruptionScan) skipCorruption(i int, sc *scan, bad *files.CorruptError
 	return nil
 }
 
-// Finish compares the end of the log with the checkpoints and the clean shutdown marker.
-func (s *CorruptionScan) Finish() {
+// CheckLogEnd compares the end of the log with the checkpoints and the clean shutdown marker.
+func (s *CorruptionScan) CheckLogEnd() {
 	last, named := int64(-1), s.o.LogStart
 	if n := len(s.Bases); n > 0 {
 		last, named = s.Bases[n-1], s.Bases[n-1]
@@ -281,13 +281,13 @@ func (s *CorruptionScan) Finish() {
 	}
 }
 
-// End returns the offset up to which the scan has read the log.
-func (s *CorruptionScan) End() int64 { return s.end.next }
+// ScannedEndOffset returns the offset up to which the scan has read the log.
+func (s *CorruptionScan) ScannedEndOffset() int64 { return s.end.next }
 
-// Fillers returns the empty batches that occupy the offsets of a corrupt range. They get the leader
+// PlaceholderBatches returns the empty batches that occupy the offsets of a corrupt range. They get the leader
 // epochs of the lost records, as far as the epoch file has them. A backup or a mirror compares
 // epochs, and would treat different ones as a divergent log.
-func (s *CorruptionScan) Fillers(f RepairTarget) (batches []byte) {
+func (s *CorruptionScan) PlaceholderBatches(f RepairTarget) (batches []byte) {
 	for from := f.From; from < f.To; {
 		to := f.To
 		for _, e := range s.stored.starts {
@@ -296,7 +296,7 @@ func (s *CorruptionScan) Fillers(f RepairTarget) (batches []byte) {
 			}
 		}
 		f.Epoch = max(f.Epoch, min(s.stored.at(from), f.nextEpoch))
-		batches, from = append(batches, batch.NewFiller(from, to, f.Epoch)...), to
+		batches, from = append(batches, batch.NewGapFiller(from, to, f.Epoch)...), to
 	}
 	return batches
 }
@@ -306,16 +306,16 @@ func (s *CorruptionScan) Fillers(f RepairTarget) (batches []byte) {
 func (s *CorruptionScan) fillSegments(f RepairTarget) error {
 	for from := f.From; from < f.To; f.To = f.From {
 		f.From = max(from, f.To-files.MaxRelOffset)
-		if err := vfs.WriteAtomic(s.o.FS, s.path(f.From), s.Fillers(f)); err != nil {
+		if err := vfs.WriteAtomic(s.o.FS, s.path(f.From), s.PlaceholderBatches(f)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// FillGaps puts fillers in the place of lost segments, and records the offset gaps that remain, so
+// FillOffsetGaps puts fillers in the place of lost segments, and records the offset gaps that remain, so
 // that Open accepts them. first is the base offset of the first segment that is left.
-func (s *CorruptionScan) FillGaps(first int64) error {
+func (s *CorruptionScan) FillOffsetGaps(first int64) error {
 	var lost []RepairTarget
 	var err error
 	if s.shrunk {

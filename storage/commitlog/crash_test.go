@@ -36,7 +36,7 @@ const txnProducer = 9 // the only transactional producer
 
 // nextBatch makes a batch of one of three idempotent producers, or of none.
 func (h *history) nextBatch(r *rand.Rand) batch.Batch {
-	s := fixture.Spec{N: 1 + r.IntN(4), Size: r.IntN(400), Content: fmt.Sprint(r.Uint64())}
+	s := fixture.BatchSpec{N: 1 + r.IntN(4), Size: r.IntN(400), Content: fmt.Sprint(r.Uint64())}
 	if pid := int64(r.IntN(4)); pid > 0 {
 		s.Idempotent, s.PID, s.Seq = true, pid, h.seqs[pid]
 	}
@@ -63,7 +63,7 @@ func (h *history) append(l *Log, b batch.Batch) error {
 }
 
 func (h *history) mark(l *Log, commit bool) error {
-	b := fixture.EndTxn(txnProducer, 0, commit, 1)
+	b := fixture.EndTxnMarker(txnProducer, 0, commit, 1)
 	_, err := l.Append(b, markerIn(h.leader()))
 	if err != nil {
 		h.pending = append(h.pending, slices.Clone(b))
@@ -87,11 +87,11 @@ func (h *history) truncate(l *Log, to int64) error {
 // trim moves the log start up, and deletes what lies below.
 func (h *history) trim(l *Log, to int64) error {
 	l.SetHighWatermark(to)
-	if err := l.AdvanceStart(to); err != nil {
+	if err := l.AdvanceStartOffset(to); err != nil {
 		return err
 	}
 	h.start = l.Start()
-	return l.ApplyRetention(fixture.T0)
+	return l.ApplyRetention(fixture.BaseTime)
 }
 
 func (h *history) leader() int32 { return int32(len(h.batches) / 15) }
@@ -167,8 +167,8 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 	for _, b := range got {
 		epochs = epochs.withEpochAt(b.LeaderEpoch(), b.BaseOffset())
 		if m, ok := producer.ParseMarker(b); !ok {
-			state.Apply(b, fixture.T0.UnixMilli())
-		} else if first := state.ApplyMarker(m, fixture.T0.UnixMilli()); first >= 0 && !m.Commit {
+			state.ApplyBatch(b, fixture.BaseTime.UnixMilli())
+		} else if first := state.ApplyMarker(m, fixture.BaseTime.UnixMilli()); first >= 0 && !m.Commit {
 			aborted[m.Offset] = first
 		}
 	}
@@ -321,7 +321,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 func crashAt(t *testing.T, n int, power, disk bool) (done bool) {
 	mem := fixture.NewDisk(uint64(n))
 	faulty := vfs.NewFaulty(mem)
-	faulty.CrashAt(n, vfs.MutatingKinds()...)
+	faulty.CrashAt(n, vfs.MutatingOpKinds()...)
 	h := &history{seqs: map[int64]int32{}}
 	work := func() error {
 		l, err := tryOpen(faulty, h.applyOptions)
@@ -445,7 +445,7 @@ func failAt(t *testing.T, n int, cause error) (done bool) {
 	if err := h.check(l); err != nil {
 		t.Fatalf("operation %d: %v", n, err)
 	}
-	return !failed && faulty.Count() < n
+	return !failed && faulty.OpCount() < n
 }
 
 // beforeTruncate lowers the checkpointed recovery point before a truncation, as the log directory

@@ -94,7 +94,7 @@ func (f *fullDisk) step(i int32) {
 		f.seq++
 	}
 	commit := i%2 == 0
-	if _, err := l.Append(fixture.EndTxn(9, 0, commit, 1), markerIn(f.epoch)); f.tolerate("marker", err) {
+	if _, err := l.Append(fixture.EndTxnMarker(9, 0, commit, 1), markerIn(f.epoch)); f.tolerate("marker", err) {
 		if !commit {
 			f.aborted = append(f.aborted, f.pending...)
 		}
@@ -102,9 +102,9 @@ func (f *fullDisk) step(i int32) {
 	}
 	l.SetHighWatermark(l.End())
 	f.tolerate("sync", l.Sync())
-	f.tolerate("tend", l.ApplyRetention(fixture.T0.Add(time.Duration(i)*time.Minute)))
+	f.tolerate("tend", l.ApplyRetention(fixture.BaseTime.Add(time.Duration(i)*time.Minute)))
 	if i%3 == 2 {
-		_, err := l.compactor.Run(f.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, LoadFactor: 0.9})
+		_, err := l.compactor.Run(f.Context(), CompactOptions{Now: fixture.BaseTime, MaxBytes: 1 << 20, LoadFactor: 0.9})
 		f.tolerate("clean", err)
 	}
 }
@@ -146,7 +146,7 @@ func (f *fullDisk) run(crash bool) {
 	}
 	recoveryPoint := f.l.SyncedEnd()
 	if crash {
-		f.l.Abandon()
+		f.l.CloseWithoutSync()
 		f.disk.KillProcess()
 	} else if err := f.l.Close(); !f.tolerate("close", err) {
 		f.disk.KillProcess()
@@ -165,7 +165,7 @@ func (f *fullDisk) run(crash bool) {
 	ends := mustClose(f.T, f.l)
 	if f.open(afterCleanShutdown(ends)) {
 		f.check()
-		f.l.Abandon()
+		f.l.CloseWithoutSync()
 	}
 }
 
@@ -174,12 +174,12 @@ func (f *fullDisk) run(crash bool) {
 func TestFailedSyncOfIdleLogIsRetried(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.BatchSpec{})
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
 	l.writer.mu.Lock()
-	err := l.writer.rollLocked(l.End(), fixture.T0)
+	err := l.writer.rollLocked(l.End(), fixture.BaseTime)
 	l.writer.mu.epochsDirty = true // as after retention has deleted an epoch's records
 	l.writer.mu.Unlock()
 	if err != nil {

@@ -68,12 +68,12 @@ func (s *DiskSpace) admits(p writePurpose, n int) bool {
 	return !s.Full() || p != forProducer && !s.exhausted.Load() && s.available(p) >= int64(n)
 }
 
-// Set stores a measurement. total is 0 if the file system reports no size.
-func (s *DiskSpace) Set(total, free, reserve int64) {
+// SetMeasurement stores a measurement. total is 0 if the file system reports no size.
+func (s *DiskSpace) SetMeasurement(total, free, reserve int64) {
 	s.free.Store(free)
 	s.reserve.Store(reserve)
 	s.total.Store(total)
-	s.reserveReached.Store(s.ProducerBudget() < 0)
+	s.reserveReached.Store(s.BytesLeftForProducers() < 0)
 	s.exhausted.Store(false)
 }
 
@@ -99,10 +99,10 @@ func (s *DiskSpace) SetExhausted(is bool) { s.exhausted.Store(is) }
 // Full reports whether writes from producers are rejected.
 func (s *DiskSpace) Full() bool { return s.reserveReached.Load() || s.exhausted.Load() }
 
-// ProducerBudget returns the bytes that producers may still write. A negative result is the number
+// BytesLeftForProducers returns the bytes that producers may still write. A negative result is the number
 // of bytes that must be freed first. Producers resume only slightly above the reserve, to avoid
 // flapping.
-func (s *DiskSpace) ProducerBudget() int64 {
+func (s *DiskSpace) BytesLeftForProducers() int64 {
 	room := s.available(forProducer)
 	if s.Full() {
 		room -= max(min(s.reserve.Load()/20, 64<<20), min(s.total.Load()/400, 1<<20))
@@ -114,7 +114,7 @@ func (s *DiskSpace) ProducerBudget() int64 {
 // more are then unlinked without file.delete.delay.ms, and a shortened retention is applied
 // immediately.
 func (s *DiskSpace) NearlyFull() bool {
-	return s.Full() || s.ProducerBudget() < min(s.total.Load()/8, maxNearlyFullMargin)
+	return s.Full() || s.BytesLeftForProducers() < min(s.total.Load()/8, maxNearlyFullMargin)
 }
 
 // RunningOut reports whether the disk is running out of space: producers are being rejected, or

@@ -14,8 +14,8 @@ import (
 )
 
 func TestDiskReserveIsDividedByWritePurpose(t *testing.T) {
-	data := fixture.Spec{}.Build
-	marker := fixture.EndTxn(1, 0, true, 1)
+	data := fixture.BatchSpec{}.Build
+	marker := fixture.EndTxnMarker(1, 0, true, 1)
 	marker.SetBaseOffset(1)
 	produce := func(l *Log) error { _, err := l.Append(data(), inEpoch(0)); return err }
 	for name, c := range map[string]struct {
@@ -27,16 +27,16 @@ func TestDiskReserveIsDividedByWritePurpose(t *testing.T) {
 		"follower": {40, func(l *Log) error { _, err := l.AppendAsInSyncFollower(5, data()); return err }},
 		"lagging":  {40, func(l *Log) error { _, err := l.AppendAsFollower(5, slices.Concat(data(), marker)); return err }},
 		"ending":   {30, func(l *Log) error { _, err := l.AppendAsInSyncFollower(5, slices.Concat(data(), marker)); return err }},
-		"marker":   {15, func(l *Log) error { _, err := l.Append(fixture.EndTxn(1, 0, true, 1), markerIn(0)); return err }},
+		"marker":   {15, func(l *Log) error { _, err := l.Append(fixture.EndTxnMarker(1, 0, true, 1), markerIn(0)); return err }},
 		"group":    {15, produce},
 	} {
 		var space DiskSpace
 		l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.Config.Internal = &space, name == "group" })
-		space.Set(1200<<20, (c.leaves-1)<<20, 60<<20)
+		space.SetMeasurement(1200<<20, (c.leaves-1)<<20, 60<<20)
 		if err := c.write(l); !errors.As(err, new(*files.FullError)) {
 			t.Errorf("%s beyond its part: %v", name, err)
 		}
-		space.Set(1200<<20, (c.leaves+4)<<20, 60<<20)
+		space.SetMeasurement(1200<<20, (c.leaves+4)<<20, 60<<20)
 		if err := c.write(l); err != nil {
 			t.Errorf("%s within its part: %v", name, err)
 		}
@@ -72,7 +72,7 @@ func largeValues(n int, key func(i int) string) (records []fixture.KV) {
 func TestCompactionWritesNothingIfNothingIsRemoved(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
 	putAll(t, l, largeValues(600, func(i int) string { return fmt.Sprint(i) })...)
-	if stats := cleanLogAt(t, l, fixture.T0); stats.Written > 0 || stats.To != 600 {
+	if stats := cleanLogAt(t, l, fixture.BaseTime); stats.Written > 0 || stats.To != 600 {
 		t.Errorf("%+v", stats)
 	}
 }
@@ -83,7 +83,7 @@ func TestCompactionSkipsSegmentsThatDoNotFitOnDisk(t *testing.T) {
 	disk, space := fixture.NewDisk(1), new(DiskSpace)
 	l := openTest(t, disk, with(compacting), func(o *Options) { o.Space, o.Config.SegmentBytes = space, 1<<20 })
 	putAll(t, l, largeValues(200, func(i int) string { return fmt.Sprint(i) })...)
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	putAll(t, l, fixture.KV{Key: "0"})
 	putAll(t, l, largeValues(50, func(int) string { return "hot" })...)
 	if err := makeCleanable(l); err != nil {
@@ -91,12 +91,12 @@ func TestCompactionSkipsSegmentsThatDoNotFitOnDisk(t *testing.T) {
 	}
 	total, free, _ := disk.Space("/")
 	disk.SetCapacity(total - free + 20_000)
-	space.Set(total-free+20_000, 20_000, 30_000)
-	later := fixture.T0.Add(9 * time.Hour)
-	for _, now := range []time.Time{fixture.T0, later} {
+	space.SetMeasurement(total-free+20_000, 20_000, 30_000)
+	later := fixture.BaseTime.Add(9 * time.Hour)
+	for _, now := range []time.Time{fixture.BaseTime, later} {
 		stats, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 1 << 20})
 		n := len(logtest.MustConsume(t, l))
-		if !errors.As(err, new(*files.FullError)) || stats.Written > 2000 || n != 202 || l.trash.Pending() {
+		if !errors.As(err, new(*files.FullError)) || stats.Written > 2000 || n != 202 || l.trash.HasFiles() {
 			t.Fatalf("%d records are left after %+v: %v", n, stats, err)
 		}
 	}
@@ -127,8 +127,8 @@ func TestCompactionRunsEarlyOnlyIfDiskIsRunningOutOfSpace(t *testing.T) {
 		l.SetHighWatermark(l.End())
 		space.RecordWrite(c.writtenMiB << 20)
 		space.DecayWriteRate(c.ago)
-		space.Set(1<<30, int64(c.freeMiB)<<20, 50<<20)
-		if need, _, err := l.compactor.Urgency(fixture.T0); err != nil || need != c.want {
+		space.SetMeasurement(1<<30, int64(c.freeMiB)<<20, 50<<20)
+		if need, _, err := l.compactor.Urgency(fixture.BaseTime); err != nil || need != c.want {
 			t.Errorf("%s: the need is %v: %v", name, need, err)
 		}
 	}

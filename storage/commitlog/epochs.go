@@ -229,11 +229,11 @@ func (e *EpochAheadError) Error() string {
 // Unwrap returns e.Corruption.
 func (e *EpochAheadError) Unwrap() error { return e.Corruption }
 
-// ReportEpochAhead is called for a log whose last leader epoch is above newest, the partition's
+// ReportUnassignedEpoch is called for a log whose last leader epoch is above newest, the partition's
 // current epoch. It returns an *EpochAheadError, or the error that prevented reading the log. If
 // the cause may be corruption, it creates suspectEpochFile, so that the offline verification and
 // repair detect it too.
-func (l *Log) ReportEpochAhead(newest int32) error {
+func (l *Log) ReportUnassignedEpoch(newest int32) error {
 	if err := l.Load(); err != nil {
 		return err
 	}

@@ -8,13 +8,13 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// CheckFiles fails the log as corrupt if another program has removed, replaced or shortened one of
+// CheckSegmentFiles fails the log as corrupt if another program has removed, replaced or shortened one of
 // its segments. Appends and syncs do not notice that, because they use a file that is already open.
 //
 // It costs one stat for each segment. The first check takes no lock, so it may see a change that
 // the log itself is making. A difference counts only if a second check, under the locks that
 // exclude such changes, confirms it.
-func (l *Log) CheckFiles() {
+func (l *Log) CheckSegmentFiles() {
 	if l.Err() == nil && l.findMissingFiles() != nil {
 		l.syncing.Lock()
 		l.loader.mu.Lock()

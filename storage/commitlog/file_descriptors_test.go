@@ -19,7 +19,7 @@ func TestReadersCannotExhaustFileCache(t *testing.T) {
 	var logs []*Log
 	for i := range 40 {
 		l := openTest(t, disk, func(o *Options) { o.Dir, o.Cache = fmt.Sprintf("/logs/t-%d", i), cache })
-		mustAppend(t, l, fixture.Spec{Size: 100})
+		mustAppend(t, l, fixture.BatchSpec{Size: 100})
 		logs = append(logs, l)
 	}
 	left := logs
@@ -43,7 +43,7 @@ func TestReadersCannotExhaustFileCache(t *testing.T) {
 		if len(held) == 0 || round > 10 {
 			t.Fatalf("round %d: %d of %d logs could not be read", round, len(rest), len(left))
 		}
-		mustAppend(t, logs[0], fixture.Spec{Size: 100}) // a writer can still open a file
+		mustAppend(t, logs[0], fixture.BatchSpec{Size: 100}) // a writer can still open a file
 		for i := range held {
 			held[i].Release()
 		}
@@ -66,12 +66,12 @@ func TestSyncIsRetriedAfterRunningOutOfDescriptors(t *testing.T) {
 		disk := fixture.NewDisk(uint64(n))
 		faulty := vfs.NewFaulty(disk)
 		l := openTest(t, faulty)
-		mustAppend(t, l, fixture.Spec{Size: 100, Leader: 1})
-		kinds := []vfs.Kind{vfs.Open, vfs.Create, vfs.SyncDir}
-		before := faulty.Count(kinds...)
+		mustAppend(t, l, fixture.BatchSpec{Size: 100, Leader: 1})
+		kinds := []vfs.OpKind{vfs.OpOpen, vfs.OpCreate, vfs.OpSyncDir}
+		before := faulty.OpCount(kinds...)
 		faulty.FailNth(n, syscall.EMFILE, kinds...)
 		err := l.Sync()
-		if faulty.Count(kinds...)-before < n {
+		if faulty.OpCount(kinds...)-before < n {
 			break
 		}
 		if err == nil {
@@ -81,11 +81,11 @@ func TestSyncIsRetriedAfterRunningOutOfDescriptors(t *testing.T) {
 		if l.OldestUnsynced().IsZero() {
 			t.Errorf("operation %d: what was not synced counts as synced", n)
 		}
-		mustAppend(t, l, fixture.Spec{Size: 100, Leader: 2}) // not offline
+		mustAppend(t, l, fixture.BatchSpec{Size: 100, Leader: 2}) // not offline
 		if err := l.Sync(); err != nil {
 			t.Fatalf("operation %d: the next sync: %v", n, err)
 		}
-		disk.LoseUnsynced()
+		disk.LoseUnsyncedData()
 		again := openTest(t, disk, recoveryPointAt(2))
 		if got := len(logtest.ReadAll(t, again, 0)); got != 2 {
 			t.Errorf("operation %d: %d of 2 batches after a power cut", n, got)
@@ -107,31 +107,31 @@ func TestRetentionIsRetriedAfterRunningOutOfDescriptors(t *testing.T) {
 		faulty := vfs.NewFaulty(fixture.NewDisk(uint64(n)))
 		l := openTest(t, faulty, with(func(c *Config) { c.RetentionBytes, c.FileDeleteDelay = 5000, 0 }))
 		for range 12 {
-			mustAppend(t, l, fixture.Spec{Size: 1200})
+			mustAppend(t, l, fixture.BatchSpec{Size: 1200})
 		}
 		l.SetHighWatermark(12)
-		kinds := []vfs.Kind{vfs.Open, vfs.Create, vfs.SyncDir}
-		before := faulty.Count(kinds...)
+		kinds := []vfs.OpKind{vfs.OpOpen, vfs.OpCreate, vfs.OpSyncDir}
+		before := faulty.OpCount(kinds...)
 		for i := range 40 { // more often than there are files that could be closed instead
 			faulty.FailNth(n+i, syscall.EMFILE, kinds...)
 		}
-		err := l.ApplyRetention(fixture.T0)
+		err := l.ApplyRetention(fixture.BaseTime)
 		faulty.ClearFaults()
-		if faulty.Count(kinds...)-before < n {
+		if faulty.OpCount(kinds...)-before < n {
 			break
 		}
 		if err != nil {
 			failed++
 		}
 		for range 2 { // the second one unlinks
-			if err := l.ApplyRetention(fixture.T0); err != nil {
+			if err := l.ApplyRetention(fixture.BaseTime); err != nil {
 				t.Fatalf("operation %d: the next time: %v", n, err)
 			}
 		}
 		if got := logtest.ListFiles(t, faulty); len(got) > 2*4+1 || l.Start() != 6 || got[0] < files.SegmentName(6) {
 			t.Fatalf("operation %d: starts at %d, %v", n, l.Start(), got)
 		}
-		mustAppend(t, l, fixture.Spec{Size: 100}) // not offline
+		mustAppend(t, l, fixture.BatchSpec{Size: 100}) // not offline
 	}
 	if failed < 2 {
 		t.Errorf("%d operations of retention can fail for want of a descriptor: the test shows nothing", failed)

@@ -17,7 +17,7 @@ import (
 type FileCache struct {
 	Evictions PageCacheEvictions // enables and counts evictions from the kernel's page cache
 
-	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see ReplayLimit
+	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see ColdReadLimit
 
 	// indexes holds the index mappings. It is this cache itself, unless its limit exceeds
 	// maxIndexMappings.

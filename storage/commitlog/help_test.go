@@ -27,7 +27,7 @@ func openTest(t testing.TB, fs vfs.FS, change ...func(*Options)) *Log {
 }
 
 func tryOpen(fs vfs.FS, change ...func(*Options)) (*Log, error) {
-	o := Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small(), Wall: func() time.Time { return fixture.T0 }}
+	o := Options{FS: fs, Dir: fixture.PartitionDir, Topic: "t", Config: small(), Wall: func() time.Time { return fixture.BaseTime }}
 	for _, f := range change {
 		f(&o)
 	}
@@ -42,7 +42,7 @@ func afterCleanShutdown(e ShutdownState) func(*Options) {
 
 func with(f func(*Config)) func(*Options) { return func(o *Options) { f(&o.Config) } }
 
-func mustAppend(t testing.TB, l *Log, s fixture.Spec) AppendResult {
+func mustAppend(t testing.TB, l *Log, s fixture.BatchSpec) AppendResult {
 	t.Helper()
 	a, err := l.Append(s.Build(), inEpoch(max(s.Leader, l.epochs.Load().newest(), 0)))
 	if err != nil {
@@ -60,7 +60,7 @@ func mustClose(t testing.TB, l *Log) ShutdownState {
 }
 
 func firstBatch(p []byte) (b batch.Batch, rest []byte, ok bool) {
-	b, rest, err := batch.Next(p)
+	b, rest, err := batch.SplitFirst(p)
 	return b, rest, err == nil
 }
 
@@ -79,13 +79,13 @@ var DeepVerify func(fsys vfs.FS, dir string) (end int64, problems map[string]str
 
 func mustAbort(t *testing.T, l *Log) {
 	t.Helper()
-	if _, err := l.Append(fixture.EndTxn(1, 0, false, 1), markerIn(0)); err != nil {
+	if _, err := l.Append(fixture.EndTxnMarker(1, 0, false, 1), markerIn(0)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func inEpoch(epoch int32) AppendOptions { return AppendOptions{Epoch: epoch, Now: fixture.T0} }
+func inEpoch(epoch int32) AppendOptions { return AppendOptions{Epoch: epoch, Now: fixture.BaseTime} }
 
 func markerIn(epoch int32) AppendOptions {
-	return AppendOptions{Epoch: epoch, Now: fixture.T0, Marker: true}
+	return AppendOptions{Epoch: epoch, Now: fixture.BaseTime, Marker: true}
 }

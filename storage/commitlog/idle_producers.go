@@ -27,12 +27,12 @@ func (p IdleProducers) Drop(chosen func(id, wroteMs int64) bool) int {
 	return p.drop(1, func(ps *producer.State, keepBelow int64) int { return ps.DropIdle(keepBelow, chosen) })
 }
 
-// DroppedBelow returns producer.Txns.DroppedBelow. It takes no lock.
-func (p IdleProducers) DroppedBelow() int64 { return p.l.txns.Load().DroppedBelow() }
+// DroppedBelowOffset returns producer.UnstableTxns.ProducersDroppedBelow. It takes no lock.
+func (p IdleProducers) DroppedBelowOffset() int64 { return p.l.txns.Load().ProducersDroppedBelow() }
 
-// DropBelow calls producer.State.DropIdleBelow, if the log has enough producers to justify writing
+// DropBelowOffset calls producer.State.DropIdleBelow, if the log has enough producers to justify writing
 // a snapshot.
-func (p IdleProducers) DropBelow(offset int64) {
+func (p IdleProducers) DropBelowOffset(offset int64) {
 	const enough = 100
 	p.drop(enough, func(ps *producer.State, keepBelow int64) int { return ps.DropIdleBelow(offset, keepBelow) })
 }

@@ -12,19 +12,19 @@ import (
 func TestProducerAgesAndExpirationSurviveRestart(t *testing.T) {
 	for _, how := range []string{"stop", "kill", "kill after a checkpoint", "truncation"} {
 		t.Run(how, func(t *testing.T) {
-			mem, now := fixture.NewDisk(1), fixture.T0
+			mem, now := fixture.NewDisk(1), fixture.BaseTime
 			options := func(o *Options) { o.Wall, o.Config.SegmentBytes = func() time.Time { return now }, 1<<20 }
 			l := openTest(t, mem, options)
-			write := func(s fixture.Spec) {
+			write := func(s fixture.BatchSpec) {
 				_, err := l.Append(s.Build(), AppendOptions{Now: now})
 				if err := errors.Join(err, l.ApplyRetention(now)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			write(fixture.Transactional(fixture.Spec{Idempotent: true, PID: 99}))
+			write(fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: 99}))
 			want := map[int64]int64{}
 			for id := range int64(10) { // those below 6 expire
-				write(fixture.Spec{Idempotent: true, PID: id + 1})
+				write(fixture.BatchSpec{Idempotent: true, PID: id + 1})
 				if id+1 > 6 {
 					want[id+1] = now.UnixMilli()
 				}
@@ -62,15 +62,15 @@ func TestProducerAgesAndExpirationSurviveRestart(t *testing.T) {
 }
 
 func TestCrashDoesNotDelayExpirationOfIdleProducer(t *testing.T) {
-	mem, later := fixture.NewDisk(1), fixture.T0.Add(2*time.Hour)
+	mem, later := fixture.NewDisk(1), fixture.BaseTime.Add(2*time.Hour)
 	l := openTest(t, mem)
-	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
+	mustAppend(t, l, fixture.IdempotentSpec(0, 0, 1))
 	if err := errors.Join(l.ApplyRetention(later), mem.SetModTime(l.segments.active().path, later)); err != nil {
 		t.Fatal(err)
 	}
 	mem.KillProcess()
 	l = openTest(t, mem, func(o *Options) { o.Wall = func() time.Time { return later } })
-	if err := l.ApplyRetention(fixture.T0.Add(25 * time.Hour)); err != nil || l.ProducerCount() != 0 {
+	if err := l.ApplyRetention(fixture.BaseTime.Add(25 * time.Hour)); err != nil || l.ProducerCount() != 0 {
 		t.Errorf("%d producers, %v", l.ProducerCount(), err)
 	}
 }
@@ -79,11 +79,11 @@ func TestDroppedOffsetStaysBelowEveryRemainingProducer(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for id := range int64(6) {
-		mustAppend(t, l, fixture.Spec{Idempotent: true, PID: id + 1})
+		mustAppend(t, l, fixture.BatchSpec{Idempotent: true, PID: id + 1})
 	}
 	l.IdleProducerSet().Drop(func(id, _ int64) bool { return id != 4 })
 	mem.KillProcess()
-	if got := openTest(t, mem).IdleProducerSet().DroppedBelow(); got != 3 {
+	if got := openTest(t, mem).IdleProducerSet().DroppedBelowOffset(); got != 3 {
 		t.Errorf("forgotten below %d, but the producer of offset 3 is the oldest that stays", got)
 	}
 }

@@ -16,18 +16,18 @@ import (
 
 var noMark incomplete.Mark // shared by all logs without a mark
 
-// Mark returns what is known about records that may be missing from the log. It does not load the
+// IncompleteMark returns what is known about records that may be missing from the log. It does not load the
 // log.
-func (l *Log) Mark() incomplete.Mark {
+func (l *Log) IncompleteMark() incomplete.Mark {
 	if m := l.mark.Load(); m != nil {
 		return *m
 	}
 	return noMark
 }
 
-// ChangeMark changes the log's mark durably. After an error the log has its old mark.
-func (l *Log) ChangeMark(change func(incomplete.Mark) incomplete.Mark) error {
-	if m := l.Mark(); change(m) == m {
+// UpdateIncompleteMark changes the log's mark durably. After an error the log has its old mark.
+func (l *Log) UpdateIncompleteMark(change func(incomplete.Mark) incomplete.Mark) error {
+	if m := l.IncompleteMark(); change(m) == m {
 		return nil
 	}
 	if err := l.dir().stallError(); err != nil {
@@ -38,8 +38,8 @@ func (l *Log) ChangeMark(change func(incomplete.Mark) incomplete.Mark) error {
 	if err := l.health.check(); err != nil { // another log may have the directory's name by now
 		return err
 	}
-	next := change(l.Mark())
-	err := ChangeMarkOffline(l.fs(), l.path(), func(incomplete.Mark) incomplete.Mark { return next })
+	next := change(l.IncompleteMark())
+	err := UpdateIncompleteMarkOffline(l.fs(), l.path(), func(incomplete.Mark) incomplete.Mark { return next })
 	if err == nil {
 		l.mark.Store(&next)
 	}
@@ -64,15 +64,15 @@ func markIn(entries []fs.DirEntry) (all incomplete.Mark, names []string) {
 	return all, names
 }
 
-// ReadMarkOffline returns the mark of a log that is not open.
-func ReadMarkOffline(fsys vfs.FS, dir string) (incomplete.Mark, error) {
+// ReadIncompleteMarkOffline returns the mark of a log that is not open.
+func ReadIncompleteMarkOffline(fsys vfs.FS, dir string) (incomplete.Mark, error) {
 	entries, err := fsys.ReadDir(dir)
 	m, _ := markIn(entries)
 	return m, err
 }
 
-// ChangeMarkOffline durably changes the mark of a log that is not open.
-func ChangeMarkOffline(fsys vfs.FS, dir string, change func(incomplete.Mark) incomplete.Mark) error {
+// UpdateIncompleteMarkOffline durably changes the mark of a log that is not open.
+func UpdateIncompleteMarkOffline(fsys vfs.FS, dir string, change func(incomplete.Mark) incomplete.Mark) error {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return err

@@ -1,20 +1,20 @@
 package commitlog
 
-// Rewind is a one-time truncation of an ingesting partition, after which it ingests the records
-// again. It has the fields of metadata.Rewind.
-type Rewind struct {
+// IngestRewind is a one-time truncation of an ingesting partition, after which it ingests the records
+// again. It has the fields of metadata.IngestRewind.
+type IngestRewind struct {
 	Epoch, Previous int32
 	To              int64
 }
 
-// Rewind applies a metadata.Rewind: it truncates the log at r.To, at most once for each r.Epoch. It
+// RewindIngest applies a metadata.IngestRewind: it truncates the log at r.To, at most once for each r.Epoch. It
 // empties the log instead if the log has also missed the previous rewind, or if compaction has
 // dropped records that were superseded by records above r.To. The caller must have passed current
 // to SetEpoch. Unless the caller has observed the rewind being issued, it must call
-// RewindUnconfirmed first.
+// IsIngestRewindUnconfirmed first.
 //
 // It returns the previous log end offset, or -1 if it has removed nothing.
-func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
+func (l *Log) RewindIngest(current int32, r IngestRewind) (before int64, err error) {
 	if due, err := l.rewindDue(r); !due {
 		return -1, err
 	}
@@ -34,18 +34,18 @@ func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 	return before, l.raiseRewoundMark(r.Epoch)
 }
 
-// RewindUnconfirmed reports whether Rewind would remove records only because the log has no mark of
+// IsIngestRewindUnconfirmed reports whether Rewind would remove records only because the log has no mark of
 // any rewind. The log may then have applied r already, and lost the file that recorded this.
-func (l *Log) RewindUnconfirmed(r Rewind) (bool, error) {
+func (l *Log) IsIngestRewindUnconfirmed(r IngestRewind) (bool, error) {
 	if due, err := l.rewindDue(r); !due {
 		return false, err
 	}
 	return l.gaps.rewound.get() == 0 && l.End() > 0 && (r.To < l.End() || l.rewindEmpties(r)), nil
 }
 
-// MarkRewound records that the log needs no rewind of the given leader epoch or an earlier one.
+// MarkIngestRewound records that the log needs no rewind of the given leader epoch or an earlier one.
 // That holds until the log is closed even if the mark cannot be written.
-func (l *Log) MarkRewound(epoch int32) error {
+func (l *Log) MarkIngestRewound(epoch int32) error {
 	mark := &l.gaps.rewound
 	defer func() { mark.offset.Store(max(mark.get(), int64(epoch))) }()
 	if err := l.dir().stallError(); err != nil || l.hasRewoundFile(epoch) {
@@ -56,7 +56,7 @@ func (l *Log) MarkRewound(epoch int32) error {
 
 // rewindDue reports whether there is no evidence that the log has applied r. It loads the log only
 // if neither the last batch nor a file name provides such evidence.
-func (l *Log) rewindDue(r Rewind) (bool, error) {
+func (l *Log) rewindDue(r IngestRewind) (bool, error) {
 	if l.isPastRewind(r.Epoch) || l.hasRewoundFile(r.Epoch) {
 		return false, nil
 	}
@@ -75,7 +75,7 @@ func (l *Log) hasRewoundFile(epoch int32) bool {
 	return err == nil
 }
 
-func (l *Log) rewindEmpties(r Rewind) bool {
+func (l *Log) rewindEmpties(r IngestRewind) bool {
 	return r.To == 0 || !l.isPastRewind(r.Previous) || l.config.Load().Compact && r.To < l.removals.CompactedBelow()
 }
 

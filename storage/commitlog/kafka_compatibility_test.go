@@ -70,8 +70,8 @@ func TestOpensLogsWrittenByKafka(t *testing.T) {
 			if diff := cmp.Diff(before, l.epochs.Load().starts); diff != "" {
 				t.Fatalf("%s: epochs %s", d.Name(), diff)
 			}
-			for _, op := range faulty.Ops() {
-				marksGaps := l.Config().Compact && (op.Kind == vfs.SyncDir || strings.Contains(op.Path, "/karst."))
+			for _, op := range faulty.RecordedOps() {
+				marksGaps := l.Config().Compact && (op.Kind == vfs.OpSyncDir || strings.Contains(op.Path, "/karst."))
 				if clean && !marksGaps {
 					t.Fatalf("%s: %s", d.Name(), op)
 				}
@@ -83,7 +83,7 @@ func TestOpensLogsWrittenByKafka(t *testing.T) {
 					t.Fatalf("%s: %+v %v %v", d.Name(), at, ok, err)
 				}
 			}
-			if a, err := l.Append(fixture.Spec{}.Build(), inEpoch(100)); err != nil || a.First != end {
+			if a, err := l.Append(fixture.BatchSpec{}.Build(), inEpoch(100)); err != nil || a.First != end {
 				t.Fatalf("%s: %+v, %v", d.Name(), a, err)
 			}
 		}
@@ -99,7 +99,7 @@ func TestOpensFilesPreallocatedByKafka(t *testing.T) {
 		disk := fixture.NewDisk(1)
 		fixture.UnpackKafkaDir(t, disk, "/kafka")
 		dir := "/kafka/txn-0/" + files.SegmentName(0)
-		for suffix, size := range map[string]int{files.SuffixIndex: 10485760, files.SuffixTime: 10485756, files.SuffixLog: 1 << 20} {
+		for suffix, size := range map[string]int{files.SuffixIndex: 10485760, files.SuffixTimeIndex: 10485756, files.SuffixLog: 1 << 20} {
 			p, err := files.ReadIfExists(disk, dir+suffix)
 			if err != nil {
 				t.Fatal(err)
@@ -113,7 +113,7 @@ func TestOpensFilesPreallocatedByKafka(t *testing.T) {
 			t.Fatalf("ends at %d", l.End())
 		}
 		e := mustClose(t, l)
-		for suffix, want := range map[string]int64{files.SuffixIndex: 8 * 100, files.SuffixTime: 12 * 100, files.SuffixLog: e.Size} {
+		for suffix, want := range map[string]int64{files.SuffixIndex: 8 * 100, files.SuffixTimeIndex: 12 * 100, files.SuffixLog: e.Size} {
 			if i, err := disk.Stat(dir + suffix); err != nil || i.Size() > want {
 				t.Fatalf("%s has %d bytes after a clean stop, %v", suffix, i.Size(), err)
 			}
@@ -133,7 +133,7 @@ func TestIndexFilesMatchKafka(t *testing.T) {
 			continue // earlier records were removed, or it is the controller's log, which is written differently
 		}
 		want := map[string][]byte{}
-		for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} {
+		for _, suffix := range []string{files.SuffixIndex, files.SuffixTimeIndex} {
 			want[suffix], _ = files.ReadIfExists(disk, stem+suffix)
 			_ = disk.Remove(stem + suffix)
 		}
@@ -144,7 +144,7 @@ func TestIndexFilesMatchKafka(t *testing.T) {
 			continue
 		}
 		x.addTime() // as Kafka does when it closes
-		got := map[string][]byte{files.SuffixIndex: files.EncodeOffsets(nil, x.offsets.view()), files.SuffixTime: files.EncodeTimes(nil, x.times.view())}
+		got := map[string][]byte{files.SuffixIndex: files.EncodeOffsetIndex(nil, x.offsets.view()), files.SuffixTimeIndex: files.EncodeTimeIndex(nil, x.times.view())}
 		for suffix, p := range want {
 			if !slices.Equal(p, got[suffix]) {
 				t.Errorf("%s%s\n got %x\nwant %x", d.Name(), suffix, got[suffix], p)
@@ -188,7 +188,7 @@ func TestOffsetForTimeFindsExactRecord(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	stamps := [][]int64{{100, 200}, {150, 400, 300}, {10, 99, 20}, {500}, {500, 450}}
 	for _, s := range stamps {
-		mustAppend(t, l, fixture.Spec{Timestamps: s, Size: 1200})
+		mustAppend(t, l, fixture.BatchSpec{Timestamps: s, Size: 1200})
 	}
 	tests := []struct {
 		ts, before int64
@@ -216,7 +216,7 @@ func TestOffsetForTimeFindsExactRecord(t *testing.T) {
 		t.Errorf("largest: %+v %v %v", got, ok, err)
 	}
 	l.SetHighWatermark(l.End())
-	if err := l.AdvanceStart(2); err != nil {
+	if err := l.AdvanceStartOffset(2); err != nil {
 		t.Fatal(err)
 	}
 	if got, _, _ := l.OffsetForTime(0, noLimit); got.Offset != 2 || got.Timestamp != 150 {
@@ -232,7 +232,7 @@ func TestLargestTimestampInOneCompressedBatch(t *testing.T) {
 	if _, ok, err := l.OffsetForTime(1, noLimit); ok || err != nil {
 		t.Fatal("an empty log has a record", err)
 	}
-	mustAppend(t, l, fixture.Spec{Timestamps: []int64{10, 99, 20}, Codec: 4})
+	mustAppend(t, l, fixture.BatchSpec{Timestamps: []int64{10, 99, 20}, Codec: 4})
 	if got, ok, err := l.MaxTimestamp(); err != nil || !ok || got != (TimestampOffset{1, 99, 0}) {
 		t.Fatalf("%+v %v %v", got, ok, err)
 	}
@@ -241,10 +241,10 @@ func TestLargestTimestampInOneCompressedBatch(t *testing.T) {
 func TestEndOffsetForEpoch(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	for range 10 {
-		mustAppend(t, l, fixture.Spec{Leader: 1})
+		mustAppend(t, l, fixture.BatchSpec{Leader: 1})
 	}
 	for range 10 {
-		mustAppend(t, l, fixture.Spec{Leader: 3})
+		mustAppend(t, l, fixture.BatchSpec{Leader: 3})
 	}
 	for _, tt := range []struct {
 		epoch int32
@@ -260,7 +260,7 @@ func TestEndOffsetForEpoch(t *testing.T) {
 	if a, b := l.EndOffsetForEpoch(5), l.EndOffsetForEpoch(4); a != (EpochEnd{5, 20}) || b != (EpochEnd{3, 20}) || l.LastEpoch() != 3 {
 		t.Errorf("%+v %+v", a, b)
 	}
-	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(4)); err == nil {
+	if _, err := l.Append(fixture.BatchSpec{}.Build(), inEpoch(4)); err == nil {
 		t.Error("append of a deposed leader")
 	}
 	if err := l.SetEpoch(4); err == nil {

@@ -28,7 +28,7 @@ type KeyValueView struct {
 
 	segs    []*segment
 	held    []vfs.File // the open files of the first segments of segs
-	aborted []files.TxnEntry
+	aborted []files.TxnIndexEntry
 }
 
 // CommitState describes how far a log's records are committed and their transactions decided. The
@@ -196,7 +196,7 @@ func addToView(keys *keyMap, b batch.Batch, p KeyValuePart) error {
 	if err := r.Reset(b); err != nil {
 		return err
 	}
-	for r.NextWithin(batch.WholeRecordBytes) {
+	for r.NextWithSizeLimit(batch.MaxUnchunkedRecordBytes) {
 		rec := r.Record()
 		if rec.Key == nil || rec.Offset < p.From || rec.Offset >= p.To {
 			continue

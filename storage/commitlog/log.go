@@ -126,19 +126,19 @@ func (l *Log) ShutdownState() ShutdownState {
 	}
 }
 
-// Checkpoint holds the values of an open log that its log directory may write to the checkpoint
+// CheckpointOffsets holds the values of an open log that its log directory may write to the checkpoint
 // files.
-type Checkpoint struct {
+type CheckpointOffsets struct {
 	RecoveryPoint, HighWatermark, Start, Cleaned int64
 	GapsTracked                                  bool // see Options.GapsTracked
 }
 
-// Checkpoint returns the offsets to record now. During a truncation they do not exceed the new end.
-func (l *Log) Checkpoint() Checkpoint {
+// CheckpointOffsets returns the offsets to record now. During a truncation they do not exceed the new end.
+func (l *Log) CheckpointOffsets() CheckpointOffsets {
 	// Read the limit before the offsets: a truncation removes the limit only after it has lowered
 	// them.
 	limit := l.truncator.maxCheckpoint.Load()
-	return Checkpoint{
+	return CheckpointOffsets{
 		RecoveryPoint: min(limit, l.RecoveryPoint()),
 		HighWatermark: min(limit, l.HighWatermark(), l.End()),
 		Start:         min(limit, l.Start(), l.SyncedEnd()), // recovery ignores a log start offset beyond the log end
@@ -181,7 +181,7 @@ func (l *Log) Producers() []producer.Info {
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	return l.writer.mu.producers.Infos()
+	return l.writer.mu.producers.DescribeProducers()
 }
 
 // ProducerCount is the number of producers in memory. It does not load the log.

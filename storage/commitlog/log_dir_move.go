@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Move copies a log to another log directory while the log is in use, and then switches it over.
+// LogDirMove copies a log to another log directory while the log is in use, and then switches it over.
 // Copy fills a temporary directory in rounds, each with the bytes that were appended during the
 // previous round. Complete copies the remainder under the append lock, so appends wait only for
 // that remainder and for the renames. The Log stays the same object, so its users need not reopen
@@ -26,7 +26,7 @@ import (
 // Compaction would replace segments, so it is blocked during the move. Retention and truncation
 // continue: Complete deletes the copies of removed segments, and fails if a copied segment was
 // replaced.
-type Move struct {
+type LogDirMove struct {
 	l        *Log
 	to       vfs.FS
 	tmp      string // the temporary directory that receives the copy
@@ -43,18 +43,18 @@ const moveRounds = 20
 // appends wait.
 const finalCopyBytes = 1 << 20
 
-// StartMove begins to move a loaded log into the existing directory tmp. It waits for a running
+// StartLogDirMove begins to move a loaded log into the existing directory tmp. It waits for a running
 // compaction. The caller calls Copy, Complete and, in any case, Close.
-func (l *Log) StartMove(to vfs.FS, tmp string) *Move {
+func (l *Log) StartLogDirMove(to vfs.FS, tmp string) *LogDirMove {
 	l.compactor.mu.Lock()
-	return &Move{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
+	return &LogDirMove{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}
 }
 
 // Close allows compaction again.
-func (m *Move) Close() { m.l.compactor.mu.Unlock() }
+func (m *LogDirMove) Close() { m.l.compactor.mu.Unlock() }
 
-// MoveHooks throttle and observe Move.Copy.
-type MoveHooks struct {
+// LogDirMoveHooks throttle and observe LogDirMove.Copy.
+type LogDirMoveHooks struct {
 	Throttle  func(bytes int64) error // blocks until more bytes may be copied
 	Throttled func() bool
 	Progress  func(lagOffsets, copiedBytes int64)
@@ -64,7 +64,7 @@ type MoveHooks struct {
 // Copy copies the log until at most finalCopyBytes are missing or moveRounds have passed. A
 // throttled move ignores moveRounds and copies until it has caught up. A segment that is deleted
 // meanwhile is no error.
-func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
+func (m *LogDirMove) Copy(ctx context.Context, h LogDirMoveHooks) error {
 	m.throttle, m.reads, m.writes = h.Throttle, m.l.dir().queue, h.Queue
 	defer func() { m.throttle, m.reads, m.writes = nil, nil, nil }() // appends wait for Complete, so it is not throttled
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
@@ -81,7 +81,7 @@ func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 }
 
 // copyMissingBytes copies and syncs the bytes of the log that are not in the new directory yet.
-func (m *Move) copyMissingBytes(ctx context.Context) error {
+func (m *LogDirMove) copyMissingBytes(ctx context.Context) error {
 	for _, s := range m.l.segments.all() {
 		if err := m.copySegment(ctx, s); err != nil {
 			return err
@@ -91,7 +91,7 @@ func (m *Move) copyMissingBytes(ctx context.Context) error {
 }
 
 // missingBytes returns how many bytes of the log are not copied yet.
-func (m *Move) missingBytes() (n int64) {
+func (m *LogDirMove) missingBytes() (n int64) {
 	for _, s := range m.l.segments.all() {
 		n += s.size.Load() - m.copied[s]
 	}
@@ -100,7 +100,7 @@ func (m *Move) missingBytes() (n int64) {
 
 // lag estimates how many offsets are not copied yet. A segment that is copied in part counts as not
 // copied.
-func (m *Move) lag() int64 {
+func (m *LogDirMove) lag() int64 {
 	for _, s := range m.l.segments.all() {
 		if s.size.Load() > m.copied[s] {
 			return m.l.End() - max(s.base, m.l.Start())
@@ -109,7 +109,7 @@ func (m *Move) lag() int64 {
 	return 0
 }
 
-func (m *Move) copySegment(ctx context.Context, s *segment) error {
+func (m *LogDirMove) copySegment(ctx context.Context, s *segment) error {
 	size, have := s.size.Load(), m.copied[s]
 	if _, known := m.copied[s]; known && size == have {
 		return nil
@@ -139,25 +139,25 @@ func (m *Move) copySegment(ctx context.Context, s *segment) error {
 }
 
 // copyTxnIndex copies the transaction index; the other indexes are rebuilt.
-func (m *Move) copyTxnIndex(s *segment) error {
+func (m *LogDirMove) copyTxnIndex(s *segment) error {
 	if !s.hasAborted.Load() {
 		return nil
 	}
-	p, err := files.ReadIfExists(m.l.fs(), s.stem+files.SuffixTxn)
+	p, err := files.ReadIfExists(m.l.fs(), s.stem+files.SuffixTxnIndex)
 	if err != nil {
 		return err
 	}
 	if s.file.retired() {
 		return errRetired
 	}
-	return vfs.WriteSynced(m.to, m.path(s, files.SuffixTxn), p)
+	return vfs.WriteSynced(m.to, m.path(s, files.SuffixTxnIndex), p)
 }
 
-func (m *Move) path(s *segment, suffix string) string {
+func (m *LogDirMove) path(s *segment, suffix string) string {
 	return files.SegmentPath(m.tmp, s.base, suffix)
 }
 
-func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64) error {
+func (m *LogDirMove) copyRange(ctx context.Context, from, to vfs.File, pos, end int64) error {
 	buf := make([]byte, recoverChunk)
 	for pos < end {
 		if err := ctx.Err(); err != nil {
@@ -182,7 +182,7 @@ func (m *Move) copyRange(ctx context.Context, from, to vfs.File, pos, end int64)
 }
 
 // copyMetadata writes the epoch file and partition.metadata.
-func (m *Move) copyMetadata(id uuid.UUID) error {
+func (m *LogDirMove) copyMetadata(id uuid.UUID) error {
 	l := m.l
 	if err := files.WriteEpochFile(m.to, filepath.Join(m.tmp, files.EpochFile), l.epochs.Load().starts); err != nil {
 		return err
@@ -197,7 +197,7 @@ func (m *Move) copyMetadata(id uuid.UUID) error {
 // switches the log to the directory that o describes. Appends wait until both renames are durable,
 // so that recovery never looks for a later record in the old directory. If change fails, the log
 // stays where it is.
-func (m *Move) Complete(ctx context.Context, o Options, change func() error) error {
+func (m *LogDirMove) Complete(ctx context.Context, o Options, change func() error) error {
 	l := m.l
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
@@ -212,7 +212,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 		return err
 	}
 	err := errors.Join(m.writeProducerSnapshot(), m.copyDeletedSegmentState(), l.gaps.copyTo(m.to, m.tmp),
-		l.removals.copyTo(m.to, m.tmp), ChangeMarkOffline(m.to, m.tmp, l.Mark().Merge))
+		l.removals.copyTo(m.to, m.tmp), UpdateIncompleteMarkOffline(m.to, m.tmp, l.IncompleteMark().Merge))
 	if err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 }
 
 // removeStaleCopies removes the copies of segments that the log does not have any more.
-func (m *Move) removeStaleCopies() error {
+func (m *LogDirMove) removeStaleCopies() error {
 	segs := m.l.segments.all()
 	bases := map[int64]bool{}
 	for _, s := range segs {
@@ -246,14 +246,14 @@ func (m *Move) removeStaleCopies() error {
 	return nil
 }
 
-func (m *Move) writeProducerSnapshot() error {
+func (m *LogDirMove) writeProducerSnapshot() error {
 	end := m.l.end.Load()
 	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshotWithTimes(m.l.writer.mu.producers))
 }
 
 // copyDeletedSegmentState copies the two files that describe deleted segments: the producer
 // snapshot at the first segment, and the archived leader epochs.
-func (m *Move) copyDeletedSegmentState() error {
+func (m *LogDirMove) copyDeletedSegmentState() error {
 	from := m.l.dir()
 	for _, path := range []string{from.snapshotPath(m.l.segments.all()[0].base), from.archivedEpochsPath()} {
 		p, err := files.ReadIfExists(from.fs, path)
@@ -268,7 +268,7 @@ func (m *Move) copyDeletedSegmentState() error {
 }
 
 // switchTo makes the log use the new directory. Reads in flight complete from the old files.
-func (m *Move) switchTo(d *partitionDir) {
+func (m *LogDirMove) switchTo(d *partitionDir) {
 	l := m.l
 	old := l.segments.all()
 	segs := make([]*segment, len(old))

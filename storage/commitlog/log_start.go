@@ -29,7 +29,7 @@ func (r *retention) mayRaiseStart() bool {
 	return !r.config.Load().Replicated || isLeader != nil && (*isLeader)()
 }
 
-// AgreedStart returns the offset below which records were deleted by AdvanceStart or by a leader's
+// AgreedStart returns the offset below which records were deleted by AdvanceStartOffset or by a leader's
 // retention, so that all replicas may delete them. The log start offset is higher if an earlier
 // release, Kafka or a data loss has raised it. AgreedStart does not load the log.
 func (f LogStartState) AgreedStart() int64 { return min(f.l.Start(), f.l.gaps.agreed.get()) }
@@ -48,7 +48,7 @@ func (f LogStartState) Sync() error {
 // most to the high watermark. It does not load the log if neither changes.
 func (f LogStartState) FollowLeader(start, agreed int64) error {
 	if agreed = min(agreed, f.l.HighWatermark()); agreed > f.AgreedStart() {
-		if err := f.l.AdvanceStart(agreed); err != nil {
+		if err := f.l.AdvanceStartOffset(agreed); err != nil {
 			return err
 		}
 	}
@@ -64,9 +64,9 @@ func (f LogStartState) FollowLeader(start, agreed int64) error {
 	return nil
 }
 
-// DropArchived raises the log start offset to LocalStart, as ArchiveConfig.Dropped allows. The new
+// AdvanceToLocalStart raises the log start offset to LocalStart, as ArchiveConfig.Dropped allows. The new
 // offset counts as agreed only on a leader, because a follower may have kept fewer local records.
-func (f LogStartState) DropArchived(isLeader bool) error {
+func (f LogStartState) AdvanceToLocalStart(isLeader bool) error {
 	if err := f.l.readyToWrite(); err != nil {
 		return err
 	}
@@ -106,12 +106,12 @@ const (
 	maxSizeFactor = 4
 )
 
-// Retains reports whether retention would keep some record in [from, to), regardless of where the
+// RetentionKeepsAny reports whether retention would keep some record in [from, to), regardless of where the
 // segment boundaries lie. end is the partition's end offset, which this log may not have reached.
 //
 // It uses the wall clock. The clock of ApplyRetention does not advance for a while after startup,
 // and by that clock every deletion by another replica would look like data loss.
-func (f LogStartState) Retains(from, to, end int64) (bool, error) {
+func (f LogStartState) RetentionKeepsAny(from, to, end int64) (bool, error) {
 	l, c := f.l, f.l.config.Load()
 	_, rest, err := f.locate(to)
 	if err != nil {
@@ -156,8 +156,8 @@ func (f LogStartState) hasUnexpired(age, from, to int64) (bool, error) {
 	}
 }
 
-// SplitsBatch reports whether an offset is known to lie inside a batch, after its first record.
-func (f LogStartState) SplitsBatch(offset int64) bool {
+// IsInsideBatch reports whether an offset is known to lie inside a batch, after its first record.
+func (f LogStartState) IsInsideBatch(offset int64) bool {
 	base, _, err := f.locate(offset)
 	return err == nil && base < offset
 }

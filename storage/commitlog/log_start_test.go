@@ -27,14 +27,14 @@ func TestRetentionEstimateHandlesFutureTimestamps(t *testing.T) {
 			o.Config.SegmentBytes = 1000
 		})
 		for _, h := range c.segments {
-			mustAppend(t, l, fixture.Spec{Size: 600, Time: fixture.T0.Add(h.stamped * time.Hour).UnixMilli()})
+			mustAppend(t, l, fixture.BatchSpec{Size: 600, Time: fixture.BaseTime.Add(h.stamped * time.Hour).UnixMilli()})
 		}
 		for i, h := range c.segments {
-			if err := disk.SetModTime(l.segments.all()[i].path, fixture.T0.Add(h.written*time.Hour)); err != nil {
+			if err := disk.SetModTime(l.segments.all()[i].path, fixture.BaseTime.Add(h.written*time.Hour)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if retained, err := l.StartState().Retains(0, l.End(), l.End()); err != nil || retained != c.retained {
+		if retained, err := l.StartState().RetentionKeepsAny(0, l.End(), l.End()); err != nil || retained != c.retained {
 			t.Errorf("%s: %t, %v", name, retained, err)
 		}
 	}

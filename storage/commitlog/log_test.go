@@ -18,7 +18,7 @@ func TestAppendAssignsOffsetsAndReadReturnsBatches(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	var want []batch.Batch
 	for i := range 50 {
-		b := fixture.Spec{N: 1 + i%3, Size: 100}.Build()
+		b := fixture.BatchSpec{N: 1 + i%3, Size: 100}.Build()
 		a, err := l.Append(b, inEpoch(7))
 		if err != nil {
 			t.Fatal(err)
@@ -45,9 +45,9 @@ func TestAppendAssignsOffsetsAndReadReturnsBatches(t *testing.T) {
 func TestReadBounds(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	for range 6 {
-		mustAppend(t, l, fixture.Spec{N: 2, Size: 100})
+		mustAppend(t, l, fixture.BatchSpec{N: 2, Size: 100})
 	}
-	size := fixture.Spec{N: 2, Size: 100}.Build().Size()
+	size := fixture.BatchSpec{N: 2, Size: 100}.Build().Size()
 	tests := []struct {
 		name string
 		o    ReadOptions
@@ -88,7 +88,7 @@ func TestLogIsLoadedLazilyAfterCleanShutdown(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for range 40 {
-		mustAppend(t, l, fixture.Spec{N: 3, Size: 100, Idempotent: true, PID: 5, Seq: int32(l.End())})
+		mustAppend(t, l, fixture.BatchSpec{N: 3, Size: 100, Idempotent: true, PID: 5, Seq: int32(l.End())})
 	}
 	l.SetHighWatermark(60)
 	want := logtest.ReadAll(t, l, 0)
@@ -109,17 +109,17 @@ func TestLogIsLoadedLazilyAfterCleanShutdown(t *testing.T) {
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	if n := faulty.Count(); n != 1 || faulty.Count(vfs.ReadDir) != 1 {
-		t.Fatalf("%d operations on disk before the log was used: %v", n, faulty.Ops())
+	if n := faulty.OpCount(); n != 1 || faulty.OpCount(vfs.OpReadDir) != 1 {
+		t.Fatalf("%d operations on disk before the log was used: %v", n, faulty.RecordedOps())
 	}
 	if diff := cmp.Diff(want, logtest.ReadAll(t, l, 0)); diff != "" {
 		t.Fatal(diff)
 	}
-	a, err := l.Append(fixture.Spec{N: 3, Idempotent: true, PID: 5, Seq: 120 - 3*4}.Build(), inEpoch(3))
+	a, err := l.Append(fixture.BatchSpec{N: 3, Idempotent: true, PID: 5, Seq: 120 - 3*4}.Build(), inEpoch(3))
 	if err != nil || !a.Duplicate || a.First != 108 {
 		t.Fatalf("retry after restart: %+v, %v", a, err)
 	}
-	if a := mustAppend(t, l, fixture.Spec{Leader: 3}); a.First != 120 || l.LastEpoch() != 3 {
+	if a := mustAppend(t, l, fixture.BatchSpec{Leader: 3}); a.First != 120 || l.LastEpoch() != 3 {
 		t.Fatalf("%+v epoch %d", a, l.LastEpoch())
 	}
 }
@@ -128,7 +128,7 @@ func TestCrashRecoversWithoutCheckpoints(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range 40 {
-		mustAppend(t, l, fixture.Spec{N: 3, Size: 100, Leader: int32(i / 10)})
+		mustAppend(t, l, fixture.BatchSpec{N: 3, Size: 100, Leader: int32(i / 10)})
 	}
 	want := logtest.ReadAll(t, l, 0)
 	epochs := l.epochs.Load().starts

@@ -59,11 +59,11 @@ func readFrom(t *testing.T, l *Log, from int64) (*Slice, []byte) {
 // mustMap requests the mapping twice, because a small range is mapped only on the second read.
 func mustMap(t *testing.T, s *Slice) []byte {
 	t.Helper()
-	s.Mapped()
-	if s.Mapped() == nil {
+	s.MappedBytes()
+	if s.MappedBytes() == nil {
 		t.Fatal("no mapping")
 	}
-	return s.Mapped()
+	return s.MappedBytes()
 }
 
 // guardedCopy copies the mapped bytes. It returns nil after a fault.
@@ -81,22 +81,22 @@ func TestMappedBytesStayValidWhileSliceIsHeld(t *testing.T) {
 		},
 		"emptying": func(_ *testing.T, l *Log) error { return l.TruncateFully(fixture.AnyEpoch, 0) },
 		"compaction": func(t *testing.T, l *Log) error {
-			cleanLogAt(t, l, fixture.T0)
+			cleanLogAt(t, l, fixture.BaseTime)
 			if l.Size() > 5000 {
 				t.Errorf("%d bytes are left", l.Size())
 			}
 			return nil
 		},
 		"deletion": func(_ *testing.T, l *Log) error {
-			return errors.Join(makeCleanable(l), l.AdvanceStart(l.End()), l.ApplyRetention(fixture.T0))
+			return errors.Join(makeCleanable(l), l.AdvanceStartOffset(l.End()), l.ApplyRetention(fixture.BaseTime))
 		},
 		"trimming": func(_ *testing.T, l *Log) error {
-			l.ReleaseSpace()
+			l.ReleasePreallocatedSpace()
 			return makeCleanable(l)
 		},
 		"move": func(t *testing.T, l *Log) error {
 			from, to := l.Dir(), t.TempDir()
-			m := l.StartMove(vfs.OS(), to)
+			m := l.StartLogDirMove(vfs.OS(), to)
 			defer m.Close()
 			return m.Complete(t.Context(), Options{FS: vfs.OS(), Dir: to}, func() error { return os.RemoveAll(from) })
 		},
@@ -130,7 +130,7 @@ func TestMappedBytesStayValidWhileSliceIsHeld(t *testing.T) {
 				t.Error("the mapped bytes have changed")
 			}
 			part.Release()
-			l.Abandon()
+			l.CloseWithoutSync()
 			if n, _ := mappedIn(t, dir); n > 0 || l.dir().cache.maps.open.Load() != 0 {
 				t.Errorf("%d mappings are left", n)
 			}
@@ -161,10 +161,10 @@ func TestMappingsAndTheirPagesAreBounded(t *testing.T) {
 	dir, cache := t.TempDir(), NewFileCache(1000)
 	for i := range maxMappings + 10 {
 		s := sparseFile(t, cache, filepath.Join(dir, fmt.Sprint(i, ".log")), 1000, os.O_RDWR)(0, 1000)
-		if s.Mapped() != nil {
+		if s.MappedBytes() != nil {
 			t.Fatal("one small read got a mapping")
 		}
-		if got := s.Mapped() != nil; got != (i < maxMappings) {
+		if got := s.MappedBytes() != nil; got != (i < maxMappings) {
 			t.Fatalf("file %d: mapped %v", i, got)
 		}
 		s.Release()
@@ -175,7 +175,7 @@ func TestMappingsAndTheirPagesAreBounded(t *testing.T) {
 	slice := sparseFile(t, cache, filepath.Join(dir, "busy.log"), size, os.O_RDWR)
 	mapped := 0
 	for pos := int64(0); pos < size; pos += step {
-		mapped += len(guardedCopy(slice(pos, step).Mapped()))
+		mapped += len(guardedCopy(slice(pos, step).MappedBytes()))
 		if pos%(8*step) != 0 {
 			continue
 		}
@@ -205,15 +205,15 @@ func TestNoMappingIfMmapFailsOrAddressSpaceIsLimited(t *testing.T) {
 	dir, cache := t.TempDir(), NewFileCache(8)
 	unmappable := sparseFile(t, cache, filepath.Join(dir, "a.log"), 1<<20, os.O_WRONLY)
 	sound := sparseFile(t, cache, filepath.Join(dir, "b.log"), 1<<20, os.O_RDWR)
-	if unmappable(0, 1<<20).Mapped() != nil || cache.maps.open.Load() != 0 {
+	if unmappable(0, 1<<20).MappedBytes() != nil || cache.maps.open.Load() != 0 {
 		t.Fatal("mapped a file that cannot be read")
 	}
-	for reads := 0; sound(0, 1<<20).Mapped() == nil; reads++ {
+	for reads := 0; sound(0, 1<<20).MappedBytes() == nil; reads++ {
 		if reads > roundBytes>>20 {
 			t.Fatal("one refusal has ended mappings for good")
 		}
 	}
-	if archived := MemorySlice(new(make([]byte, 1<<20)), 0, 1<<20); archived.Mapped() != nil {
+	if archived := MemorySlice(new(make([]byte, 1<<20)), 0, 1<<20); archived.MappedBytes() != nil {
 		t.Error("mapped a slice without a file")
 	}
 
@@ -223,21 +223,21 @@ func TestNoMappingIfMmapFailsOrAddressSpaceIsLimited(t *testing.T) {
 	defer func() {
 		_ = unix.Setrlimit(unix.RLIMIT_AS, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})
 	}()
-	if sparseFile(t, cache, filepath.Join(dir, "c.log"), 1<<20, os.O_RDWR)(0, 1<<20).Mapped() != nil {
+	if sparseFile(t, cache, filepath.Join(dir, "c.log"), 1<<20, os.O_RDWR)(0, 1<<20).MappedBytes() != nil {
 		t.Error("mapped under a limit of the address space")
 	}
 }
 
 func TestMappingsCanBeRetiredUnderConcurrentReaders(t *testing.T) {
 	l := onDisk(t)
-	mustAppend(t, l, fixture.Spec{Size: 3000})
+	mustAppend(t, l, fixture.BatchSpec{Size: 3000})
 	whole, want := readFrom(t, l, 0)
 	var readers sync.WaitGroup
 	for range 4 {
 		readers.Go(func() {
 			for i := range 2000 {
 				s := whole.Subslice(0, whole.Len())
-				if b := s.Mapped(); b != nil && !bytes.Equal(guardedCopy(b), want) {
+				if b := s.MappedBytes(); b != nil && !bytes.Equal(guardedCopy(b), want) {
 					t.Error("wrong bytes")
 				}
 				s.Release()
@@ -291,7 +291,7 @@ func largeSlice(t *testing.T, change ...func(*Options)) (*Log, *Slice, []byte) {
 	t.Helper()
 	l := onDisk(t, append(change, with(func(c *Config) { c.SegmentBytes = 4 << 20 }))...)
 	for i := range 10 {
-		mustAppend(t, l, fixture.Spec{Size: 100_000, Content: fmt.Sprint(i)})
+		mustAppend(t, l, fixture.BatchSpec{Size: 100_000, Content: fmt.Sprint(i)})
 	}
 	s, content := readFrom(t, l, 1)
 	return l, s, content
@@ -303,9 +303,9 @@ func TestTLSReadsTheMapping(t *testing.T) {
 	if m := mustMap(t, s); loadPages(s.view.bytes, 0, int64(len(m))) == unix.EINVAL {
 		t.Skip("needs Linux 5.14")
 	}
-	before := disk.Count(vfs.Read)
-	if got, err := overTLS(t, s, func() {}); err != nil || !bytes.Equal(got, want) || disk.Count(vfs.Read) > before {
-		t.Errorf("%d of %d bytes with %d reads, %v", len(got), len(want), disk.Count(vfs.Read)-before, err)
+	before := disk.OpCount(vfs.OpRead)
+	if got, err := overTLS(t, s, func() {}); err != nil || !bytes.Equal(got, want) || disk.OpCount(vfs.OpRead) > before {
+		t.Errorf("%d of %d bytes with %d reads, %v", len(got), len(want), disk.OpCount(vfs.OpRead)-before, err)
 	}
 }
 
@@ -368,9 +368,9 @@ func TestDeviceFailsUnderReaders(t *testing.T) {
 		"TLS":      func() error { _, err := overTLS(t, s, func() {}); return err },
 		"sendfile": func() error { _, err := s.WriteTo(plain); return err },
 	} {
-		before := disk.Count(vfs.Read)
-		if err := send(); !errors.Is(err, syscall.EIO) || disk.Count(vfs.Read) == before {
-			t.Errorf("%s: %v after %d preads", name, err, disk.Count(vfs.Read)-before)
+		before := disk.OpCount(vfs.OpRead)
+		if err := send(); !errors.Is(err, syscall.EIO) || disk.OpCount(vfs.OpRead) == before {
+			t.Errorf("%s: %v after %d preads", name, err, disk.OpCount(vfs.OpRead)-before)
 		}
 	}
 }

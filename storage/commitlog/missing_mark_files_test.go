@@ -12,10 +12,10 @@ import (
 func TestPreviousRewindIsInferredFromBatchIfMarkFileIsMissing(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	for range 2 {
-		mustAppend(t, l, fixture.Spec{Leader: localEpoch})
+		mustAppend(t, l, fixture.BatchSpec{Leader: localEpoch})
 	}
-	next := Rewind{Epoch: localEpoch + 2, Previous: ingestEpoch, To: 1}
-	if _, err := l.Rewind(next.Epoch, next); err != nil || l.End() != 1 {
+	next := IngestRewind{Epoch: localEpoch + 2, Previous: ingestEpoch, To: 1}
+	if _, err := l.RewindIngest(next.Epoch, next); err != nil || l.End() != 1 {
 		t.Errorf("the log ends at %d: %v", l.End(), err)
 	}
 }
@@ -24,17 +24,17 @@ func TestTieredLogKeepsLogStartWithoutMarkFiles(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	for range 5 {
-		mustAppend(t, l, fixture.Spec{Size: int(small().SegmentBytes) / 2})
+		mustAppend(t, l, fixture.BatchSpec{Size: int(small().SegmentBytes) / 2})
 	}
 	l.SetHighWatermark(l.End())
 	if err := retainWith(l, archivedTo(l, l.End())); err != nil || l.LocalStart() == 0 {
 		t.Fatalf("the local log starts at %d: %v", l.LocalStart(), err)
 	}
 	mustClose(t, l)
-	entries, err := disk.ReadDir(fixture.Dir)
+	entries, err := disk.ReadDir(fixture.PartitionDir)
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), "karst.") {
-			err = errors.Join(err, disk.Remove(filepath.Join(fixture.Dir, e.Name())))
+			err = errors.Join(err, disk.Remove(filepath.Join(fixture.PartitionDir, e.Name())))
 		}
 	}
 	if err != nil {

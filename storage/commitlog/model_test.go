@@ -66,7 +66,7 @@ func (x *logMachine) open(t *rapid.T, change ...func(*Options)) {
 }
 
 func (x *logMachine) Append(t *rapid.T) {
-	b := fixture.Spec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 500).Draw(t, "size")}.Build()
+	b := fixture.BatchSpec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 500).Draw(t, "size")}.Build()
 	if rapid.IntRange(0, 5).Draw(t, "newEpoch") == 0 {
 		x.m.epoch++
 	}
@@ -84,7 +84,7 @@ func (x *logMachine) AppendAsFollower(t *rapid.T) {
 	at := x.m.end
 	for range rapid.IntRange(1, 8).Draw(t, "batches") {
 		at += int64(max(0, rapid.IntRange(-20, 3).Draw(t, "gap")))
-		b := fixture.Spec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 700).Draw(t, "size"), At: at, Leader: x.m.epoch}.Build()
+		b := fixture.BatchSpec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 700).Draw(t, "size"), At: at, Leader: x.m.epoch}.Build()
 		bs, p, at = append(bs, b), append(p, b...), b.NextOffset()
 	}
 	p = append(p, bs[0][:rapid.IntRange(0, 60).Draw(t, "rest")]...)
@@ -119,7 +119,7 @@ func (x *logMachine) DeleteRecords(t *rapid.T) {
 		t.Skip()
 	}
 	to := rapid.Int64Range(x.m.start, x.m.hw).Draw(t, "to")
-	if err := x.log.AdvanceStart(to); err != nil {
+	if err := x.log.AdvanceStartOffset(to); err != nil {
 		t.Fatalf("advance: %v", err)
 	}
 	x.m.start = to
@@ -206,7 +206,7 @@ func (x *logMachine) checkEpochs(t *rapid.T) {
 // After any sequence of operations, a log has the same content as a plain list of batches.
 func TestLogEqualsItsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.T0, opt: with(func(c *Config) {
+		x := &logMachine{fs: fixture.NewDisk(1), now: fixture.BaseTime, opt: with(func(c *Config) {
 			c.FileDeleteDelay, c.SegmentAge = 30*time.Minute, time.Hour
 		})}
 		x.open(t)
@@ -221,7 +221,7 @@ func TestDuplicateFetchResponseIsRejected(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	var first []byte
 	for i := range 2 {
-		b := fixture.Spec{N: 10, At: int64(10 * i)}.Build()
+		b := fixture.BatchSpec{N: 10, At: int64(10 * i)}.Build()
 		if i == 0 {
 			first = slices.Clone(b)
 		}
@@ -237,8 +237,8 @@ func TestDuplicateFetchResponseIsRejected(t *testing.T) {
 
 func TestFollowerRejectsCorruptBatchesAndStaleEpochs(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	good := fixture.Spec{Leader: 5}.Build()
-	bad := fixture.Spec{At: 1, Leader: 5, Size: 10}.Build()
+	good := fixture.BatchSpec{Leader: 5}.Build()
+	bad := fixture.BatchSpec{At: 1, Leader: 5, Size: 10}.Build()
 	bad[len(bad)-3] ^= 1
 	if _, err := l.AppendAsFollower(fixture.AnyEpoch, append(slices.Clone(good), bad...)); !errors.As(err, new(*batch.CorruptError)) || l.End() != 0 {
 		t.Fatalf("damaged: %v, end %d", err, l.End())
@@ -246,7 +246,7 @@ func TestFollowerRejectsCorruptBatchesAndStaleEpochs(t *testing.T) {
 	if _, err := l.AppendAsFollower(fixture.AnyEpoch, good); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 1, Leader: 4}.Build()); !errors.As(err, new(*StaleEpochError)) {
+	if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.BatchSpec{At: 1, Leader: 4}.Build()); !errors.As(err, new(*StaleEpochError)) {
 		t.Fatalf("older epoch: %v", err)
 	}
 }
@@ -260,7 +260,7 @@ func TestLargeOffsetGapRollsSegment(t *testing.T) {
 	l := openTest(t, mem, compact)
 	want := []int64{0, far, far + 1<<31}
 	for _, at := range want {
-		if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: at}.Build()); err != nil {
+		if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.BatchSpec{At: at}.Build()); err != nil {
 			t.Fatal(err)
 		}
 	}

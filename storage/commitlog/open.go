@@ -24,7 +24,7 @@ func Open(o Options) (*Log, error) {
 	}
 	err := l.loader.load()
 	if err != nil {
-		l.Abandon()
+		l.CloseWithoutSync()
 	}
 	l.health.reportOffline()
 	if err != nil {
@@ -67,7 +67,7 @@ func newLog(o *Options) *Log {
 	l.config.Store(o.Configs.get(o.Config))
 	l.currentDir.Store(newPartitionDir(l, o))
 	l.epochs.Store(&epochList{current: files.EpochStart{Epoch: -1}, last: -1})
-	l.txns.Store(producer.NewTxns(-1))
+	l.txns.Store(producer.NewUnstableTxns(-1))
 	l.cleaned.Store(max(0, o.Cleaned))
 	return l
 }
@@ -90,7 +90,7 @@ func (ld *loader) restoreOffsets(e ShutdownState) {
 	l.setSynced(e.End)
 	l.segments.bytes.Store(e.Size)
 	l.epochs.Store(&epochList{current: files.EpochStart{Epoch: -1}, last: e.Epoch})
-	l.txns.Store(producer.NewTxns(e.Stable))
+	l.txns.Store(producer.NewUnstableTxns(e.Stable))
 }
 
 // unchangedSinceShutdown reports whether the segments of a cleanly closed log still have their size. It opens no file.
@@ -134,7 +134,7 @@ func (ld *loader) loadOnce() error {
 		// SetEpoch ran before the log was loaded, and could check only the epoch in the shutdown
 		// marker. The last epoch is read before the current one, because a newer leader may be
 		// appending already.
-		l.health.rejectAllCalls(l.ReportEpochAhead(current))
+		l.health.rejectAllCalls(l.ReportUnassignedEpoch(current))
 	}
 	return l.health.check()
 }

@@ -30,13 +30,13 @@ const (
 // identify consumers.
 const firstFollowerReader = 1 << 63
 
-// FollowerReader returns the ReadOptions.Reader for a follower on the given broker. Followers must
+// FollowerReaderID returns the ReadOptions.Reader for a follower on the given broker. Followers must
 // not read anonymously: their reads overlap, so one could be mistaken for another, whose abandoned
 // position would then prevent eviction until it expires.
-func FollowerReader(broker int32) uint64 { return firstFollowerReader + uint64(broker) }
+func FollowerReaderID(broker int32) uint64 { return firstFollowerReader + uint64(broker) }
 
 // readerTracker tracks the positions of a log's active readers, for two decisions about the page
-// cache. A CacheWindow evicts only pages that all active readers have passed. And a reader evicts,
+// cache. A PageCacheWindow evicts only pages that all active readers have passed. And a reader evicts,
 // once it has passed them, only the pages that it had to load from the disk, so a cached topic
 // stays cached for the next consumer group.
 //

@@ -10,18 +10,18 @@ func TestUncachedReadRespectsReplayLimit(t *testing.T) {
 	for name, c := range map[string]struct {
 		evicted     []int
 		tailAge     time.Duration
-		limit       ReplayLimit
+		limit       ColdReadLimit
 		got, wanted int
 	}{
 		"nothing is allowed":          {evicted: []int{3}, wanted: 4 * mib},
-		"a batch above the allowance": {evicted: []int{3}, limit: ReplayLimit{Allowed: 1}, got: mib, wanted: 4 * mib},
-		"whole batches only":          {evicted: []int{3}, limit: ReplayLimit{Allowed: 3*mib - 1}, got: 2 * mib, wanted: 4 * mib},
-		"no more than it asks for":    {evicted: []int{3}, limit: ReplayLimit{Allowed: 9 * mib}, got: 4 * mib, wanted: 4 * mib},
+		"a batch above the allowance": {evicted: []int{3}, limit: ColdReadLimit{Allowed: 1}, got: mib, wanted: 4 * mib},
+		"whole batches only":          {evicted: []int{3}, limit: ColdReadLimit{Allowed: 3*mib - 1}, got: 2 * mib, wanted: 4 * mib},
+		"no more than it asks for":    {evicted: []int{3}, limit: ColdReadLimit{Allowed: 9 * mib}, got: 4 * mib, wanted: 4 * mib},
 		"nobody is at the tail":       {evicted: []int{3}, tailAge: tailReadTimeout, got: 4 * mib},
 		"the clock was set back":      {evicted: []int{3}, tailAge: -time.Hour, got: 4 * mib},
 		"cached, before evicted ones": {evicted: []int{4, 11, 19}, got: 4 * mib},
-		"read ahead by the kernel":    {evicted: []int{11}, limit: ReplayLimit{Ongoing: true}, wanted: 4 * mib},
-		"cached by somebody else":     {limit: ReplayLimit{Ongoing: true}, got: 4 * mib},
+		"read ahead by the kernel":    {evicted: []int{11}, limit: ColdReadLimit{Ongoing: true}, wanted: 4 * mib},
+		"cached by somebody else":     {limit: ColdReadLimit{Ongoing: true}, got: 4 * mib},
 	} {
 		r := newPageCacheFixture(t, 64)
 		r.write(24)

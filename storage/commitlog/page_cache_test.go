@@ -22,7 +22,7 @@ type pageCacheFixture struct {
 	*vfs.Faulty
 	t       *testing.T
 	l       *Log
-	w       *CacheWindow
+	w       *PageCacheWindow
 	now     time.Time
 	mib     batch.Batch
 	reader  uint64
@@ -30,14 +30,14 @@ type pageCacheFixture struct {
 }
 
 func newPageCacheFixture(t *testing.T, segmentMiB int32) *pageCacheFixture {
-	r := &pageCacheFixture{Faulty: vfs.NewFaulty(vfs.NewMem(1)), t: t, now: fixture.T0}
-	r.mib = fixture.Spec{Size: 1<<20 - 100}.Build()
-	r.mib = fixture.Spec{Size: 2<<20 - 100 - len(r.mib)}.Build()
+	r := &pageCacheFixture{Faulty: vfs.NewFaulty(vfs.NewMem(1)), t: t, now: fixture.BaseTime}
+	r.mib = fixture.BatchSpec{Size: 1<<20 - 100}.Build()
+	r.mib = fixture.BatchSpec{Size: 2<<20 - 100 - len(r.mib)}.Build()
 	r.l = openTest(t, r, func(o *Options) {
 		o.Config.SegmentBytes, o.Wall = segmentMiB<<20, func() time.Time { return r.now }
 	})
 	r.l.dir().cache.Evictions.Enabled.Store(true)
-	r.w = NewCacheWindow(r.l, r.now)
+	r.w = NewPageCacheWindow(r.l, r.now)
 	return r
 }
 
@@ -138,7 +138,7 @@ func TestNothingIsEvictedAfterAFailedSync(t *testing.T) {
 	r := newPageCacheFixture(t, 64)
 	r.write(6)
 	r.append(1)
-	r.FailNth(1, syscall.EIO, vfs.Sync)
+	r.FailNth(1, syscall.EIO, vfs.OpSync)
 	if r.l.Sync() == nil {
 		t.Fatal("the sync did not fail")
 	}
@@ -176,7 +176,7 @@ func TestCacheWindowKeepsPagesThatReadersNeed(t *testing.T) {
 	}{
 		{"followers in the ISR", func(r *pageCacheFixture) { r.append(6); r.must(r.l.Sync()) }, 3},
 		{"readers of an open transaction", func(r *pageCacheFixture) {
-			mustAppend(t, r.l, fixture.Transactional(fixture.Idempotent(0, 0, 1)))
+			mustAppend(t, r.l, fixture.TransactionalSpec(fixture.IdempotentSpec(0, 0, 1)))
 			r.write(6)
 		}, 3},
 		{"an upload", configured(func(c *Config) { c.Archive = ArchiveConfig{Exists: true, End: 5} }), 5},
@@ -212,7 +212,7 @@ func TestCacheWindowKeepsPagesForPausedConsumer(t *testing.T) {
 func TestInactiveFollowerDoesNotPreventEviction(t *testing.T) {
 	r := newPageCacheFixture(t, 64)
 	r.write(9)
-	r.reader = FollowerReader(2)
+	r.reader = FollowerReaderID(2)
 	r.read(0, 3)
 	r.evictsTo(2)
 	r.now = r.now.Add(readerTimeout)

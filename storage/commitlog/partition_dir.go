@@ -93,7 +93,7 @@ func (d *partitionDir) sync() error {
 // removeFiles removes all files of the segment at base except its snapshot. The index files are
 // removed first, because recovery treats an index without its .log file as a sign of corruption.
 func removeFiles(fsys vfs.FS, dir string, base int64) error {
-	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime, files.SuffixLog, files.SuffixTxn} {
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTimeIndex, files.SuffixLog, files.SuffixTxnIndex} {
 		if rerr := fsys.Remove(files.SegmentPath(dir, base, suffix)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
 			return rerr
 		}

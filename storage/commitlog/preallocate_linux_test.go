@@ -32,7 +32,7 @@ func BenchmarkPadding(b *testing.B) {
 				l := onDisk(b, with(func(c *Config) { *c = DefaultConfig(); c.FileDeleteDelay = 0 }))
 				p, before := batchOfSize(size), cpuTime(b)
 				for b.Loop() {
-					l.SetPadding(block)
+					l.SetWritePadding(block)
 					for range round / len(p) {
 						_, err := l.Append(p, inEpoch(0))
 						must(err)

@@ -30,7 +30,7 @@ func TestPowerLossDoesNotRestorePaddingOfClosedSegment(t *testing.T) {
 		disk := fixture.NewDisk(seed)
 		l := openTest(t, disk, preallocated)
 		for l.Size()+1100 < 16<<10 {
-			mustAppend(t, l, fixture.Spec{Size: 1000})
+			mustAppend(t, l, fixture.BatchSpec{Size: 1000})
 		}
 		if i, err := disk.Stat(l.Dir() + "/" + files.SegmentName(0) + files.SuffixLog); err != nil || i.Size() == l.Size() {
 			t.Fatalf("no zeros behind the end (%v)", err)
@@ -39,7 +39,7 @@ func TestPowerLossDoesNotRestorePaddingOfClosedSegment(t *testing.T) {
 			t.Fatal(err)
 		}
 		at := l.End()
-		mustAppend(t, l, fixture.Spec{Size: 5000})
+		mustAppend(t, l, fixture.BatchSpec{Size: 5000})
 		if len(l.Segments()) != 2 {
 			t.Fatal("not rolled")
 		}
@@ -48,7 +48,7 @@ func TestPowerLossDoesNotRestorePaddingOfClosedSegment(t *testing.T) {
 		if n := int64(len(logtest.ReadAll(t, l, 0))); n < at {
 			t.Fatalf("seed %d: %d batches of %d can be read", seed, n, at)
 		}
-		mustAppend(t, l, fixture.Spec{Size: 1000})
+		mustAppend(t, l, fixture.BatchSpec{Size: 1000})
 	}
 }
 
@@ -57,7 +57,7 @@ func TestPaddingAfterKillIsNotCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, preallocated)
 	for l.Size() < 8<<10 {
-		mustAppend(t, l, fixture.Spec{Size: 1000})
+		mustAppend(t, l, fixture.BatchSpec{Size: 1000})
 	}
 	end, size := l.End(), l.Size()
 	disk.KillProcess()
@@ -69,7 +69,7 @@ func TestPaddingAfterKillIsNotCorruption(t *testing.T) {
 	if strings.Contains(logged.String(), "incomplete write") {
 		t.Errorf("said %s", logged.String())
 	}
-	mustAppend(t, l, fixture.Spec{Size: 1000})
+	mustAppend(t, l, fixture.BatchSpec{Size: 1000})
 	if n := int64(len(logtest.ReadAll(t, l, 0))); n != end+1 {
 		t.Errorf("%d batches, want %d", n, end+1)
 	}
@@ -91,7 +91,7 @@ func crashPadded(t *testing.T, seeds uint64, change func(*Options)) {
 		for attempt := range 6 {
 			faulty, left := vfs.NewFaulty(mem), r.IntN(12<<r.IntN(5))
 			faulty.SetHook(func(op vfs.Op) *vfs.Fault {
-				if slices.Contains(vfs.MutatingKinds(), op.Kind) {
+				if slices.Contains(vfs.MutatingOpKinds(), op.Kind) {
 					if left--; left < 0 {
 						faulty.Crash()
 					}
@@ -123,11 +123,11 @@ func runPadded(h *history, l *Log, r *rand.Rand) (err error) {
 	for err == nil {
 		switch r.IntN(8) {
 		case 0:
-			l.ReleaseSpace()
+			l.ReleasePreallocatedSpace()
 		case 1:
-			err = l.FinishRolls()
+			err = l.FinishSegmentRolls()
 		default:
-			l.SetPadding(512 << r.IntN(3))
+			l.SetWritePadding(512 << r.IntN(3))
 			err = h.run(l, r, 3)
 		}
 	}
@@ -137,8 +137,8 @@ func runPadded(h *history, l *Log, r *rand.Rand) (err error) {
 func TestFlippedBitBeforePaddingIsCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	l.SetPadding(1024)
-	mustAppend(t, l, fixture.Spec{Size: 2000, Content: strings.Repeat("\x00", 1999) + "x"}) // looks like a hole
+	l.SetWritePadding(1024)
+	mustAppend(t, l, fixture.BatchSpec{Size: 2000, Content: strings.Repeat("\x00", 1999) + "x"}) // looks like a hole
 	disk.KillProcess()
 	logtest.FlipBit(t, disk, files.SegmentName(0)+files.SuffixLog, 100, 3)
 	if _, err := tryOpen(disk); !files.IsCorrupt(err) {
@@ -147,10 +147,10 @@ func TestFlippedBitBeforePaddingIsCorruption(t *testing.T) {
 }
 
 func TestTransactionIndexOfALostSegmentIsRemoved(t *testing.T) {
-	disk, name := fixture.NewDisk(1), files.SegmentName(5)+files.SuffixTxn
-	mustAppend(t, openTest(t, disk), fixture.Spec{N: 5})
+	disk, name := fixture.NewDisk(1), files.SegmentName(5)+files.SuffixTxnIndex
+	mustAppend(t, openTest(t, disk), fixture.BatchSpec{N: 5})
 	disk.KillProcess()
-	logtest.WriteFile(t, disk, name, files.EncodeTxns(nil, []files.TxnEntry{{ProducerID: 1, First: 5, Last: 6, Stable: 7}}))
+	logtest.WriteFile(t, disk, name, files.EncodeTxnIndex(nil, []files.TxnIndexEntry{{ProducerID: 1, First: 5, Last: 6, Stable: 7}}))
 	openTest(t, disk)
 	if names := logtest.ListFiles(t, disk); slices.Contains(names, name) {
 		t.Errorf("files: %v", names)
@@ -160,10 +160,10 @@ func TestTransactionIndexOfALostSegmentIsRemoved(t *testing.T) {
 func TestRollRemovesPadding(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	l.SetPadding(1024)
-	mustAppend(t, l, fixture.Spec{Size: 1500})
+	l.SetWritePadding(1024)
+	mustAppend(t, l, fixture.BatchSpec{Size: 1500})
 	want := l.Size()
-	mustAppend(t, l, fixture.Spec{Size: 3000})
+	mustAppend(t, l, fixture.BatchSpec{Size: 3000})
 	if got := len(logtest.ReadFile(t, disk, files.SegmentName(0)+files.SuffixLog)); int64(got) != want {
 		t.Errorf("the closed segment has %d bytes, want %d", got, want)
 	}
@@ -172,12 +172,12 @@ func TestRollRemovesPadding(t *testing.T) {
 func TestWalkFileToleratesConcurrentAppendsIntoPadding(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
-	l.SetPadding(pageSize)
-	mustAppend(t, l, fixture.Spec{Size: 3000})
+	l.SetWritePadding(pageSize)
+	mustAppend(t, l, fixture.BatchSpec{Size: 3000})
 	seen := 0
-	err := WalkFile(disk, l.segments.active().path, 0, func(_ int64, _ batch.Batch, bad error) error {
+	err := WalkSegmentFile(disk, l.segments.active().path, 0, func(_ int64, _ batch.Batch, bad error) error {
 		seen++
-		mustAppend(t, l, fixture.Spec{Size: 3000})
+		mustAppend(t, l, fixture.BatchSpec{Size: 3000})
 		return bad
 	})
 	if err != nil || seen != 2 {
@@ -200,7 +200,7 @@ func (compressingFile) PreallocationHelps() bool { return false }
 func TestBlocksAreReservedOnlyIfFileSystemBenefits(t *testing.T) {
 	for disk, want := range map[vfs.FS]bool{fixture.NewDisk(1): true, compressingDisk{fixture.NewDisk(1)}: false} {
 		l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 30 }))
-		mustAppend(t, l, fixture.Spec{Size: reserveFrom})
+		mustAppend(t, l, fixture.BatchSpec{Size: reserveFrom})
 		if got := l.Preallocate(1 << 20); got != want {
 			t.Errorf("%T: reserved is %v", disk, got)
 		}

@@ -16,7 +16,7 @@ import (
 
 func TestProducerSequenceValidation(t *testing.T) {
 	type step struct {
-		s     fixture.Spec
+		s     fixture.BatchSpec
 		first int64 // first offset in the result; -1 if rejected
 		dup   bool
 		err   error
@@ -26,44 +26,44 @@ func TestProducerSequenceValidation(t *testing.T) {
 		name  string
 		steps []step
 	}{
-		{"unknown id begins anywhere", []step{{s: fixture.Idempotent(0, 5, 2)}, {s: fixture.Idempotent(0, 7, 1), first: 2}}},
+		{"unknown id begins anywhere", []step{{s: fixture.IdempotentSpec(0, 5, 2)}, {s: fixture.IdempotentSpec(0, 7, 1), first: 2}}},
 		{"next must follow", []step{
-			{s: fixture.Idempotent(0, 0, 2)},
-			{s: fixture.Idempotent(0, 3, 1), err: ooo},
-			{s: fixture.Idempotent(0, 2, 1), first: 2},
+			{s: fixture.IdempotentSpec(0, 0, 2)},
+			{s: fixture.IdempotentSpec(0, 3, 1), err: ooo},
+			{s: fixture.IdempotentSpec(0, 2, 1), first: 2},
 		}},
 		{"retry gets its first offset", []step{
-			{s: fixture.Idempotent(0, 0, 10)},
-			{s: fixture.Spec{N: 3}, first: 10},
-			{s: fixture.Idempotent(0, 0, 10), dup: true},
+			{s: fixture.IdempotentSpec(0, 0, 10)},
+			{s: fixture.BatchSpec{N: 3}, first: 10},
+			{s: fixture.IdempotentSpec(0, 0, 10), dup: true},
 		}},
 		{"fifth last is known, sixth last is not", []step{
-			{s: fixture.Idempotent(0, 0, 1)},
-			{s: fixture.Idempotent(0, 1, 1), first: 1},
-			{s: fixture.Idempotent(0, 2, 1), first: 2},
-			{s: fixture.Idempotent(0, 3, 1), first: 3},
-			{s: fixture.Idempotent(0, 4, 1), first: 4},
-			{s: fixture.Idempotent(0, 0, 1), dup: true},
-			{s: fixture.Idempotent(0, 5, 1), first: 5},
-			{s: fixture.Idempotent(0, 0, 1), err: ooo},
-			{s: fixture.Idempotent(0, 1, 1), first: 1, dup: true},
+			{s: fixture.IdempotentSpec(0, 0, 1)},
+			{s: fixture.IdempotentSpec(0, 1, 1), first: 1},
+			{s: fixture.IdempotentSpec(0, 2, 1), first: 2},
+			{s: fixture.IdempotentSpec(0, 3, 1), first: 3},
+			{s: fixture.IdempotentSpec(0, 4, 1), first: 4},
+			{s: fixture.IdempotentSpec(0, 0, 1), dup: true},
+			{s: fixture.IdempotentSpec(0, 5, 1), first: 5},
+			{s: fixture.IdempotentSpec(0, 0, 1), err: ooo},
+			{s: fixture.IdempotentSpec(0, 1, 1), first: 1, dup: true},
 		}},
-		{"partial overlap", []step{{s: fixture.Idempotent(0, 0, 4)}, {s: fixture.Idempotent(0, 2, 4), err: ooo}, {s: fixture.Idempotent(0, 0, 3), err: ooo}}},
-		{"sequence wraps", []step{{s: fixture.Idempotent(0, math.MaxInt32-1, 2)}, {s: fixture.Idempotent(0, 0, 1), first: 2}}},
+		{"partial overlap", []step{{s: fixture.IdempotentSpec(0, 0, 4)}, {s: fixture.IdempotentSpec(0, 2, 4), err: ooo}, {s: fixture.IdempotentSpec(0, 0, 3), err: ooo}}},
+		{"sequence wraps", []step{{s: fixture.IdempotentSpec(0, math.MaxInt32-1, 2)}, {s: fixture.IdempotentSpec(0, 0, 1), first: 2}}},
 		{"batch over the wrap", []step{
-			{s: fixture.Idempotent(0, math.MaxInt32-1, 4)},
-			{s: fixture.Idempotent(0, 2, 1), first: 4},
-			{s: fixture.Idempotent(0, math.MaxInt32-1, 4), dup: true},
+			{s: fixture.IdempotentSpec(0, math.MaxInt32-1, 4)},
+			{s: fixture.IdempotentSpec(0, 2, 1), first: 4},
+			{s: fixture.IdempotentSpec(0, math.MaxInt32-1, 4), dup: true},
 		}},
 		{"new epoch begins at 0", []step{
-			{s: fixture.Idempotent(0, 0, 3)},
-			{s: fixture.Idempotent(1, 3, 1), err: ooo},
-			{s: fixture.Idempotent(2, 0, 1), first: 3},
+			{s: fixture.IdempotentSpec(0, 0, 3)},
+			{s: fixture.IdempotentSpec(1, 3, 1), err: ooo},
+			{s: fixture.IdempotentSpec(2, 0, 1), first: 3},
 		}},
 		{"older epoch is fenced", []step{
-			{s: fixture.Idempotent(3, 0, 1)},
-			{s: fixture.Idempotent(2, 1, 1), err: fenced},
-			{s: fixture.Idempotent(2, 0, 1), err: fenced},
+			{s: fixture.IdempotentSpec(3, 0, 1)},
+			{s: fixture.IdempotentSpec(2, 1, 1), err: fenced},
+			{s: fixture.IdempotentSpec(2, 0, 1), err: fenced},
 		}},
 	}
 	for _, tt := range tests {
@@ -87,29 +87,29 @@ func TestProducerSequenceValidation(t *testing.T) {
 
 func TestProducersExpireByWallClock(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.ProducerExpiry = time.Hour }))
-	mustAppend(t, l, fixture.Idempotent(0, 0, 2)) // its timestamps are far from the clock, and are ignored
-	if err := l.ApplyRetention(fixture.T0.Add(time.Hour)); err != nil {
+	mustAppend(t, l, fixture.IdempotentSpec(0, 0, 2)) // its timestamps are far from the clock, and are ignored
+	if err := l.ApplyRetention(fixture.BaseTime.Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
-	skipping := fixture.Idempotent(0, 9, 1).Build()
+	skipping := fixture.IdempotentSpec(0, 9, 1).Build()
 	if _, err := l.Append(skipping, inEpoch(0)); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
 		t.Fatalf("forgotten too early: %v", err)
 	}
-	if err := l.ApplyRetention(fixture.T0.Add(time.Hour + 2*time.Millisecond)); err != nil {
+	if err := l.ApplyRetention(fixture.BaseTime.Add(time.Hour + 2*time.Millisecond)); err != nil {
 		t.Fatal(err)
 	}
-	mustAppend(t, l, fixture.Idempotent(0, 9, 1))
+	mustAppend(t, l, fixture.IdempotentSpec(0, 9, 1))
 }
 
 func TestRetentionDoesNotDropProducerState(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
-	mustAppend(t, l, fixture.Idempotent(0, 0, 2))
+	mustAppend(t, l, fixture.IdempotentSpec(0, 0, 2))
 	for range 20 {
-		mustAppend(t, l, fixture.Spec{Size: 1000})
+		mustAppend(t, l, fixture.BatchSpec{Size: 1000})
 	}
 	l.SetHighWatermark(l.End())
-	if err := errors.Join(l.AdvanceStart(l.End()), l.ApplyRetention(fixture.T0), l.Sync()); err != nil {
+	if err := errors.Join(l.AdvanceStartOffset(l.End()), l.ApplyRetention(fixture.BaseTime), l.Sync()); err != nil {
 		t.Fatal(err)
 	}
 	if n := len(l.Segments()); n != 1 {
@@ -121,7 +121,7 @@ func TestRetentionDoesNotDropProducerState(t *testing.T) {
 			mem.KillProcess()
 			l = openTest(t, mem, recoveryPointAt(rp), func(o *Options) { o.LogStart, o.HighWatermark = 22, 22 })
 		}
-		if a, err := l.Append(fixture.Idempotent(0, 0, 2).Build(), inEpoch(0)); err != nil || !a.Duplicate || a.First != 0 {
+		if a, err := l.Append(fixture.IdempotentSpec(0, 0, 2).Build(), inEpoch(0)); err != nil || !a.Duplicate || a.First != 0 {
 			t.Fatalf("restart %v: %+v, %v", restart, a, err)
 		}
 	}
@@ -129,10 +129,10 @@ func TestRetentionDoesNotDropProducerState(t *testing.T) {
 
 func TestProducerCountIsBounded(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.MaxProducers = 100 }))
-	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 9999}))
+	mustAppend(t, l, fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: 9999}))
 	for i := range 1000 {
-		how := AppendOptions{Now: fixture.T0.Add(time.Duration(i) * time.Second)}
-		if _, err := l.Append(fixture.Spec{Idempotent: true, PID: int64(i)}.Build(), how); err != nil {
+		how := AppendOptions{Now: fixture.BaseTime.Add(time.Duration(i) * time.Second)}
+		if _, err := l.Append(fixture.BatchSpec{Idempotent: true, PID: int64(i)}.Build(), how); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -145,7 +145,7 @@ func TestProducerCountIsBounded(t *testing.T) {
 // appendMarkerOf appends the end of the transaction of a producer.
 func appendMarkerOf(t *testing.T, l *Log, pid int64, epoch int16, commit bool) AppendResult {
 	t.Helper()
-	a, err := l.Append(fixture.EndTxn(pid, epoch, commit, 1), markerIn(0))
+	a, err := l.Append(fixture.EndTxnMarker(pid, epoch, commit, 1), markerIn(0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,10 +156,10 @@ func appendMarkerOf(t *testing.T, l *Log, pid int64, epoch int16, commit bool) A
 // decreases.
 func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	mustAppend(t, l, fixture.Spec{})                                                // 0
-	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1})) // 1
-	mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 2})) // 2
-	mustAppend(t, l, fixture.Spec{})                                                // 3
+	mustAppend(t, l, fixture.BatchSpec{})                                                    // 0
+	mustAppend(t, l, fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: 1})) // 1
+	mustAppend(t, l, fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: 2})) // 2
+	mustAppend(t, l, fixture.BatchSpec{})                                                    // 3
 	steps := []struct {
 		do   func()
 		want int64
@@ -192,26 +192,26 @@ func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 // responds.
 func TestTransactionRules(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	mustAppend(t, l, fixture.Transactional(fixture.Idempotent(1, 0, 1)))
-	if _, err := l.Append(fixture.Idempotent(1, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*producer.TxnStateError)) {
+	mustAppend(t, l, fixture.TransactionalSpec(fixture.IdempotentSpec(1, 0, 1)))
+	if _, err := l.Append(fixture.IdempotentSpec(1, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*producer.TxnStateError)) {
 		t.Fatalf("batch outside the open transaction: %v", err)
 	}
-	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*producer.EpochError)) {
+	if _, err := l.Append(fixture.IdempotentSpec(0, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*producer.EpochError)) {
 		t.Fatalf("the epoch counts before the transaction: %v", err)
 	}
-	if _, err := l.Append(fixture.EndTxn(1, 0, true, 1), markerIn(0)); !errors.As(err, new(*producer.EpochError)) {
+	if _, err := l.Append(fixture.EndTxnMarker(1, 0, true, 1), markerIn(0)); !errors.As(err, new(*producer.EpochError)) {
 		t.Fatalf("marker of an older epoch: %v", err)
 	}
-	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), inEpoch(0)); !errors.As(err, new(*producer.TxnStateError)) {
+	if _, err := l.Append(fixture.EndTxnMarker(1, 1, true, 1), inEpoch(0)); !errors.As(err, new(*producer.TxnStateError)) {
 		t.Fatalf("marker by way of Append: %v", err)
 	}
 	appendMarkerOf(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
 	appendMarkerOf(t, l, 1, 2, true) // a retry is accepted, and ends no transaction
-	staleMarker := fixture.EndTxn(1, 2, true, 0)
+	staleMarker := fixture.EndTxnMarker(1, 2, true, 0)
 	if _, err := l.Append(staleMarker, markerIn(0)); !errors.As(err, new(*producer.CoordinatorEpochError)) {
 		t.Fatalf("marker of a deposed coordinator: %v", err)
 	}
-	if a := mustAppend(t, l, fixture.Transactional(fixture.Idempotent(2, 0, 1))); a.First != 3 {
+	if a := mustAppend(t, l, fixture.TransactionalSpec(fixture.IdempotentSpec(2, 0, 1))); a.First != 3 {
 		t.Fatalf("%+v", a)
 	}
 }
@@ -223,7 +223,7 @@ func TestAbortedTxnsSurviveRestartsAndIndexCorruption(t *testing.T) {
 	l := openTest(t, mem)
 	for i := range 60 {
 		pid := int64(i % 7)
-		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: pid, Seq: int32(i / 7), Size: 300}))
+		mustAppend(t, l, fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: pid, Seq: int32(i / 7), Size: 300}))
 		if i%3 == 2 {
 			appendMarkerOf(t, l, pid, 0, i%2 == 0)
 		}
@@ -250,12 +250,12 @@ func TestAbortedTxnsSurviveRestartsAndIndexCorruption(t *testing.T) {
 	l = openTest(t, mem, afterCleanShutdown(mustClose(t, l)))
 	same("clean", l)
 	e := mustClose(t, l)
-	corruptEach(t, mem, files.SuffixTxn)
+	corruptEach(t, mem, files.SuffixTxnIndex)
 	l = openTest(t, mem, afterCleanShutdown(e))
 	same("damaged, clean", l)
 	rp = l.SyncedEnd()
 	mem.KillProcess()
-	corruptEach(t, mem, files.SuffixTxn)
+	corruptEach(t, mem, files.SuffixTxnIndex)
 	l = openTest(t, mem, recoveryPointAt(rp))
 	same("damaged, crash", l)
 
@@ -275,7 +275,7 @@ func TestRecoverySyncsTransactionIndex(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range int32(8) {
-		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Seq: i, Size: 900}))
+		mustAppend(t, l, fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: 1, Seq: i, Size: 900}))
 		appendMarkerOf(t, l, 1, 0, false)
 		if i%4 != 0 {
 			continue
@@ -291,7 +291,7 @@ func TestRecoverySyncsTransactionIndex(t *testing.T) {
 	mem.KillProcess()
 	l = openTest(t, mem)
 	rp := l.SyncedEnd()
-	mem.LoseUnsynced()
+	mem.LoseUnsyncedData()
 	l = openTest(t, mem, recoveryPointAt(rp))
 	if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" {
 		t.Fatal(diff)
@@ -304,19 +304,19 @@ func TestTransactionIndexIsSyncedAfterTruncation(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	l := openTest(t, mem)
 	for i := range int32(2) {
-		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Seq: i}))
+		mustAppend(t, l, fixture.TransactionalSpec(fixture.BatchSpec{Idempotent: true, PID: 1, Seq: i}))
 		if err := l.Sync(); err != nil {
 			t.Fatal(err)
 		}
 		appendMarkerOf(t, l, 1, 0, false)
 	}
 	want := l.Aborted(0, l.End())
-	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.BatchSpec{})
 	if err := errors.Join(l.TruncateTo(fixture.AnyEpoch, 4), l.Sync()); err != nil || len(want) != 2 {
 		t.Fatal(want, err)
 	}
 	rp := l.SyncedEnd()
-	mem.LoseUnsynced()
+	mem.LoseUnsyncedData()
 	l = openTest(t, mem, recoveryPointAt(rp))
 	if diff := cmp.Diff(want, l.Aborted(0, l.End())); diff != "" || l.End() != 4 {
 		t.Fatalf("end %d: %s", l.End(), diff)
@@ -331,7 +331,7 @@ func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
 		mem := fixture.NewDisk(1)
 		l := openTest(t, mem)
 		for i := range 30 {
-			mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200})
+			mustAppend(t, l, fixture.BatchSpec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200})
 		}
 		mem.KillProcess()
 		if corruption {
@@ -339,11 +339,11 @@ func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
 		}
 		l = openTest(t, mem)
 		for i := 25; i < 30; i++ {
-			a, err := l.Append(fixture.Spec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200}.Build(), inEpoch(0))
+			a, err := l.Append(fixture.BatchSpec{Idempotent: true, PID: 1, Seq: int32(3 * i), N: 3, Size: 200}.Build(), inEpoch(0))
 			if err != nil || !a.Duplicate || a.First != int64(3*i) {
 				t.Fatalf("damage %v, batch %d: %+v, %v", corruption, i, a, err)
 			}
 		}
-		mustAppend(t, l, fixture.Spec{Idempotent: true, PID: 1, Seq: 90})
+		mustAppend(t, l, fixture.BatchSpec{Idempotent: true, PID: 1, Seq: 90})
 	}
 }

@@ -16,8 +16,8 @@ type ReadOptions struct {
 	MaxBytes   int   // the result may end inside a batch, which clients ignore (KIP-74)
 	WholeFirst bool  // return the first batch whole even if it is larger than MaxBytes
 
-	Reader uint64       // identifies the reader, and whether it is a follower (FollowerReader); 0 if anonymous
-	Replay *ReplayLimit // limits a read of uncached records; nil for no limit
+	Reader uint64         // identifies the reader, and whether it is a follower (FollowerReaderID); 0 if anonymous
+	Replay *ColdReadLimit // limits a read of uncached records; nil for no limit
 }
 
 // Read returns a range of one segment's file, beginning with the batch that holds o.From. The
@@ -119,9 +119,9 @@ func (r *reader) readSegment(s segmentRead, o ReadOptions) (slice Slice, found b
 // the file and verifies the batches.
 func (r *reader) slice(s segmentRead, b locatedBatch, o ReadOptions) (Slice, error) {
 	limit := s.limit
-	available := int32(min(limit-b.pos, MaxAvailable))
+	available := int32(min(limit-b.pos, MaxAvailableBytes))
 	if s.end < s.before {
-		available = MaxAvailable
+		available = MaxAvailableBytes
 	}
 	n := min(limit-b.pos, int64(max(0, o.MaxBytes)))
 	if o.WholeFirst {
@@ -140,7 +140,7 @@ func (r *reader) slice(s segmentRead, b locatedBatch, o ReadOptions) (Slice, err
 		return Slice{}, err
 	}
 	if o.Replay != nil {
-		if n, err = r.limitReplay(o.Replay, s.segment, f, b, n, limit); n == 0 {
+		if n, err = r.limitColdRead(o.Replay, s.segment, f, b, n, limit); n == 0 {
 			s.file.release()
 			return Slice{}, err
 		}

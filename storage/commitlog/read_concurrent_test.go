@@ -26,7 +26,7 @@ func onDisk(t testing.TB, change ...func(*Options)) *Log {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "t-0")
 	l := openTest(t, vfs.OS(), append([]func(*Options){func(o *Options) { o.Dir = dir }}, change...)...)
-	t.Cleanup(l.Abandon)
+	t.Cleanup(l.CloseWithoutSync)
 	return l
 }
 
@@ -41,14 +41,14 @@ func TestReadsDuringTruncationAndDeletion(t *testing.T) {
 		wg.Go(func() { readUntil(t, l, stop) })
 	}
 	for i := range 400 {
-		mustAppend(t, l, fixture.Spec{N: 1 + i%3, Size: 200})
+		mustAppend(t, l, fixture.BatchSpec{N: 1 + i%3, Size: 200})
 		var err error
 		switch {
 		case i%37 == 36:
 			err = l.TruncateTo(fixture.AnyEpoch, l.End()-20)
 		case i%53 == 52:
 			l.SetHighWatermark(l.End() - 30)
-			err = errors.Join(l.AdvanceStart(l.HighWatermark()-30), l.ApplyRetention(fixture.T0.Add(time.Duration(i)*time.Minute)))
+			err = errors.Join(l.AdvanceStartOffset(l.HighWatermark()-30), l.ApplyRetention(fixture.BaseTime.Add(time.Duration(i)*time.Minute)))
 		case i%10 == 9:
 			err = l.Sync()
 		case i%97 == 96:
@@ -79,7 +79,7 @@ func TestOffsetBelowTruncatedLogIsNotReportedAsArchived(t *testing.T) {
 	if err := l.TruncateFully(fixture.AnyEpoch, 90); err != nil {
 		t.Fatal(err)
 	}
-	mustAppend(t, l, fixture.Spec{N: 20})
+	mustAppend(t, l, fixture.BatchSpec{N: 20})
 	if err := l.reader.checkLocal(listed, 90); !errors.Is(err, errRetired) {
 		t.Errorf("after the truncation: %v", err)
 	}
@@ -129,7 +129,7 @@ func readUntil(t *testing.T, l *Log, stop chan struct{}) {
 func TestSliceSurvivesTruncationAndDeletion(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.FileDeleteDelay = 0 }))
 	for range 60 {
-		mustAppend(t, l, fixture.Spec{Size: 200})
+		mustAppend(t, l, fixture.BatchSpec{Size: 200})
 	}
 	l.SetHighWatermark(50)
 	first, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 3000})
@@ -145,11 +145,11 @@ func TestSliceSurvivesTruncationAndDeletion(t *testing.T) {
 	if len(wantFirst) == 0 || len(wantLast) == 0 {
 		t.Fatal("nothing read")
 	}
-	if err := errors.Join(l.AdvanceStart(40), l.ApplyRetention(fixture.T0), l.TruncateTo(fixture.AnyEpoch, 50)); err != nil {
+	if err := errors.Join(l.AdvanceStartOffset(40), l.ApplyRetention(fixture.BaseTime), l.TruncateTo(fixture.AnyEpoch, 50)); err != nil {
 		t.Fatal(err)
 	}
 	for range 20 {
-		mustAppend(t, l, fixture.Spec{Size: 200, Content: "other"})
+		mustAppend(t, l, fixture.BatchSpec{Size: 200, Content: "other"})
 	}
 	if got, err := first.Append(nil); err != nil || !bytes.Equal(got, wantFirst) {
 		t.Fatalf("deleted: %v", err)
@@ -169,7 +169,7 @@ func TestSliceSurvivesTruncationAndDeletion(t *testing.T) {
 func TestMappedIndexSurvivesTruncation(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 2 {
-		mustAppend(t, l, fixture.Spec{Size: 200})
+		mustAppend(t, l, fixture.BatchSpec{Size: 200})
 	}
 	s := l.segments.all()[0]
 	d, err := s.diskIndex()
@@ -190,16 +190,16 @@ func TestMappedIndexSurvivesTruncation(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 3 {
-		mustAppend(t, l, fixture.Spec{Size: 200})
+		mustAppend(t, l, fixture.BatchSpec{Size: 200})
 	}
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)
 	}
 	err = vfs.CatchMappingFault(func() {
-		if e, ok := files.SearchOffsets(offsets.Bytes(), d.nOffsets, files.MaxRelOffset); !ok || int64(e.Rel) < 5 {
+		if e, ok := files.SearchOffsetIndex(offsets.Bytes(), d.nOffsets, files.MaxRelOffset); !ok || int64(e.Rel) < 5 {
 			t.Errorf("last offset entry: %+v, %v", e, ok)
 		}
-		if e, ok := files.SearchTimes(times.Bytes(), d.nTimes, s.closedMax.Load().Timestamp+1); !ok || e != *s.closedMax.Load() {
+		if e, ok := files.SearchTimeIndex(times.Bytes(), d.nTimes, s.closedMax.Load().Timestamp+1); !ok || e != *s.closedMax.Load() {
 			t.Errorf("last time entry: %+v, %v, want %+v", e, ok, *s.closedMax.Load())
 		}
 	})
@@ -213,7 +213,7 @@ func TestMappedIndexSurvivesTruncation(t *testing.T) {
 func TestReaderWritesNoIndexFilesForRemovedSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
-		mustAppend(t, l, fixture.Spec{Size: 200})
+		mustAppend(t, l, fixture.BatchSpec{Size: 200})
 	}
 	s := l.segments.all()[1]
 	s.mu.Lock() // like a reader that loads the index
@@ -245,13 +245,13 @@ func TestReaderWritesNoIndexFilesForRemovedSegment(t *testing.T) {
 func TestReaderWritesNoTransactionIndexForRemovedSegment(t *testing.T) {
 	l := onDisk(t)
 	for len(l.segments.all()) < 3 {
-		mustAppend(t, l, fixture.Spec{Size: 200})
+		mustAppend(t, l, fixture.BatchSpec{Size: 200})
 	}
 	s := l.segments.all()[1]
 	if err := l.TruncateTo(fixture.AnyEpoch, s.base-1); err != nil {
 		t.Fatal(err)
 	}
-	err := s.storeTxnIndex([]files.TxnEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
+	err := s.storeTxnIndex([]files.TxnIndexEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
 	if !errors.Is(err, errRetired) {
 		t.Errorf("stored: %v", err)
 	}
@@ -283,7 +283,7 @@ func tcpPair(t testing.TB) (client, server *net.TCPConn) {
 func TestSliceWritesToSocket(t *testing.T) {
 	l := onDisk(t, with(func(c *Config) { c.SegmentBytes = 64 << 20 }))
 	for range 40 {
-		mustAppend(t, l, fixture.Spec{Size: 100_000})
+		mustAppend(t, l, fixture.BatchSpec{Size: 100_000})
 	}
 	s, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1 << 30})
 	if err != nil || s.Len() < 4_000_000 {
@@ -312,7 +312,7 @@ func TestSliceWritesToSocket(t *testing.T) {
 // A file that is shorter than the slice causes an error.
 func TestShortFileIsAnError(t *testing.T) {
 	l := onDisk(t)
-	mustAppend(t, l, fixture.Spec{Size: 2000})
+	mustAppend(t, l, fixture.BatchSpec{Size: 2000})
 	s, err := l.Read(ReadOptions{From: 0, Before: noLimit, MaxBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
@@ -345,7 +345,7 @@ func TestManySegmentsWorkWithFewDescriptors(t *testing.T) {
 	}
 	for range 30 {
 		for _, l := range logs {
-			mustAppend(t, l, fixture.Spec{Size: 1200})
+			mustAppend(t, l, fixture.BatchSpec{Size: 1200})
 		}
 	}
 	for _, l := range logs {
@@ -371,13 +371,13 @@ func TestManySegmentsWorkWithFewDescriptors(t *testing.T) {
 func TestExactSequenceOfDiskOperations(t *testing.T) {
 	faulty := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, faulty)
-	faulty.Record(vfs.MutatingKinds()...)
+	faulty.RecordOps(vfs.MutatingOpKinds()...)
 	ops := func() []string {
 		var all []string
-		for _, op := range faulty.Ops() {
-			all = append(all, strings.ReplaceAll(strings.ReplaceAll(op.String(), fixture.Dir, "D"), "000000000000000000", "~"))
+		for _, op := range faulty.RecordedOps() {
+			all = append(all, strings.ReplaceAll(strings.ReplaceAll(op.String(), fixture.PartitionDir, "D"), "000000000000000000", "~"))
 		}
-		faulty.Record(vfs.MutatingKinds()...)
+		faulty.RecordOps(vfs.MutatingOpKinds()...)
 		return all
 	}
 	check := func(step string, want ...string) {
@@ -387,10 +387,10 @@ func TestExactSequenceOfDiskOperations(t *testing.T) {
 		}
 	}
 	for range 3 {
-		mustAppend(t, l, fixture.Spec{Size: 1200})
+		mustAppend(t, l, fixture.BatchSpec{Size: 1200})
 	}
 	check("append is one write", "write D/~00.log 0+1271", "write D/~00.log 1271+1271", "write D/~00.log 2542+1271")
-	mustAppend(t, l, fixture.Spec{Size: 1200})
+	mustAppend(t, l, fixture.BatchSpec{Size: 1200})
 	check("roll: nothing is synced",
 		"create D/~03.snapshot", "write D/~03.snapshot 0+38",
 		"create D/~03.log", "write D/~03.log 0+1271")

@@ -187,7 +187,7 @@ func FirstRecordAtOrAfter(b batch.Batch, timestamp, start, before int64) (Timest
 	if err := r.Reset(b); err != nil {
 		return TimestampOffset{}, false, err
 	}
-	for r.NextPosition() {
+	for r.NextOffsetAndTimestamp() {
 		rec := r.Record()
 		if rec.Offset >= before {
 			break

@@ -35,7 +35,7 @@ func TestReadsReturnEverythingButTheCorruptBatch(t *testing.T) {
 			if epochFrom <= at && at < epochTo || at > epochTo && (at+victim)%8 != 0 {
 				continue
 			}
-			mem, now := fixture.NewDisk(1), fixture.T0
+			mem, now := fixture.NewDisk(1), fixture.BaseTime
 			var reported []Corruption
 			l := openTest(t, mem, with(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 2048, 400 }),
 				func(o *Options) {
@@ -43,7 +43,7 @@ func TestReadsReturnEverythingButTheCorruptBatch(t *testing.T) {
 					o.OnCorruption = func(l *Log, d Corruption) { reported = append(reported, d); l.MarkCorrupt(d) }
 				})
 			for i := range batches {
-				mustAppend(t, l, fixture.Spec{N: 1 + i%3, Size: 30})
+				mustAppend(t, l, fixture.BatchSpec{N: 1 + i%3, Size: 30})
 			}
 			want := logtest.ReadAll(t, l, 0)
 			from, to := want[victim].BaseOffset(), want[victim].NextOffset()
@@ -82,21 +82,21 @@ func TestOnlyRecentAppendsAndFollowersAreExemptFromVerification(t *testing.T) {
 		"old":                      {age: recentAge, verified: true},
 		"the clock was set back":   {age: -time.Hour, verified: true},
 		"recent, before a restart": {reopen: true, verified: true},
-		"old, for a follower":      {age: time.Hour, reader: FollowerReader(2)},
+		"old, for a follower":      {age: time.Hour, reader: FollowerReaderID(2)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			mem, now := fixture.NewDisk(1), fixture.T0
+			mem, now := fixture.NewDisk(1), fixture.BaseTime
 			clock := func(o *Options) { o.Wall = func() time.Time { return now } }
 			l := openTest(t, mem, clock)
 			for range 10 {
-				mustAppend(t, l, fixture.Spec{Size: 300})
+				mustAppend(t, l, fixture.BatchSpec{Size: 300})
 			}
 			if c.reopen {
 				l = openTest(t, mem, clock, afterCleanShutdown(mustClose(t, l)))
 			}
 			now = now.Add(c.age)
 			// A later append does not make the earlier ones recent again.
-			mustAppend(t, l, fixture.Spec{})
+			mustAppend(t, l, fixture.BatchSpec{})
 			logtest.FlipBit(t, mem, filepath.Base(l.segments.all()[0].path), 200, 0)
 			_, err := readWholeBatches(l, ReadOptions{Before: l.End(), MaxBytes: 1000, Reader: c.reader})
 			if errors.As(err, new(*CorruptBatchError)) != c.verified {

@@ -135,9 +135,9 @@ func (r *recovery) listSegments() error {
 			r.renamed = true
 		case suffix == files.SuffixSnapshot:
 			r.snapshots = append(r.snapshots, base)
-		case suffix == files.SuffixTxn:
+		case suffix == files.SuffixTxnIndex:
 			aborted[base] = true
-		case suffix == files.SuffixIndex || suffix == files.SuffixTime:
+		case suffix == files.SuffixIndex || suffix == files.SuffixTimeIndex:
 			r.indexFiles = append(r.indexFiles, base)
 		}
 	}
@@ -273,14 +273,14 @@ func (r *recovery) loadProducers() error {
 	r.renamed = r.renamed || len(snapshots) < len(r.snapshots)
 	r.snapshots = snapshots
 	atMost := min(r.scannedFrom, end)
-	derived := map[int][]files.TxnEntry{}
+	derived := map[int][]files.TxnIndexEntry{}
 	from, err := r.txnRebuildStart()
 	if err != nil {
 		return err
 	}
 	atMost = min(atMost, from)
 	later := r.dir.laterSnapshot(r.segs, r.snapshots, atMost)
-	ps, at, err := r.dir.replayProducers(r.segs, r.snapshots, atMost, end, later, func(i int, e files.TxnEntry) {
+	ps, at, err := r.dir.replayProducers(r.segs, r.snapshots, atMost, end, later, func(i int, e files.TxnIndexEntry) {
 		if e.Last >= from {
 			derived[i] = append(derived[i], e)
 		}

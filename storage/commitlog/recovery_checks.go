@@ -13,7 +13,7 @@ import (
 // the loss only if the result is nil.
 func (r *recovery) reportPossibleLoss(format string, args ...any) error {
 	r.o.Logger.Warn("log may be incomplete", "reason", fmt.Sprintf(format, args...))
-	return r.dir.log.ChangeMark(incomplete.Mark{Causes: incomplete.Suspect}.Merge)
+	return r.dir.log.UpdateIncompleteMark(incomplete.Mark{Causes: incomplete.CauseSuspectedLoss}.Merge)
 }
 
 // mayHaveGaps reports whether compaction may have left offset gaps that no file records, as Kafka's
@@ -118,7 +118,7 @@ func (r *recovery) markKnownGaps() error {
 	}
 	// A later segment with the same base offset must not inherit this index.
 	for _, base := range r.orphanTxnIndexes {
-		err = errors.Join(err, fsys.Remove(files.SegmentPath(dir, base, files.SuffixTxn)), fsys.SyncDir(dir))
+		err = errors.Join(err, fsys.Remove(files.SegmentPath(dir, base, files.SuffixTxnIndex)), fsys.SyncDir(dir))
 	}
 	for _, base := range r.orphans {
 		if base != first { // recovery has just created a new segment at the first base offset

@@ -162,7 +162,7 @@ func (s *segment) bypassCache(f vfs.File, pos, recoveryPoint int64, synced bool)
 	if err := drop(f, sc.pos); err != nil || !s.hasAborted.Load() {
 		return err
 	}
-	txns, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR, 0)
+	txns, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxnIndex, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 // Recovery truncates only writes that the last crash can have torn. Missing files are corruption,
 // and a suspected loss marks the log as incomplete.
 func TestRecoveryTruncatesOnlyTornWrites(t *testing.T) {
-	size := len(fixture.Spec{Size: 3000}.Build()) // five batches; the second spans the first page boundary, the last the third
+	size := len(fixture.BatchSpec{Size: 3000}.Build()) // five batches; the second spans the first page boundary, the last the third
 	zero := func(from, to int) func([]byte) []byte {
 		return func(p []byte) []byte { clear(p[from:to]); return p }
 	}
@@ -44,7 +44,7 @@ func TestRecoveryTruncatesOnlyTornWrites(t *testing.T) {
 			disk := fixture.NewDisk(1)
 			l := openTest(t, disk, with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
 			for range 5 {
-				mustAppend(t, l, fixture.Spec{Size: 3000})
+				mustAppend(t, l, fixture.BatchSpec{Size: 3000})
 			}
 			disk.KillProcess()
 			file := files.SegmentName(0) + files.SuffixLog
@@ -53,7 +53,7 @@ func TestRecoveryTruncatesOnlyTornWrites(t *testing.T) {
 			l, err := tryOpen(disk, func(o *Options) {
 				o.SameBoot, o.GapsTracked = sameBoot, true
 			})
-			suspect := err == nil && l.Mark().Causes != 0
+			suspect := err == nil && l.IncompleteMark().Causes != 0
 			if want == corruption && (!files.IsCorrupt(err) || !bytes.Equal(before, logtest.ReadFile(t, disk, file))) ||
 				want != corruption && (err != nil || l.End() != want || suspect != (c.suspect && sameBoot)) {
 				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, suspect, want)

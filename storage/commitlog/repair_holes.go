@@ -14,11 +14,11 @@ import (
 // delete records, and they may have the last copy of the lost ones. So the log start offset
 // advances past a hole only when retention would have deleted the original records.
 
-// HoleRange returns a range of offsets that spans the log's holes. It is empty if there are none,
+// RepairHoleRange returns a range of offsets that spans the log's holes. It is empty if there are none,
 // or after MarkHolesRepaired. It loads the log only if the log has had holes.
-func (l *Log) HoleRange() incomplete.Range {
-	m := l.Mark()
-	all := m.AllHoles()
+func (l *Log) RepairHoleRange() incomplete.Range {
+	m := l.IncompleteMark()
+	all := m.HoleRange()
 	if all.To <= l.Start() || !m.HasHoles() && l.Load() == nil && l.gaps.holesRepaired.get() >= int64(m.LossPoint.Epoch) {
 		return incomplete.Range{}
 	}
@@ -33,14 +33,14 @@ func (l *Log) MarkHolesRepaired() error {
 	}
 	l.writer.mu.Lock() // so that a move cannot switch directories meanwhile
 	defer l.writer.mu.Unlock()
-	return l.gaps.holesRepaired.raise(l.fs(), l.path(), int64(l.Mark().LossPoint.Epoch))
+	return l.gaps.holesRepaired.raise(l.fs(), l.path(), int64(l.IncompleteMark().LossPoint.Epoch))
 }
 
 // hasExpired reports whether the first of segs, which ends at the offset end, is older than age. If
 // it ends with a hole, its timestamps do not show the age of the lost records. But those records
 // are older than the repair, which wrote the file, and older than the next segment.
 func (r *retention) hasExpired(segs []*segment, end int64, age time.Duration, now time.Time) (bool, error) {
-	s, holes := segs[0], r.dir().log.Mark().AllHoles()
+	s, holes := segs[0], r.dir().log.IncompleteMark().HoleRange()
 	old, err := s.olderThan(age, now)
 	if err != nil || end <= holes.From || end > holes.To {
 		return old, err
@@ -61,7 +61,7 @@ func (r *retention) hasExpired(segs []*segment, end int64, age time.Duration, no
 // segment, because they would hide the archived records from readers. The repair itself cannot
 // always determine that a log is tiered.
 func (r *recovery) dropFillersOverArchive() error {
-	first, m := r.gaps.lost.get(), r.dir.log.Mark()
+	first, m := r.gaps.lost.get(), r.dir.log.IncompleteMark()
 	n := slices.Index(r.Bases, first)
 	if !r.o.Config.Archive.Tiered || n < 0 || !m.HasHoles() || r.recordedStart() >= first {
 		return nil
@@ -96,7 +96,7 @@ func (s *segment) hasOnlyFillers() (bool, error) {
 		return false, nil
 	}
 	rest, err := files.Read(s.dir.fs, s.path, largest)
-	for b, after, bad := batch.Next(rest); bad == nil && b.IsFiller(); b, after, bad = batch.Next(rest) {
+	for b, after, bad := batch.SplitFirst(rest); bad == nil && b.IsGapFiller(); b, after, bad = batch.SplitFirst(rest) {
 		rest = after
 	}
 	return len(rest) == 0, err

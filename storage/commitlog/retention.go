@@ -38,10 +38,10 @@ type retention struct {
 	bound        writeTimeBound
 }
 
-// AdvanceStart raises the log start offset, at most to the high watermark (DeleteRecords).
+// AdvanceStartOffset raises the log start offset, at most to the high watermark (DeleteRecords).
 // ApplyRetention deletes the segments below it. The offset counts as agreed, so other replicas
 // adopt it; see LogStartState.AgreedStart.
-func (l *Log) AdvanceStart(to int64) error {
+func (l *Log) AdvanceStartOffset(to int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (l *Log) ApplyRetention(now time.Time) error {
 		l.writer.snapshotProducers()
 	}
 	if err == nil {
-		err = l.FinishRolls()
+		err = l.FinishSegmentRolls()
 	}
 	at := l.OldestUnsynced()
 	if err == nil && c.FlushInterval > 0 && !at.IsZero() && l.wallClockAtLeast(now).Sub(at) >= c.FlushInterval {
@@ -112,7 +112,7 @@ func (l *Log) ApplyRetention(now time.Time) error {
 	if err == nil {
 		l.retention.updateBlocker(now, mayRaiseStart)
 	}
-	return errors.Join(err, l.trash.Unlink(l.wallClockAtLeast(now)))
+	return errors.Join(err, l.trash.UnlinkExpired(l.wallClockAtLeast(now)))
 }
 
 // deleteOldSegments deletes the segments that findExpired selects.
@@ -254,13 +254,13 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	for _, s := range segs[:n] {
 		s.retireFully()
 		if noSpace != nil { // if this fails too, recording the deletion fails below and reports the error
-			_ = r.gaps.deleted.raiseByRenaming(r.fs(), s.stem+files.SuffixTime, base)
+			_ = r.gaps.deleted.raiseByRenaming(r.fs(), s.stem+files.SuffixTimeIndex, base)
 		}
 	}
 	if err := r.moveToTrash(segs[:n], reasons, now); err != nil || noSpace == nil {
 		return err
 	}
-	return errors.Join(r.trash.Unlink(time.Time{}), record())
+	return errors.Join(r.trash.UnlinkExpired(time.Time{}), record())
 }
 
 // syncSnapshot syncs the producer snapshot at base before the batches below it are deleted. The
@@ -312,7 +312,7 @@ func (r *retention) limits(mayRaiseStart bool) retentionLimits {
 		return retentionLimits{}
 	case r.start.Load() < r.localStart():
 		// The log has archived offsets although it is not configured as tiered. The settings may
-		// come from outdated metadata, so delete nothing. Only AdvanceStart and
+		// come from outdated metadata, so delete nothing. Only AdvanceStartOffset and
 		// ArchiveConfig.Dropped discard archived records.
 		return retentionLimits{}
 	default:
@@ -371,7 +371,7 @@ func (r *retention) exceedsAge(segs []*segment, end int64, l retentionLimits, no
 		return old, err
 	}
 	written, err := r.writeTime(segs[0], end, now)
-	return err == nil && grace.HasEnded(written, l.age, now), err
+	return err == nil && grace.PeriodHasEnded(written, l.age, now), err
 }
 
 func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
@@ -397,7 +397,7 @@ func (r *retention) trashRemovedSegments(now time.Time) error {
 	due := r.wallClockAtLeast(now).Add(r.config.Load().FileDeleteDelay)
 	for ; len(r.pendingTrash) > 0; r.pendingTrash = r.pendingTrash[1:] {
 		s := r.pendingTrash[0]
-		names := []string{s.path, s.stem + files.SuffixIndex, s.stem + files.SuffixTime, s.stem + files.SuffixTxn}
+		names := []string{s.path, s.stem + files.SuffixIndex, s.stem + files.SuffixTimeIndex, s.stem + files.SuffixTxnIndex}
 		for _, f := range names {
 			if err := r.trash.put(f, due); err != nil {
 				return r.health.fail(err)

@@ -8,25 +8,25 @@ import (
 // CleanupBlocker describes why retention or compaction cannot shrink a log as configured.
 // ApplyRetention updates it.
 type CleanupBlocker struct {
-	Reason   BlockReason
+	Reason   CleanupBlockReason
 	From, To int64     // offsets of the affected segments
 	Bytes    int64     // size of the affected segments
 	Until    time.Time // expected time of deletion; zero if unknown
 	Err      error     // the failure, if Reason is BlockedByFailure
 }
 
-// BlockReason is what retention or compaction waits for.
-type BlockReason string
+// CleanupBlockReason is what retention or compaction waits for.
+type CleanupBlockReason string
 
 const (
 	// BlockedByTimestamps: the records have timestamps later than their append, and retention counts from those.
-	BlockedByTimestamps BlockReason = "timestamps"
+	BlockedByTimestamps CleanupBlockReason = "timestamps"
 	// BlockedByReplicas: the records lie above the high watermark.
-	BlockedByReplicas BlockReason = "replicas"
+	BlockedByReplicas CleanupBlockReason = "replicas"
 	// BlockedByTransaction: compaction stops at an open transaction.
-	BlockedByTransaction BlockReason = "transaction"
+	BlockedByTransaction CleanupBlockReason = "transaction"
 	// BlockedByFailure: compaction fails and is being retried.
-	BlockedByFailure BlockReason = "failure"
+	BlockedByFailure CleanupBlockReason = "failure"
 )
 
 // longTransaction is how long an open transaction may block a closed segment before that is reported. Transactions end

@@ -14,10 +14,10 @@ func TestCleanupBlockerReportsReasonAndSize(t *testing.T) {
 	const day = 24 * time.Hour
 	fill := func(t *testing.T, l *Log, n int, stamp time.Time) {
 		for range n {
-			mustAppend(t, l, fixture.Spec{Size: 1200, Time: stamp.UnixMilli()})
+			mustAppend(t, l, fixture.BatchSpec{Size: 1200, Time: stamp.UnixMilli()})
 		}
 	}
-	now := fixture.T0 // files have this time
+	now := fixture.BaseTime // files have this time
 	for _, tt := range []struct {
 		name   string
 		config func(*Config)
@@ -47,12 +47,12 @@ func TestCleanupBlockerReportsReasonAndSize(t *testing.T) {
 		}, now, &CleanupBlocker{Reason: BlockedByReplicas, From: 0, To: 6}},
 		{"an open transaction", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
 			fill(t, l, 3, now)
-			mustAppend(t, l, fixture.Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
+			mustAppend(t, l, fixture.BatchSpec{Size: 10, Idempotent: true, PID: 7, Txn: true})
 			fill(t, l, 9, now)
 			l.SetHighWatermark(13)
 		}, now.Add(2 * time.Hour), &CleanupBlocker{Reason: BlockedByTransaction, From: 3, To: 10}},
 		{"an open transaction that is young", func(c *Config) { c.Delete, c.Compact = false, true }, func(t *testing.T, l *Log) {
-			mustAppend(t, l, fixture.Spec{Size: 10, Idempotent: true, PID: 7, Txn: true})
+			mustAppend(t, l, fixture.BatchSpec{Size: 10, Idempotent: true, PID: 7, Txn: true})
 			fill(t, l, 9, now)
 			l.SetHighWatermark(10)
 		}, now.Add(time.Minute), nil},
@@ -92,7 +92,7 @@ func TestLaggingRetentionClockIsNotReportedAsTimestampBlocker(t *testing.T) {
 	wall := time.Now().Add(9 * time.Hour)
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.RetentionAge = time.Second }),
 		func(o *Options) { o.Wall = func() time.Time { return wall } })
-	mustAppend(t, l, fixture.Spec{Size: 10, Time: wall.Add(-time.Minute).UnixMilli()})
+	mustAppend(t, l, fixture.BatchSpec{Size: 10, Time: wall.Add(-time.Minute).UnixMilli()})
 	l.SetHighWatermark(1)
 	if err := l.ApplyRetention(time.Now().Add(time.Minute)); err != nil || l.Start() != 0 || l.CleanupBlocker() != nil {
 		t.Errorf("it starts at %d, and is held by %+v: %v", l.Start(), l.CleanupBlocker(), err)

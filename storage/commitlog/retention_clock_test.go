@@ -10,8 +10,8 @@ import (
 func TestTombstoneRetentionIgnoresClockSkewAndDowntime(t *testing.T) {
 	var ran time.Duration
 	l := openTest(t, fixture.NewDisk(1), with(compacting), func(o *Options) {
-		o.Wall = func() time.Time { return fixture.T0 }
-		o.ExpiryCutoff = func(term time.Duration) time.Time { return fixture.T0.Add(ran - term) }
+		o.Wall = func() time.Time { return fixture.BaseTime }
+		o.ExpiryCutoff = func(term time.Duration) time.Time { return fixture.BaseTime.Add(ran - term) }
 	})
 	putAll(t, l, kv("k", "v"), kv("k", ""))
 	cleanLogAt(t, l, time.Unix(0, 0)) // the expiry time lags far behind

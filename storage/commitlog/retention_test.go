@@ -22,7 +22,7 @@ func TestRetention(t *testing.T) {
 	fill := func(t *testing.T, l *Log, n int, at time.Time) {
 		wall = at
 		for range n {
-			b := fixture.Spec{Size: 1200, Time: at.UnixMilli()}.Build()
+			b := fixture.BatchSpec{Size: 1200, Time: at.UnixMilli()}.Build()
 			if _, err := l.Append(b, AppendOptions{Now: at}); err != nil {
 				t.Fatal(err)
 			}
@@ -36,36 +36,36 @@ func TestRetention(t *testing.T) {
 		start  int64
 		left   int // segments
 	}{
-		{"nothing is too old", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) { fill(t, l, 9, fixture.T0) }, 9, 0, 3},
+		{"nothing is too old", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) { fill(t, l, 9, fixture.BaseTime) }, 9, 0, 3},
 		{"older than retention.ms", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
-			fill(t, l, 6, fixture.T0.Add(-2*day))
-			fill(t, l, 6, fixture.T0)
+			fill(t, l, 6, fixture.BaseTime.Add(-2*day))
+			fill(t, l, 6, fixture.BaseTime)
 		}, 12, 6, 2},
 		{"the active segment too, after a roll", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
-			fill(t, l, 8, fixture.T0.Add(-2*day))
+			fill(t, l, 8, fixture.BaseTime.Add(-2*day))
 		}, 8, 8, 1},
 		{"nothing above the high watermark", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
-			fill(t, l, 8, fixture.T0.Add(-2*day))
+			fill(t, l, 8, fixture.BaseTime.Add(-2*day))
 		}, 5, 3, 2},
 		{"retention.bytes leaves at least that", func(c *Config) { c.RetentionBytes = 5000 }, func(t *testing.T, l *Log) {
-			fill(t, l, 10, fixture.T0)
+			fill(t, l, 10, fixture.BaseTime)
 		}, 10, 6, 2},
 		{"retention.bytes never takes the active segment", func(c *Config) { c.RetentionBytes = 0 }, func(t *testing.T, l *Log) {
-			fill(t, l, 10, fixture.T0)
+			fill(t, l, 10, fixture.BaseTime)
 		}, 10, 9, 1},
 		{"not without the policy", func(c *Config) { c.RetentionBytes, c.Delete = 0, false }, func(t *testing.T, l *Log) {
-			fill(t, l, 10, fixture.T0)
+			fill(t, l, 10, fixture.BaseTime)
 		}, 10, 0, 4},
 		{"a timestamp in the future counts as the last write", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
 			for range 3 {
-				mustAppend(t, l, fixture.Spec{Size: 1200, Time: fixture.T0.Add(1000 * day).UnixMilli()})
+				mustAppend(t, l, fixture.BatchSpec{Size: 1200, Time: fixture.BaseTime.Add(1000 * day).UnixMilli()})
 			}
-			fill(t, l, 1, fixture.T0)
+			fill(t, l, 1, fixture.BaseTime)
 		}, 4, 0, 2},
 		{"below the log start", func(c *Config) {}, func(t *testing.T, l *Log) {
-			fill(t, l, 10, fixture.T0)
+			fill(t, l, 10, fixture.BaseTime)
 			l.SetHighWatermark(10)
-			if err := l.AdvanceStart(7); err != nil {
+			if err := l.AdvanceStartOffset(7); err != nil {
 				t.Fatal(err)
 			}
 		}, 10, 7, 2},
@@ -73,12 +73,12 @@ func TestRetention(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			disk := fixture.NewDisk(1)
-			wall = fixture.T0
+			wall = fixture.BaseTime
 			l := openTest(t, disk, with(tt.config), with(func(c *Config) { c.SegmentAge = 10000 * day }),
 				func(o *Options) { o.Wall = func() time.Time { return wall } })
 			tt.do(t, l)
 			l.SetHighWatermark(tt.hw)
-			wall = fixture.T0
+			wall = fixture.BaseTime
 			if err := l.ApplyRetention(wall); err != nil {
 				t.Fatal(err)
 			}
@@ -103,7 +103,7 @@ func TestDeletedFilesAreUnlinkedAfterDelay(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk, with(func(c *Config) { c.RetentionBytes, c.FileDeleteDelay = 0, time.Minute }))
 	for range 10 {
-		mustAppend(t, l, fixture.Spec{Size: 1200})
+		mustAppend(t, l, fixture.BatchSpec{Size: 1200})
 	}
 	l.SetHighWatermark(10)
 	count := func(suffix string) (n int) {
@@ -118,7 +118,7 @@ func TestDeletedFilesAreUnlinkedAfterDelay(t *testing.T) {
 		at   time.Duration
 		left bool
 	}{{0, true}, {59 * time.Second, true}, {time.Minute, false}} {
-		if err := l.ApplyRetention(fixture.T0.Add(step.at)); err != nil {
+		if err := l.ApplyRetention(fixture.BaseTime.Add(step.at)); err != nil {
 			t.Fatal(err)
 		}
 		if n := count(files.SuffixDeleted); (n > 0) != step.left {
@@ -134,27 +134,27 @@ func TestSegmentRolling(t *testing.T) {
 	tests := []struct {
 		name   string
 		config func(*Config)
-		second fixture.Spec
+		second fixture.BatchSpec
 		at     time.Duration
 		rolled bool
 	}{
-		{"fits", func(c *Config) {}, fixture.Spec{}, 0, false},
-		{"too large", func(c *Config) {}, fixture.Spec{Size: 4000}, 0, true},
-		{"old by record time", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{Time: fixture.T0.Add(time.Hour+2).UnixMilli() + 1}, 0, true},
-		{"young by record time, old by the clock", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{}, 2 * time.Hour, false},
-		{"old by the clock, without timestamps", func(c *Config) { c.SegmentAge = time.Hour }, fixture.Spec{Time: -1}, 2 * time.Hour, true},
+		{"fits", func(c *Config) {}, fixture.BatchSpec{}, 0, false},
+		{"too large", func(c *Config) {}, fixture.BatchSpec{Size: 4000}, 0, true},
+		{"old by record time", func(c *Config) { c.SegmentAge = time.Hour }, fixture.BatchSpec{Time: fixture.BaseTime.Add(time.Hour+2).UnixMilli() + 1}, 0, true},
+		{"young by record time, old by the clock", func(c *Config) { c.SegmentAge = time.Hour }, fixture.BatchSpec{}, 2 * time.Hour, false},
+		{"old by the clock, without timestamps", func(c *Config) { c.SegmentAge = time.Hour }, fixture.BatchSpec{Time: -1}, 2 * time.Hour, true},
 		{
 			"jitter makes it earlier", func(c *Config) { c.SegmentAge, c.SegmentJitter = time.Hour, time.Hour },
-			fixture.Spec{Time: fixture.T0.Add(time.Hour).UnixMilli()},
+			fixture.BatchSpec{Time: fixture.BaseTime.Add(time.Hour).UnixMilli()},
 			0, true,
 		},
-		{"index full", func(c *Config) { c.SegmentIndexBytes = 4 }, fixture.Spec{}, 0, true},
+		{"index full", func(c *Config) { c.SegmentIndexBytes = 4 }, fixture.BatchSpec{}, 0, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			l := openTest(t, fixture.NewDisk(1), with(tt.config))
-			mustAppend(t, l, fixture.Spec{})
-			if _, err := l.Append(tt.second.Build(), AppendOptions{Now: fixture.T0.Add(tt.at)}); err != nil {
+			mustAppend(t, l, fixture.BatchSpec{})
+			if _, err := l.Append(tt.second.Build(), AppendOptions{Now: fixture.BaseTime.Add(tt.at)}); err != nil {
 				t.Fatal(err)
 			}
 			if got := len(l.Segments()) == 2; got != tt.rolled {
@@ -164,9 +164,9 @@ func TestSegmentRolling(t *testing.T) {
 	}
 	t.Run("by Tend", func(t *testing.T) {
 		l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.SegmentAge = time.Hour }))
-		mustAppend(t, l, fixture.Spec{})
+		mustAppend(t, l, fixture.BatchSpec{})
 		for _, want := range []int{1, 2, 2} {
-			if err := l.ApplyRetention(fixture.T0.Add(time.Duration(want) * 59 * time.Minute)); err != nil || len(l.Segments()) != want {
+			if err := l.ApplyRetention(fixture.BaseTime.Add(time.Duration(want) * 59 * time.Minute)); err != nil || len(l.Segments()) != want {
 				t.Fatalf("%d segments, want %d; %v", len(l.Segments()), want, err)
 			}
 		}
@@ -178,7 +178,7 @@ func TestSegmentRolling(t *testing.T) {
 func TestFullDiskDuringEpochFileWriteKeepsLogOnline(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.BatchSpec{})
 	room := func(bytes int64) {
 		total, free, _ := disk.Space("/")
 		disk.SetCapacity(total - free + bytes)
@@ -201,7 +201,7 @@ func TestFullDiskDuringEpochFileWriteKeepsLogOnline(t *testing.T) {
 			t.Fatalf("recovery point %d, unsynced since %v", p, l.OldestUnsynced())
 		}
 	}
-	l.Abandon()
+	l.CloseWithoutSync()
 	l = openTest(t, disk)
 	served(l)
 	if p := l.SyncedEnd(); p != 0 || l.End() != 1 {
@@ -211,11 +211,11 @@ func TestFullDiskDuringEpochFileWriteKeepsLogOnline(t *testing.T) {
 		t.Fatalf("cut on a full disk: %v", err)
 	}
 	room(1 << 20)
-	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.BatchSpec{})
 	if err := l.Sync(); err != nil || l.SyncedEnd() != 2 {
 		t.Fatalf("sync with room again: %v, recovery point %d", err, l.SyncedEnd())
 	}
-	if es, err := files.ReadEpochFile(disk, fixture.Dir+"/"+files.EpochFile); err != nil || len(es) != 1 || es[0].Start != 1 {
+	if es, err := files.ReadEpochFile(disk, fixture.PartitionDir+"/"+files.EpochFile); err != nil || len(es) != 1 || es[0].Start != 1 {
 		t.Fatalf("epoch file: %v, %v", es, err)
 	}
 }
@@ -225,18 +225,18 @@ func TestFullDiskDuringEpochFileWriteKeepsLogOnline(t *testing.T) {
 func TestAppendFailsOnFullDiskAndResumes(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
-	mustAppend(t, l, fixture.Spec{Size: 1000})
+	mustAppend(t, l, fixture.BatchSpec{Size: 1000})
 	total, free, _ := disk.Space("/")
 	disk.SetCapacity(total - free + 500)
-	_, err := l.Append(fixture.Spec{Size: 1000}.Build(), inEpoch(0))
+	_, err := l.Append(fixture.BatchSpec{Size: 1000}.Build(), inEpoch(0))
 	if full := new(files.FullError); !errors.As(err, &full) || !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("append to a full disk: %v", err)
 	}
-	if i, _ := disk.Stat(fixture.Dir + "/" + files.SegmentName(0) + files.SuffixLog); i.Size() != l.Size() || l.End() != 1 {
+	if i, _ := disk.Stat(fixture.PartitionDir + "/" + files.SegmentName(0) + files.SuffixLog); i.Size() != l.Size() || l.End() != 1 {
 		t.Fatalf("file has %d bytes, log %d", i.Size(), l.Size())
 	}
 	disk.SetCapacity(1 << 30)
-	mustAppend(t, l, fixture.Spec{Size: 1000})
+	mustAppend(t, l, fixture.BatchSpec{Size: 1000})
 	if got := logtest.BaseOffsets(logtest.ReadAll(t, l, 0)); len(got) != 2 {
 		t.Fatal(got)
 	}
@@ -245,26 +245,26 @@ func TestAppendFailsOnFullDiskAndResumes(t *testing.T) {
 func TestAppendsAreRejectedAtDiskReserve(t *testing.T) {
 	space := new(DiskSpace)
 	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space = space })
-	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
-	space.Set(1<<30, 1<<20, 50<<20)
-	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*files.FullError)) {
+	mustAppend(t, l, fixture.IdempotentSpec(0, 0, 1))
+	space.SetMeasurement(1<<30, 1<<20, 50<<20)
+	if _, err := l.Append(fixture.IdempotentSpec(0, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
-	if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.Spec{At: 1}.Build()); !errors.As(err, new(*files.FullError)) {
+	if _, err := l.AppendAsFollower(fixture.AnyEpoch, fixture.BatchSpec{At: 1}.Build()); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
-	if a, err := l.Append(fixture.Idempotent(0, 0, 1).Build(), inEpoch(0)); err != nil || !a.Duplicate {
+	if a, err := l.Append(fixture.IdempotentSpec(0, 0, 1).Build(), inEpoch(0)); err != nil || !a.Duplicate {
 		t.Fatalf("a retry needs no room: %+v, %v", a, err)
 	}
-	next := fixture.Idempotent(0, 2, 1).Build()
+	next := fixture.IdempotentSpec(0, 2, 1).Build()
 	if _, err := l.Append(next, inEpoch(0)); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("the batch after a refused one: %v", err)
 	}
-	space.Set(1<<30, 100<<20, 50<<20)
+	space.SetMeasurement(1<<30, 100<<20, 50<<20)
 	if _, err := l.Append(next, inEpoch(0)); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
 		t.Fatalf("a gap on a disk with room: %v", err)
 	}
-	mustAppend(t, l, fixture.Idempotent(0, 1, 1))
+	mustAppend(t, l, fixture.IdempotentSpec(0, 1, 1))
 }
 
 // A sync fails once. All later calls are rejected, the log directory is notified once, and no
@@ -277,22 +277,22 @@ func TestFailedSyncIsNeverRetried(t *testing.T) {
 		o.OnOffline = func(err error) { reported = append(reported, err) }
 		o.OnSynced = func(_ *Log, end int64) { synced = end }
 	})
-	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.BatchSpec{})
 	if err := l.Sync(); err != nil || synced != 1 {
 		t.Fatal(err, synced)
 	}
-	mustAppend(t, l, fixture.Spec{})
-	faulty.FailNth(1, syscall.EIO, vfs.Sync)
-	before := faulty.Count(vfs.Sync)
+	mustAppend(t, l, fixture.BatchSpec{})
+	faulty.FailNth(1, syscall.EIO, vfs.OpSync)
+	before := faulty.OpCount(vfs.OpSync)
 	for range 3 {
 		if err := l.Sync(); !errors.As(err, new(*files.OfflineError)) || !errors.Is(err, syscall.EIO) {
 			t.Fatalf("sync: %v", err)
 		}
 	}
-	if n := faulty.Count(vfs.Sync) - before; n != 1 {
+	if n := faulty.OpCount(vfs.OpSync) - before; n != 1 {
 		t.Fatalf("%d syncs", n)
 	}
-	if _, err := l.Append(fixture.Spec{}.Build(), inEpoch(0)); !errors.As(err, new(*files.OfflineError)) {
+	if _, err := l.Append(fixture.BatchSpec{}.Build(), inEpoch(0)); !errors.As(err, new(*files.OfflineError)) {
 		t.Fatalf("append: %v", err)
 	}
 	if _, err := l.Read(ReadOptions{}); !errors.As(err, new(*files.OfflineError)) {
@@ -307,18 +307,18 @@ func TestFailedSyncIsNeverRetried(t *testing.T) {
 func TestFlushSettings(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.FlushMessages = 3; c.FlushInterval = time.Minute }))
 	for want := range []int{0, 1, 2, 3} {
-		if a := mustAppend(t, l, fixture.Spec{}); a.End%3 == 0 && l.SyncedEnd() != a.End {
+		if a := mustAppend(t, l, fixture.BatchSpec{}); a.End%3 == 0 && l.SyncedEnd() != a.End {
 			t.Fatalf("append %d: synced %d", want, l.SyncedEnd())
 		}
 	}
-	if l.SyncedEnd() != 3 || !l.OldestUnsynced().Equal(fixture.T0) {
+	if l.SyncedEnd() != 3 || !l.OldestUnsynced().Equal(fixture.BaseTime) {
 		t.Fatalf("synced %d, oldest %v", l.SyncedEnd(), l.OldestUnsynced())
 	}
 	for _, step := range []struct {
 		after time.Duration
 		want  int64
 	}{{59 * time.Second, 3}, {time.Minute, 4}} {
-		if err := l.ApplyRetention(fixture.T0.Add(step.after)); err != nil || l.SyncedEnd() != step.want {
+		if err := l.ApplyRetention(fixture.BaseTime.Add(step.after)); err != nil || l.SyncedEnd() != step.want {
 			t.Fatalf("%v: synced %d, %v", step.after, l.SyncedEnd(), err)
 		}
 	}
@@ -331,14 +331,14 @@ func TestPreallocatedSegmentIsTrimmed(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	pre := with(func(c *Config) { c.Preallocate = true })
 	size := func() int64 {
-		i, err := disk.Stat(fixture.Dir + "/" + files.SegmentName(0) + files.SuffixLog)
+		i, err := disk.Stat(fixture.PartitionDir + "/" + files.SegmentName(0) + files.SuffixLog)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return i.Size()
 	}
 	l := openTest(t, disk, pre)
-	mustAppend(t, l, fixture.Spec{Size: 100})
+	mustAppend(t, l, fixture.BatchSpec{Size: 100})
 	if size() != 4096 {
 		t.Fatalf("%d bytes", size())
 	}
@@ -355,7 +355,7 @@ func TestPreallocatedSegmentIsTrimmed(t *testing.T) {
 
 func TestSegmentTooSmall(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	if _, err := l.Append(fixture.Spec{Size: 5000}.Build(), inEpoch(0)); !errors.As(err, new(*SegmentTooSmallError)) {
+	if _, err := l.Append(fixture.BatchSpec{Size: 5000}.Build(), inEpoch(0)); !errors.As(err, new(*SegmentTooSmallError)) {
 		t.Fatal(err)
 	}
 }
@@ -363,15 +363,15 @@ func TestSegmentTooSmall(t *testing.T) {
 func TestRetentionKeepsConcurrentlyAppendedRecord(t *testing.T) {
 	disk := vfs.NewFaulty(fixture.NewDisk(1))
 	l := openTest(t, disk, with(func(c *Config) { c.RetentionAge = time.Hour }))
-	mustAppend(t, l, fixture.Spec{Time: -1}) // without a timestamp retention asks for the file's age
+	mustAppend(t, l, fixture.BatchSpec{Time: -1}) // without a timestamp retention asks for the file's age
 	l.SetHighWatermark(1)
-	if err := l.ApplyRetention(fixture.T0); err != nil { // it saves the write time under the append lock
+	if err := l.ApplyRetention(fixture.BaseTime); err != nil { // it saves the write time under the append lock
 		t.Fatal(err)
 	}
-	later := fixture.T0.Add(2 * time.Hour)
+	later := fixture.BaseTime.Add(2 * time.Hour)
 	disk.SetHook(func(vfs.Op) *vfs.Fault {
 		disk.ClearFaults()
-		mustAppend(t, l, fixture.Spec{Time: later.UnixMilli()})
+		mustAppend(t, l, fixture.BatchSpec{Time: later.UnixMilli()})
 		return nil
 	})
 	if err := l.ApplyRetention(later); err != nil || l.End() != 2 || l.Start() > 1 {
@@ -382,8 +382,8 @@ func TestRetentionKeepsConcurrentlyAppendedRecord(t *testing.T) {
 func TestOldTimestampsDoNotRollSegments(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	for i := range 10 {
-		now := fixture.T0.Add(time.Duration(i) * time.Minute)
-		mustAppend(t, l, fixture.Spec{Time: now.AddDate(-1, 0, 0).UnixMilli()})
+		now := fixture.BaseTime.Add(time.Duration(i) * time.Minute)
+		mustAppend(t, l, fixture.BatchSpec{Time: now.AddDate(-1, 0, 0).UnixMilli()})
 		if err := l.ApplyRetention(now); err != nil || len(l.Segments()) != 1 {
 			t.Fatalf("%d segments, %v", len(l.Segments()), err)
 		}

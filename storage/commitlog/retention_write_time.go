@@ -49,5 +49,5 @@ func (r *retention) writeTime(s *segment, end int64, now time.Time) (int64, erro
 	}
 	r.bound.Lock()
 	defer r.bound.Unlock()
-	return r.bound.WriteTime(stored, end, r.hw.Load(), now), nil
+	return r.bound.CappedWriteTime(stored, end, r.hw.Load(), now), nil
 }

@@ -11,7 +11,7 @@ import (
 
 const oneDay = 24 * time.Hour
 
-// backfill is a log with the default retention of seven days. Its clock starts at fixture.T0.
+// backfill is a log with the default retention of seven days. Its clock starts at fixture.BaseTime.
 type backfill struct {
 	*Log
 	t       *testing.T
@@ -21,19 +21,19 @@ type backfill struct {
 }
 
 func newBackfill(t *testing.T, disk vfs.FS, options ...func(*Options)) *backfill {
-	b := &backfill{t: t, disk: disk, now: fixture.T0}
+	b := &backfill{t: t, disk: disk, now: fixture.BaseTime}
 	b.options = append([]func(*Options){func(o *Options) {
 		o.Config.RetentionAge, o.Wall = 7*oneDay, func() time.Time { return b.now }
 	}}, options...)
 	b.Log = openTest(t, disk, b.options...)
-	t.Cleanup(func() { b.Abandon() })
+	t.Cleanup(func() { b.CloseWithoutSync() })
 	return b
 }
 
 // write commits n records with month-old timestamps. Three of them fill a segment.
 func (b *backfill) write(n int) {
 	for range n {
-		mustAppend(b.t, b.Log, fixture.Spec{Size: 1200, Time: fixture.T0.Add(-30 * oneDay).UnixMilli()})
+		mustAppend(b.t, b.Log, fixture.BatchSpec{Size: 1200, Time: fixture.BaseTime.Add(-30 * oneDay).UnixMilli()})
 	}
 	b.SetHighWatermark(b.End())
 }
@@ -42,10 +42,10 @@ func (b *backfill) restart() {
 	b.Log = openTest(b.t, b.disk, append(b.options, afterCleanShutdown(mustClose(b.t, b.Log)))...)
 }
 
-// wantStart applies retention at the given time after fixture.T0.
+// wantStart applies retention at the given time after fixture.BaseTime.
 func (b *backfill) wantStart(after time.Duration, want int64) {
 	b.t.Helper()
-	b.now = fixture.T0.Add(after)
+	b.now = fixture.BaseTime.Add(after)
 	if err := b.ApplyRetention(b.now); err != nil || b.Start() != want || b.CleanupBlocker() != nil {
 		b.t.Fatalf("after %v the start is %d, want %d; blockage %+v, %v", after, b.Start(), want, b.CleanupBlocker(), err)
 	}
@@ -55,7 +55,7 @@ func TestOldTimestampsAreRetainedForTheGracePeriod(t *testing.T) {
 	for retention, period := range map[time.Duration]time.Duration{7 * oneDay: oneDay, time.Hour: time.Hour} {
 		b := newBackfill(t, fixture.NewDisk(1), with(func(c *Config) { c.RetentionAge = retention }))
 		b.write(6)
-		b.now = fixture.T0.Add(10 * time.Minute)
+		b.now = fixture.BaseTime.Add(10 * time.Minute)
 		b.write(2)
 		b.wantStart(period-time.Millisecond, 0)
 		b.wantStart(period, 6)
@@ -67,7 +67,7 @@ func TestSizeLimitAndTrimIgnoreTheGracePeriod(t *testing.T) {
 	b := newBackfill(t, fixture.NewDisk(1), with(func(c *Config) { c.RetentionBytes = 5000 }))
 	b.write(10)
 	b.wantStart(0, 6)
-	if err := b.AdvanceStart(10); err != nil {
+	if err := b.AdvanceStartOffset(10); err != nil {
 		t.Fatal(err)
 	}
 	b.wantStart(0, 10)
@@ -80,7 +80,7 @@ func TestRetentionEstimateIgnoresFollowerGracePeriod(t *testing.T) {
 	b := newBackfill(t, fixture.NewDisk(1))
 	b.write(4)
 	b.wantStart(time.Hour, 0)
-	if retained, err := b.StartState().Retains(0, 4, 4); retained || err != nil {
+	if retained, err := b.StartState().RetentionKeepsAny(0, 4, 4); retained || err != nil {
 		t.Errorf("the deletion by a leader that wrote earlier would be reported as a loss: %t, %v", retained, err)
 	}
 }
@@ -89,7 +89,7 @@ func TestGracePeriodIgnoresTheClockOfTheFileSystem(t *testing.T) {
 	for _, skew := range []time.Duration{-365 * oneDay, 365 * oneDay} {
 		for _, restarts := range []bool{false, true} {
 			disk := fixture.NewDisk(1)
-			disk.SetClock(func() time.Time { return fixture.T0.Add(skew) })
+			disk.SetClock(func() time.Time { return fixture.BaseTime.Add(skew) })
 			b := newBackfill(t, disk)
 			b.write(5)
 			if restarts {
@@ -103,7 +103,7 @@ func TestGracePeriodIgnoresTheClockOfTheFileSystem(t *testing.T) {
 
 func TestWriteTimesInTheFutureDelayRetentionOnlyOnce(t *testing.T) {
 	b := newBackfill(t, fixture.NewDisk(1))
-	b.now = fixture.T0.Add(365 * oneDay)
+	b.now = fixture.BaseTime.Add(365 * oneDay)
 	b.write(8)
 	b.wantStart(0, 0)
 	b.wantStart(oneDay-time.Second, 0)
@@ -122,7 +122,7 @@ func TestRestartAndMoveDoNotRenewTheGracePeriod(t *testing.T) {
 	if err := b.disk.MkdirAll(to, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := b.StartMove(b.disk, to)
+	m := b.StartLogDirMove(b.disk, to)
 	err := m.Complete(t.Context(), Options{FS: b.disk, Dir: to}, func() error { return nil })
 	m.Close()
 	if err != nil {
@@ -135,9 +135,9 @@ func TestRestartAndMoveDoNotRenewTheGracePeriod(t *testing.T) {
 func TestCompactionDoesNotRenewTheGracePeriod(t *testing.T) {
 	b := newBackfill(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) { c.Delete = true }))
 	for i, key := range []string{"a", "b", "c"} {
-		b.now = fixture.T0.Add(time.Duration(i) * time.Hour)
+		b.now = fixture.BaseTime.Add(time.Duration(i) * time.Hour)
 		records := []fixture.KV{{Key: key, Value: "replaced"}, {Key: key, Value: "v"}}
-		putBatch(t, b.Log, fixture.KVBatch{Records: records, Time: fixture.T0.Add(-30 * oneDay)})
+		putBatch(t, b.Log, fixture.KVBatch{Records: records, Time: fixture.BaseTime.Add(-30 * oneDay)})
 		cleanLogAt(t, b.Log, b.now)
 	}
 	b.wantStart(oneDay-time.Second, 0)

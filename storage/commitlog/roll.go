@@ -13,7 +13,7 @@ import (
 // A roll closes the active segment and starts a new one, when the active segment is too large or
 // too old or its index is full. It has two phases, so that an append need not wait for a sync.
 // rollLocked runs under the append lock: it writes the producer snapshot and creates the new file.
-// finishRolls does the slow work later, at the next sync or from FinishRolls: it syncs the
+// finishRolls does the slow work later, at the next sync or from FinishSegmentRolls: it syncs the
 // directory, and then writes the old segment's index files.
 //
 // Between the two phases, the old segment's index stays in memory, and the recovery point does not
@@ -71,9 +71,9 @@ func (w *writer) recordOffsetGap(old *segment, base int64) error {
 	return w.health.writeFailed(w.gaps.compacted.raise(w.fs(), w.path(), base))
 }
 
-// FinishRolls writes the index files of newly closed segments, which a sync would otherwise do. It
+// FinishSegmentRolls writes the index files of newly closed segments, which a sync would otherwise do. It
 // is for logs that may not be synced for a long time, and does nothing during a sync.
-func (l *Log) FinishRolls() error {
+func (l *Log) FinishSegmentRolls() error {
 	if !l.segments.loaded() || len(unfinishedRolls(l.segments.all())) == 0 || !l.syncing.TryLock() {
 		return nil
 	}

@@ -32,7 +32,7 @@ type segment struct {
 	disk atomic.Pointer[diskIndex]
 	mu   sync.Mutex // held while the on-disk index is loaded, and while index files are written
 	// closedMax is the largest timestamp of a closed segment, once it is known. mem takes precedence.
-	closedMax atomic.Pointer[files.TimeEntry]
+	closedMax atomic.Pointer[files.TimeIndexEntry]
 	recent    atomic.Pointer[recentAppends] // nil until this process appends to the segment
 	peeks     atomic.Int32                  // searches that have not loaded the index
 
@@ -46,7 +46,7 @@ type segment struct {
 	// Checksum of the entries that this process appended to the transaction index.
 	abortedSum atomic.Uint32
 	// The entries of the transaction index while compaction swaps its file in; otherwise nil.
-	swapAborted atomic.Pointer[[]files.TxnEntry]
+	swapAborted atomic.Pointer[[]files.TxnIndexEntry]
 
 	// The bytes below durableSize are synced, here or in the journal. It is 0 until the first sync
 	// after a truncation or a move.
@@ -170,7 +170,7 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (locatedBatch, bool, e
 }
 
 // findFrom scans for offset from the index entry e on, or from the file's start if indexed is false.
-func (s *segment) findFrom(f vfs.File, e files.OffsetEntry, indexed bool, offset, limit int64,
+func (s *segment) findFrom(f vfs.File, e files.OffsetIndexEntry, indexed bool, offset, limit int64,
 ) (locatedBatch, bool, error) {
 	sc := newScan(f, s.path, int64(e.Pos), limit, s.base, lookupChunk)
 	defer sc.close()
@@ -198,17 +198,17 @@ func (s *segment) findFrom(f vfs.File, e files.OffsetEntry, indexed bool, offset
 }
 
 // lookup searches the index for the last entry at or before the relative offset.
-func (s *segment) lookup(rel int64) (e files.OffsetEntry, ok bool, err error) {
+func (s *segment) lookup(rel int64) (e files.OffsetIndexEntry, ok bool, err error) {
 	err = s.searchIndex(func(x *memIndex) { e, ok = searchOffsets(x.offsets.view(), rel) }, func(d *diskIndex) error {
-		return readMapped(d.offsets, d.nOffsets, func(p []byte) { e, ok = files.SearchOffsets(p, d.nOffsets, rel) })
+		return readMapped(d.offsets, d.nOffsets, func(p []byte) { e, ok = files.SearchOffsetIndex(p, d.nOffsets, rel) })
 	})
 	return e, ok, err
 }
 
 // lookupTime searches the time index for the last entry below timestamp.
-func (s *segment) lookupTime(timestamp int64) (e files.TimeEntry, ok bool, err error) {
+func (s *segment) lookupTime(timestamp int64) (e files.TimeIndexEntry, ok bool, err error) {
 	err = s.searchIndex(func(x *memIndex) { e, ok = searchTimes(x.times.view(), timestamp) }, func(d *diskIndex) error {
-		return readMapped(d.times, d.nTimes, func(p []byte) { e, ok = files.SearchTimes(p, d.nTimes, timestamp) })
+		return readMapped(d.times, d.nTimes, func(p []byte) { e, ok = files.SearchTimeIndex(p, d.nTimes, timestamp) })
 	})
 	return e, ok, err
 }

@@ -135,11 +135,11 @@ func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int6
 	if err != nil {
 		return nil, 0, err
 	}
-	offsets, _ := files.DecodeOffsets(p, size)
-	if p, err = files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTime); err != nil {
+	offsets, _ := files.DecodeOffsetIndex(p, size)
+	if p, err = files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTimeIndex); err != nil {
 		return nil, 0, err
 	}
-	times, _ := files.DecodeTimes(p, files.MaxRelOffset)
+	times, _ := files.DecodeTimeIndex(p, files.MaxRelOffset)
 	sealed := s.matchesIndexChecksum(offsets, times)
 	offsets = offsets[:sort.Search(len(offsets), func(i int) bool { return s.base+int64(offsets[i].Rel) >= trustBelow })]
 	if len(offsets) == 0 {
@@ -166,7 +166,7 @@ func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int6
 	return x, int64(end.Pos), nil
 }
 
-func timesUpTo(times []files.TimeEntry, rel int32) []files.TimeEntry {
+func timesUpTo(times []files.TimeIndexEntry, rel int32) []files.TimeIndexEntry {
 	return times[:sort.Search(len(times), func(i int) bool { return times[i].Rel > rel })]
 }
 
@@ -176,7 +176,7 @@ func (s *segment) tooSmallForEntry(size int64) bool {
 
 // indexMatchesLog verifies the last offset entry against the log, and also the time entry t unless
 // its timestamp is negative.
-func (s *segment) indexMatchesLog(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
+func (s *segment) indexMatchesLog(f vfs.File, offsets []files.OffsetIndexEntry, size int64, t files.TimeIndexEntry) bool {
 	last := offsets[len(offsets)-1]
 	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
 	defer sc.close()
@@ -233,11 +233,11 @@ func (s *segment) extendIndex(x *memIndex, f vfs.File, pos, next, size int64) (t
 func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 	x.addTime()
 	offsets, times := x.offsets.view(), x.times.view()
-	changed, err := s.ensureIndexFile(files.SuffixIndex, files.EncodeOffsets(nil, offsets))
+	changed, err := s.ensureIndexFile(files.SuffixIndex, files.EncodeOffsetIndex(nil, offsets))
 	if err != nil {
 		return nil, err
 	}
-	changedTimes, err := s.ensureIndexFile(files.SuffixTime, files.EncodeTimes(nil, times))
+	changedTimes, err := s.ensureIndexFile(files.SuffixTimeIndex, files.EncodeTimeIndex(nil, times))
 	if err != nil {
 		return nil, err
 	}
@@ -250,8 +250,8 @@ func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 // useDiskIndexLocked makes searches go to the index files, which hold exactly x.
 func (s *segment) useDiskIndexLocked(x *memIndex) *diskIndex {
 	d := &diskIndex{nOffsets: len(x.offsets.view()), nTimes: len(x.times.view())}
-	d.offsets = s.indexMapping(files.SuffixIndex, d.nOffsets*files.OffsetEntrySize)
-	d.times = s.indexMapping(files.SuffixTime, d.nTimes*files.TimeEntrySize)
+	d.offsets = s.indexMapping(files.SuffixIndex, d.nOffsets*files.OffsetIndexEntrySize)
+	d.times = s.indexMapping(files.SuffixTimeIndex, d.nTimes*files.TimeIndexEntrySize)
 	s.storeIndexChecksum(x)
 	s.closedMax.Store(new(x.maxTime()))
 	s.disk.Store(d)
@@ -325,14 +325,14 @@ func (s *segment) flushIndexLocked(x *memIndex) error {
 	offsets, times := x.offsets.view(), x.times.view()
 	w := x.written
 	if len(offsets) > w.offsets || !w.made {
-		p := files.EncodeOffsets(nil, offsets[min(w.offsets, len(offsets)):])
-		if err := s.writeEntries(files.SuffixIndex, p, w.offsets*files.OffsetEntrySize); err != nil {
+		p := files.EncodeOffsetIndex(nil, offsets[min(w.offsets, len(offsets)):])
+		if err := s.writeEntries(files.SuffixIndex, p, w.offsets*files.OffsetIndexEntrySize); err != nil {
 			return err
 		}
 	}
 	if len(times) > w.times || !w.made {
-		p := files.EncodeTimes(nil, times[min(w.times, len(times)):])
-		if err := s.writeEntries(files.SuffixTime, p, w.times*files.TimeEntrySize); err != nil {
+		p := files.EncodeTimeIndex(nil, times[min(w.times, len(times)):])
+		if err := s.writeEntries(files.SuffixTimeIndex, p, w.times*files.TimeIndexEntrySize); err != nil {
 			return err
 		}
 	}

@@ -54,14 +54,14 @@ func (s *segment) maxTime() (timestamp, offset int64, err error) {
 	}
 }
 
-func (s *segment) knownMaxTime() (files.TimeEntry, bool) {
+func (s *segment) knownMaxTime() (files.TimeIndexEntry, bool) {
 	if x := s.mem.Load(); x != nil {
 		return x.maxTime(), true
 	}
 	if t := s.closedMax.Load(); t != nil {
 		return *t, true
 	}
-	return files.TimeEntry{}, false
+	return files.TimeIndexEntry{}, false
 }
 
 // peekMaxTime tries to determine and cache the largest timestamp without loading the index.
@@ -77,7 +77,7 @@ func (s *segment) peekMaxTime() (bool, error) {
 		return ok, nil
 	}
 	ends, ok := s.readIndexEnds()
-	if !ok || !s.indexMatchesLog(f, []files.OffsetEntry{ends.beforeMax, ends.last}, s.size.Load(), ends.max) {
+	if !ok || !s.indexMatchesLog(f, []files.OffsetIndexEntry{ends.beforeMax, ends.last}, s.size.Load(), ends.max) {
 		return false, nil
 	}
 	from := ends.beforeMax
@@ -97,7 +97,7 @@ func (s *segment) peekMaxTime() (bool, error) {
 // maxTimeAfter returns the largest timestamp among ends.max and the batches that begin at an index
 // entry or later. It returns false if the scan gets far beyond the last offset entry, because the
 // index must then be incomplete.
-func (s *segment) maxTimeAfter(f vfs.File, from files.OffsetEntry, ends indexEnds) (files.TimeEntry, bool) {
+func (s *segment) maxTimeAfter(f vfs.File, from files.OffsetIndexEntry, ends indexEnds) (files.TimeIndexEntry, bool) {
 	sc := newScan(f, s.path, int64(from.Pos), s.size.Load(), s.base, lookupChunk)
 	defer sc.close()
 	sc.sparse = true
@@ -107,7 +107,7 @@ func (s *segment) maxTimeAfter(f vfs.File, from files.OffsetEntry, ends indexEnd
 			return t, err == io.EOF
 		}
 		if h.MaxTimestamp() > t.Timestamp {
-			t = files.TimeEntry{Timestamp: h.MaxTimestamp(), Rel: int32(h.LastOffset() - s.base)}
+			t = files.TimeIndexEntry{Timestamp: h.MaxTimestamp(), Rel: int32(h.LastOffset() - s.base)}
 		}
 		sc.skip(h)
 	}
@@ -115,22 +115,22 @@ func (s *segment) maxTimeAfter(f vfs.File, from files.OffsetEntry, ends indexEnd
 
 // indexEnds holds the last entries of a segment's index files, which are not verified yet.
 type indexEnds struct {
-	max       files.TimeEntry   // the last time entry; its timestamp is -1 if there is none
-	beforeMax files.OffsetEntry // the last offset entry at or before max; zero for none
-	last      files.OffsetEntry
+	max       files.TimeIndexEntry   // the last time entry; its timestamp is -1 if there is none
+	beforeMax files.OffsetIndexEntry // the last offset entry at or before max; zero for none
+	last      files.OffsetIndexEntry
 }
 
 func (s *segment) readIndexEnds() (ends indexEnds, ok bool) {
 	ends.max.Timestamp = -1
-	ok = s.withIndexFile(files.SuffixTime, func(f vfs.File, size int64) bool {
-		p := make([]byte, min(size, 2*files.TimeEntrySize))
+	ok = s.withIndexFile(files.SuffixTimeIndex, func(f vfs.File, size int64) bool {
+		p := make([]byte, min(size, 2*files.TimeIndexEntrySize))
 		n, _ := f.ReadAt(p, size-int64(len(p))) // an error leaves too few entries
-		times, _ := files.DecodeTimes(p[:n], files.MaxRelOffset)
+		times, _ := files.DecodeTimeIndex(p[:n], files.MaxRelOffset)
 		if len(times) == 0 {
 			return size == 0
 		}
 		ends.max = times[len(times)-1]
-		return len(times)*files.TimeEntrySize == len(p) && ends.max.Timestamp >= 0
+		return len(times)*files.TimeIndexEntrySize == len(p) && ends.max.Timestamp >= 0
 	})
 	if ok {
 		ends.beforeMax, ends.last, ok = s.peekOffsets(int64(ends.max.Rel))
@@ -140,20 +140,20 @@ func (s *segment) readIndexEnds() (ends indexEnds, ok bool) {
 
 // peekOffsets searches the offset index's file for the last entry at or before rel, which must not
 // be negative. That entry is zero if there is none. It also returns the file's last entry.
-func (s *segment) peekOffsets(rel int64) (before, last files.OffsetEntry, ok bool) {
+func (s *segment) peekOffsets(rel int64) (before, last files.OffsetIndexEntry, ok bool) {
 	ok = s.withIndexFile(files.SuffixIndex, func(f vfs.File, size int64) bool {
-		n, valid := int(size/files.OffsetEntrySize), true
-		fromEnd := func(i int) files.OffsetEntry {
+		n, valid := int(size/files.OffsetIndexEntrySize), true
+		fromEnd := func(i int) files.OffsetIndexEntry {
 			if i >= n {
-				return files.OffsetEntry{}
+				return files.OffsetIndexEntry{}
 			}
-			p := make([]byte, files.OffsetEntrySize)
-			got, _ := f.ReadAt(p, int64(n-1-i)*files.OffsetEntrySize)
-			if es, _ := files.DecodeOffsets(p[:got], s.size.Load()); len(es) == 1 {
+			p := make([]byte, files.OffsetIndexEntrySize)
+			got, _ := f.ReadAt(p, int64(n-1-i)*files.OffsetIndexEntrySize)
+			if es, _ := files.DecodeOffsetIndex(p[:got], s.size.Load()); len(es) == 1 {
 				return es[0]
 			}
 			valid = false
-			return files.OffsetEntry{}
+			return files.OffsetIndexEntry{}
 		}
 		reached := func(i int) bool { return int64(fromEnd(i).Rel) <= rel }
 		within := 0 // the entry is usually in the file's last page, so the search widens from there

@@ -33,14 +33,14 @@ func TestSearchByTimeReadsOnlyTheEndsOfOlderIndexes(t *testing.T) {
 	for name, shape := range timeShapes {
 		disk, e := closedSegment(t, shape.after)
 		l := openTest(t, disk, largeSegments, afterCleanShutdown(e))
-		disk.Record(vfs.Read)
-		got, _, err := l.OffsetForTime(fixture.T0.UnixMilli()+5001, noLimit)
+		disk.RecordOps(vfs.OpRead)
+		got, _, err := l.OffsetForTime(fixture.BaseTime.UnixMilli()+5001, noLimit)
 		read := map[string]int{}
-		for _, op := range disk.Ops() {
+		for _, op := range disk.RecordedOps() {
 			read[op.Path] += op.Len
 		}
 		first := l.segments.all()[0]
-		indexes := read[first.stem+files.SuffixIndex] + read[first.stem+files.SuffixTime]
+		indexes := read[first.stem+files.SuffixIndex] + read[first.stem+files.SuffixTimeIndex]
 		if err != nil || got.Offset != sealBatches || indexes > 512 || read[first.path] > 32<<10 {
 			t.Errorf("%s: %+v, %v, after reading %v", name, got, err, read)
 		}
@@ -55,8 +55,8 @@ func TestSearchByTimeToleratesCorruptLastIndexEntries(t *testing.T) {
 	other, _ := closedSegment(t, func(i int64) int64 { return i / 2 })
 	for name, shape := range timeShapes {
 		disk, e := closedSegment(t, shape.after)
-		for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} {
-			file, path := files.SegmentName(0)+suffix, files.SegmentPath(fixture.Dir, 0, suffix)
+		for _, suffix := range []string{files.SuffixIndex, files.SuffixTimeIndex} {
+			file, path := files.SegmentName(0)+suffix, files.SegmentPath(fixture.PartitionDir, 0, suffix)
 			good := logtest.ReadFile(t, disk, file)
 			info, err := disk.Stat(path)
 			if err != nil {
@@ -75,7 +75,7 @@ func TestSearchByTimeToleratesCorruptLastIndexEntries(t *testing.T) {
 					t.Fatal(err)
 				}
 				l := openTest(t, disk, largeSegments, afterCleanShutdown(e))
-				want := fixture.T0.UnixMilli() + 5000
+				want := fixture.BaseTime.UnixMilli() + 5000
 				largest := l.Segments()[0].MaxTimestamp
 				if got, _, err := l.OffsetForTime(want, noLimit); err != nil || got.Offset != shape.peak || largest != want {
 					t.Errorf("%s, %s, case %d: %+v, %v, largest timestamp %d", name, suffix, i, got, err, largest)
@@ -106,7 +106,7 @@ func TestOpeningALogLoadsNoIndexForItsLeaderEpochs(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	for i := range int32(200) {
-		mustAppend(t, l, fixture.Spec{Size: 100, Leader: i / 7})
+		mustAppend(t, l, fixture.BatchSpec{Size: 100, Leader: i / 7})
 	}
 	l = openTest(t, disk, afterCleanShutdown(mustClose(t, l)))
 	if n := len(l.Segments()); n < 5 || l.LastEpoch() != 28 {

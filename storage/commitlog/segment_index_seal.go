@@ -28,11 +28,11 @@ const minSealBytes = 256 << 10
 
 // indexChecksum returns the checksum that confirms that a segment's index files are complete.
 // needed is false if scanning the segment is so cheap that the index needs no checksum.
-func indexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, needed bool) {
+func indexChecksum(offsets []files.OffsetIndexEntry, times []files.TimeIndexEntry) (nanos int, needed bool) {
 	if len(offsets) == 0 {
 		return 0, false
 	}
-	var from files.OffsetEntry
+	var from files.OffsetIndexEntry
 	last := offsets[len(offsets)-1]
 	if below := timesUpTo(times, last.Rel); len(below) > 0 {
 		from, _ = searchOffsets(offsets, int64(below[len(below)-1].Rel))
@@ -43,12 +43,12 @@ func indexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos 
 	return entriesChecksum(offsets, times), true
 }
 
-func endsChecksum(last files.OffsetEntry, largest files.TimeEntry) int {
-	return entriesChecksum([]files.OffsetEntry{last}, []files.TimeEntry{largest})
+func endsChecksum(last files.OffsetIndexEntry, largest files.TimeIndexEntry) int {
+	return entriesChecksum([]files.OffsetIndexEntry{last}, []files.TimeIndexEntry{largest})
 }
 
-func entriesChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int) {
-	return 1 + int(crc32.ChecksumIEEE(files.EncodeTimes(files.EncodeOffsets(nil, offsets), times))%(1e9-1))
+func entriesChecksum(offsets []files.OffsetIndexEntry, times []files.TimeIndexEntry) (nanos int) {
+	return 1 + int(crc32.ChecksumIEEE(files.EncodeTimeIndex(files.EncodeOffsetIndex(nil, offsets), times))%(1e9-1))
 }
 
 // storeIndexChecksum records that index files with exactly the entries of x are complete. It stores
@@ -60,16 +60,16 @@ func (s *segment) storeIndexChecksum(x *memIndex) {
 	}
 	offsets := x.offsets.view()
 	if nanos, needed := indexChecksum(offsets, x.times.view()); needed {
-		seal(files.SuffixTime, nanos)
+		seal(files.SuffixTimeIndex, nanos)
 		seal(files.SuffixIndex, endsChecksum(offsets[len(offsets)-1], x.maxTime()))
 	}
 }
 
 // matchesIndexChecksum reports whether the entries from the index files match the checksum that
 // storeIndexChecksum has stored, and are therefore complete.
-func (s *segment) matchesIndexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) bool {
+func (s *segment) matchesIndexChecksum(offsets []files.OffsetIndexEntry, times []files.TimeIndexEntry) bool {
 	nanos, needed := indexChecksum(offsets, times)
-	return needed && s.hasSeal(files.SuffixTime, nanos)
+	return needed && s.hasSeal(files.SuffixTimeIndex, nanos)
 }
 
 func (s *segment) hasSeal(suffix string, nanos int) bool {

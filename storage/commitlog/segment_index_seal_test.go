@@ -21,14 +21,14 @@ func largeSegments(o *Options) { o.Config.SegmentBytes, o.Config.IndexIntervalBy
 // fillWithTimes writes batches whose timestamps lie the given number of milliseconds after T0.
 func fillWithTimes(t *testing.T, l *Log, after func(i int64) int64) {
 	for i := range int64(sealBatches) {
-		mustAppend(t, l, fixture.Spec{Size: 2000, Time: fixture.T0.UnixMilli() + after(i)})
+		mustAppend(t, l, fixture.BatchSpec{Size: 2000, Time: fixture.BaseTime.UnixMilli() + after(i)})
 	}
 	l.SetHighWatermark(l.End())
 }
 
 // rollByAge closes the active segment.
 func rollByAge(t *testing.T, l *Log) {
-	mustAppend(t, l, fixture.Spec{Time: fixture.T0.Add(30 * 24 * time.Hour).UnixMilli()})
+	mustAppend(t, l, fixture.BatchSpec{Time: fixture.BaseTime.Add(30 * 24 * time.Hour).UnixMilli()})
 	if len(l.segments.all()) != 2 {
 		t.Fatal("the log has not rolled")
 	}
@@ -38,7 +38,7 @@ func rollByAge(t *testing.T, l *Log) {
 // and the segment's largest timestamp after T0.
 func firstUse(t *testing.T, disk *vfs.Faulty, how func(*Options)) (reads int, largest int64, e ShutdownState) {
 	t.Helper()
-	before := disk.Count(vfs.Read)
+	before := disk.OpCount(vfs.OpRead)
 	l := openTest(t, disk, largeSegments, how)
 	s, err := l.Read(ReadOptions{From: sealBatches / 2, Before: noLimit, MaxBytes: 1, WholeFirst: true})
 	if err != nil || s.Len() == 0 {
@@ -48,7 +48,7 @@ func firstUse(t *testing.T, disk *vfs.Faulty, how func(*Options)) (reads int, la
 	if largest, _, err = l.segments.all()[0].maxTime(); err != nil {
 		t.Fatal(err)
 	}
-	return int(disk.Count(vfs.Read) - before), largest - fixture.T0.UnixMilli(), mustClose(t, l)
+	return int(disk.OpCount(vfs.OpRead) - before), largest - fixture.BaseTime.UnixMilli(), mustClose(t, l)
 }
 
 func only(at, value int64) func(int64) int64 {
@@ -61,7 +61,7 @@ func only(at, value int64) func(int64) int64 {
 }
 
 func TestFirstReadDoesNotScanSegment(t *testing.T) {
-	none := -1 - fixture.T0.UnixMilli()
+	none := -1 - fixture.BaseTime.UnixMilli()
 	for name, c := range map[string]struct {
 		after   func(int64) int64
 		largest int64
@@ -98,7 +98,7 @@ func TestFirstReadDoesNotScanSegment(t *testing.T) {
 // as it may after a power loss.
 func TestTruncatedTimeIndexIsNotTrusted(t *testing.T) {
 	for _, rolled := range []bool{false, true} {
-		for _, kept := range []int{0, files.TimeEntrySize, files.TimeEntrySize + 5} {
+		for _, kept := range []int{0, files.TimeIndexEntrySize, files.TimeIndexEntrySize + 5} {
 			for _, clean := range []bool{true, false} {
 				disk := vfs.NewFaulty(fixture.NewDisk(1))
 				l := openTest(t, disk, largeSegments)
@@ -107,7 +107,7 @@ func TestTruncatedTimeIndexIsNotTrusted(t *testing.T) {
 					rollByAge(t, l)
 				}
 				e := mustClose(t, l)
-				name, path := files.SegmentName(0)+files.SuffixTime, files.SegmentPath(fixture.Dir, 0, files.SuffixTime)
+				name, path := files.SegmentName(0)+files.SuffixTimeIndex, files.SegmentPath(fixture.PartitionDir, 0, files.SuffixTimeIndex)
 				info, err := disk.Stat(path)
 				if err != nil {
 					t.Fatal(err)
@@ -137,7 +137,7 @@ func TestSegmentWithoutIndexChecksumIsScannedOnce(t *testing.T) {
 	fillWithTimes(t, l, only(0, 5000))
 	rollByAge(t, l)
 	e := mustClose(t, l)
-	if err := disk.SetModTime(files.SegmentPath(fixture.Dir, 0, files.SuffixTime), fixture.T0); err != nil {
+	if err := disk.SetModTime(files.SegmentPath(fixture.PartitionDir, 0, files.SuffixTimeIndex), fixture.BaseTime); err != nil {
 		t.Fatal(err)
 	}
 	first, _, _ := firstUse(t, disk, afterCleanShutdown(e))
@@ -156,7 +156,7 @@ func TestCompactedSegmentIsNotScannedOnFirstRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	written := l.segments.all()[0]
-	cleanLogAt(t, l, fixture.T0)
+	cleanLogAt(t, l, fixture.BaseTime)
 	if l.segments.all()[0] == written {
 		t.Fatal("the segment was not replaced")
 	}

@@ -25,7 +25,7 @@ func TestFaultInAMappedIndexRebuildsIt(t *testing.T) {
 		return err
 	}
 	search := func(l *Log) error {
-		_, _, err := l.OffsetForTime(fixture.T0.UnixMilli()+5, noLimit)
+		_, _, err := l.OffsetForTime(fixture.BaseTime.UnixMilli()+5, noLimit)
 		return err
 	}
 	for name, c := range map[string]struct {
@@ -33,7 +33,7 @@ func TestFaultInAMappedIndexRebuildsIt(t *testing.T) {
 		use    func(*Log) error
 	}{
 		"read":       {files.SuffixIndex, read},
-		"time":       {files.SuffixTime, search},
+		"time":       {files.SuffixTimeIndex, search},
 		"truncation": {files.SuffixIndex, func(l *Log) error { _, err := l.segments.all()[0].endBefore(0, 5); return err }},
 	} {
 		var logged bytes.Buffer
@@ -41,7 +41,7 @@ func TestFaultInAMappedIndexRebuildsIt(t *testing.T) {
 			o.Dir, o.Logger = filepath.Join(t.TempDir(), "t-0"), slog.New(slog.NewTextHandler(&logged, nil))
 		})
 		for i := range int64(20) {
-			mustAppend(t, l, fixture.Spec{Size: 300, Time: fixture.T0.UnixMilli() + i})
+			mustAppend(t, l, fixture.BatchSpec{Size: 300, Time: fixture.BaseTime.UnixMilli() + i})
 		}
 		if err := l.Sync(); err != nil {
 			t.Fatal(err)

@@ -62,13 +62,13 @@ func (a *appendOnly[T]) set(v []T) {
 
 // memIndex is the index of the active segment. The segment's writer extends it; readers search it without a lock.
 type memIndex struct {
-	offsets appendOnly[files.OffsetEntry]
-	times   appendOnly[files.TimeEntry]
-	aborted appendOnly[files.TxnEntry]
+	offsets appendOnly[files.OffsetIndexEntry]
+	times   appendOnly[files.TimeIndexEntry]
+	aborted appendOnly[files.TxnIndexEntry]
 
 	max struct { // locked only for a moment, so that readers may take the lock
 		sync.Mutex
-		entry files.TimeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
+		entry files.TimeIndexEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
 	}
 
 	sinceEntry int            // log bytes since the last offset entry; used only by the writer
@@ -82,7 +82,7 @@ func newMemIndex() *memIndex {
 }
 
 // maxTime is the largest timestamp, -1 for none, and the last offset of the first batch that has it.
-func (x *memIndex) maxTime() files.TimeEntry {
+func (x *memIndex) maxTime() files.TimeIndexEntry {
 	x.max.Lock()
 	defer x.max.Unlock()
 	return x.max.entry
@@ -93,11 +93,11 @@ func (x *memIndex) maxTime() files.TimeEntry {
 func (x *memIndex) add(rel int32, pos int64, size int, maxTime int64, interval int) {
 	x.max.Lock()
 	if maxTime > x.max.entry.Timestamp {
-		x.max.entry = files.TimeEntry{Timestamp: maxTime, Rel: rel}
+		x.max.entry = files.TimeIndexEntry{Timestamp: maxTime, Rel: rel}
 	}
 	x.max.Unlock()
 	if x.sinceEntry > interval {
-		x.offsets.add(files.OffsetEntry{Rel: rel, Pos: int32(pos)})
+		x.offsets.add(files.OffsetIndexEntry{Rel: rel, Pos: int32(pos)})
 		x.addTime()
 		x.sinceEntry = 0
 	}
@@ -115,24 +115,24 @@ func (x *memIndex) addTime() {
 
 // full reports whether another entry would exceed segment.index.bytes.
 func (x *memIndex) full(maxBytes int32) bool {
-	return (len(x.offsets.view())+1)*files.OffsetEntrySize > int(maxBytes) || (len(x.times.view())+2)*files.TimeEntrySize > int(maxBytes)
+	return (len(x.offsets.view())+1)*files.OffsetIndexEntrySize > int(maxBytes) || (len(x.times.view())+2)*files.TimeIndexEntrySize > int(maxBytes)
 }
 
 // searchOffsets returns the last entry whose batch ends at or before the relative offset rel. The
 // result is false if there is none, and the search must begin at the start of the segment.
-func searchOffsets(es []files.OffsetEntry, rel int64) (files.OffsetEntry, bool) {
+func searchOffsets(es []files.OffsetIndexEntry, rel int64) (files.OffsetIndexEntry, bool) {
 	i := sort.Search(len(es), func(i int) bool { return int64(es[i].Rel) > rel })
 	if i == 0 {
-		return files.OffsetEntry{}, false
+		return files.OffsetIndexEntry{}, false
 	}
 	return es[i-1], true
 }
 
 // searchTimes returns the last entry below timestamp. Any match lies after that entry's batch.
-func searchTimes(es []files.TimeEntry, timestamp int64) (files.TimeEntry, bool) {
+func searchTimes(es []files.TimeIndexEntry, timestamp int64) (files.TimeIndexEntry, bool) {
 	i := sort.Search(len(es), func(i int) bool { return es[i].Timestamp >= timestamp })
 	if i == 0 {
-		return files.TimeEntry{}, false
+		return files.TimeIndexEntry{}, false
 	}
 	return es[i-1], true
 }

@@ -33,10 +33,10 @@ func TestIndexEntriesMatchKafka(t *testing.T) {
 	x := newMemIndex()
 	x.add(99, 0, 100287, 0x18bcfe56be8-100, 4096)
 	x.add(199, 100287, 100287, 0x18bcfe56be8, 4096)
-	if got := files.EncodeOffsets(nil, x.offsets.view()); !slices.Equal(got, fixture.Unhex("000000c7 000187bf")) {
+	if got := files.EncodeOffsetIndex(nil, x.offsets.view()); !slices.Equal(got, fixture.Unhex("000000c7 000187bf")) {
 		t.Errorf("offset index %x", got)
 	}
-	if got := files.EncodeTimes(nil, x.times.view()); !slices.Equal(got, fixture.Unhex("0000018bcfe56be8 000000c7")) {
+	if got := files.EncodeTimeIndex(nil, x.times.view()); !slices.Equal(got, fixture.Unhex("0000018bcfe56be8 000000c7")) {
 		t.Errorf("time index %x", got)
 	}
 }

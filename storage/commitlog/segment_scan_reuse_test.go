@@ -48,8 +48,8 @@ func scanSegmentBytes(file []byte) (batches []string, err error) {
 }
 
 func TestPooledScanRetainsNoState(t *testing.T) {
-	reuse.Check(t, genSegmentBytes, func() func([]byte) ([]string, error) {
-		reuse.EmptyPools()
+	reuse.CheckDecoder(t, genSegmentBytes, func() func([]byte) ([]string, error) {
+		reuse.EmptySyncPools()
 		return scanSegmentBytes
 	})
 }

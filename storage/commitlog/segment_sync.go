@@ -43,7 +43,7 @@ func (s *segment) syncInSteps(queue *iosched.Queue) error {
 		}
 	}
 	return syncIfDirty(&s.abortedDirty, func() error {
-		return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
+		return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixTxnIndex), s.dir.fs.SyncDir(s.dir.path))
 	})
 }
 
@@ -63,7 +63,7 @@ func (s *segment) takeDirtyRange() dirtyRange {
 func (r dirtyRange) writeBack() error {
 	if f, err := r.s.file.acquire(); err == nil {
 		defer r.s.file.release()
-		return r.s.dir.queue.WriteBack(iopolicy.Sync, f, r.from, r.to)
+		return r.s.dir.queue.WriteBack(iopolicy.ClassSync, f, r.from, r.to)
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (s *segment) syncIndex() error {
 		return nil
 	}
 	return syncIfDirty(&s.indexDirty, func() error {
-		return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixIndex), files.Sync(s.dir.fs, s.stem+files.SuffixTime),
+		return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixIndex), files.Sync(s.dir.fs, s.stem+files.SuffixTimeIndex),
 			s.dir.fs.SyncDir(s.dir.path))
 	})
 }

@@ -21,7 +21,7 @@ func TestCrashAtEveryStepOfASync(t *testing.T) {
 func inSteps(o *Options) { o.Queue, o.Config.SegmentBytes = iosched.New(10_000), 1<<30 }
 
 func isLogSync(op vfs.Op) bool {
-	return op.Kind == vfs.Sync && op.Path == files.SegmentPath(fixture.Dir, 0, files.SuffixLog)
+	return op.Kind == vfs.OpSync && op.Path == files.SegmentPath(fixture.PartitionDir, 0, files.SuffixLog)
 }
 
 // wholeSyncsOnly is a file system that cannot sync a part of a file.
@@ -56,13 +56,13 @@ func TestIncrementalSyncSurvivesPowerLoss(t *testing.T) {
 				disk.SetHook(func(op vfs.Op) *vfs.Fault {
 					if isLogSync(op) {
 						steps++
-						mustAppend(t, l, fixture.Spec{}) // does not wait, and this sync does not cover it
+						mustAppend(t, l, fixture.BatchSpec{}) // does not wait, and this sync does not cover it
 					}
 					return nil
 				})
 				for range 2 {
 					steps = 0
-					end := mustAppend(t, l, fixture.Spec{Size: c.bytes}).End
+					end := mustAppend(t, l, fixture.BatchSpec{Size: c.bytes}).End
 					if err := l.Sync(); err != nil || steps != c.steps || l.SyncedEnd() != end {
 						t.Fatalf("synced up to %d in %d steps (%v), want %d in %d", l.SyncedEnd(), steps, err, end, c.steps)
 					}
@@ -81,10 +81,10 @@ func TestPrefixSyncSurvivesPowerLoss(t *testing.T) {
 		mem := fixture.NewDisk(seed)
 		disk := vfs.NewFaulty(mem)
 		l := openTest(t, disk, inSteps)
-		end := mustAppend(t, l, fixture.Spec{Size: 45_000}).End
+		end := mustAppend(t, l, fixture.BatchSpec{Size: 45_000}).End
 		disk.SetHook(func(op vfs.Op) *vfs.Fault {
 			if isLogSync(op) {
-				mustAppend(t, l, fixture.Spec{Size: 20_000}) // too large for the running sync to include
+				mustAppend(t, l, fixture.BatchSpec{Size: 20_000}) // too large for the running sync to include
 			}
 			return nil
 		})
@@ -100,7 +100,7 @@ func TestFailedIncrementalSyncTakesLogOffline(t *testing.T) {
 	for failing := range 5 + 4 {
 		disk, left := vfs.NewFaulty(fixture.NewDisk(1)), failing
 		l := openTest(t, disk, inSteps)
-		mustAppend(t, l, fixture.Spec{Size: 45_000})
+		mustAppend(t, l, fixture.BatchSpec{Size: 45_000})
 		disk.SetHook(func(op vfs.Op) *vfs.Fault {
 			if isLogSync(op) {
 				if left--; left == -1 {
@@ -126,7 +126,7 @@ func TestARolledSegmentIsWrittenBackBeforeItIsTruncated(t *testing.T) {
 	disk.SetHook(func(op vfs.Op) *vfs.Fault {
 		if isLogSync(op) {
 			written++
-		} else if op.Kind == vfs.Truncate && op.Path == files.SegmentPath(fixture.Dir, 0, files.SuffixLog) {
+		} else if op.Kind == vfs.OpTruncate && op.Path == files.SegmentPath(fixture.PartitionDir, 0, files.SuffixLog) {
 			atTruncation = written
 			if written == 0 {
 				t.Error("the segment is truncated with all its bytes unsynced")
@@ -135,7 +135,7 @@ func TestARolledSegmentIsWrittenBackBeforeItIsTruncated(t *testing.T) {
 		return nil
 	})
 	for range 12 {
-		mustAppend(t, l, fixture.Spec{Size: 100_000})
+		mustAppend(t, l, fixture.BatchSpec{Size: 100_000})
 	}
 	if err := l.Sync(); err != nil || atTruncation < 100 {
 		t.Errorf("truncated after %d steps: %v", atTruncation, err)

@@ -18,7 +18,7 @@ import (
 type Slice struct {
 	file   *resource[vfs.File] // nil if the Slice is empty or in memory
 	memory *[]byte             // set in place of file for a Slice in memory
-	view   *mapping            // the mapping that Mapped has acquired, or nil
+	view   *mapping            // the mapping that MappedBytes has acquired, or nil
 	pos    int64
 	n      int
 	queue  *iosched.Queue // I/O scheduler of the file's disk; may be nil
@@ -31,12 +31,12 @@ type Slice struct {
 // change any more.
 func MemorySlice(buffer *[]byte, at, n int) Slice { return Slice{memory: buffer, pos: int64(at), n: n} }
 
-// MaxAvailable is the result of Available if more segments follow. No fetch can ask for more.
-const MaxAvailable = math.MaxInt32
+// MaxAvailableBytes is the result of AvailableBytes if more segments follow. No fetch can ask for more.
+const MaxAvailableBytes = math.MaxInt32
 
-// Available returns how many bytes were readable from the start of the Slice, before Log.Read
+// AvailableBytes returns how many bytes were readable from the start of the Slice, before Log.Read
 // applied its size limits. A fetch compares this number with its minimum size.
-func (s *Slice) Available() int { return int(s.available) }
+func (s *Slice) AvailableBytes() int { return int(s.available) }
 
 // HeapBytes returns how many bytes of memory the Slice keeps from being garbage-collected. It is 0 for a
 // range of a file.
@@ -185,7 +185,7 @@ func (s *Slice) ReadAt(p []byte, at int64) (int, error) {
 // The offset is only a hint, because it is derived from headers and an index whose checksums are
 // not verified.
 func (l *Log) TrimToBatches(s *Slice, from, before int64) (next int64, ok bool) {
-	if s.n == s.Available() {
+	if s.n == s.AvailableBytes() {
 		return before, true
 	}
 	segs := l.segments.all()
@@ -216,7 +216,7 @@ func (s *segment) trimToBatches(slice *Slice, from, before int64) (next int64, o
 // indexedBelow returns the position of an indexed batch that ends at or shortly before position
 // cut, or 0. It searches the offsets in [from, before).
 func (s *segment) indexedBelow(cut, from, before int64) int64 {
-	above := from + int64(sort.Search(int(min(before-from, MaxAvailable)), func(i int) bool {
+	above := from + int64(sort.Search(int(min(before-from, MaxAvailableBytes)), func(i int) bool {
 		e, _, err := s.lookup(from + int64(i) - s.base)
 		return err != nil || int64(e.Pos) > cut
 	}))

@@ -18,10 +18,10 @@ import (
 // tlsChunkBytes is how much of a mapping is loaded at a time for TLS.
 const tlsChunkBytes = 256 << 10
 
-// Mapped returns the bytes without copying them, or nil if the file has no mapping. They are valid
+// MappedBytes returns the bytes without copying them, or nil if the file has no mapping. They are valid
 // until Release, and only a system call may read them: a fault is then EFAULT, after which the
 // caller uses ReadAt. The Slice must not be copied or extended afterwards.
-func (s *Slice) Mapped() []byte {
+func (s *Slice) MappedBytes() []byte {
 	if s.view == nil && s.file != nil && s.n > 0 {
 		s.load(0, s.n)
 		s.view = s.file.cache.maps.acquire(s.file, s.pos, s.n)
@@ -171,6 +171,6 @@ func (s *Slice) writeCold(w io.Writer) (sent int64, err error) {
 // not cached. It is called before those bytes are used.
 func (s *Slice) load(at int64, n int) {
 	if s.cold {
-		s.queue.Prefetch(iopolicy.ColdRead, s.file.v, s.pos+at, int64(n))
+		s.queue.Prefetch(iopolicy.ClassColdRead, s.file.v, s.pos+at, int64(n))
 	}
 }

@@ -10,7 +10,7 @@ import (
 func TestTrimmedSlicesEndWithTheirLastWholeBatch(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	for i := range 80 {
-		mustAppend(t, l, fixture.Spec{N: 1 + i%3, Size: 20 + 37*i%150})
+		mustAppend(t, l, fixture.BatchSpec{N: 1 + i%3, Size: 20 + 37*i%150})
 	}
 	for from := range l.End() {
 		for _, maxBytes := range []int{1, 300, 777, 2000, 1 << 20} {
@@ -20,7 +20,7 @@ func TestTrimmedSlicesEndWithTheirLastWholeBatch(t *testing.T) {
 			}
 			read, _ := s.Append(nil)
 			bytes, end := 0, int64(0)
-			for b, rest, err := batch.Next(read); err == nil; b, rest, err = batch.Next(rest) {
+			for b, rest, err := batch.SplitFirst(read); err == nil; b, rest, err = batch.SplitFirst(rest) {
 				bytes, end = bytes+len(b), b.NextOffset()
 			}
 			if next, ok := l.TrimToBatches(&s, from, l.End()); !ok || next != end || s.Len() != bytes {

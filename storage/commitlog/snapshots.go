@@ -113,7 +113,7 @@ func (d *partitionDir) dropAllSnapshots() error {
 // Unless the callback each is nil, it gets every aborted transaction and the index of the segment
 // that holds its marker.
 func (d *partitionDir) replayProducers(
-	segs []*segment, snapshots []int64, atMost, to int64, later laterState, each func(segment int, e files.TxnEntry),
+	segs []*segment, snapshots []int64, atMost, to int64, later laterState, each func(segment int, e files.TxnIndexEntry),
 ) (ps *producer.State, from int64, err error) {
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost, to); err != nil {
 		return nil, 0, err
@@ -139,7 +139,7 @@ func (d *partitionDir) replayProducers(
 		}
 		wrote := producer.EstimateWriteTime(w.header.MaxTimestamp(), modified, now)
 		if !w.header.Control() {
-			ps.Apply(w.header, wrote)
+			ps.ApplyBatch(w.header, wrote)
 			return nil
 		}
 		b, err := w.whole()
@@ -190,7 +190,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		}
 		if !earlier {
 			i := segmentOf(segs, max(0, at-1))
-			ps.Backfill(func(visit func(batch.Batch)) error {
+			ps.BackfillRecentBatches(func(visit func(batch.Batch)) error {
 				return segs[i].walkBatches(i, segs[i].base, at, func(w *visitedBatch) error { visit(w.header); return nil })
 			})
 		}

@@ -22,7 +22,7 @@ type state struct {
 	gaps     *gapMarks
 	removals *TombstoneRemovals
 	epochs   atomic.Pointer[epochList]
-	txns     atomic.Pointer[producer.Txns]
+	txns     atomic.Pointer[producer.UnstableTxns]
 	offsets
 
 	unsavedWriteTime atomic.Int64 // when the last append was made, in ms; 0 after saveWriteTimeLocked

@@ -12,7 +12,7 @@ import (
 // waits for the disk. It then finishes rolls, syncs the segments above the recovery point, and
 // writes the epoch file. Only then does the recovery point advance to the recorded end, because
 // recovery trusts everything below it without reading it. The caller mostly decides when to sync;
-// see also SharedSync, JournalSync and iosched.Queue.
+// see also FileSystemSync, JournalSync and iosched.Queue.
 type syncer struct {
 	*state
 	writer   *writer

@@ -111,7 +111,7 @@ func (r *JournalRange) AppendTo(buf []byte) ([]byte, error) {
 	}
 	for len(rest) > 0 {
 		var b batch.Batch
-		if b, rest, err = batch.Next(rest); err == nil {
+		if b, rest, err = batch.SplitFirst(rest); err == nil {
 			err = b.Check()
 		}
 		if err != nil {
@@ -140,8 +140,8 @@ func (p *JournalSync) Finish(stored bool) {
 	l.syncer.endSync(&p.run, stored)
 }
 
-// Notify calls Options.OnSynced, after a Finish with stored bytes.
-func (p *JournalSync) Notify() { p.l.notifySynced() }
+// NotifySynced calls Options.OnSynced, after a Finish with stored bytes.
+func (p *JournalSync) NotifySynced() { p.l.notifySynced() }
 
 // HasUnfinishedRoll reports whether a closed segment waits for a sync to get its index files.
 func (l *Log) HasUnfinishedRoll() bool {

@@ -7,14 +7,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// SharedSync is one log's part in a sync of the whole file system. With hundreds of dirty logs, one
+// FileSystemSync is one log's part in a sync of the whole file system. With hundreds of dirty logs, one
 // such sync is much cheaper than a sync of each file. The result is the same as that of Log.Sync:
 // the recovery point moves only to the end that the log had before the sync began.
 //
-// The caller calls BeginSharedSync for each log, SyncFileSystem once, and then Finish for each log.
+// The caller calls BeginFileSystemSync for each log, SyncFileSystem once, and then Finish for each log.
 // Each log's state.syncing is held until then. Notify comes last, when no log is locked, because it
 // runs callbacks.
-type SharedSync struct {
+type FileSystemSync struct {
 	l        *Log
 	run      runningSync
 	snapshot []byte
@@ -27,10 +27,10 @@ type SharedSync struct {
 // users of the disk.
 const minWriteBack = 32 << 10
 
-// BeginSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
+// BeginFileSystemSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
 // partition directory in which the caller expects the log. The result is nil if the log needs no
 // sync, or needs Log.Sync: during a truncation, close or move, or if a file cannot be written.
-func (l *Log) BeginSharedSync(dir string) *SharedSync {
+func (l *Log) BeginFileSystemSync(dir string) *FileSystemSync {
 	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil
 	}
@@ -43,7 +43,7 @@ func (l *Log) BeginSharedSync(dir string) *SharedSync {
 	return p
 }
 
-func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
+func (sy *syncer) shareSyncLocked(dir string) *FileSystemSync {
 	if sy.health.check() != nil || sy.path() != dir {
 		return nil
 	}
@@ -52,7 +52,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		sy.writer.mu.Unlock()
 		return nil
 	}
-	p := &SharedSync{epochs: sy.writer.mu.epochsDirty}
+	p := &FileSystemSync{epochs: sy.writer.mu.epochsDirty}
 	segs, starts := sy.segments.all(), sy.epochs.Load().starts
 	sy.beginSyncLocked(&p.run)
 	sy.writer.mu.epochsDirty = false
@@ -86,7 +86,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 }
 
 // postpone leaves the log's unsynced appends, which p was to cover, to the next sync.
-func (sy *syncer) postpone(p *SharedSync) {
+func (sy *syncer) postpone(p *FileSystemSync) {
 	sy.keepUnsynced(p.run.since)
 	sy.endSync(&p.run, false)
 	if p.epochs {
@@ -99,7 +99,7 @@ func (sy *syncer) postpone(p *SharedSync) {
 // WriteBack writes the log's records to the disk in chunks, through the I/O scheduler, because
 // SyncFileSystem would write those of all logs in one burst. An error counts as a failed sync, and
 // must be passed to Finish.
-func (p *SharedSync) WriteBack() error {
+func (p *FileSystemSync) WriteBack() error {
 	for _, r := range p.dirty {
 		if err := r.writeBack(); err != nil {
 			return err
@@ -109,12 +109,12 @@ func (p *SharedSync) WriteBack() error {
 }
 
 // renameEpochs puts the new epoch file, whose content is durable, in its place.
-func (p *SharedSync) renameEpochs() {
+func (p *FileSystemSync) renameEpochs() {
 	p.err = p.l.fs().Rename(p.l.dir().epochPath()+files.SuffixTmp, p.l.dir().epochPath())
 }
 
 // Finish moves the recovery point, or takes the log offline when the sync failed.
-func (p *SharedSync) Finish(err error) {
+func (p *FileSystemSync) Finish(err error) {
 	l := p.l
 	defer l.syncing.Unlock()
 	switch {
@@ -128,8 +128,8 @@ func (p *SharedSync) Finish(err error) {
 	}
 }
 
-// Notify calls the log's hooks and returns the result of the sync.
-func (p *SharedSync) Notify() error {
+// NotifySynced calls the log's hooks and returns the result of the sync.
+func (p *FileSystemSync) NotifySynced() error {
 	p.l.health.reportOffline()
 	if p.err == nil {
 		p.l.notifySynced()
@@ -138,7 +138,7 @@ func (p *SharedSync) Notify() error {
 }
 
 // SyncFileSystem syncs the file system. If there are new epoch files, it then renames them and syncs again.
-func SyncFileSystem(disk vfs.Disk, shares []*SharedSync) error {
+func SyncFileSystem(disk vfs.Disk, shares []*FileSystemSync) error {
 	if err := disk.Sync(); err != nil {
 		return err
 	}

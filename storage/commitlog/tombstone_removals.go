@@ -53,10 +53,10 @@ type TombstoneRemovals struct {
 // transaction markers from the log.
 func (l *Log) TombstoneRemovals() *TombstoneRemovals { return l.removals }
 
-// Get returns one past the highest offset at which a tombstone or marker may be missing, and a
+// OffsetAndVersion returns one past the highest offset at which a tombstone or marker may be missing, and a
 // positive version that changes with each removal. If two calls return the same result, nothing was
 // removed during a read between them. below is 0 until the log is loaded.
-func (r *TombstoneRemovals) Get() (below, version int64) {
+func (r *TombstoneRemovals) OffsetAndVersion() (below, version int64) {
 	r.version.Lock()
 	defer r.version.Unlock()
 	return min(r.below.Load(), r.log.End()), r.version.n
@@ -99,9 +99,9 @@ func (r *TombstoneRemovals) CompactedBelow() int64 {
 	return min(l.End(), max(l.compactor.CompactedUpTo(), l.gaps.compacted.get(), copied))
 }
 
-// SetKeepFrom makes compaction keep the tombstones and markers from the offset that f returns. It
+// SetKeepFromOffset makes compaction keep the tombstones and markers from the offset that f returns. It
 // calls f before each group of segments, with no lock but the compactor's.
-func (r *TombstoneRemovals) SetKeepFrom(f func() int64) { r.keepFrom.Store(&f) }
+func (r *TombstoneRemovals) SetKeepFromOffset(f func() int64) { r.keepFrom.Store(&f) }
 
 func (r *TombstoneRemovals) keptFrom() int64 {
 	if f := r.keepFrom.Load(); f != nil {

@@ -24,12 +24,12 @@ func compactAfter(t *testing.T, l *Log, hours int) {
 	if _, err := l.Append(otherKey, inEpoch(max(0, l.LastEpoch()))); err != nil {
 		t.Fatal(err)
 	}
-	cleanLogAt(t, l, fixture.T0.Add(time.Duration(hours)*time.Hour))
+	cleanLogAt(t, l, fixture.BaseTime.Add(time.Duration(hours)*time.Hour))
 }
 
 func wantRemovedBelow(t *testing.T, l *Log, want int64) (version int64) {
 	t.Helper()
-	below, version := l.TombstoneRemovals().Get()
+	below, version := l.TombstoneRemovals().OffsetAndVersion()
 	if below != want {
 		t.Fatalf("removed below %d, want %d", below, want)
 	}
@@ -82,7 +82,7 @@ func TestCompactionKeepsTombstonesThatAFollowerNeeds(t *testing.T) {
 	putAll(t, l, kv("a", ""), kv("b", ""))
 	endTxnOf(t, l, 7, true)
 	from := int64(1)
-	l.TombstoneRemovals().SetKeepFrom(func() int64 { return from })
+	l.TombstoneRemovals().SetKeepFromOffset(func() int64 { return from })
 	compactAfter(t, l, 0)
 	compactAfter(t, l, 2)
 	wantRemovedBelow(t, l, 1)
@@ -103,13 +103,13 @@ func TestRemovalIsRecordedBeforeItIsDurable(t *testing.T) {
 		if err := makeCleanable(l); err != nil {
 			t.Fatal(err)
 		}
-		at := l.Checkpoint()
-		faulty.CrashAt(n, vfs.MutatingKinds()...)
-		_, err := l.compactor.Run(context.Background(), CompactOptions{Now: fixture.T0.Add(2 * time.Hour), MaxBytes: 1 << 20})
+		at := l.CheckpointOffsets()
+		faulty.CrashAt(n, vfs.MutatingOpKinds()...)
+		_, err := l.compactor.Run(context.Background(), CompactOptions{Now: fixture.BaseTime.Add(2 * time.Hour), MaxBytes: 1 << 20})
 		done = err == nil && !faulty.Crashed()
 		disk.PowerLoss()
 		l = openTest(t, disk, with(compacting), tracked, recoveryPointAt(at.RecoveryPoint), func(o *Options) { o.Cleaned = at.Cleaned })
-		below, _ := l.TombstoneRemovals().Get()
+		below, _ := l.TombstoneRemovals().OffsetAndVersion()
 		if gone := logtest.ReadAll(t, l, 0)[0].BaseOffset() > 1; gone && below != 2 || below > 2 || done && !gone {
 			t.Fatalf("cut at step %d: the tombstone is gone: %v; removed below %d", n, gone, below)
 		}
@@ -152,18 +152,18 @@ func TestInheritedRemovalOffsetSurvivesPowerLossAndMove(t *testing.T) {
 	compactAfter(t, leader, 2)
 	disk := fixture.NewDisk(2)
 	l := openTest(t, disk, with(compacting))
-	if err := l.TombstoneRemovals().InheritFromLeader(leader.TombstoneRemovals().Get()); err != nil {
+	if err := l.TombstoneRemovals().InheritFromLeader(leader.TombstoneRemovals().OffsetAndVersion()); err != nil {
 		t.Fatal(err)
 	}
 	replicateLog(t, l, leader)
-	if _, version := leader.TombstoneRemovals().Get(); l.TombstoneRemovals().InheritedVersion() != version || wantRemovedBelow(t, l, 2) == version {
+	if _, version := leader.TombstoneRemovals().OffsetAndVersion(); l.TombstoneRemovals().InheritedVersion() != version || wantRemovedBelow(t, l, 2) == version {
 		t.Error("the follower must remember the leader's version, and have its own")
 	}
 	const moved = "/other/t-0"
 	if err := disk.MkdirAll(moved, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := l.StartMove(disk, moved)
+	m := l.StartLogDirMove(disk, moved)
 	defer m.Close()
 	err := m.Complete(context.Background(), Options{FS: disk, Dir: moved}, func() error { return nil })
 	if err := errors.Join(err, disk.SyncDir("/other"), disk.SyncDir("/")); err != nil {

@@ -48,8 +48,8 @@ func (t *Trash) add(name string, due time.Time) {
 	t.mu.Unlock()
 }
 
-// Pending reports whether files wait to be unlinked.
-func (t *Trash) Pending() bool {
+// HasFiles reports whether files wait to be unlinked.
+func (t *Trash) HasFiles() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.mu.entries) > 0
@@ -71,9 +71,9 @@ func (t *Trash) take(now time.Time) (due []trashEntry) {
 	return due
 }
 
-// Unlink unlinks the files whose delay is over, or all files if the disk is nearly full. A file
+// UnlinkExpired unlinks the files whose delay is over, or all files if the disk is nearly full. A file
 // that cannot be unlinked stays in the trash for the next call.
-func (t *Trash) Unlink(now time.Time) error {
+func (t *Trash) UnlinkExpired(now time.Time) error {
 	if t.dir().space.NearlyFull() {
 		now = time.Time{}
 	}

@@ -25,7 +25,7 @@ type truncator struct {
 	writer    *writer
 	reader    *reader
 	retention *retention
-	// maxCheckpoint caps the offsets that Log.Checkpoint returns during a truncation. At other times
+	// maxCheckpoint caps the offsets that Log.CheckpointOffsets returns during a truncation. At other times
 	// it is noLimit.
 	maxCheckpoint atomic.Int64
 }
@@ -232,7 +232,7 @@ func (t *truncator) lowerOffsets(end int64) {
 	t.durable.Store(min(t.durable.Load(), end))
 	t.start.Store(min(t.start.Load(), end))
 	t.cleaned.Store(min(t.cleaned.Load(), end))
-	t.retention.compactor.AllowBelow(min(t.retention.compactor.AllowedBelow(), end))
+	t.retention.compactor.AllowCompactionBelow(min(t.retention.compactor.CompactionAllowedBelow(), end))
 	t.reader.hints.reset()
 }
 
@@ -309,13 +309,13 @@ func (d *partitionDir) truncateIndex(s *segment, size, end int64) error {
 		if err != nil {
 			return err
 		}
-		entries = slices.DeleteFunc(entries, func(e files.TxnEntry) bool { return e.Last >= end })
+		entries = slices.DeleteFunc(entries, func(e files.TxnIndexEntry) bool { return e.Last >= end })
 		if err := s.storeTxnIndex(entries); err != nil {
 			return err
 		}
 		x.aborted.set(entries)
 	}
-	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} { // stale entries would be trusted after a clean shutdown
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTimeIndex} { // stale entries would be trusted after a clean shutdown
 		if err := d.fs.Remove(s.stem + suffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}

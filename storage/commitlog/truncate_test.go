@@ -9,12 +9,12 @@ import (
 
 func TestTruncationAtLogEndHandlesConcurrentAppend(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
-	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.BatchSpec{})
 	c, err := l.truncator.findTruncationPoint(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustAppend(t, l, fixture.Spec{})
+	mustAppend(t, l, fixture.BatchSpec{})
 	if err := l.truncator.run(0, c.end, func() error { return l.truncator.truncateLocked(c) }); err != nil {
 		t.Fatal(err)
 	}

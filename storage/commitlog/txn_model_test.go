@@ -33,7 +33,7 @@ type txnPair struct {
 	rand  *rand.Rand
 	disks [2]interface {
 		KillProcess()
-		LoseUnsynced()
+		LoseUnsyncedData()
 	}
 	open  [2]func(...func(*Options)) *Log
 	logs  [2]*Log
@@ -69,7 +69,7 @@ func (p *txnPair) step() {
 	case n < 96:
 		p.restart(p.rand.IntN(2), func(i int) { p.disks[i].KillProcess() })
 	case n < 98:
-		p.restart(1-p.lead, func(i int) { p.disks[i].LoseUnsynced() })
+		p.restart(1-p.lead, func(i int) { p.disks[i].LoseUnsyncedData() })
 	default:
 		i := p.rand.IntN(2)
 		p.logs[i] = p.open[i](afterCleanShutdown(mustClose(p.t, p.logs[i])))
@@ -96,7 +96,7 @@ func (p *txnPair) write(l *Log) {
 	g, err := l.TxnGuard(pid)
 	p.must(err)
 	if g.First >= 0 && p.rand.IntN(2) == 0 {
-		_, err := l.Append(fixture.EndTxn(pid, g.Epoch+1, p.rand.IntN(2) == 0, 1), markerIn(p.epoch))
+		_, err := l.Append(fixture.EndTxnMarker(pid, g.Epoch+1, p.rand.IntN(2) == 0, 1), markerIn(p.epoch))
 		p.must(err)
 		return
 	}
@@ -106,7 +106,7 @@ func (p *txnPair) write(l *Log) {
 			seq = x.LastSequence + 1
 		}
 	}
-	_, err = l.Append(fixture.Transactional(fixture.Spec{
+	_, err = l.Append(fixture.TransactionalSpec(fixture.BatchSpec{
 		Idempotent: true, PID: pid, Epoch: max(g.Epoch, 0), Seq: seq,
 		Size: p.rand.IntN(700),
 	}).Build(), inEpoch(p.epoch))

@@ -20,7 +20,7 @@ import (
 // disagrees.
 
 // abortedIn returns the entries of a segment's transaction index.
-func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
+func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnIndexEntry, error) {
 	s := segs[i]
 	if c := s.swapAborted.Load(); c != nil {
 		return *c, nil
@@ -42,29 +42,29 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	if err != nil || whole {
 		return entries, err
 	}
-	r.o.Logger.Warn("rebuilding a corrupt transaction index", "file", s.stem+files.SuffixTxn)
+	r.o.Logger.Warn("rebuilding a corrupt transaction index", "file", s.stem+files.SuffixTxnIndex)
 	return r.rebuildTxnIndex(segs, i)
 }
 
 // txnIndexChecksum extends the checksum of a transaction index by entries.
-func txnIndexChecksum(sum uint32, entries ...files.TxnEntry) uint32 {
-	return crc32.Update(sum, castagnoli, files.EncodeTxns(nil, entries))
+func txnIndexChecksum(sum uint32, entries ...files.TxnIndexEntry) uint32 {
+	return crc32.Update(sum, castagnoli, files.EncodeTxnIndex(nil, entries))
 }
 
 // readAborted reads the transaction index of a closed segment that has one.
-func (s *segment) readAborted() (entries []files.TxnEntry, whole bool, err error) {
-	p, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTxn)
+func (s *segment) readAborted() (entries []files.TxnIndexEntry, whole bool, err error) {
+	p, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTxnIndex)
 	if err != nil {
 		return nil, false, err
 	}
-	entries, whole = files.DecodeTxns(p)
+	entries, whole = files.DecodeTxnIndex(p)
 	return entries, whole && len(entries) > 0, nil
 }
 
 // txnIndexMatchesLog verifies the entries of a transaction index against the log, because the file
 // has no checksum. It skips batches that retention or compaction has removed. A marker that
 // compaction has emptied must have no entry: for readers, that transaction would never end.
-func txnIndexMatchesLog(entries []files.TxnEntry, segs []*segment) (bool, error) {
+func txnIndexMatchesLog(entries []files.TxnIndexEntry, segs []*segment) (bool, error) {
 	for _, e := range entries {
 		b, ok, err := findAt(segs, e.Last)
 		if err != nil {
@@ -87,15 +87,15 @@ func txnIndexMatchesLog(entries []files.TxnEntry, segs []*segment) (bool, error)
 }
 
 // rebuildTxnIndex rebuilds the transaction index of a closed segment from the log.
-func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, error) {
+func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnIndexEntry, error) {
 	s := segs[i]
 	names, err := r.dir().names()
 	if err != nil {
 		return nil, err
 	}
-	var entries []files.TxnEntry
+	var entries []files.TxnIndexEntry
 	snapshots := snapshotsIn(names)
-	_, _, err = r.dir().replayProducers(segs[:i+1], snapshots, s.base, noLimit, laterState{}, func(at int, e files.TxnEntry) {
+	_, _, err = r.dir().replayProducers(segs[:i+1], snapshots, s.base, noLimit, laterState{}, func(at int, e files.TxnIndexEntry) {
 		if at == i {
 			entries = append(entries, e)
 		}
@@ -108,22 +108,22 @@ func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, erro
 
 // storeTxnIndex makes the transaction index hold exactly these entries. An unchanged file is marked
 // for the next sync, because its writer may not have synced it.
-func (s *segment) storeTxnIndex(entries []files.TxnEntry) error {
+func (s *segment) storeTxnIndex(entries []files.TxnIndexEntry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file.retired() { // the file may belong to the segment's replacement
 		return errRetired
 	}
-	p := files.EncodeTxns(nil, entries)
-	old, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTxn)
+	p := files.EncodeTxnIndex(nil, entries)
+	old, err := files.ReadIfExists(s.dir.fs, s.stem+files.SuffixTxnIndex)
 	switch {
 	case err != nil || old == nil && len(p) == 0:
 	case len(p) == 0:
-		err = errors.Join(s.dir.fs.Remove(s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
+		err = errors.Join(s.dir.fs.Remove(s.stem+files.SuffixTxnIndex), s.dir.fs.SyncDir(s.dir.path))
 	case bytes.Equal(old, p):
 		s.abortedDirty.Store(true)
 	default:
-		err = vfs.WriteAtomic(s.dir.fs, s.stem+files.SuffixTxn, p)
+		err = vfs.WriteAtomic(s.dir.fs, s.stem+files.SuffixTxnIndex, p)
 	}
 	s.hasAborted.Store(len(entries) > 0)
 	return err
@@ -143,7 +143,7 @@ func (r *recovery) txnRebuildStart() (int64, error) {
 		if n := len(entries); n > 0 && entries[n-1].Last >= r.tail.next {
 			whole = false
 		}
-		if n := slices.IndexFunc(entries, func(e files.TxnEntry) bool { return e.Last >= from }); n >= 0 {
+		if n := slices.IndexFunc(entries, func(e files.TxnIndexEntry) bool { return e.Last >= from }); n >= 0 {
 			entries = entries[:n]
 		}
 		if err == nil && whole {
@@ -161,16 +161,16 @@ func (r *recovery) txnRebuildStart() (int64, error) {
 
 // rebuildTxnIndexes replaces the entries of the transaction indexes at or above offset from.
 // derived has the new entries, which were derived from the log, by the index of their segment.
-func (r *recovery) rebuildTxnIndexes(from int64, derived map[int][]files.TxnEntry) error {
+func (r *recovery) rebuildTxnIndexes(from int64, derived map[int][]files.TxnIndexEntry) error {
 	for i := segmentOf(r.segs, from); i < len(r.segs); i++ {
 		s := r.segs[i]
-		var entries []files.TxnEntry
+		var entries []files.TxnIndexEntry
 		if s.hasAborted.Load() {
 			stored, _, err := s.readAborted()
 			if err != nil {
 				return err
 			}
-			entries = slices.DeleteFunc(stored, func(e files.TxnEntry) bool { return e.Last >= from || e.Last < s.base })
+			entries = slices.DeleteFunc(stored, func(e files.TxnIndexEntry) bool { return e.Last >= from || e.Last < s.base })
 		}
 		entries = append(entries, derived[i]...)
 		if s.hasAborted.Load() || len(entries) > 0 {

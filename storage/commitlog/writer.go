@@ -41,10 +41,10 @@ type writer struct {
 
 func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (AppendResult, error) {
 	if o.Held != nil && o.Held.Load() { // before the epoch is checked, because a leader change clears Held
-		return AppendResult{}, ErrHeld
+		return AppendResult{}, ErrAppendsOnHold
 	}
 	if o.Guard != nil {
-		if err := w.mu.producers.CheckNotEnded(b.ProducerID(), *o.Guard); err != nil {
+		if err := w.mu.producers.CheckTxnNotEnded(b.ProducerID(), *o.Guard); err != nil {
 			return AppendResult{}, err
 		}
 	}
@@ -52,7 +52,7 @@ func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (AppendResult, err
 	if err := w.checkAppendLocked(b, epoch); err != nil {
 		return AppendResult{}, err
 	}
-	dup, isDup, err := w.mu.producers.Check(b)
+	dup, isDup, err := w.mu.producers.CheckBatch(b)
 	if err != nil {
 		// A full disk causes sequence gaps when it rejects the first of a producer's batches in
 		// flight, so report the full disk instead.
@@ -70,14 +70,14 @@ func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (AppendResult, err
 	if err := w.putLocked(b, epoch, now); err != nil {
 		return AppendResult{}, err
 	}
-	w.mu.producers.Apply(b, now.UnixMilli())
+	w.mu.producers.ApplyBatch(b, now.UnixMilli())
 	w.publishLocked(b)
 	return w.appendResult(b), nil
 }
 
 func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOptions) (AppendResult, error) {
 	if o.Guard != nil {
-		if err := w.mu.producers.CheckUnchanged(m.ProducerID, *o.Guard); err != nil {
+		if err := w.mu.producers.CheckTxnUnchanged(m.ProducerID, *o.Guard); err != nil {
 			return AppendResult{}, err
 		}
 	}
@@ -249,9 +249,9 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 // fails, the log goes offline: the transaction may still commit, and the entry would hide its
 // records.
 func (w *writer) removeLastTxnEntry(s *segment) error {
-	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := w.fs().OpenFile(s.stem+files.SuffixTxnIndex, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
-		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())
+		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnIndexEntrySize)), f.Close())
 		s.abortedDirty.Store(true) // a sync may have made the entry durable
 	}
 	if err != nil {
@@ -261,12 +261,12 @@ func (w *writer) removeLastTxnEntry(s *segment) error {
 }
 
 // appendTxnEntry appends an entry to the file of the active segment's transaction index.
-func (s *segment) appendTxnEntry(e files.TxnEntry) error {
-	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
+func (s *segment) appendTxnEntry(e files.TxnIndexEntry) error {
+	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxnIndex, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteAt(files.EncodeTxns(nil, []files.TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize))
+	_, err = f.WriteAt(files.EncodeTxnIndex(nil, []files.TxnIndexEntry{e}), int64(len(s.mem.Load().aborted.view())*files.TxnIndexEntrySize))
 	s.abortedDirty.Store(true) // set after the write, or a running sync could reset it and miss the entry
 	return errors.Join(err, f.Close())
 }

@@ -12,29 +12,29 @@ import (
 
 // The kinds of checkpoints, as indexes into Offsets.
 const (
-	RecoveryPoint = iota
-	HighWatermark
-	LogStart
-	CleanerOffset
-	CheckpointKinds
+	CheckpointRecoveryPoint = iota
+	CheckpointHighWatermark
+	CheckpointLogStart
+	CheckpointCleanerOffset
+	NumCheckpointKinds
 )
 
-// Offsets holds the offsets of one log in a directory's checkpoint files, with -1 for each file
+// CheckpointOffsets holds the offsets of one log in a directory's checkpoint files, with -1 for each file
 // that does not list the log.
-type Offsets [CheckpointKinds]int64
+type CheckpointOffsets [NumCheckpointKinds]int64
 
-// NoOffsets returns the offsets of a log that no checkpoint lists.
-func NoOffsets() Offsets { return Offsets{-1, -1, -1, -1} }
+// NoCheckpointOffsets returns the offsets of a log that no checkpoint lists.
+func NoCheckpointOffsets() CheckpointOffsets { return CheckpointOffsets{-1, -1, -1, -1} }
 
 // CheckpointFile returns the file name of a kind of checkpoint.
 func CheckpointFile(kind int) string {
-	return [CheckpointKinds]string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.CleanerOffsetFile}[kind]
+	return [NumCheckpointKinds]string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, files.CleanerOffsetFile}[kind]
 }
 
 // readCheckpoints reads the checkpoints of a directory. It treats a corrupt checkpoint as missing.
-func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[files.TopicPartition]Offsets, error) {
-	all := map[files.TopicPartition]Offsets{}
-	for kind := range CheckpointKinds {
+func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[files.TopicPartition]CheckpointOffsets, error) {
+	all := map[files.TopicPartition]CheckpointOffsets{}
+	for kind := range NumCheckpointKinds {
 		m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, CheckpointFile(kind)))
 		var corrupt *files.CorruptError
 		switch {
@@ -46,7 +46,7 @@ func readCheckpoints(fsys vfs.FS, dir string, logger *slog.Logger) (map[files.To
 		for tp, offset := range m {
 			c, ok := all[tp]
 			if !ok {
-				c = NoOffsets()
+				c = NoCheckpointOffsets()
 			}
 			c[kind] = offset
 			all[tp] = c

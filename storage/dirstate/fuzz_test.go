@@ -12,7 +12,7 @@ import (
 )
 
 func FuzzStartRecord(f *testing.F) {
-	r := StartRecord{
+	r := StartupRecord{
 		files.MetaProperties{Version: 1, ClusterID: "c", NodeID: 1, DirectoryID: uuid.UUID{1}},
 		uuid.UUID{2},
 		"boot",
@@ -51,7 +51,7 @@ func FuzzShutdownRecord(f *testing.F) {
 
 func FuzzManifest(f *testing.F) {
 	entry := ManifestEntry{files.TopicPartition{Topic: "orders", Partition: 0}, uuid.UUID{1}, RecoveryFlags{Tracked: true}}
-	text, _ := verifyChecksum(Manifest{Logs: []ManifestEntry{entry}}.Encode())
+	text, _ := verifyChecksum(PartitionManifest{Logs: []ManifestEntry{entry}}.Encode())
 	f.Add(text)
 	f.Fuzz(func(t *testing.T, text string) {
 		m, err := parseManifest(withChecksum(text))

@@ -14,8 +14,8 @@ import (
 // do not contain.
 const ManifestFile = "karst.partitions"
 
-// Manifest is the content of karst.partitions, which lists a log directory's partitions.
-type Manifest struct {
+// PartitionManifest is the content of karst.partitions, which lists a log directory's partitions.
+type PartitionManifest struct {
 	// Runs are the ids of the run that wrote the file and of the run before it. Both are needed,
 	// because the file is written before karst.start. If karst.start names neither, a version that
 	// ignores the manifest has run since, and the manifest is out of date.
@@ -23,7 +23,7 @@ type Manifest struct {
 	Logs []ManifestEntry
 }
 
-// ManifestEntry is one partition in a Manifest.
+// ManifestEntry is one partition in a PartitionManifest.
 type ManifestEntry struct {
 	Partition files.TopicPartition
 	ID        uuid.UUID
@@ -39,10 +39,10 @@ type RecoveryFlags struct {
 // Encode returns the content of the manifest file, a text with these lines:
 //
 //	karst.partitions 1                            the version
-//	run ID                                        twice; see Manifest.Runs
+//	run ID                                        twice; see PartitionManifest.Runs
 //	log TOPIC PARTITION TOPICID TRACKED SAMEBOOT  for each partition; see RecoveryFlags
 //	crc CHECKSUM
-func (m Manifest) Encode() []byte {
+func (m PartitionManifest) Encode() []byte {
 	b := make([]byte, 0, 64*(2+len(m.Logs)))
 	b = fmt.Appendf(b, "%s 1\nrun %s\nrun %s\n", ManifestFile, m.Runs[0], m.Runs[1])
 	for _, e := range m.Logs {
@@ -55,7 +55,7 @@ func (m Manifest) Encode() []byte {
 	return withChecksum(string(b))
 }
 
-func parseManifest(b []byte) (m Manifest, err error) {
+func parseManifest(b []byte) (m PartitionManifest, err error) {
 	text, err := verifyChecksum(b)
 	f := lineParser{rest: text, err: err}
 	f.field(ManifestFile, func(s string) error { return expect(s, "1") })

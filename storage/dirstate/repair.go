@@ -23,7 +23,7 @@ func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 // sizes may be the only evidence that another log is corrupt.
 func (s *State) EndRepair(fsys vfs.FS, dir string) error {
 	logs := s.Shutdown.Logs
-	delete(logs, files.PartitionOf(dir))
+	delete(logs, files.PartitionOfDir(dir))
 	if len(logs) == 0 {
 		return nil
 	}

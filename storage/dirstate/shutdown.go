@@ -20,21 +20,21 @@ import (
 
 // The clean shutdown markers of a log directory. Karst also writes Kafka's, so that Kafka can skip recovery.
 const (
-	ShutdownFile      = "karst.cleanshutdown"
-	KafkaShutdownFile = ".kafka_cleanshutdown"
+	CleanShutdownFile      = "karst.cleanshutdown"
+	KafkaCleanShutdownFile = ".kafka_cleanshutdown"
 )
 
-// HasJournalList reports whether the entries of a log directory include the list of a journal's
-// files. That list is a directory with the name ShutdownFile.
-func HasJournalList(entries []fs.DirEntry) bool {
-	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ShutdownFile && e.IsDir() })
+// HasJournalFileList reports whether the entries of a log directory include the list of a journal's
+// files. That list is a directory with the name CleanShutdownFile.
+func HasJournalFileList(entries []fs.DirEntry) bool {
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == CleanShutdownFile && e.IsDir() })
 }
 
 // kafkaShutdownContent is the content of Kafka's clean shutdown marker, with an unknown broker epoch.
 const kafkaShutdownContent = `{"version":0,"brokerEpoch":-1}`
 
-// Shutdown describes how the last run ended. The zero value means a crash.
-type Shutdown struct {
+// LastShutdown describes how the last run ended. The zero value means a crash.
+type LastShutdown struct {
 	Clean bool
 	// Logs has the cleanly closed logs. It is nil if only Kafka's shutdown marker exists, which covers
 	// all logs without listing them.
@@ -58,7 +58,7 @@ type shutdownRecord struct {
 func (r shutdownRecord) encode() []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s 1\nincarnation %s\nboot %s\nroots %08x\n",
-		ShutdownFile, r.incarnation, strconv.Quote(r.boot), r.rootFilesSum)
+		CleanShutdownFile, r.incarnation, strconv.Quote(r.boot), r.rootFilesSum)
 	for _, tp := range slices.SortedFunc(maps.Keys(r.logs), files.TopicPartition.Compare) {
 		l := r.logs[tp]
 		fmt.Fprintf(&b, "log %s %d %s %d %d %d %d %d %d\n", tp.Topic, tp.Partition, l.ID,
@@ -74,8 +74,8 @@ func parseShutdownRecord(b []byte) (shutdownRecord, error) {
 	}
 	r := shutdownRecord{logs: map[files.TopicPartition]ClosedLog{}}
 	f := lineParser{rest: text}
-	f.field(ShutdownFile, func(s string) error { return expect(s, "1") })
-	f.field("incarnation", func(s string) (err error) { r.incarnation, err = files.ParseID(s); return err })
+	f.field(CleanShutdownFile, func(s string) error { return expect(s, "1") })
+	f.field("incarnation", func(s string) (err error) { r.incarnation, err = files.ParseUUID(s); return err })
 	f.field("boot", func(s string) (err error) { r.boot, err = strconv.Unquote(s); return err })
 	f.field("roots", func(s string) error {
 		n, err := strconv.ParseUint(s, 16, 32)
@@ -109,38 +109,38 @@ func (r *shutdownRecord) addLog(line string) error {
 
 // readShutdown determines how the last run ended. Karst's marker counts if it is intact, belongs to the last run and
 // matches the checkpoints. Kafka's marker counts only where Karst never ran. Anything else is a crash.
-func readShutdown(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Logger) (Shutdown, error) {
-	b, err := files.Read(fsys, filepath.Join(dir, ShutdownFile), files.MaxCheckpointBytes)
+func readShutdown(fsys vfs.FS, dir string, start *StartupRecord, logger *slog.Logger) (LastShutdown, error) {
+	b, err := files.Read(fsys, filepath.Join(dir, CleanShutdownFile), files.MaxCheckpointBytes)
 	if errors.Is(err, fs.ErrNotExist) && start == nil {
-		_, err := fsys.Stat(filepath.Join(dir, KafkaShutdownFile))
+		_, err := fsys.Stat(filepath.Join(dir, KafkaCleanShutdownFile))
 		if errors.Is(err, fs.ErrNotExist) {
-			return Shutdown{}, nil
+			return LastShutdown{}, nil
 		}
-		return Shutdown{Clean: err == nil}, err
+		return LastShutdown{Clean: err == nil}, err
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return Shutdown{}, nil
+		return LastShutdown{}, nil
 	}
 	if err != nil {
-		return Shutdown{}, err
+		return LastShutdown{}, err
 	}
 	stop, perr := parseShutdownRecord(b)
 	roots, err := rootFilesChecksum(fsys, dir)
 	if err != nil {
-		return Shutdown{}, err
+		return LastShutdown{}, err
 	}
 	if perr != nil || start == nil || stop.incarnation != start.Incarnation || stop.rootFilesSum != roots {
 		logger.Warn("clean shutdown marker is invalid; recovering the logs", "dir", dir, "err", perr)
-		return Shutdown{}, nil
+		return LastShutdown{}, nil
 	}
-	return Shutdown{true, stop.logs}, nil
+	return LastShutdown{true, stop.logs}, nil
 }
 
 // rootFilesChecksum returns a checksum of those files in the log directory's root that Kafka
 // rewrites at each shutdown.
 func rootFilesChecksum(fsys vfs.FS, dir string) (uint32, error) {
 	sum := uint32(0)
-	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, KafkaShutdownFile} {
+	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, KafkaCleanShutdownFile} {
 		b, err := files.Read(fsys, filepath.Join(dir, name), files.MaxCheckpointBytes)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return 0, err
@@ -152,7 +152,7 @@ func rootFilesChecksum(fsys vfs.FS, dir string) (uint32, error) {
 
 // RemoveShutdownMarkers removes Karst's and Kafka's clean shutdown markers, durably.
 func RemoveShutdownMarkers(fsys vfs.FS, dir string) error {
-	for _, name := range []string{ShutdownFile, KafkaShutdownFile} {
+	for _, name := range []string{CleanShutdownFile, KafkaCleanShutdownFile} {
 		if err := fsys.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -162,18 +162,18 @@ func RemoveShutdownMarkers(fsys vfs.FS, dir string) error {
 
 // WriteShutdownMarkers records that this run has shut down cleanly. The markers must be the last
 // files that the run writes.
-func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
-	if err := vfs.WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaShutdownContent)); err != nil {
+func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartupRecord, logs map[files.TopicPartition]ClosedLog) error {
+	if err := vfs.WriteAtomic(fsys, filepath.Join(dir, KafkaCleanShutdownFile), []byte(kafkaShutdownContent)); err != nil {
 		return err
 	}
 	return writeShutdownRecord(fsys, dir, run, logs)
 }
 
-func writeShutdownRecord(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
+func writeShutdownRecord(fsys vfs.FS, dir string, run *StartupRecord, logs map[files.TopicPartition]ClosedLog) error {
 	roots, err := rootFilesChecksum(fsys, dir)
 	if err != nil {
 		return err
 	}
 	r := shutdownRecord{incarnation: run.Incarnation, boot: run.Boot, rootFilesSum: roots, logs: logs}
-	return vfs.WriteAtomic(fsys, filepath.Join(dir, ShutdownFile), r.encode())
+	return vfs.WriteAtomic(fsys, filepath.Join(dir, CleanShutdownFile), r.encode())
 }

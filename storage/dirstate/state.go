@@ -19,9 +19,9 @@ import (
 // State is what the files in the root of a log directory record about its partitions.
 type State struct {
 	path            string
-	Start           *StartRecord // the start record of the last run; nil if Karst never ran here
-	Shutdown        Shutdown
-	Checkpoints     map[files.TopicPartition]Offsets
+	Start           *StartupRecord // the start record of the last run; nil if Karst never ran here
+	Shutdown        LastShutdown
+	Checkpoints     map[files.TopicPartition]CheckpointOffsets
 	ManifestEntries map[files.TopicPartition]ManifestEntry // nil without a valid manifest
 	// MissingPartitions has the topic ids of the partitions that should have a directory but have none.
 	MissingPartitions map[files.TopicPartition]uuid.UUID
@@ -45,10 +45,10 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 	if s.Entries, err = fsys.ReadDir(path); err != nil {
 		return nil, err
 	}
-	if s.Start, err = ReadStart(fsys, path); err != nil {
+	if s.Start, err = ReadStartupRecord(fsys, path); err != nil {
 		return nil, err
 	}
-	if !HasJournalList(s.Entries) {
+	if !HasJournalFileList(s.Entries) {
 		if s.Shutdown, err = readShutdown(fsys, path, s.Start, logger); err != nil {
 			return nil, err
 		}
@@ -57,7 +57,7 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 		return s, err
 	}
 	s.sameBoot = boot != "" && s.Start.Boot == boot
-	s.HadIOError = slices.ContainsFunc(s.Entries, func(e fs.DirEntry) bool { return e.Name() == FailureMarkerName(s.Start.Meta.DirectoryID) })
+	s.HadIOError = slices.ContainsFunc(s.Entries, func(e fs.DirEntry) bool { return e.Name() == IOErrorMarkerName(s.Start.Meta.DirectoryID) })
 	if err := s.readManifest(fsys, logger); err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
 	// A checkpoint without Karst's checksum line means that Kafka has run here since.
 	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile} {
 		if b, err := files.ReadIfExists(fsys, filepath.Join(s.path, name)); err != nil || len(b) > 0 &&
-			!bytes.Contains(b, []byte(files.ChecksumName)) {
+			!bytes.Contains(b, []byte(files.CheckpointChecksumKey)) {
 			return err
 		}
 	}
@@ -111,20 +111,20 @@ func (s *State) findMissing(fsys vfs.FS) {
 	for _, e := range s.Entries {
 		if tp, kind := files.ParseDirName(e.Name()); kind == "" && vfs.IsDir(fsys, s.path, e) {
 			delete(s.MissingPartitions, tp)
-		} else if kind == files.SuffixDelete || files.IsRetained(e.Name()) {
+		} else if kind == files.DirSuffixDelete || files.IsRetainedDirName(e.Name()) {
 			deleted[stem(e.Name())] = append(deleted[stem(e.Name())], e.Name())
 		}
 	}
 	maps.DeleteFunc(s.MissingPartitions, func(tp files.TopicPartition, id uuid.UUID) bool {
-		return slices.ContainsFunc(deleted[stem(files.SuffixedDirName(tp, id, files.SuffixDelete))], func(name string) bool {
+		return slices.ContainsFunc(deleted[stem(files.SuffixedDirName(tp, id, files.DirSuffixDelete))], func(name string) bool {
 			m, err := files.ReadPartitionMetadata(fsys, filepath.Join(s.path, name))
 			return err != nil || m.TopicID == id
 		})
 	})
 }
 
-// MissingDirs lists the paths of the partition directories that should exist and do not, in order.
-func (s *State) MissingDirs() []string {
+// MissingPartitionDirs lists the paths of the partition directories that should exist and do not, in order.
+func (s *State) MissingPartitionDirs() []string {
 	var out []string
 	for _, tp := range slices.SortedFunc(maps.Keys(s.MissingPartitions), files.TopicPartition.Compare) {
 		out = append(out, filepath.Join(s.path, tp.String()))
@@ -135,26 +135,26 @@ func (s *State) MissingDirs() []string {
 // ListsPartition reports whether the log directory's files list the partition whose directory is dir, even
 // if dir is missing.
 func (s *State) ListsPartition(dir string) bool {
-	_, listed := s.ManifestEntries[files.PartitionOf(dir)]
-	_, closed := s.Shutdown.Logs[files.PartitionOf(dir)]
+	_, listed := s.ManifestEntries[files.PartitionOfDir(dir)]
+	_, closed := s.Shutdown.Logs[files.PartitionOfDir(dir)]
 	return listed || closed
 }
 
 // LogOptions returns what is recorded about the partition in dir, and whether that directory is missing.
 func (s *State) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missing bool) {
-	tp := files.PartitionOf(dir)
-	h := s.Hints(tp)
-	return h.Apply(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.MissingPartitions[tp]}), h.Missing
+	tp := files.PartitionOfDir(dir)
+	h := s.RecoveryHints(tp)
+	return h.ApplyToLogOptions(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.MissingPartitions[tp]}), h.Missing
 }
 
-// Hints returns everything that the log directory's checkpoints, manifest and shutdown marker
+// RecoveryHints returns everything that the log directory's checkpoints, manifest and shutdown marker
 // record about one partition.
-func (s *State) Hints(tp files.TopicPartition) Hints {
+func (s *State) RecoveryHints(tp files.TopicPartition) RecoveryHints {
 	// Kafka's clean shutdown marker covers all logs.
-	h := Hints{Offsets: s.Offsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil}
+	h := RecoveryHints{Offsets: s.CheckpointOffsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil}
 	if known, ok := s.Shutdown.Logs[tp]; ok {
 		h.Clean, h.Ends = true, &known.Ends
-		h.Offsets = Offsets{known.Ends.End, known.Ends.HighWatermark, known.Ends.Start, h.Offsets[CleanerOffset]}
+		h.Offsets = CheckpointOffsets{known.Ends.End, known.Ends.HighWatermark, known.Ends.Start, h.Offsets[CheckpointCleanerOffset]}
 	}
 	e, ok := s.ManifestEntries[tp]
 	if !ok { // not in the manifest: after a power loss, the last run may have ended before it recovered this log
@@ -165,17 +165,17 @@ func (s *State) Hints(tp files.TopicPartition) Hints {
 	return h
 }
 
-// Offsets returns the checkpointed offsets of tp.
-func (s *State) Offsets(tp files.TopicPartition) Offsets {
+// CheckpointOffsets returns the checkpointed offsets of tp.
+func (s *State) CheckpointOffsets(tp files.TopicPartition) CheckpointOffsets {
 	if p, ok := s.Checkpoints[tp]; ok {
 		return p
 	}
-	return NoOffsets()
+	return NoCheckpointOffsets()
 }
 
-// Hints is what the log directory's files record about a log before it is opened.
-type Hints struct {
-	Offsets Offsets
+// RecoveryHints is what the log directory's files record about a log before it is opened.
+type RecoveryHints struct {
+	Offsets CheckpointOffsets
 	Clean   bool                     // the last shutdown was clean
 	Ends    *commitlog.ShutdownState // the log's offsets in the clean shutdown marker, or nil
 	RecoveryFlags
@@ -183,10 +183,10 @@ type Hints struct {
 	Created bool // the log was created in this run
 }
 
-// Apply copies the hints into the log's options.
-func (h *Hints) Apply(o commitlog.Options) commitlog.Options {
-	o.RecoveryPoint, o.HighWatermark = max(0, h.Offsets[RecoveryPoint]), max(0, h.Offsets[HighWatermark])
-	o.LogStart, o.Cleaned = max(0, h.Offsets[LogStart]), max(0, h.Offsets[CleanerOffset])
+// ApplyToLogOptions copies the hints into the log's options.
+func (h *RecoveryHints) ApplyToLogOptions(o commitlog.Options) commitlog.Options {
+	o.RecoveryPoint, o.HighWatermark = max(0, h.Offsets[CheckpointRecoveryPoint]), max(0, h.Offsets[CheckpointHighWatermark])
+	o.LogStart, o.Cleaned = max(0, h.Offsets[CheckpointLogStart]), max(0, h.Offsets[CheckpointCleanerOffset])
 	o.CleanShutdown, o.AtShutdown, o.SameBoot, o.GapsTracked = h.Clean, h.Ends, h.SameBoot, h.Tracked
 	return o
 }

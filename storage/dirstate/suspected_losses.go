@@ -37,8 +37,8 @@ type SuspectedLosses struct {
 	reasons atomic.Pointer[[]string]
 }
 
-// List returns the reasons to suspect that the log directory has lost records. It takes no lock.
-func (x *SuspectedLosses) List() []string {
+// Reasons returns the reasons to suspect that the log directory has lost records. It takes no lock.
+func (x *SuspectedLosses) Reasons() []string {
 	if p := x.reasons.Load(); p != nil {
 		return *p
 	}
@@ -48,14 +48,14 @@ func (x *SuspectedLosses) List() []string {
 // CausesFor returns the causes that the suspected losses add to the mark of one of the directory's
 // logs.
 func (x *SuspectedLosses) CausesFor(tp files.TopicPartition) (causes incomplete.Causes) {
-	for _, reason := range x.List() {
+	for _, reason := range x.Reasons() {
 		switch dir, repaired := strings.CutSuffix(reason, repairedSuffix); {
-		case repaired && files.PartitionOf(dir) == tp:
-			causes |= incomplete.Repaired
+		case repaired && files.PartitionOfDir(dir) == tp:
+			causes |= incomplete.CauseRepaired
 		case strings.HasSuffix(reason, CorruptJournalSuffix):
-			causes |= incomplete.JournalSalvaged
+			causes |= incomplete.CauseJournalSalvaged
 		default:
-			causes |= incomplete.Suspect
+			causes |= incomplete.CauseSuspectedLoss
 		}
 	}
 	return causes
@@ -75,7 +75,7 @@ func (x *SuspectedLosses) Load(fsys vfs.FS, dir string) error {
 func (x *SuspectedLosses) Add(fsys vfs.FS, dir, reason string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
-	reasons := x.List()
+	reasons := x.Reasons()
 	if len(reasons) >= maxSuspectedLosses && !strings.HasSuffix(reason, CorruptJournalSuffix) || slices.Contains(reasons, reason) {
 		return nil
 	}
@@ -101,7 +101,7 @@ func (x *SuspectedLosses) Clear(fsys vfs.FS, dir string) error {
 	return fsys.RemoveAll(filepath.Join(dir, suspectedLossesFile))
 }
 
-// FailureMarkerName returns the name of the empty file that records an I/O error in a log
+// IOErrorMarkerName returns the name of the empty file that records an I/O error in a log
 // directory. After such an error the kernel may have dropped pages, with the same effect as a power
 // loss. The marker needs no sync, because it matters only until the next reboot.
-func FailureMarkerName(dir uuid.UUID) string { return "karst.failed-" + dir.String() }
+func IOErrorMarkerName(dir uuid.UUID) string { return "karst.failed-" + dir.String() }

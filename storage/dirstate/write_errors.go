@@ -25,7 +25,7 @@ func (s *State) WritesFailed(fsys vfs.FS) bool {
 	}
 	var failed atomic.Bool
 	dirs := s.partitionDirs(fsys)
-	tasks.Each(probeWorkers, len(dirs), func(i int) {
+	tasks.RunParallel(probeWorkers, len(dirs), func(i int) {
 		entries, _ := fsys.ReadDir(dirs[i]) // recovery reports an error
 		logs := slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
 			return filepath.Ext(e.Name()) != files.SuffixLog
@@ -48,7 +48,7 @@ func (s *State) WritesFailed(fsys vfs.FS) bool {
 // Recovery then trusts no cached page, and its own syncs show whether the disk works.
 func (s *State) DiscardWriteErrors(fsys vfs.FS) error {
 	if !s.HadIOError && s.Start != nil {
-		marker := filepath.Join(s.path, FailureMarkerName(s.Start.Meta.DirectoryID))
+		marker := filepath.Join(s.path, IOErrorMarkerName(s.Start.Meta.DirectoryID))
 		if err := files.WriteUnsynced(fsys, marker, nil); err != nil {
 			return err
 		}

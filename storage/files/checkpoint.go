@@ -22,9 +22,9 @@ const (
 	CleanerOffsetFile = "cleaner-offset-checkpoint"
 )
 
-// ChecksumName replaces the topic in the last line of an offset checkpoint that Karst wrote. That line's offset is a
+// CheckpointChecksumKey replaces the topic in the last line of an offset checkpoint that Karst wrote. That line's offset is a
 // CRC-32C of all preceding bytes. It is not a valid topic name, and Kafka ignores it as an unknown partition.
-const ChecksumName = "karst:crc32c"
+const CheckpointChecksumKey = "karst:crc32c"
 
 // MaxCheckpointBytes limits the size of a checkpoint. It allows a million partitions with the longest names.
 const MaxCheckpointBytes = 512 << 20
@@ -76,7 +76,7 @@ func appendCheckpointLine(b []byte, tp TopicPartition, offset int64) []byte {
 // appendChecksumLine appends the line with the checksum to a checkpoint file. The count of entries
 // in the file's header includes that line.
 func appendChecksumLine(b []byte) []byte {
-	return appendCheckpointLine(b, TopicPartition{Topic: ChecksumName}, int64(Checksum(b)))
+	return appendCheckpointLine(b, TopicPartition{Topic: CheckpointChecksumKey}, int64(Checksum(b)))
 }
 
 // Checksum returns the CRC-32C of b.
@@ -96,7 +96,7 @@ func parseCheckpoint(b []byte) (map[TopicPartition]int64, error) {
 		partition, offset, _ := strings.Cut(rest, " ")
 		p, perr := ParseNumber(partition, 32)
 		o, oerr := ParseNumber(offset, 64)
-		if topic == ChecksumName {
+		if topic == CheckpointChecksumKey {
 			if before := b[:len(b)-len(rows.rest)-len(rows.line)-1]; rows.rest != "" || o != int64(Checksum(before)) {
 				return nil, errors.New("checksum does not match")
 			}

@@ -94,7 +94,7 @@ func TestCorruptCheckpointsAreDetected(t *testing.T) {
 		bad := bytes.Clone(good)
 		bad[i/8] ^= 1 << (i % 8)
 		if got, err := parseCheckpoint(bad); err == nil && !cmp.Equal(got, want) {
-			if _, renamed := strings.CutPrefix(string(bad), string(good[:bytes.Index(good, []byte(ChecksumName))])); !renamed {
+			if _, renamed := strings.CutPrefix(string(bad), string(good[:bytes.Index(good, []byte(CheckpointChecksumKey))])); !renamed {
 				t.Fatalf("bit %d: %q passes", i, bad)
 			}
 		}
@@ -152,7 +152,7 @@ func TestAtomicWriteAtEveryCrash(t *testing.T) {
 				t.Fatal(err)
 			}
 			f := vfs.NewFaulty(m)
-			f.CrashAt(n, vfs.MutatingKinds()...)
+			f.CrashAt(n, vfs.MutatingOpKinds()...)
 			err := vfs.WriteAtomic(f, "/c", bytes.Repeat([]byte("new"), 5000))
 			m.PowerLoss()
 			got := fixture.ReadFile(t, m, "/c")
@@ -161,7 +161,7 @@ func TestAtomicWriteAtEveryCrash(t *testing.T) {
 			}
 			if !f.Crashed() {
 				want := "[create /c.tmp write /c.tmp 0+15000 sync /c.tmp rename /c.tmp /c syncdir /]"
-				if ops := fmt.Sprint(f.Ops()); ops != want {
+				if ops := fmt.Sprint(f.RecordedOps()); ops != want {
 					t.Errorf("operations %s", ops)
 				}
 				return

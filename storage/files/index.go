@@ -15,25 +15,25 @@ import (
 // begins; the timestamp is the largest of the segment up to and including that batch. Indexes are caches: what is wrong
 // in them is found by comparing with the log, and they are rebuilt from it.
 const (
-	OffsetEntrySize = 8
-	TimeEntrySize   = 12
-	MaxRelOffset    = math.MaxInt32
+	OffsetIndexEntrySize = 8
+	TimeIndexEntrySize   = 12
+	MaxRelOffset         = math.MaxInt32
 )
 
 // MaxSegmentBytes is the largest size of a .log file: an index stores positions as int32.
 const MaxSegmentBytes = 1<<31 - 1
 
-// OffsetEntry is an entry of an offset index: a relative offset and a byte position.
-type OffsetEntry struct{ Rel, Pos int32 }
+// OffsetIndexEntry is an entry of an offset index: a relative offset and a byte position.
+type OffsetIndexEntry struct{ Rel, Pos int32 }
 
-// TimeEntry is an entry of a time index.
-type TimeEntry struct {
+// TimeIndexEntry is an entry of a time index.
+type TimeIndexEntry struct {
 	Timestamp int64 // ms
 	Rel       int32
 }
 
-// EncodeOffsets appends the entries to dst.
-func EncodeOffsets(dst []byte, es []OffsetEntry) []byte {
+// EncodeOffsetIndex appends the entries to dst.
+func EncodeOffsetIndex(dst []byte, es []OffsetIndexEntry) []byte {
 	for _, e := range es {
 		dst = binary.BigEndian.AppendUint32(dst, uint32(e.Rel))
 		dst = binary.BigEndian.AppendUint32(dst, uint32(e.Pos))
@@ -41,8 +41,8 @@ func EncodeOffsets(dst []byte, es []OffsetEntry) []byte {
 	return dst
 }
 
-// EncodeTimes appends the entries to dst.
-func EncodeTimes(dst []byte, es []TimeEntry) []byte {
+// EncodeTimeIndex appends the entries to dst.
+func EncodeTimeIndex(dst []byte, es []TimeIndexEntry) []byte {
 	for _, e := range es {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(e.Timestamp))
 		dst = binary.BigEndian.AppendUint32(dst, uint32(e.Rel))
@@ -50,26 +50,26 @@ func EncodeTimes(dst []byte, es []TimeEntry) []byte {
 	return dst
 }
 
-func offsetAt(p []byte, i int) OffsetEntry {
-	p = p[i*OffsetEntrySize:]
-	return OffsetEntry{Rel: int32(binary.BigEndian.Uint32(p)), Pos: int32(binary.BigEndian.Uint32(p[4:]))}
+func offsetAt(p []byte, i int) OffsetIndexEntry {
+	p = p[i*OffsetIndexEntrySize:]
+	return OffsetIndexEntry{Rel: int32(binary.BigEndian.Uint32(p)), Pos: int32(binary.BigEndian.Uint32(p[4:]))}
 }
 
-func timeAt(p []byte, i int) TimeEntry {
-	p = p[i*TimeEntrySize:]
-	return TimeEntry{Timestamp: int64(binary.BigEndian.Uint64(p)), Rel: int32(binary.BigEndian.Uint32(p[8:]))}
+func timeAt(p []byte, i int) TimeIndexEntry {
+	p = p[i*TimeIndexEntrySize:]
+	return TimeIndexEntry{Timestamp: int64(binary.BigEndian.Uint64(p)), Rel: int32(binary.BigEndian.Uint32(p[8:]))}
 }
 
-// DecodeOffsets reads an offset index while its entries increase and lie within logSize bytes. whole is false if anything
+// DecodeOffsetIndex reads an offset index while its entries increase and lie within logSize bytes. whole is false if anything
 // but preallocated zeros follows.
-func DecodeOffsets(p []byte, logSize int64) (es []OffsetEntry, whole bool) {
-	n := len(p) / OffsetEntrySize
-	es = make([]OffsetEntry, 0, min(n, 1+int(logSize/64)))
-	last := OffsetEntry{Rel: -1, Pos: -1}
+func DecodeOffsetIndex(p []byte, logSize int64) (es []OffsetIndexEntry, whole bool) {
+	n := len(p) / OffsetIndexEntrySize
+	es = make([]OffsetIndexEntry, 0, min(n, 1+int(logSize/64)))
+	last := OffsetIndexEntry{Rel: -1, Pos: -1}
 	for i := range n {
 		e := offsetAt(p, i)
 		// Only zeros follow. No real index entry has position 0.
-		if e == (OffsetEntry{}) && AllZero(p[i*OffsetEntrySize:]) {
+		if e == (OffsetIndexEntry{}) && AllZero(p[i*OffsetIndexEntrySize:]) {
 			return es, true
 		}
 		if e.Rel <= last.Rel || e.Pos <= last.Pos || int64(e.Pos) >= logSize {
@@ -78,17 +78,17 @@ func DecodeOffsets(p []byte, logSize int64) (es []OffsetEntry, whole bool) {
 		es = append(es, e)
 		last = e
 	}
-	return es, len(p)%OffsetEntrySize == 0
+	return es, len(p)%OffsetIndexEntrySize == 0
 }
 
-// DecodeTimes reads a time index while its entries increase and their relative offsets do not
-// exceed maxRel. whole is as in DecodeOffsets.
-func DecodeTimes(p []byte, maxRel int64) (es []TimeEntry, whole bool) {
-	n := len(p) / TimeEntrySize
-	last := TimeEntry{Timestamp: math.MinInt64, Rel: -1}
+// DecodeTimeIndex reads a time index while its entries increase and their relative offsets do not
+// exceed maxRel. whole is as in DecodeOffsetIndex.
+func DecodeTimeIndex(p []byte, maxRel int64) (es []TimeIndexEntry, whole bool) {
+	n := len(p) / TimeIndexEntrySize
+	last := TimeIndexEntry{Timestamp: math.MinInt64, Rel: -1}
 	for i := range n {
 		e := timeAt(p, i)
-		if e == (TimeEntry{}) && AllZero(p[i*TimeEntrySize:]) {
+		if e == (TimeIndexEntry{}) && AllZero(p[i*TimeIndexEntrySize:]) {
 			return es, true
 		}
 		if e.Timestamp <= last.Timestamp || e.Rel <= last.Rel || int64(e.Rel) > maxRel {
@@ -97,7 +97,7 @@ func DecodeTimes(p []byte, maxRel int64) (es []TimeEntry, whole bool) {
 		es = append(es, e)
 		last = e
 	}
-	return es, len(p)%TimeEntrySize == 0
+	return es, len(p)%TimeIndexEntrySize == 0
 }
 
 // AllZero reports whether p holds only zeros.
@@ -116,20 +116,20 @@ func AllZero(p []byte) bool {
 	return true
 }
 
-// SearchOffsets returns the last entry at or before rel among the first n of an offset index.
-func SearchOffsets(p []byte, n int, rel int64) (OffsetEntry, bool) {
+// SearchOffsetIndex returns the last entry at or before rel among the first n of an offset index.
+func SearchOffsetIndex(p []byte, n int, rel int64) (OffsetIndexEntry, bool) {
 	i := sort.Search(n, func(i int) bool { return int64(offsetAt(p, i).Rel) > rel })
 	if i == 0 {
-		return OffsetEntry{}, false
+		return OffsetIndexEntry{}, false
 	}
 	return offsetAt(p, i-1), true
 }
 
-// SearchTimes returns the last entry below timestamp among the first n of a time index.
-func SearchTimes(p []byte, n int, timestamp int64) (TimeEntry, bool) {
+// SearchTimeIndex returns the last entry below timestamp among the first n of a time index.
+func SearchTimeIndex(p []byte, n int, timestamp int64) (TimeIndexEntry, bool) {
 	i := sort.Search(n, func(i int) bool { return timeAt(p, i).Timestamp >= timestamp })
 	if i == 0 {
-		return TimeEntry{}, false
+		return TimeIndexEntry{}, false
 	}
 	return timeAt(p, i-1), true
 }

@@ -21,8 +21,8 @@ const (
 	PartitionMetadataFile = "partition.metadata" // in a partition's directory
 )
 
-// MaxMetaBytes limits the size of an identity file.
-const MaxMetaBytes = 64 << 10
+// MaxIdentityFileBytes limits the size of an identity file.
+const MaxIdentityFileBytes = 64 << 10
 
 // PartitionMetadata is the content of partition.metadata (KIP-516). The id distinguishes a topic from an earlier one with
 // the same name.
@@ -32,7 +32,7 @@ type PartitionMetadata struct{ TopicID uuid.UUID }
 // Kafka before 2.8 wrote the directory, or if the directory's creation was interrupted. A corrupt
 // file yields a *CorruptError, which callers treat like a missing file.
 func ReadPartitionMetadata(fs vfs.FS, dir string) (PartitionMetadata, error) {
-	return readParsed(fs, filepath.Join(dir, PartitionMetadataFile), MaxMetaBytes, parsePartitionMetadata)
+	return readParsed(fs, filepath.Join(dir, PartitionMetadataFile), MaxIdentityFileBytes, parsePartitionMetadata)
 }
 
 // WritePartitionMetadata replaces dir's partition.metadata atomically and durably.
@@ -50,16 +50,16 @@ func parsePartitionMetadata(b []byte) (PartitionMetadata, error) {
 	if !ok {
 		return PartitionMetadata{}, fmt.Errorf("unexpected content %.60q", string(b))
 	}
-	id, err := ParseID(text)
+	id, err := ParseUUID(text)
 	if err != nil {
 		return PartitionMetadata{}, err
 	}
 	return PartitionMetadata{id}, nil
 }
 
-// ParseID parses an id, and accepts only its canonical form. Base64 ignores four bits of the 22nd
+// ParseUUID parses an id, and accepts only its canonical form. Base64 ignores four bits of the 22nd
 // character, so corruption of those bits would otherwise go undetected.
-func ParseID(text string) (uuid.UUID, error) {
+func ParseUUID(text string) (uuid.UUID, error) {
 	id, err := uuid.Parse(text)
 	if err != nil {
 		return uuid.UUID{}, err
@@ -80,7 +80,7 @@ type MetaProperties struct {
 
 // ReadMetaProperties reads the meta.properties of a log directory.
 func ReadMetaProperties(fs vfs.FS, dir string) (MetaProperties, error) {
-	return readParsed(fs, filepath.Join(dir, MetaPropertiesFile), MaxMetaBytes, parseMetaProperties)
+	return readParsed(fs, filepath.Join(dir, MetaPropertiesFile), MaxIdentityFileBytes, parseMetaProperties)
 }
 
 // FirstDirWithNodeID returns the first log directory whose meta.properties contains a node id. It
@@ -143,7 +143,7 @@ func parseMetaProperties(b []byte) (MetaProperties, error) {
 		return MetaProperties{}, fmt.Errorf("cluster.id is missing")
 	}
 	if text, ok := ps["directory.id"]; ok {
-		if m.DirectoryID, err = ParseID(text); err != nil {
+		if m.DirectoryID, err = ParseUUID(text); err != nil {
 			return MetaProperties{}, fmt.Errorf("directory.id: %w", err)
 		}
 	}
@@ -188,10 +188,10 @@ func escapeProperty(s string) string {
 	return b.String()
 }
 
-// IsCorruptID reports whether the topic id got is the id want with one or two corrupt characters.
+// IsCorruptTopicID reports whether the topic id got is the id want with one or two corrupt characters.
 // Two random ids differ in about half of their bits. Without this check, the log would be
 // quarantined as the log of another topic.
-func IsCorruptID(got, want uuid.UUID) bool {
+func IsCorruptTopicID(got, want uuid.UUID) bool {
 	// Compare only random (version 4) ids, because two hand-made ids may differ in just a few bits.
 	random := want[6]>>4 == 4 && want[8]>>6 == 2
 	differ := 0

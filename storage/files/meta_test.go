@@ -66,7 +66,7 @@ func TestMetaPropertiesSurviveARoundTrip(t *testing.T) {
 			Version: 1, ClusterID: rapid.StringN(1, 30, -1).Draw(t, "cluster"), NodeID: rapid.Int32Min(0).Draw(t, "node"),
 			DirectoryID: uuid.UUID(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "id")),
 		}
-		if err := WriteMetaProperties(m, "/", want, fixture.T0); err != nil {
+		if err := WriteMetaProperties(m, "/", want, fixture.BaseTime); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := ReadMetaProperties(m, "/"); err != nil || got != want {
@@ -82,7 +82,7 @@ func TestCorruptPartitionMetadataIsDetected(t *testing.T) {
 		bad := append([]byte(nil), good...)
 		bad[i/8] ^= 1 << (i % 8)
 		got, err := parsePartitionMetadata(bad)
-		if err == nil && (got.TopicID == id || !IsCorruptID(got.TopicID, id)) {
+		if err == nil && (got.TopicID == id || !IsCorruptTopicID(got.TopicID, id)) {
 			t.Errorf("bit %d: %q passes as another topic", i, bad)
 		}
 	}
@@ -98,7 +98,7 @@ func TestCorruptPartitionMetadataIsDetected(t *testing.T) {
 	if _, err := ReadPartitionMetadata(m, "/"); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)
 	}
-	if IsCorruptID(uuid.UUID{1}, uuid.UUID{2}) || IsCorruptID(id, id) || IsCorruptID(uuid.UUID{}, id) {
+	if IsCorruptTopicID(uuid.UUID{1}, uuid.UUID{2}) || IsCorruptTopicID(id, id) || IsCorruptTopicID(uuid.UUID{}, id) {
 		t.Error("ids that are no damage of each other")
 	}
 }
@@ -110,7 +110,7 @@ func FuzzMetaProperties(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if back, err := parseMetaProperties(m.encode(fixture.T0)); err != nil || back != m {
+		if back, err := parseMetaProperties(m.encode(fixture.BaseTime)); err != nil || back != m {
 			t.Fatalf("%+v comes back as %+v: %v", m, back, err)
 		}
 	})

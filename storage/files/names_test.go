@@ -23,11 +23,11 @@ func TestNamesOfPartitionDirectories(t *testing.T) {
 			t.Errorf("%.40s is read as %v %q, want %q", name, tp, got, want)
 		}
 	}
-	suffixed := SuffixedDirName(TopicPartition{long, 2147483647}, uuid.UUID{0xab}, SuffixDelete)
-	if _, kind := ParseDirName(suffixed); len(suffixed) != 255 || kind != SuffixDelete {
+	suffixed := SuffixedDirName(TopicPartition{long, 2147483647}, uuid.UUID{0xab}, DirSuffixDelete)
+	if _, kind := ParseDirName(suffixed); len(suffixed) != 255 || kind != DirSuffixDelete {
 		t.Errorf("%d bytes: %s", len(suffixed), suffixed)
 	}
-	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray", SuffixedDirName(TopicPartition{"orders", 0}, uuid.UUID{0xab}, SuffixStray)); d != "" {
+	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray", SuffixedDirName(TopicPartition{"orders", 0}, uuid.UUID{0xab}, DirSuffixStray)); d != "" {
 		t.Error(d)
 	}
 }

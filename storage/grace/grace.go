@@ -15,12 +15,12 @@ const (
 	maxSkew = time.Minute
 )
 
-// Period returns the grace period for a non-negative retention.ms.
-func Period(retention time.Duration) time.Duration { return min(retention, maxPeriod) }
+// RetentionGracePeriod returns the grace period for a non-negative retention.ms.
+func RetentionGracePeriod(retention time.Duration) time.Duration { return min(retention, maxPeriod) }
 
-// HasEnded reports whether the grace period of records that were written at writtenMillis is over.
-func HasEnded(writtenMillis int64, retention time.Duration, now time.Time) bool {
-	return now.UnixMilli()-writtenMillis >= Period(retention).Milliseconds()
+// PeriodHasEnded reports whether the grace period of records that were written at writtenMillis is over.
+func PeriodHasEnded(writtenMillis int64, retention time.Duration, now time.Time) bool {
+	return now.UnixMilli()-writtenMillis >= RetentionGracePeriod(retention).Milliseconds()
 }
 
 // WriteTimeBound caps write times that are in the future because a clock was wrong when they were
@@ -34,9 +34,9 @@ type WriteTimeBound struct {
 	end, millis int64 // the offsets below end existed at the time millis
 }
 
-// WriteTime returns the time from which to measure the grace period of the records below the offset
+// CappedWriteTime returns the time from which to measure the grace period of the records below the offset
 // end. storedMillis is their stored write time, and committed is the log's high watermark.
-func (b *WriteTimeBound) WriteTime(storedMillis, end, committed int64, now time.Time) int64 {
+func (b *WriteTimeBound) CappedWriteTime(storedMillis, end, committed int64, now time.Time) int64 {
 	if storedMillis <= now.Add(maxSkew).UnixMilli() {
 		return storedMillis
 	}

@@ -19,7 +19,7 @@
 //   - storage/journal adds a suspected loss if corruption of the journal may have destroyed
 //     records.
 //   - storage compares the recorded runs with the run that the cluster last registered, which
-//     reveals a new disk or a restored snapshot. storage.RunHistory summarizes the result for all
+//     reveals a new disk or a restored snapshot. storage.BrokerRunHistory summarizes the result for all
 //     directories.
 //   - storage/commitlog compares each log with its checkpoints during recovery. A log that is
 //     certain to have lost synced records is corrupt, and does not open until it is repaired or
@@ -32,36 +32,36 @@
 // it survives restarts and moves between log directories. The causes come from these packages:
 //
 //   - storage converts the evidence about a directory into a mark on each of its logs: Suspect,
-//     OlderDisk or JournalSalvaged.
-//   - storage/commitlog adds Suspect during recovery.
-//   - storage/inspect adds Repaired, and possibly EndUnknown, when a repair discards corrupt
+//     CauseOlderDisk or CauseJournalSalvaged.
+//   - storage/commitlog adds CauseSuspectedLoss during recovery.
+//   - storage/inspect adds CauseRepaired, and possibly CauseEndUnknown, when a repair discards corrupt
 //     records.
-//   - cluster/replica requests NewDisk for a log that it has to recreate on a new disk, and
+//   - cluster/replica requests CauseNewDisk for a log that it has to recreate on a new disk, and
 //     Rebuilding for one that it replicates again from scratch.
 //
 // The causes are cleared in one of two ways. Usually the log catches up with a leader, and nothing
 // is lost (Mark.AfterCatchUp). Fetching cannot fill the holes that a repair has left, so a follower
 // rebuilds such a log first. Otherwise the log becomes the leader because no better one is left
-// (Mark.AfterElection), and the loss is reported. replication.View.ResolveMark chooses between the
+// (Mark.AfterElection), and the loss is reported. replication.PartitionView.ResolveIncompleteMark chooses between the
 // two, and cluster/replica stores the result.
 //
 // # Election
 //
 // When a broker registers, it states how far its logs can be trusted (metadata.LogCompleteness, which the
-// node derives from storage.RunHistory). If any log is marked or any loss is suspected, none of the
+// node derives from storage.BrokerRunHistory). If any log is marked or any loss is suspected, none of the
 // broker's logs is trusted. cluster/metadata then removes the broker from the ISR and the ELR of
 // its partitions, and it rejoins each ISR after catching up. If the broker is the last member of a
 // partition's ISR and ELR, the partition is left without a leader (metadata.Partition.Unverified),
 // unless there is no other replica to wait for.
 //
 // The controller (package cluster) then collects the log end and the causes of each replica, and
-// controller.View.Recover elects the best log. It waits instead if an unavailable replica or disk
+// controller.View.HoldRecoveryElection elects the best log. It waits instead if an unavailable replica or disk
 // might have more records. If the winner looks intact but may be missing committed records, its log
-// gets the cause ElectedOutOfSync before the election is proposed.
+// gets the cause CauseElectedOutOfSync before the election is proposed.
 //
 // # Report
 //
-// If a log becomes the leader before it has caught up, and has any cause other than Suspect,
+// If a log becomes the leader before it has caught up, and has any cause other than CauseSuspectedLoss,
 // Mark.AfterElection returns a Loss for the affected offsets. It also replaces the causes with a
 // LossPoint, which records the leader epoch and the offset at which the partition continued.
 // cluster/replica stores the Loss as a storage.LossReport before it changes the mark. internal/ops/health
@@ -97,16 +97,16 @@ type Causes uint32
 
 // The causes. The variable causes has a description of each.
 const (
-	// Suspect is evidence that a kill or a power loss can also leave. On its own it does not lead
+	// CauseSuspectedLoss is evidence that a kill or a power loss can also leave. On its own it does not lead
 	// to a data loss report, and the log is treated as it would be after a power loss.
-	Suspect Causes = 1 << iota
-	NewDisk
-	OlderDisk
-	JournalSalvaged
-	Repaired   // the log has holes, which fetching does not fill
-	EndUnknown // with Repaired: the log's original end offset is unknown
-	Rebuilding
-	ElectedOutOfSync // the controller is about to elect the log, although it was not in sync
+	CauseSuspectedLoss Causes = 1 << iota
+	CauseNewDisk
+	CauseOlderDisk
+	CauseJournalSalvaged
+	CauseRepaired   // the log has holes, which fetching does not fill
+	CauseEndUnknown // with CauseRepaired: the log's original end offset is unknown
+	CauseRebuilding
+	CauseElectedOutOfSync // the controller is about to elect the log, although it was not in sync
 )
 
 type cause struct{ token, description string }
@@ -125,12 +125,12 @@ var causes = []cause{
 	{"behind", "a replica that may have been out of sync was elected leader"},
 }
 
-// IndicatesLoss reports whether the set contains any cause other than Suspect.
-func (c Causes) IndicatesLoss() bool { return c&^Suspect != 0 }
+// IndicatesLoss reports whether the set contains any cause other than CauseSuspectedLoss.
+func (c Causes) IndicatesLoss() bool { return c&^CauseSuspectedLoss != 0 }
 
 // PreservesLogEnd reports whether the log still has its original end offset, even if records are
 // missing inside it.
-func (c Causes) PreservesLogEnd() bool { return c&^(Suspect|Repaired) == 0 }
+func (c Causes) PreservesLogEnd() bool { return c&^(CauseSuspectedLoss|CauseRepaired) == 0 }
 
 // String describes the causes in words, for use in a sentence.
 func (c Causes) String() string {
@@ -153,8 +153,8 @@ type Range struct{ From, To int64 }
 // Empty reports whether the range has no offset.
 func (r Range) Empty() bool { return r.To <= r.From }
 
-// Span returns the smallest range that contains both r and o.
-func (r Range) Span(o Range) Range {
+// Union returns the smallest range that contains both r and o.
+func (r Range) Union(o Range) Range {
 	switch {
 	case o.Empty():
 		return r
@@ -180,7 +180,7 @@ func (b LossPoint) Merge(o LossPoint) LossPoint {
 	case b.Epoch == 0:
 		return o
 	}
-	return LossPoint{max(b.Epoch, o.Epoch), min(b.Offset, o.Offset), b.Holes.Span(o.Holes)}
+	return LossPoint{max(b.Epoch, o.Epoch), min(b.Offset, o.Offset), b.Holes.Union(o.Holes)}
 }
 
 // Mark describes the records that a log may be missing. The zero Mark is that of a complete log.
@@ -192,25 +192,25 @@ type Mark struct {
 
 // Merge returns a Mark that combines the information of m and o.
 func (m Mark) Merge(o Mark) Mark {
-	return Mark{m.Causes | o.Causes, m.Holes.Span(o.Holes), m.LossPoint.Merge(o.LossPoint)}
+	return Mark{m.Causes | o.Causes, m.Holes.Union(o.Holes), m.LossPoint.Merge(o.LossPoint)}
 }
 
 // HasHoles reports whether a repair has left holes in the log, so that it must be rebuilt before it
 // can follow a leader.
-func (m Mark) HasHoles() bool { return m.Causes&Repaired != 0 }
+func (m Mark) HasHoles() bool { return m.Causes&CauseRepaired != 0 }
 
-// AllHoles returns a range that spans the records that repairs have discarded, in this log or in
+// HoleRange returns a range that spans the records that repairs have discarded, in this log or in
 // that of a leader.
-func (m Mark) AllHoles() Range { return m.Holes.Span(m.LossPoint.Holes) }
+func (m Mark) HoleRange() Range { return m.Holes.Union(m.LossPoint.Holes) }
 
-// AfterRefill returns the mark of a log in which the records of r have been restored.
-func (m Mark) AfterRefill(r Range) Mark {
+// AfterRangeRestored returns the mark of a log in which the records of r have been restored.
+func (m Mark) AfterRangeRestored(r Range) Mark {
 	if m.Holes.Empty() || r.From > m.Holes.From {
 		return m
 	}
 	m.Holes.From = max(m.Holes.From, r.To)
 	if m.Holes.Empty() {
-		m.Causes, m.Holes = m.Causes&^Repaired, Range{}
+		m.Causes, m.Holes = m.Causes&^CauseRepaired, Range{}
 	}
 	return m
 }
@@ -242,13 +242,13 @@ func (m Mark) AfterElection(epoch int32, end int64, alone bool) (Mark, []Loss) {
 	}
 	var losses []Loss
 	if !m.Holes.Empty() {
-		losses = append(losses, Loss{m.Holes, true, Repaired.String()})
+		losses = append(losses, Loss{m.Holes, true, CauseRepaired.String()})
 	} else if m.HasHoles() {
 		m.Holes = Range{0, end}
-		losses = append(losses, Loss{Range{UnknownOffset, UnknownOffset}, false, Repaired.String()})
+		losses = append(losses, Loss{Range{UnknownOffset, UnknownOffset}, false, CauseRepaired.String()})
 	}
 	if !m.Causes.PreservesLogEnd() {
-		losses = append(losses, Loss{Range{end, UnknownOffset}, false, (m.Causes &^ (Suspect | Repaired)).String()})
+		losses = append(losses, Loss{Range{end, UnknownOffset}, false, (m.Causes &^ (CauseSuspectedLoss | CauseRepaired)).String()})
 	}
 	return Mark{LossPoint: m.LossPoint.Merge(LossPoint{max(1, epoch), end, m.Holes})}, losses
 }

@@ -17,7 +17,7 @@ func FuzzFileName(f *testing.F) {
 }
 
 func TestEveryMarkHasAFileName(t *testing.T) {
-	for c := range 2 * ElectedOutOfSync {
+	for c := range 2 * CauseElectedOutOfSync {
 		want := Mark{c, Range{3, 1 << 62}, LossPoint{7, 100, Range{1, 2}}}
 		if got, ok := ParseFileName(want.FileName()); !ok || got != want {
 			t.Fatalf("%s is %+v, %v", want.FileName(), got, ok)
@@ -34,13 +34,13 @@ func TestAfterElection(t *testing.T) {
 		losses []Range
 	}{
 		"whole":     {Mark{}, true, LossPoint{}, nil},
-		"suspect":   {Mark{Causes: Suspect}, true, LossPoint{}, nil},
-		"older":     {Mark{Causes: OlderDisk}, true, LossPoint{5, 100, Range{}}, []Range{end}},
-		"in sync":   {Mark{Causes: OlderDisk}, false, LossPoint{}, nil},
-		"repaired":  {Mark{Causes: Repaired, Holes: holes}, true, LossPoint{5, 100, holes}, []Range{holes}},
-		"somewhere": {Mark{Causes: Repaired}, true, LossPoint{5, 100, Range{0, 100}}, []Range{{UnknownOffset, UnknownOffset}}},
-		"both":      {Mark{Causes: Repaired | JournalSalvaged, Holes: holes}, true, LossPoint{5, 100, holes}, []Range{holes, end}},
-		"again":     {Mark{Causes: ElectedOutOfSync, LossPoint: LossPoint{2, 40, holes}}, true, LossPoint{5, 40, holes}, []Range{end}},
+		"suspect":   {Mark{Causes: CauseSuspectedLoss}, true, LossPoint{}, nil},
+		"older":     {Mark{Causes: CauseOlderDisk}, true, LossPoint{5, 100, Range{}}, []Range{end}},
+		"in sync":   {Mark{Causes: CauseOlderDisk}, false, LossPoint{}, nil},
+		"repaired":  {Mark{Causes: CauseRepaired, Holes: holes}, true, LossPoint{5, 100, holes}, []Range{holes}},
+		"somewhere": {Mark{Causes: CauseRepaired}, true, LossPoint{5, 100, Range{0, 100}}, []Range{{UnknownOffset, UnknownOffset}}},
+		"both":      {Mark{Causes: CauseRepaired | CauseJournalSalvaged, Holes: holes}, true, LossPoint{5, 100, holes}, []Range{holes, end}},
+		"again":     {Mark{Causes: CauseElectedOutOfSync, LossPoint: LossPoint{2, 40, holes}}, true, LossPoint{5, 40, holes}, []Range{end}},
 	} {
 		next, losses := c.mark.AfterElection(5, 100, c.alone)
 		if next != (Mark{LossPoint: c.next}) ||
@@ -51,15 +51,15 @@ func TestAfterElection(t *testing.T) {
 }
 
 func TestCatchUpDoesNotClearHoles(t *testing.T) {
-	if m := (Mark{Causes: Repaired | Suspect}).AfterCatchUp(); !m.HasHoles() {
+	if m := (Mark{Causes: CauseRepaired | CauseSuspectedLoss}).AfterCatchUp(); !m.HasHoles() {
 		t.Errorf("%+v", m)
 	}
 }
 
 func TestOnlyRefilledOffsetsAreRemovedFromTheHoles(t *testing.T) {
-	m := Mark{Causes: Repaired, Holes: Range{2, 8}}
-	for r, want := range map[Range]Mark{{0, 8}: {}, {2, 5}: {Causes: Repaired, Holes: Range{5, 8}}, {3, 9}: m, {0, 1}: m} {
-		if got := m.AfterRefill(r); got != want {
+	m := Mark{Causes: CauseRepaired, Holes: Range{2, 8}}
+	for r, want := range map[Range]Mark{{0, 8}: {}, {2, 5}: {Causes: CauseRepaired, Holes: Range{5, 8}}, {3, 9}: m, {0, 1}: m} {
+		if got := m.AfterRangeRestored(r); got != want {
 			t.Errorf("%v: %+v", r, got)
 		}
 	}

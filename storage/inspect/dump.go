@@ -61,10 +61,10 @@ func Dump(fsys vfs.FS, path string, visit func(DumpEntry) error) error {
 	suffix, _, _ = strings.Cut(suffix[1:], ".") // ignore a second suffix such as .deleted or .swap
 	switch "." + suffix {
 	case files.SuffixLog:
-		return commitlog.WalkFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
+		return commitlog.WalkSegmentFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
 			return visit(DumpEntry{Pos: pos, Batch: b, Err: bad})
 		})
-	case files.SuffixIndex, files.SuffixTime, files.SuffixTxn, files.SuffixSnapshot:
+	case files.SuffixIndex, files.SuffixTimeIndex, files.SuffixTxnIndex, files.SuffixSnapshot:
 		p, err := files.ReadIfExists(fsys, path)
 		if err == nil && p == nil {
 			_, err = fsys.Stat(path)
@@ -95,30 +95,30 @@ func dumpIndex(suffix string, p []byte, base int64, path string, visit func(Dump
 	whole := true
 	switch suffix {
 	case files.SuffixIndex:
-		var es []files.OffsetEntry
-		es, whole = files.DecodeOffsets(p, files.MaxSegmentBytes)
+		var es []files.OffsetIndexEntry
+		es, whole = files.DecodeOffsetIndex(p, files.MaxSegmentBytes)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * files.OffsetEntrySize), Offset: &IndexEntry{base + int64(e.Rel), int64(e.Pos)}})
+			all = append(all, DumpEntry{Pos: int64(i * files.OffsetIndexEntrySize), Offset: &IndexEntry{base + int64(e.Rel), int64(e.Pos)}})
 		}
-	case files.SuffixTime:
-		var es []files.TimeEntry
-		es, whole = files.DecodeTimes(p, files.MaxRelOffset)
+	case files.SuffixTimeIndex:
+		var es []files.TimeIndexEntry
+		es, whole = files.DecodeTimeIndex(p, files.MaxRelOffset)
 		for i, e := range es {
-			all = append(all, DumpEntry{Pos: int64(i * files.TimeEntrySize), Time: &TimeIndexEntry{e.Timestamp, base + int64(e.Rel)}})
+			all = append(all, DumpEntry{Pos: int64(i * files.TimeIndexEntrySize), Time: &TimeIndexEntry{e.Timestamp, base + int64(e.Rel)}})
 		}
-	case files.SuffixTxn:
-		var es []files.TxnEntry
-		es, whole = files.DecodeTxns(p)
+	case files.SuffixTxnIndex:
+		var es []files.TxnIndexEntry
+		es, whole = files.DecodeTxnIndex(p)
 		for i, e := range es {
 			all = append(all, DumpEntry{
-				Pos:     int64(i * files.TxnEntrySize),
+				Pos:     int64(i * files.TxnIndexEntrySize),
 				Aborted: &files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last},
 			})
 		}
 	case files.SuffixSnapshot:
 		var ps *producer.State
 		if ps, _, whole = producer.DecodeSnapshot(p, math.MaxInt); whole {
-			for _, i := range ps.Infos() {
+			for _, i := range ps.DescribeProducers() {
 				all = append(all, DumpEntry{Producer: &i})
 			}
 		}

@@ -29,7 +29,7 @@ func openTest(t testing.TB, fs vfs.FS, change ...func(*commitlog.Options)) *comm
 }
 
 func tryOpen(fs vfs.FS, change ...func(*commitlog.Options)) (*commitlog.Log, error) {
-	o := commitlog.Options{FS: fs, Dir: fixture.Dir, Topic: "t", Config: small(), Wall: func() time.Time { return fixture.T0 }}
+	o := commitlog.Options{FS: fs, Dir: fixture.PartitionDir, Topic: "t", Config: small(), Wall: func() time.Time { return fixture.BaseTime }}
 	for _, f := range change {
 		f(&o)
 	}
@@ -40,9 +40,9 @@ func recoveryPointAt(at int64) func(*commitlog.Options) {
 	return func(o *commitlog.Options) { o.RecoveryPoint = at }
 }
 
-func mustAppend(t testing.TB, l *commitlog.Log, s fixture.Spec) commitlog.AppendResult {
+func mustAppend(t testing.TB, l *commitlog.Log, s fixture.BatchSpec) commitlog.AppendResult {
 	t.Helper()
-	a, err := l.Append(s.Build(), commitlog.AppendOptions{Epoch: max(s.Leader, l.LastEpoch(), 0), Now: fixture.T0})
+	a, err := l.Append(s.Build(), commitlog.AppendOptions{Epoch: max(s.Leader, l.LastEpoch(), 0), Now: fixture.BaseTime})
 	if err != nil {
 		t.Fatalf("append: %v", err)
 	}
@@ -59,8 +59,8 @@ func mustClose(t testing.TB, l *commitlog.Log) commitlog.ShutdownState {
 
 func sampleLog(t testing.TB, mem *vfs.Mem) ([]batch.Batch, []files.AbortedTxn, commitlog.ShutdownState) {
 	l := openTest(t, mem)
-	logtest.FillSample(t, func(b batch.Batch, epoch int32) error {
-		_, err := l.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: fixture.T0, Marker: b.Control()})
+	logtest.WriteSampleBatches(t, func(b batch.Batch, epoch int32) error {
+		_, err := l.Append(b, commitlog.AppendOptions{Epoch: epoch, Now: fixture.BaseTime, Marker: b.Control()})
 		return err
 	})
 	l.SetHighWatermark(l.End())

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// ImportSource describes log directories that Apache Kafka wrote.
-type ImportSource struct {
+// KafkaImportSource describes log directories that Apache Kafka wrote.
+type KafkaImportSource struct {
 	ClusterID string          // empty if no log directory names a cluster
 	NodeID    int32           // -1 if no log directory names a node
 	Topics    []ImportedTopic // by name, including internal topics
@@ -38,14 +38,14 @@ type ImportedPartition struct {
 	LastEpoch  int32 // newest leader epoch, -1 when unknown
 }
 
-// ScanForImport reads log directories that Apache Kafka wrote, and changes nothing. It skips
+// ScanKafkaLogDirs reads log directories that Apache Kafka wrote, and changes nothing. It skips
 // missing and empty ones. It fails if they belong to different clusters or nodes, a topic has two
 // ids, a partition has two directories, or meta.properties or partition.metadata is corrupt.
-func ScanForImport(fsys vfs.FS, paths []string) (ImportSource, error) {
-	scan := importScan{fs: fsys, out: ImportSource{NodeID: -1}, topics: map[string]*ImportedTopic{}}
+func ScanKafkaLogDirs(fsys vfs.FS, paths []string) (KafkaImportSource, error) {
+	scan := importScan{fs: fsys, out: KafkaImportSource{NodeID: -1}, topics: map[string]*ImportedTopic{}}
 	for _, path := range paths {
 		if err := scan.scanLogDir(path); err != nil {
-			return ImportSource{}, fmt.Errorf("scan %s: %w", path, err)
+			return KafkaImportSource{}, fmt.Errorf("scan %s: %w", path, err)
 		}
 	}
 	for _, t := range scan.topics {
@@ -58,7 +58,7 @@ func ScanForImport(fsys vfs.FS, paths []string) (ImportSource, error) {
 
 type importScan struct {
 	fs     vfs.FS
-	out    ImportSource
+	out    KafkaImportSource
 	topics map[string]*ImportedTopic
 }
 
@@ -87,7 +87,7 @@ func (c *importScan) scanLogDir(path string) error {
 		return err
 	}
 	ends := map[files.TopicPartition]int64{}
-	if _, err := c.fs.Stat(filepath.Join(path, dirstate.KafkaShutdownFile)); err == nil {
+	if _, err := c.fs.Stat(filepath.Join(path, dirstate.KafkaCleanShutdownFile)); err == nil {
 		// After a clean shutdown, the recovery points are the log end offsets.
 		if ends, err = readOptionalCheckpoint(c.fs, path, files.RecoveryPointFile); err != nil {
 			return err

@@ -39,14 +39,14 @@ func ReadProducers(fsys vfs.FS, dir string, end int64) ([]producer.Info, error) 
 			continue
 		}
 		path := files.SegmentPath(dir, base, files.SuffixLog)
-		err = errors.Join(err, commitlog.WalkFile(fsys, path, base, func(_ int64, b batch.Batch, bad error) error {
+		err = errors.Join(err, commitlog.WalkSegmentFile(fsys, path, base, func(_ int64, b batch.Batch, bad error) error {
 			if bad == nil && b.BaseOffset() >= from {
 				state.Replay(b, 0)
 			}
 			return nil
 		}))
 	}
-	return state.Infos(), err
+	return state.DescribeProducers(), err
 }
 
 func newestSnapshot(fsys vfs.FS, dir string) (*producer.State, int64, error) {
@@ -63,12 +63,12 @@ func newestSnapshot(fsys vfs.FS, dir string) (*producer.State, int64, error) {
 	return producer.NewState(math.MaxInt), 0, err
 }
 
-// LowerLeaderEpochs makes a log's leader epochs ascend again after the log was rolled back from
+// RestoreLeaderEpochOrder makes a log's leader epochs ascend again after the log was rolled back from
 // Karst to Kafka. Kafka continues with its own epochs, which can be below those that Karst wrote in
 // between, and drops the higher ones from its epoch file. Recovery and followers treat a decreasing
 // epoch as corruption, so the batches with the higher epochs get the epoch that the file assigns to
 // their offsets. No checksum covers the field. The function can be repeated after a crash.
-func LowerLeaderEpochs(fsys vfs.FS, dir string) error {
+func RestoreLeaderEpochOrder(fsys vfs.FS, dir string) error {
 	epochs, err := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	if len(epochs) == 0 && (err == nil || errors.Is(err, fs.ErrNotExist) || files.IsCorrupt(err)) {
 		return nil
@@ -89,7 +89,7 @@ func lowerEpochs(fsys vfs.FS, path string, base int64, epochs []files.EpochStart
 	if err != nil {
 		return err
 	}
-	err = commitlog.WalkFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
+	err = commitlog.WalkSegmentFile(fsys, path, base, func(pos int64, b batch.Batch, bad error) error {
 		if bad != nil {
 			return nil
 		}

@@ -51,17 +51,17 @@ func (s SegmentFile) OlderThan(limit, now time.Time) (older bool, end int64, err
 		}
 		return newest < limit.UnixMilli()
 	}
-	index, err := files.ReadIfExists(s.fs, files.SegmentPath(s.dir, s.Base, files.SuffixTime))
+	index, err := files.ReadIfExists(s.fs, files.SegmentPath(s.dir, s.Base, files.SuffixTimeIndex))
 	if err != nil {
 		return false, 0, err
 	}
-	if entries, whole := files.DecodeTimes(index, files.MaxRelOffset); whole && len(entries) > 0 {
+	if entries, whole := files.DecodeTimeIndex(index, files.MaxRelOffset); whole && len(entries) > 0 {
 		if older = isOlder(entries[len(entries)-1].Timestamp); !older || s.next > 0 {
 			return older, s.next, nil
 		}
 	}
 	newest, path := int64(-1), files.SegmentPath(s.dir, s.Base, files.SuffixLog)
-	err = commitlog.WalkFile(s.fs, path, s.Base, func(_ int64, b batch.Batch, bad error) error {
+	err = commitlog.WalkSegmentFile(s.fs, path, s.Base, func(_ int64, b batch.Batch, bad error) error {
 		if bad == nil { // recovery reports the corruption
 			newest, end = max(newest, b.MaxTimestamp()), b.NextOffset()
 		}

@@ -22,11 +22,11 @@ func TestScanForImportReadsKafkaLogDirs(t *testing.T) {
 		map[files.TopicPartition]int64{{Topic: "compacted", Partition: 0}: 10}); err != nil {
 		t.Fatal(err)
 	}
-	got, err := ScanForImport(f, []string{"/missing", "/k"})
+	got, err := ScanKafkaLogDirs(f, []string{"/missing", "/k"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if ops := f.Ops(); len(ops) != 0 {
+	if ops := f.RecordedOps(); len(ops) != 0 {
 		t.Errorf("the scan changed something: %v", ops)
 	}
 	if got.ClusterID != fixture.KafkaClusterID || got.NodeID != 1 || len(got.Topics) != 10 {
@@ -55,10 +55,10 @@ func TestScanForImportReadsKafkaLogDirs(t *testing.T) {
 	if d := cmp.Diff([]ImportedPartition{{0, 0, 3000, 0}}, byName["plain"].Partitions); d != "" {
 		t.Error(d)
 	}
-	if err := disk.Remove("/k/" + dirstate.KafkaShutdownFile); err != nil {
+	if err := disk.Remove("/k/" + dirstate.KafkaCleanShutdownFile); err != nil {
 		t.Fatal(err)
 	}
-	if got, _ := ScanForImport(disk, []string{"/k"}); got.Topics[4].Partitions[0].End != -1 {
+	if got, _ := ScanKafkaLogDirs(disk, []string{"/k"}); got.Topics[4].Partitions[0].End != -1 {
 		t.Error("an end is claimed after a crash")
 	}
 }
@@ -68,9 +68,9 @@ func TestScanForImportRejectsInconsistentLogDirs(t *testing.T) {
 		return files.MetaProperties{Version: 1, ClusterID: cluster, NodeID: node}
 	}
 	for name, break_ := range map[string]func(m *vfs.Mem) error{
-		"other cluster": func(m *vfs.Mem) error { return files.WriteMetaProperties(m, "/l", meta("x", 1), fixture.T0) },
+		"other cluster": func(m *vfs.Mem) error { return files.WriteMetaProperties(m, "/l", meta("x", 1), fixture.BaseTime) },
 		"other node": func(m *vfs.Mem) error {
-			return files.WriteMetaProperties(m, "/l", meta(fixture.KafkaClusterID, 2), fixture.T0)
+			return files.WriteMetaProperties(m, "/l", meta(fixture.KafkaClusterID, 2), fixture.BaseTime)
 		},
 		"damaged": func(m *vfs.Mem) error { return vfs.WriteAtomic(m, "/l/meta.properties", []byte("\x00\x00\x00")) },
 		"two ids": func(m *vfs.Mem) error {
@@ -83,7 +83,7 @@ func TestScanForImportRejectsInconsistentLogDirs(t *testing.T) {
 		if err := errors.Join(m.MkdirAll("/l", 0o755), break_(m)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ScanForImport(m, []string{"/k", "/l"}); err == nil || !strings.Contains(err.Error(), "/l") {
+		if _, err := ScanKafkaLogDirs(m, []string{"/k", "/l"}); err == nil || !strings.Contains(err.Error(), "/l") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -41,7 +41,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.CorruptRange, erro
 			return nil, fmt.Errorf("read %s: %w", files.SegmentName(base), err)
 		}
 	}
-	s.Finish()
+	s.CheckLogEnd()
 	var out []commitlog.CorruptRange
 	for _, f := range s.Found {
 		out = append(out, f.CorruptRange)
@@ -75,17 +75,17 @@ func (r *repair) begin() error { return r.state.BeginRepair(r.fs, r.dir) }
 
 // mark records what the log is about to lose.
 func (r *repair) mark() error {
-	m := incomplete.Mark{Causes: incomplete.Repaired}
+	m := incomplete.Mark{Causes: incomplete.CauseRepaired}
 	for _, f := range r.scan.Found {
-		m.Holes = m.Holes.Span(incomplete.Range{From: f.From, To: f.To})
-		if f.To >= r.scan.End() && r.o.AtShutdown == nil {
-			m.Causes |= incomplete.EndUnknown
+		m.Holes = m.Holes.Union(incomplete.Range{From: f.From, To: f.To})
+		if f.To >= r.scan.ScannedEndOffset() && r.o.AtShutdown == nil {
+			m.Causes |= incomplete.CauseEndUnknown
 		}
 	}
 	if err := files.MakeDir(r.fs, r.dir); err != nil {
 		return err
 	}
-	return commitlog.ChangeMarkOffline(r.fs, r.dir, m.Merge)
+	return commitlog.UpdateIncompleteMarkOffline(r.fs, r.dir, m.Merge)
 }
 
 // ensureSegment gives a log that lost all its segments an empty segment at the end offset that the
@@ -116,7 +116,7 @@ func (r *repair) rewriteAll() error {
 	return nil
 }
 
-func (r *repair) fillGaps() error { return r.scan.FillGaps(r.bases[0]) }
+func (r *repair) fillGaps() error { return r.scan.FillOffsetGaps(r.bases[0]) }
 
 // resetRecoveryPoint makes the next recovery scan the whole log. Transaction indexes are rebuilt
 // only above the recovery point, and without them aborted records would count as committed.
@@ -129,7 +129,7 @@ func (r *repair) resetRecoveryPoint() error {
 	if err != nil {
 		return err
 	}
-	points[files.PartitionOf(r.dir)] = 0
+	points[files.PartitionOfDir(r.dir)] = 0
 	return files.WriteCheckpoint(r.fs, path, points)
 }
 
@@ -161,7 +161,7 @@ func (r *repair) rewrite(path string, corruption []commitlog.RepairTarget) error
 			break
 		}
 		if d.To > d.From {
-			empty := r.scan.Fillers(d)
+			empty := r.scan.PlaceholderBatches(d)
 			if _, err = to.WriteAt(empty, at); err != nil {
 				break
 			}
@@ -200,7 +200,7 @@ func saveOriginal(fsys vfs.FS, f vfs.File, path string, size int64) error {
 func (r *repair) removeRebuildableFiles() error {
 	for _, e := range r.scan.Entries {
 		base, suffix, ok := files.ParseSegmentName(e.Name())
-		rebuildable := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTime || suffix == files.SuffixTxn ||
+		rebuildable := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTimeIndex || suffix == files.SuffixTxnIndex ||
 			suffix == files.SuffixSnapshot && base > r.bases[0])
 		if !rebuildable && e.Name() != files.EpochFile {
 			continue

@@ -22,11 +22,11 @@ func TestRepairDiscardsOnlyCorruptRecords(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	for i := range 20 {
-		mustAppend(t, l, fixture.Spec{N: 2, Size: 400, Leader: int32(i / 10)})
+		mustAppend(t, l, fixture.BatchSpec{N: 2, Size: 400, Leader: int32(i / 10)})
 	}
 	mustClose(t, l)
 	flip := func(base, pos int64) {
-		f, err := disk.OpenFile(filepath.Join(fixture.Dir, files.SegmentName(base)+files.SuffixLog), 2, 0)
+		f, err := disk.OpenFile(filepath.Join(fixture.PartitionDir, files.SegmentName(base)+files.SuffixLog), 2, 0)
 		var b [1]byte
 		if err == nil {
 			_, err = f.ReadAt(b[:], pos)
@@ -46,7 +46,7 @@ func TestRepairDiscardsOnlyCorruptRecords(t *testing.T) {
 		}
 	}
 	sizes := func(base int64) int64 {
-		i, err := disk.Stat(filepath.Join(fixture.Dir, files.SegmentName(base)+files.SuffixLog))
+		i, err := disk.Stat(filepath.Join(fixture.PartitionDir, files.SegmentName(base)+files.SuffixLog))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,17 +55,17 @@ func TestRepairDiscardsOnlyCorruptRecords(t *testing.T) {
 	flip(bases[0], sizes(bases[0])/2)                        // in the middle
 	flip(bases[1], sizes(bases[1])-10)                       // the last batch of a closed segment
 	flip(bases[len(bases)-1], sizes(bases[len(bases)-1])-10) // the last batch of all
-	found, err := Repair(disk, fixture.Dir, true)
+	found, err := Repair(disk, fixture.PartitionDir, true)
 	if err != nil || len(found) != 3 || len(logtest.ListFiles(t, disk)) != len(names) {
 		t.Fatalf("%+v %v", found, err)
 	}
-	if found, err = Repair(disk, fixture.Dir, false); err != nil || len(found) != 3 {
+	if found, err = Repair(disk, fixture.PartitionDir, false); err != nil || len(found) != 3 {
 		t.Fatalf("%+v %v", found, err)
 	}
 	if found[0].To-found[0].From != 2 || found[1].To != bases[2] || found[2].To != found[2].From {
 		t.Fatalf("%+v", found)
 	}
-	if r, err := Verify(disk, fixture.Dir, VerifyOptions{Deep: true}); err != nil || r.Corrupt() {
+	if r, err := Verify(disk, fixture.PartitionDir, VerifyOptions{Deep: true}); err != nil || r.Corrupt() {
 		t.Fatalf("%+v %v", r.Problems, err)
 	}
 	kept := 0
@@ -89,9 +89,9 @@ func TestRepairDiscardsOnlyCorruptRecords(t *testing.T) {
 		if records != 34 || l.End() != 38 {
 			t.Errorf("%d of 34 records, end %d", records, l.End())
 		}
-		l.Abandon()
+		l.CloseWithoutSync()
 	}
-	if found, err := Repair(disk, fixture.Dir, false); err != nil || len(found) != 0 {
+	if found, err := Repair(disk, fixture.PartitionDir, false); err != nil || len(found) != 0 {
 		t.Errorf("again: %+v %v", found, err)
 	}
 }
@@ -102,7 +102,7 @@ func TestZerosAfterLastBatchAreNotCorruption(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	for range 20 {
-		mustAppend(t, l, fixture.Spec{N: 2, Size: 400})
+		mustAppend(t, l, fixture.BatchSpec{N: 2, Size: 400})
 	}
 	mustClose(t, l)
 	first, last := int64(-1), int64(-1)
@@ -116,7 +116,7 @@ func TestZerosAfterLastBatchAreNotCorruption(t *testing.T) {
 	}
 	resize := func(base, by int64) {
 		t.Helper()
-		f, err := disk.OpenFile(filepath.Join(fixture.Dir, files.SegmentName(base)+files.SuffixLog), 2, 0)
+		f, err := disk.OpenFile(filepath.Join(fixture.PartitionDir, files.SegmentName(base)+files.SuffixLog), 2, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -128,7 +128,7 @@ func TestZerosAfterLastBatchAreNotCorruption(t *testing.T) {
 	resize(first, 3000)
 	resize(last, 1<<20)
 	names := logtest.ListFiles(t, disk)
-	if found, err := Repair(disk, fixture.Dir, false); err != nil || len(found) != 0 {
+	if found, err := Repair(disk, fixture.PartitionDir, false); err != nil || len(found) != 0 {
 		t.Errorf("zeros count as damage: %+v %v", found, err)
 	}
 	if d := cmp.Diff(names, logtest.ListFiles(t, disk)); d != "" {
@@ -136,7 +136,7 @@ func TestZerosAfterLastBatchAreNotCorruption(t *testing.T) {
 	}
 	resize(first, -3010) // the zeros, and the end of the last batch
 	resize(first, 3000)
-	found, err := Repair(disk, fixture.Dir, true)
+	found, err := Repair(disk, fixture.PartitionDir, true)
 	if err != nil || len(found) != 1 || found[0].To <= found[0].From {
 		t.Errorf("records that are missing behind zeros: %+v %v", found, err)
 	}
@@ -152,20 +152,20 @@ func TestRepairKeepsTheStartOfATieredLog(t *testing.T) {
 			o.Config.Archive = commitlog.ArchiveConfig{Exists: true, End: 4, Tiered: true, Owned: func() bool { return true }}
 		})
 		for i := range 5 {
-			mustAppend(t, l, fixture.Spec{N: 2, Size: 1500, Leader: int32(i / 2)})
+			mustAppend(t, l, fixture.BatchSpec{N: 2, Size: 1500, Leader: int32(i / 2)})
 		}
 		l.SetHighWatermark(l.End())
-		if err := errors.Join(l.ApplyRetention(fixture.T0), l.Close()); err != nil {
+		if err := errors.Join(l.ApplyRetention(fixture.BaseTime), l.Close()); err != nil {
 			t.Fatal(err)
 		}
-		r, err := Verify(disk, fixture.Dir, VerifyOptions{Deep: true})
+		r, err := Verify(disk, fixture.PartitionDir, VerifyOptions{Deep: true})
 		if err != nil || len(r.Problems) > 0 || r.Start != 4 {
 			t.Fatalf("before the loss: %+v, %v", r, err)
 		}
-		if err := disk.Remove(files.SegmentPath(fixture.Dir, 4, lost)); err != nil {
+		if err := disk.Remove(files.SegmentPath(fixture.PartitionDir, 4, lost)); err != nil {
 			t.Fatal(err)
 		}
-		if found, err := Repair(disk, fixture.Dir, false); err != nil || len(found) == 0 {
+		if found, err := Repair(disk, fixture.PartitionDir, false); err != nil || len(found) == 0 {
 			t.Fatalf("%s: %+v, %v", name, found, err)
 		}
 		if l = openTest(t, disk, tracked); l.Start() != 0 || l.End() != 10 || l.EpochAt(0) != 0 {
@@ -186,7 +186,7 @@ func TestRepairKeepsTheStartAndTheEpochsOfLostSegments(t *testing.T) {
 			if !tiered && (l.EpochAt(1) != 0 || l.EpochAt(2) != 1) {
 				t.Errorf("the hole has the epochs %d and %d", l.EpochAt(1), l.EpochAt(2))
 			}
-			l.Abandon()
+			l.CloseWithoutSync()
 		}
 	}
 }
@@ -197,29 +197,29 @@ func repairedWithout(t *testing.T, bases ...int64) *vfs.Mem {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)
 	for i := range 5 {
-		mustAppend(t, l, fixture.Spec{N: 2, Size: 1500, Leader: int32(i), Time: hour(i).UnixMilli()})
+		mustAppend(t, l, fixture.BatchSpec{N: 2, Size: 1500, Leader: int32(i), Time: hour(i).UnixMilli()})
 	}
 	ends := mustClose(t, l)
 	var err error
 	for _, base := range bases {
-		err = errors.Join(err, disk.Remove(files.SegmentPath(fixture.Dir, base, files.SuffixLog)))
+		err = errors.Join(err, disk.Remove(files.SegmentPath(fixture.PartitionDir, base, files.SuffixLog)))
 	}
-	o := commitlog.Options{FS: disk, Dir: fixture.Dir, GapsTracked: true, AtShutdown: &ends}
+	o := commitlog.Options{FS: disk, Dir: fixture.PartitionDir, GapsTracked: true, AtShutdown: &ends}
 	s, scanErr := commitlog.NewCorruptionScan(o, false)
 	for i := range s.Bases {
 		err = errors.Join(err, s.ScanSegment(i))
 	}
-	s.Finish()
-	r := repair{scan: s, o: o, bases: s.Bases, fs: disk, dir: fixture.Dir}
+	s.CheckLogEnd()
+	r := repair{scan: s, o: o, bases: s.Bases, fs: disk, dir: fixture.PartitionDir}
 	err = errors.Join(err, scanErr, r.mark(), r.ensureSegment(), r.rewriteAll(), r.fillGaps(),
-		r.removeRebuildableFiles(), disk.SetModTime(files.SegmentPath(fixture.Dir, 0, files.SuffixLog), hour(10)))
+		r.removeRebuildableFiles(), disk.SetModTime(files.SegmentPath(fixture.PartitionDir, 0, files.SuffixLog), hour(10)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return disk
 }
 
-func hour(n int) time.Time { return fixture.T0.Add(time.Duration(n) * time.Hour) }
+func hour(n int) time.Time { return fixture.BaseTime.Add(time.Duration(n) * time.Hour) }
 
 func TestHoleExpiresByNextSegmentOrRepairTime(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -239,6 +239,6 @@ func TestHoleExpiresByNextSegmentOrRepairTime(t *testing.T) {
 		if err := l.ApplyRetention(hour(72 + c.due).Add(time.Minute)); err != nil || l.Start() != c.start {
 			t.Errorf("%s: the log still starts at %d, %v", name, l.Start(), err)
 		}
-		l.Abandon()
+		l.CloseWithoutSync()
 	}
 }

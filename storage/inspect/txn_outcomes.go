@@ -12,13 +12,13 @@ import (
 // TxnOutcome is the outcome of the transaction to which a batch belongs.
 type TxnOutcome int
 
-// A batch outside any transaction is Committed. A transaction is Undecided if the log ends before
+// A batch outside any transaction is TxnCommitted. A transaction is TxnUndecided if the log ends before
 // its marker. So are its batches before a corrupt range: their marker may have been in that range,
 // and the producer's next marker may then belong to another transaction.
 const (
-	Undecided TxnOutcome = iota
-	Committed
-	Aborted
+	TxnUndecided TxnOutcome = iota
+	TxnCommitted
+	TxnAborted
 )
 
 // WalkTxnOutcomes passes each intact batch of the log in dir to visit, except control batches. It
@@ -29,9 +29,9 @@ func WalkTxnOutcomes(fsys vfs.FS, dir string, visit func(batch.Batch, TxnOutcome
 	_, err := walkTransactions(fsys, dir, func(b batch.Batch, first int64) error {
 		switch kind, _, _ := batch.ParseControl(b); kind { // a marker that cannot be read decides nothing
 		case batch.ControlCommit:
-			outcomes[first] = Committed
+			outcomes[first] = TxnCommitted
 		case batch.ControlAbort:
-			outcomes[first] = Aborted
+			outcomes[first] = TxnAborted
 		}
 		return nil
 	})
@@ -45,7 +45,7 @@ func WalkTxnOutcomes(fsys vfs.FS, dir string, visit func(batch.Batch, TxnOutcome
 		case b.Transactional():
 			return visit(b, outcomes[first])
 		}
-		return visit(b, Committed)
+		return visit(b, TxnCommitted)
 	})
 }
 

@@ -12,10 +12,10 @@ import (
 )
 
 func TestTxnOutcomesOfUnindexedAndCorruptSegments(t *testing.T) {
-	of := func(pid int64) batch.Batch { return fixture.Spec{Idempotent: true, Txn: true, PID: pid}.Build() }
+	of := func(pid int64) batch.Batch { return fixture.BatchSpec{Idempotent: true, Txn: true, PID: pid}.Build() }
 	log := []batch.Batch{
-		of(1), of(2), fixture.Spec{}.Build(), fixture.EndTxn(2, 0, true, 0),
-		fixture.EndTxn(1, 0, false, 0), of(1), fixture.EndTxn(1, 0, true, 0), of(2),
+		of(1), of(2), fixture.BatchSpec{}.Build(), fixture.EndTxnMarker(2, 0, true, 0),
+		fixture.EndTxnMarker(1, 0, false, 0), of(1), fixture.EndTxnMarker(1, 0, true, 0), of(2),
 	}
 	for i, b := range log {
 		b.SetBaseOffset(int64(700 + i))
@@ -23,7 +23,7 @@ func TestTxnOutcomesOfUnindexedAndCorruptSegments(t *testing.T) {
 	}
 	// Without its marker, the first transaction must not be mistaken for a part of the committed
 	// one.
-	for corrupt, first := range []TxnOutcome{Aborted, Undecided} {
+	for corrupt, first := range []TxnOutcome{TxnAborted, TxnUndecided} {
 		log[4][9] ^= byte(corrupt) // the length
 		disk := vfs.NewMem(1)
 		write := func(bs []batch.Batch) error {
@@ -38,7 +38,7 @@ func TestTxnOutcomesOfUnindexedAndCorruptSegments(t *testing.T) {
 			got = append(got, o)
 			return nil
 		})
-		want := []TxnOutcome{first, Committed, Committed, Committed, Undecided}
+		want := []TxnOutcome{first, TxnCommitted, TxnCommitted, TxnCommitted, TxnUndecided}
 		if err != nil || len(corruption) != corrupt || !slices.Equal(got, want) {
 			t.Errorf("outcomes %v, want %v; damage %v, %v", got, want, corruption, err)
 		}

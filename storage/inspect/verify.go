@@ -24,8 +24,8 @@ type VerifyOptions struct {
 	State *dirstate.State
 }
 
-// Problem is something that Verify found.
-type Problem struct {
+// VerifyProblem is something that Verify found.
+type VerifyProblem struct {
 	File   string // name within the directory; empty for the directory itself
 	Pos    int64  // byte position, -1 for the whole file
 	Reason string
@@ -34,35 +34,35 @@ type Problem struct {
 	Rebuildable bool
 }
 
-// Report is what Verify found in one partition's directory.
-type Report struct {
+// VerifyReport is what Verify found in one partition's directory.
+type VerifyReport struct {
 	Start, End    int64 // offsets of the first batch and after the last one
 	Segments      int
 	Batches       int64
 	Records       int64 // the number of records according to the batch headers
 	Bytes         int64
-	Transactional bool      // a batch belongs to a transaction
-	Problems      []Problem // corruption first, then rebuildable files; each ordered by file name
+	Transactional bool            // a batch belongs to a transaction
+	Problems      []VerifyProblem // corruption first, then rebuildable files; each ordered by file name
 }
 
 // Corrupt reports whether there is a problem in the log itself.
-func (r *Report) Corrupt() bool {
-	return slices.ContainsFunc(r.Problems, func(p Problem) bool { return !p.Rebuildable })
+func (r *VerifyReport) Corrupt() bool {
+	return slices.ContainsFunc(r.Problems, func(p VerifyProblem) bool { return !p.Rebuildable })
 }
 
 // Verify reads a partition's directory and changes nothing. It checks batches, indexes, epochs and
-// snapshots, and that no records are missing. Problems are returned in the Report; the error is for
+// snapshots, and that no records are missing. Problems are returned in the VerifyReport; the error is for
 // failed reads. The log should not be in use, because a write in progress looks torn.
-func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
+func Verify(fsys vfs.FS, dir string, o VerifyOptions) (VerifyReport, error) {
 	if o.State == nil {
 		var err error
 		if o.State, err = dirstate.Read(fsys, filepath.Join(dir, "..")); err != nil {
-			return Report{}, err
+			return VerifyReport{}, err
 		}
 	}
 	s, err := commitlog.NewCorruptionScan(o.State.LogOptions(fsys, dir))
 	if err != nil {
-		return Report{}, err
+		return VerifyReport{}, err
 	}
 	v := &verifier{fs: fsys, dir: dir, o: o, open: map[int64]int64{}}
 	s.Visit = v.checkBatch
@@ -78,10 +78,10 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 			return v.r, err
 		}
 	}
-	s.Finish()
-	var corruption []Problem
+	s.CheckLogEnd()
+	var corruption []VerifyProblem
 	for _, f := range s.Found {
-		corruption = append(corruption, Problem{File: f.File, Pos: f.Pos, Reason: f.Reason})
+		corruption = append(corruption, VerifyProblem{File: f.File, Pos: f.Pos, Reason: f.Reason})
 	}
 	v.r.Bytes, v.r.Problems = s.Size, append(corruption, v.r.Problems...)
 	err = v.checkEpochFile()
@@ -92,20 +92,20 @@ type verifier struct {
 	fs     vfs.FS
 	dir    string
 	o      VerifyOptions
-	r      Report
+	r      VerifyReport
 	epochs []files.EpochStart // the leader epochs found in the batches
 	open   map[int64]int64    // first offset of open transactions by producer id
 
 	// These fields describe the current segment. Index entries are removed as batches confirm them.
 	name    string
-	offsets []files.OffsetEntry
-	times   []files.TimeEntry
-	aborted []files.TxnEntry
+	offsets []files.OffsetIndexEntry
+	times   []files.TimeIndexEntry
+	aborted []files.TxnIndexEntry
 	maxTime int64
 }
 
 func (v *verifier) addProblem(file string, pos int64, rebuildable bool, format string, args ...any) {
-	v.r.Problems = append(v.r.Problems, Problem{file, pos, fmt.Sprintf(format, args...), rebuildable})
+	v.r.Problems = append(v.r.Problems, VerifyProblem{file, pos, fmt.Sprintf(format, args...), rebuildable})
 }
 
 func (v *verifier) checkSegment(s *commitlog.CorruptionScan, file fs.DirEntry) error {
@@ -128,11 +128,11 @@ func (v *verifier) checkSegment(s *commitlog.CorruptionScan, file fs.DirEntry) e
 			base+int64(e.Rel), e.Pos)
 	}
 	for _, e := range v.times {
-		v.addProblem(v.name+files.SuffixTime, -1, true,
+		v.addProblem(v.name+files.SuffixTimeIndex, -1, true,
 			"invalid index entry: %d is not the largest timestamp up to offset %d", e.Timestamp, base+int64(e.Rel))
 	}
 	for _, e := range v.aborted {
-		v.addProblem(v.name+files.SuffixTxn, -1, true,
+		v.addProblem(v.name+files.SuffixTxnIndex, -1, true,
 			"invalid index entry: producer %d has no aborted transaction from offset %d to %d",
 			e.ProducerID, e.First, e.Last)
 	}
@@ -146,21 +146,21 @@ func (v *verifier) readIndexes(size int64) error {
 		return err
 	}
 	var whole bool
-	if v.offsets, whole = files.DecodeOffsets(p, size); !whole {
-		v.addProblem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetEntrySize), true,
+	if v.offsets, whole = files.DecodeOffsetIndex(p, size); !whole {
+		v.addProblem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetIndexEntrySize), true,
 			"entries are out of order or outside the log")
 	}
-	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTime); err != nil {
+	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTimeIndex); err != nil {
 		return err
 	}
-	if v.times, whole = files.DecodeTimes(p, files.MaxRelOffset); !whole {
-		v.addProblem(v.name+files.SuffixTime, int64(len(v.times)*files.TimeEntrySize), true, "entries are out of order")
+	if v.times, whole = files.DecodeTimeIndex(p, files.MaxRelOffset); !whole {
+		v.addProblem(v.name+files.SuffixTimeIndex, int64(len(v.times)*files.TimeIndexEntrySize), true, "entries are out of order")
 	}
-	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTxn); err != nil {
+	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTxnIndex); err != nil {
 		return err
 	}
-	if v.aborted, whole = files.DecodeTxns(p); !whole {
-		v.addProblem(v.name+files.SuffixTxn, int64(len(v.aborted)*files.TxnEntrySize), true, "corrupt entry")
+	if v.aborted, whole = files.DecodeTxnIndex(p); !whole {
+		v.addProblem(v.name+files.SuffixTxnIndex, int64(len(v.aborted)*files.TxnIndexEntrySize), true, "corrupt entry")
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 func TestVerifyFindsCorruptionInEveryFile(t *testing.T) {
 	mem := fixture.NewDisk(1)
 	want, _, e := sampleLog(t, mem)
-	r, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true})
+	r, err := Verify(mem, fixture.PartitionDir, VerifyOptions{Deep: true})
 	if err != nil || len(r.Problems) != 0 || r.Batches != int64(len(want)) || r.Records != e.End || r.End != e.End || r.Bytes != e.Size {
 		t.Fatalf("%+v, %v", r, err)
 	}
@@ -25,7 +25,7 @@ func TestVerifyFindsCorruptionInEveryFile(t *testing.T) {
 			continue
 		}
 		logtest.FlipBit(t, mem, name, int64(len(p)/2), 3)
-		r, err := Verify(mem, fixture.Dir, VerifyOptions{})
+		r, err := Verify(mem, fixture.PartitionDir, VerifyOptions{})
 		if err != nil || len(r.Problems) == 0 || r.Problems[0].File != name || r.Corrupt() != strings.HasSuffix(name, files.SuffixLog) {
 			t.Fatalf("%s: %+v, %v", name, r, err)
 		}
@@ -38,7 +38,7 @@ func TestDumpShowsEveryFile(t *testing.T) {
 	want, aborted, _ := sampleLog(t, mem)
 	counts := map[string]int{}
 	for _, name := range logtest.ListFiles(t, mem) {
-		err := Dump(mem, fixture.Dir+"/"+name, func(e DumpEntry) error {
+		err := Dump(mem, fixture.PartitionDir+"/"+name, func(e DumpEntry) error {
 			switch {
 			case e.Err != nil:
 				return e.Err
@@ -65,7 +65,7 @@ func TestDumpShowsEveryFile(t *testing.T) {
 		counts["offset"] < 10 || counts["time"] < 10 {
 		t.Fatal(counts)
 	}
-	if err := Dump(mem, fixture.Dir+"/x", func(DumpEntry) error { return nil }); err == nil {
+	if err := Dump(mem, fixture.PartitionDir+"/x", func(DumpEntry) error { return nil }); err == nil {
 		t.Fatal("dumped a file that is no log's")
 	}
 }
@@ -78,18 +78,18 @@ func FuzzRecover(f *testing.F) {
 	for _, name := range logtest.ListFiles(f, mem) {
 		if name == files.SegmentName(0)+files.SuffixLog {
 			f.Add(logtest.ReadFile(f, mem, name), logtest.ReadFile(f, mem, files.SegmentName(0)+files.SuffixIndex),
-				logtest.ReadFile(f, mem, files.SegmentName(0)+files.SuffixTime))
+				logtest.ReadFile(f, mem, files.SegmentName(0)+files.SuffixTimeIndex))
 		}
 	}
 	f.Fuzz(func(t *testing.T, log, index, times []byte) {
 		mem := fixture.NewDisk(1)
-		if err := mem.MkdirAll(fixture.Dir, 0o755); err != nil {
+		if err := mem.MkdirAll(fixture.PartitionDir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 		logtest.WriteFile(t, mem, files.SegmentName(0)+files.SuffixLog, log)
 		logtest.WriteFile(t, mem, files.SegmentName(0)+files.SuffixIndex, index)
-		logtest.WriteFile(t, mem, files.SegmentName(0)+files.SuffixTime, times)
-		if _, err := Verify(mem, fixture.Dir, VerifyOptions{Deep: true}); err != nil {
+		logtest.WriteFile(t, mem, files.SegmentName(0)+files.SuffixTimeIndex, times)
+		if _, err := Verify(mem, fixture.PartitionDir, VerifyOptions{Deep: true}); err != nil {
 			t.Fatal(err)
 		}
 		for _, how := range []func(*commitlog.Options){recoveryPointAt(0), recoveryPointAt(5), func(o *commitlog.Options) { o.CleanShutdown = true }} {
@@ -101,7 +101,7 @@ func FuzzRecover(f *testing.F) {
 				continue
 			}
 			_, _ = logtest.TryReadAll(l, l.Start(), 1000)
-			_, _, _ = l.OffsetForTime(fixture.T0.UnixMilli(), math.MaxInt64)
+			_, _, _ = l.OffsetForTime(fixture.BaseTime.UnixMilli(), math.MaxInt64)
 			_, _, _ = l.MaxTimestamp()
 			mem.KillProcess()
 		}

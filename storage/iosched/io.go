@@ -17,19 +17,19 @@ const maxFlushes = 16
 // call syncs the whole file.
 func (q *Queue) Sync(f vfs.File, from, to int64) error {
 	// Small syncs bypass the scheduler: they run in parallel and share the disk's cache flushes.
-	if q == nil || to-from <= min(iopolicy.MinStep, q.flushBytes) {
+	if q == nil || to-from <= min(iopolicy.MinStepBytes, q.flushBytes) {
 		return f.Sync()
 	}
 	size, err := f.Size()
 	if err == nil {
-		err = q.WriteBack(iopolicy.Sync, f, from, to)
+		err = q.WriteBack(iopolicy.ClassSync, f, from, to)
 	}
 	if err != nil {
 		return err
 	}
 	q.unflushed.Store(0)
 	// A plain Sync takes less processor time, but also writes all that was appended meanwhile.
-	if grown, err := f.Size(); err != nil || grown-to > min(iopolicy.MinStep, q.flushBytes) {
+	if grown, err := f.Size(); err != nil || grown-to > min(iopolicy.MinStepBytes, q.flushBytes) {
 		if supported, err := f.SyncPrefix(size); supported || err != nil {
 			return err
 		}
@@ -46,11 +46,11 @@ func (q *Queue) WriteBack(class iopolicy.Class, f vfs.File, from, to int64) erro
 	}
 	w := writeBack{q: q, f: f, end: to, flushAt: max(q.flushBytes, (to-from)/maxFlushes)}
 	w.next.Store(from)
-	if min(to-from, q.flushBytes) <= iopolicy.MaxStep/8 {
+	if min(to-from, q.flushBytes) <= iopolicy.MaxStepBytes/8 {
 		return w.run(class)
 	}
 	// With two steps in flight, the disk does not idle between them.
-	return tasks.UntilError(2, 2, func(int) error { return w.run(class) })
+	return tasks.RunParallelUntilError(2, 2, func(int) error { return w.run(class) })
 }
 
 // writeBack is a byte range of a file that one or two goroutines write back in steps, from the
@@ -135,7 +135,7 @@ type backgroundFile struct {
 }
 
 func (f *backgroundFile) ReadAt(p []byte, off int64) (int, error) {
-	f.q.Prefetch(iopolicy.Maintenance, f.File, off, int64(len(p)))
+	f.q.Prefetch(iopolicy.ClassMaintenance, f.File, off, int64(len(p)))
 	return f.File.ReadAt(p, off)
 }
 
@@ -151,8 +151,8 @@ func (f *backgroundFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f *backgroundFile) Sync() error {
-	if f.dirty > iopolicy.MinStep {
-		if err := f.q.WriteBack(iopolicy.Maintenance, f.File, max(0, f.end-f.dirty), f.end); err != nil {
+	if f.dirty > iopolicy.MinStepBytes {
+		if err := f.q.WriteBack(iopolicy.ClassMaintenance, f.File, max(0, f.end-f.dirty), f.end); err != nil {
 			return err
 		}
 	}

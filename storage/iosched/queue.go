@@ -48,7 +48,7 @@ func (d *Devices) QueueFor(fsys vfs.FS, dir string) *Queue {
 	if info, err := fsys.Stat(dir); err == nil && vfs.Device(info) != "" {
 		key = vfs.Device(info)
 	}
-	q, _ := d.queues.LoadOrStore(key, New(iopolicy.MaxStep))
+	q, _ := d.queues.LoadOrStore(key, New(iopolicy.MaxStepBytes))
 	return q.(*Queue)
 }
 
@@ -101,8 +101,8 @@ func (q *Queue) BeginAwaitedSync() (done func()) {
 	return func() { q.change(func(time.Time) { q.mu.disk.EndAwaitedSync() }) }
 }
 
-// SyncsBehind reports whether syncs are using all of the disk's time.
-func (q *Queue) SyncsBehind() bool { return q.is((*iopolicy.Disk).SyncsBehind) }
+// SyncsSaturateDisk reports whether syncs are using all of the disk's time.
+func (q *Queue) SyncsSaturateDisk() bool { return q.is((*iopolicy.Disk).SyncsSaturateDisk) }
 
 // Contended reports whether clients have waited for the disk recently, or syncs are behind.
 func (q *Queue) Contended() bool { return q.is((*iopolicy.Disk).Contended) }
@@ -130,7 +130,9 @@ func (q *Queue) recordTransfer(t iopolicy.Grant) {
 	q.mu.disk.RecordTransfer(t, time.Now())
 }
 
-func (q *Queue) end(t iopolicy.Grant) { q.change(func(now time.Time) { q.mu.disk.End(t, now) }) }
+func (q *Queue) end(t iopolicy.Grant) {
+	q.change(func(now time.Time) { q.mu.disk.ReleaseGrant(t, now) })
+}
 
 // change applies an event under the lock, and then grants all requests that may begin.
 func (q *Queue) change(event func(now time.Time)) {
@@ -156,7 +158,7 @@ func (q *Queue) change(event func(now time.Time)) {
 func (q *Queue) grantLocked(class iopolicy.Class, now time.Time) time.Duration {
 	for waiters := &q.mu.waiting[class]; len(*waiters) > 0; *waiters = (*waiters)[1:] {
 		first := (*waiters)[0]
-		t, retry, ok := q.mu.disk.Begin(first.Request, now)
+		t, retry, ok := q.mu.disk.TryGrant(first.Request, now)
 		if !ok {
 			return retry
 		}

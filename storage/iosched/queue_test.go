@@ -59,7 +59,7 @@ func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...iopoli
 	var took []time.Duration
 	var shares []float64
 	synctest.Test(t, func(*testing.T) {
-		q, end, buf := New(iopolicy.MaxStep), time.Now().Add(length), make([]byte, 1<<20)
+		q, end, buf := New(iopolicy.MaxStepBytes), time.Now().Add(length), make([]byte, 1<<20)
 		q.mu.disk = iopolicy.New(4)
 		q.BeginClientIO()()
 		var wg sync.WaitGroup
@@ -74,12 +74,12 @@ func compete(t *testing.T, v *volume, thinkTime time.Duration, classes ...iopoli
 		for _, class := range classes {
 			f := &coldFile{v: v}
 			files = append(files, f)
-			for range []int{iopolicy.Sync: 1, iopolicy.ColdRead: 4, iopolicy.Maintenance: 4}[class] {
+			for range []int{iopolicy.ClassSync: 1, iopolicy.ClassColdRead: 4, iopolicy.ClassMaintenance: 4}[class] {
 				out := q.BackgroundFile(f)
 				repeat([]func(){
-					iopolicy.Sync:        func() { _ = q.Sync(f, 0, 256<<20) },
-					iopolicy.ColdRead:    func() { q.Prefetch(iopolicy.ColdRead, f, 0, 1) },
-					iopolicy.Maintenance: func() { _, _ = out.WriteAt(buf, 1<<30) },
+					iopolicy.ClassSync:        func() { _ = q.Sync(f, 0, 256<<20) },
+					iopolicy.ClassColdRead:    func() { q.Prefetch(iopolicy.ClassColdRead, f, 0, 1) },
+					iopolicy.ClassMaintenance: func() { _, _ = out.WriteAt(buf, 1<<30) },
 				}[class])
 			}
 		}
@@ -120,16 +120,16 @@ func TestSyncsKeepTheDiskBusyUnderContinuousClientIO(t *testing.T) {
 	for v, want := range map[*volume]float64{
 		{perSecond: 3e9, latency: ms / 10}:   0.8,
 		{perSecond: 60e6, latency: 4 * ms}:   0.8,
-		{perSecond: 200e6, latency: 30 * ms}: 0.58, // as with one step of MaxStep after the other
+		{perSecond: 200e6, latency: 30 * ms}: 0.58, // as with one step of MaxStepBytes after the other
 	} {
-		if _, shares := compete(t, v, 0, iopolicy.Sync); shares[0] < want {
+		if _, shares := compete(t, v, 0, iopolicy.ClassSync); shares[0] < want {
 			t.Errorf("want a share of %v", want)
 		}
 	}
 }
 
 func TestSyncsHavePriorityWithoutStarvingOtherClasses(t *testing.T) {
-	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, iopolicy.Sync, iopolicy.ColdRead, iopolicy.Maintenance)
+	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, iopolicy.ClassSync, iopolicy.ClassColdRead, iopolicy.ClassMaintenance)
 	if took > 20*ms || shares[0] < 0.7 || slices.Min(shares) < 0.02 {
 		t.Error("want at most 20 ms, a share of 0.7 for the syncs, and 0.02 for each other class")
 	}

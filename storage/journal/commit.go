@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// Request asks for the sync of a log.
-type Request struct {
+// SyncRequest asks for the sync of a log.
+type SyncRequest struct {
 	Log *commitlog.Log
 	// Synced is the result. If it is true, all earlier appends to the log are durable, or belong to
 	// an earlier request that is still in flight. Otherwise the log needs its own sync.
@@ -24,9 +24,9 @@ type Request struct {
 // commit before it.
 type commit struct {
 	*buffers
-	requests []*Request
+	requests []*SyncRequest
 	file     *file
-	place    wal.Place
+	place    wal.CommitPosition
 	// A commit is written after writeAfter has finished, and finishes after finishAfter. Otherwise a
 	// crash could leave a commit in one file without an earlier commit in the previous file.
 	writeAfter, finishAfter *commit
@@ -52,7 +52,7 @@ func (c *commit) wait() error {
 // Sync makes the appends to the logs durable, for each log that the journal accepts, and calls the
 // logs' OnSynced callbacks. After an error, the requests that are not Synced are left as if Sync
 // had not been called.
-func (j *Journal) Sync(requests []Request) error {
+func (j *Journal) Sync(requests []SyncRequest) error {
 	for len(requests) > 0 {
 		var c *commit
 		if c, requests = j.assemble(requests); c == nil {
@@ -62,7 +62,7 @@ func (j *Journal) Sync(requests []Request) error {
 			return err
 		}
 		for _, r := range c.requests {
-			r.part.Notify()
+			r.part.NotifySynced()
 		}
 	}
 	return nil
@@ -70,8 +70,8 @@ func (j *Journal) Sync(requests []Request) error {
 
 // assemble builds a commit for the first requests, if they need one, and returns the remaining
 // requests. It checks the logs under the journal's lock. For a log that is being deleted, this
-// ensures that Release either comes after the log's entry, or that no entry is added.
-func (j *Journal) assemble(requests []Request) (c *commit, rest []Request) {
+// ensures that InvalidateLog either comes after the log's entry, or that no entry is added.
+func (j *Journal) assemble(requests []SyncRequest) (c *commit, rest []SyncRequest) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.mu.current == nil || j.mu.failed {
@@ -109,7 +109,7 @@ func (j *Journal) assemble(requests []Request) (c *commit, rest []Request) {
 	return c, requests
 }
 
-func (f *file) fits(c *commit) bool { return f.size+wal.Size(len(c.entries)) <= f.length }
+func (f *file) fits(c *commit) bool { return f.size+wal.CommitSizeOnDisk(len(c.entries)) <= f.length }
 
 func (j *Journal) newCommitLocked() *commit {
 	c := &commit{done: make(chan struct{})}
@@ -123,7 +123,7 @@ func (j *Journal) newCommitLocked() *commit {
 }
 
 // add adds the new bytes of the log at path to a commit, and reports whether it did.
-func (j *Journal) add(c *commit, r *Request, path string) bool {
+func (j *Journal) add(c *commit, r *SyncRequest, path string) bool {
 	p := &r.part
 	if !p.Begin(r.Log, path, j.o.MinFileBytes/4) {
 		return false
@@ -146,11 +146,11 @@ func (j *Journal) add(c *commit, r *Request, path string) bool {
 
 // placeLocked puts a commit at the end of the current file.
 func (j *Journal) placeLocked(c *commit) {
-	f, size := j.mu.current, wal.Size(len(c.entries))
+	f, size := j.mu.current, wal.CommitSizeOnDisk(len(c.entries))
 	if f.size == 0 {
 		f.previous = j.mu.last
 	}
-	c.file, c.place = f, wal.Place{ID: f.id.number, Pos: f.size, Synced: f.synced}
+	c.file, c.place = f, wal.CommitPosition{ID: f.id.number, Pos: f.size, Synced: f.synced}
 	c.writeAfter, c.finishAfter = f.previous, j.mu.last
 	f.size += size
 	f.length, f.last, j.mu.last = max(f.length, f.size), c, c
@@ -169,7 +169,7 @@ func (j *Journal) write(c *commit) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if c.err == nil {
-		c.file.synced = c.place.Pos + wal.Size(len(c.entries))
+		c.file.synced = c.place.Pos + wal.CommitSizeOnDisk(len(c.entries))
 	} else if c.file == j.mu.current {
 		j.sealLocked()
 	}
@@ -191,9 +191,9 @@ func (j *Journal) finishLocked(c *commit, stored bool) {
 	close(c.done)
 }
 
-// Release durably invalidates the entries of the partition directory with the given name. It writes
+// InvalidateLog durably invalidates the entries of the partition directory with the given name. It writes
 // nothing if there are none. The log must not add entries during the call.
-func (j *Journal) Release(name string) error {
+func (j *Journal) InvalidateLog(name string) error {
 	c, err := j.placeRelease(name)
 	if c == nil {
 		return err

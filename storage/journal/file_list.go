@@ -19,13 +19,13 @@ import (
 // broker, so that the sectors of an earlier file are never mistaken for those of a new one. The
 // lower half is a counter.
 type fileID struct {
-	number wal.ID
+	number wal.FileGeneration
 	format wal.Format
 }
 
 // A Karst release that does not know a file's prefix cannot remove that file from the list, and
 // therefore fails to open the log directory.
-var filePrefixes = [...]string{wal.Sequential: "karst.journal-", wal.Pipelined: "karst.journal-v2-"}
+var filePrefixes = [...]string{wal.FormatSequential: "karst.journal-", wal.FormatPipelined: "karst.journal-v2-"}
 
 func (id fileID) name() string {
 	return fmt.Sprintf("%s%016x", filePrefixes[id.format], uint64(id.number))
@@ -36,7 +36,7 @@ func (id fileID) compare(other fileID) int { return cmp.Compare(id.number, other
 func parseName(name string) (fileID, bool) {
 	for format, prefix := range filePrefixes {
 		number, err := strconv.ParseUint(strings.TrimPrefix(name, prefix), 16, 64)
-		if id := (fileID{wal.ID(number), wal.Format(format)}); err == nil && id.name() == name {
+		if id := (fileID{wal.FileGeneration(number), wal.Format(format)}); err == nil && id.name() == name {
 			return id, true
 		}
 	}
@@ -45,7 +45,7 @@ func parseName(name string) (fileID, bool) {
 
 // listPath returns the directory that lists the files needed for recovery. It contains an empty
 // file of the same name for each of them.
-func listPath(dir string) string { return filepath.Join(dir, dirstate.ShutdownFile) }
+func listPath(dir string) string { return filepath.Join(dir, dirstate.CleanShutdownFile) }
 
 // suffixRetired marks a file that is no longer needed.
 const suffixRetired = ".retired"

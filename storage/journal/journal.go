@@ -30,7 +30,7 @@ type Options struct {
 }
 
 // Journal writes the journal of one log directory. It runs no goroutine, and has no file until the
-// caller asks for one: the caller decides when to call Prepare, Sync and Retire. These methods may
+// caller asks for one: the caller decides when to call PrepareNextFile, Sync and BeginFileRemoval. These methods may
 // run concurrently with each other, and so may several calls of Sync.
 type Journal struct {
 	o      Options
@@ -46,7 +46,7 @@ type Journal struct {
 		current   *file   // the file that accepts commits
 		next      *file   // prepared to follow current
 		spares    []*file // retired files that can be overwritten
-		nextID    wal.ID
+		nextID    wal.FileGeneration
 		journaled map[string]*journaledLog // by the name of the partition's directory
 		last      *commit                  // the newest commit in flight
 		failed    bool                     // a commit has failed, and later commits are still in flight
@@ -71,15 +71,15 @@ type file struct {
 type journaledLog struct {
 	log         *commitlog.Log
 	name        string
-	end         int64  // the offset after the log's journaled records
-	first, last wal.ID // the range of files that may contain the log's records
+	end         int64              // the offset after the log's journaled records
+	first, last wal.FileGeneration // the range of files that may contain the log's records
 }
 
-// New returns the journal of a log directory that has none on disk; see Pending.
+// New returns the journal of a log directory that has none on disk; see Unreplayed.
 func New(o Options) *Journal {
 	j := &Journal{o: o}
 	j.prefix, _ = filepath.Split(filepath.Join(o.Dir, "partition"))
-	j.mu.nextID = wal.ID(binary.BigEndian.Uint32(o.Run[:])) << 32
+	j.mu.nextID = wal.FileGeneration(binary.BigEndian.Uint32(o.Run[:])) << 32
 	j.mu.journaled = map[string]*journaledLog{}
 	return j
 }
@@ -140,7 +140,7 @@ func (j *Journal) path(id fileID) string { return filepath.Join(j.o.Dir, id.name
 
 // Close retires all files. No other call may run or follow.
 func (j *Journal) Close() error {
-	r := j.Retire(RetireAll)
+	r := j.BeginFileRemoval(ScopeAllFiles)
 	if r == nil {
 		return nil
 	}
@@ -152,9 +152,9 @@ func (j *Journal) Close() error {
 	return r.Finish()
 }
 
-// Abandon closes the journal's file descriptors, and leaves its files for the next startup to
+// CloseKeepingFiles closes the journal's file descriptors, and leaves its files for the next startup to
 // replay.
-func (j *Journal) Abandon() {
+func (j *Journal) CloseKeepingFiles() {
 	if !j.mu.TryLock() { // the disk hangs
 		return
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// Pending is a journal that a crash has left in a log directory. Until it is replayed, the segments
+// Unreplayed is a journal that a crash has left in a log directory. Until it is replayed, the segments
 // may be missing records that were reported as synced.
-type Pending struct {
+type Unreplayed struct {
 	// Corruptions holds the first corruption in each file. The corrupt commits are lost, and it is
 	// unknown which logs they belonged to.
 	Corruptions []*files.CorruptError
@@ -36,22 +36,22 @@ type Pending struct {
 
 // Exists reports whether the entries of a log directory include a journal or a part of one.
 func Exists(entries []fs.DirEntry) bool {
-	return dirstate.HasJournalList(entries) || len(journalFiles(entries, "")) > 0
+	return dirstate.HasJournalFileList(entries) || len(journalFiles(entries, "")) > 0
 }
 
 // Read reads and checks the journal of a log directory that is not in use, and changes nothing. The
 // result is nil if there is none.
-func Read(fsys vfs.FS, dir string) (*Pending, error) {
+func Read(fsys vfs.FS, dir string) (*Unreplayed, error) {
 	entries, err := fsys.ReadDir(dir)
 	if err != nil || !Exists(entries) {
 		return nil, err
 	}
-	p := &Pending{fs: fsys, dir: dir, partitions: map[string]bool{}, invalidBelow: map[string]int64{}}
+	p := &Unreplayed{fs: fsys, dir: dir, partitions: map[string]bool{}, invalidBelow: map[string]int64{}}
 	p.unreadable = map[fileID]map[int64]bool{}
 	for _, e := range entries {
 		p.partitions[e.Name()] = vfs.IsDir(fsys, dir, e)
 	}
-	p.hasList = dirstate.HasJournalList(entries)
+	p.hasList = dirstate.HasJournalFileList(entries)
 	if p.hasList {
 		listed, err := fsys.ReadDir(listPath(dir))
 		if err != nil {
@@ -84,7 +84,7 @@ func journalFiles(entries []fs.DirEntry, suffix string) (ids []fileID) {
 }
 
 // eachEntry passes all intact entries to visit, with their number.
-func (p *Pending) eachEntry(visit func(n int64, e entry) error) (corruptions []*files.CorruptError, err error) {
+func (p *Unreplayed) eachEntry(visit func(n int64, e entry) error) (corruptions []*files.CorruptError, err error) {
 	var n int64
 	visitCommit := func(commit []byte) error {
 		for ; len(commit) > 0; n++ {
@@ -116,7 +116,7 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (corruptions []*
 		}
 		if bad == nil && n > before && !slices.Contains(p.listed, id) {
 			bad = &files.CorruptError{Path: path, Pos: -1, Reason: "this journal file is no longer listed in " +
-				dirstate.ShutdownFile + ", so another program may have changed the logs"}
+				dirstate.CleanShutdownFile + ", so another program may have changed the logs"}
 		}
 		if bad != nil {
 			corruptions = append(corruptions, bad)
@@ -126,7 +126,7 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (corruptions []*
 }
 
 // readFile is like wal.Read, but reports a persistently unreadable sector as corruption.
-func (p *Pending) readFile(f vfs.File, id fileID, visit func(commit []byte) error) (*files.CorruptError, error) {
+func (p *Unreplayed) readFile(f vfs.File, id fileID, visit func(commit []byte) error) (*files.CorruptError, error) {
 	firstPass := p.unreadable[id] == nil
 	if firstPass {
 		p.unreadable[id] = map[int64]bool{}
@@ -141,7 +141,7 @@ func (p *Pending) readFile(f vfs.File, id fileID, visit func(commit []byte) erro
 // Remove deletes the journal, whose records the caller has made durable in the segments. A corrupt
 // file is kept, with the suffix files.SuffixCorrupt. An interrupted Remove leaves the newer files,
 // which can be replayed again.
-func (p *Pending) Remove() error {
+func (p *Unreplayed) Remove() error {
 	for _, id := range p.ids {
 		suffix, path := suffixRetired, filepath.Join(p.dir, id.name())
 		if slices.ContainsFunc(p.Corruptions, func(d *files.CorruptError) bool { return d.Path == path }) {
@@ -162,12 +162,12 @@ func (p *Pending) Remove() error {
 		}
 	}
 	entries, err := p.fs.ReadDir(p.dir)
-	return errors.Join(err, RemoveRetired(p.fs, p.dir, entries))
+	return errors.Join(err, DeleteObsoleteFiles(p.fs, p.dir, entries))
 }
 
-// RemoveRetired deletes the retired files among the entries of a log directory that has no pending
+// DeleteObsoleteFiles deletes the retired files among the entries of a log directory that has no pending
 // journal.
-func RemoveRetired(fsys vfs.FS, dir string, entries []fs.DirEntry) (err error) {
+func DeleteObsoleteFiles(fsys vfs.FS, dir string, entries []fs.DirEntry) (err error) {
 	for _, id := range journalFiles(entries, suffixRetired) {
 		err = errors.Join(err, fsys.Remove(filepath.Join(dir, id.name()+suffixRetired)))
 	}

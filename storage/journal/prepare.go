@@ -7,16 +7,16 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// NextFileSize returns the size of the file that Prepare would add. The size grows with the bytes
+// NextFileSize returns the size of the file that PrepareNextFile would add. The size grows with the bytes
 // that are waiting for retirement, so that a quiet journal is small and a busy one rarely switches
 // files.
 func (j *Journal) NextFileSize() int64 {
 	return min(max(int64(1)<<bits.Len64(uint64(j.Bytes())), j.o.MinFileBytes), j.o.MaxFileBytes)
 }
 
-// Prepare adds a file, unless one is prepared already. The new file accepts commits immediately if
+// PrepareNextFile adds a file, unless one is prepared already. The new file accepts commits immediately if
 // there is no current file, and otherwise when the current file is full.
-func (j *Journal) Prepare() error { return j.prepare(j.NextFileSize()) }
+func (j *Journal) PrepareNextFile() error { return j.prepare(j.NextFileSize()) }
 
 func (j *Journal) prepare(length int64) error {
 	j.listing.Lock()
@@ -59,7 +59,7 @@ func (j *Journal) beginFile(length int64) (f, spare *file) {
 		spare, j.mu.spares = j.mu.spares[n-1], j.mu.spares[:n-1]
 	}
 	j.mu.nextID++
-	return &file{id: fileID{j.mu.nextID, wal.Pipelined}, length: length}, spare
+	return &file{id: fileID{j.mu.nextID, wal.FormatPipelined}, length: length}, spare
 }
 
 // fill extends f to its length with zeros, under a name that a replay ignores. If it reuses a spare
@@ -77,7 +77,7 @@ func (j *Journal) fill(f, spare *file) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(wal.Zero(opened, written, f.length), opened.Close())
+	return errors.Join(wal.FillWithZeros(opened, written, f.length), opened.Close())
 }
 
 // remove deletes a file that is not listed. If that fails, the next startup deletes the file.

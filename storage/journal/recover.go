@@ -38,12 +38,12 @@ func Recover(fsys vfs.FS, dir string, last *dirstate.State) ([]*files.CorruptErr
 
 // losesRecords reports whether the journal's corruption may have caused a loss of records. If the
 // process was only killed, the segments contain all records, unless another program has run since.
-func (p *Pending) losesRecords(last *dirstate.State) bool {
+func (p *Unreplayed) losesRecords(last *dirstate.State) bool {
 	return len(p.Corruptions) > 0 && (!last.PageCacheSurvived() || !p.hasList)
 }
 
 // restore makes the journal's surviving records durable in the segments.
-func (p *Pending) restore(last *dirstate.State) error {
+func (p *Unreplayed) restore(last *dirstate.State) error {
 	disk, err := p.fs.OpenDisk(p.dir)
 	if err == nil {
 		defer func() { _ = disk.Close() }()

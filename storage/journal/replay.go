@@ -30,8 +30,8 @@ const replayBufferBytes = 16 << 20
 // If the journal is corrupt, Replay salvages the intact commits. A lost commit may have contained a
 // release entry, so Replay then writes only to a log's last segment, and never overwrites different
 // bytes.
-func (p *Pending) Replay(disk vfs.Disk) error {
-	r := replay{Pending: p, segments: map[segmentID]*segmentReplay{}}
+func (p *Unreplayed) Replay(disk vfs.Disk) error {
+	r := replay{Unreplayed: p, segments: map[segmentID]*segmentReplay{}}
 	if r.salvaging() && !p.hasList { // another program may have shut down cleanly since, and recorded the logs' ends
 		if err := dirstate.RemoveShutdownMarkers(p.fs, p.dir); err != nil {
 			return err
@@ -56,7 +56,7 @@ func (p *Pending) Replay(disk vfs.Disk) error {
 }
 
 type replay struct {
-	*Pending
+	*Unreplayed
 	segments map[segmentID]*segmentReplay
 	order    []*segmentReplay
 	buffered int
@@ -222,7 +222,7 @@ func (r *replay) recordLosses() error {
 // that header and removes the index.
 func (r *replay) exposeHole(s *segmentReplay) error {
 	hole := s.size
-	if err := commitlog.WalkFile(r.fs, s.path, s.base, func(pos int64, _ batch.Batch, bad error) error {
+	if err := commitlog.WalkSegmentFile(r.fs, s.path, s.base, func(pos int64, _ batch.Batch, bad error) error {
 		if bad != nil {
 			hole = min(hole, pos)
 		}

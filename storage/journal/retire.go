@@ -10,33 +10,33 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// RetireScope selects the files that a Retirement covers.
-type RetireScope int
+// RemovalScope selects the files that a FileRemoval covers.
+type RemovalScope int
 
 const (
-	// RetireSealed selects the files that accept no more commits. Those that were filled completely
+	// ScopeSealedFiles selects the files that accept no more commits. Those that were filled completely
 	// are kept for reuse.
-	RetireSealed RetireScope = iota
-	// RetireUsed also selects the current file. No file is kept for reuse, so that the records are
+	ScopeSealedFiles RemovalScope = iota
+	// ScopeUsedFiles also selects the current file. No file is kept for reuse, so that the records are
 	// removed from the disk.
-	RetireUsed
-	// RetireAll also selects the prepared file, so that no journal remains.
-	RetireAll
+	ScopeUsedFiles
+	// ScopeAllFiles also selects the prepared file, so that no journal remains.
+	ScopeAllFiles
 )
 
-// Retirement removes the oldest files from a journal once their logs are synced. The caller syncs
+// FileRemoval removes the oldest files from a journal once their logs are synced. The caller syncs
 // the logs with SyncLog, at any rate that it chooses, and then calls Finish. A journal has at most
-// one Retirement at a time, but the caller may abandon one at any point.
-type Retirement struct {
+// one FileRemoval at a time, but the caller may abandon one at any point.
+type FileRemoval struct {
 	j      *Journal
-	scope  RetireScope
+	scope  RemovalScope
 	files  []*file
 	unused []*file
 	logs   []journaledLog
 }
 
-// Retire seals the files of a scope and returns their Retirement, or nil if there are none.
-func (j *Journal) Retire(scope RetireScope) *Retirement {
+// BeginFileRemoval seals the files of a scope and returns their FileRemoval, or nil if there are none.
+func (j *Journal) BeginFileRemoval(scope RemovalScope) *FileRemoval {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for range scope {
@@ -45,7 +45,7 @@ func (j *Journal) Retire(scope RetireScope) *Retirement {
 	if len(j.mu.sealed) == 0 {
 		return nil
 	}
-	r := &Retirement{j: j, scope: scope, files: slices.Clone(j.mu.sealed)}
+	r := &FileRemoval{j: j, scope: scope, files: slices.Clone(j.mu.sealed)}
 	for _, h := range j.mu.journaled {
 		if h.first <= r.files[len(r.files)-1].id.number {
 			r.logs = append(r.logs, *h)
@@ -56,11 +56,11 @@ func (j *Journal) Retire(scope RetireScope) *Retirement {
 }
 
 // NumLogs is the number of logs that have records in the files.
-func (r *Retirement) NumLogs() int { return len(r.logs) }
+func (r *FileRemoval) NumLogs() int { return len(r.logs) }
 
 // SyncLog syncs log i by calling sync, unless it has been synced meanwhile. It can be called for
 // several logs at a time, and again after an error.
-func (r *Retirement) SyncLog(i int, sync func(*commitlog.Log) error) error {
+func (r *FileRemoval) SyncLog(i int, sync func(*commitlog.Log) error) error {
 	h := r.logs[i]
 	if h.log.RecoveryPoint() >= h.end || sync(h.log) == nil {
 		return nil
@@ -80,7 +80,7 @@ func (r *Retirement) SyncLog(i int, sync func(*commitlog.Log) error) error {
 
 // Finish retires the files, after SyncLog has succeeded for every log. It can be called again after
 // an error.
-func (r *Retirement) Finish() error {
+func (r *FileRemoval) Finish() error {
 	for ; len(r.files) > 0; r.files = r.files[1:] {
 		if err := r.unlist(r.files[0]); err != nil {
 			return err
@@ -95,9 +95,9 @@ func (r *Retirement) Finish() error {
 }
 
 // unlist removes the oldest file from the list of files that recovery needs. The journal forgets
-// the file only after that change is durable, because Release must know about every entry that
+// the file only after that change is durable, because InvalidateLog must know about every entry that
 // could be replayed after a crash.
-func (r *Retirement) unlist(f *file) error {
+func (r *FileRemoval) unlist(f *file) error {
 	j := r.j
 	_ = f.last.wait()
 	j.listing.Lock()
@@ -105,7 +105,7 @@ func (r *Retirement) unlist(f *file) error {
 	j.mu.Lock()
 	listed := j.listedLocked()
 	j.mu.Unlock()
-	if !slices.Contains(listed, f) { // a later Retirement has already retired it
+	if !slices.Contains(listed, f) { // a later FileRemoval has already retired it
 		return nil
 	}
 	f.close()
@@ -129,7 +129,7 @@ func (r *Retirement) unlist(f *file) error {
 			delete(j.mu.journaled, name)
 		}
 	}
-	if r.scope == RetireSealed && f.filled && len(listed) > 1 {
+	if r.scope == ScopeSealedFiles && f.filled && len(listed) > 1 {
 		j.mu.spares = append(j.mu.spares, f)
 		return nil
 	}

@@ -58,7 +58,7 @@ func (ps *State) CopyWriteTime(later *State, id int64) {
 
 // CopyWriteTimes calls CopyWriteTime for every producer, before a replay up to the offset end.
 func (ps *State) CopyWriteTimes(later *State, end int64) {
-	ps.Txns.droppedBelow.Store(min(later.Txns.DroppedBelow(), end))
+	ps.Txns.droppedBelow.Store(min(later.Txns.ProducersDroppedBelow(), end))
 	before := len(ps.byID)
 	for id := range ps.byID {
 		ps.CopyWriteTime(later, id)
@@ -69,7 +69,7 @@ func (ps *State) CopyWriteTimes(later *State, end int64) {
 // DropIdle drops the idle producers for which chosen returns true, and returns their number. A
 // producer is idle if it has no open transaction, and its id is not below keepBelow.
 func (ps *State) DropIdle(keepBelow int64, chosen func(id, wroteMs int64) bool) int {
-	before, dropped, remembered := len(ps.byID), ps.Txns.DroppedBelow(), int64(math.MaxInt64)
+	before, dropped, remembered := len(ps.byID), ps.Txns.ProducersDroppedBelow(), int64(math.MaxInt64)
 	for id, p := range ps.byID {
 		switch last, ok := p.last(); {
 		case id < keepBelow:
@@ -87,12 +87,12 @@ func (ps *State) DropIdle(keepBelow int64, chosen func(id, wroteMs int64) bool) 
 	return before - len(ps.byID)
 }
 
-// DroppedBelow returns an offset below which every batch is so old that its producer has been
+// ProducersDroppedBelow returns an offset below which every batch is so old that its producer has been
 // dropped, unless it has written again since.
-func (t *Txns) DroppedBelow() int64 { return t.droppedBelow.Load() }
+func (t *UnstableTxns) ProducersDroppedBelow() int64 { return t.droppedBelow.Load() }
 
 // DropIdleBelow drops the idle producers that the leader has dropped; offset is the leader's
-// DroppedBelow. Without it, a follower that replicates a long log would treat every producer in
+// ProducersDroppedBelow. Without it, a follower that replicates a long log would treat every producer in
 // that log as if it had just written.
 func (ps *State) DropIdleBelow(offset, keepBelow int64) int {
 	n := ps.DropIdle(keepBelow, func(id, _ int64) bool { return ps.byID[id].offset < offset })
@@ -126,11 +126,11 @@ func (ps *State) Expire(now time.Time, age time.Duration, keepBelow int64) (snap
 	return snapshotDue || dropped > 0
 }
 
-// KeepOnly drops the producers that are not in known, unless they have an open transaction. known
+// DropAllExcept drops the producers that are not in known, unless they have an open transaction. known
 // is ordered by id. The snapshots in the object store have no write times, so a state that is only
-// derived from the previous such snapshot cannot expire producers by time. It uses KeepOnly to
+// derived from the previous such snapshot cannot expire producers by time. It uses DropAllExcept to
 // follow the log's own state instead.
-func (ps *State) KeepOnly(known []Info) {
+func (ps *State) DropAllExcept(known []Info) {
 	maps.DeleteFunc(ps.byID, func(id int64, p *entry) bool {
 		_, found := slices.BinarySearchFunc(known, id, func(i Info, id int64) int { return cmp.Compare(i.ID, id) })
 		return !found && p.txnFirst < 0

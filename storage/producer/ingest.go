@@ -35,22 +35,22 @@ func IngestEndMarkers(producers []Info, localIDsBelow, nowMs int64) (markers []b
 	for _, p := range producers {
 		collides = collides || p.ID < localIDsBelow
 		if p.TxnFirst >= 0 {
-			markers = append(markers, batch.EndTxnMarker(batch.Marker{
+			markers = append(markers, batch.EndTxnMarker(batch.TxnMarker{
 				ProducerID: p.ID, ProducerEpoch: p.Epoch, CoordinatorEpoch: max(p.CoordinatorEpoch, 0), Timestamp: nowMs,
 			}))
 		}
 	}
 	if collides {
-		markers = append(markers, batch.EndTxnMarker(batch.Marker{ProducerID: ResetProducerID, Timestamp: nowMs}))
+		markers = append(markers, batch.EndTxnMarker(batch.TxnMarker{ProducerID: ResetProducerID, Timestamp: nowMs}))
 	}
 	return markers
 }
 
-// DropIngested drops the producers if the given leader epoch is at least IngestEpochGap above that
+// DropIngestedProducers drops the producers if the given leader epoch is at least IngestEpochGap above that
 // of the last batch, and reports whether there were any. Apply and ApplyMarker call it themselves.
 // A leader calls it before it looks up a local producer in the state. See RecoveryEpochGap for
 // longer jumps.
-func (ps *State) DropIngested(leaderEpoch int32) bool {
+func (ps *State) DropIngestedProducers(leaderEpoch int32) bool {
 	if leaderEpoch >= RecoveryEpochGap && leaderEpoch-RecoveryEpochGap >= ps.leaderEpoch {
 		return ps.markProducersFormer()
 	}
@@ -63,7 +63,7 @@ func (ps *State) DropIngested(leaderEpoch int32) bool {
 
 // noteLeaderEpoch records the leader epoch of a batch that is about to be applied.
 func (ps *State) noteLeaderEpoch(epoch int32) {
-	ps.DropIngested(epoch)
+	ps.DropIngestedProducers(epoch)
 	if epoch >= 0 {
 		ps.leaderEpoch = epoch
 	}

@@ -16,7 +16,7 @@ type Marker struct {
 	LeaderEpoch      int32
 	Offset           int64
 	Timestamp        int64
-	Decision         uint64 // see batch.Marker
+	Decision         uint64 // see batch.TxnMarker
 }
 
 // ParseMarker reads a commit or abort marker that already has its offset. It returns false for any
@@ -37,7 +37,7 @@ func ParseMarker(b batch.Batch) (Marker, bool) {
 // ignores.
 func (ps *State) Replay(b batch.Batch, nowMs int64) {
 	if !b.Control() {
-		ps.Apply(b, nowMs)
+		ps.ApplyBatch(b, nowMs)
 	} else if m, ok := ParseMarker(b); ok {
 		ps.ApplyMarker(m, nowMs)
 	}
@@ -60,12 +60,12 @@ func (ps *State) CheckMarker(m Marker) error {
 }
 
 // AbortedTxnEntry returns the transaction index entry for m, if m aborts an open transaction. Call it before ApplyMarker.
-func (ps *State) AbortedTxnEntry(m Marker) (files.TxnEntry, bool) {
+func (ps *State) AbortedTxnEntry(m Marker) (files.TxnIndexEntry, bool) {
 	p := ps.byID[m.ProducerID]
 	if m.Commit || p == nil || p.txnFirst < 0 {
-		return files.TxnEntry{}, false
+		return files.TxnIndexEntry{}, false
 	}
-	return files.TxnEntry{
+	return files.TxnIndexEntry{
 		ProducerID: m.ProducerID, First: p.txnFirst, Last: m.Offset,
 		Stable: ps.Txns.stableAfter(m.ProducerID, m.Offset),
 	}, true
@@ -83,7 +83,7 @@ func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
 	p := ps.getOrCreate(m.ProducerID, m.Epoch, nowMs)
 	p.coordinatorEpoch = max(p.coordinatorEpoch, m.CoordinatorEpoch)
 	p.timestamp, p.lastWrite, p.marker, p.offset = m.Timestamp, nowMs, m.Offset, m.Offset
-	p.lastDecision = cmp.Or(m.Decision, DecisionUnknown)
+	p.lastDecision = cmp.Or(m.Decision, UnknownTxnDecisionID)
 	first, p.txnFirst = p.txnFirst, -1
 	if first < 0 {
 		return -1

@@ -27,7 +27,7 @@ import (
 //
 // The next block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
 //
-// A log's own snapshots continue with "WROTE", then Txns.DroppedBelow, and the time and the offset
+// A log's own snapshots continue with "WROTE", then Txns.ProducersDroppedBelow, and the time and the offset
 // of each producer's last write, all as int64.
 //
 // If there are former producers, the last block is "FORMER", then the id of each as an int64.
@@ -85,7 +85,7 @@ func encodeSnapshot(ps *State, dated bool) []byte {
 		p = be.AppendUint32(append(p, leaderEpochMagic...), uint32(ps.leaderEpoch))
 	}
 	if dated {
-		p = be.AppendUint64(append(p, wroteMagic...), uint64(ps.Txns.DroppedBelow()))
+		p = be.AppendUint64(append(p, wroteMagic...), uint64(ps.Txns.ProducersDroppedBelow()))
 		for _, e := range all {
 			p, e.saved = be.AppendUint64(be.AppendUint64(p, uint64(e.lastWrite)), uint64(e.offset)), true
 		}
@@ -102,9 +102,9 @@ func encodeSnapshot(ps *State, dated bool) []byte {
 
 // needsDecisionBlock reports whether a snapshot must store the id of the producer's last commit or
 // abort decision (p.lastDecision). It must if the producer uses transactions and the id is known. A
-// snapshot without that block implies DecisionUnknown.
+// snapshot without that block implies UnknownTxnDecisionID.
 func (p *entry) needsDecisionBlock() bool {
-	return p.lastDecision != DecisionUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
+	return p.lastDecision != UnknownTxnDecisionID && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
 }
 
 func appendBatchEntry(p []byte, s BatchMetadata, timestamp int64) []byte {
@@ -245,16 +245,16 @@ func decodeEarlierBatches(p []byte, order []*entry) (rest []byte, ok bool) {
 	return p, true
 }
 
-// Backfill adds the earlier batches to a state that came from Kafka's snapshot, which has one batch per producer. walk
+// BackfillRecentBatches adds the earlier batches to a state that came from Kafka's snapshot, which has one batch per producer. walk
 // visits batch headers up to the snapshot's offset. If it fails, the state stays as it is.
-func (ps *State) Backfill(walk func(visit func(batch.Batch)) error) {
+func (ps *State) BackfillRecentBatches(walk func(visit func(batch.Batch)) error) {
 	if len(ps.byID) == 0 {
 		return
 	}
 	seen := NewState(math.MaxInt)
 	err := walk(func(h batch.Batch) {
 		if ps.byID[h.ProducerID()] != nil && !h.Control() {
-			seen.Apply(h, 0)
+			seen.ApplyBatch(h, 0)
 		}
 	})
 	if err != nil {

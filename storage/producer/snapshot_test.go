@@ -38,10 +38,10 @@ func TestSnapshotKeepsFiveBatchesAndTransactions(t *testing.T) {
 	ps := NewState(10)
 	at := int64(0)
 	for i := range 7 {
-		b := fixture.Transactional(fixture.Idempotent(3, int32(i*2), 2)).Build()
+		b := fixture.TransactionalSpec(fixture.IdempotentSpec(3, int32(i*2), 2)).Build()
 		b.SetBaseOffset(at)
 		at = b.NextOffset()
-		ps.Apply(b, 0)
+		ps.ApplyBatch(b, 0)
 	}
 	ps.ApplyMarker(Marker{ProducerID: 7, Epoch: 1, CoordinatorEpoch: 4, Offset: at, Timestamp: 5}, 0)
 	got, earlier, ok := DecodeSnapshot(EncodeSnapshotWithTimes(ps), 10)
@@ -70,7 +70,7 @@ func TestSnapshotKeepsFiveBatchesAndTransactions(t *testing.T) {
 func FuzzSnapshot(f *testing.F) {
 	f.Add(fixture.Unhex(kafkaSnapshot))
 	ps := NewState(10)
-	ps.Apply(fixture.Transactional(fixture.Idempotent(3, 4, 2)).Build(), 0)
+	ps.ApplyBatch(fixture.TransactionalSpec(fixture.IdempotentSpec(3, 4, 2)).Build(), 0)
 	f.Add(EncodeSnapshot(ps))
 	f.Add(EncodeSnapshotWithTimes(ps))
 	f.Fuzz(func(t *testing.T, p []byte) {

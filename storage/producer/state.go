@@ -42,7 +42,7 @@ type entry struct {
 }
 
 func newEntry(id int64, epoch int16) *entry {
-	return &entry{id: id, epoch: epoch, coordinatorEpoch: -1, txnFirst: -1, marker: -1, lastDecision: DecisionUnknown, timestamp: -1}
+	return &entry{id: id, epoch: epoch, coordinatorEpoch: -1, txnFirst: -1, marker: -1, lastDecision: UnknownTxnDecisionID, timestamp: -1}
 }
 
 func (p *entry) batches() []BatchMetadata { return p.window[:p.n] }
@@ -67,7 +67,7 @@ func (p *entry) remember(s BatchMetadata) {
 // append lock guards it.
 type State struct {
 	byID map[int64]*entry
-	Txns *Txns
+	Txns *UnstableTxns
 	max  int // maximum number of producer ids
 	// next is the offset after the last batch that was applied, or -1 if the state was just read
 	// from a snapshot. skipped is set once a batch began above next, which means that retention or
@@ -81,7 +81,7 @@ type State struct {
 
 // NewState returns an empty state that keeps at most maxIDs producers.
 func NewState(maxIDs int) *State {
-	return &State{Txns: NewTxns(-1), max: maxIDs, leaderEpoch: -1}
+	return &State{Txns: NewUnstableTxns(-1), max: maxIDs, leaderEpoch: -1}
 }
 
 func (ps *State) put(p *entry) {
@@ -91,13 +91,13 @@ func (ps *State) put(p *entry) {
 	ps.byID[p.id] = p
 }
 
-// Check decides whether the log accepts b. For a retry of one of the last five batches it returns
+// CheckBatch decides whether the log accepts b. For a retry of one of the last five batches it returns
 // that batch. It rejects b with *EpochError, *TxnStateError, *OpenTxnError or
 // *OutOfOrderSequenceError.
 //
 // Fencing errors take precedence (KAFKA-19690). An unknown id may start at any sequence, because
 // its state may have expired (KIP-360).
-func (ps *State) Check(b batch.Batch) (dup BatchMetadata, isDup bool, err error) {
+func (ps *State) CheckBatch(b batch.Batch) (dup BatchMetadata, isDup bool, err error) {
 	if b.ProducerID() < 0 {
 		return BatchMetadata{}, false, nil
 	}
@@ -143,8 +143,8 @@ func nextSequence(s int32) int32 {
 	return s + 1
 }
 
-// Apply records a data batch that is in the log, with its offsets stamped.
-func (ps *State) Apply(b batch.Batch, nowMs int64) {
+// ApplyBatch records a data batch that is in the log, with its offsets stamped.
+func (ps *State) ApplyBatch(b batch.Batch, nowMs int64) {
 	ps.noteOffsets(b.BaseOffset(), b.LastOffset())
 	ps.noteLeaderEpoch(b.LeaderEpoch())
 	id := b.ProducerID()
@@ -154,7 +154,7 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	ps.resume(b)
 	p := ps.getOrCreate(id, b.ProducerEpoch(), nowMs)
 	if !b.Transactional() { // snapshots drop this field for producers without transactions, so do the same here
-		p.lastDecision = DecisionUnknown
+		p.lastDecision = UnknownTxnDecisionID
 	}
 	if b.BaseSequence() >= 0 {
 		// A gap in the sequences means that batches were deleted, and perhaps markers too. That matters
@@ -162,7 +162,7 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 		// compaction keeps the last marker, so a marker that was applied is the right one.
 		last, _ := p.last()
 		if ps.skipped && p.lastDecision == 0 && p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
-			p.lastDecision = DecisionUnknown
+			p.lastDecision = UnknownTxnDecisionID
 		}
 		p.remember(BatchMetadata{
 			FirstSeq: b.BaseSequence(), LastSeq: b.LastSequence(),
@@ -218,7 +218,7 @@ func (ps *State) evict() {
 }
 
 // sorted returns all producers ordered by id, which is the order in snapshots and in the result of
-// Infos.
+// DescribeProducers.
 func (ps *State) sorted() []*entry {
 	all := make([]*entry, 0, len(ps.byID))
 	for _, p := range ps.byID {
@@ -250,8 +250,8 @@ type Info struct {
 // Len is the number of producers.
 func (ps *State) Len() int { return len(ps.byID) }
 
-// Infos describes all producers, ordered by id.
-func (ps *State) Infos() []Info {
+// DescribeProducers describes all producers, ordered by id.
+func (ps *State) DescribeProducers() []Info {
 	var infos []Info
 	for _, p := range ps.sorted() {
 		last, _ := p.last()

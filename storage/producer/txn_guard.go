@@ -9,19 +9,19 @@ type TxnGuard struct {
 	Epoch  int16 // newest epoch of the producer, -1 when it is unknown here
 	First  int64 // first offset of the producer's open transaction, -1 for none
 	Marker int64 // offset of the producer's last marker, -1 for none since the log was opened
-	// LastDecision identifies the coordinator's commit or abort decision (batch.Marker.Decision) in
+	// LastDecision identifies the coordinator's commit or abort decision (batch.TxnMarker.Decision) in
 	// the producer's last marker with the producer epoch Epoch. It is 0 if the log has had no such
-	// marker, and DecisionUnknown if the id is not known. If a transaction is open, it began after
+	// marker, and UnknownTxnDecisionID if the id is not known. If a transaction is open, it began after
 	// that decision. The value is derived from the log, and snapshots store it.
 	LastDecision uint64
 }
 
-// DecisionUnknown is the value of TxnGuard.LastDecision if the last marker has no decision id, or
+// UnknownTxnDecisionID is the value of TxnGuard.LastDecision if the last marker has no decision id, or
 // if the log may have lost that marker.
-const DecisionUnknown = math.MaxUint64
+const UnknownTxnDecisionID = math.MaxUint64
 
-// Guard returns the current transaction state of a producer.
-func (ps *State) Guard(producerID int64) TxnGuard {
+// TxnGuard returns the current transaction state of a producer.
+func (ps *State) TxnGuard(producerID int64) TxnGuard {
 	p := ps.current(producerID)
 	if p == nil {
 		return TxnGuard{Epoch: -1, First: -1, Marker: -1}
@@ -29,18 +29,18 @@ func (ps *State) Guard(producerID int64) TxnGuard {
 	return TxnGuard{Epoch: p.epoch, First: p.txnFirst, Marker: p.marker, LastDecision: p.lastDecision}
 }
 
-// CheckNotEnded returns a *TxnChangedError if a transaction of the producer has ended since g was taken.
-func (ps *State) CheckNotEnded(producerID int64, g TxnGuard) error {
-	if ps.Guard(producerID).Marker != g.Marker {
+// CheckTxnNotEnded returns a *TxnChangedError if a transaction of the producer has ended since g was taken.
+func (ps *State) CheckTxnNotEnded(producerID int64, g TxnGuard) error {
+	if ps.TxnGuard(producerID).Marker != g.Marker {
 		return &TxnChangedError{producerID}
 	}
 	return nil
 }
 
-// CheckUnchanged returns a *TxnChangedError if a transaction of the producer has started or ended since g was taken.
-func (ps *State) CheckUnchanged(producerID int64, g TxnGuard) error {
-	if ps.Guard(producerID).First != g.First {
+// CheckTxnUnchanged returns a *TxnChangedError if a transaction of the producer has started or ended since g was taken.
+func (ps *State) CheckTxnUnchanged(producerID int64, g TxnGuard) error {
+	if ps.TxnGuard(producerID).First != g.First {
 		return &TxnChangedError{producerID}
 	}
-	return ps.CheckNotEnded(producerID, g)
+	return ps.CheckTxnNotEnded(producerID, g)
 }

@@ -14,10 +14,10 @@ type openTxn struct{ first, producerID int64 }
 // doneTxn is a transaction whose marker may not have reached all replicas: it still holds back the stable offset.
 type doneTxn struct{ first, marker int64 }
 
-// Txns holds the transactions that limit a log's last stable offset. It has its own lock, so that the high watermark can
+// UnstableTxns holds the transactions that limit a log's last stable offset. It has its own lock, so that the high watermark can
 // move during an append.
-type Txns struct {
-	droppedBelow atomic.Int64 // see DroppedBelow; stored here because it is also read without the lock
+type UnstableTxns struct {
+	droppedBelow atomic.Int64 // see ProducersDroppedBelow; stored here because it is also read without the lock
 
 	first atomic.Int64 // see FirstUnstableOffset
 	mu    struct {
@@ -27,19 +27,19 @@ type Txns struct {
 	}
 }
 
-// NewTxns returns an empty list. first is what FirstUnstableOffset reports until the list changes: -1, or the value
+// NewUnstableTxns returns an empty list. first is what FirstUnstableOffset reports until the list changes: -1, or the value
 // from the last clean shutdown.
-func NewTxns(first int64) *Txns {
-	t := &Txns{}
+func NewUnstableTxns(first int64) *UnstableTxns {
+	t := &UnstableTxns{}
 	t.first.Store(first)
 	return t
 }
 
 // FirstUnstableOffset returns the first offset of the oldest transaction that is open or whose marker is not replicated, or -1.
 // Kafka: ProducerStateManager.firstUnstableOffset.
-func (t *Txns) FirstUnstableOffset() int64 { return t.first.Load() }
+func (t *UnstableTxns) FirstUnstableOffset() int64 { return t.first.Load() }
 
-func (t *Txns) begin(o openTxn) {
+func (t *UnstableTxns) begin(o openTxn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i, _ := slices.BinarySearchFunc(t.mu.open, o, func(a, b openTxn) int { return cmp.Compare(a.first, b.first) })
@@ -47,7 +47,7 @@ func (t *Txns) begin(o openTxn) {
 	t.updateFirstLocked()
 }
 
-func (t *Txns) end(producerID int64, d doneTxn) {
+func (t *UnstableTxns) end(producerID int64, d doneTxn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.open = slices.DeleteFunc(t.mu.open, func(o openTxn) bool { return o.producerID == producerID })
@@ -56,7 +56,7 @@ func (t *Txns) end(producerID int64, d doneTxn) {
 }
 
 // AdvanceHighWatermark drops the transactions whose marker lies below the high watermark.
-func (t *Txns) AdvanceHighWatermark(highWatermark int64) {
+func (t *UnstableTxns) AdvanceHighWatermark(highWatermark int64) {
 	if t.first.Load() < 0 {
 		return
 	}
@@ -73,7 +73,7 @@ func (t *Txns) AdvanceHighWatermark(highWatermark int64) {
 // stableAfter returns the last stable offset to store in the index entry of a producer's aborted
 // transaction: the first offset of the oldest other open transaction, or else one past the marker
 // (ProducerStateManager.lastStableOffset).
-func (t *Txns) stableAfter(producerID, marker int64) int64 {
+func (t *UnstableTxns) stableAfter(producerID, marker int64) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, o := range t.mu.open {
@@ -84,7 +84,7 @@ func (t *Txns) stableAfter(producerID, marker int64) int64 {
 	return marker + 1
 }
 
-func (t *Txns) updateFirstLocked() {
+func (t *UnstableTxns) updateFirstLocked() {
 	first := int64(math.MaxInt64)
 	if len(t.mu.open) > 0 {
 		first = t.mu.open[0].first

@@ -14,12 +14,12 @@ import (
 type Format int
 
 const (
-	// Sequential is what releases 0.4.0 to 0.8.0 wrote. Only one commit was in flight, so a sector's
+	// FormatSequential is what releases 0.4.0 to 0.8.0 wrote. Only one commit was in flight, so a sector's
 	// header ends at byte 20. Commits are not aligned to blocks, and the initial value of the
 	// checksum is the CRC-32C of the ID followed by the sector's number.
-	Sequential Format = iota
-	// Pipelined is what Writer writes.
-	Pipelined
+	FormatSequential Format = iota
+	// FormatPipelined is what Writer writes.
+	FormatPipelined
 )
 
 // ErrMalformed is returned by the callback of Read for a commit that it cannot decode. Read then
@@ -30,7 +30,7 @@ var ErrMalformed = errors.New("an entry cannot be read")
 // corruption, and returns the first corruption that it found. A commit that a crash has interrupted
 // is not corruption: it marks the end of the file, and any later commits that were in flight are
 // ignored too. f must not come from Open.
-func Read(f vfs.File, format Format, id ID, visit func(commit []byte) error) (*files.CorruptError, error) {
+func Read(f vfs.File, format Format, id FileGeneration, visit func(commit []byte) error) (*files.CorruptError, error) {
 	size, err := f.Size()
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func Read(f vfs.File, format Format, id ID, visit func(commit []byte) error) (*f
 
 type reader struct {
 	format  Format
-	id      ID
+	id      FileGeneration
 	path    string
 	sectors []sector // nil for an unwritten or corrupt sector
 	// complete is the number of sectors at the start of the file that cannot belong to an
@@ -63,14 +63,14 @@ func (s sector) first() int  { return int(binary.BigEndian.Uint32(s[12:])) }
 func (s sector) length() int { return int(binary.BigEndian.Uint32(s[16:])) }
 
 func (r *reader) payload(s sector) []byte {
-	if r.format == Sequential {
+	if r.format == FormatSequential {
 		return s[20:]
 	}
 	return s[headerSize:]
 }
 
 func (r *reader) synced(s sector) int {
-	if r.format == Sequential {
+	if r.format == FormatSequential {
 		return s.first()
 	}
 	return int(binary.BigEndian.Uint32(s[20:]))
@@ -89,10 +89,10 @@ func (r *reader) checkSectors(data []byte) {
 	ofID := r.id.checksum()
 	for i := range r.sectors {
 		s, seed := sector(data[i*SectorSize:][:SectorSize]), ofID^uint32(i)
-		if r.format == Sequential {
+		if r.format == FormatSequential {
 			seed = crc32.Update(ofID, castagnoli, binary.BigEndian.AppendUint32(nil, uint32(i)))
 		}
-		hasID := ID(binary.BigEndian.Uint64(s[4:])) == r.id
+		hasID := FileGeneration(binary.BigEndian.Uint64(s[4:])) == r.id
 		hasChecksum := s.length() > 0 && binary.BigEndian.Uint32(s) == crc32.Update(seed, castagnoli, s[12:])
 		if hasID && hasChecksum {
 			r.sectors[i], r.complete = s, max(r.complete, r.synced(s))
@@ -123,7 +123,7 @@ func (r *reader) visitCommits(visit func(commit []byte) error) error {
 			return err
 		}
 		first = end
-		if r.format == Pipelined {
+		if r.format == FormatPipelined {
 			first = int(roundUp(int64(end), BlockSize/SectorSize))
 		}
 	}

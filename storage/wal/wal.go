@@ -43,24 +43,24 @@ const (
 	payloadSize = SectorSize - headerSize
 )
 
-// ID identifies one use of a file. A file that is overwritten needs a new ID, so that its old
+// FileGeneration identifies one use of a file. A file that is overwritten needs a new ID, so that its old
 // sectors count as unwritten.
-type ID uint64
+type FileGeneration uint64
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func (id ID) checksum() uint32 {
+func (id FileGeneration) checksum() uint32 {
 	return crc32.Checksum(binary.BigEndian.AppendUint64(nil, uint64(id)), castagnoli)
 }
 
-// Size returns how many bytes of a file a commit of n bytes takes.
-func Size(n int) int64 {
+// CommitSizeOnDisk returns how many bytes of a file a commit of n bytes takes.
+func CommitSizeOnDisk(n int) int64 {
 	return roundUp(int64(n+payloadSize-1)/payloadSize*SectorSize, BlockSize)
 }
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
-// Open opens a file for Zero and Writer.Commit, and creates it if necessary. Writes bypass the page
+// Open opens a file for FillWithZeros and Writer.Commit, and creates it if necessary. Writes bypass the page
 // cache where the file system allows that.
 func Open(fsys vfs.FS, path string) (vfs.File, error) {
 	return fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|vfs.Direct, 0o644)
@@ -69,9 +69,9 @@ func Open(fsys vfs.FS, path string) (vfs.File, error) {
 // zeroStep is small enough that a commit to another file does not wait long behind it.
 const zeroStep = 256 << 10
 
-// Zero fills the bytes [from, to) of f with zeros, and syncs them. Both positions are multiples of
+// FillWithZeros fills the bytes [from, to) of f with zeros, and syncs them. Both positions are multiples of
 // BlockSize.
-func Zero(f vfs.File, from, to int64) error {
+func FillWithZeros(f vfs.File, from, to int64) error {
 	zeros := aligned(min(zeroStep, to-from))
 	for pos := from; pos < to; pos += zeroStep {
 		if _, err := f.WriteAt(zeros[:min(zeroStep, to-pos)], pos); err != nil {
@@ -88,9 +88,9 @@ func aligned(n int64) []byte {
 	return b[skip : skip+n : skip+n]
 }
 
-// Place is where a commit is written.
-type Place struct {
-	ID  ID
+// CommitPosition is where a commit is written.
+type CommitPosition struct {
+	ID  FileGeneration
 	Pos int64 // 0 for the first commit, and then the previous Pos plus the Size of its commit
 	// Synced is the position below which all commits are known to be synced. It equals Pos if no
 	// other commit is in flight.
@@ -103,15 +103,15 @@ type Writer struct{ buffer []byte }
 // Commit writes a commit, which must not be empty, and syncs it. The commit counts as durable only
 // when all earlier commits of the file do. After an error, no further commit may be written to the
 // file.
-func (w *Writer) Commit(f vfs.File, at Place, commit []byte) error {
+func (w *Writer) Commit(f vfs.File, at CommitPosition, commit []byte) error {
 	if _, err := f.WriteAt(w.encode(at, commit), at.Pos); err != nil {
 		return err
 	}
 	return f.Sync()
 }
 
-func (w *Writer) encode(at Place, commit []byte) []byte {
-	size := Size(len(commit))
+func (w *Writer) encode(at CommitPosition, commit []byte) []byte {
+	size := CommitSizeOnDisk(len(commit))
 	if size > int64(len(w.buffer)) {
 		w.buffer = aligned(size + size/4)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-const someID = ID(0x0102030400000007)
+const someID = FileGeneration(0x0102030400000007)
 
 // sample is a file with four commits, of one, three, nine and two sectors.
 type sample struct {
@@ -30,7 +30,7 @@ func newSample(inFlight int) sample {
 			s.commitOf[len(s.file)/SectorSize+n] = i
 		}
 		starts = append(starts, int64(len(s.file)))
-		at := Place{ID: someID, Pos: starts[i], Synced: starts[max(0, i-inFlight)]}
+		at := CommitPosition{ID: someID, Pos: starts[i], Synced: starts[max(0, i-inFlight)]}
 		s.file, s.commits = append(s.file, new(Writer).encode(at, commit)...), append(s.commits, string(commit))
 	}
 	return s
@@ -66,19 +66,19 @@ func TestCommitsOnTheRealFileSystem(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if err := Zero(f, 0, zeroStep+BlockSize); err != nil {
+	if err := FillWithZeros(f, 0, zeroStep+BlockSize); err != nil {
 		t.Fatal(err)
 	}
 	var w Writer
-	at := Place{ID: someID}
+	at := CommitPosition{ID: someID}
 	for _, c := range want {
 		if err := w.Commit(f, at, []byte(c)); err != nil {
 			t.Fatal(err)
 		}
-		at.Pos += Size(len(c))
+		at.Pos += CommitSizeOnDisk(len(c))
 		at.Synced = at.Pos
 	}
-	if got, corrupt := readFile(t, vfs.OS(), path, Pipelined); corrupt != nil || !slices.Equal(got, want) {
+	if got, corrupt := readFile(t, vfs.OS(), path, FormatPipelined); corrupt != nil || !slices.Equal(got, want) {
 		t.Errorf("%d commits, corruption %v", len(got), corrupt)
 	}
 }
@@ -94,7 +94,7 @@ func TestEveryChangedByteIsCorruption(t *testing.T) {
 		}
 		changed := slices.Clone(s.file)
 		changed[pos] ^= 1 << (pos % 8)
-		got, corrupt := read(t, Pipelined, changed)
+		got, corrupt := read(t, FormatPipelined, changed)
 		if want := slices.Delete(slices.Clone(s.commits), lost, lost+1); !slices.Equal(got, want) {
 			t.Fatalf("byte %d: %d commits are read", pos, len(got))
 		}
@@ -109,12 +109,12 @@ func TestEveryChangedByteIsCorruption(t *testing.T) {
 func TestUnwrittenSectors(t *testing.T) {
 	for inFlight := range 3 {
 		s := newSample(inFlight)
-		ofAnotherUse := new(Writer).encode(Place{ID: someID + 1}, make([]byte, len(s.file)))
+		ofAnotherUse := new(Writer).encode(CommitPosition{ID: someID + 1}, make([]byte, len(s.file)))
 		for name, content := range map[string][]byte{"zeros": make([]byte, len(s.file)), "old sectors": ofAnotherUse} {
 			for index, commit := range s.commitOf {
 				torn, pos := slices.Clone(s.file), index*SectorSize
 				copy(torn[pos:pos+SectorSize], content[pos:])
-				got, corrupt := read(t, Pipelined, torn)
+				got, corrupt := read(t, FormatPipelined, torn)
 				interrupted := commit >= len(s.commits)-1-inFlight
 				if interrupted && (corrupt != nil || !slices.Equal(got, s.commits[:commit])) ||
 					!interrupted && (corrupt == nil || corrupt.Pos != int64(pos) || len(got) != len(s.commits)-1) {
@@ -128,7 +128,7 @@ func TestUnwrittenSectors(t *testing.T) {
 func TestTruncatedLastCommit(t *testing.T) {
 	s := newSample(0)
 	for size := len(s.file) - BlockSize; size < len(s.file)-BlockSize+2*SectorSize; size += 100 {
-		if got, corrupt := read(t, Pipelined, s.file[:size]); corrupt != nil || !slices.Equal(got, s.commits[:3]) {
+		if got, corrupt := read(t, FormatPipelined, s.file[:size]); corrupt != nil || !slices.Equal(got, s.commits[:3]) {
 			t.Errorf("end at %d: %d commits, corruption %v", size, len(got), corrupt)
 		}
 	}
@@ -144,13 +144,13 @@ func TestSequentialFormat(t *testing.T) {
 	for i, size := range []int{10, 985, 984} {
 		want = append(want, string(bytes.Repeat([]byte{byte(i)}, size)))
 	}
-	if got, corrupt := read(t, Sequential, file); corrupt != nil || !slices.Equal(got, want) {
+	if got, corrupt := read(t, FormatSequential, file); corrupt != nil || !slices.Equal(got, want) {
 		t.Errorf("%d commits, corruption %v", len(got), corrupt)
 	}
 	for index, commit := range []int{0, 1, 1, 1, 2, 2} {
 		torn := slices.Clone(file)
 		clear(torn[index*SectorSize:][:SectorSize])
-		got, corrupt := read(t, Sequential, torn)
+		got, corrupt := read(t, FormatSequential, torn)
 		if !slices.Equal(got, slices.Delete(slices.Clone(want), commit, commit+1)) || (corrupt == nil) != (commit == 2) {
 			t.Errorf("sector %d is unwritten: %d commits, corruption %v", index, len(got), corrupt)
 		}
@@ -160,7 +160,7 @@ func TestSequentialFormat(t *testing.T) {
 func FuzzRead(f *testing.F) {
 	f.Add(newSample(1).file)
 	f.Fuzz(func(t *testing.T, file []byte) {
-		for _, format := range []Format{Sequential, Pipelined} {
+		for _, format := range []Format{FormatSequential, FormatPipelined} {
 			commits, _ := read(t, format, file)
 			size := 0
 			for _, c := range commits {

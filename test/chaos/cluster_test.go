@@ -69,7 +69,7 @@ func leaderOf(t testing.TB, l *load, partition int32) int {
 }
 
 // checkHistory checks a history for safety and liveness. faults are the periods of injected faults.
-func checkHistory(t *testing.T, h check.History, faults []check.Fault) {
+func checkHistory(t *testing.T, h check.History, faults []check.FaultPeriod) {
 	t.Helper()
 	workload.CheckHistory(t, h)
 	workload.ReportAnomalies(t, check.Liveness(h, check.LivenessOptions{Faults: faults, Grace: 10 * time.Second}))
@@ -115,7 +115,7 @@ func dumpLog(t *testing.T, dir string, broker int32) check.ReplicaDump {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer log.Abandon()
+	defer log.CloseWithoutSync()
 	d := check.ReplicaDump{Broker: broker, Partition: check.Partition{Topic: topic, Index: index}, Start: log.Start(), HighWatermark: log.End()}
 	in := batch.NewReader(1 << 20)
 	defer in.Close()
@@ -130,7 +130,7 @@ func dumpLog(t *testing.T, dir string, broker int32) check.ReplicaDump {
 			t.Fatal(err)
 		}
 		for {
-			b, rest, err := batch.Next(bytes)
+			b, rest, err := batch.SplitFirst(bytes)
 			if err != nil {
 				break
 			}
@@ -140,11 +140,11 @@ func dumpLog(t *testing.T, dir string, broker int32) check.ReplicaDump {
 			}
 			for in.Next() {
 				r := in.Record()
-				v, err := check.Value(r.Value)
+				v, err := check.DecodePayload(r.Value)
 				if err != nil {
 					t.Errorf("%s at %d: %v", dir, r.Offset, err)
 				}
-				d.Entries = append(d.Entries, check.Entry{Offset: r.Offset, Value: v, Epoch: b.LeaderEpoch()})
+				d.Entries = append(d.Entries, check.LogEntry{Offset: r.Offset, Value: v, Epoch: b.LeaderEpoch()})
 			}
 		}
 	}
@@ -158,7 +158,7 @@ const anyPartition = -1
 // periods that overlap [from, to].
 func longestGap(h check.History, partition int32, from, to time.Duration) time.Duration {
 	longest := time.Duration(0)
-	for _, g := range check.Gaps(h) {
+	for _, g := range check.AvailabilityGaps(h) {
 		if (partition == anyPartition || g.Partition.Index == partition) && g.To >= from && g.From <= to {
 			longest = max(longest, g.Len())
 		}

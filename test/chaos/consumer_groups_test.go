@@ -51,7 +51,7 @@ func newGroupLoad(t *testing.T, members int, consumerProtocol bool) *groupLoad {
 		"group.consumer.min.heartbeat.interval.ms=500", "group.consumer.heartbeat.interval.ms=500")
 	c.Start()
 	c.AwaitHealth()
-	f := &groupLoad{t: t, c: c, l: newLoad(t, c.Bootstrap(), int32(2*members)), partitions: make([]groupPartition, 2*members)}
+	f := &groupLoad{t: t, c: c, l: newLoad(t, c.BootstrapServers(), int32(2*members)), partitions: make([]groupPartition, 2*members)}
 	f.l.createTopic(3)
 	f.client = f.l.Client()
 	f.l.start(loadOptions{Producers: 1, Interval: 2 * time.Millisecond})

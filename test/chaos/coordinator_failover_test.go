@@ -58,7 +58,7 @@ func TestGroupsSurviveKilledCoordinator(t *testing.T) {
 	c := newCluster(t, "offsets.topic.num.partitions=6", "group.initial.rebalance.delay.ms=0")
 	c.Start()
 	c.AwaitHealth()
-	l := newLoad(t, c.Bootstrap(), 6)
+	l := newLoad(t, c.BootstrapServers(), 6)
 	l.createTopic(3)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()

@@ -48,7 +48,7 @@ var corruptions = []struct {
 // lastBatch returns the last whole batch of a segment. A killed broker may leave padding after it.
 func lastBatch(segment []byte) (last batch.Batch) {
 	for {
-		next, after, err := batch.Next(segment)
+		next, after, err := batch.SplitFirst(segment)
 		if err != nil {
 			return last
 		}
@@ -77,7 +77,7 @@ func TestCorruptReplicaAndKillOfAllBrokersLoseNoRecord(t *testing.T) {
 			c := proc.NewCluster(t, 3, "log.segment.bytes=1048576", "replica.high.watermark.checkpoint.interval.ms=3600000")
 			c.Start()
 			c.AwaitHealth()
-			l := newLoad(t, c.Bootstrap(), partitions)
+			l := newLoad(t, c.BootstrapServers(), partitions)
 			l.createTopic(3)
 			l.produceLarge(0, each)
 			c.AwaitHealth()
@@ -91,7 +91,7 @@ func TestCorruptReplicaAndKillOfAllBrokersLoseNoRecord(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			c.Broker(1).Launch()
+			c.Broker(1).StartWithoutWaiting()
 			c.Broker(2).Start()
 			c.Broker(1).Await("start", c.Broker(1).ReportedReady)
 			c.Start()
@@ -109,7 +109,7 @@ func TestLeaderWithCorruptOldBatchIsReplaced(t *testing.T) {
 	c := newCluster(t, "log.segment.bytes=1048576")
 	c.Start()
 	c.AwaitHealth()
-	l := newLoad(t, c.Bootstrap(), 1)
+	l := newLoad(t, c.BootstrapServers(), 1)
 	l.createTopic(3)
 	l.produceLarge(0, records)
 	leader := c.Broker(leaderOf(t, l, 0))
@@ -152,7 +152,7 @@ func (l *load) produceLarge(from, to int64) {
 	for value := from; value < to; value++ {
 		var records []*kgo.Record
 		for p := range l.partitions {
-			records = append(records, &kgo.Record{Topic: topic, Partition: p, Key: make([]byte, 100_000), Value: check.Payload(value)})
+			records = append(records, &kgo.Record{Topic: topic, Partition: p, Key: make([]byte, 100_000), Value: check.EncodePayload(value)})
 		}
 		if err := cl.ProduceSync(ctx, records...).FirstErr(); err != nil {
 			l.T.Fatal(err)
@@ -168,7 +168,7 @@ func expectOnEveryReplica(t *testing.T, c *proc.Cluster, partitions, n int) {
 		for p := range partitions {
 			dir := filepath.Join(b.Data, "log", fmt.Sprintf("%s-%d", topic, p))
 			entries := dumpLog(t, dir, int32(i+1)).Entries
-			if len(entries) != n || slices.ContainsFunc(entries, func(e check.Entry) bool { return e.Value != e.Offset }) {
+			if len(entries) != n || slices.ContainsFunc(entries, func(e check.LogEntry) bool { return e.Value != e.Offset }) {
 				t.Errorf("broker %d has %d of %d records of partition %d: %v", i+1, len(entries), n, p, entries)
 			}
 		}

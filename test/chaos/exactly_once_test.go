@@ -63,9 +63,9 @@ func TestExactlyOncePipelineSurvivesBrokerKills(t *testing.T) {
 	}
 	s.Offsets = g.awaitCommittedEnds()
 	g.end()
-	h := l.ReadBack()
+	h := l.HistoryWithFinalLogs()
 	outputs := 0
-	for p, es := range l.Read(copyTopic) {
+	for p, es := range l.ReadTopics(copyTopic) {
 		h.Final[p] = es
 		outputs += len(es)
 	}
@@ -149,7 +149,7 @@ func (g *copiers) die() {
 func (g *copiers) awaitCommittedEnds() map[check.Partition]int64 {
 	g.T.Helper()
 	ends := map[int32]int64{}
-	for p, inputs := range g.Read(topic) {
+	for p, inputs := range g.ReadTopics(topic) {
 		ends[p.Index] = inputs[len(inputs)-1].Offset + 1
 	}
 	cl := g.Client()
@@ -288,11 +288,11 @@ func (m *copier) copy(ctx context.Context, s *kgo.GroupTransactSession) bool {
 	}
 	var failed atomic.Bool // not an awaited promise, because a dead client never completes one
 	fetches.EachRecord(func(r *kgo.Record) {
-		v, err := check.Value(r.Value)
+		v, err := check.DecodePayload(r.Value)
 		if err != nil {
 			m.T.Error(err)
 		}
-		s.Produce(m.ctx, &kgo.Record{Topic: copyTopic, Partition: r.Partition, Value: check.Payload(v + outputValueShift)}, func(_ *kgo.Record, err error) {
+		s.Produce(m.ctx, &kgo.Record{Topic: copyTopic, Partition: r.Partition, Value: check.EncodePayload(v + outputValueShift)}, func(_ *kgo.Record, err error) {
 			if err != nil {
 				failed.Store(true)
 			}

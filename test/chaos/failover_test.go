@@ -16,7 +16,7 @@ func startLoadedCluster(t *testing.T, step time.Duration) (*proc.Cluster, *load)
 	c := newCluster(t)
 	c.Start()
 	c.AwaitHealth()
-	l := newLoad(t, c.Bootstrap(), 6)
+	l := newLoad(t, c.BootstrapServers(), 6)
 	l.Options = retryOptions(step)
 	l.createTopic(3)
 	c.AwaitHealth()
@@ -32,7 +32,7 @@ func TestKilledLeaderIsReplaced(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, shortTimeout)
 	w := &timeline{t: t, c: c, l: l}
-	var faults []check.Fault
+	var faults []check.FaultPeriod
 	var victims []int32
 	for round := range *rounds {
 		runWithoutFaults()
@@ -44,7 +44,7 @@ func TestKilledLeaderIsReplaced(t *testing.T) {
 		leaderOf(t, l, p)
 		runWithoutFaults()
 		w.end(p)
-		faults, victims = append(faults, check.Fault{What: "kill", From: from, To: l.Now()}), append(victims, p)
+		faults, victims = append(faults, check.FaultPeriod{What: "kill", From: from, To: l.Now()}), append(victims, p)
 		c.Broker(id).Start()
 		c.AwaitHealth()
 	}
@@ -60,7 +60,7 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, shortTimeout)
 	w := &timeline{t: t, c: c, l: l}
-	var faults []check.Fault
+	var faults []check.FaultPeriod
 	var victims []int32
 	for round := range *rounds {
 		runWithoutFaults()
@@ -72,7 +72,7 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 		time.Sleep(6 * time.Second) // the length of the pause
 		c.Broker(id).Signal(syscall.SIGCONT)
 		w.end(p)
-		faults, victims = append(faults, check.Fault{What: "stop", From: from, To: l.Now()}), append(victims, p)
+		faults, victims = append(faults, check.FaultPeriod{What: "stop", From: from, To: l.Now()}), append(victims, p)
 		c.AwaitHealth()
 	}
 	l.Stop()
@@ -86,7 +86,7 @@ func TestPausedLeaderIsReplaced(t *testing.T) {
 func TestRollingRestartCausesNoClientErrors(t *testing.T) {
 	testkit.Slow(t)
 	c, l := startLoadedCluster(t, longTimeout)
-	var faults []check.Fault
+	var faults []check.FaultPeriod
 	var victims []int32
 	for range *rounds {
 		for i, b := range c.Brokers {
@@ -96,7 +96,7 @@ func TestRollingRestartCausesNoClientErrors(t *testing.T) {
 			started := b.Start()
 			c.AwaitHealth()
 			t.Logf("broker %d stopped in %s, started in %s", i+1, stopped.Round(time.Millisecond), started.Round(time.Millisecond))
-			faults, victims = append(faults, check.Fault{What: "restart", From: from, To: l.Now()}), append(victims, anyPartition)
+			faults, victims = append(faults, check.FaultPeriod{What: "restart", From: from, To: l.Now()}), append(victims, anyPartition)
 		}
 	}
 	l.Stop()
@@ -107,14 +107,14 @@ func TestRollingRestartCausesNoClientErrors(t *testing.T) {
 
 // reportFailovers checks the history, and logs the longest stall of the affected partition during
 // each fault.
-func reportFailovers(t *testing.T, l *load, what string, faults []check.Fault, victims []int32) {
+func reportFailovers(t *testing.T, l *load, what string, faults []check.FaultPeriod, victims []int32) {
 	t.Helper()
-	h := l.ReadBack()
+	h := l.HistoryWithFinalLogs()
 	checkHistory(t, h, faults)
 	var gaps []time.Duration
 	for i, f := range faults {
 		gaps = append(gaps, longestGap(h, victims[i], f.From, f.To))
-		for _, g := range check.Gaps(h) {
+		for _, g := range check.AvailabilityGaps(h) {
 			if g.From <= f.To && g.To >= f.From && g.Len() > 500*time.Millisecond {
 				t.Logf("%s %d: %s waits from %s to %s", f.What, i, g.Partition, (g.From - f.From).Round(time.Millisecond), (g.To - f.From).Round(time.Millisecond))
 			}

@@ -33,7 +33,7 @@ func TestOSOneFullDiskOfThreeBlocksNoProducer(t *testing.T) {
 	c.ExpectNoLoss()
 	c.Start()
 	c.AwaitHealth()
-	l := newLoad(t, c.Bootstrap(), 6)
+	l := newLoad(t, c.BootstrapServers(), 6)
 	l.createTopic(3)
 	l.produceLarge(0, 2)
 	filler := filepath.Join(disk, "filler")

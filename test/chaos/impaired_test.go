@@ -25,14 +25,14 @@ func TestOSEveryBrokerReportsBlockedPorts(t *testing.T) {
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	closed, others := c.Broker(3), []int{1, 2}
 
-	network.DropPort(7946).OneWay(t, others, []int{3})
+	network.DropPort(7946).ApplyOneWay(t, others, []int{3})
 	if f := c.AwaitFinding("gossip-unreachable"); !strings.Contains(f.Fix, closed.Gossip) {
 		t.Errorf("%+v", f)
 	}
 	network.Heal(t)
 	c.AwaitNoFinding("gossip-unreachable")
 
-	network.DropPort(9093).OneWay(t, others, []int{3})
+	network.DropPort(9093).ApplyOneWay(t, others, []int{3})
 	if f := c.AwaitFinding("broker-impaired"); f.Subject != "broker 3" || !strings.Contains(f.Fix, closed.Cluster) {
 		t.Errorf("%+v", f)
 	}
@@ -57,7 +57,7 @@ func TestOSEveryBrokerReportsBlockedPorts(t *testing.T) {
 
 func TestOSUnreachableLeaderIsReplacedDespiteShortLagTime(t *testing.T) {
 	c := startNetworkedCluster(t, 3, "replica.lag.time.max.ms=1000")
-	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.DefaultProduceTopic("t"))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(c.BootstrapServers()...), kgo.DefaultProduceTopic("t"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestOSUnreachableLeaderIsReplacedDespiteShortLagTime(t *testing.T) {
 			cl.ProduceSync(ctx, kgo.StringRecord("b"))
 		}
 	})
-	network.DropPort(9093).OneWay(t, []int{one, other}, []int{closed})
+	network.DropPort(9093).ApplyOneWay(t, []int{one, other}, []int{closed})
 	testkit.Eventually(t, "another broker leads", func() bool {
 		topics, _ := kadm.NewClient(cl).ListTopics(t.Context(), "t")
 		leader := int(topics["t"].Partitions[0].Leader)

@@ -25,7 +25,7 @@ func startTxnCluster(t *testing.T, partitions int32, settings ...string) (*proc.
 	c := newCluster(t, append(settings, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500")...)
 	c.Start()
 	c.AwaitHealth()
-	l := newLoad(t, c.Bootstrap(), partitions)
+	l := newLoad(t, c.BootstrapServers(), partitions)
 	l.createTopic(3)
 	c.AwaitHealth()
 	t.Cleanup(func() {
@@ -57,7 +57,7 @@ func runWithKills(t *testing.T, partitions int32, start func(l *load, i int, see
 	runWithoutFaults()
 	stop()
 	workers.Wait()
-	return l.ReadBack(), a
+	return l.HistoryWithFinalLogs(), a
 }
 
 // killer kills brokers and restarts them.
@@ -95,7 +95,7 @@ func (a *killer) kill(victims func() []*proc.Broker) {
 		runWithoutFaults() // the other brokers run without it
 	}
 	for _, b := range brokers {
-		b.Launch()
+		b.StartWithoutWaiting()
 	}
 	a.cluster.AwaitHealth()
 	a.kills++

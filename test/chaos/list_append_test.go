@@ -38,7 +38,7 @@ func checkTransactions(t *testing.T, h check.History, kills int) {
 	outcomes := map[string]int{}
 	for _, x := range h.Txns {
 		switch {
-		case x.Outcome != check.OK:
+		case x.Outcome != check.OutcomeOK:
 			outcomes[string(x.Outcome)]++
 		case x.Commit:
 			outcomes["committed"]++
@@ -50,7 +50,7 @@ func checkTransactions(t *testing.T, h check.History, kills int) {
 		t.Error("nothing was committed or nothing read: the load did not run")
 	}
 	t.Logf("%d kills; %d transactions %v, %d appends, %d reads; legal circles: %d of writes, %d of writes and reads; illegal anomalies: %d", kills, len(h.Txns),
-		outcomes, len(h.Writes), len(h.Reads), len(check.OfKind(found, check.WriteCycle)), len(check.OfKind(found, check.MixedCycle)), len(check.Illegal(found)))
+		outcomes, len(h.Writes), len(h.Reads), len(check.AnomaliesOfKind(found, check.AnomalyWriteCycle)), len(check.AnomaliesOfKind(found, check.AnomalyMixedCycle)), len(check.IllegalAnomalies(found)))
 }
 
 // appender is a client whose transactions read and append.
@@ -94,13 +94,13 @@ func (w *appender) close() {
 func (w *appender) transact(id int64) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	x := check.Txn{ID: id, Process: w.process, Invoke: w.Now(), Commit: w.random.IntN(6) != 0, Outcome: check.Unknown}
+	x := check.Txn{ID: id, Process: w.process, Invoke: w.Now(), Commit: w.random.IntN(6) != 0, Outcome: check.OutcomeUnknown}
 	defer func() {
 		x.Complete = w.Now()
 		w.Recorder.Txn(x)
 	}()
 	if err := w.producer.BeginTransaction(); err != nil {
-		x.Outcome = check.Failed
+		x.Outcome = check.OutcomeFailed
 		return false
 	}
 	var failed error
@@ -119,7 +119,7 @@ func (w *appender) transact(id int64) bool {
 	if failed = errors.Join(failed, w.producer.EndTransaction(ctx, kgo.TransactionEndTry(x.Commit))); failed != nil {
 		return false
 	}
-	x.Outcome = check.OK
+	x.Outcome = check.OutcomeOK
 	return true
 }
 
@@ -151,8 +151,8 @@ func (w *appender) read(ctx context.Context, txn int64) {
 	stable.Each(func(o kadm.ListedOffset) {
 		if o.Err == nil {
 			ends[o.Partition] = o.Offset
-			w.Recorder.Observation(check.Observation{
-				Process: w.process, Bound: check.StableOffset, Partition: check.Partition{Topic: topic, Index: o.Partition},
+			w.Recorder.ObserveBound(check.BoundObservation{
+				Process: w.process, Bound: check.BoundStableOffset, Partition: check.Partition{Topic: topic, Index: o.Partition},
 				Offset: o.Offset, Invoke: asked, Complete: w.Now(),
 			})
 		}

@@ -88,7 +88,7 @@ func (l *load) createTopic(replicas int16) {
 // start starts the clients.
 func (l *load) start(o loadOptions) {
 	for range o.Producers {
-		l.Stream(topic, l.partitions, o.Interval, kgo.MaxBufferedRecords(2000))
+		l.StartProducer(topic, l.partitions, o.Interval, kgo.MaxBufferedRecords(2000))
 	}
 	for range o.Consumers {
 		l.Go(l.consume)
@@ -100,7 +100,7 @@ func (l *load) start(o loadOptions) {
 func (l *load) consume(ctx context.Context) {
 	cl := l.Client(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(250*time.Millisecond))
 	defer cl.Close()
-	process, seq := l.NewProcess(), int64(0)
+	process, seq := l.NewProcessID(), int64(0)
 	for ctx.Err() == nil {
 		asked := l.Now()
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
@@ -111,7 +111,7 @@ func (l *load) consume(ctx context.Context) {
 }
 
 func (l *load) read(r *kgo.Record, process int, seq int64, asked time.Duration) check.Read {
-	v, err := check.Value(r.Value)
+	v, err := check.DecodePayload(r.Value)
 	return check.Read{
 		Process: process, Session: 1, Seq: seq, Partition: check.Partition{Topic: topic, Index: r.Partition}, Offset: r.Offset,
 		Value: v, Corrupt: err != nil, Invoke: asked, Complete: l.Now(),
@@ -124,7 +124,7 @@ func (l *load) read(r *kgo.Record, process int, seq int64, asked time.Duration) 
 func (l *load) watchEnds(ctx context.Context) {
 	cl := l.Client()
 	defer cl.Close()
-	process := l.NewProcess()
+	process := l.NewProcessID()
 	epochs := map[int32]int32{}
 	for ctx.Err() == nil {
 		asked := l.Now()
@@ -133,8 +133,8 @@ func (l *load) watchEnds(ctx context.Context) {
 			ends.Each(func(o kadm.ListedOffset) {
 				if o.Err == nil && o.LeaderEpoch >= epochs[o.Partition] {
 					epochs[o.Partition] = o.LeaderEpoch
-					l.Recorder.Observation(check.Observation{
-						Process: process, Bound: check.HighWatermark, Partition: check.Partition{Topic: topic, Index: o.Partition},
+					l.Recorder.ObserveBound(check.BoundObservation{
+						Process: process, Bound: check.BoundHighWatermark, Partition: check.Partition{Topic: topic, Index: o.Partition},
 						Offset: o.Offset, Invoke: asked, Complete: l.Now(),
 					})
 				}

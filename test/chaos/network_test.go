@@ -22,7 +22,7 @@ func run(m *testing.M) int { return network.Main(m, 5) }
 // startNetworkedCluster starts a cluster in which each broker has its own network namespace.
 func startNetworkedCluster(t *testing.T, n int, settings ...string) *proc.Cluster {
 	t.Helper()
-	c := proc.NewClusterOf(t, n, network.OptionsFor)
+	c := proc.NewClusterOf(t, n, network.BrokerOptionsForHost)
 	for _, b := range c.Brokers {
 		b.AddSettings(settings...)
 	}
@@ -77,7 +77,7 @@ func (n *nemesis) inject() (string, func()) {
 		return fmt.Sprintf("isolate %d from brokers", id), heal
 	case 4:
 		network.Partition(n.t, []int{id}, n.others(id))
-		network.CutClients(n.t, id)
+		network.IsolateFromClients(n.t, id)
 		return fmt.Sprintf("isolate %d", id), heal
 	case 5:
 		to := n.others(id)[n.rng.IntN(len(n.c.Brokers)-1)]
@@ -109,12 +109,12 @@ var duration = flag.Duration("duration", 20*time.Second, "how long TestOSFiveBro
 func TestOSFiveBrokersSurviveRandomFaults(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 5)
-	l := newLoad(t, c.Bootstrap(), 6)
+	l := newLoad(t, c.BootstrapServers(), 6)
 	l.createTopic(3)
 	c.AwaitHealth()
 	l.start(loadOptions{Producers: 3, Consumers: 2, Interval: time.Millisecond})
 	n := &nemesis{t, c, l, rand.New(rand.NewPCG(scheduleSeed(t), 1))}
-	var faults []check.Fault
+	var faults []check.FaultPeriod
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
 		runWithoutFaults()
 		from := l.Now()
@@ -122,12 +122,12 @@ func TestOSFiveBrokersSurviveRandomFaults(t *testing.T) {
 		t.Logf("%8.3f %s", from.Seconds(), what)
 		time.Sleep(time.Duration(500+n.rng.IntN(4500)) * time.Millisecond) // the length of the fault
 		over()
-		faults = append(faults, check.Fault{What: what, From: from, To: l.Now()})
+		faults = append(faults, check.FaultPeriod{What: what, From: from, To: l.Now()})
 	}
 	c.AwaitHealth()
 	runWithoutFaults()
 	l.Stop()
-	checkHistory(t, l.ReadBack(), faults)
+	checkHistory(t, l.HistoryWithFinalLogs(), faults)
 	compareReplicas(t, c.Brokers)
 }
 
@@ -136,13 +136,13 @@ func TestOSFiveBrokersSurviveRandomFaults(t *testing.T) {
 func TestOSIsolatedLeaderIsReplaced(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
-	l := newLoad(t, c.Bootstrap(), 6)
+	l := newLoad(t, c.BootstrapServers(), 6)
 	l.Options = retryOptions(shortTimeout)
 	l.createTopic(3)
 	c.AwaitHealth()
 	l.start(loadOptions{Producers: 2, Consumers: 1, Interval: time.Millisecond})
 	w := &timeline{t: t, c: c, l: l}
-	var faults []check.Fault
+	var faults []check.FaultPeriod
 	var victims []int32
 	for round := range *rounds {
 		runWithoutFaults()
@@ -151,11 +151,11 @@ func TestOSIsolatedLeaderIsReplaced(t *testing.T) {
 		w.begin(id)
 		from := l.Now()
 		network.Partition(t, []int{id}, (&nemesis{c: c}).others(id))
-		network.CutClients(t, id)
+		network.IsolateFromClients(t, id)
 		time.Sleep(6 * time.Second) // the length of the fault
 		network.Heal(t)
 		w.end(p)
-		faults, victims = append(faults, check.Fault{What: "cut", From: from, To: l.Now()}), append(victims, p)
+		faults, victims = append(faults, check.FaultPeriod{What: "cut", From: from, To: l.Now()}), append(victims, p)
 		c.AwaitHealth()
 	}
 	l.Stop()
@@ -174,7 +174,7 @@ var partitionDuration = flag.Duration("partition-time", 6*time.Second, "how long
 func TestOSClusterRecoversFromNetworkPartition(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
-	l := newLoad(t, c.Bootstrap(), 6)
+	l := newLoad(t, c.BootstrapServers(), 6)
 	l.createTopic(3)
 	c.AwaitHealth()
 	l.start(loadOptions{Producers: 2, Consumers: 1, Interval: time.Millisecond})
@@ -198,6 +198,6 @@ func TestOSClusterRecoversFromNetworkPartition(t *testing.T) {
 		b.Await("see the others by gossip", func() bool { return b.Metric("karst_gossip_members") == 2 })
 	}
 	l.Stop()
-	reportFailovers(t, l, "a cut that heals", []check.Fault{{What: "cut", From: from, To: l.Now()}}, []int32{anyPartition})
+	reportFailovers(t, l, "a cut that heals", []check.FaultPeriod{{What: "cut", From: from, To: l.Now()}}, []int32{anyPartition})
 	compareReplicas(t, c.Brokers)
 }

@@ -58,7 +58,7 @@ func (r *registryLoad) connect(b *proc.Broker) *kgo.Client {
 
 // callRegistry returns status 0 if the broker does not respond.
 func callRegistry(ctx context.Context, cl *kgo.Client, method, uri string, body []byte) (status int, respBody []byte) {
-	a, _ := kctlmsg.Schemas.Call(ctx, cl.SeedBrokers()[0], kctlmsg.SchemaRequest{Method: method, URI: uri, Body: body})
+	a, _ := kctlmsg.CallSchemaRegistry.Call(ctx, cl.SeedBrokers()[0], kctlmsg.SchemaRegistryRequest{Method: method, URI: uri, Body: body})
 	return a.Status, a.Body
 }
 
@@ -70,7 +70,7 @@ func (r *registryLoad) write(ctx context.Context, w int) {
 	for i := 0; ctx.Err() == nil; i++ {
 		text := fmt.Sprintf(`{"type":"record","name":"r","doc":"%d of %d","fields":[]}`, i, w)
 		uri := fmt.Sprintf("/subjects/s%d/versions", i/4)
-		status, respBody := callRegistry(ctx, cl, "POST", uri, state.JSON(state.Schema{Text: text}))
+		status, respBody := callRegistry(ctx, cl, "POST", uri, state.EncodeJSON(state.Schema{Text: text}))
 		var v state.Version
 		if status == http.StatusOK && json.Unmarshal(respBody, &v) == nil && v.Text == text {
 			r.mu.Lock()

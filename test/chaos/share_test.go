@@ -32,7 +32,7 @@ func poisoned(job int64) bool { return job%100 == 77 }
 
 // jobOf returns 0 for a corrupt record. No producer has written that number.
 func jobOf(r *kgo.Record) int64 {
-	job, _ := check.Value(r.Value)
+	job, _ := check.DecodePayload(r.Value)
 	return job
 }
 
@@ -85,7 +85,7 @@ func TestShareGroupLosesNoRecordDuringFaults(t *testing.T) {
 	c.AwaitHealth()
 	c.MustKctl("config", "set", "group", "workers", "share.auto.offset.reset=earliest",
 		"errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true")
-	l := newLoad(t, c.Bootstrap(), 3)
+	l := newLoad(t, c.BootstrapServers(), 3)
 	l.createTopic(3)
 	client := func(opts ...kgo.Opt) *kgo.Client {
 		cl := l.Client(append(opts, kgo.FetchMaxWait(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)
@@ -98,7 +98,7 @@ func TestShareGroupLosesNoRecordDuringFaults(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	deadLetters := client(kgo.ConsumeTopics("dlq.jobs"))
-	l.Stream(topic, l.partitions, 2*time.Millisecond, kgo.UnknownTopicRetries(-1), kgo.MetadataMaxAge(time.Second))
+	l.StartProducer(topic, l.partitions, 2*time.Millisecond, kgo.UnknownTopicRetries(-1), kgo.MetadataMaxAge(time.Second))
 	for range 6 {
 		worker := client(kgo.ShareGroup("workers"), kgo.ConsumeTopics(topic))
 		readers.Go(func() { j.work(ctx, worker) })
@@ -144,9 +144,9 @@ func TestShareGroupLosesNoRecordDuringFaults(t *testing.T) {
 		c.AwaitHealth()
 		progress()
 	}
-	l.Verify(c.Bootstrap()...)
+	l.Verify(c.BootstrapServers()...)
 	for _, w := range l.History().Writes {
-		if w.Outcome == check.OK {
+		if w.Outcome == check.OutcomeOK {
 			j.written = append(j.written, w.Value)
 		}
 	}

@@ -68,7 +68,7 @@ func dropInbound(t *testing.T, id int) {
 func TestOSStaleLeaderRewindsNoConsumer(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
-	l := newLoad(t, c.Bootstrap(), 1)
+	l := newLoad(t, c.BootstrapServers(), 1)
 	l.createTopic(3)
 	l.produceLarge(0, 3)
 	id := leaderOf(t, l, 0)
@@ -106,7 +106,7 @@ func TestOSStaleLeaderRewindsNoConsumer(t *testing.T) {
 func TestOSPausedCoordinatorReturnsNoStaleOffset(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
-	l := newLoad(t, c.Bootstrap(), 1)
+	l := newLoad(t, c.BootstrapServers(), 1)
 	l.createTopic(3)
 	commit := func(offset int64) (coordinator int) {
 		admin := kadm.NewClient(l.Client())

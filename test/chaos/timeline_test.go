@@ -80,7 +80,7 @@ func (w *timeline) firstWrite(partition int32, fenced time.Duration) (time.Durat
 	struck := w.at.Sub(w.l.Began)
 	first := time.Duration(-1)
 	for _, r := range h.Writes {
-		if r.Outcome == check.OK && r.Partition.Index == partition && r.Complete > struck+fenced && (first < 0 || r.Complete < first) {
+		if r.Outcome == check.OutcomeOK && r.Partition.Index == partition && r.Complete > struck+fenced && (first < 0 || r.Complete < first) {
 			first = r.Complete
 		}
 	}

@@ -97,7 +97,7 @@ func commitAt(t *testing.T, c *proc.Cluster, l *load, group string, offset int64
 func TestOSStaleLeaderOfSmallISRRedirectsClients(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 3)
-	l := newLoad(t, c.Bootstrap(), 1)
+	l := newLoad(t, c.BootstrapServers(), 1)
 	l.createTopic(3)
 	id := leaderOf(t, l, 0)
 	old, away := c.Broker(id), c.Broker(id%3+1)
@@ -154,7 +154,7 @@ func TestOSStaleLeaderOfSmallISRRedirectsClients(t *testing.T) {
 func TestOSPausedLeaderResumesServingWithoutQuorum(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := startNetworkedCluster(t, 5)
-	l := newLoad(t, c.Bootstrap(), 1)
+	l := newLoad(t, c.BootstrapServers(), 1)
 	l.createTopic(2)
 	l.produceLarge(0, 1)
 	admin := kadm.NewClient(l.Client())

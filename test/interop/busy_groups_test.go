@@ -83,7 +83,7 @@ func (b *busyGroups) startProgram(client, program string, args ...string) {
 func (b *busyGroups) startFranz(group, member string) {
 	ctx := b.t.Context()
 	opts := []kgo.Opt{
-		kgo.SeedBrokers(b.Bootstrap()...), kgo.ConsumerGroup(group), kgo.ConsumeTopics("work"),
+		kgo.SeedBrokers(b.BootstrapServers()...), kgo.ConsumerGroup(group), kgo.ConsumeTopics("work"),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.FetchMaxWait(500 * time.Millisecond),
 		kgo.MetadataMinAge(time.Second), kgo.MetadataMaxAge(3 * time.Second),
 	}
@@ -239,7 +239,7 @@ func TestLongBusyGroupsGetNewPartitionsAndLiveResets(t *testing.T) {
 	b := &busyGroups{cluster: serveCluster(t, "offsets.topic.num.partitions=1"), t: t, seen: map[delivery]bool{}}
 	b.MustKctl("topic", "create", "work", "-p", "2")
 	var err error
-	b.client, err = kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	b.client, err = kgo.NewClient(kgo.SeedBrokers(b.BootstrapServers()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	b.must(err)
 	t.Cleanup(b.client.Close)
 	t.Cleanup(b.running.Wait)

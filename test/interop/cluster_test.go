@@ -20,7 +20,7 @@ func serveCluster(t *testing.T, settings ...string) *cluster {
 	return c
 }
 
-func (c *cluster) bootstrap() string { return strings.Join(c.Bootstrap(), ",") }
+func (c *cluster) bootstrap() string { return strings.Join(c.BootstrapServers(), ",") }
 
 // awaitHealthy waits until all three brokers serve clients and all replicas are in sync. It fails
 // the test if a broker has exited, whereas AwaitHealth would count only the others.
@@ -40,7 +40,7 @@ func (c *cluster) restart(brokers ...*proc.Broker) {
 		time.Sleep(500 * time.Millisecond)
 	}
 	for _, b := range brokers {
-		b.Launch()
+		b.StartWithoutWaiting()
 	}
 	c.awaitHealthy()
 }

@@ -19,8 +19,8 @@ func TestSingleSignOnInChromium(t *testing.T) {
 	script, chromium := filepath.Join(tool(t, "NODE_CLIENTS"), "console_sso.js"), tool(t, "CHROMIUM")
 	free, provider, own := proc.FreeAddrs(t), ssotest.Start(t), certstest.NewCA("ca").Issue("broker")
 	args := []string{"--listen", free[0], "--http-addr", "https://" + free[1]}
-	for _, set := range append(provider.Settings(t), "authorizer.class.name=karst", "super.users=User:ANONYMOUS;User:ann",
-		"ssl.keystore.location="+certstest.File(t, own.KeyPEM+own.CertPEM)) {
+	for _, set := range append(provider.BrokerSettings(t), "authorizer.class.name=karst", "super.users=User:ANONYMOUS;User:ann",
+		"ssl.keystore.location="+certstest.WriteTempFile(t, own.KeyPEM+own.CertPEM)) {
 		args = append(args, "--set", set)
 	}
 	s := serveOn(t, free[0], args...)

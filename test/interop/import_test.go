@@ -288,7 +288,7 @@ func (m *importMigration) cleanUp() {
 	m.kctl("topic", "alter", "table", "-c", "max.compaction.lag.ms=1")
 	adm := m.admin()
 	retryUntilDone(m.t, "retention and compaction", func(ctx context.Context) error {
-		m.must(backdate.EndGracePeriod(vfs.OS(), m.dir))
+		m.must(backdate.SegmentsPastGracePeriod(vfs.OS(), m.dir))
 		starts, err := adm.ListStartOffsets(ctx, "short")
 		if err == nil && starts["short"][0].Offset != 1 {
 			return errors.New("short has its old record")

@@ -84,7 +84,7 @@ func (s *spreadJobs) startFranz() {
 	var running sync.WaitGroup
 	s.t.Cleanup(running.Wait)
 	for range 3 {
-		cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.ShareGroup(s.name), kgo.ConsumeTopics(s.name))
+		cl, err := kgo.NewClient(kgo.SeedBrokers(s.BootstrapServers()...), kgo.ShareGroup(s.name), kgo.ConsumeTopics(s.name))
 		s.must(err)
 		running.Go(func() {
 			defer cl.Close()
@@ -101,7 +101,7 @@ func (s *spreadJobs) startFranz() {
 
 // add writes batches of jobs to the partitions in turn.
 func (s *spreadJobs) add(batches, size, millis int) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(s.BootstrapServers()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	s.must(err)
 	defer cl.Close()
 	for i := range int32(batches) {
@@ -135,7 +135,7 @@ func TestLongSpreadJobsRunOnceInJava(t *testing.T) {
 // Both clusters work at the same time, so a busy machine slows both alike.
 func TestLongSpreadJobsAreAsFastAsInThePreviousRelease(t *testing.T) {
 	const batches, size = 180, 100
-	clusters := []*cluster{serveQueues(t, proc.PreviousRelease(t)), serveQueues(t, proc.Binary(t))}
+	clusters := []*cluster{serveQueues(t, proc.PreviousReleaseBinary(t)), serveQueues(t, proc.Binary(t))}
 	for _, client := range []string{"java", "librdkafka", "franz-go"} {
 		t.Run(client, func(t *testing.T) {
 			var queues [2]*spreadJobs

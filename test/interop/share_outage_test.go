@@ -96,7 +96,7 @@ func TestLongOutageOfWorkersLosesNoJob(t *testing.T) {
 		workers = append(workers, &queueWorker{t: t, group: group, database: database, done: map[int64]bool{}})
 	}
 	java, python := javaArgs(tool(t, "KAFKA_JARS"), "clients/QueueWorker.java", c.bootstrap()), tool(t, "PYTHON")
-	addresses := c.Bootstrap()
+	addresses := c.BootstrapServers()
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() { workers[0].runProgram("java", java...) })

@@ -31,7 +31,7 @@ func TestSingleSignOnGuide(t *testing.T) {
 			c.IPAddresses = append(c.IPAddresses, net.ParseIP(host))
 		}
 	})
-	server, authority := certstest.File(t, pair.KeyPEM+pair.CertPEM), certstest.File(t, ca.CertPEM)
+	server, authority := certstest.WriteTempFile(t, pair.KeyPEM+pair.CertPEM), certstest.WriteTempFile(t, ca.CertPEM)
 	startProvider(t, provider, server, console, other[1])
 
 	page := strings.NewReplacer("login.example.com", provider, "certs/k1/listener.pem", server,
@@ -49,7 +49,7 @@ func TestSingleSignOnGuide(t *testing.T) {
 	}
 	start := func(addr, console, more string) {
 		const cluster = "super.users=User:ANONYMOUS\nkarst.admin.user=admin\nkarst.admin.password=secret\n"
-		file := certstest.File(t, strings.ReplaceAll(blocks("properties"), "k1:9644", console)+cluster+more)
+		file := certstest.WriteTempFile(t, strings.ReplaceAll(blocks("properties"), "k1:9644", console)+cluster+more)
 		if log := serveOn(t, addr, "--config", file).Log(); strings.Contains(log, "has no effect") {
 			t.Errorf("the broker warns of the page's settings:\n%s", log)
 		}
@@ -86,7 +86,7 @@ func TestSingleSignOnGuide(t *testing.T) {
 	browser(console, "admin").requirePage(signOn, 401, "a user with a password")
 	browser("admin:secret@"+console, "").requirePage("/v1/topics", 401, "karst.http.passwords")
 
-	authFlags := certstest.File(t, "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n"+
+	authFlags := certstest.WriteTempFile(t, "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n"+
 		"sasl.oauthbearer.token.endpoint.url=https://"+provider+"/token\n"+
 		"sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required "+
 		`clientId="reports" clientSecret="SECRET" ssl.truststore.location="`+authority+`";`)

@@ -43,14 +43,14 @@ type tieredReader func(ctx context.Context, bootstrap string, last int64, passes
 // is killed when all clients have read a third.
 func TestClientsReadATieredTopicWhileLeadersDie(t *testing.T) {
 	t.Parallel()
-	store := s3test.StartReal(t)
+	store := s3test.StartSeaweedFSOrFake(t)
 	settings := []string{
 		"karst.store.piece.bytes=131072", "karst.store.block.bytes=16384", "karst.store.cache.bytes=262144",
 		"karst.store.upload.interval.ms=200", "remote.log.manager.task.interval.ms=100",
 		"log.retention.check.interval.ms=100", "offsets.topic.num.partitions=1",
 		"karst.store.key=" + strings.Repeat("01", 32),
 	}
-	for name, value := range store.Settings() {
+	for name, value := range store.BrokerSettings() {
 		settings = append(settings, name+"="+value)
 	}
 	c := serveCluster(t, settings...)
@@ -88,13 +88,13 @@ func TestClientsReadATieredTopicWhileLeadersDie(t *testing.T) {
 			}
 			return fmt.Errorf("%v, %v", topics, err)
 		})
-		before := store.Bytes(objstore.Get)
+		before := store.BytesTransferred(objstore.OpGet)
 		leader.Kill()
 		proceed()
-		leader.Launch()
+		leader.StartWithoutWaiting()
 		c.awaitHealthy()
 		testkit.Await(t, func() error {
-			if n := store.Bytes(objstore.Get) - before; n < 64<<10 {
+			if n := store.BytesTransferred(objstore.OpGet) - before; n < 64<<10 {
 				return fmt.Errorf("the store has served %d bytes since the kill", n)
 			}
 			return nil

@@ -16,10 +16,10 @@ import (
 func TestClientThatDistrustsTheBrokerGetsAdviceAboutCertificates(t *testing.T) {
 	t.Parallel()
 	own, addr := certstest.NewCA("ca").Issue("broker"), proc.FreeAddrs(t)[0]
-	c := proc.NewCluster(t, 1, "ssl.keystore.location="+certstest.File(t, own.KeyStore()))
+	c := proc.NewCluster(t, 1, "ssl.keystore.location="+certstest.WriteTempFile(t, own.KeyStore()))
 	c.Broker(1).Listeners = "PLAINTEXT://" + c.Broker(1).Addr + ",SSL://" + addr
 	c.Start()
-	trust := "ssl.ca.location=" + certstest.File(t, certstest.NewCA("another").CertPEM)
+	trust := "ssl.ca.location=" + certstest.WriteTempFile(t, certstest.NewCA("another").CertPEM)
 	var found []proc.Finding
 	testkit.Poll(t, 3*time.Second, 3*time.Minute, func() error {
 		kcat := exec.Command(tool(t, "KCAT"), "-L", "-m", "1", "-b", addr, "-X", "security.protocol=SSL", "-X", trust)

@@ -68,7 +68,7 @@ func runMutants(mutants []mutant) error {
 			return err
 		}
 		packages := byPackage(group)
-		tasks.Each(2*runtime.GOMAXPROCS(0), len(packages), func(i int) { // many tests wait
+		tasks.RunParallel(2*runtime.GOMAXPROCS(0), len(packages), func(i int) { // many tests wait
 			passes := map[testSelector]bool{}
 			for _, c := range packages[i] {
 				began := time.Now()

@@ -20,7 +20,7 @@ const deliveryTimeout = time.Minute
 
 // app is an application that reads a topic, with any number of instances.
 type app struct {
-	check.Reader
+	check.ConsumerSpec
 	scenario        *scenario
 	options         []kgo.Opt
 	allowRedelivery bool          // it may receive a record again, or out of order
@@ -38,7 +38,7 @@ type instance struct {
 // newApp returns an application without instances. It must receive all records of the topic.
 func (s *scenario) newApp(name, topic string, options ...kgo.Opt) *app {
 	a := &app{
-		Name: name, Process: s.load.NewProcess(), Topic: topic, MaxDelay: deliveryTimeout,
+		Name: name, Process: s.load.NewProcessID(), Topic: topic, MaxDelay: deliveryTimeout,
 		scenario: s, options: append(options, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())),
 	}
 	s.apps = append(s.apps, a)
@@ -66,7 +66,7 @@ func (a *app) start(more ...kgo.Opt) {
 }
 
 func (a *app) recordRead(r *kgo.Record) {
-	value, err := check.Value(r.Value)
+	value, err := check.DecodePayload(r.Value)
 	now := a.scenario.load.Now()
 	x := check.Read{
 		Process: a.Process, Seq: a.reads.Add(1), Partition: partitionOf(r), Offset: r.Offset,
@@ -86,7 +86,7 @@ func partitionOf(r *kgo.Record) check.Partition {
 func (a *app) catchUp() {
 	a.scenario.T.Helper()
 	testkit.Poll(a.scenario.T, 10*time.Second, deliveryTimeout, func() error {
-		found := check.Deliveries(a.scenario.load.History(), a.Reader)
+		found := check.Deliveries(a.scenario.load.History(), a.ConsumerSpec)
 		return testkit.ErrorUnless(len(found) == 0, "%d anomalies, first %v", len(found), found[:min(1, len(found))])
 	})
 }

@@ -28,7 +28,7 @@ func address(b *testcluster.Broker, port string) string {
 
 // addSecureListeners adds a SASL listener, whose users have no permissions, and a TLS listener.
 func (d *workday) addSecureListeners(b *testcluster.Broker) {
-	testcluster.Set(
+	testcluster.WithSettings(
 		fmt.Sprintf("listeners=PLAINTEXT://%s,SASL_PLAINTEXT://%s,SSL://%s",
 			b.Addr, address(b, saslPort), address(b, tlsPort)),
 		"ssl.keystore.location="+d.keyStore, "sasl.enabled.mechanisms=PLAIN", "super.users=User:ANONYMOUS",
@@ -120,7 +120,7 @@ func (d *workday) certificate(lifetime time.Duration) string {
 // expire.
 func (d *workday) certificates() {
 	for at, lifetime := range map[minute]time.Duration{0: 18 * time.Minute, 12: 18 * time.Minute, 34: 30 * day} {
-		d.at(at, func() { certstest.Swap(d.T, d.keyStore, d.certificate(lifetime)) })
+		d.at(at, func() { certstest.ReplaceViaSymlink(d.T, d.keyStore, d.certificate(lifetime)) })
 	}
 	d.expect("a certificate expires", 29, 34, withID("certificate-expiring", "certificate-expired"))
 }

@@ -26,7 +26,7 @@ type workday struct {
 	*scenario
 	startedAt time.Time
 	steps     []step
-	ca        *certstest.Pair
+	ca        *certstest.KeyPair
 	keyStore  string
 }
 
@@ -38,9 +38,9 @@ type step struct {
 // With the default delays, the alert for each incident fires once, and resolves once after the fix.
 // Routine work causes no alert.
 func TestDayOfIncidentsSendsExpectedAlerts(t *testing.T) {
-	testcluster.RunInBubble(t, func(t *testing.T) {
+	testcluster.RunOnVirtualClock(t, func(t *testing.T) {
 		d := &workday{ca: certstest.NewCA("ca")}
-		d.keyStore = certstest.File(t, d.certificate(30*day))
+		d.keyStore = certstest.WriteTempFile(t, d.certificate(30*day))
 		d.scenario = startScenario(t, 3, nearlyFullDisk, d.addSecureListeners)
 		d.startedAt = time.Now()
 		for _, plan := range []func(){

@@ -41,7 +41,7 @@ var brokerFaults = []brokerFault{
 	}},
 	{"has a slow disk", func(_ *scenario, b *testcluster.Broker) func() {
 		b.FaultyFS.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Write || op.Kind == vfs.Sync {
+			if op.Kind == vfs.OpWrite || op.Kind == vfs.OpSync {
 				time.Sleep(time.Second)
 			}
 			return nil
@@ -57,14 +57,14 @@ var brokerFaults = []brokerFault{
 // Five consecutive faults lose no record, and stall no client for long.
 func TestFaultsLoseNoRecord(t *testing.T) {
 	eachSeed(t, *faults, func(t *testing.T, rng *rand.Rand) {
-		s := startScenario(t, 3, testcluster.Set("offsets.topic.num.partitions=3")) // 50 would be most of a restart's work
+		s := startScenario(t, 3, testcluster.WithSettings("offsets.topic.num.partitions=3")) // 50 would be most of a restart's work
 		s.create("orders", 3)
 		s.create("payments", 3)
-		s.load.Stream("orders", 3, 200*time.Millisecond)
-		x := &workload.Transactor{Load: s.load, Topics: []string{"payments"}, Partitions: 3}
+		s.load.StartProducer("orders", 3, 200*time.Millisecond)
+		x := &workload.TxnProducer{Load: s.load, Topics: []string{"payments"}, Partitions: 3}
 		s.load.Go(func(ctx context.Context) {
 			for timeutil.Sleep(ctx.Done(), 500*time.Millisecond) {
-				_, _ = x.Next() // the history has the outcome
+				_, _ = x.RunOneTxn() // the history has the outcome
 			}
 		})
 		service := s.newApp("the service", "orders", kgo.ConsumerGroup("service"))
@@ -82,7 +82,7 @@ func TestFaultsLoseNoRecord(t *testing.T) {
 			x.AwaitCommits(2)
 		}
 		s.finish(30 * time.Second)
-		workload.CheckHistory(t, s.load.ReadBack())
+		workload.CheckHistory(t, s.load.HistoryWithFinalLogs())
 	})
 }
 
@@ -92,17 +92,17 @@ func TestRetentionRunsWithoutAQuorum(t *testing.T) {
 	const diskBytes, recordBytes = 100 << 20, 256 << 10
 	for _, n := range []int{2, 3} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			testcluster.RunInBubble(t, func(t *testing.T) {
+			testcluster.RunOnVirtualClock(t, func(t *testing.T) {
 				s := startScenario(t, n, func(b *testcluster.Broker) { b.Disk.SetCapacity(diskBytes) })
 				s.create("metrics", 1, "retention.bytes=4194304", "min.insync.replicas=1")
 				s.reassignTo("metrics", int32(n))
 				s.load.Payload = func(int64) []byte { return make([]byte, recordBytes) }
-				s.load.Stream("metrics", 1, 100*time.Millisecond, kgo.ProducerBatchCompression(kgo.NoCompression()))
+				s.load.StartProducer("metrics", 1, 100*time.Millisecond, kgo.ProducerBatchCompression(kgo.NoCompression()))
 				s.load.AwaitAcks(1)
 				s.Kill(s.Brokers[:n-1]...)
 				for range 3 {
 					s.load.AwaitAcks(diskBytes / recordBytes / 2)
-					s.logf("%d MiB are written", s.load.Acknowledged()*recordBytes>>20)
+					s.logf("%d MiB are written", s.load.AcknowledgedCount()*recordBytes>>20)
 				}
 				s.StartBrokers(s.Brokers[:n-1]...)
 				s.load.Stop()
@@ -124,7 +124,7 @@ func (s *scenario) reassignTo(topic string, broker int32) {
 // With the default delays, the webhook is notified when the controller fails, and again when it is
 // back.
 func TestDeadBrokerIsReportedToTheWebhook(t *testing.T) {
-	testcluster.RunInBubble(t, func(t *testing.T) {
+	testcluster.RunOnVirtualClock(t, func(t *testing.T) {
 		s := startScenario(t, 3)
 		await := func(event string) {
 			testkit.Poll(t, time.Second, 5*time.Minute, func() error {

@@ -48,8 +48,8 @@ func (s *handoverScenario) Write(line []byte) (int, error) {
 func startHandoverScenario(t *testing.T, automaticElections bool, settings ...string) *handoverScenario {
 	s := &handoverScenario{acked: map[string]bool{}}
 	s.T = t
-	s.Cluster = testcluster.Start(t, 4, testcluster.Logs(s), testcluster.Topic(handoverTopic, handoverPartitions, "min.insync.replicas=2"),
-		testcluster.Set(append(settings, "auto.leader.rebalance.enable="+strconv.FormatBool(automaticElections))...))
+	s.Cluster = testcluster.Start(t, 4, testcluster.WithLogWriter(s), testcluster.WithTopic(handoverTopic, handoverPartitions, "min.insync.replicas=2"),
+		testcluster.WithSettings(append(settings, "auto.leader.rebalance.enable="+strconv.FormatBool(automaticElections))...))
 	for _, b := range s.Brokers {
 		b.DelayTo(10*time.Millisecond, s.Brokers...)
 	}
@@ -83,7 +83,7 @@ func (s *handoverScenario) produceDuring(change func()) {
 }
 
 func (s *handoverScenario) partitions() kadm.PartitionDetails {
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 	time.Sleep(20 * time.Millisecond) // the client caches metadata
 	topics, err := s.Admin.ListTopics(s.Ctx(), handoverTopic)
 	s.Must(err)
@@ -144,7 +144,7 @@ func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
 			s.Brokers[1].Restart()
 		},
 		"drain": func(s *handoverScenario) {
-			_, err := kctlmsg.Drain.Call(s.Ctx(), s.Client.SeedBrokers()[2], kctlmsg.DrainRequest{Broker: 2})
+			_, err := kctlmsg.DrainBroker.Call(s.Ctx(), s.Client.SeedBrokers()[2], kctlmsg.DrainRequest{Broker: 2})
 			s.Must(err)
 		},
 		"requested election": func(s *handoverScenario) {
@@ -172,7 +172,7 @@ func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testcluster.RunInBubble(t, func(t *testing.T) {
+			testcluster.RunOnVirtualClock(t, func(t *testing.T) {
 				s := startHandoverScenario(t, name == "automatic election")
 				before := s.partitions()
 				s.produceDuring(func() { change(s) })
@@ -227,7 +227,7 @@ func (s *handoverScenario) preferLastBroker(dropLeader bool) {
 func TestOptionalLeaderChangeIsPostponedForALaggingSuccessor(t *testing.T) {
 	for _, name := range []string{"requested election", "automatic election", "reassignment"} {
 		t.Run(name, func(t *testing.T) {
-			testcluster.RunInBubble(t, func(t *testing.T) {
+			testcluster.RunOnVirtualClock(t, func(t *testing.T) {
 				// Otherwise the slow links would soon make broker 4 ineligible.
 				s := startHandoverScenario(t, name == "automatic election", "karst.impaired.avoid.enable=false")
 				before := s.partitions()
@@ -280,13 +280,13 @@ func (s *handoverScenario) watchLeaders(before kadm.PartitionDetails, period tim
 
 // The limit and the warning apply once to all partitions.
 func TestDrainDoesNotWaitLongForALaggingSuccessor(t *testing.T) {
-	testcluster.RunInBubble(t, func(t *testing.T) {
+	testcluster.RunOnVirtualClock(t, func(t *testing.T) {
 		s := startHandoverScenario(t, false)
 		s.preferLastBroker(false)
 		s.produceDuring(func() {
 			s.lagLastBroker()
 			began := time.Now()
-			_, err := kctlmsg.Drain.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.DrainRequest{Broker: 2})
+			_, err := kctlmsg.DrainBroker.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.DrainRequest{Broker: 2})
 			s.Must(err)
 			if took := time.Since(began); took < replication.HandoverWait || took > replication.HandoverWait*5/4 {
 				t.Errorf("the drain took %s", took)
@@ -301,8 +301,8 @@ func TestDrainDoesNotWaitLongForALaggingSuccessor(t *testing.T) {
 }
 
 func TestLeaderBalancingDoesNotPauseBetweenRounds(t *testing.T) {
-	testcluster.RunInBubble(t, func(t *testing.T) {
-		s := &handoverScenario{Cluster: testcluster.Start(t, 3, testcluster.Topic(handoverTopic, 600))} // two rounds
+	testcluster.RunOnVirtualClock(t, func(t *testing.T) {
+		s := &handoverScenario{Cluster: testcluster.Start(t, 3, testcluster.WithTopic(handoverTopic, 600))} // two rounds
 		s.reassign(rotated)
 		moved := func() (n int) {
 			for _, p := range s.partitions() {

@@ -180,7 +180,7 @@ func (m *month) prices() {
 func (m *month) payments() {
 	m.retentionModel.create("payments", 2, deleting)
 	m.newApp("the auditor", "payments").start()
-	x := &workload.Transactor{Load: m.load, Topics: []string{"payments"}, Partitions: 2}
+	x := &workload.TxnProducer{Load: m.load, Topics: []string{"payments"}, Partitions: 2}
 	m.every(time.Hour, 12*time.Hour, func() { x.Run(1) })
 }
 
@@ -238,7 +238,7 @@ func (m *month) burst(topic string, record func(int) *kgo.Record) {
 	a := m.newApp("the reader of a burst", topic, kgo.FetchMaxPartitionBytes(1))
 	a.From, a.processingTime = m.load.Now(), time.Second
 	a.start()
-	p := m.load.NewProducer(m.Ctx(), m.load.NewProcess(), kgo.ProducerLinger(5*time.Millisecond),
+	p := m.load.NewProducer(m.Ctx(), m.load.NewProcessID(), kgo.ProducerLinger(5*time.Millisecond),
 		kgo.ProducerBatchCompression(kgo.NoCompression()))
 	defer p.Close()
 	for range batches {

@@ -23,10 +23,10 @@ func (m *month) addPartition(topic string) {
 	added, err := m.Admin.CreatePartitions(m.Ctx(), 1, topic)
 	m.Must(err)
 	m.Must(added.Error())
-	m.AwaitImage()
+	m.AwaitLatestMetadata()
 	m.retentionModel.grow(topic, 1, deleting)
 	m.producer.Close()
-	m.producer = m.load.NewProducer(m.T.Context(), m.load.NewProcess())
+	m.producer = m.load.NewProducer(m.T.Context(), m.load.NewProcessID())
 }
 
 // trims delete the start of a topic, up to the middle of a batch.
@@ -69,7 +69,7 @@ func (m *month) planBrokerEvents() {
 		m.takeDown(b, func() { b.ReplaceDisk(); nearlyFullDisk(b) })
 		for _, partitions := range m.retentionModel.topics {
 			for _, p := range partitions {
-				p.AddRebuild(m.Wall())
+				p.AddReplicaRebuild(m.Wall())
 			}
 		}
 		m.awaitLeaders()

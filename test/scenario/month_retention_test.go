@@ -18,8 +18,8 @@ import (
 // By default, a segment is rolled after a week. The slack also covers the check intervals of
 // retention and compaction.
 var (
-	deleting  = check.Retention{Period: week, Slack: week + 2*day}
-	compacted = check.Retention{Period: day, Slack: week + 2*day, Compacted: true}
+	deleting  = check.RetentionModel{Period: week, Slack: week + 2*day}
+	compacted = check.RetentionModel{Period: day, Slack: week + 2*day, Compacted: true}
 )
 
 // retentionModel tracks which records the month's topics must hold. It is a hook of all producers.
@@ -27,10 +27,10 @@ type retentionModel struct {
 	scenario *scenario
 	// mu is for the hooks. The month changes topics and reads the records only while nobody produces.
 	mu     sync.Mutex
-	topics map[string][]*check.Retention
+	topics map[string][]*check.RetentionModel
 }
 
-func (s *retentionModel) create(topic string, partitions int32, rule check.Retention) {
+func (s *retentionModel) create(topic string, partitions int32, rule check.RetentionModel) {
 	s.scenario.T.Helper()
 	if rule.Compacted {
 		s.scenario.create(topic, partitions, "cleanup.policy=compact")
@@ -40,7 +40,7 @@ func (s *retentionModel) create(topic string, partitions int32, rule check.Reten
 	s.grow(topic, partitions, rule)
 }
 
-func (s *retentionModel) grow(topic string, more int32, rule check.Retention) {
+func (s *retentionModel) grow(topic string, more int32, rule check.RetentionModel) {
 	for range more {
 		rule.Partition = check.Partition{Topic: topic, Index: s.partitions(topic)}
 		s.topics[topic] = append(s.topics[topic], new(rule))

@@ -32,7 +32,7 @@ const (
 	metadataAge = 20 * time.Second
 )
 
-var shortCleanupIntervals = testcluster.Set("log.retention.check.interval.ms=20000", "offsets.retention.check.interval.ms=20000")
+var shortCleanupIntervals = testcluster.WithSettings("log.retention.check.interval.ms=20000", "offsets.retention.check.interval.ms=20000")
 
 type month struct {
 	*scenario
@@ -50,9 +50,9 @@ type month struct {
 func TestMonthOfNormalOperationLosesNoRecord(t *testing.T) {
 	eachSeed(t, *months, func(t *testing.T, rng *rand.Rand) {
 		m := &month{scenario: startScenario(t, 3, shortCleanupIntervals, nearlyFullDisk), rng: rng}
-		m.retentionModel = &retentionModel{scenario: m.scenario, topics: map[string][]*check.Retention{}}
+		m.retentionModel = &retentionModel{scenario: m.scenario, topics: map[string][]*check.RetentionModel{}}
 		m.load.Options = append(m.load.Options, kgo.WithHooks(m.retentionModel), kgo.MetadataMaxAge(metadataAge))
-		m.producer, m.direct = m.load.NewProducer(t.Context(), m.load.NewProcess()), m.load.Client()
+		m.producer, m.direct = m.load.NewProducer(t.Context(), m.load.NewProcessID()), m.load.Client()
 		t.Cleanup(m.direct.Close)
 		for _, plan := range []func(){
 			m.orders, m.service, m.sink, m.report, m.abandonedGroup, m.invoices, m.prices, m.payments, m.queue,
@@ -73,7 +73,7 @@ func TestMonthOfNormalOperationLosesNoRecord(t *testing.T) {
 		m.checkWebhook()
 		h := m.history()
 		workload.ReportAnomalies(t, slices.Concat(check.Durability(h, check.DurabilityOptions{}), check.Order(h)))
-		workload.ReportAnomalies(t, check.Illegal(check.Transactions(h)))
+		workload.ReportAnomalies(t, check.IllegalAnomalies(check.Transactions(h)))
 	})
 }
 
@@ -147,12 +147,12 @@ func (m *month) tryWrite(topics ...string) error {
 // deleted most of the real ones.
 func (m *month) history() check.History {
 	h := m.load.History()
-	h.Final = workload.Logs{}
+	h.Final = workload.PartitionLogs{}
 	for _, x := range h.Reads {
-		h.Final[x.Partition] = append(h.Final[x.Partition], check.Entry{Offset: x.Offset, Value: x.Value, Epoch: -1})
+		h.Final[x.Partition] = append(h.Final[x.Partition], check.LogEntry{Offset: x.Offset, Value: x.Value, Epoch: -1})
 	}
 	for p, log := range h.Final {
-		slices.SortFunc(log, func(a, b check.Entry) int { return cmp.Compare(a.Offset, b.Offset) })
+		slices.SortFunc(log, func(a, b check.LogEntry) int { return cmp.Compare(a.Offset, b.Offset) })
 		h.Final[p] = slices.Compact(log)
 	}
 	return h

@@ -42,14 +42,14 @@ type scenario struct {
 func eachSeed(t *testing.T, n uint64, runSeed func(*testing.T, *rand.Rand)) {
 	for seed := *first; seed < *first+n; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			testcluster.RunInBubble(t, func(t *testing.T) { runSeed(t, rand.New(rand.NewPCG(seed, 0))) })
+			testcluster.RunOnVirtualClock(t, func(t *testing.T) { runSeed(t, rand.New(rand.NewPCG(seed, 0))) })
 		})
 	}
 }
 
 func startScenario(t *testing.T, brokers int, opts ...testcluster.Option) *scenario {
 	s := &scenario{}
-	s.Cluster = testcluster.Start(t, brokers, testcluster.Webhook(s), testcluster.Logs(brokerLog{t}), testcluster.Combine(opts...))
+	s.Cluster = testcluster.Start(t, brokers, testcluster.WithWebhook(s), testcluster.WithLogWriter(brokerLog{t}), testcluster.CombineOptions(opts...))
 	s.load = workload.New(t, s.Addresses(), append(s.DialOptions(), kgo.MetadataMinAge(250*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }))...)
 	return s
@@ -101,14 +101,14 @@ func (s *scenario) create(topic string, partitions int32, pairs ...string) {
 	}
 	_, err := s.Admin.CreateTopic(s.Ctx(), partitions, -1, configs, topic)
 	s.Must(err)
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 }
 
 // deliveries checks what the applications have received so far.
 func (s *scenario) deliveries() []check.Anomaly {
-	var readers []check.Reader
+	var readers []check.ConsumerSpec
 	for _, a := range s.apps {
-		readers = append(readers, a.Reader)
+		readers = append(readers, a.ConsumerSpec)
 	}
 	return check.Deliveries(s.load.History(), readers...)
 }

@@ -33,7 +33,7 @@ var fullDisk = brokerFault{"has a full disk", func(_ *scenario, b *testcluster.B
 // deletion and another during each restore.
 func TestUndeleteSurvivesFaults(t *testing.T) {
 	eachSeed(t, max(1, *faults/4), func(t *testing.T, rng *rand.Rand) {
-		s := startScenario(t, 3, testcluster.Set("offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=500"))
+		s := startScenario(t, 3, testcluster.WithSettings("offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=500"))
 		s.create(undeleteTopic, undeletePartitions, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 		injectFault := func(within time.Duration) {
 			choices := append(slices.Clone(brokerFaults), fullDisk)
@@ -96,7 +96,7 @@ func (s *scenario) writeTransactions(rng *rand.Rand, want map[string]string) (la
 func (s *scenario) undelete(wait bool) error {
 	c := &archiveops.Client{Kafka: s.Client, Admin: s.Admin, Timeout: 10 * time.Second, Now: time.Now, Warn: s.logf}
 	ctx := s.Ctx()
-	list, err := c.ListDeleted(ctx, undeleteTopic)
+	list, err := c.ListDeletedTopics(ctx, undeleteTopic)
 	if err != nil || len(list.Topics) == 0 {
 		return testkit.ErrorUnless(wait && err == nil && len(list.Unresponsive) == 0, "the list is %+v: %v", list, err)
 	}

@@ -52,10 +52,10 @@ func (in *incident) accept(p webhookMessage, f alertstate.Finding) bool {
 	case p.ID == in.began || p.ID == in.ended: // a repeated delivery, or the same on several brokers
 	case in.ended != "":
 		return false
-	case p.Event == alertstate.Resolved && in.began != "" && !p.at.Before(in.to):
+	case p.Event == alertstate.EventResolved && in.began != "" && !p.at.Before(in.to):
 		in.ended = p.ID
-	case p.Event == alertstate.Fired && in.began == "" && (in.firesWithin == 0 || p.at.Sub(in.from) <= in.firesWithin),
-		p.Event == alertstate.Fired && in.severity == health.Warning && f.Severity == health.Critical:
+	case p.Event == alertstate.EventFired && in.began == "" && (in.firesWithin == 0 || p.at.Sub(in.from) <= in.firesWithin),
+		p.Event == alertstate.EventFired && in.severity == health.Warning && f.Severity == health.Critical:
 		in.began, in.severity = p.ID, f.Severity
 	default:
 		return false

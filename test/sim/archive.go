@@ -108,7 +108,7 @@ func (r archiver) restartFollower(start int64) {
 			_ = r.restartAfter(c, min(start, c.End)) // the next response shows what is still needed
 		}
 		r.busy = false
-		r.follower.MarkRestarted()
+		r.follower.MarkRestartedAtArchive()
 	})
 }
 
@@ -166,13 +166,13 @@ func (r archiver) repair() {
 
 func (r archiver) repairWith(c *archive.Catalog, batches []byte) (err error) {
 	epoch, compacted := int32(r.view.LeaderEpoch), r.log.Config().Compact
-	a := r.archived().RepairAction(replication.RepairInput{
+	a := r.archived().RepairAction(replication.ArchiveRepairInput{
 		Log: r.state(), EndOf: r.endOf, Epochs: epochEnds(c.Epochs, c.End), Compacted: compacted,
 	})
 	switch a.Kind {
-	case replication.RestartAtArchive:
+	case replication.ActionRestartAtArchive:
 		return r.restartAfter(c, a.LogStart)
-	case replication.Truncate:
+	case replication.ActionTruncate:
 		err = r.log.TruncateTo(epoch, a.To)
 	default:
 		if err = r.log.TruncateFully(epoch, a.To); err == nil && compacted {
@@ -186,11 +186,11 @@ func (r archiver) repairWith(c *archive.Catalog, batches []byte) (err error) {
 		_, err = r.log.AppendAsFollower(epoch, batches)
 	}
 	if end := r.log.End(); err == nil && end < c.End { // compaction has left nothing there
-		_, err = r.log.AppendAsFollower(epoch, batch.NewFiller(end, c.End, int32(r.pointer.LastEpoch)))
+		_, err = r.log.AppendAsFollower(epoch, batch.NewGapFiller(end, c.End, int32(r.pointer.LastEpoch)))
 	}
 	if err == nil {
 		r.log.SetHighWatermark(c.End)
-		err = errors.Join(r.log.Sync(), r.log.AdvanceStart(c.Start))
+		err = errors.Join(r.log.Sync(), r.log.AdvanceStartOffset(c.Start))
 	}
 	return r.reloadAfterChange(err)
 }

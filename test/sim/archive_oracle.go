@@ -38,7 +38,7 @@ func (s *store) noteCommand(before, after *metadata.Image, d metadata.Delta, c m
 	for _, id := range d.Archives {
 		s.checkCommit(before, after, id)
 	}
-	if c, ok := c.(metadata.AlterPartitions); ok && c.Changes[0].Kind == metadata.ChangeUnclean {
+	if c, ok := c.(metadata.AlterPartitions); ok && c.Changes[0].Kind == metadata.ElectionUnclean {
 		x := c.Changes[0]
 		s.w.oracleOf(s.partOf(metadata.PartitionID{Topic: x.TopicID, Partition: x.Partition})).unclean = x.LeaderEpoch + 1
 	}
@@ -55,7 +55,7 @@ func (s *store) checkCommit(before, after *metadata.Image, id metadata.Partition
 		return
 	}
 	if old := metadata.ArchivesOf(before).Pointer(id.Topic, id.Partition); old.Exists() {
-		known = s.catalogs[archive.Key{Kind: archive.KindCatalog, Partition: id, Name: old.Catalog}]
+		known = s.catalogs[archive.ObjectKey{Kind: archive.KindCatalog, Partition: id, Name: old.Catalog}]
 	}
 	c, err := s.catalog(id, pointer.Catalog)
 	if err == nil {
@@ -117,7 +117,7 @@ func (s *store) checkStarts(r *replica, before int64) {
 	}
 }
 
-func (s *store) checkPut(k archive.Key, object []byte) {
+func (s *store) checkPut(k archive.ObjectKey, object []byte) {
 	var err error
 	switch old, ok := s.objects[k.String()]; {
 	case ok && !bytes.Equal(old, object):
@@ -133,10 +133,10 @@ func (s *store) checkPut(k archive.Key, object []byte) {
 }
 
 // objectsOf lists the objects that a pointer references.
-func (s *store) objectsOf(id metadata.PartitionID, pointer metadata.ArchivePointer) []archive.Key {
-	keys := []archive.Key{{Kind: archive.KindCatalog, Partition: id, Name: pointer.Catalog}}
+func (s *store) objectsOf(id metadata.PartitionID, pointer metadata.ArchivePointer) []archive.ObjectKey {
+	keys := []archive.ObjectKey{{Kind: archive.KindCatalog, Partition: id, Name: pointer.Catalog}}
 	for _, p := range s.catalogs[keys[0]].DataObjects {
-		keys = append(keys, archive.Key{Kind: archive.KindDataObject, Partition: id, Name: p.Name})
+		keys = append(keys, archive.ObjectKey{Kind: archive.KindDataObject, Partition: id, Name: p.Name})
 	}
 	return keys
 }
@@ -161,13 +161,13 @@ func (s *store) roots() []*archive.Backup {
 func (s *store) checkObjectsExist() {
 	for _, root := range s.roots() {
 		if err := s.verify(root); err != nil && !s.lateBackups[root.Name] {
-			s.w.fail("the cluster or the point %s is not whole: %v", archive.FormatName(root.Name), err)
+			s.w.fail("the cluster or the point %s is not whole: %v", archive.FormatObjectName(root.Name), err)
 		}
 	}
 }
 
 func (s *store) verify(p *archive.Backup) (err error) {
-	for id, pointer := range p.Pointers() {
+	for id, pointer := range p.ArchivePointers() {
 		err = cmp.Or(err, s.missing(id, pointer))
 	}
 	return err
@@ -176,7 +176,7 @@ func (s *store) verify(p *archive.Backup) (err error) {
 // abortedIn returns the transactions with records in [from, end) that a catalog has as aborted.
 func (s *store) abortedIn(id metadata.PartitionID, c *archive.Catalog, from, end int64) ([]files.AbortedTxn, error) {
 	var all []files.AbortedTxn
-	for p := range c.WithAbortsIn(from, end) {
+	for p := range c.ObjectsWithAbortedTxns(from, end) {
 		_, index, err := s.readDataObject(id, p)
 		if err != nil {
 			return nil, err
@@ -242,8 +242,8 @@ func (s *store) restore(backup *archive.Backup, backupRange archive.BackupRange,
 	if !ok || err != nil || abortedErr != nil {
 		return nil, errors.Join(errors.New("its catalog is not usable"), err, abortedErr)
 	}
-	for _, p := range producers.Infos() {
-		if p.TxnFirst >= 0 && !backup.ShouldCommit(backupRange.PartitionID, p.ID, p.Epoch) {
+	for _, p := range producers.DescribeProducers() {
+		if p.TxnFirst >= 0 && !backup.ShouldCommitOpenTxn(backupRange.PartitionID, p.ID, p.Epoch) {
 			aborted = append(aborted, files.AbortedTxn{ProducerID: p.ID, First: p.TxnFirst})
 		}
 	}
@@ -296,7 +296,7 @@ func (s *store) archiveAndCollect() {
 	w.run(w.now + w.o.Store.BackupRetention + 2*time.Second) // all backups expire, by any clock
 	for _, p := range s.roots() {
 		if s.verify(p) != nil { // it arrived late, and an operator deletes it
-			s.remove(w.nodes[0], []archive.Key{{Kind: archive.KindBackup, Name: p.Name}}, func(error) {})
+			s.remove(w.nodes[0], []archive.ObjectKey{{Kind: archive.KindBackup, Name: p.Name}}, func(error) {})
 		}
 	}
 	w.run(w.now + storeTimeout)
@@ -314,9 +314,9 @@ func (s *store) archiveAndCollect() {
 }
 
 func (s *store) checkNoGarbage() {
-	needed := map[archive.Key]bool{}
+	needed := map[archive.ObjectKey]bool{}
 	for _, root := range s.roots() {
-		for id, pointer := range root.Pointers() {
+		for id, pointer := range root.ArchivePointers() {
 			for _, k := range s.objectsOf(id, pointer) {
 				needed[k] = true
 			}

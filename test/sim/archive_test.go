@@ -8,7 +8,7 @@ import (
 // archiveOptions returns short worlds with an object store, in which a few faults happen often. The
 // seed chooses between tiering, backup and both.
 func archiveOptions(seed uint64, faults ...Fault) Options {
-	o := RandomOptions(seed).WithStore().WithOnlyFaults(faults...)
+	o := RandomOptions(seed).WithObjectStore().WithOnlyFaults(faults...)
 	o.FaultPeriod, o.FaultEvery, o.Producers, o.ProduceInterval = 3*time.Second, 300*time.Millisecond, 1, 25*time.Millisecond
 	o.RaftLag, o.Store.MaxWait, o.Store.BackupRetention = 0, 0, time.Second
 	return o
@@ -29,7 +29,7 @@ func requireOccurred(t *testing.T, counts map[string]int64) {
 // that its predecessor still had in progress are rejected.
 func TestLeaderRestoresArchivedRecordsBeforeServing(t *testing.T) {
 	sum := scenario(t, 72, func(seed uint64) Options {
-		o := archiveOptions(seed, UncleanElection, UncleanElection, StoreSlow)
+		o := archiveOptions(seed, FaultUncleanElection, FaultUncleanElection, FaultStoreSlow)
 		o.Topics[0].Partitions, o.Store.RetentionBytes, o.Producers, o.Consumers = 1, -1, 3, 0
 		o.FaultEvery, o.Store.LocalBytes = 600*time.Millisecond, 0
 		return o
@@ -41,7 +41,7 @@ func TestLeaderRestoresArchivedRecordsBeforeServing(t *testing.T) {
 // the archive's end, with its producer state.
 func TestArchivedRecordsSurviveDiskLoss(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
-		o := archiveOptions(seed, WipeDisk, WipeDisk, LongOutage, PowerLoss, StoreOutage)
+		o := archiveOptions(seed, FaultWipeDisk, FaultWipeDisk, FaultLongOutage, FaultPowerLoss, FaultStoreOutage)
 		o.Topics = []TopicOptions{{Partitions: 1, Replicas: 1, MinInsync: 1}, {Partitions: 1, Replicas: 3, MinInsync: 2}}
 		o.Store.Tiered, o.TxnProducers = seed%4 != 0, int(seed%2)*2
 		o.Store.Backup = o.Store.Backup || !o.Store.Tiered
@@ -54,7 +54,7 @@ func TestArchivedRecordsSurviveDiskLoss(t *testing.T) {
 // deletion.
 func TestLogStartMayPassTheArchiveEnd(t *testing.T) {
 	scenario(t, 16, func(seed uint64) Options {
-		o := archiveOptions(seed, Trim, LaggingSuccessor, LaggingSuccessor, StoreSlow)
+		o := archiveOptions(seed, FaultTrim, FaultLaggingSuccessor, FaultLaggingSuccessor, FaultStoreSlow)
 		o.Topics[0].Partitions, o.FaultEvery = 1, 400*time.Millisecond
 		o.Store.MaxWait = time.Duration(min(seed%4, 1)) * time.Second
 		o.Store.Tiered, o.Store.Backup, o.Store.BackupEvery = seed%4 == 0, true, 5*time.Second
@@ -66,11 +66,11 @@ func TestLogStartMayPassTheArchiveEnd(t *testing.T) {
 // Backups hold whole transactions even with compaction, leader changes and lost markers.
 func TestBackupsHoldWholeTransactions(t *testing.T) {
 	sum := scenario(t, 24, func(seed uint64) Options {
-		o := archiveOptions(seed, KillLeader, PowerLossAll, RaftElection)
+		o := archiveOptions(seed, FaultKillLeader, FaultPowerLossAll, FaultRaftElection)
 		o.TxnProducers, o.Producers, o.Consumers, o.FaultEvery = 3, 0, 0, 600*time.Millisecond
 		o.Store.Backup, o.Store.BackupEvery = true, 100*time.Millisecond
 		if seed%2 == 0 {
-			o.Faults, o.Store.BackupEvery, o.Store.MaxWait = []Fault{LaggingSuccessor}, 5*time.Second, 5*time.Second
+			o.Faults, o.Store.BackupEvery, o.Store.MaxWait = []Fault{FaultLaggingSuccessor}, 5*time.Second, 5*time.Second
 			o.SegmentBytes, o.Store.DataObjectBytes, o.Store.LocalBytes = 1<<15, 1<<15, -1
 		}
 		if o.Topics[0].Compact = seed%3 == 0; o.Topics[0].Compact {
@@ -85,11 +85,11 @@ func TestBackupsHoldWholeTransactions(t *testing.T) {
 // late and controllers change.
 func TestGCKeepsReferencedObjects(t *testing.T) {
 	sum := scenario(t, 12, func(seed uint64) Options {
-		o := archiveOptions(seed, StoreSlow, StoreFlaky, RaftElection, KillRaftLeader, RecreateTopic, Trim)
+		o := archiveOptions(seed, FaultStoreSlow, FaultStoreFlaky, FaultRaftElection, FaultKillRaftLeader, FaultRecreateTopic, FaultTrim)
 		o.FaultEvery = 600 * time.Millisecond
 		if seed%4 == 0 { // many small data objects in one segment
 			o.SegmentBytes, o.Store.DataObjectBytes, o.Store.RetentionBytes, o.Store.LocalBytes = 1<<16, 1<<16, -1, -1
-			o.Faults, o.FaultPeriod = []Fault{RaftElection}, 5*time.Second
+			o.Faults, o.FaultPeriod = []Fault{FaultRaftElection}, 5*time.Second
 		}
 		return o
 	})

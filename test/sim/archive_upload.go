@@ -25,7 +25,7 @@ type upload struct {
 	backupEnd int64 // where a backup needs the archive to end, or noBackupEnd
 	done      func(error)
 
-	archive.LeaderState
+	archive.UploadPlanner
 	plan        archive.UploadPlan
 	epochs      []files.EpochStart // as of the plan, because a later rise of the log start removes some
 	previous    *archive.Catalog
@@ -50,7 +50,7 @@ func (r archiver) startUpload(backupEnd int64, done func(error)) {
 		u.end(err)
 	case u.plan.Clear:
 		u.commit(metadata.ArchivePointer{})
-	case !u.plan.Write && !u.MayExpire(r.n.wall()):
+	case !u.plan.Write && !u.IsRetentionDue(r.n.wall()):
 		u.end(errIdle)
 	case !u.Pointer.Exists() || u.plan.Reset:
 		u.begin(&archive.Catalog{})
@@ -110,10 +110,10 @@ func (u *upload) decide() (err error) {
 	if !(archiver{r}).holdsArchive() {
 		w.fail("%s leads with a log that does not continue %+v", r, r.pointer)
 	}
-	if u.epochs, err = u.log.Epochs(); err != nil {
+	if u.epochs, err = u.log.LeaderEpochs(); err != nil {
 		return err
 	}
-	u.LeaderState = archive.LeaderState{
+	u.UploadPlanner = archive.UploadPlanner{
 		UploadPolicy: r.part.policy(w), Pointer: u.Pointer, Bytes: r.log.Size(), DiskFull: r.n.space.Full(),
 		Start: max(r.log.Start(), u.Pointer.Start), LocalStart: r.log.LocalStart(),
 		End: min(r.log.HighWatermark(), r.log.SyncedEnd()),
@@ -124,7 +124,7 @@ func (u *upload) decide() (err error) {
 	if u.End < r.log.HighWatermark() {
 		r.requestSync()
 	}
-	if from := u.FirstUnarchived(); from < u.End {
+	if from := u.FirstUnarchivedOffset(); from < u.End {
 		if u.Pending, err = u.spans(from, u.End); err != nil {
 			return err
 		}
@@ -143,7 +143,7 @@ func (u *upload) decide() (err error) {
 }
 
 func (u *upload) spans(from, before int64) (all []archive.SegmentSpan, err error) {
-	spans, err := u.log.Spans(from, before)
+	spans, err := u.log.SegmentSpans(from, before)
 	for _, s := range spans {
 		all = append(all, archive.SegmentSpan(s))
 	}
@@ -153,7 +153,7 @@ func (u *upload) spans(from, before int64) (all []archive.SegmentSpan, err error
 // begin applies retention, and starts to write.
 func (u *upload) begin(previous *archive.Catalog) {
 	r := u.r
-	if start := u.Expire(r.n.wall(), previous.DataObjects); start > u.Start && u.leads() {
+	if start := u.RetentionStartOffset(r.n.wall(), previous.DataObjects); start > u.Start && u.leads() {
 		r.deleteBelow(start)
 	}
 	if err := u.decide(); err != nil || !u.plan.Write {
@@ -200,7 +200,7 @@ func (u *upload) buildDataObject(from, before int64, producers *producer.State) 
 	read, err := u.log.ReadVerified(o, func(b batch.Batch) error {
 		object, end = append(object, b...), b.NextOffset()
 		if producers != nil {
-			builder.Replay(producers, b, now)
+			builder.ApplyToProducerState(producers, b, now)
 		}
 		return builder.Add(b)
 	})
@@ -216,7 +216,7 @@ func (u *upload) buildDataObject(from, before int64, producers *producer.State) 
 }
 
 func (u *upload) writeCatalog(end int64) {
-	c := u.previous.Next(u.Start, end, u.dataObjects, u.epochs)
+	c := u.previous.AfterUpload(u.Start, end, u.dataObjects, u.epochs)
 	if u.plan.Reset || end != u.previous.End {
 		if err := u.setProducers(c); err != nil {
 			u.end(err)
@@ -237,11 +237,11 @@ func (u *upload) writeCatalog(end int64) {
 func (u *upload) setProducers(c *archive.Catalog) (err error) {
 	ps := u.producers
 	if ps == nil {
-		if ps, err = u.log.ProducersAt(c.End); err != nil {
+		if ps, err = u.log.ProducerStateAt(c.End); err != nil {
 			return err
 		}
 	}
-	ps.KeepOnly(u.log.Producers())
+	ps.DropAllExcept(u.log.Producers())
 	ps.Txns.AdvanceHighWatermark(c.End)
 	c.Producers, c.StableOffset = producer.EncodeSnapshot(ps), ps.Txns.FirstUnstableOffset()
 	if c.StableOffset < 0 {
@@ -254,9 +254,9 @@ func (u *upload) setProducers(c *archive.Catalog) (err error) {
 // into c.
 func (u *upload) merge(c *archive.Catalog, then func()) {
 	segments, _ := u.spans(max(u.log.LocalStart(), u.log.Compactor().CompactedUpTo()), c.End) // a merge is never needed
-	if first, ok := c.FindMergeable(segments, u.DataObjectBytes); ok {
-		dataObject, object, err := u.buildDataObject(c.DataObjects[first].Start, c.DataObjects[first+archive.MergeCount-1].End, nil)
-		if err == nil && c.Merge(first, dataObject) {
+	if first, ok := c.FindMergeableObjects(segments, u.DataObjectBytes); ok {
+		dataObject, object, err := u.buildDataObject(c.DataObjects[first].Start, c.DataObjects[first+archive.DataObjectsPerMerge-1].End, nil)
+		if err == nil && c.ReplaceWithMerged(first, dataObject) {
 			u.r.n.w.store.Merges++
 			u.put(archive.KindDataObject, dataObject.Name, object, then)
 			return
@@ -265,10 +265,12 @@ func (u *upload) merge(c *archive.Catalog, then func()) {
 	then()
 }
 
-func (u *upload) newName() metadata.ObjectName { return archive.NewName(u.im, u.r.n.w.rng.Uint64()) }
+func (u *upload) newName() metadata.ObjectName {
+	return archive.NewObjectName(u.im, u.r.n.w.rng.Uint64())
+}
 
-func (u *upload) put(kind archive.Kind, name metadata.ObjectName, object []byte, then func()) {
-	u.r.n.w.store.put(u.r.n, archive.Key{Kind: kind, Partition: u.r.part.id(), Name: name}, object, u.then(then))
+func (u *upload) put(kind archive.ObjectKind, name metadata.ObjectName, object []byte, then func()) {
+	u.r.n.w.store.put(u.r.n, archive.ObjectKey{Kind: kind, Partition: u.r.part.id(), Name: name}, object, u.then(then))
 }
 
 // commit may wait for the broker's next command. It repeats that until the outcome is known.

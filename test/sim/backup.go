@@ -124,22 +124,22 @@ func (n *node) await(limit time.Duration, ok func() bool, then func()) {
 func (n txnDriver) position(p part) archive.UploadReport {
 	report := archive.UploadReport{PartitionID: p.id(), Failure: "it does not lead"}
 	r := n.leading(p.inTxn())
-	if r == nil || r.leader.Verifying(n.mono()) {
+	if r == nil || r.leader.IsVerifyingLog(n.mono()) {
 		return report
 	}
-	at := archive.LogPosition{HighWatermark: r.log.HighWatermark(), End: r.log.End()}
+	at := archive.LeaderLogPosition{HighWatermark: r.log.HighWatermark(), End: r.log.End()}
 	at.HighWatermarkMayLag = at.HighWatermark < r.leader.EpochStart()
 	for k := range metadata.UnsyncedTxnsOf(n.image).All() {
 		for _, d := range metadata.UnsyncedTxnsOf(n.image).Decisions(k.ID, p.inTxn()) {
 			l, _ := n.ViewProducer(k.ID, p.inTxn(), d.ProducerID)
-			if _, lost := l.LostMarker(); lost {
+			if _, lost := l.DecisionOfLostMarker(); lost {
 				return report
 			}
 			at.HasTxnOutcome = true
 		}
 	}
 	n.uploadsFrom = n.w.now + backupWindow/3
-	report.Epoch, report.Start, report.End, report.Failure = r.view.LeaderEpoch, r.log.Start(), at.BackupEnd(), ""
+	report.Epoch, report.Start, report.End, report.Failure = r.view.LeaderEpoch, r.log.Start(), at.BackupEndOffset(), ""
 	return report
 }
 
@@ -178,7 +178,7 @@ func (b *backupDriver) finishBackup(im *metadata.Image, positions map[part]archi
 	b.gather(im, backupUploadTimeout, upload, func(reports map[part]archive.UploadReport) {
 		backup := b.newBackup(im)
 		for _, p := range slices.SortedFunc(maps.Keys(reports), part.compare) {
-			c, reason := reports[p].ToRange(im)
+			c, reason := reports[p].ToBackupRange(im)
 			w.logf("cut of %s-%d: %d to %d %s", p.name, p.index, c.Start, c.End, reason)
 			backup.Ranges, backup.Partial = append(backup.Ranges, c), backup.Partial || c.Lagging
 		}
@@ -196,7 +196,7 @@ func (b *backupDriver) newBackup(im *metadata.Image) *archive.Backup {
 	now := b.nowMillis()
 	return &archive.Backup{
 		Image: im,
-		Name:  archive.NewName(im, b.n.w.rng.Uint64()), TimeMillis: now,
+		Name:  archive.NewObjectName(im, b.n.w.rng.Uint64()), TimeMillis: now,
 		ExpiresMillis: now + b.n.w.o.Store.BackupRetention.Milliseconds(),
 	}
 }
@@ -216,7 +216,7 @@ func (b *backupDriver) write(p *archive.Backup, done func(error)) {
 			written(errNotCoordinator)
 			return
 		}
-		b.n.w.store.put(b.n, archive.Key{Kind: archive.KindBackup, Name: p.Name}, object, written)
+		b.n.w.store.put(b.n, archive.ObjectKey{Kind: archive.KindBackup, Name: p.Name}, object, written)
 	})
 }
 
@@ -226,7 +226,7 @@ type garbageCollector struct {
 	*backupDriver
 	s      *store
 	done   func(ok bool)
-	needed *archive.LiveSet
+	needed *archive.GCLiveSet
 }
 
 func (b *backupDriver) collectGarbage(done func(ok bool)) {
@@ -236,9 +236,9 @@ func (b *backupDriver) collectGarbage(done func(ok bool)) {
 	b.collecting = true
 	x := &garbageCollector{backupDriver: b, s: b.n.w.store, done: func(ok bool) { b.collecting = false; done(ok) }}
 	x.permit(func(im *metadata.Image) {
-		x.needed = archive.NewLiveSet(im)
+		x.needed = archive.NewGCLiveSet(im)
 		x.scan(func(heads []archive.BackupHeader) {
-			if archive.NeedsInterim(1, heads, b.nowMillis(), gcInterval.Milliseconds()) {
+			if archive.NeedsInterimBackup(1, heads, b.nowMillis(), gcInterval.Milliseconds()) {
 				x.writeInterim()
 			} else {
 				x.expire()
@@ -307,9 +307,9 @@ func (x *garbageCollector) expire() {
 				return
 			}
 			x.n.w.logf("broker %d sweeps: %+v", x.n.id, plan)
-			var expired []archive.Key
+			var expired []archive.ObjectKey
 			for _, name := range plan.Expired {
-				expired = append(expired, archive.Key{Kind: archive.KindBackup, Name: name})
+				expired = append(expired, archive.ObjectKey{Kind: archive.KindBackup, Name: name})
 			}
 			x.s.request(x.n, func() error { return x.readBackups(plan) }, x.then(func() { x.remove(expired, x.collect) }))
 		})
@@ -322,28 +322,28 @@ func (x *garbageCollector) readBackups(plan archive.GCPlan) error {
 		case p == nil:
 			return errStore
 		case i < len(plan.Horizons):
-			x.needed.AddHorizon(p)
+			x.needed.KeepBackupAndLaterUploads(p)
 		default:
-			x.needed.AddRoot(p)
+			x.needed.KeepBackup(p)
 		}
 	}
 	return nil
 }
 
 func (x *garbageCollector) collect() {
-	var garbage []archive.Key
+	var garbage []archive.ObjectKey
 	x.s.request(x.n, func() error {
 		objects := x.s.list(archive.TopicsPrefix)
 		for _, p := range x.n.w.parts {
 			read := func(name metadata.ObjectName) (*archive.Catalog, error) { return x.s.catalog(p.id(), name) }
-			keys, _ := x.needed.Garbage(p.id(), objects, read) // what cannot be read stays
+			keys, _ := x.needed.DeletableObjects(p.id(), objects, read) // what cannot be read stays
 			garbage = append(garbage, keys...)
 		}
 		return nil
 	}, x.then(func() { x.remove(garbage, func() { x.done(true) }) }))
 }
 
-func (x *garbageCollector) remove(keys []archive.Key, next func()) {
+func (x *garbageCollector) remove(keys []archive.ObjectKey, next func()) {
 	if len(keys) == 0 {
 		next()
 		return

@@ -124,7 +124,7 @@ func (c *client) newWrites(to part, n int, acks int8, idempotent bool) []check.W
 		c.seq++
 		writes[i] = check.Write{
 			Process: c.process, Seq: c.seq, Value: c.w.values, Partition: to.checkPartition(), Invoke: c.w.now,
-			Outcome: check.Unknown, Offset: -1, Acks: acks, Idempotent: idempotent,
+			Outcome: check.OutcomeUnknown, Offset: -1, Acks: acks, Idempotent: idempotent,
 		}
 		c.w.recorder.Write(writes[i])
 	}
@@ -293,7 +293,7 @@ func (s *stream) send(n *node, x *pendingBatch) {
 	}
 	if s.p.acks == 0 { // there is no response, so sending counts as success
 		s.p.w.net.send(s.p.conn(n), func() { n.deliver(func() { n.produce(s.part, bytes, 0, func(int64, error) {}) }) })
-		s.complete(x, check.OK, -1)
+		s.complete(x, check.OutcomeOK, -1)
 		return
 	}
 	s.p.request(n, time.Second, func(reply func(func())) {
@@ -328,7 +328,7 @@ func (s *stream) handleResponse(x *pendingBatch, offset int64, err error) {
 	switch {
 	case err == nil:
 		s.p.w.acked(s.part, x.writes, offset, s.p.acks)
-		s.complete(x, check.OK, offset)
+		s.complete(x, check.OutcomeOK, offset)
 		s.pump()
 	case errors.As(err, &gap) && !first: // an earlier batch failed and is being retried
 		s.backOff(false)

@@ -54,7 +54,7 @@ func (r *replica) compact() {
 		w.logf("%s compacts up to %d, %d bytes to %d: %v", r, stats.To, stats.Before, stats.After, err)
 		w.compactionPasses++
 	}
-	if err := r.log.Trash().Unlink(o.Now); err != nil {
+	if err := r.log.Trash().UnlinkExpired(o.Now); err != nil {
 		w.fail("%s: unlink: %v", r, err)
 	}
 }
@@ -65,7 +65,7 @@ func (r *replica) keepFrom() int64 {
 	if r.leader == nil {
 		return math.MaxInt64
 	}
-	below, _ := r.log.TombstoneRemovals().Get()
+	below, _ := r.log.TombstoneRemovals().OffsetAndVersion()
 	return r.leader.RetainTombstonesFrom(below)
 }
 
@@ -73,12 +73,12 @@ func (r *replica) keepFrom() int64 {
 // can rely on it.
 func (r *replica) rebuild() {
 	f := r.follower
-	if a := f.CheckRebuild(r.state(), r.n.mono()); a.Kind == replication.Rebuild {
+	if a := f.CheckRebuild(r.state(), r.n.mono()); a.Kind == replication.ActionRebuild {
 		r.rebuildLog()
 	} else if a.Resign {
 		r.resign()
 	}
-	if f.Phase() == replication.AwaitingRebuild {
+	if f.Phase() == replication.PhaseAwaitingRebuild {
 		r.n.schedule(time.Second, func() {
 			if r.follower == f {
 				r.rebuild()
@@ -91,17 +91,17 @@ func (r *replica) rebuildLog() {
 	n := r.n
 	n.w.logf("%s has the offsets %d to %d, and is copied again", r, r.log.Start(), r.log.End())
 	n.drop(r)
-	n.markClosedLog(r.part, incomplete.Mark{Causes: incomplete.Rebuilding})
+	n.markClosedLog(r.part, incomplete.Mark{Causes: incomplete.CauseRebuilding})
 	n.imageChanged()
 	if r := n.replicas[r.part]; r != nil {
-		r.tail = replication.UnverifiedTail()
+		r.tail = replication.UnverifiedLogTail()
 	}
 }
 
 // resign removes a follower that is missing records from the ISR and the ELR.
 func (r *replica) resign() {
 	n := r.n
-	if c, ok := n.view().Resign(n.id, controller.TopicPartition{Topic: r.part.name, Partition: r.part.index}); ok {
+	if c, ok := n.view().ResignReplica(n.id, controller.TopicPartition{Topic: r.part.name, Partition: r.part.index}); ok {
 		n.w.logf("%s lacks records and resigns", r)
 		n.proposeOne(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}}, func(error) {})
 	}

@@ -95,8 +95,8 @@ func (r *reader) handleFetch(a fetchResult) {
 		return
 	}
 	if a.visible >= 0 {
-		w.recorder.Observation(check.Observation{
-			Process: r.c.process, Bound: check.HighWatermark, Partition: r.part.checkPartition(), Offset: a.visible, Invoke: a.asked, Complete: w.now,
+		w.recorder.ObserveBound(check.BoundObservation{
+			Process: r.c.process, Bound: check.BoundHighWatermark, Partition: r.part.checkPartition(), Offset: a.visible, Invoke: a.asked, Complete: w.now,
 		})
 	}
 	if a.from > r.position { // the offsets in between were deleted, though not yet on all replicas

@@ -18,7 +18,7 @@ import (
 type activeController struct {
 	backups       *backupDriver // nil without a store
 	n             *node
-	alive         *controller.Liveness
+	alive         *controller.FailureDetector
 	fencing       map[metadata.BrokerID]bool
 	fixing        bool
 	fencingStates map[metadata.BrokerID]fencingState
@@ -27,8 +27,8 @@ type activeController struct {
 
 	// It coordinates the transactions too.
 	clock      txn.TimeoutTracker
-	completing map[*metadata.Txn]time.Duration  // when the markers of a decided transaction are requested again
-	following  map[*metadata.Txn]txn.AddRequest // the next transactions, which wait for a completion
+	completing map[*metadata.Txn]time.Duration            // when the markers of a decided transaction are requested again
+	following  map[*metadata.Txn]txn.AddPartitionsRequest // the next transactions, which wait for a completion
 }
 
 const heartbeatInterval = 100 * time.Millisecond
@@ -44,8 +44,8 @@ func (n *node) self() metadata.Member {
 
 // beginControl starts the controller. The barrier has passed, so the image is current.
 func (n *node) beginControl() {
-	b := &activeController{n: n, alive: controller.NewLiveness(n.mono()), fencing: map[metadata.BrokerID]bool{}}
-	b.completing, b.following = map[*metadata.Txn]time.Duration{}, map[*metadata.Txn]txn.AddRequest{}
+	b := &activeController{n: n, alive: controller.NewFailureDetector(n.mono()), fencing: map[metadata.BrokerID]bool{}}
+	b.completing, b.following = map[*metadata.Txn]time.Duration{}, map[*metadata.Txn]txn.AddPartitionsRequest{}
 	b.fencingStates = map[metadata.BrokerID]fencingState{}
 	n.controller = b
 	b.tick()
@@ -66,7 +66,7 @@ func (b *activeController) tick() {
 	for _, x := range b.n.image.Brokers() {
 		b.ping(metadata.Member{Broker: x.ID, Incarnation: x.Incarnation})
 	}
-	for _, dead := range b.n.view().FenceGroups(b.alive.Tick(b.n.mono(), b.n.image.Brokers(), b.n.self())) {
+	for _, dead := range b.n.view().GroupFenceDecisions(b.alive.Tick(b.n.mono(), b.n.image.Brokers(), b.n.self())) {
 		b.fence(dead)
 	}
 	b.repair()
@@ -120,7 +120,7 @@ func (b *activeController) forceFence(id metadata.BrokerID) {
 
 func (b *activeController) fence(dead []controller.FenceDecision) {
 	dead = slices.DeleteFunc(dead, func(v controller.FenceDecision) bool { return b.fencing[v.Member.Broker] })
-	fences, rest := b.n.view().FenceAll(dead)
+	fences, rest := b.n.view().FenceBrokers(dead)
 	if len(fences) == 0 {
 		return
 	}
@@ -145,7 +145,7 @@ func (b *activeController) repair() {
 		return
 	}
 	v := b.n.view()
-	changes := v.AvoidImpaired()
+	changes := v.AvoidImpairedBrokers()
 	for t := range b.n.image.Topics() {
 		changes = append(changes, v.RepairTopic(t)...)
 	}
@@ -166,7 +166,7 @@ func (b *activeController) alter(changes []metadata.PartitionChange) {
 func (b *activeController) recover() {
 	for t := range b.n.image.Topics() {
 		for i := range t.Partitions {
-			if p := &t.Partitions[i]; b.n.view().NeedsRecovery(t, p) && b.n.w.chance(0.3) {
+			if p := &t.Partitions[i]; b.n.view().NeedsRecoveryElection(t, p) && b.n.w.chance(0.3) {
 				b.collectLogEnds(t, int32(i), p.Replicas)
 			}
 		}
@@ -228,7 +228,7 @@ func (b *activeController) forceElection(p part, m *metadata.Partition) {
 		w.oracleOf(p).lossAllowed = true
 		w.nodeByID(c.Leader).markBehind(p)
 		b.alter([]metadata.PartitionChange{c})
-	case w.diskLossOracle != nil && controller.BestLog(ends) == nil:
+	case w.diskLossOracle != nil && controller.BestElectionCandidate(ends) == nil:
 		n := w.nodeByID(ends[0].Replica.Broker)
 		w.chaos.stop(n, func() { n.stop(); n.repairMissing(p) })
 	}
@@ -265,13 +265,13 @@ func (w injector) reassign() {
 func (n *node) shutDownCleanly(stopped func()) {
 	end := func() {
 		n.w.logf("broker %d stops", n.id)
-		if f, ok := n.view().Fence(n.id); ok { // the deregistration may get lost
+		if f, ok := n.view().FenceBroker(n.id); ok { // the deregistration may get lost
 			n.propose([]metadata.Command{f}, func([]error, error) {})
 		}
 		n.stop()
 		stopped()
 	}
-	c, _, err := n.view().Drain(n.id, true)
+	c, _, err := n.view().DrainBroker(n.id, true)
 	if err != nil || c.Incarnation != n.incarnation {
 		end()
 		return
@@ -286,7 +286,7 @@ func (b *activeController) decideRecovery(id uuid.UUID, index int32, ends []cont
 		return
 	}
 	// The wait for absent replicas is longer than these worlds, so it is over in half of them.
-	if c, ok := b.n.view().Recover(t, index, ends, time.Duration(b.n.w.o.Seed%2)*controller.AbsentReplicaWait); ok {
+	if c, ok := b.n.view().HoldRecoveryElection(t, index, ends, time.Duration(b.n.w.o.Seed%2)*controller.AbsentReplicaWait); ok {
 		if c.Behind {
 			leader := b.n.w.nodeByID(c.Leader)
 			if !leader.up {
@@ -302,13 +302,13 @@ func (b *activeController) decideRecovery(id uuid.UUID, index int32, ends []cont
 // beginMembership persists a new start id, and registers the broker with it.
 func (n *node) beginMembership() {
 	k := &n.durable
-	completeness := metadata.CompletenessFull
+	completeness := metadata.LogCompletenessFull
 	k.unsyncedLost = len(k.starts) > 0 && (len(k.starts) > 1 && k.unsyncedLost || !k.clean && k.boot != n.boot)
 	switch {
 	case len(k.starts) == 0 || k.suspectedLoss:
-		completeness = metadata.CompletenessUnknown
+		completeness = metadata.LogCompletenessUnknown
 	case k.unsyncedLost:
-		completeness = metadata.CompletenessSynced
+		completeness = metadata.LogCompletenessSynced
 	}
 	n.lostCache = k.unsyncedLost || k.suspectedLoss
 	k.starts = append(slices.Clip(k.starts), n.incarnation)
@@ -326,10 +326,10 @@ func (n *node) register(completeness metadata.LogCompleteness) {
 		causes, missesRecords := n.markLogs(v.Image)
 		c.KnownIncarnations = v.IncarnationsToRegister(c.KnownIncarnations, missesRecords)
 		if causes != 0 {
-			c.Completeness = metadata.CompletenessUnknown
+			c.Completeness = metadata.LogCompletenessUnknown
 		}
 	}
-	c, _ = durability.RestrictRegistration(n.w.newestImage(), c, n.durable.synced)
+	c, _ = durability.LimitRegistrationToSyncedTopics(n.w.newestImage(), c, n.durable.synced)
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		if err == nil && errs[0] == nil {
 			n.confirmed = true
@@ -347,7 +347,7 @@ func (n *node) stayRegistered() {
 		return
 	}
 	n.confirmed = false
-	n.schedule(n.w.between(20*time.Millisecond, 300*time.Millisecond), func() { n.register(metadata.CompletenessFull) })
+	n.schedule(n.w.between(20*time.Millisecond, 300*time.Millisecond), func() { n.register(metadata.LogCompletenessFull) })
 }
 
 // imageChanged applies the new image to the replicas, once this incarnation of the broker is the
@@ -386,7 +386,7 @@ func (n *node) serve(p part, m *metadata.Partition) {
 		}
 		n.replicas[p] = r
 		if n.runID > 1 {
-			r.tail = replication.UnverifiedTail()
+			r.tail = replication.UnverifiedLogTail()
 		}
 	}
 	r.fsync = n.usesFsync(p.name)
@@ -395,11 +395,11 @@ func (n *node) serve(p part, m *metadata.Partition) {
 	r.applyView(n.viewOf(p, m))
 }
 
-func (n *node) viewOf(p part, m *metadata.Partition) replication.View {
-	v := replication.ViewOf(m)
-	layers := n.view().Layers()
+func (n *node) viewOf(p part, m *metadata.Partition) replication.PartitionView {
+	v := replication.PartitionViewOf(m)
+	layers := n.view().ConfigLayers()
 	layers.Topic = n.image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: p.name})
-	v.MinInsync, v.OftenTrimmed = layers.ConfiguredMinISR(), replication.OftenTrimmed(n.image, p.name, m)
+	v.MinInsync, v.OftenTrimmed = layers.ConfiguredMinISR(), replication.IsTopicOftenTrimmed(n.image, p.name, m)
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
 			v.Peers = append(v.Peers, replication.Peer{
@@ -416,13 +416,13 @@ func (n *node) drop(r *replica) {
 	r.endWaits(errNotLeader)
 	r.leader, r.follower = nil, nil
 	r.wake()
-	r.log.Abandon()
+	r.log.CloseWithoutSync()
 	delete(n.replicas, r.part)
 	n.removeLog(r.part)
 }
 
 // proposeISR sends a leader's proposal to the controller.
-func (n *node) proposeISR(p part, x *replication.Proposal, done func(replication.ProposalOutcome)) {
+func (n *node) proposeISR(p part, x *replication.ISRProposal, done func(replication.ProposalOutcome)) {
 	change := controller.ISRChange{TopicID: p.topic, Partition: p.index, LeaderEpoch: x.LeaderEpoch, PartitionEpoch: x.PartitionEpoch}
 	change.ISR, change.Successor = x.ISR, x.Successor
 	c, err := n.view().ChangeISR(n.self(), change)
@@ -430,7 +430,7 @@ func (n *node) proposeISR(p part, x *replication.Proposal, done func(replication
 		n.schedule(0, func() { done(replication.ProposalRejected) })
 		return
 	}
-	if to := c.Changes[0]; to.Kind == metadata.ChangeUnclean {
+	if to := c.Changes[0]; to.Kind == metadata.ElectionUnclean {
 		n.w.nodeByID(to.Leader).markBehind(p)
 	}
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {

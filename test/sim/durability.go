@@ -16,7 +16,7 @@ type brokerDefault struct {
 
 // syncedTopics is a broker's state for package durability.
 type syncedTopics struct {
-	tracker *durability.Tracker
+	tracker *durability.SyncedTopicTracker
 	image   *metadata.Image    // the last one that the tracker has seen
 	ends    map[*replica]int64 // what must be synced before the topics are stored; nil once they are
 }
@@ -39,9 +39,9 @@ func (n *node) usesFsync(topic string) bool {
 func (n *node) trackSyncedTopics() {
 	s := &n.synced
 	if s.tracker == nil { // the registration of this run has invalidated what the last run stored
-		s.tracker, s.image, n.durable.synced = durability.NewTracker(n.durable.synced), metadata.Empty(), durability.Topics{}
+		s.tracker, s.image, n.durable.synced = durability.NewSyncedTopicTracker(n.durable.synced), metadata.EmptyImage(), durability.SyncedTopics{}
 	}
-	next := s.tracker.Next(n.image, metadata.Diff(s.image, n.image), n.id, func(id metadata.BrokerID) bool {
+	next := s.tracker.ForImage(n.image, metadata.Diff(s.image, n.image), n.id, func(id metadata.BrokerID) bool {
 		var run uuid.UUID
 		if b, ok := n.image.Broker(id); ok {
 			run = b.Incarnation
@@ -53,8 +53,8 @@ func (n *node) trackSyncedTopics() {
 		return
 	}
 	s.tracker, s.ends = next, map[*replica]int64{}
-	if !next.Synced.Includes(n.durable.synced) {
-		n.durable.synced = durability.Topics{}
+	if !next.Synced.ContainsAll(n.durable.synced) {
+		n.durable.synced = durability.SyncedTopics{}
 	}
 }
 

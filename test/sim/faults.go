@@ -14,78 +14,78 @@ type Fault string
 
 // The faults.
 const (
-	Kill              Fault = "kill"          // kill -9, back after a while
-	KillAll           Fault = "kill-all"      // kill -9 of all brokers together
-	KillLeader        Fault = "kill-leader"   // of some partition
-	KillRaftLeader    Fault = "kill-raft"     // of the quorum's leader
-	Pause             Fault = "pause"         // SIGSTOP, SIGCONT
-	PauseLeader       Fault = "pause-leader"  // of some partition
-	Isolate           Fault = "isolate"       // one broker from all others
-	IsolateRaftLeader Fault = "isolate-raft"  // the quorum's leader
-	CutOneWay         Fault = "one-way"       // one direction of one link
-	CutPair           Fault = "bridge"        // two brokers cannot reach each other
-	SplitCluster      Fault = "halves"        // a network partition into two halves
-	SlowLink          Fault = "slow"          // one link
-	ConnectionResets  Fault = "lossy"         // connections break
-	PowerLoss         Fault = "power-cut"     // of one machine
-	PowerLossAll      Fault = "power-cut-all" // of all machines
-	WipeDisk          Fault = "wipe"          // one machine gets an empty disk
-	FalseFencing      Fault = "suspect"       // the controller fences a healthy broker
-	RaftElection      Fault = "resign"        // the quorum elects another leader
-	Restart           Fault = "restart"       // a clean shutdown and a restart
-	Reassign          Fault = "reassign"      // a partition is reassigned
-	Trim              Fault = "trim"          // records are deleted up to some offset
-	RecreateTopic     Fault = "recreate"      // a topic is deleted and created again
-	ChangeMinISR      Fault = "bar"           // min.insync.replicas changes
-	LastReplicaFails  Fault = "strand"        // a leader loses all followers and then fails; they return first
-	CorruptReplica    Fault = "damage"        // all are killed, and one replica's files are corrupted
-	FailedSync        Fault = "failed-sync"   // the page cache has data that never reached the disk
-	UnwritableDisk    Fault = "no-writes"     // a disk is full or stalled for a while
-	DropInbound       Fault = "deaf"          // a partition's leader can send but not receive
-	LongOutage        Fault = "away"          // a broker is down for longer than delete.retention.ms
-	DelayedSync       Fault = "late-sync"     // a broker's syncs are delayed
-	StaleLeader       Fault = "usurp"         // a leader cannot receive while its ISR is at the minimum
-	OnlyLeaderSyncs   Fault = "desert"        // see injector.onlyLeaderSyncs
-	OnlyFollowersSync Fault = "rewind"        // see injector.onlyFollowersSync
-	StaleTailReturns  Fault = "relay"         // see injector.staleTailReturns
-	EmptiedReplica    Fault = "emptied"       // see injector.emptyReplicas
+	FaultKill              Fault = "kill"          // kill -9, back after a while
+	FaultKillAll           Fault = "kill-all"      // kill -9 of all brokers together
+	FaultKillLeader        Fault = "kill-leader"   // of some partition
+	FaultKillRaftLeader    Fault = "kill-raft"     // of the quorum's leader
+	FaultPause             Fault = "pause"         // SIGSTOP, SIGCONT
+	FaultPauseLeader       Fault = "pause-leader"  // of some partition
+	FaultIsolate           Fault = "isolate"       // one broker from all others
+	FaultIsolateRaftLeader Fault = "isolate-raft"  // the quorum's leader
+	FaultCutOneWay         Fault = "one-way"       // one direction of one link
+	FaultCutPair           Fault = "bridge"        // two brokers cannot reach each other
+	FaultSplitCluster      Fault = "halves"        // a network partition into two halves
+	FaultSlowLink          Fault = "slow"          // one link
+	FaultConnectionResets  Fault = "lossy"         // connections break
+	FaultPowerLoss         Fault = "power-cut"     // of one machine
+	FaultPowerLossAll      Fault = "power-cut-all" // of all machines
+	FaultWipeDisk          Fault = "wipe"          // one machine gets an empty disk
+	FaultFalseFencing      Fault = "suspect"       // the controller fences a healthy broker
+	FaultRaftElection      Fault = "resign"        // the quorum elects another leader
+	FaultRestart           Fault = "restart"       // a clean shutdown and a restart
+	FaultReassign          Fault = "reassign"      // a partition is reassigned
+	FaultTrim              Fault = "trim"          // records are deleted up to some offset
+	FaultRecreateTopic     Fault = "recreate"      // a topic is deleted and created again
+	FaultChangeMinISR      Fault = "bar"           // min.insync.replicas changes
+	FaultLastReplicaFails  Fault = "strand"        // a leader loses all followers and then fails; they return first
+	FaultCorruptReplica    Fault = "damage"        // all are killed, and one replica's files are corrupted
+	FaultFailedSync        Fault = "failed-sync"   // the page cache has data that never reached the disk
+	FaultUnwritableDisk    Fault = "no-writes"     // a disk is full or stalled for a while
+	FaultDropInbound       Fault = "deaf"          // a partition's leader can send but not receive
+	FaultLongOutage        Fault = "away"          // a broker is down for longer than delete.retention.ms
+	FaultDelayedSync       Fault = "late-sync"     // a broker's syncs are delayed
+	FaultStaleLeader       Fault = "usurp"         // a leader cannot receive while its ISR is at the minimum
+	FaultOnlyLeaderSyncs   Fault = "desert"        // see injector.onlyLeaderSyncs
+	FaultOnlyFollowersSync Fault = "rewind"        // see injector.onlyFollowersSync
+	FaultStaleTailReturns  Fault = "relay"         // see injector.staleTailReturns
+	FaultEmptiedReplica    Fault = "emptied"       // see injector.emptyReplicas
 
-	ClosedPort  Fault = "closed-port"  // no other broker can connect to one
-	CutLinks    Fault = "cut-links"    // some links of one broker
-	LostPackets Fault = "lost-packets" // on all links of one broker
-	SlowDisk    Fault = "slow-disk"
+	FaultClosedPort  Fault = "closed-port"  // no other broker can connect to one
+	FaultCutLinks    Fault = "cut-links"    // some links of one broker
+	FaultLostPackets Fault = "lost-packets" // on all links of one broker
+	FaultSlowDisk    Fault = "slow-disk"
 
-	EmptyDisk     Fault = "empty-disk" // see injector.injectDiskLoss
-	OlderDisk     Fault = "older-disk"
-	MissingLog    Fault = "missing-log"
-	RepairedLog   Fault = "repaired-log"
-	SnapshotDisks Fault = "snapshot" // of all disks, for OlderDisk
+	FaultEmptyDisk     Fault = "empty-disk" // see injector.injectDiskLoss
+	FaultOlderDisk     Fault = "older-disk"
+	FaultMissingLog    Fault = "missing-log"
+	FaultRepairedLog   Fault = "repaired-log"
+	FaultSnapshotDisks Fault = "snapshot" // of all disks, for FaultOlderDisk
 
-	WrongDefaults    Fault = "odd-defaults" // see retentionOracle.disturb
-	ClockJump        Fault = "odd-clock"    // a broker's clock changes while it runs
-	WrongClockAtBoot Fault = "odd-boot"     // or while it is down
+	FaultWrongDefaults    Fault = "odd-defaults" // see retentionOracle.disturb
+	FaultClockJump        Fault = "odd-clock"    // a broker's clock changes while it runs
+	FaultWrongClockAtBoot Fault = "odd-boot"     // or while it is down
 
-	SourceTrim     Fault = "source-trim"     // the source deletes records
-	SourceTruncate Fault = "source-truncate" // an unclean election there
-	SourceOutage   Fault = "source-outage"   // mirroring stops for longer than delete.retention.ms
+	FaultSourceTrim     Fault = "source-trim"     // the source deletes records
+	FaultSourceTruncate Fault = "source-truncate" // an unclean election there
+	FaultSourceOutage   Fault = "source-outage"   // mirroring stops for longer than delete.retention.ms
 
-	StoreOutage      Fault = "store-away"  // requests fail or hang, and some take effect much later
-	StoreSlow        Fault = "store-slow"  // requests take almost their timeout
-	StoreFlaky       Fault = "store-flaky" // some requests fail or hang
-	UncleanElection  Fault = "unclean"     // see injector.uncleanElection
-	LaggingSuccessor Fault = "handover"    // see injector.laggingSuccessor
+	FaultStoreOutage      Fault = "store-away"  // requests fail or hang, and some take effect much later
+	FaultStoreSlow        Fault = "store-slow"  // requests take almost their timeout
+	FaultStoreFlaky       Fault = "store-flaky" // some requests fail or hang
+	FaultUncleanElection  Fault = "unclean"     // see injector.uncleanElection
+	FaultLaggingSuccessor Fault = "handover"    // see injector.laggingSuccessor
 
-	PlannedLeaderChange Fault = "planned-change" // see injector.changeLeader
-	KillOldLeader       Fault = "kill-old-leader"
-	KillSuccessor       Fault = "kill-successor"
-	KillProposer        Fault = "kill-proposer"
+	FaultPlannedLeaderChange Fault = "planned-change" // see injector.changeLeader
+	FaultKillOldLeader       Fault = "kill-old-leader"
+	FaultKillSuccessor       Fault = "kill-successor"
+	FaultKillProposer        Fault = "kill-proposer"
 )
 
 func allFaults() []Fault {
 	return []Fault{
-		Kill, KillAll, KillLeader, KillRaftLeader, Pause, PauseLeader, Isolate, IsolateRaftLeader, CutOneWay, CutPair, SplitCluster, SlowLink, ConnectionResets,
-		PowerLoss, PowerLossAll, WipeDisk, FalseFencing, RaftElection, Restart, Reassign, LastReplicaFails, Trim, RecreateTopic, ChangeMinISR,
-		CorruptReplica, FailedSync, UnwritableDisk, DropInbound,
+		FaultKill, FaultKillAll, FaultKillLeader, FaultKillRaftLeader, FaultPause, FaultPauseLeader, FaultIsolate, FaultIsolateRaftLeader, FaultCutOneWay, FaultCutPair, FaultSplitCluster, FaultSlowLink, FaultConnectionResets,
+		FaultPowerLoss, FaultPowerLossAll, FaultWipeDisk, FaultFalseFencing, FaultRaftElection, FaultRestart, FaultReassign, FaultLastReplicaFails, FaultTrim, FaultRecreateTopic, FaultChangeMinISR,
+		FaultCorruptReplica, FaultFailedSync, FaultUnwritableDisk, FaultDropInbound,
 	}
 }
 
@@ -105,84 +105,84 @@ func (w injector) nextFault() {
 func (w injector) inject(f Fault) {
 	n := w.nodes[w.rng.IntN(len(w.nodes))]
 	switch f {
-	case KillLeader, PauseLeader, DropInbound:
+	case FaultKillLeader, FaultPauseLeader, FaultDropInbound:
 		if l := w.someLeader(); l != nil {
 			n = l
 		}
-	case KillRaftLeader, IsolateRaftLeader:
+	case FaultKillRaftLeader, FaultIsolateRaftLeader:
 		if l := w.raft.leader; l != nil {
 			n = l
 		}
 	}
 	w.logf("fault: %s %d", f, n.id)
 	switch f {
-	case Kill, KillLeader, KillRaftLeader:
+	case FaultKill, FaultKillLeader, FaultKillRaftLeader:
 		w.stop(n, n.crash)
-	case KillAll:
+	case FaultKillAll:
 		for _, n := range w.nodes {
 			w.stop(n, n.crash)
 		}
-	case PowerLoss:
+	case FaultPowerLoss:
 		w.stop(n, n.losePower)
-	case PowerLossAll:
+	case FaultPowerLossAll:
 		for _, n := range w.nodes {
 			w.stop(n, n.losePower)
 		}
-	case DelayedSync:
+	case FaultDelayedSync:
 		n.delaySyncs(w.between(500*time.Millisecond, 3*time.Second))
-	case OnlyLeaderSyncs, OnlyFollowersSync, StaleTailReturns, UncleanElection, LaggingSuccessor:
+	case FaultOnlyLeaderSyncs, FaultOnlyFollowersSync, FaultStaleTailReturns, FaultUncleanElection, FaultLaggingSuccessor:
 		w.runScriptedFault(f)
-	case PlannedLeaderChange, KillOldLeader, KillSuccessor, KillProposer:
+	case FaultPlannedLeaderChange, FaultKillOldLeader, FaultKillSuccessor, FaultKillProposer:
 		w.changeLeader(f, n)
-	case StoreOutage, StoreSlow, StoreFlaky:
+	case FaultStoreOutage, FaultStoreSlow, FaultStoreFlaky:
 		w.store.disturb(f)
-	case SourceTrim, SourceTruncate, SourceOutage:
+	case FaultSourceTrim, FaultSourceTruncate, FaultSourceOutage:
 		w.disturbSource(f)
-	case ClosedPort, CutLinks, LostPackets, SlowDisk:
+	case FaultClosedPort, FaultCutLinks, FaultLostPackets, FaultSlowDisk:
 		w.injectPartialFault(f, n)
-	case EmptyDisk, OlderDisk, MissingLog, RepairedLog, SnapshotDisks:
+	case FaultEmptyDisk, FaultOlderDisk, FaultMissingLog, FaultRepairedLog, FaultSnapshotDisks:
 		w.injectDiskLoss(f, n)
-	case EmptiedReplica:
+	case FaultEmptiedReplica:
 		w.emptyReplicas(n)
-	case WrongDefaults, ClockJump, WrongClockAtBoot:
+	case FaultWrongDefaults, FaultClockJump, FaultWrongClockAtBoot:
 		w.retentionOracle.disturb(f, n)
-	case StaleLeader:
+	case FaultStaleLeader:
 		w.makeLeaderStale(n)
-	case LongOutage:
+	case FaultLongOutage:
 		w.longOutage(n)
-	case CorruptReplica:
+	case FaultCorruptReplica:
 		w.corruptReplica()
-	case FailedSync:
+	case FaultFailedSync:
 		w.stop(n, n.failSync)
-	case UnwritableDisk:
+	case FaultUnwritableDisk:
 		n.blockWrites()
-	case WipeDisk:
+	case FaultWipeDisk:
 		if w.quorumSurvivesLossOf(n) {
 			w.stop(n, n.wipe)
 		}
-	case Pause, PauseLeader:
+	case FaultPause, FaultPauseLeader:
 		w.pauseAndResume(n)
-	case FalseFencing:
+	case FaultFalseFencing:
 		w.fenceFalsely(n)
-	case RaftElection:
+	case FaultRaftElection:
 		w.raft.elect()
-	case Restart:
+	case FaultRestart:
 		if n.up && !n.paused {
 			n.shutDownCleanly(func() { w.restartLater(n) })
 		}
-	case Reassign:
+	case FaultReassign:
 		w.reassign()
-	case LastReplicaFails:
+	case FaultLastReplicaFails:
 		w.failLastReplica()
-	case RecreateTopic:
+	case FaultRecreateTopic:
 		w.recreateTopic()
-	case ChangeMinISR:
+	case FaultChangeMinISR:
 		p := w.parts[w.rng.IntN(len(w.parts))]
 		w.proposeCommand(metadata.SetConfigs{
 			Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: p.name},
 			Set:      map[string]string{"min.insync.replicas": strconv.Itoa(1 + w.rng.IntN(2))},
 		})
-	case Trim:
+	case FaultTrim:
 		if t := w.oracles[w.parts[w.rng.IntN(len(w.parts))]]; t.current != nil && t.current.n.up && !t.current.n.paused {
 			w.trim(t.current)
 		}
@@ -272,7 +272,7 @@ func (w injector) failLastReplica() {
 
 // failOnISRExpansion is called when a leader proposes an ISR change. If the ISR grows, it usually
 // isolates the joining replicas from the leader, and crashes the leader soon after.
-func (w injector) failOnISRExpansion(r *replica, p *replication.Proposal) {
+func (w injector) failOnISRExpansion(r *replica, p *replication.ISRProposal) {
 	n, runID := r.n, r.n.runID
 	if w.healed || len(p.ISR) <= len(r.view.ISR) || w.chance(0.3) {
 		return
@@ -327,25 +327,25 @@ func (w injector) disturbNetwork(f Fault, n *node) {
 	both := func(a, b *node) { links = append(links, link{a.host, b.host}, link{b.host, a.host}) }
 	other := w.nodes[w.rng.IntN(len(w.nodes))]
 	switch f {
-	case Isolate, IsolateRaftLeader:
+	case FaultIsolate, FaultIsolateRaftLeader:
 		for _, m := range w.nodes {
 			if m != n {
 				both(n, m)
 			}
 		}
-	case DropInbound:
+	case FaultDropInbound:
 		for _, m := range w.nodes {
 			links = append(links, link{m.host, n.host})
 		}
-	case CutOneWay, SlowLink:
+	case FaultCutOneWay, FaultSlowLink:
 		if n != other {
 			links = append(links, link{n.host, other.host})
 		}
-	case CutPair:
+	case FaultCutPair:
 		if n != other {
 			both(n, other)
 		}
-	case SplitCluster:
+	case FaultSplitCluster:
 		left := w.rng.Perm(len(w.nodes))[:len(w.nodes)/2]
 		for i, a := range w.nodes {
 			for j, b := range w.nodes[:i] {
@@ -354,13 +354,13 @@ func (w injector) disturbNetwork(f Fault, n *node) {
 				}
 			}
 		}
-	case ConnectionResets:
+	case FaultConnectionResets:
 		w.net.loss = 0.02
 		w.after(w.between(200*time.Millisecond, 2*time.Second), func() { w.net.loss = 0 })
 	}
 	d := w.between(100*time.Millisecond, 5*time.Second)
 	for _, l := range links {
-		if f == SlowLink {
+		if f == FaultSlowLink {
 			w.net.delay[l] = w.between(10*time.Millisecond, 600*time.Millisecond)
 		} else {
 			w.net.cut[l] = true

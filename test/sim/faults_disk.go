@@ -120,7 +120,7 @@ func (n *node) corruptLog(p part) error {
 
 // wholeBatches returns how many bytes at the start of p are complete batches.
 func wholeBatches(p []byte) (n int64) {
-	for b, rest, err := batch.Next(p); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(p); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		n += int64(len(b))
 	}
 	return n
@@ -145,7 +145,7 @@ func (n *node) recoverCorruptLog(p part, start int64, original []byte) {
 		n.w.fail("broker %d: damaged %s-%d begins after %d, or fails with %v", n.id, p.name, p.index, start, err)
 		return
 	}
-	defer r.log.Abandon()
+	defer r.log.CloseWithoutSync()
 	got, err := r.read(min(start, r.log.End()), math.MaxInt64, math.MaxInt32)
 	if err != nil || !bytes.HasPrefix(original, got) || r.readBack() != nil || r.base+int64(len(r.recs)) != r.log.End() {
 		n.durable.unservable[p] = true
@@ -158,7 +158,7 @@ func (n *node) failSync() {
 	n.w.logf("broker %d: a sync fails", n.id)
 	failing := vfs.NewFaulty(n.disk)
 	failing.SetHook(func(op vfs.Op) *vfs.Fault {
-		if op.Kind == vfs.Sync {
+		if op.Kind == vfs.OpSync {
 			return &vfs.Fault{Err: syscall.ENOSPC}
 		}
 		return nil
@@ -215,13 +215,13 @@ func (n *node) resign() {
 			changes = append(changes, n.view().LeaveISR(n.id, []controller.TopicPartition{name})...)
 		case !n.durable.unservable[p]:
 		case slices.Contains(m.ISR, n.id) || slices.Contains(m.ELR, n.id):
-			if c, ok := n.view().Resign(n.id, name); ok {
+			if c, ok := n.view().ResignReplica(n.id, name); ok {
 				changes = append(changes, c)
 			}
 		case m.Leader != metadata.NoBroker:
 			n.w.logf("broker %d copies %s-%d anew", n.id, p.name, p.index)
 			n.removeLog(p)
-			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.Rebuilding})
+			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.CauseRebuilding})
 			n.imageChanged()
 		}
 	}

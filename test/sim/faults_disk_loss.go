@@ -95,7 +95,7 @@ func (l *diskLossOracle) checkFinalState(w *World) {
 // injectDiskLoss stops a broker, applies a fault to its disk, and restarts it. Often the other
 // replicas stop first, so that the broker is the last one in sync.
 func (w injector) injectDiskLoss(f Fault, n *node) {
-	if f == SnapshotDisks {
+	if f == FaultSnapshotDisks {
 		for _, n := range w.nodes {
 			w.diskLossOracle.snapshots[n] = n.takeImage()
 		}
@@ -147,19 +147,19 @@ func (w injector) crashOrStop(n *node) {
 // applyDiskFault changes the log directory of a stopped broker. Its metadata log stays.
 func (n *node) applyDiskFault(f Fault, p part, was replication.LogState) error {
 	switch snapshot, ok := n.w.diskLossOracle.snapshots[n]; {
-	case f == EmptyDisk:
+	case f == FaultEmptyDisk:
 		n.w.diskLossOracle.snapshots[n] = n.takeImage() // the disk was only left unmounted, and may return
 		n.disk = vfs.NewMem(n.w.rng.Uint64())
 		n.format()
-	case f == OlderDisk && ok:
+	case f == FaultOlderDisk && ok:
 		if b, _ := n.w.newestImage().Broker(n.id); slices.Contains(snapshot.durable.starts, b.Incarnation) {
 			for _, q := range n.w.parts {
 				n.w.diskLossOracle.unnoticed[q] = true
 			}
 		}
 		return n.restoreImage(snapshot)
-	case f == OlderDisk || len(n.segments(p)) == 0:
-	case f == RepairedLog:
+	case f == FaultOlderDisk || len(n.segments(p)) == 0:
+	case f == FaultRepairedLog:
 		return n.corruptAndRepair(p)
 	default:
 		n.durable.unservable[p], n.durable.suspectedLoss = true, true
@@ -179,7 +179,7 @@ func (n *node) corruptAndRepair(p part) error {
 	segments := n.segments(p)
 	name := segments[n.w.rng.IntN(len(segments))]
 	content, err := files.ReadIfExists(n.disk, name)
-	b, _, bad := batch.Next(content[wholeBatches(content[:n.w.rng.IntN(len(content))]):])
+	b, _, bad := batch.SplitFirst(content[wholeBatches(content[:n.w.rng.IntN(len(content))]):])
 	if err != nil || bad != nil {
 		return err
 	}
@@ -188,7 +188,7 @@ func (n *node) corruptAndRepair(p part) error {
 		return err
 	}
 	_, err = inspect.Repair(n.disk, n.dirOf(p), false)
-	end, endErr := commitlog.ReadEndOffline(n.disk, n.dirOf(p))
+	end, endErr := commitlog.ReadEndOffsetOffline(n.disk, n.dirOf(p))
 	at := n.durable.checkpoints[p]
 	n.durable.checkpoints[p] = checkpoint{hw: min(at.hw, end.End), start: at.start}
 	return errors.Join(err, endErr)
@@ -199,9 +199,9 @@ func (n *node) corruptAndRepair(p part) error {
 func (n *node) repairMissing(p part) {
 	at := n.durable.checkpoints[p]
 	end := max(at.recovery, at.hw)
-	m := incomplete.Mark{Causes: incomplete.Repaired, Holes: incomplete.Range{To: end}}
+	m := incomplete.Mark{Causes: incomplete.CauseRepaired, Holes: incomplete.Range{To: end}}
 	if _, known := n.durable.formerEnds[p]; !known {
-		m.Causes |= incomplete.EndUnknown
+		m.Causes |= incomplete.CauseEndUnknown
 	}
 	n.removeLog(p)
 	n.markClosedLog(p, m)

@@ -34,15 +34,15 @@ func (w injector) runScriptedFault(f Fault) {
 	}
 	c := replicaRoles{leader, followers[0], followers[1]}
 	switch f {
-	case OnlyLeaderSyncs:
+	case FaultOnlyLeaderSyncs:
 		w.onlyLeaderSyncs(c)
-	case StaleTailReturns:
+	case FaultStaleTailReturns:
 		w.staleTailReturns(c)
-	case OnlyFollowersSync:
+	case FaultOnlyFollowersSync:
 		w.onlyFollowersSync(c)
-	case UncleanElection:
+	case FaultUncleanElection:
 		w.uncleanElection(p, c)
-	case LaggingSuccessor:
+	case FaultLaggingSuccessor:
 		w.laggingSuccessor(p, c)
 	}
 }
@@ -158,7 +158,7 @@ func (w injector) uncleanElection(p part, c replicaRoles) {
 		m := &t.Partitions[p.index]
 		w.proposeCommand(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
 			TopicID: p.topic, Partition: p.index, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch,
-			Kind: metadata.ChangeUnclean, Leader: c.leader.id, NewEpoch: true, ISR: []metadata.Member{c.leader.self()},
+			Kind: metadata.ElectionUnclean, Leader: c.leader.id, NewEpoch: true, ISR: []metadata.Member{c.leader.self()},
 			Replicas: m.Replicas, Adding: m.Adding, Removing: m.Removing,
 		}}})
 		c.first.fetchesFrom = w.now + w.between(0, time.Second)
@@ -199,6 +199,6 @@ func (w injector) powerLossAfterTxn() (onResponse func()) {
 		}
 	}
 	return func() {
-		w.runSteps(w.between(5*time.Millisecond, 100*time.Millisecond), func() {}, func() { w.inject(PowerLossAll) })
+		w.runSteps(w.between(5*time.Millisecond, 100*time.Millisecond), func() {}, func() { w.inject(FaultPowerLossAll) })
 	}
 }

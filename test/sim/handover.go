@@ -29,7 +29,7 @@ type handover struct {
 	successorEnd       int64 // -1 until the successor leads
 }
 
-// changeLeader has a random broker drain the leader of a partition. Unless f is PlannedLeaderChange, one
+// changeLeader has a random broker drain the leader of a partition. Unless f is FaultPlannedLeaderChange, one
 // of the participants is killed before, during or just after the handover.
 func (w injector) changeLeader(f Fault, caller *node) {
 	leader := w.someLeader()
@@ -37,7 +37,7 @@ func (w injector) changeLeader(f Fault, caller *node) {
 		return
 	}
 	v := caller.view()
-	drain, _, err := v.Drain(leader.id, true)
+	drain, _, err := v.DrainBroker(leader.id, true)
 	// Without the draining flag, nobody has to undo the drain.
 	cmds := []metadata.Command{metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: drain.Changes}}
 	handovers := v.Handovers(cmds)[leader.id]
@@ -71,7 +71,7 @@ func (w injector) changeLeader(f Fault, caller *node) {
 	})
 	caller.schedule(replication.HandoverWait, propose)
 	victim := map[Fault]*node{
-		KillOldLeader: leader, KillSuccessor: w.nodeByID(handovers[0].Successor), KillProposer: caller,
+		FaultKillOldLeader: leader, FaultKillSuccessor: w.nodeByID(handovers[0].Successor), FaultKillProposer: caller,
 	}[f]
 	if victim != nil {
 		w.after(w.between(0, 8*time.Millisecond), func() { w.stop(victim, victim.crash) })
@@ -108,7 +108,7 @@ func (r *replica) holds() bool {
 	if r.leader == nil {
 		return false
 	}
-	left, expired := r.leader.HoldRemaining(r.n.mono())
+	left, expired := r.leader.WriteHoldRemaining(r.n.mono())
 	if expired {
 		r.n.w.handovers.ExpiredHolds++
 		if h := r.n.w.oracleOf(r.part).handover; h != nil && h.LeaderEpoch == r.view.LeaderEpoch {

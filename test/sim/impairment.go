@@ -34,7 +34,7 @@ func (n *node) impaired() *impairment.State {
 	var s impairment.State
 	for _, m := range n.w.nodes {
 		if m.cannotWrite() {
-			s.Brokers = append(s.Brokers, impairment.Broker{ID: m.id, Cause: impairment.LogDirUnwritable})
+			s.Brokers = append(s.Brokers, impairment.Broker{ID: m.id, Cause: impairment.CauseLogDirUnwritable})
 		}
 	}
 	return &s
@@ -91,10 +91,10 @@ func (x *impairmentDriver) probe(p impairment.Probe) {
 	}
 }
 
-func (x *impairmentDriver) report() impairment.Report {
+func (x *impairmentDriver) report() impairment.HealthReport {
 	r := x.observer.Report()
 	if x.n.cannotWrite() {
-		r.DiskFault = impairment.LogDirUnwritable
+		r.DiskFault = impairment.CauseLogDirUnwritable
 	}
 	return r
 }
@@ -115,8 +115,8 @@ func (x *impairmentDriver) heartbeat(l *node) {
 		impairmentState, index, leads := l.impairmentDriver.impairmentState, l.image.Index(), l.controller != nil
 		return func(bool) {
 			if leads && n.controller == nil {
-				x.observer.RecordApplied(n.image.Index(), index, n.mono())
-				x.detector.Adopt(impairmentState, n.image.Brokers(), n.mono())
+				x.observer.RecordMetadataProgress(n.image.Index(), index, n.mono())
+				x.detector.SetControllerState(impairmentState, n.image.Brokers(), n.mono())
 				x.impairmentState = impairmentState
 			}
 		}
@@ -126,13 +126,13 @@ func (x *impairmentDriver) heartbeat(l *node) {
 // decide runs the detector on the controller.
 func (x *impairmentDriver) decide() {
 	n := x.n
-	c := impairment.Cluster{Self: n.id, Brokers: n.image.Brokers()}
+	c := impairment.ClusterMetadata{Self: n.id, Brokers: n.image.Brokers()}
 	for _, m := range n.w.nodes {
 		if m.voter {
 			c.Voters = append(c.Voters, m.id)
 		}
 	}
-	x.observer.RecordApplied(n.image.Index(), 0, n.mono())
+	x.observer.RecordMetadataProgress(n.image.Index(), 0, n.mono())
 	x.detector.RecordReport(n.self(), x.report(), n.mono())
 	impairmentState, successor := x.detector.Tick(c, n.mono())
 	if !impairmentState.SameImpairments(&x.impairmentState) {
@@ -168,15 +168,15 @@ func (b *activeController) changeVoter() {
 		age := w.now - b.fencingStates[x.ID].since
 		servers = append(servers, controller.QuorumServer{
 			ID: strconv.Itoa(m.host), Broker: x.ID, Voter: m.voter, FencedFor: age, ActiveFor: age,
-			Impaired: b.n.impaired().Avoids(x.ID),
+			Impaired: b.n.impaired().AvoidsBroker(x.ID),
 			CaughtUp: m.up && !m.paused && m.stored == len(w.raft.log) && w.net.canConnect(m.host, b.n.host),
 		})
 	}
-	step, ok := b.n.view().NextVoterStep(servers, strconv.Itoa(b.n.host))
+	step, ok := b.n.view().NextVoterChange(servers, strconv.Itoa(b.n.host))
 	if ok && len(servers) == len(w.nodes) {
 		host, _ := strconv.Atoi(step.Server)
 		w.logf("controller %d: %s broker %d", b.n.id, step.Action, host)
-		w.nodes[host-1].voter, w.nodes[host-1].wiped = step.Action == controller.Promote, false
+		w.nodes[host-1].voter, w.nodes[host-1].wiped = step.Action == controller.VoterActionPromote, false
 	}
 }
 
@@ -186,15 +186,15 @@ func (w injector) injectPartialFault(f Fault, n *node) {
 	for _, m := range w.nodes {
 		switch {
 		case m == n:
-		case f == ClosedPort:
+		case f == FaultClosedPort:
 			w.net.closed[link{m.host, n.host}] = true
-		case f == CutLinks && w.chance(0.4):
+		case f == FaultCutLinks && w.chance(0.4):
 			w.net.cut[link{m.host, n.host}] = true
-		case f == LostPackets:
+		case f == FaultLostPackets:
 			w.net.drops[link{m.host, n.host}] = 0.2
 		}
 	}
-	if f == SlowDisk {
+	if f == FaultSlowDisk {
 		n.slowSync = 300 * time.Millisecond
 	}
 	w.after(w.between(4*time.Second, 20*time.Second), func() {

@@ -22,24 +22,24 @@ func (r *replica) syncByJournal() bool {
 	if !r.n.w.o.Journal {
 		return false
 	}
-	requests := []journal.Request{{Log: r.log}}
-	if err := errors.Join(r.n.journal.Sync(requests), r.n.journal.Prepare()); err != nil {
+	requests := []journal.SyncRequest{{Log: r.log}}
+	if err := errors.Join(r.n.journal.Sync(requests), r.n.journal.PrepareNextFile()); err != nil {
 		r.n.w.fail("%s: journal: %v", r, err)
 	}
 	return requests[0].Synced
 }
 
-func (n *node) leaveJournal(p part) error { return n.journal.Release(path.Base(n.dirOf(p))) }
+func (n *node) leaveJournal(p part) error { return n.journal.InvalidateLog(path.Base(n.dirOf(p))) }
 
 // retireJournal occasionally begins to retire journal files, and syncs some more of the logs that
 // those files cover.
 func (n *node) retireJournal() {
 	if n.retirement == nil && n.journal.Bytes() > 0 && n.w.chance(0.2) {
-		scope := journal.RetireSealed
-		for scope < journal.RetireAll && n.w.chance(0.5) {
+		scope := journal.ScopeSealedFiles
+		for scope < journal.ScopeAllFiles && n.w.chance(0.5) {
 			scope++
 		}
-		n.retirement, n.retiredLogs = n.journal.Retire(scope), 0
+		n.retirement, n.retiredLogs = n.journal.BeginFileRemoval(scope), 0
 	}
 	if n.retirement == nil || n.w.now < n.syncsFrom {
 		return

@@ -30,11 +30,11 @@ func (n *node) markLogs(im *metadata.Image) (all incomplete.Causes, missesRecord
 		case n.durable.unservable[p]:
 			delete(n.durable.formerEnds, p)
 		case missing != nil:
-			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.NewDisk})
+			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.CauseNewDisk})
 		default:
-			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.OlderDisk})
+			n.markClosedLog(p, incomplete.Mark{Causes: incomplete.CauseOlderDisk})
 		}
-		m, missing := commitlog.ReadMarkOffline(n.disk, n.dirOf(p))
+		m, missing := commitlog.ReadIncompleteMarkOffline(n.disk, n.dirOf(p))
 		all |= m.Causes
 		unopened := n.durable.unservable[p] && missing != nil
 		missesRecords = missesRecords || len(t.Partitions[p.index].Replicas) > 1 && (m.Causes.IndicatesLoss() || unopened)
@@ -43,7 +43,7 @@ func (n *node) markLogs(im *metadata.Image) (all incomplete.Causes, missesRecord
 }
 
 func (n *node) markClosedLog(p part, m incomplete.Mark) {
-	err := cmp.Or(files.MakeDir(n.disk, n.dirOf(p)), commitlog.ChangeMarkOffline(n.disk, n.dirOf(p), m.Merge))
+	err := cmp.Or(files.MakeDir(n.disk, n.dirOf(p)), commitlog.UpdateIncompleteMarkOffline(n.disk, n.dirOf(p), m.Merge))
 	if err != nil {
 		n.w.fail("broker %d: mark %s-%d: %v", n.id, p.name, p.index, err)
 	}
@@ -53,20 +53,20 @@ func (n *node) markClosedLog(p part, m incomplete.Mark) {
 // restart.
 func (n *node) suspectsLoss() bool {
 	return n.durable.suspectedLoss || slices.ContainsFunc(n.w.parts, func(p part) bool {
-		m, _ := commitlog.ReadMarkOffline(n.disk, n.dirOf(p)) // a missing log has no mark
+		m, _ := commitlog.ReadIncompleteMarkOffline(n.disk, n.dirOf(p)) // a missing log has no mark
 		return m.Causes != 0
 	})
 }
 
 func (r *replica) changeMark(change func(incomplete.Mark) incomplete.Mark) {
-	if err := r.log.ChangeMark(change); err != nil && !isDiskUnwritable(err) {
+	if err := r.log.UpdateIncompleteMark(change); err != nil && !isDiskUnwritable(err) {
 		r.n.w.fail("%s: mark: %v", r, err)
 	}
 }
 
 func (n *node) markBehind(p part) {
 	if r := n.replicas[p]; r != nil && r.leader == nil {
-		r.changeMark(incomplete.Mark{Causes: incomplete.ElectedOutOfSync}.Merge)
+		r.changeMark(incomplete.Mark{Causes: incomplete.CauseElectedOutOfSync}.Merge)
 	}
 }
 
@@ -85,7 +85,7 @@ func (n *node) logEnd(p part) (controller.LogEnd, bool) {
 }
 
 func (r *replica) settleMark() {
-	next, losses := r.view.ResolveMark(r.n.id, r.log.Mark(), r.log.End())
+	next, losses := r.view.ResolveIncompleteMark(r.n.id, r.log.IncompleteMark(), r.log.End())
 	for _, l := range losses {
 		r.n.w.reportLoss(r, l)
 	}
@@ -109,10 +109,10 @@ func (r *replica) quarantine(k replication.QuarantineRange) {
 
 // rebuildRepaired rebuilds a log with holes as soon as its partition has a leader.
 func (r *replica) rebuildRepaired() {
-	if n := r.n; r.follower != nil && !r.view.Eligible(n.id) && r.log.Mark().HasHoles() {
+	if n := r.n; r.follower != nil && !r.view.IsEligibleLeader(n.id) && r.log.IncompleteMark().HasHoles() {
 		r.quarantine(replication.QuarantineRange{From: r.base, To: r.log.End()})
 		n.drop(r)
-		n.markClosedLog(r.part, incomplete.Mark{Causes: incomplete.Rebuilding})
+		n.markClosedLog(r.part, incomplete.Mark{Causes: incomplete.CauseRebuilding})
 		n.imageChanged()
 	}
 }

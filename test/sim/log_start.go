@@ -31,7 +31,7 @@ func (r *replica) takeOver() {
 		n.w.fail("%s starts at %d, and replaces its leader without need", r, r.log.Start())
 	}
 	name := controller.TopicPartition{Topic: r.part.name, Partition: r.part.index}
-	if c, ok := n.view().TakeOver(n.id, name, r.view.LeaderEpoch); ok {
+	if c, ok := n.view().TakeOverLeadership(n.id, name, r.view.LeaderEpoch); ok {
 		n.w.logf("%s takes over", r)
 		changes := []metadata.PartitionChange{c}
 		n.proposeOne(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}, func(error) {})

@@ -9,7 +9,7 @@ import (
 // of the mirror may decide that transaction.
 func TestMirrorDoesNotGuessOutcomeOfTrimmedMarker(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
-		return mirrorOptions(seed, SourceOptions{Transactions: true}, SourceTrim, SourceTrim, Isolate, KillLeader)
+		return mirrorOptions(seed, MirrorSourceOptions{Transactions: true}, FaultSourceTrim, FaultSourceTrim, FaultIsolate, FaultKillLeader)
 	})
 	if sum.Rewinds == 0 {
 		t.Error("no copy has failed")
@@ -20,7 +20,7 @@ func TestMirrorDoesNotGuessOutcomeOfTrimmedMarker(t *testing.T) {
 // whatever both cleaners remove during a key comparison.
 func TestMirrorToleratesCompactionGapsInSource(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
-		o := mirrorOptions(seed, SourceOptions{Transactions: seed%2 == 0}, LongOutage, Isolate, KillLeader)
+		o := mirrorOptions(seed, MirrorSourceOptions{Transactions: seed%2 == 0}, FaultLongOutage, FaultIsolate, FaultKillLeader)
 		o.Topics[0].Compact, o.DeleteRetention, o.SegmentBytes, o.FetchBytes = true, time.Millisecond, 512, 300
 		return o
 	})

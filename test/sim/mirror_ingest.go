@@ -31,7 +31,7 @@ func (r *replica) applyIngestState(m *metadata.Partition) {
 	r.rewind = m.Rewind
 	err := r.log.SetEpoch(int32(m.LeaderEpoch))
 	if err == nil {
-		_, err = r.log.Rewind(int32(m.LeaderEpoch), commitlog.Rewind{
+		_, err = r.log.RewindIngest(int32(m.LeaderEpoch), commitlog.IngestRewind{
 			Epoch: int32(m.Rewind.Epoch), Previous: int32(m.Rewind.Previous), To: m.Rewind.To,
 		})
 	}
@@ -48,7 +48,7 @@ func (r *replica) startIngester() {
 	}
 	c := &ingester{r: r, oracle: r.n.w.mirrors[r.part], follower: mirror.NewFollower(time.Second)}
 	c.follower.SetStaleKeyRisk(c.oracle.staleKeyRisk)
-	c.follower.SetSourceCleanup(mirror.SourceCleanup{Compacts: r.log.Config().Compact, DeleteRetention: sourceRetention})
+	c.follower.SetSourceCleanup(mirror.SourceCleanupConfig{Compacts: r.log.Config().Compact, DeleteRetention: sourceRetention})
 	leader := r.leader
 	var loop func()
 	loop = func() {
@@ -68,28 +68,28 @@ func (c *ingester) step() {
 		c.end()
 	case c.oracle.failure != nil:
 	case int32(r.view.LeaderEpoch) <= s.epoch:
-		c.propose(metadata.IngestChange{Step: metadata.RaiseEpoch, SourceEpoch: metadata.LeaderEpoch(s.epoch)})
+		c.propose(metadata.IngestChange{Step: metadata.IngestStepRaiseEpoch, SourceEpoch: metadata.LeaderEpoch(s.epoch)})
 	case r.leader.CanIngest(r.n.mono()):
 		c.follower.SetSourceEpoch(s.epoch)
 		if q := c.follower.NextRequest(c.State()); q.Check {
-			c.applyStep(c.follower.HandleCheck(s.now(), s.check(q), c))
+			c.applyStep(c.follower.HandleDivergenceCheck(s.now(), s.check(q), c))
 		} else {
 			c.applyStep(c.follower.HandleFetch(s.now(), s.fetch(q), c))
 		}
 		rules := mirror.LogStartPolicy{Follows: r.n.w.o.Source.FollowStart}
-		if to, _ := c.follower.NextLogStart(s.now(), rules, mirror.PendingStart{}, c.State()); to > r.log.Start() {
+		if to, _ := c.follower.NextLogStart(s.now(), rules, mirror.PendingLogStart{}, c.State()); to > r.log.Start() {
 			r.advanceStart(to)
 		}
 		c.compareKeys(rules)
 		c.storeStaleKeyRisk(c.follower.StaleKeyRisk(rules, c.State()))
-		unchecked := c.follower.KeysUnchecked() || c.oracle.staleKeyRisk.Unchecked
-		if c.follower.Verified() && r.log.End() == s.log.End() && s.stopped && !unchecked {
+		unchecked := c.follower.NeedsKeyComparison() || c.oracle.staleKeyRisk.Unchecked
+		if c.follower.IsLogVerified() && r.log.End() == s.log.End() && s.stopped && !unchecked {
 			c.oracle.drained = r.leader
 		}
 	}
 }
 
-func (c *ingester) applyStep(step mirror.Step) {
+func (c *ingester) applyStep(step mirror.FollowerStep) {
 	r, w := c.r, c.r.n.w
 	if step.OpenTxns != nil {
 		var err error
@@ -113,7 +113,7 @@ func (c *ingester) applyStep(step mirror.Step) {
 	if r.fsync {
 		r.requestSync()
 	}
-	hw, _ := r.leader.Appended(r.log.End(), r.counted())
+	hw, _ := r.leader.RecordAppend(r.log.End(), r.counted())
 	r.setHighWatermark(hw)
 	r.wake()
 }
@@ -125,14 +125,14 @@ func (c *ingester) compareKeys(rules mirror.LogStartPolicy) {
 		return
 	}
 	done, err := comparison.Step(c, c.oracle.source)
-	if err != nil && !errors.Is(err, mirror.ErrNothingYet) {
+	if err != nil && !errors.Is(err, mirror.ErrNotReadableYet) {
 		c.r.n.w.fail("%s: compare the keys: %v", c.r, err)
 	}
 	if !done {
 		return
 	}
 	c.r.n.w.comparisons++
-	if f := c.follower.FinishComparison(comparison, rules, c.State()); f != nil {
+	if f := c.follower.FinishKeyComparison(comparison, rules, c.State()); f != nil {
 		c.fail(f)
 	}
 }
@@ -155,8 +155,8 @@ func (c *ingester) storeStaleKeyRisk(s mirror.StaleKeyRisk) {
 }
 
 func (c *ingester) fail(f *mirror.Failure) {
-	stored := metadata.MirrorPartition{Cause: metadata.MirrorDiverged, FromScratch: f.FromScratch}
-	f.FromScratch = mirror.StaleKeyRisk{Unchecked: c.follower.KeysUnchecked()}.StoreIn(stored).FromScratch
+	stored := metadata.MirrorPartition{Cause: metadata.MirrorFailureDiverged, FromScratch: f.FromScratch}
+	f.FromScratch = mirror.StaleKeyRisk{Unchecked: c.follower.NeedsKeyComparison()}.StoreIn(stored).FromScratch
 	c.oracle.fail(c.r, f)
 }
 
@@ -175,7 +175,7 @@ func (c *ingester) end() {
 		}
 	}
 	if r.leader.CanFinishIngest(r.log.End(), r.log.SyncedEnd()) {
-		c.propose(metadata.IngestChange{Step: metadata.ClearIngest, LeaderEpoch: r.view.LeaderEpoch})
+		c.propose(metadata.IngestChange{Step: metadata.IngestStepClear, LeaderEpoch: r.view.LeaderEpoch})
 	}
 }
 
@@ -210,7 +210,7 @@ func (c *ingester) Last() (batch.Batch, error) { return c.BatchAt(c.r.log.End() 
 
 func (c *ingester) BatchAt(offset int64) (batch.Batch, error) {
 	p, err := c.r.read(offset, math.MaxInt64, 1)
-	b, _, cutErr := batch.Next(p)
+	b, _, cutErr := batch.SplitFirst(p)
 	return b, errors.Join(err, cutErr)
 }
 
@@ -222,7 +222,7 @@ func (c *ingester) LastAppend() time.Time {
 
 func (c *ingester) OpenTxns() ([]mirror.OpenTxn, error) { return openTxns(c.r.log), nil }
 
-func (c *ingester) Read(from int64, committed bool) (mirror.Page, error) {
+func (c *ingester) Read(from int64, committed bool) (mirror.LogPage, error) {
 	return c.r.page(from, committed, c.r.n.w.o.FetchBytes)
 }
 
@@ -236,8 +236,8 @@ func openTxns(l *commitlog.Log) (open []mirror.OpenTxn) {
 }
 
 // page reads as a consumer does.
-func (r *replica) page(from int64, committed bool, maxBytes int) (page mirror.Page, err error) {
-	page = mirror.Page{Start: r.log.Start(), HighWatermark: r.log.HighWatermark()}
+func (r *replica) page(from int64, committed bool, maxBytes int) (page mirror.LogPage, err error) {
+	page = mirror.LogPage{Start: r.log.Start(), HighWatermark: r.log.HighWatermark()}
 	before := page.HighWatermark
 	if committed {
 		before = r.log.StableOffset()

@@ -33,8 +33,8 @@ type mirrorOracle struct {
 	source       *source
 	committed    map[int64]rec // nil once a power loss may have removed some
 	ingestedAt   map[position]time.Time
-	rewind       metadata.Rewind // the newest
-	failure      *mirror.Failure // until the operator has rewound
+	rewind       metadata.IngestRewind // the newest
+	failure      *mirror.Failure       // until the operator has rewound
 	staleKeyRisk mirror.StaleKeyRisk
 	drained      *replication.Leader // has all records of the stopped source
 }
@@ -63,7 +63,7 @@ func (t *mirrorOracle) fail(r *replica, f *mirror.Failure) {
 	}
 	w.logf("%s fails: %+v", r, *f)
 	t.failure = f
-	c := metadata.IngestChange{Step: metadata.RewindIngest, To: f.At}
+	c := metadata.IngestChange{Step: metadata.IngestStepRewind, To: f.At}
 	if f.FromScratch {
 		c.To = 0
 	}
@@ -102,7 +102,7 @@ func (w *World) trackMirrors(d metadata.Delta) {
 				t.failure, t.staleKeyRisk, t.drained = nil, mirror.StaleKeyRisk{}, nil
 				maps.DeleteFunc(t.committed, func(offset int64, _ rec) bool { return offset >= m.Rewind.To })
 			case m.Ingest == nil && c.Before.Partitions[i].Ingest != nil && w.chance(0.5):
-				w.after(0, func() { w.chaos.inject(PowerLossAll) })
+				w.after(0, func() { w.chaos.inject(FaultPowerLossAll) })
 			}
 			t.rewind = m.Rewind
 		}
@@ -201,7 +201,7 @@ func (w mirrorRun) runMirrors() {
 	w.checkMirrors(!w.o.Source.Failover)
 	for id := range int64(sourceProducers) {
 		if id == sourceProducers/2 && w.failure == nil {
-			w.chaos.inject(KillLeader)
+			w.chaos.inject(FaultKillLeader)
 		}
 		for _, p := range w.parts {
 			w.produceLocally(p, id)
@@ -216,7 +216,7 @@ func (w mirrorRun) endMirrors() {
 		again = func() {
 			if w.partitionOf(p).Ingest.AcceptsBatches() {
 				source := metadata.LeaderEpoch(w.mirrors[p].source.epoch)
-				w.proposeCommand(alterIngest(p, metadata.IngestChange{Step: metadata.EndIngest, SourceEpoch: source}))
+				w.proposeCommand(alterIngest(p, metadata.IngestChange{Step: metadata.IngestStepEnd, SourceEpoch: source}))
 				w.after(300*time.Millisecond, again)
 			}
 		}

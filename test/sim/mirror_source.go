@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// SourceOptions make all topics of a world mirror another cluster, which is simulated by one real
+// MirrorSourceOptions make all topics of a world mirror another cluster, which is simulated by one real
 // log for each partition. That source keeps writing and electing new leaders. The faults
-// SourceTrim, SourceTruncate and SourceOutage cause its other events.
-type SourceOptions struct {
+// FaultSourceTrim, FaultSourceTruncate and FaultSourceOutage cause its other events.
+type MirrorSourceOptions struct {
 	// Failover ends the mirror during the faults. Otherwise the mirror ends after them, once it has
 	// caught up.
 	Failover     bool
@@ -133,7 +133,7 @@ func (s *source) write() {
 }
 
 func (s *source) endTxn(id int64, commit bool) {
-	s.append(batch.EndTxnMarker(batch.Marker{ProducerID: id, Commit: commit, Timestamp: startTime.UnixMilli()}), true)
+	s.append(batch.EndTxnMarker(batch.TxnMarker{ProducerID: id, Commit: commit, Timestamp: startTime.UnixMilli()}), true)
 }
 
 func (s *source) append(b batch.Batch, marker bool) {
@@ -163,7 +163,7 @@ func (s *source) compact() {
 func (s *source) trim() {
 	start, end := s.log.Start(), s.log.End()
 	if !s.log.Config().Compact {
-		s.must(s.log.AdvanceStart(max(start, end-s.w.rng.Int64N(20))))
+		s.must(s.log.AdvanceStartOffset(max(start, end-s.w.rng.Int64N(20))))
 	}
 }
 
@@ -213,8 +213,8 @@ func (s *source) outage() {
 }
 
 // check responds to OffsetForLeaderEpoch and ListOffsets as a broker does.
-func (s *source) check(q mirror.Request) mirror.CheckResponse {
-	r := mirror.CheckResponse{Request: q, Epoch: -1, EpochEnd: -1, Start: s.log.Start(), End: s.log.End()}
+func (s *source) check(q mirror.FollowerRequest) mirror.DivergenceCheckResponse {
+	r := mirror.DivergenceCheckResponse{Request: q, Epoch: -1, EpochEnd: -1, Start: s.log.Start(), End: s.log.End()}
 	if q.Epoch < 0 {
 		return r
 	}
@@ -226,7 +226,7 @@ func (s *source) check(q mirror.Request) mirror.CheckResponse {
 	return r
 }
 
-func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
+func (s *source) fetch(q mirror.FollowerRequest) mirror.FetchResponse {
 	r := mirror.FetchResponse{Request: q, Start: s.log.Start(), End: s.log.End(), Conclusive: true}
 	if r.OutOfRange = q.From < r.Start || q.From > r.End; r.OutOfRange {
 		return r
@@ -241,7 +241,7 @@ func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
 }
 
 // Read and OpenTxns implement mirror.SourceLog.
-func (s *source) Read(from int64, committed bool) (mirror.Page, error) {
+func (s *source) Read(from int64, committed bool) (mirror.LogPage, error) {
 	return s.reader.page(from, committed, s.w.o.FetchBytes)
 }
 
@@ -284,11 +284,11 @@ func (w injector) disturbSource(f Fault) {
 	s := w.mirrors[w.parts[w.rng.IntN(len(w.parts))]].source
 	switch {
 	case s.stopped:
-	case f == SourceTrim:
+	case f == FaultSourceTrim:
 		s.trim()
-	case f == SourceTruncate:
+	case f == FaultSourceTruncate:
 		s.truncate()
-	case f == SourceOutage:
+	case f == FaultSourceOutage:
 		s.outage()
 	}
 }

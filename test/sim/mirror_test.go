@@ -6,7 +6,7 @@ import (
 )
 
 // mirrorOptions returns worlds with one mirror partition, in which a few faults happen often.
-func mirrorOptions(seed uint64, source SourceOptions, faults ...Fault) Options {
+func mirrorOptions(seed uint64, source MirrorSourceOptions, faults ...Fault) Options {
 	o := RandomOptions(seed).WithOnlyFaults(faults...)
 	o.Topics[0].Partitions, o.FaultPeriod, o.FaultEvery = 1, 3*time.Second, 250*time.Millisecond
 	o.Producers, o.Consumers, o.Source = 0, 0, &source
@@ -17,8 +17,8 @@ func mirrorOptions(seed uint64, source SourceOptions, faults ...Fault) Options {
 // loss right after the end undoes nothing.
 func TestMirrorEndsCleanlyAfterCutoverOrFailover(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
-		source := SourceOptions{Transactions: true, Failover: seed%2 == 0}
-		return mirrorOptions(seed, source, KillLeader, Isolate, PowerLoss, DelayedSync)
+		source := MirrorSourceOptions{Transactions: true, Failover: seed%2 == 0}
+		return mirrorOptions(seed, source, FaultKillLeader, FaultIsolate, FaultPowerLoss, FaultDelayedSync)
 	})
 }
 
@@ -26,7 +26,7 @@ func TestMirrorEndsCleanlyAfterCutoverOrFailover(t *testing.T) {
 // end up with the same bytes.
 func TestMirrorReplicasMatchDespiteRebatching(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
-		return mirrorOptions(seed, SourceOptions{Rebatch: true, FollowStart: seed%2 == 0}, KillLeader, Isolate, SlowLink, SourceTrim)
+		return mirrorOptions(seed, MirrorSourceOptions{Rebatch: true, FollowStart: seed%2 == 0}, FaultKillLeader, FaultIsolate, FaultSlowLink, FaultSourceTrim)
 	})
 }
 
@@ -34,7 +34,7 @@ func TestMirrorReplicasMatchDespiteRebatching(t *testing.T) {
 // follow the source again, including those that were down.
 func TestMirrorRewindsAfterSourceTruncation(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
-		return mirrorOptions(seed, SourceOptions{Transactions: true}, SourceTruncate, SourceTruncate, LongOutage, KillLeader)
+		return mirrorOptions(seed, MirrorSourceOptions{Transactions: true}, FaultSourceTruncate, FaultSourceTruncate, FaultLongOutage, FaultKillLeader)
 	})
 	if sum.Rewinds == 0 {
 		t.Error("no copy was rewound")
@@ -44,7 +44,7 @@ func TestMirrorRewindsAfterSourceTruncation(t *testing.T) {
 // A mirror that has missed tombstones or markers starts again from the beginning.
 func TestMirrorRestartsAfterMissingTombstones(t *testing.T) {
 	sum := scenario(t, 10, func(seed uint64) Options {
-		o := mirrorOptions(seed, SourceOptions{Transactions: seed%2 == 0}, SourceOutage, LongOutage, KillLeader)
+		o := mirrorOptions(seed, MirrorSourceOptions{Transactions: seed%2 == 0}, FaultSourceOutage, FaultLongOutage, FaultKillLeader)
 		o.Topics[0].Compact, o.DeleteRetention, o.SegmentBytes, o.FaultEvery = true, time.Millisecond, 1024, time.Second/2
 		return o
 	})

@@ -65,12 +65,12 @@ type node struct {
 	confirmed        bool // the image had this incarnation, not fenced
 	cache            *commitlog.FileCache
 	journal          *journal.Journal
-	retirement       *journal.Retirement
+	retirement       *journal.FileRemoval
 	retiredLogs      int // how many logs of the retirement are synced
 	replicas         map[part]*replica
 	controller       *activeController
 	impairmentDriver *impairmentDriver // nil in a world without racks
-	keeper           txn.OutcomeReleaser
+	keeper           txn.UnsyncedOutcomeReleaser
 	synced           syncedTopics
 	expiryDriver     *expiryDriver // nil in a world without a misconfigured broker
 }
@@ -86,8 +86,8 @@ type durableState struct {
 	unservable    map[part]bool                 // logs that are known to be corrupt
 	formerEnds    map[part]replication.EpochEnd // the ends of the unservable logs, if a clean shutdown has recorded them
 	quarantined   []int64                       // the values in the node's stray logs
-	expiryState   expiry.Message
-	synced        durability.Topics
+	expiryState   expiry.PeerMessage
+	synced        durability.SyncedTopics
 }
 
 // checkpoint is a log's entries in the offset checkpoint files.
@@ -181,7 +181,7 @@ func (n *node) start() {
 	n.runID++
 	n.up, n.paused, n.stalled = true, false, nil
 	n.conns = map[connKey]*conn{}
-	n.image, n.applied = metadata.Empty(), 0
+	n.image, n.applied = metadata.EmptyImage(), 0
 	if n.voter { // it begins with its snapshot, which may be old
 		n.applied = max(n.w.raft.recoveredAt, n.w.rng.IntN(min(n.stored, len(n.w.raft.log))+1))
 		n.image = n.w.snapshotAt(n.applied)
@@ -194,7 +194,7 @@ func (n *node) start() {
 	n.cache = commitlog.NewFileCache(64)
 	n.openJournal()
 	n.replicas = map[part]*replica{}
-	n.controller, n.keeper = nil, txn.OutcomeReleaser{}
+	n.controller, n.keeper = nil, txn.UnsyncedOutcomeReleaser{}
 	n.w.logf("broker %d starts", n.id)
 	n.beginMembership()
 	n.schedule(n.w.between(0, flushEvery), n.flush)
@@ -274,7 +274,7 @@ func (n *node) recoverDisk(sameBoot bool) {
 			return
 		}
 		n.logsAtExit[p] = logContents{r.base, r.recs}
-		r.log.Abandon()
+		r.log.CloseWithoutSync()
 	}
 	n.disk.KillProcess()
 }

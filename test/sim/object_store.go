@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 )
 
-// StoreOptions give a world an object store. Compacted topics are backed up, and never tiered.
-type StoreOptions struct {
+// ObjectStoreOptions give a world an object store. Compacted topics are backed up, and never tiered.
+type ObjectStoreOptions struct {
 	Tiered, Backup               bool
 	LocalBytes, RetentionBytes   int64 // -1: no limit
 	DataObjectBytes              int64
@@ -31,7 +31,7 @@ type store struct {
 	pending                            int // requests that have not taken effect yet
 
 	backupsByName map[metadata.ObjectName]*archive.Backup // the backups among objects
-	catalogs      map[archive.Key]*archive.Catalog        // all that were ever written
+	catalogs      map[archive.ObjectKey]*archive.Catalog  // all that were ever written
 	// lateBackups are the backups that arrived after their writer had timed out or was deposed. A
 	// garbage collection may have missed them, so they may be missing objects.
 	lateBackups map[metadata.ObjectName]bool
@@ -54,18 +54,18 @@ var errStore = errors.New("the store has failed or has not answered")
 func newStore(w *World) *store {
 	return &store{
 		w: w, objects: map[string][]byte{}, lateBackups: map[metadata.ObjectName]bool{},
-		backupsByName: map[metadata.ObjectName]*archive.Backup{}, catalogs: map[archive.Key]*archive.Catalog{},
+		backupsByName: map[metadata.ObjectName]*archive.Backup{}, catalogs: map[archive.ObjectKey]*archive.Catalog{},
 	}
 }
 
 func (s *store) disturb(f Fault) {
 	until := s.w.now + s.w.between(200*time.Millisecond, 2500*time.Millisecond)
 	switch f {
-	case StoreOutage:
+	case FaultStoreOutage:
 		s.outageUntil = until
-	case StoreSlow:
+	case FaultStoreSlow:
 		s.slowUntil = until
-	case StoreFlaky:
+	case FaultStoreFlaky:
 		s.flakyUntil = until
 	}
 }
@@ -95,7 +95,7 @@ func (s *store) request(n *node, effect func() error, done func(error)) {
 	n.schedule(min(delay+time.Millisecond, storeTimeout), func() { done(result) })
 }
 
-func (s *store) put(n *node, k archive.Key, object []byte, done func(error)) {
+func (s *store) put(n *node, k archive.ObjectKey, object []byte, done func(error)) {
 	sent, term := s.w.now, s.w.raft.term
 	s.request(n, func() error {
 		s.w.logf("store: put %s", k)
@@ -109,7 +109,7 @@ func (s *store) put(n *node, k archive.Key, object []byte, done func(error)) {
 	}, done)
 }
 
-func (s *store) remove(n *node, keys []archive.Key, done func(error)) {
+func (s *store) remove(n *node, keys []archive.ObjectKey, done func(error)) {
 	s.request(n, func() error {
 		for _, k := range keys {
 			s.w.logf("store: delete %s", k)
@@ -126,9 +126,9 @@ func (s *store) remove(n *node, keys []archive.Key, done func(error)) {
 
 // The methods below are for use inside a request.
 
-func (s *store) list(prefix string) (keys []archive.Key) {
+func (s *store) list(prefix string) (keys []archive.ObjectKey) {
 	for _, name := range slices.Sorted(maps.Keys(s.objects)) {
-		if k, ok := archive.ParseKey(name); ok && strings.HasPrefix(name, prefix) {
+		if k, ok := archive.ParseObjectKey(name); ok && strings.HasPrefix(name, prefix) {
 			keys = append(keys, k)
 		}
 	}
@@ -152,7 +152,7 @@ func (s *store) catalog(id metadata.PartitionID, name metadata.ObjectName) (*arc
 }
 
 // readDataObject returns the batches and the index of a data object.
-func (s *store) readDataObject(id metadata.PartitionID, p archive.DataObject) ([]byte, *archive.Index, error) {
+func (s *store) readDataObject(id metadata.PartitionID, p archive.DataObject) ([]byte, *archive.DataObjectIndex, error) {
 	key := archive.DataObjectKey(id, p.Name)
 	object, err := s.get(key)
 	if err != nil {
@@ -163,14 +163,14 @@ func (s *store) readDataObject(id metadata.PartitionID, p archive.DataObject) ([
 		return nil, nil, err
 	}
 	for _, b := range index.Blocks {
-		err = errors.Join(err, b.Check(key, object[b.Position:][:b.Bytes]))
+		err = errors.Join(err, b.VerifyChecksum(key, object[b.Position:][:b.Bytes]))
 	}
 	return object[:p.Bytes:p.Bytes], index, err
 }
 
 // batches returns the archived batches that have offsets of [from, end).
 func (s *store) batches(id metadata.PartitionID, c *archive.Catalog, from, end int64) (out []byte, err error) {
-	for _, p := range c.DataObjects[c.Find(from):] {
+	for _, p := range c.DataObjects[c.FindByOffset(from):] {
 		all, _, err := s.readDataObject(id, p)
 		if err != nil {
 			return nil, err

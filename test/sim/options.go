@@ -37,11 +37,11 @@ type Options struct {
 
 	TxnProducers      int     // transactional ids; every second one bumps its epoch with each transaction
 	PowerLossAfterTxn float64 // share of the transactions after whose end all brokers lose power
-	TxnRules          txn.Rules
+	TxnRules          txn.StateMachine
 	DeleteRetention   time.Duration // delete.retention.ms of compacted topics; 0: no cleaner runs
 
-	Source *SourceOptions // nil: the topics are local
-	Store  *StoreOptions  // nil: nothing is archived
+	Source *MirrorSourceOptions // nil: the topics are local
+	Store  *ObjectStoreOptions  // nil: nothing is archived
 }
 
 // TopicOptions describe a topic.
@@ -54,14 +54,14 @@ type TopicOptions struct {
 // The millions of a seed are a bit set of its world's features. For example, seed 3,000,017 has
 // transactions and compaction.
 const (
-	TransactionSeeds = 1_000_000
-	CompactionSeeds  = 2_000_000
-	MirrorSeeds      = 4_000_000
-	StoreSeeds       = 8_000_000 // not together with a mirror
-	JournalSeeds     = 16_000_000
-	ZoneSeeds        = 32_000_000
-	DiskLossSeeds    = 64_000_000  // with no other feature
-	RetentionSeeds   = 128_000_000 // likewise
+	TransactionSeedBase = 1_000_000
+	CompactionSeedBase  = 2_000_000
+	MirrorSeedBase      = 4_000_000
+	ObjectStoreSeedBase = 8_000_000 // not together with a mirror
+	JournalSeedBase     = 16_000_000
+	ZoneSeedBase        = 32_000_000
+	DiskLossSeedBase    = 64_000_000  // with no other feature
+	RetentionSeedBase   = 128_000_000 // likewise
 )
 
 // RandomOptions derives options from a seed.
@@ -79,29 +79,29 @@ func RandomOptions(seed uint64) Options {
 	if rng.IntN(4) == 0 {
 		o.RaftLag = time.Duration(rng.IntN(400)) * time.Millisecond
 	}
-	o.Journal = seed/JournalSeeds%2 == 1
+	o.Journal = seed/JournalSeedBase%2 == 1
 	all := allFaults()
 	for range 2 + rng.IntN(len(all)) {
 		o.Faults = append(o.Faults, all[rng.IntN(len(all))])
 	}
-	if seed/TransactionSeeds%2 == 1 {
+	if seed/TransactionSeedBase%2 == 1 {
 		o = o.WithTransactions()
 	}
-	if seed/CompactionSeeds%2 == 1 {
+	if seed/CompactionSeedBase%2 == 1 {
 		o = o.WithCompaction()
 	}
-	if seed/MirrorSeeds%2 == 1 {
+	if seed/MirrorSeedBase%2 == 1 {
 		o = o.WithMirror()
-	} else if seed/StoreSeeds%2 == 1 {
-		o = o.WithStore()
+	} else if seed/ObjectStoreSeedBase%2 == 1 {
+		o = o.WithObjectStore()
 	}
-	if seed/ZoneSeeds%2 == 1 {
+	if seed/ZoneSeedBase%2 == 1 {
 		o = o.WithZones()
 	}
-	if seed/DiskLossSeeds%2 == 1 {
+	if seed/DiskLossSeedBase%2 == 1 {
 		o = o.WithDiskLoss()
 	}
-	if seed/RetentionSeeds%2 == 1 {
+	if seed/RetentionSeedBase%2 == 1 {
 		o = o.WithMisconfiguredBroker()
 	}
 	return o
@@ -117,9 +117,9 @@ func (o Options) WithDiskLoss() Options {
 	o.DiskLoss, o.AcksAll, o.Consumers, o.Producers = true, true, 0, 1
 	o.Brokers, o.ProduceInterval = []int{3, 5, 5}[rng.IntN(3)], time.Duration(20+rng.IntN(500))*time.Millisecond
 	o.FaultPeriod, o.FaultEvery = 12*time.Second, time.Duration(500+rng.IntN(1500))*time.Millisecond
-	o.Faults = []Fault{Kill, KillAll, Restart, Isolate, SnapshotDisks}
+	o.Faults = []Fault{FaultKill, FaultKillAll, FaultRestart, FaultIsolate, FaultSnapshotDisks}
 	for range 4 {
-		o.Faults = append(o.Faults, []Fault{EmptyDisk, OlderDisk, OlderDisk, MissingLog, RepairedLog}[rng.IntN(5)])
+		o.Faults = append(o.Faults, []Fault{FaultEmptyDisk, FaultOlderDisk, FaultOlderDisk, FaultMissingLog, FaultRepairedLog}[rng.IntN(5)])
 	}
 	return o
 }
@@ -130,7 +130,7 @@ func (o Options) WithZones() Options {
 	o.Racks = "abcab"[:o.Brokers]
 	o.FaultPeriod, o.FaultEvery, o.ProduceInterval = 30*time.Second, 2*time.Second, 100*time.Millisecond
 	for range 1 + len(o.Faults)/4 {
-		o.Faults = append(slices.Clip(o.Faults), ClosedPort, CutLinks, LostPackets, SlowDisk)
+		o.Faults = append(slices.Clip(o.Faults), FaultClosedPort, FaultCutLinks, FaultLostPackets, FaultSlowDisk)
 	}
 	return o
 }
@@ -151,7 +151,7 @@ func (o Options) WithTransactions() Options {
 	o.TxnProducers, o.Producers, o.Consumers = 2+rng.IntN(2), 1, 1
 	o.FaultPeriod = min(o.FaultPeriod, 6*time.Second)
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{PowerLoss, PowerLossAll, PowerLossAll, RaftElection, DelayedSync, OnlyLeaderSyncs}[rng.IntN(6)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{FaultPowerLoss, FaultPowerLossAll, FaultPowerLossAll, FaultRaftElection, FaultDelayedSync, FaultOnlyLeaderSyncs}[rng.IntN(6)])
 	}
 	if rng.IntN(4) == 0 {
 		o.TxnRules.MaxEpoch = 4
@@ -179,7 +179,7 @@ func (o Options) WithCompaction() Options {
 	o.FetchBytes, o.SegmentBytes = 256<<rng.IntN(4), 1024
 	o.FaultPeriod, o.Consumers = min(o.FaultPeriod, 6*time.Second), 1
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{LongOutage, LongOutage, StaleTailReturns, OnlyFollowersSync, KillLeader, StaleLeader}[rng.IntN(6)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{FaultLongOutage, FaultLongOutage, FaultStaleTailReturns, FaultOnlyFollowersSync, FaultKillLeader, FaultStaleLeader}[rng.IntN(6)])
 	}
 	return o
 }
@@ -188,24 +188,24 @@ func (o Options) WithCompaction() Options {
 // those that need clients, and those that a mirror topic would reject.
 func (o Options) WithMirror() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 5))
-	o.Source = &SourceOptions{Failover: rng.IntN(3) == 0, Transactions: o.TxnProducers > 0, FollowStart: rng.IntN(2) == 0}
+	o.Source = &MirrorSourceOptions{Failover: rng.IntN(3) == 0, Transactions: o.TxnProducers > 0, FollowStart: rng.IntN(2) == 0}
 	o.Source.Rebatch = !o.Source.Transactions && o.DeleteRetention == 0 && rng.IntN(2) == 0
 	o.Producers, o.Consumers, o.TxnProducers, o.FaultPeriod = 0, 0, 0, min(o.FaultPeriod, 5*time.Second)
 	o.Faults = slices.DeleteFunc(slices.Clone(o.Faults), func(f Fault) bool {
-		return slices.Contains([]Fault{Trim, RecreateTopic, CorruptReplica, UnwritableDisk, WipeDisk, OnlyLeaderSyncs, OnlyFollowersSync, StaleTailReturns}, f)
+		return slices.Contains([]Fault{FaultTrim, FaultRecreateTopic, FaultCorruptReplica, FaultUnwritableDisk, FaultWipeDisk, FaultOnlyLeaderSyncs, FaultOnlyFollowersSync, FaultStaleTailReturns}, f)
 	})
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(o.Faults, []Fault{SourceTrim, SourceTruncate, SourceOutage, KillLeader}[rng.IntN(4)])
+		o.Faults = append(o.Faults, []Fault{FaultSourceTrim, FaultSourceTruncate, FaultSourceOutage, FaultKillLeader}[rng.IntN(4)])
 	}
 	return o
 }
 
-// WithStore tiers the topics, backs them up, or both. It adds faults of the object store, and
+// WithObjectStore tiers the topics, backs them up, or both. It adds faults of the object store, and
 // faults after which a leader is missing records.
-func (o Options) WithStore() Options {
+func (o Options) WithObjectStore() Options {
 	rng := rand.New(rand.NewPCG(o.Seed, 6))
 	kind := rng.IntN(3)
-	o.Store = &StoreOptions{
+	o.Store = &ObjectStoreOptions{
 		Tiered: kind != 0, Backup: kind != 1, DataObjectBytes: 512 << (2 * rng.IntN(4)),
 		LocalBytes: int64(rng.IntN(3)) * 1024, RetentionBytes: []int64{-1, -1, 4096}[rng.IntN(3)],
 		MaxWait:         time.Duration(rng.IntN(3)) * 200 * time.Millisecond,
@@ -216,7 +216,7 @@ func (o Options) WithStore() Options {
 	if o.Store.DataObjectBytes > 8192 && o.DeleteRetention == 0 { // many small data objects in one segment, which are merged
 		o.SegmentBytes, o.Store.MaxWait = o.SegmentBytes*16, 0
 	}
-	more := []Fault{StoreOutage, StoreSlow, StoreSlow, StoreFlaky, UncleanElection, UncleanElection, LaggingSuccessor, WipeDisk, LongOutage, PauseLeader}
+	more := []Fault{FaultStoreOutage, FaultStoreSlow, FaultStoreSlow, FaultStoreFlaky, FaultUncleanElection, FaultUncleanElection, FaultLaggingSuccessor, FaultWipeDisk, FaultLongOutage, FaultPauseLeader}
 	for range 2 + len(o.Faults) {
 		o.Faults = append(slices.Clip(o.Faults), more[rng.IntN(len(more))])
 	}

@@ -54,7 +54,7 @@ func build(o batch.BuilderOptions, writes []check.Write, keyed bool) batch.Batch
 func buildAt(at time.Time, o batch.BuilderOptions, writes []check.Write, keyed bool) batch.Batch {
 	b := batch.NewBuilder(o)
 	for _, w := range writes {
-		r := batch.Record{Timestamp: at.UnixMilli(), Value: check.Payload(w.Value)}
+		r := batch.Record{Timestamp: at.UnixMilli(), Value: check.EncodePayload(w.Value)}
 		key, tombstone := keyOf(w.Value)
 		if keyed {
 			r.Key = []byte(key)
@@ -76,7 +76,7 @@ func buildAt(at time.Time, o batch.BuilderOptions, writes []check.Write, keyed b
 // eachBatch visits the batches of p, which must be whole.
 func eachBatch(p []byte, do func(batch.Batch) error) error {
 	for len(p) > 0 {
-		b, rest, err := batch.Next(p)
+		b, rest, err := batch.SplitFirst(p)
 		if err == nil {
 			err = do(b)
 		}
@@ -108,7 +108,7 @@ func eachRecord(b batch.Batch, do func(offset int64, x rec) error) error {
 		if payload == nil && len(x.Headers) == 1 {
 			payload = x.Headers[0].Value
 		}
-		v, err := check.Value(payload)
+		v, err := check.DecodePayload(payload)
 		if err == nil {
 			err = do(x.Offset, rec{value: v, epoch: b.LeaderEpoch()})
 		}
@@ -154,7 +154,7 @@ func (r *replica) read(from, before int64, maxBytes int) ([]byte, error) {
 		}
 		whole := 0
 		for rest := p; ; {
-			b, next, err := batch.Next(rest)
+			b, next, err := batch.SplitFirst(rest)
 			if err != nil {
 				break
 			}
@@ -218,10 +218,10 @@ func (r *replica) trackTruncation() {
 }
 
 // entries lists the data of the log for package check.
-func (r *replica) entries() (es []check.Entry) {
+func (r *replica) entries() (es []check.LogEntry) {
 	for i, x := range r.recs {
 		if x.kind == data {
-			es = append(es, check.Entry{Offset: r.base + int64(i), Value: x.value, Epoch: x.epoch})
+			es = append(es, check.LogEntry{Offset: r.base + int64(i), Value: x.value, Epoch: x.epoch})
 		}
 	}
 	return es

@@ -68,7 +68,7 @@ func recoverFromOlderDisks(w *World) {
 		runWith(older, 4*time.Second)
 		stopAll(w)
 	}
-	im, err := w.newestImage().Recovered(metadata.MinRecoveryEpochJump)
+	im, err := w.newestImage().AfterRecovery(metadata.MinRecoveryEpochJump)
 	if err != nil {
 		w.fail("%v", err)
 		return

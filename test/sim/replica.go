@@ -26,12 +26,12 @@ type replica struct {
 	// committed records.
 	leaderCheckPending bool
 
-	view            replication.View
-	tail            replication.TailState
+	view            replication.PartitionView
+	tail            replication.LogTailVerification
 	leader          *replication.Leader
 	follower        *replication.Follower
 	inFlight        int64 // the last request, until a response has come; else 0
-	receiver        replication.Receiver
+	receiver        replication.SendAheadReceiver
 	followerStreams map[metadata.BrokerID]*followerStream // of a leader
 	waits           []*ackWait
 	held            []func() // writes that wait for a handover
@@ -40,7 +40,7 @@ type replica struct {
 	fsync           bool // only what is synced counts for the high watermark
 	syncing         bool
 	ingest          *metadata.Ingest
-	rewind          metadata.Rewind // the last one that was executed
+	rewind          metadata.IngestRewind // the last one that was executed
 	archiveState
 
 	settledAt time.Duration // when the replica learns the retention that the brokers agree on
@@ -104,7 +104,7 @@ func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 		return nil, err
 	}
 	r := &replica{n: n, part: p, log: l, settledAt: n.w.now + 50*time.Millisecond}
-	l.TombstoneRemovals().SetKeepFrom(r.keepFrom)
+	l.TombstoneRemovals().SetKeepFromOffset(r.keepFrom)
 	l.StartState().SetIsLeader(r.appliesRetention)
 	return r, lower(l, l.End())
 }
@@ -118,7 +118,7 @@ func (r *replica) String() string {
 }
 
 // advanceStart deletes the records below an offset.
-func (r *replica) advanceStart(to int64) { r.raiseStart(r.log.AdvanceStart, to) }
+func (r *replica) advanceStart(to int64) { r.raiseStart(r.log.AdvanceStartOffset, to) }
 
 func (r *replica) raiseStart(raise func(int64) error, to int64) {
 	err := errors.Join(raise(min(to, r.log.HighWatermark())), r.log.StartState().Sync())
@@ -134,9 +134,9 @@ func (r *replica) raiseStart(raise func(int64) error, to int64) {
 func (r *replica) state() replication.LogState {
 	return replication.LogState{
 		Start: r.log.Start(), End: r.log.End(), HighWatermark: r.log.HighWatermark(), LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
-		Eligible: r.view.Eligible(r.n.id), HasOpenTxn: r.log.ShutdownState().Stable >= 0,
+		Eligible: r.view.IsEligibleLeader(r.n.id), HasOpenTxn: r.log.ShutdownState().Stable >= 0,
 		CompactedBelow: r.log.TombstoneRemovals().CompactedBelow(), InheritedVersion: r.log.TombstoneRemovals().InheritedVersion(),
-		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(), Mark: r.log.Mark(),
+		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(), Mark: r.log.IncompleteMark(),
 		AgreedStart: r.agreedStart(), Ingesting: r.view.Ingesting, RetentionUnknown: r.n.w.now < r.settledAt,
 	}
 }
@@ -147,7 +147,7 @@ func (r *replica) endOf(e metadata.LeaderEpoch) replication.EpochEnd {
 }
 
 // applyView applies the partition's state from a new image.
-func (r *replica) applyView(v replication.View) {
+func (r *replica) applyView(v replication.PartitionView) {
 	if v.LeaderEpoch < r.view.LeaderEpoch {
 		return
 	}
@@ -207,13 +207,13 @@ func (r *replica) lead() {
 }
 
 // applyEffects executes the effects that the leader's state machine returns.
-func (r *replica) applyEffects(e replication.Effects) {
+func (r *replica) applyEffects(e replication.LeaderActions) {
 	if mayMissRecords := r.n.w.oracleOf(r.part).corrupted == r.n && !r.tail.Verified() && len(r.view.ISR)+len(r.view.ELR) > 1; r.leaderCheckPending && !mayMissRecords {
 		r.leaderCheckPending = false
 		r.n.w.checkLeader(r)
 	}
 	r.setHighWatermark(e.HighWatermark)
-	if start := r.leader.AdoptedStart(); start > r.log.Start() {
+	if start := r.leader.TargetLogStart(); start > r.log.Start() {
 		r.advanceStart(start)
 	}
 	r.completeWaits()
@@ -257,7 +257,7 @@ func (r *replica) waitResult(w *ackWait) (bool, error) {
 	if r.leader == nil || w.epoch != r.view.LeaderEpoch {
 		return true, errNotLeader
 	}
-	if !r.leader.Committed(w.end) {
+	if !r.leader.IsCommitted(w.end) {
 		return false, nil
 	}
 	if have, want := r.leader.ISRSize(); have < want {
@@ -322,7 +322,7 @@ func (r *replica) requestSync() {
 func (r *replica) synced() {
 	switch {
 	case r.leader != nil:
-		if hw, advanced := r.leader.Appended(r.log.End(), r.counted()); advanced {
+		if hw, advanced := r.leader.RecordAppend(r.log.End(), r.counted()); advanced {
 			r.setHighWatermark(hw)
 			r.completeWaits()
 			r.wake()
@@ -348,7 +348,7 @@ func (r *replica) sync() {
 }
 
 func (r *replica) checkpoint() checkpoint {
-	c := r.log.Checkpoint()
+	c := r.log.CheckpointOffsets()
 	return checkpoint{recovery: c.RecoveryPoint, hw: c.HighWatermark, start: c.Start, cleaned: c.Cleaned}
 }
 
@@ -365,7 +365,7 @@ func (r *replica) append(b batch.Batch, acks int8, done func(offset int64, err e
 func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commitlog.AppendResult, error),
 	done func(offset int64, err error),
 ) {
-	if r.leader == nil || r.leader.Verifying(r.n.mono()) {
+	if r.leader == nil || r.leader.IsVerifyingLog(r.n.mono()) {
 		done(-1, errNotLeader)
 		return
 	}
@@ -398,7 +398,7 @@ func (r *replica) write(b batch.Batch, acks int8, store func(epoch int32) (commi
 	if r.fsync {
 		r.requestSync()
 	}
-	hw, advanced := r.leader.Appended(r.log.End(), r.counted())
+	hw, advanced := r.leader.RecordAppend(r.log.End(), r.counted())
 	r.setHighWatermark(hw)
 	r.completeWaits()
 	if !a.Duplicate || advanced {

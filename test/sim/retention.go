@@ -32,8 +32,8 @@ func (o Options) WithMisconfiguredBroker() Options {
 	o.MisconfiguredBroker, o.AcksAll, o.Producers, o.Consumers = true, true, 1, 1
 	o.SegmentBytes, o.ProduceInterval = 512<<rng.IntN(4), time.Duration(20+rng.IntN(200))*time.Millisecond
 	o.FaultPeriod, o.FaultEvery = 10*time.Second, time.Duration(400+rng.IntN(800))*time.Millisecond
-	o.Faults = []Fault{WrongDefaults, ClockJump, WrongClockAtBoot}
-	others := []Fault{Kill, KillAll, KillLeader, PauseLeader, Isolate, DropInbound, RaftElection, Restart, Reassign, Trim}
+	o.Faults = []Fault{FaultWrongDefaults, FaultClockJump, FaultWrongClockAtBoot}
+	others := []Fault{FaultKill, FaultKillAll, FaultKillLeader, FaultPauseLeader, FaultIsolate, FaultDropInbound, FaultRaftElection, FaultRestart, FaultReassign, FaultTrim}
 	for range rng.IntN(5) {
 		o.Faults = append(o.Faults, others[rng.IntN(len(others))])
 	}
@@ -62,14 +62,14 @@ func (a *retentionOracle) disturb(f Fault, n *node) {
 		}
 	}
 	n = a.misconfigured
-	if f != ClockJump {
+	if f != FaultClockJump {
 		how := n.crash
 		if w.chance(0.3) && w.inSync() && w.chaos.quorumSurvivesLossOf(n) {
 			how = n.wipe
 		}
 		w.chaos.stop(n, how)
 	}
-	if f == WrongDefaults {
+	if f == FaultWrongDefaults {
 		a.static = []map[string]string{
 			retentionConfig(time.Millisecond), retentionConfig(normalRetention / 2), retentionConfig(longestRetention),
 			{"log.retention.ms": "1000", "log.retention.bytes": "1"},
@@ -99,7 +99,7 @@ func (a *retentionOracle) awaitConvergence() {
 		a.misconfigured.skew = max(0, a.misconfigured.skew)
 	}
 	// If a replica's write times are in the future, its grace period begins when it first leads.
-	a.w.await(longestRetention+grace.Period(longestRetention)+5*time.Second, "empty disks", func() bool {
+	a.w.await(longestRetention+grace.RetentionGracePeriod(longestRetention)+5*time.Second, "empty disks", func() bool {
 		return !slices.ContainsFunc(a.w.nodes, func(n *node) bool {
 			return slices.ContainsFunc(n.sortedReplicas(), func(r *replica) bool { return r.log.Size() > 0 })
 		})
@@ -137,7 +137,7 @@ func (n *node) stamp() time.Time {
 
 func (g *expiryDriver) track() {
 	n := g.n
-	c := expiry.Cluster{Peers: map[metadata.BrokerID]expiry.Peer{}, IsVoter: n.voter, HasController: n.raftLeader != nil}
+	c := expiry.ClusterMembers{Peers: map[metadata.BrokerID]expiry.Peer{}, IsVoter: n.voter, HasController: n.raftLeader != nil}
 	for _, m := range n.w.nodes {
 		switch b, registered := n.image.Broker(m.id); {
 		case m == n:
@@ -154,8 +154,8 @@ func (g *expiryDriver) track() {
 func (g *expiryDriver) round() {
 	n, sent := g.n, g.read()
 	g.track()
-	g.EndRound(sent)
-	n.durable.expiryState = g.StoredMessage(sent)
+	g.EndExchangeRound(sent)
+	n.durable.expiryState = g.MessageToPersist(sent)
 	for _, m := range n.w.nodes {
 		if m != n {
 			g.call(m, g.RequestFor(m.id, sent), sent)
@@ -167,7 +167,7 @@ func (g *expiryDriver) round() {
 	n.schedule(n.w.between(exchangeEvery/2, exchangeEvery), g.round)
 }
 
-func (g *expiryDriver) call(m *node, q expiry.Message, sent expiry.ClockReading) {
+func (g *expiryDriver) call(m *node, q expiry.PeerMessage, sent expiry.ClockReading) {
 	send := func(from, to *node, do func()) { to.w.net.send(from.conn(to, toControl), func() { to.deliver(do) }) }
 	send(g.n, m, func() {
 		m.expiryDriver.track()
@@ -180,8 +180,8 @@ func (g *expiryDriver) call(m *node, q expiry.Message, sent expiry.ClockReading)
 }
 
 func (g *expiryDriver) applyRetention(r *replica) {
-	w, defaults := g.n.w, g.Defaults()
-	topic, err := config.ParseTopic(defaults.Layers(g.n.image, g.n.id, g.static))
+	w, defaults := g.n.w, g.PeerDefaults()
+	topic, err := config.ParseTopic(defaults.ConfigLayers(g.n.image, g.n.id, g.static))
 	if err != nil {
 		w.fail("%s: settings: %v", r, err)
 	}
@@ -191,7 +191,7 @@ func (g *expiryDriver) applyRetention(r *replica) {
 		c.RetentionAge, c.RetentionBytes = topic.Retention.Age, topic.Retention.Bytes
 	}
 	r.log.SetConfig(c)
-	if err := r.log.ApplyRetention(g.Now(g.read())); err != nil {
+	if err := r.log.ApplyRetention(g.TrustedNow(g.read())); err != nil {
 		w.fail("%s: retention: %v", r, err)
 	}
 	if r.log.Start() == before {

@@ -77,7 +77,7 @@ func (w *World) runClients(until time.Duration) {
 func newWorld(o Options, traceOut io.Writer) *World {
 	w := &World{
 		o: o, rng: rand.New(rand.NewPCG(o.Seed, 2)), traceOut: traceOut, traceHash: o.Seed, oracles: map[part]*partitionOracle{}, losableValues: map[int64]bool{},
-		recorder: check.NewRecorder(nil), images: []*metadata.Image{metadata.Empty()},
+		recorder: check.NewRecorder(nil), images: []*metadata.Image{metadata.EmptyImage()},
 		transactions: map[int64]*transaction{}, commits: map[metadata.PrepareTxn]*transaction{},
 		mirrors: map[part]*mirrorOracle{}, defaults: map[uuid.UUID]brokerDefault{},
 	}
@@ -122,7 +122,7 @@ func (w *World) begin() {
 	}
 	if w.store != nil {
 		w.proposeCommand(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
-		w.await(10*time.Second, "the claim", func() bool { return metadata.StampOf(w.newestImage()).Generation > 0 })
+		w.await(10*time.Second, "the claim", func() bool { return metadata.ArchiveVersionOf(w.newestImage()).Generation > 0 })
 	}
 	for i, t := range w.o.Topics {
 		w.createTopic("t"+strconv.Itoa(i), t)
@@ -181,7 +181,7 @@ func (w *World) createTopic(name string, o TopicOptions) {
 	}
 	c := metadata.CreateTopic{ID: w.newID(), Name: name, Partitions: partitions, Configs: configs}
 	if w.o.Source != nil {
-		c.Ingest = &metadata.Ingest{Phase: metadata.IngestRunning}
+		c.Ingest = &metadata.Ingest{Phase: metadata.IngestPhaseRunning}
 	}
 	w.proposeCommand(c)
 }
@@ -414,7 +414,7 @@ func (w *World) traceStuckState() {
 func (w *World) checkFinalState() {
 	h, _ := w.recorder.History()
 	h.End = w.now
-	h.Final = map[check.Partition][]check.Entry{}
+	h.Final = map[check.Partition][]check.LogEntry{}
 	im := w.newestImage()
 	lossy := map[check.Partition]bool{}
 	for _, p := range w.parts {
@@ -442,13 +442,13 @@ func (w *World) checkFinalState() {
 	}
 	// Ignore the observations of partitions with an allowed data loss.
 	h.Reads = slices.DeleteFunc(h.Reads, func(x check.Read) bool { return lossy[x.Partition] })
-	h.Observations = slices.DeleteFunc(h.Observations, func(x check.Observation) bool { return lossy[x.Partition] })
+	h.Observations = slices.DeleteFunc(h.Observations, func(x check.BoundObservation) bool { return lossy[x.Partition] })
 	found := check.Durability(h, check.DurabilityOptions{MayLose: func(x check.Write) bool {
 		_, there := h.Final[x.Partition]
 		return x.Acks != -1 || w.losableValues[x.Value] || !there
 	}})
 	found = append(found, check.Order(h)...)
-	found = slices.DeleteFunc(found, func(a check.Anomaly) bool { return lossy[a.Partition] && a.Kind != check.Diverged })
+	found = slices.DeleteFunc(found, func(a check.Anomaly) bool { return lossy[a.Partition] && a.Kind != check.AnomalyDiverged })
 	if len(found) > 0 {
 		w.fail("%d anomalies, the first: %s", len(found), found[0])
 	}

@@ -29,7 +29,7 @@ func scenario(t *testing.T, n int, draw func(seed uint64) Options) (sum Result) 
 
 // powerLossOptions returns worlds of one or three brokers with frequent power losses.
 func powerLossOptions(seed uint64) Options {
-	o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, PowerLoss, DelayedSync, RaftElection)
+	o := RandomOptions(seed).WithOnlyFaults(FaultPowerLossAll, FaultPowerLoss, FaultDelayedSync, FaultRaftElection)
 	o.TxnProducers, o.Producers, o.Consumers, o.PowerLossAfterTxn = 3, 0, 0, 0.1
 	o.FaultPeriod, o.FaultEvery, o.SegmentBytes = 4*time.Second, 700*time.Millisecond, 512
 	if seed%4 != 0 {
@@ -49,7 +49,7 @@ func TestTransactionsSurvivePowerLoss(t *testing.T) {
 // like any other, even with leader changes and power losses.
 func TestPipelinedTransactionsSurviveFaults(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
-		o := RandomOptions(seed).WithOnlyFaults(PowerLossAll, KillLeader, Isolate, RaftElection)
+		o := RandomOptions(seed).WithOnlyFaults(FaultPowerLossAll, FaultKillLeader, FaultIsolate, FaultRaftElection)
 		o.TxnProducers, o.Producers, o.Consumers, o.FaultPeriod = 4, 0, 0, 4*time.Second
 		return o
 	})
@@ -77,7 +77,7 @@ func TestCompactedTransactionsSurvivePowerLoss(t *testing.T) {
 // The cleaner runs while the markers that it sees are not synced.
 func TestCompactionDoesNotRelyOnUnsyncedMarkers(t *testing.T) {
 	scenario(t, 40, func(seed uint64) Options {
-		o := powerLossOptions(seed).WithOnlyFaults(DelayedSync, DelayedSync, PowerLossAll)
+		o := powerLossOptions(seed).WithOnlyFaults(FaultDelayedSync, FaultDelayedSync, FaultPowerLossAll)
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 1, Replicas: 1, MinInsync: 1, Compact: true}}
 		o.PowerLossAfterTxn, o.DeleteRetention, o.SegmentBytes = 0, time.Millisecond, 400
 		return o
@@ -87,7 +87,7 @@ func TestCompactionDoesNotRelyOnUnsyncedMarkers(t *testing.T) {
 // A transaction's outcome is kept until the followers have synced its marker too.
 func TestTxnOutcomeIsKeptUntilFollowersSyncMarker(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
-		o := RandomOptions(seed).WithOnlyFaults(OnlyLeaderSyncs)
+		o := RandomOptions(seed).WithOnlyFaults(FaultOnlyLeaderSyncs)
 		o.TxnProducers, o.Producers, o.Consumers, o.FaultEvery = 3, 0, 0, 2*time.Second
 		return o
 	})
@@ -96,7 +96,7 @@ func TestTxnOutcomeIsKeptUntilFollowersSyncMarker(t *testing.T) {
 // A new replica has synced the old records and markers before it joins the ISR.
 func TestReassignmentKeepsSyncedRecords(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
-		o := RandomOptions(seed).WithOnlyFaults(Reassign, Reassign, PowerLossAll, DelayedSync)
+		o := RandomOptions(seed).WithOnlyFaults(FaultReassign, FaultReassign, FaultPowerLossAll, FaultDelayedSync)
 		o.TxnProducers, o.Producers, o.Consumers = 2, 0, 0
 		o.Topics = []TopicOptions{{Partitions: 2, Replicas: 1, MinInsync: 1}}
 		return o
@@ -118,7 +118,7 @@ func longOutageOptions(seed uint64, faults ...Fault) Options {
 // catches up slowly and the leader changes meanwhile.
 func TestReplicaThatMissedTombstonesConverges(t *testing.T) {
 	sum := scenario(t, 30, func(seed uint64) Options {
-		o := longOutageOptions(seed, LongOutage, LongOutage, KillLeader)
+		o := longOutageOptions(seed, FaultLongOutage, FaultLongOutage, FaultKillLeader)
 		o.FetchBytes, o.FaultEvery = 256, 500*time.Millisecond
 		return o
 	})
@@ -132,7 +132,7 @@ func TestReplicaThatMissedTombstonesConverges(t *testing.T) {
 // leader epochs reveal a stale tail.
 func TestMissedTombstonesAreDetectedAcrossLeaderChanges(t *testing.T) {
 	scenario(t, 30, func(seed uint64) Options {
-		o := longOutageOptions(seed, StaleTailReturns)
+		o := longOutageOptions(seed, FaultStaleTailReturns)
 		o.FaultPeriod, o.FaultEvery = 5500*time.Millisecond, time.Second
 		if seed%3 == 0 {
 			o.DeleteRetention = 24 * time.Hour
@@ -145,7 +145,7 @@ func TestMissedTombstonesAreDetectedAcrossLeaderChanges(t *testing.T) {
 // are lost.
 func TestCompactedFollowerRecoversAfterTruncation(t *testing.T) {
 	scenario(t, 10, func(seed uint64) Options {
-		o := longOutageOptions(seed, OnlyFollowersSync)
+		o := longOutageOptions(seed, FaultOnlyFollowersSync)
 		o.FaultPeriod, o.FaultEvery, o.DeleteRetention = 4*time.Second, 1500*time.Millisecond, 24*time.Hour
 		return o
 	})
@@ -154,18 +154,18 @@ func TestCompactedFollowerRecoversAfterTruncation(t *testing.T) {
 // A planned leader change loses no record with acks=1, and writes continue after a crash of the
 // leader, the successor or the proposing broker.
 func TestHandoverLosesNoRecordWithAcks1(t *testing.T) {
-	for _, f := range []Fault{PlannedLeaderChange, KillOldLeader, KillSuccessor, KillProposer} {
+	for _, f := range []Fault{FaultPlannedLeaderChange, FaultKillOldLeader, FaultKillSuccessor, FaultKillProposer} {
 		t.Run(string(f), func(t *testing.T) {
 			sum := scenario(t, 8, func(seed uint64) Options {
 				o := RandomOptions(seed).WithOnlyFaults(f)
 				o.Brokers, o.Producers, o.Consumers, o.ProduceInterval, o.LeaderAcks = 5, 2, 1, 4*time.Millisecond, true
-				if f == KillProposer { // the next handover would extend the hold
+				if f == FaultKillProposer { // the next handover would extend the hold
 					o.FaultEvery, o.FaultPeriod = 2*time.Second, 10*time.Second
 				}
 				return o
 			})
 			t.Logf("%+v", sum.HandoverCounts)
-			if sum.HandedOver == 0 || sum.HeldWrites == 0 || f == KillProposer && sum.ExpiredHolds == 0 {
+			if sum.HandedOver == 0 || sum.HeldWrites == 0 || f == FaultKillProposer && sum.ExpiredHolds == 0 {
 				t.Error("the scenario did not reach all of its cases")
 			}
 		})

@@ -54,22 +54,22 @@ func TestSimulation(t *testing.T) {
 	for i := range n {
 		all = append(all, *first+uint64(i))
 	}
-	for _, features := range []uint64{TransactionSeeds, CompactionSeeds, TransactionSeeds + CompactionSeeds} {
+	for _, features := range []uint64{TransactionSeedBase, CompactionSeedBase, TransactionSeedBase + CompactionSeedBase} {
 		for i := range n / 5 {
-			if *first < TransactionSeeds { // a higher seed selects its own features
+			if *first < TransactionSeedBase { // a higher seed selects its own features
 				all = append(all, features+*first+uint64(i))
 			}
 		}
 	}
 	for i := range uint64(n / 5) {
-		if *first < TransactionSeeds {
-			all = append(all, MirrorSeeds+i%4*TransactionSeeds+*first+i, StoreSeeds+i%4*TransactionSeeds+*first+i)
-			all = append(all, ZoneSeeds+i%4*TransactionSeeds+*first+i, DiskLossSeeds+*first+i, RetentionSeeds+*first+i)
+		if *first < TransactionSeedBase {
+			all = append(all, MirrorSeedBase+i%4*TransactionSeedBase+*first+i, ObjectStoreSeedBase+i%4*TransactionSeedBase+*first+i)
+			all = append(all, ZoneSeedBase+i%4*TransactionSeedBase+*first+i, DiskLossSeedBase+*first+i, RetentionSeedBase+*first+i)
 		}
 	}
 	for i := range uint64(n / 3) {
-		if *first < TransactionSeeds {
-			all = append(all, JournalSeeds+i%12*TransactionSeeds+*first+i)
+		if *first < TransactionSeedBase {
+			all = append(all, JournalSeedBase+i%12*TransactionSeedBase+*first+i)
 		}
 	}
 	began := time.Now()
@@ -178,7 +178,7 @@ func runBiased(t *testing.T, n int, change func(Options) Options) {
 // not learned of the commit yet.
 func TestLeaderCrashDuringISRChangeLosesNoRecord(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
-		o = o.WithOnlyFaults(FalseFencing)
+		o = o.WithOnlyFaults(FaultFalseFencing)
 		o.FailOnISRExpansion, o.RaftLag, o.MaxLag = true, 500*time.Millisecond, 300*time.Millisecond
 		return o
 	})
@@ -187,7 +187,7 @@ func TestLeaderCrashDuringISRChangeLosesNoRecord(t *testing.T) {
 // A broker with an empty disk is not assumed to have its former records.
 func TestBrokerWithEmptyDiskIsNotTrusted(t *testing.T) {
 	runBiased(t, 200, func(o Options) Options {
-		o = o.WithOnlyFaults(WipeDisk)
+		o = o.WithOnlyFaults(FaultWipeDisk)
 		o.FailOnISRExpansion, o.FaultEvery, o.MaxLag, o.ProduceInterval = true, time.Second, 5*time.Second, time.Second // mostly idle
 		return o
 	})
@@ -196,7 +196,7 @@ func TestBrokerWithEmptyDiskIsNotTrusted(t *testing.T) {
 // Records that only the last member of the ISR has are not committed.
 func TestLastReplicaStandingCommitsNothingAlone(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
-		o = o.WithOnlyFaults(LastReplicaFails)
+		o = o.WithOnlyFaults(FaultLastReplicaFails)
 		o.Brokers, o.FaultPeriod, o.FaultEvery = 5, 8*time.Second, 3*time.Second // a majority of the quorum stays
 		return o
 	})
@@ -205,7 +205,7 @@ func TestLastReplicaStandingCommitsNothingAlone(t *testing.T) {
 // With karst.durability=fsync, no acknowledged record is lost, whichever brokers lose power.
 func TestSyncedRecordsSurvivePowerLoss(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
-		o = o.WithOnlyFaults(PowerLossAll, PowerLoss, PowerLoss, Isolate)
+		o = o.WithOnlyFaults(FaultPowerLossAll, FaultPowerLoss, FaultPowerLoss, FaultIsolate)
 		o.Topics = []TopicOptions{{2, 3, 2, true, false}, {1, 1, 1, true, false}}
 		return o
 	})
@@ -213,14 +213,16 @@ func TestSyncedRecordsSurvivePowerLoss(t *testing.T) {
 
 // The log start advances on all replicas, and never past the committed records.
 func TestDeleteRecordsAdvancesLogStartOnAllReplicas(t *testing.T) {
-	runBiased(t, 40, func(o Options) Options { return o.WithOnlyFaults(Trim, Trim, Kill, Isolate, WipeDisk, PowerLoss) })
+	runBiased(t, 40, func(o Options) Options {
+		return o.WithOnlyFaults(FaultTrim, FaultTrim, FaultKill, FaultIsolate, FaultWipeDisk, FaultPowerLoss)
+	})
 }
 
 // One corrupt replica of three, together with kill -9 of all brokers, loses nothing, in whichever
 // order the brokers return.
 func TestCorruptReplicaLosesNoRecord(t *testing.T) {
 	runBiased(t, max(60, *seeds), func(o Options) Options {
-		o = o.WithOnlyFaults(CorruptReplica)
+		o = o.WithOnlyFaults(FaultCorruptReplica)
 		o.Brokers = 3 + 2*int(o.Seed%2) // with five, a quorum fences the intact replicas before they return
 		return o
 	})
@@ -229,7 +231,7 @@ func TestCorruptReplicaLosesNoRecord(t *testing.T) {
 // Data that a failed sync left in the page cache is not acknowledged after a restart.
 func TestFailedSyncIsNotAcknowledgedAfterRestart(t *testing.T) {
 	runBiased(t, 40, func(o Options) Options {
-		o = o.WithOnlyFaults(FailedSync, FailedSync, PowerLossAll)
+		o = o.WithOnlyFaults(FaultFailedSync, FaultFailedSync, FaultPowerLossAll)
 		o.Topics = []TopicOptions{{2, 3, 2, true, false}, {1, 1, 1, true, false}}
 		return o
 	})
@@ -239,7 +241,7 @@ func TestFailedSyncIsNotAcknowledgedAfterRestart(t *testing.T) {
 // does not know that it was replaced.
 func TestStaleLeaderRewindsNoConsumer(t *testing.T) {
 	runBiased(t, 20, func(o Options) Options {
-		o = o.WithOnlyFaults(DropInbound)
+		o = o.WithOnlyFaults(FaultDropInbound)
 		o.FaultPeriod, o.FaultEvery = 10*time.Second, 4*time.Second
 		return o
 	})
@@ -248,7 +250,7 @@ func TestStaleLeaderRewindsNoConsumer(t *testing.T) {
 // Replicas outside a leader's ISR may form a new ISR without it.
 func TestStaleLeaderWithSmallISRRewindsNoConsumer(t *testing.T) {
 	runBiased(t, 10, func(o Options) Options {
-		o = o.WithOnlyFaults(StaleLeader)
+		o = o.WithOnlyFaults(FaultStaleLeader)
 		o.FaultPeriod, o.FaultEvery, o.MaxLag = 10*time.Second, 4*time.Second, 300*time.Millisecond
 		o.AcksAll = true
 		return o
@@ -263,7 +265,7 @@ func TestDiskLossIsNeverSilent(t *testing.T) {
 // A replica that has deleted records on its own is refilled, even if it is the leader.
 func TestEmptiedReplicaIsRebuilt(t *testing.T) {
 	runBiased(t, 10**more, func(o Options) Options {
-		o = o.WithOnlyFaults(EmptiedReplica)
+		o = o.WithOnlyFaults(FaultEmptiedReplica)
 		o.Consumers, o.AcksAll, o.RaftLag, o.MaxLag = 0, true, 0, 5*time.Second
 		return o
 	})

@@ -19,7 +19,7 @@ func (r *replica) confirm() {
 		return
 	}
 	if l := quorum.leader; l != nil && quorum.hasQuorum(l) && n.w.net.bidirectional(n.host, l.host) && n.applied == len(quorum.log) {
-		r.leader.ControllerConfirmed(n.mono())
+		r.leader.RecordControllerConfirmation(n.mono())
 	}
 }
 
@@ -49,7 +49,7 @@ func (w *World) watchStaleLeaders() {
 // changes a follower's fetch may mislead it.
 func (w *World) checkStale(r *replica, committed int64) {
 	leader, asked := r.leader, r.n.mono()
-	mayMislead := slices.Contains(w.o.Faults, ChangeMinISR) || slices.Contains(w.o.Faults, Reassign)
+	mayMislead := slices.Contains(w.o.Faults, FaultChangeMinISR) || slices.Contains(w.o.Faults, FaultReassign)
 	w.after(confirmWindow+time.Millisecond, func() {
 		switch {
 		case r.leader != leader || mayMislead && !r.fetchedAt.Before(asked):

@@ -76,7 +76,7 @@ func (p *txnProducer) next(step func()) {
 }
 
 // callCoordinator retries a request to the coordinator until the response is final.
-func (p *txnProducer) callCoordinator(rule txnRule, done func(txn.Producer, error)) {
+func (p *txnProducer) callCoordinator(rule txnTransition, done func(txn.Producer, error)) {
 	if p.coordinator == nil {
 		p.coordinator = p.w.nodes[p.w.rng.IntN(len(p.w.nodes))]
 	}
@@ -100,17 +100,17 @@ func (p *txnProducer) callCoordinator(rule txnRule, done func(txn.Producer, erro
 
 func retriable(err error) bool {
 	final := errors.Is(err, txn.ErrFenced) || errors.Is(err, txn.ErrUnknownProducer) ||
-		errors.Is(err, txn.ErrState) || errors.Is(err, txn.ErrNotInTxn) ||
+		errors.Is(err, txn.ErrInvalidState) || errors.Is(err, txn.ErrNotInTxn) ||
 		errors.As(err, new(*producer.OutOfOrderSequenceError)) || errors.As(err, new(*producer.EpochError))
 	return err != nil && !final
 }
 
 // init asks for a new epoch, which aborts what is open (KIP-360).
 func (p *txnProducer) init() {
-	q := txn.InitRequest{ID: p.id, TimeoutMillis: int32(txnTimeout.Milliseconds()), Producer: p.producer}
+	q := txn.InitProducerIDRequest{ID: p.id, TimeoutMillis: int32(txnTimeout.Milliseconds()), Producer: p.producer}
 	p.callCoordinator(func(t *metadata.Txn, fresh, now int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, now
-		return p.w.o.TxnRules.Init(t, q)
+		return p.w.o.TxnRules.InitProducerID(t, q)
 	}, func(next txn.Producer, err error) {
 		if err != nil {
 			p.replace()
@@ -185,8 +185,8 @@ func (p *txnProducer) write() {
 	})
 }
 
-func (x *transaction) addition(to part) txn.AddRequest {
-	q := txn.AddRequest{Producer: x.producer, Partitions: []metadata.TxnPartition{to.inTxn()}}
+func (x *transaction) addition(to part) txn.AddPartitionsRequest {
+	q := txn.AddPartitionsRequest{Producer: x.producer, Partitions: []metadata.TxnPartition{to.inTxn()}}
 	if x.by.bumps {
 		q.Version = 2
 	}
@@ -194,14 +194,14 @@ func (x *transaction) addition(to part) txn.AddRequest {
 }
 
 // adding is the rule that adds a partition to the transaction.
-func (x *transaction) adding(to part) txnRule {
+func (x *transaction) adding(to part) txnTransition {
 	q := x.addition(to)
 	return func(t *metadata.Txn, _, now int64) (txn.Decision, error) {
 		if x.superseded() {
 			return txn.Decision{}, errTimeout
 		}
 		q.NowMillis = now
-		return x.by.w.o.TxnRules.Add(t, q)
+		return x.by.w.o.TxnRules.AddPartitions(t, q)
 	}
 }
 
@@ -220,7 +220,7 @@ func (p *txnProducer) send(to part, writes []check.Write, since time.Duration) {
 		switch {
 		case err == nil:
 			p.w.acked(to, writes, offset, -1)
-			p.record(writes, check.OK, offset)
+			p.record(writes, check.OutcomeOK, offset)
 			p.sequences[to] += int32(len(writes))
 			p.next(p.step)
 		case retriable(err) && p.w.now-since < 2*txnTimeout:
@@ -248,14 +248,14 @@ func (p *txnProducer) send(to part, writes []check.Write, since time.Duration) {
 // end commits or aborts. The response must agree with the metadata log.
 func (p *txnProducer) end(commit bool) {
 	w, x := p.w, p.open
-	q := txn.EndRequest{Producer: x.producer, Commit: commit, BumpEpoch: p.bumps}
+	q := txn.EndTxnRequest{Producer: x.producer, Commit: commit, BumpEpoch: p.bumps}
 	onResponse := w.chaos.powerLossAfterTxn()
 	p.callCoordinator(func(t *metadata.Txn, fresh, now int64) (txn.Decision, error) {
 		if x.superseded() {
 			return txn.Decision{}, errTimeout
 		}
 		q.FreshID, q.NowMillis = fresh, now
-		d, err := w.o.TxnRules.End(t, q)
+		d, err := w.o.TxnRules.EndTxn(t, q)
 		if c, ok := d.Command.(metadata.PrepareTxn); ok && c.Commit {
 			w.commits[c] = x
 		}

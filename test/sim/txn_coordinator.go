@@ -15,13 +15,13 @@ type txnDriver struct{ *node }
 
 func (n *node) txns() txnDriver { return txnDriver{n} }
 
-// txnRule is a rule of package txn, bound to a request.
-type txnRule func(t *metadata.Txn, freshID, nowMillis int64) (txn.Decision, error)
+// txnTransition is a rule of package txn, bound to a request.
+type txnTransition func(t *metadata.Txn, freshID, nowMillis int64) (txn.Decision, error)
 
 var errNotCoordinator = errors.New("not the coordinator")
 
 // coordinate serves a client's request about a transactional id.
-func (n txnDriver) coordinate(id string, rule txnRule, done func(txn.Producer, error)) {
+func (n txnDriver) coordinate(id string, rule txnTransition, done func(txn.Producer, error)) {
 	if !n.leads {
 		done(noProducer, errNotCoordinator)
 		return
@@ -31,7 +31,7 @@ func (n txnDriver) coordinate(id string, rule txnRule, done func(txn.Producer, e
 
 // decideAndApply decides until the command is applied. A result without a command is confirmed on
 // a current image first.
-func (n txnDriver) decideAndApply(id string, rule txnRule, done func(txn.Producer, error)) {
+func (n txnDriver) decideAndApply(id string, rule txnTransition, done func(txn.Producer, error)) {
 	fresh, certain, until := int64(-1), len(n.w.nodes) == 1, n.w.now+time.Second
 	var decide func()
 	decide = func() {
@@ -39,10 +39,10 @@ func (n txnDriver) decideAndApply(id string, rule txnRule, done func(txn.Produce
 		d, err := rule(t, fresh, n.wall().UnixMilli())
 		switch {
 		case n.w.now > until:
-			done(noProducer, txn.ErrBusy)
-		case certain && (err != nil || d.Done()):
+			done(noProducer, txn.ErrConcurrentTransactions)
+		case certain && (err != nil || d.NeedsNoAction()):
 			done(d.Response, err)
-		case err != nil || d.Done():
+		case err != nil || d.NeedsNoAction():
 			n.catchUp(func() {
 				certain = true
 				decide()
@@ -90,7 +90,7 @@ func (b *activeController) maintainTxns() {
 	n, rules := b.n.txns(), b.n.w.o.TxnRules
 	now := n.wall().UnixMilli()
 	cutoff := func(term time.Duration) time.Time { return time.UnixMilli(now).Add(-term) }
-	for _, c := range append(b.clock.TimedOut(n.image, n.w.now, now, rules), rules.ExpiredIDs(n.image, cutoff, 10)...) {
+	for _, c := range append(b.clock.AbortCommands(n.image, n.w.now, now, rules), rules.ExpireIDCommands(n.image, cutoff, 10)...) {
 		n.proposeOne(c, func(error) {})
 	}
 	n.completeAll()
@@ -143,7 +143,7 @@ func (b *activeController) proposeCompletion(t *metadata.Txn) {
 	commands := []metadata.Command{complete}
 	if q, waits := b.following[t]; waits {
 		q.NowMillis = complete.NowMillis
-		if c := n.w.o.TxnRules.BeginNext(n.image, uint64(n.applied)+1, complete, q); c != nil {
+		if c := n.w.o.TxnRules.BeginNextTxn(n.image, uint64(n.applied)+1, complete, q); c != nil {
 			commands = append(commands, c)
 		}
 	}
@@ -156,14 +156,14 @@ func (b *activeController) proposeCompletion(t *metadata.Txn) {
 
 // offerNext passes a request to add partitions, which has to wait for the previous transaction, to
 // the coordinator. The coordinator proposes it together with that transaction's completion.
-func (n txnDriver) offerNext(id string, q txn.AddRequest) {
+func (n txnDriver) offerNext(id string, q txn.AddPartitionsRequest) {
 	to := n.raftLeader
 	if to == nil {
 		return
 	}
 	n.call(to, func(func(func())) {
 		t, _ := to.image.Txn(id)
-		if d, _ := n.w.o.TxnRules.Add(t, q); d.Wait && to.controller != nil {
+		if d, _ := n.w.o.TxnRules.AddPartitions(t, q); d.Wait && to.controller != nil {
 			to.controller.following[t] = q
 		}
 	})

@@ -78,7 +78,7 @@ func (n txnDriver) addOrVerify(x *transaction, p part, done func(error)) {
 	}
 	verify := func() error {
 		t, _ := n.image.Txn(x.by.id)
-		return n.w.o.TxnRules.Verify(t, x.producer, p.inTxn())
+		return n.w.o.TxnRules.VerifyPartition(t, x.producer, p.inTxn())
 	}
 	if verify() == nil {
 		done(nil)
@@ -117,7 +117,7 @@ func (n txnDriver) mark(decided *metadata.Txn, term int32, at metadata.TxnPartit
 	if !known || t.Revision < decided.Revision || !leads {
 		return
 	}
-	if d, lost := l.LostMarker(); lost {
+	if d, lost := l.DecisionOfLostMarker(); lost {
 		n.rewrite(l, d, func() { n.mark(decided, term, at, done) })
 		return
 	}
@@ -174,7 +174,7 @@ func (n txnDriver) releaseOutcomes() {
 	}
 	n.catchUp(func() {
 		for _, l := range round() {
-			d, _ := l.LostMarker()
+			d, _ := l.DecisionOfLostMarker()
 			n.rewrite(l, d, func() {})
 		}
 	})

@@ -76,7 +76,7 @@ func TestMixedMinISRDefaultsLoseNoRecordSilently(t *testing.T) {
 	testkit.Slow(t)
 	for name, draw := range map[string]func(uint64) Options{
 		"intact disks": func(seed uint64) Options {
-			o := RandomOptions(seed).WithOnlyFaults(Kill, KillLeader, KillRaftLeader, PauseLeader, Isolate, FalseFencing, RaftElection, Reassign)
+			o := RandomOptions(seed).WithOnlyFaults(FaultKill, FaultKillLeader, FaultKillRaftLeader, FaultPauseLeader, FaultIsolate, FaultFalseFencing, FaultRaftElection, FaultReassign)
 			o.Brokers, o.FailOnISRExpansion, o.FaultPeriod = 5, seed%2 == 0, 8*time.Second
 			return o
 		},
@@ -165,7 +165,7 @@ func loseLoneLeader(w *World, leaderIsOld, controllerIsOld bool) (committed bool
 	}
 	stopAll(w)
 	w.diskFaultInjected = true
-	if err := leader.applyDiskFault(EmptyDisk, p, replication.LogState{}); err != nil {
+	if err := leader.applyDiskFault(FaultEmptyDisk, p, replication.LogState{}); err != nil {
 		w.fail("%v", err)
 	}
 	leader.recoverDisk(true)

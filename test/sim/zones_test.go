@@ -153,7 +153,7 @@ func TestZonesSuccessiveOutagesAreTolerated(t *testing.T) {
 func TestZonesSlowBrokerIsDetectedAvoidedAndReinstated(t *testing.T) {
 	testkit.Slow(t)
 	for _, racks := range []string{"abc", "aaabbbccc"} {
-		for _, cause := range []impairment.Cause{impairment.SlowDisk, impairment.PacketLoss} {
+		for _, cause := range []impairment.Cause{impairment.CauseSlowDisk, impairment.CausePacketLoss} {
 			t.Run(fmt.Sprint(racks, "/", cause), func(t *testing.T) {
 				t.Parallel()
 				z := newZones(t, *first, racks, TopicOptions{Partitions: len(racks), Replicas: 3, MinInsync: 2, Fsync: true})
@@ -177,7 +177,7 @@ func TestZonesSlowBrokerIsDetectedAvoidedAndReinstated(t *testing.T) {
 
 func (z *zones) slowDown(cause impairment.Cause, which func(*node) bool) {
 	for _, n := range z.nodes {
-		if cause == impairment.SlowDisk && which(n) {
+		if cause == impairment.CauseSlowDisk && which(n) {
 			n.slowSync = 500 * time.Millisecond
 		} else if which(n) {
 			z.links(func(m *node) bool { return m == n }, func(l link) { z.net.drops[l] = 0.1 })
@@ -204,8 +204,8 @@ func TestZonesDistanceAndUniformSlownessImpairNoBroker(t *testing.T) {
 	testkit.Slow(t)
 	all := func(*node) bool { return true }
 	for name, burden := range map[string]func(*zones){
-		"all disks": func(z *zones) { z.slowDown(impairment.SlowDisk, all) },
-		"all links": func(z *zones) { z.slowDown(impairment.PacketLoss, all) },
+		"all disks": func(z *zones) { z.slowDown(impairment.CauseSlowDisk, all) },
+		"all links": func(z *zones) { z.slowDown(impairment.CausePacketLoss, all) },
 		"a far zone": func(z *zones) {
 			z.links(func(n *node) bool { return n.rack == "b" }, func(l link) { z.net.delay[l] = 100 * time.Millisecond })
 		},

@@ -233,7 +233,7 @@ func (s *session) newWrite(name string, outcome check.Outcome) *write {
 // record returns the record to produce. A tombstone carries its payload in a header.
 func (w *write) record() *kgo.Record {
 	r := &kgo.Record{Topic: w.Partition.Topic, Partition: w.Partition.Index, Key: []byte(w.key), Timestamp: w.timestamp}
-	r.Value = check.Payload(w.Value)
+	r.Value = check.EncodePayload(w.Value)
 	if w.tombstone {
 		r.Value, r.Headers = nil, []kgo.RecordHeader{{Key: "payload", Value: r.Value}}
 	}
@@ -262,7 +262,7 @@ func (s *session) send(cl *kgo.Client, writes ...*write) error {
 func (s *session) writeRecords(cl *kgo.Client, name string, n int) error {
 	writes := make([]*write, n)
 	for i := range writes {
-		writes[i] = s.newWrite(name, check.Unknown)
+		writes[i] = s.newWrite(name, check.OutcomeUnknown)
 	}
 	err := s.send(cl, writes...)
 	if err == nil {
@@ -362,7 +362,7 @@ func (s *session) commit(cl *kgo.Client, writes []*write, end func(commit bool) 
 	for _, w := range writes {
 		w.txn, w.Txn = &writes, writes[0].Value
 		if wanted {
-			w.Outcome = check.Unknown
+			w.Outcome = check.OutcomeUnknown
 		}
 	}
 	s.w.Unlock()
@@ -380,7 +380,7 @@ func (s *session) transact() {
 	for ended := true; ended && sleep(s.stopping, 2*writeInterval) && cl.BeginTransaction() == nil; {
 		var writes []*write
 		for _, name := range s.topics {
-			writes = append(writes, s.newWrite(name, check.Failed))
+			writes = append(writes, s.newWrite(name, check.OutcomeFailed))
 		}
 		ended, _ = s.commit(cl, writes, func(commit bool) (bool, error) {
 			sleep(s.stopping, writeInterval/2) // so that faults and steps occur while it is open
@@ -407,7 +407,7 @@ func (s *session) copyExactlyOnce() {
 		}
 		var writes []*write
 		for _, r := range records {
-			w := s.newWrite(copies, check.Failed)
+			w := s.newWrite(copies, check.OutcomeFailed)
 			s.w.Lock()
 			w.source, w.Partition.Index = recordOf(r).Value, r.Partition
 			s.w.Unlock()
@@ -490,10 +490,10 @@ func (s *session) commitAndAbandon() {
 // produceOverHTTP writes records over HTTP, and registers a schema now and then.
 func (s *session) produceOverHTTP() {
 	for sleep(s.stopping, 2*writeInterval) {
-		url, w := pick(s.rng, s.urls...), s.newWrite(webTopic, check.Unknown)
+		url, w := pick(s.rng, s.urls...), s.newWrite(webTopic, check.OutcomeUnknown)
 		var stored struct{ Offsets []struct{ Offset int64 } }
 		target := fmt.Sprintf("%s/v1/topics/%s/records?key=%s&partition=%d", url, webTopic, w.key, w.Partition.Index)
-		if s.w.httpCall(s.ctx, target, check.Payload(w.Value), &stored) != nil {
+		if s.w.httpCall(s.ctx, target, check.EncodePayload(w.Value), &stored) != nil {
 			return
 		}
 		s.w.Lock()

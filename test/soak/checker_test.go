@@ -232,7 +232,7 @@ func (w *world) checkLiveView(c invariant, v siteView, since time.Time) {
 			newest[sent.key] = max(newest[sent.key], sent.Value)
 		}
 		for _, sent := range t.writes {
-			if sent.Outcome != check.OK || sent.goneAt.IsZero() || !t.policy().compact || sent.expired {
+			if sent.Outcome != check.OutcomeOK || sent.goneAt.IsZero() || !t.policy().compact || sent.expired {
 				continue
 			}
 			if sent.tombstone && sent.Value == newest[sent.key] {

@@ -67,7 +67,7 @@ func (l *model) expectsAlert(labels map[string]string) bool {
 // manual allows that in a topic that no longer compacts, up to the first record written since.
 func (t *topic) compactionExplains(partition int32, differences int64) bool {
 	for _, w := range t.writes {
-		if w.Partition.Index == partition && w.Outcome == check.OK && !t.compactedSince(w.sent) &&
+		if w.Partition.Index == partition && w.Outcome == check.OutcomeOK && !t.compactedSince(w.sent) &&
 			w.Offset >= 0 && w.Offset < differences {
 			return false
 		}
@@ -140,7 +140,7 @@ func TestFailbackMayDiscardOnlyCompactableRecords(t *testing.T) {
 func TestUnacknowledgedWriteMayAppearOnlyForALimitedTime(t *testing.T) {
 	for absent, want := range map[int]string{30: "", 600: "undead"} {
 		topic := topicWith(cleanupPolicy{}, "a")
-		topic.writes[1].Outcome, topic.writes[1].Offset = check.Unknown, -1
+		topic.writes[1].Outcome, topic.writes[1].Offset = check.OutcomeUnknown, -1
 		topic.resolveUnknownWrites(logWith(topic, 0, 0), at(absent))
 		wantProblem(t, "a late record", topic.checkLogs(logWith(topic, 0, 1, 0), at(700), at(700)), want)
 	}

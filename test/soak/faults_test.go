@@ -58,7 +58,7 @@ func briefFaults() []briefFault {
 		{"failing store", full, 3, 15, (*world).failStore, false},
 		{powerLossFault, short, 0, 4, func(w *world, b *broker) func() {
 			w.losePower(b)
-			return b.Launch
+			return b.StartWithoutWaiting
 		}, true},
 	}
 }
@@ -74,7 +74,7 @@ func (w *world) killAll(brokers ...*broker) (heal func()) {
 	}
 	return func() {
 		for _, b := range brokers {
-			b.Launch()
+			b.StartWithoutWaiting()
 		}
 	}
 }
@@ -113,7 +113,7 @@ func (w *world) partitionBroker(b *broker) (heal func()) {
 	case 0:
 		network.CutOneWay(w.t, b.host, pick(w.faultRNG, others...))
 	case 1:
-		network.CutClients(w.t, b.host) // the object store is in the hub too
+		network.IsolateFromClients(w.t, b.host) // the object store is in the hub too
 		fallthrough
 	default:
 		network.Partition(w.t, hostsOf(b), others)
@@ -130,7 +130,7 @@ func (w *world) failStore(*broker) (heal func()) {
 func (w *world) breakStore(f objstoretest.Fault) (heal func()) {
 	w.fault.brokers = nil
 	w.bucket.SetFault(f)
-	return func() { w.bucket.SetFaults(nil) }
+	return func() { w.bucket.SetFaultFunc(nil) }
 }
 
 // victims are the brokers of a site that a fault may hit.
@@ -177,7 +177,7 @@ func (w *world) tick() {
 func (w *world) injectBriefFault(name string, s *site) {
 	all := briefFaults()
 	kind, victims := all[slices.IndexFunc(all, func(f briefFault) bool { return f.name == name })], w.victims(s)
-	if kind.needsRoot && !network.InHub() {
+	if kind.needsRoot && !network.InHubNamespace() {
 		w.skip("without root", name)
 	} else if len(victims) > 0 {
 		b, lasts := pick(w.faultRNG, victims...), randomSeconds(w.faultRNG, kind.least, kind.most)

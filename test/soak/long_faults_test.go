@@ -102,7 +102,7 @@ func (w *world) killOtherZones(b *broker) (heal func()) { return w.killAll(b.oth
 func (w *world) silenceZone(b *broker) (heal func()) {
 	w.fault.brokers = b.zone()
 	network.Partition(w.t, hostsOf(b.zone()...), w.allBut(b.zone()...))
-	network.CutClients(w.t, hostsOf(b.zone()...)...)
+	network.IsolateFromClients(w.t, hostsOf(b.zone()...)...)
 	return w.networkHealer()
 }
 
@@ -116,7 +116,7 @@ func (w *world) cutLink(b *broker) (heal func()) {
 
 // closePort drops the packets to a broker's cluster port, like a wrong firewall rule.
 func (w *world) closePort(b *broker) (heal func()) {
-	network.DropPort(9093).OneWay(w.t, w.allBut(b), hostsOf(b))
+	network.DropPort(9093).ApplyOneWay(w.t, w.allBut(b), hostsOf(b))
 	return w.networkHealer()
 }
 
@@ -127,11 +127,11 @@ func (w *world) changeAddress() {
 	b := w.pickNonSeedBroker()
 	w.logStep("FAULT %s comes back at another address", b)
 	network.Partition(w.t, hostsOf(b), w.allBut(b))
-	network.CutClients(w.t, b.host)
+	network.IsolateFromClients(w.t, b.host)
 	b.Kill()
 	w.discardCertificates(b)
 	b.host = network.AddHost(w.t)
-	b.MoveToHost(network.OptionsFor(b.host).Namespace, network.OptionsFor(b.host).Host)
+	b.MoveToHost(network.BrokerOptionsForHost(b.host).Namespace, network.BrokerOptionsForHost(b.host).Host)
 	w.issueCertificates(b)
 	w.setFlags(b)
 	w.start(b)

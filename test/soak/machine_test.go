@@ -29,7 +29,7 @@ func (w *world) shell(line string, args ...string) {
 func (w *world) makeMachinesDir() {
 	machinesDir := filepath.Join(w.dir, "machines")
 	w.must(os.Mkdir(machinesDir, 0o700))
-	if network.InHub() {
+	if network.InHubNamespace() {
 		w.shell(`mount -t tmpfs tmpfs "$1"; mount --make-shared "$1"`, machinesDir)
 		w.t.Cleanup(func() { w.shell(`umount -l "$1"`, machinesDir) })
 	}
@@ -40,7 +40,7 @@ func (b *broker) disk() string { return filepath.Join(b.machine, "disk") }
 func (w *world) buildMachine(b *broker) {
 	b.machine = filepath.Join(w.dir, "machines", rand.Text())
 	w.must(os.MkdirAll(b.disk(), 0o700))
-	if !network.InHub() {
+	if !network.InHubNamespace() {
 		return
 	}
 	b.host = network.AddHost(w.t)
@@ -56,7 +56,7 @@ func (w *world) buildMachine(b *broker) {
 // destroyMachine kills a broker, and frees its disk.
 func (w *world) destroyMachine(b *broker) {
 	b.Kill()
-	if network.InHub() {
+	if network.InHubNamespace() {
 		w.shell(`umount "$1"`, b.disk())
 	}
 	w.must(os.RemoveAll(b.machine))
@@ -64,7 +64,7 @@ func (w *world) destroyMachine(b *broker) {
 
 // install sets the binary with which a broker is next started.
 func (w *world) install(b *broker, binary string) {
-	if network.InHub() {
+	if network.InHubNamespace() {
 		w.must(os.WriteFile(filepath.Join(b.machine, "binary"), fmt.Appendln(nil, binary), 0o600))
 		script, err := filepath.Abs("testdata/boot.sh")
 		w.must(err)
@@ -105,7 +105,7 @@ func (w *world) fillDisk(b *broker) (heal func()) {
 	return func() {
 		w.must(os.Remove(filepath.Join(b.disk(), "filler")))
 		if !b.Running() { // it may exit when its metadata log cannot grow
-			b.Launch()
+			b.StartWithoutWaiting()
 		}
 	}
 }

@@ -23,7 +23,7 @@ func topicWith(p cleanupPolicy, keys ...string) *topic {
 	for i, key := range keys {
 		n := int64(i)
 		t.writes[n+1] = &write{
-			Value: n + 1, Offset: n, Outcome: check.OK, Partition: check.Partition{Topic: "t"},
+			Value: n + 1, Offset: n, Outcome: check.OutcomeOK, Partition: check.Partition{Topic: "t"},
 			key: strings.TrimPrefix(key, "-"), tombstone: key[0] == '-', timestamp: at(i), sent: at(i), known: at(i),
 		}
 	}
@@ -35,7 +35,7 @@ func logWith(t *topic, start, end int64, offsets ...int64) []log {
 	l := log{start: start, stable: end, end: end}
 	for _, offset := range offsets {
 		w := t.writes[offset+1]
-		l.records = append(l.records, record{check.Entry{Offset: offset, Value: w.Value}, w.key, w.tombstone, w.timestamp})
+		l.records = append(l.records, record{check.LogEntry{Offset: offset, Value: w.Value}, w.key, w.tombstone, w.timestamp})
 	}
 	return []log{l}
 }
@@ -80,7 +80,7 @@ func TestMirrorMayHaveAGapOnlyWhereRecordsHaveExpired(t *testing.T) {
 
 func TestUnacknowledgedWriteDoesNotExplainAMissingKey(t *testing.T) {
 	topic := topicWith(cleanupPolicy{compact: true}, "a", "a")
-	topic.writes[2].Outcome = check.Unknown
+	topic.writes[2].Outcome = check.OutcomeUnknown
 	wantProblem(t, "the first value", topic.checkLogs(logWith(topic, 0, 2, 0), at(60), at(60)), "")
 	wantProblem(t, "the second value", topic.checkLogs(logWith(topic, 0, 2, 1), at(60), at(60)), "")
 	wantProblem(t, "no value", topic.checkLogs(logWith(topic, 0, 2), at(60), at(60)), "lost")

@@ -124,17 +124,17 @@ func (w *write) confirm(now time.Time) {
 		all = *w.txn
 	}
 	for _, w := range all {
-		if w.Outcome == check.Unknown {
-			w.Outcome, w.known = check.OK, now
+		if w.Outcome == check.OutcomeUnknown {
+			w.Outcome, w.known = check.OutcomeOK, now
 		}
 	}
 }
 
-func (w *write) knownAt(t time.Time) bool { return w.Outcome == check.OK && !w.known.After(t) }
+func (w *write) knownAt(t time.Time) bool { return w.Outcome == check.OutcomeOK && !w.known.After(t) }
 
 // record is a record that a consumer received.
 type record struct {
-	check.Entry
+	check.LogEntry
 	key       string
 	tombstone bool
 	timestamp time.Time
@@ -155,7 +155,7 @@ func (t *topic) markRemovable(now time.Time) {
 			end = p.end
 		}
 		for _, w := range t.writes {
-			if w.Outcome != check.Failed && !w.sent.After(end) {
+			if w.Outcome != check.OutcomeFailed && !w.sent.After(end) {
 				newest[w.key] = max(newest[w.key], w.Value)
 			}
 		}
@@ -168,7 +168,7 @@ func (t *topic) markRemovable(now time.Time) {
 }
 
 func (w *write) mayBeErased(now time.Time) bool {
-	return w.tombstone && w.Outcome != check.Failed && now.Sub(w.sent) > tombstoneRetention
+	return w.tombstone && w.Outcome != check.OutcomeFailed && now.Sub(w.sent) > tombstoneRetention
 }
 
 // supersedingValues returns, for each key, the newest value that compaction may have removed from
@@ -178,7 +178,7 @@ func (w *write) mayBeErased(now time.Time) bool {
 func (t *topic) supersedingValues(logs []log, since, now time.Time) map[string]int64 {
 	present, supersedingValues := valuesIn(logs), map[string]int64{}
 	for _, w := range t.writes {
-		late := w.Outcome == check.OK && !w.knownAt(since) && w.Offset >= logs[w.Partition.Index].stable
+		late := w.Outcome == check.OutcomeOK && !w.knownAt(since) && w.Offset >= logs[w.Partition.Index].stable
 		if present[w.Value] || late {
 			supersedingValues[w.key] = max(supersedingValues[w.key], w.Value-1)
 		} else if w.mayBeErased(now) {
@@ -212,7 +212,7 @@ func (t *topic) resolveUnknownWrites(logs []log, now time.Time) {
 	for _, l := range logs {
 		for _, r := range l.records {
 			present[r.Value] = true
-			if w := t.writes[r.Value]; w != nil && w.Outcome == check.Unknown {
+			if w := t.writes[r.Value]; w != nil && w.Outcome == check.OutcomeUnknown {
 				w.Offset = r.Offset
 				w.confirm(now)
 			}
@@ -225,10 +225,10 @@ func (t *topic) resolveUnknownWrites(logs []log, now time.Time) {
 			w.goneAt = now
 		}
 		// A record that is still absent, and that nothing can have removed, was never written.
-		unacknowledged, l := w.Outcome == check.Unknown && w.Offset < 0, logs[w.Partition.Index]
+		unacknowledged, l := w.Outcome == check.OutcomeUnknown && w.Offset < 0, logs[w.Partition.Index]
 		keepsAll := !t.trimmed && len(t.policies) == 1 && t.policy() == cleanupPolicy{}
 		if unacknowledged && keepsAll && l.stable == l.end && now.Sub(w.sent) > maxRecordDelay {
-			w.Outcome = check.Failed
+			w.Outcome = check.OutcomeFailed
 		}
 	}
 }
@@ -236,11 +236,11 @@ func (t *topic) resolveUnknownWrites(logs []log, now time.Time) {
 // checkLogs lists the problems in logs that must have everything that was acknowledged at since.
 func (t *topic) checkLogs(logs []log, since, now time.Time) (problems []string) {
 	t.markRemovable(now)
-	h := check.History{Final: map[check.Partition][]check.Entry{}}
+	h := check.History{Final: map[check.Partition][]check.LogEntry{}}
 	for p, l := range logs {
 		at := check.Partition{Topic: t.name, Index: int32(p)}
 		for _, r := range l.records {
-			h.Final[at] = append(h.Final[at], r.Entry)
+			h.Final[at] = append(h.Final[at], r.LogEntry)
 		}
 		problems = append(problems, t.checkKeys(at, l, since)...)
 	}
@@ -288,7 +288,7 @@ func (t *topic) checkKeys(at check.Partition, l log, since time.Time) (problems 
 // checkLive adds the checks that apply only at the site that the clients use: trims have taken
 // effect, and no group member has skipped a record or received one that differs from the log.
 func (t *topic) checkLive(logs []log) (problems []string) {
-	h := check.History{Reads: t.reads, Final: map[check.Partition][]check.Entry{}}
+	h := check.History{Reads: t.reads, Final: map[check.Partition][]check.LogEntry{}}
 	for p, l := range logs {
 		at := check.Partition{Topic: t.name, Index: int32(p)}
 		if l.start < t.minLogStart[at.Index] {
@@ -297,7 +297,7 @@ func (t *topic) checkLive(logs []log) (problems []string) {
 		}
 		for _, r := range l.records {
 			if w := t.writes[r.Value]; w != nil && !w.expired && !w.superseded && !t.mayBeDeleted(w, l) {
-				h.Final[at] = append(h.Final[at], r.Entry)
+				h.Final[at] = append(h.Final[at], r.LogEntry)
 			}
 		}
 	}
@@ -330,7 +330,7 @@ func (t *topic) checkFailback(before, after []log) (problems []string) {
 	for _, l := range before {
 		for _, r := range l.records {
 			w := t.writes[r.Value]
-			if w != nil && w.Outcome == check.OK && !w.expired && !present[w.Value] && !t.compactedSince(w.sent) &&
+			if w != nil && w.Outcome == check.OutcomeOK && !w.expired && !present[w.Value] && !t.compactedSince(w.sent) &&
 				!t.recreated {
 				problems = append(problems, fmt.Sprintf("discarded by the return: offset %d of %s", r.Offset, w.Partition))
 			}
@@ -392,11 +392,11 @@ func (t *topic) failOver(logs []log, caughtUp, now time.Time) {
 		switch {
 		case present[w.Value]:
 			w.superseded = false
-		case w.Outcome == check.Failed:
+		case w.Outcome == check.OutcomeFailed:
 		case late && w.Offset >= tail[w.Partition.Index]:
-			w.Outcome = check.Failed
+			w.Outcome = check.OutcomeFailed
 		case late && w.Txn != 0 || w.superseded || t.mayBeDeleted(w, l):
-			w.Outcome = check.Unknown
+			w.Outcome = check.OutcomeUnknown
 		}
 	}
 	for p, l := range logs {
@@ -407,7 +407,7 @@ func (t *topic) failOver(logs []log, caughtUp, now time.Time) {
 // checkCopier checks that each input that the copier has processed has exactly one output. With
 // done, the copier must have processed all inputs.
 func (l *model) checkCopier(in, out []log, done bool) (problems []string) {
-	h := check.History{Final: map[check.Partition][]check.Entry{}}
+	h := check.History{Final: map[check.Partition][]check.LogEntry{}}
 	outputs := l.topics[copies].writes
 	stage := check.PipelineStage{Offsets: map[check.Partition]int64{}, Source: func(v int64) int64 { return outputs[v].source }}
 	for p := range in {
@@ -416,12 +416,12 @@ func (l *model) checkCopier(in, out []log, done bool) (problems []string) {
 		copied := map[int64]bool{}
 		for _, r := range out[p].records {
 			if w := outputs[r.Value]; w != nil && w.source >= l.exactlyOnceFrom {
-				h.Final[to], copied[w.source] = append(h.Final[to], r.Entry), true
+				h.Final[to], copied[w.source] = append(h.Final[to], r.LogEntry), true
 			}
 		}
 		for _, r := range in[p].records {
 			if r.Value >= l.exactlyOnceFrom && (done || len(copied) > 0) {
-				h.Final[from] = append(h.Final[from], r.Entry)
+				h.Final[from] = append(h.Final[from], r.LogEntry)
 				delete(copied, r.Value)
 			}
 		}

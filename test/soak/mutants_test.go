@@ -88,7 +88,7 @@ func requireMutantsFlag(t *testing.T) {
 	if !*withMutants {
 		t.Skip("slow: `make soak-mutants` runs it")
 	}
-	if !network.InHub() {
+	if !network.InHubNamespace() {
 		testkit.SkipOrFail(t, "this test needs root")
 	}
 }

@@ -162,8 +162,8 @@ func recordOf(r *kgo.Record) record {
 	if payload == nil && len(r.Headers) > 0 {
 		payload = r.Headers[0].Value
 	}
-	value, _ := check.Value(payload)
-	return record{check.Entry{Offset: r.Offset, Value: value}, string(r.Key), r.Value == nil, r.Timestamp}
+	value, _ := check.DecodePayload(payload)
+	return record{check.LogEntry{Offset: r.Offset, Value: value}, string(r.Key), r.Value == nil, r.Timestamp}
 }
 
 func (w *world) readOffsets(ctx context.Context, cl *kgo.Client, registers map[string]string) error {
@@ -268,7 +268,7 @@ func (w *world) probe(at *site) error {
 		var doomed, records []*kgo.Record
 		for _, name := range w.topicNames() {
 			for p := range w.topics[name].partitions {
-				sent := s.newWrite(name, check.Failed)
+				sent := s.newWrite(name, check.OutcomeFailed)
 				w.Lock()
 				sent.Partition.Index = p
 				w.Unlock()

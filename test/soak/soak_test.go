@@ -216,7 +216,7 @@ func (w *world) runAndCount(heading string, s step) {
 			panic(p)
 		}
 	}()
-	if s.needsRoot && !network.InHub() {
+	if s.needsRoot && !network.InHubNamespace() {
 		w.skip("without root", s.name)
 		return
 	}

@@ -77,10 +77,10 @@ func (w *world) loseObjects() {
 			w.sleepFor(time.Second)
 			return errorUnless(good.Time.After(noticed.Add(time.Second)), "no backup is good since %s", good.Time)
 		})
-		w.bucket.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.Delete) // it would expire in seconds
+		w.bucket.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.OpDelete) // it would expire in seconds
 		return b
 	})
-	w.bucket.SetFaults(nil)
+	w.bucket.SetFaultFunc(nil)
 }
 
 // dropBackups deletes the backups that never expire. An attempt that failed may have made one.

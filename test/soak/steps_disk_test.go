@@ -64,7 +64,7 @@ func (w *world) replaceWithDefaultRetention() {
 		return cmp.Or(w.withClient(w.main, admin, look), errorUnless(p.Leader == p.Replicas[0], "the annals' first replica never leads"))
 	})
 	for range 5 { // several rounds of retention
-		w.must(backdate.EndGracePeriod(vfs.OS(), filepath.Join(b.Data, "log", annals+"-0")))
+		w.must(backdate.SegmentsPastGracePeriod(vfs.OS(), filepath.Join(b.Data, "log", annals+"-0")))
 		w.sleepFor(time.Second)
 	}
 	w.retryUntil(invDurability, func() error {

@@ -77,7 +77,7 @@ func (w *world) produceWithAcks1(s *site) (stop func() []*kgo.Record) {
 	for p := range int32(probePartitions) {
 		lanes.Go(func() {
 			for value := time.Now().UnixNano(); sleep(ctx, 10*time.Millisecond); value++ {
-				r := &kgo.Record{Topic: probeTopic, Partition: p, Value: check.Payload(value)}
+				r := &kgo.Record{Topic: probeTopic, Partition: p, Value: check.EncodePayload(value)}
 				if cl.ProduceSync(ctx, r).FirstErr() == nil {
 					acked[p] = append(acked[p], r)
 				}
@@ -101,8 +101,8 @@ func checkAcks1(acked []*kgo.Record, logs []log) (checked int, problems []string
 			continue
 		}
 		checked++
-		sent := recordOf(r).Entry
-		if !slices.ContainsFunc(l.records, func(stored record) bool { return stored.Entry == sent }) {
+		sent := recordOf(r).LogEntry
+		if !slices.ContainsFunc(l.records, func(stored record) bool { return stored.LogEntry == sent }) {
 			problems = append(problems, fmt.Sprintf("lost in a planned leader change: offset %d of %s-%d, with acks=1",
 				r.Offset, r.Topic, r.Partition))
 		}
@@ -113,7 +113,7 @@ func checkAcks1(acked []*kgo.Record, logs []log) (checked int, problems []string
 func TestRecordWithAcks1MustBeAtItsOffset(t *testing.T) {
 	var acked []*kgo.Record
 	for offset := range int64(4) {
-		acked = append(acked, &kgo.Record{Offset: offset, Value: check.Payload(10 + offset)})
+		acked = append(acked, &kgo.Record{Offset: offset, Value: check.EncodePayload(10 + offset)})
 	}
 	l := log{start: 1, stable: 3, records: []record{recordOf(acked[1]), recordOf(acked[2])}}
 	if checked, problems := checkAcks1(acked, []log{l}); checked != 2 || len(problems) > 0 {

@@ -162,7 +162,7 @@ func (w *world) checkMirror(reportedStatus string, since time.Time) (v siteView)
 }
 
 func (w *world) isolateSource(*broker) (heal func()) {
-	if network.InHub() {
+	if network.InHubNamespace() {
 		network.Partition(w.t, hostsOf(w.live.brokers...), hostsOf(w.other.brokers...))
 		return w.networkHealer()
 	}

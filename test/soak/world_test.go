@@ -165,7 +165,7 @@ func newWorld(t *testing.T, l *soakRun, seed uint64) *world {
 	}
 	w.settings = slices.Concat(commonSettings, drawn)
 	if w.requires(setUpHeading, upgrade.name) {
-		w.binary = proc.PreviousRelease(t)
+		w.binary = proc.PreviousReleaseBinary(t)
 	}
 	for _, name := range []string{mainSite, standbySite, drillSite} {
 		w.createCA(&site{name: name})
@@ -182,8 +182,8 @@ func (w *world) tls() *tls.Config { return &tls.Config{RootCAs: w.roots} }
 // serve starts an HTTP server where the brokers can reach it.
 func (w *world) serve(h http.Handler) (url string) {
 	host := "127.0.0.1"
-	if network.InHub() {
-		host = network.Hub
+	if network.InHubNamespace() {
+		host = network.HubAddress
 	}
 	listener, err := net.Listen("tcp", host+":0")
 	w.must(err)
@@ -196,9 +196,9 @@ func (w *world) serve(h http.Handler) (url string) {
 // startStore serves a bucket where the brokers can reach it.
 func (w *world) startStore() {
 	w.bucket = s3test.Start(w.t)
-	w.objects = w.bucket.Store(nil) // it only lists and deletes, so it needs no key
-	settings := w.bucket.Settings()
-	if network.InHub() {
+	w.objects = w.bucket.DirectClient(nil) // it only lists and deletes, so it needs no key
+	settings := w.bucket.BrokerSettings()
+	if network.InHubNamespace() {
 		settings["karst.store.endpoint"] = w.serve(w.bucket)
 	}
 	settings["karst.store.key"] = filepath.Join(w.dir, "store.key")
@@ -255,8 +255,8 @@ func (w *world) newBroker(s *site, rack string) *broker {
 	b := &broker{site: s, id: s.lastID, rack: rack}
 	w.buildMachine(b)
 	var o proc.Options
-	if network.InHub() {
-		o = network.OptionsFor(b.host)
+	if network.InHubNamespace() {
+		o = network.BrokerOptionsForHost(b.host)
 	}
 	o.Data, o.Clustered, o.Env = filepath.Join(b.disk(), "data"), true, w.environment()
 	o.Settings, o.Quiet = slices.Concat(w.settings, s.settings, []string{"broker.rack=" + rack}), true
@@ -317,7 +317,7 @@ func (w *world) brokers() (all []*broker) {
 func (w *world) launch(brokers ...*broker) {
 	for _, b := range brokers {
 		if !b.Running() {
-			b.Launch()
+			b.StartWithoutWaiting()
 		}
 	}
 }

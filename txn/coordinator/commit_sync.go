@@ -38,7 +38,7 @@ type SyncRequest struct {
 
 // makeDurable returns nil once the open transaction t may be committed.
 //
-// Errors: txn.ErrRecordsLost, txn.ErrBusy.
+// Errors: txn.ErrRecordsLost, txn.ErrConcurrentTransactions.
 func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 	im := c.o.Quorum.Image()
 	partitions := txn.PartitionsToSync(t, func(topic uuid.UUID) txn.Durability { return c.durabilityOf(im, topic, t.Revision) })
@@ -51,7 +51,7 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 		case p == nil: // the topic was deleted
 		case p.Leader == metadata.NoBroker:
 			return fmt.Errorf("%w: cannot sync %s-%d to disk because it has no leader",
-				txn.ErrBusy, topic, at.Partition)
+				txn.ErrConcurrentTransactions, topic, at.Partition)
 		default:
 			byBroker[p.Leader] = append(byBroker[p.Leader], at)
 		}
@@ -74,7 +74,7 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 	}
 	if err := cmp.Or(errs...); err != nil {
 		c.o.Logger.Debug("transaction is not synced yet", "txn", t.ID, "err", err)
-		return txn.ErrBusy
+		return txn.ErrConcurrentTransactions
 	}
 	return nil
 }
@@ -85,29 +85,29 @@ func (c *Coordinator) durabilityOf(im *metadata.Image, topic uuid.UUID, beginInd
 	t, ok := im.TopicByID(topic)
 	switch {
 	case !ok || !c.o.Set.MayUseFsync(im, t.Name):
-		return txn.Cached
-	case c.o.Set.SyncedSince(t.Name, beginIndex):
-		return txn.Synced
+		return txn.DurabilityCached
+	case c.o.Set.TopicSyncedSince(t.Name, beginIndex):
+		return txn.DurabilitySynced
 	}
-	return txn.PartlySynced
+	return txn.DurabilityPartlySynced
 }
 
 func (c *Coordinator) syncOnBroker(ctx context.Context, broker metadata.BrokerID, s SyncRequest) error {
 	switch {
 	case broker == c.o.BrokerID:
-		return c.Sync(ctx, s)
+		return c.SyncPartitions(ctx, s)
 	case c.o.Peers == nil:
 		return ErrNotAvailable
 	}
 	return c.o.Peers.Sync(ctx, broker, s)
 }
 
-// Sync returns once the in-sync replicas have synced everything that the requested partitions
+// SyncPartitions returns once the in-sync replicas have synced everything that the requested partitions
 // currently contain. This broker must lead them. The caller is the transaction coordinator, which
 // may be another broker.
 //
 // Errors: txn.ErrRecordsLost. All other errors are retriable.
-func (c *Coordinator) Sync(ctx context.Context, s SyncRequest) error {
+func (c *Coordinator) SyncPartitions(ctx context.Context, s SyncRequest) error {
 	switch since, registered := c.o.IntactSince(); {
 	case !registered:
 		return ErrNotAvailable
@@ -118,7 +118,7 @@ func (c *Coordinator) Sync(ctx context.Context, s SyncRequest) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, syncWait)
 	defer cancel()
-	parts, ends := make([]*replica.Partition, len(s.Partitions)), make([]replica.Progress, len(s.Partitions))
+	parts, ends := make([]*replica.Partition, len(s.Partitions)), make([]replica.LeaderProgress, len(s.Partitions))
 	for i, at := range s.Partitions {
 		var err error
 		if parts[i], err = c.o.Set.ByID(at.Topic, at.Partition); err != nil {
@@ -127,7 +127,7 @@ func (c *Coordinator) Sync(ctx context.Context, s SyncRequest) error {
 		if ends[i], err = parts[i].LeaderProgress(); err != nil {
 			return err
 		}
-		parts[i].RequestDurable(ends[i].End)
+		parts[i].RequestSync(ends[i].End)
 	}
 	for i, p := range parts {
 		if err := p.WaitDurable(ctx, ends[i].Epoch, ends[i].End); err != nil {

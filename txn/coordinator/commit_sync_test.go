@@ -46,7 +46,7 @@ func TestOnlyCommitsWithMixedDurabilityRequestASync(t *testing.T) {
 			s.change(func() {
 				s.mu.sync = func(broker metadata.BrokerID, _ SyncRequest) error { asked = append(asked, broker); return nil }
 			})
-			_, err := co.End(t.Context(), "x-0", txn.EndRequest{Producer: txn.Producer{ID: 1000}, Commit: c.commit, BumpEpoch: true})
+			_, err := co.EndTxn(t.Context(), "x-0", txn.EndTxnRequest{Producer: txn.Producer{ID: 1000}, Commit: c.commit, BumpEpoch: true})
 			if err != nil || !slices.Equal(asked, c.want) {
 				t.Errorf("%s: asked %v, want %v: %v", name, asked, c.want, err)
 			}
@@ -62,7 +62,7 @@ func TestCommitIsNotPreparedUntilItsSyncSucceeds(t *testing.T) {
 		c, s := l.join(1, nil)
 		s.lead(1)
 		for result, want := range map[error]error{
-			errors.New("unreachable"): txn.ErrBusy, txn.ErrRecordsLost: txn.ErrRecordsLost,
+			errors.New("unreachable"): txn.ErrConcurrentTransactions, txn.ErrRecordsLost: txn.ErrRecordsLost,
 		} {
 			s.change(func() { s.mu.sync = func(metadata.BrokerID, SyncRequest) error { return result } })
 			_, err := c.commit("x-0", txn.Producer{ID: 1000})

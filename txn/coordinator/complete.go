@@ -143,7 +143,7 @@ func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 		if !ok || t.Revision != w.revision || failpoint.Paused(failpoint.BeforeMarkers, w.id) {
 			return false
 		}
-		if n == 0 && txn.RevisionIsAheadOfLog(im, t) { // append an entry while the markers are written
+		if n == 0 && txn.RevisionIsAheadOfMetadataLog(im, t) { // append an entry while the markers are written
 			passing.Go(func() { _ = c.confirmImageIsCurrent(ctx) }) // after an error, the next transaction only begins later
 		}
 		var deposed bool

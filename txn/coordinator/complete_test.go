@@ -212,7 +212,7 @@ func TestTimedOutTransactionsAreAbortedInOneProposal(t *testing.T) {
 		_, s := l.join(1, func(o *Options) {
 			o.AbortInterval = time.Second
 			o.Wall = func() time.Time { return time.Now().Add(1000 * time.Hour) }
-			o.Rules = txn.Rules{}
+			o.Rules = txn.StateMachine{}
 		})
 		const n = 100
 		l.open(n, at)
@@ -256,7 +256,7 @@ func TestUnusedIDsExpireInBatches(t *testing.T) {
 			decided := l.txn(x.ID).Revision
 			l.must(metadata.CompleteTxn{ID: x.ID, Revision: decided, NowMillis: time.Now().Add(-2 * time.Hour).UnixMilli()})
 			if x.ID != "x-8" {
-				_ = l.apply(metadata.ReleaseDecisions(x.ID, decided, at)) // always rejected
+				_ = l.apply(metadata.DropTxnDecisions(x.ID, decided, at)) // always rejected
 			}
 		}
 		s.lead(1)
@@ -353,9 +353,9 @@ func TestStuckTransactionsDoNotBlockOthers(t *testing.T) {
 			time.Sleep(3 * time.Second)
 
 			began := time.Now()
-			p, err := c.Init(t.Context(), txn.InitRequest{ID: "healthy", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
+			p, err := c.InitProducerID(t.Context(), txn.InitProducerIDRequest{ID: "healthy", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
 			for i := 0; i < 3 && err == nil; i++ {
-				if err = c.Add(t.Context(), "healthy", p, at[:1]); err == nil {
+				if err = c.AddPartitions(t.Context(), "healthy", p, at[:1]); err == nil {
 					p, err = c.commit("healthy", p)
 				}
 				synctest.Wait()

@@ -7,7 +7,7 @@
 // markers until every partition has one, aborts timed-out transactions, and expires or evicts
 // unused transactional ids.
 //
-// Begin, Verify and WriteMarkers run on every broker, against its own image. A partition's leader
+// Begin, VerifyPartitions and WriteMarkers run on every broker, against its own image. A partition's leader
 // uses them to check a batch's transaction and to write the markers that the coordinator requests.
 // The leader also rewrites the markers that were destroyed by a power loss (outcomes.go), and ends
 // the transactions that were lost in a metadata rollback (rollback_recovery.go).
@@ -33,10 +33,10 @@ import (
 
 // Errors of the coordinator itself. Clients look the coordinator up again, or retry.
 var (
-	ErrNotCoordinator = errors.New("this broker is not the transaction coordinator")     // NOT_COORDINATOR
-	ErrNotAvailable   = errors.New("the transaction coordinator is not available")       // COORDINATOR_NOT_AVAILABLE
-	ErrNotCommitted   = errors.New("the transaction marker is not fully replicated yet") // REQUEST_TIMED_OUT
-	ErrTermTooLarge   = errors.New("the metadata log's Raft term is too large to use as the coordinator epoch in " +
+	ErrNotCoordinator      = errors.New("this broker is not the transaction coordinator")     // NOT_COORDINATOR
+	ErrNotAvailable        = errors.New("the transaction coordinator is not available")       // COORDINATOR_NOT_AVAILABLE
+	ErrMarkerNotReplicated = errors.New("the transaction marker is not fully replicated yet") // REQUEST_TIMED_OUT
+	ErrRaftTermTooLarge    = errors.New("the metadata log's Raft term is too large to use as the coordinator epoch in " +
 		"transaction markers") // UNKNOWN_SERVER_ERROR
 )
 
@@ -44,16 +44,16 @@ var (
 type Quorum interface {
 	Image() *metadata.Image
 	ProposeEach(ctx context.Context, cs []metadata.Command) []error
-	ProposeWith(ctx context.Context, first metadata.Command, second func(*metadata.Image, uint64) metadata.Command) (bool, error)
+	ProposePair(ctx context.Context, first metadata.Command, second func(*metadata.Image, uint64) metadata.Command) (bool, error)
 	Barrier(ctx context.Context) error
 	Leader() (metadata.BrokerID, bool)
 	IsLeader() bool
 	Term() uint64
 }
 
-// ProducerIDs hands out producer ids that no other producer of the cluster has had.
-type ProducerIDs interface {
-	ProducerID(ctx context.Context) (int64, error)
+// ProducerIDAllocator hands out producer ids that no other producer of the cluster has had.
+type ProducerIDAllocator interface {
+	NextProducerID(ctx context.Context) (int64, error)
 }
 
 // Peers asks other brokers to write or search for markers, to sync partitions, and to begin
@@ -62,12 +62,12 @@ type Peers interface {
 	// WriteMarkers asks a broker to write markers. It returns a result for each partition, or an
 	// error if the broker did not respond.
 	WriteMarkers(ctx context.Context, broker metadata.BrokerID, m MarkerRequest) ([]error, error)
-	// Sync calls Coordinator.Sync on another broker.
+	// Sync calls Coordinator.SyncPartitions on another broker.
 	Sync(ctx context.Context, broker metadata.BrokerID, s SyncRequest) error
-	// Begin calls Coordinator.ServeBegin on another broker.
-	Begin(ctx context.Context, broker metadata.BrokerID, b BeginRequest) (index uint64, err error)
+	// Begin calls Coordinator.HandleFirstWrite on another broker.
+	Begin(ctx context.Context, broker metadata.BrokerID, b FirstWriteRequest) (index uint64, err error)
 	// SearchMarkers calls Coordinator.SearchMarkers on another broker.
-	SearchMarkers(ctx context.Context, broker metadata.BrokerID, q SearchRequest) (SearchResponse, error)
+	SearchMarkers(ctx context.Context, broker metadata.BrokerID, q MarkerSearchRequest) (MarkerSearchResponse, error)
 }
 
 // Options configures a Coordinator.
@@ -75,13 +75,13 @@ type Options struct {
 	BrokerID metadata.BrokerID
 	Quorum   Quorum
 	Set      *replica.Set
-	IDs      ProducerIDs
+	IDs      ProducerIDAllocator
 	// Subscribe subscribes to the same metadata images that Set follows.
 	Subscribe func() replica.Subscription
 	Offsets   OffsetsTopicWriter // writes the markers of __consumer_offsets; nil: no group coordinator
 	Peers     Peers              // nil: there are no other brokers
-	Rules     txn.Rules
-	// IntactSince is cluster.Member.IntactSince. Nil: this broker has never lost a record.
+	Rules     txn.StateMachine
+	// IntactSince is cluster.Member.LogsIntactSince. Nil: this broker has never lost a record.
 	IntactSince func() (index uint64, registered bool)
 	// AbortInterval is how often timed-out transactions are aborted
 	// (transaction.abort.timed.out.transaction.cleanup.interval.ms). ExpireInterval is how often
@@ -115,8 +115,8 @@ type Coordinator struct {
 
 	unapplied chan uint64 // capacity 1: the newest index that followPartitions has yet to await
 
-	rolledBackIDs  map[string]txn.RolledBackID // by transactional id; only DetectMetadataRollback changes it
-	abortsReported map[openTxn]bool            // only endOrphanedTxns uses it
+	rolledBackIDs  map[string]txn.RolledBackTransactionalID // by transactional id; only DetectMetadataRollback changes it
+	abortsReported map[openTxn]bool                         // only endOrphanedTxns uses it
 
 	mu struct {
 		sync.Mutex
@@ -160,7 +160,7 @@ func New(o Options) *Coordinator {
 	c.unapplied = make(chan uint64, 1)
 	c.eviction.blockAt.Store(metadata.MaxTxns)
 	c.marker.init(o, c.metrics)
-	c.rolledBackIDs, c.abortsReported = map[string]txn.RolledBackID{}, map[openTxn]bool{}
+	c.rolledBackIDs, c.abortsReported = map[string]txn.RolledBackTransactionalID{}, map[openTxn]bool{}
 	c.mu.parked, c.mu.calls = map[string]completion{}, map[metadata.BrokerID]chan struct{}{}
 	c.mu.changed, c.mu.applied, c.mu.working = make(chan struct{}), make(chan struct{}), map[string]*runningCompletion{}
 	return c
@@ -269,7 +269,7 @@ func (c *Coordinator) checkIsCoordinator(ctx context.Context) error {
 func (c *Coordinator) epoch() (int32, error) {
 	t := c.o.Quorum.Term()
 	if t > math.MaxInt32 {
-		return 0, ErrTermTooLarge
+		return 0, ErrRaftTermTooLarge
 	}
 	return int32(t), nil
 }

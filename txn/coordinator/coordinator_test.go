@@ -22,11 +22,11 @@ func wantError(t *testing.T, what string, got, want error) {
 }
 
 func (c *Coordinator) initX() (txn.Producer, error) {
-	return c.Init(context.Background(), txn.InitRequest{ID: "x-0", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
+	return c.InitProducerID(context.Background(), txn.InitProducerIDRequest{ID: "x-0", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
 }
 
 func (c *Coordinator) commit(id string, p txn.Producer) (txn.Producer, error) {
-	return c.End(context.Background(), id, txn.EndRequest{Producer: p, Commit: true, BumpEpoch: true})
+	return c.EndTxn(context.Background(), id, txn.EndTxnRequest{Producer: p, Commit: true, BumpEpoch: true})
 }
 
 // The calls of partition leaders, in contrast, work on every broker.
@@ -39,7 +39,7 @@ func TestOnlyTheMetadataLeaderIsTheCoordinator(t *testing.T) {
 		p := txn.Producer{ID: 1000}
 		_, err := c.initX()
 		wantError(t, "Init", err, ErrNotCoordinator)
-		wantError(t, "Add", c.Add(t.Context(), "x-0", p, at), ErrNotCoordinator)
+		wantError(t, "Add", c.AddPartitions(t.Context(), "x-0", p, at), ErrNotCoordinator)
 		_, err = c.commit("x-0", p)
 		wantError(t, "End", err, ErrNotCoordinator)
 		_, err = c.CurrentImage(t.Context())
@@ -47,11 +47,11 @@ func TestOnlyTheMetadataLeaderIsTheCoordinator(t *testing.T) {
 		if len(s.mu.proposals) > 0 {
 			t.Errorf("proposed %v", s.mu.proposals)
 		}
-		if err := c.Verify(t.Context(), "x-0", p, at)[0]; err != nil {
+		if err := c.VerifyPartitions(t.Context(), "x-0", p, at)[0]; err != nil {
 			t.Errorf("Verify: %v", err)
 		}
 		more := l.topic("more", 2)
-		if err := c.Begin(t.Context(), "x-0", p, more); err != nil || !l.txn("x-0").Has(more[0]) {
+		if err := c.AddPartitionsOnFirstWrite(t.Context(), "x-0", p, more); err != nil || !l.txn("x-0").HasPartition(more[0]) {
 			t.Errorf("Begin: %v", err)
 		}
 		l.decide("x-0")
@@ -100,7 +100,7 @@ func TestErrorsAreNeverBasedOnStaleMetadata(t *testing.T) {
 		s.lead(1)
 		s.change(func() { s.mu.stale = true })
 		l.open(1, at) // not in the image here
-		if err := c.Verify(t.Context(), "x-0", txn.Producer{ID: 1000}, at)[0]; err != nil {
+		if err := c.VerifyPartitions(t.Context(), "x-0", txn.Producer{ID: 1000}, at)[0]; err != nil {
 			t.Errorf("Verify: %v", err)
 		}
 		s.change(func() { s.mu.stale = true })
@@ -160,8 +160,8 @@ func TestLeadershipLostDuringACommit(t *testing.T) {
 		if len(asked) != 1 || asked[0].CoordinatorEpoch != 5 || !slices.Equal(asked[0].Partitions, at) {
 			t.Errorf("asked for %+v", asked)
 		}
-		_, err = b.End(t.Context(), "x-0", txn.EndRequest{Producer: p, BumpEpoch: true})
-		wantError(t, "the other outcome", err, txn.ErrState)
+		_, err = b.EndTxn(t.Context(), "x-0", txn.EndTxnRequest{Producer: p, BumpEpoch: true})
+		wantError(t, "the other outcome", err, txn.ErrInvalidState)
 	})
 }
 
@@ -191,7 +191,7 @@ func TestConflictingProposalsAreRetried(t *testing.T) {
 		}
 		s.change(func() { s.mu.before, s.mu.proposals = faster, nil })
 		_, err := c.initX()
-		wantError(t, "overtaken always", err, txn.ErrBusy)
+		wantError(t, "overtaken always", err, txn.ErrConcurrentTransactions)
 		if len(s.mu.proposals) > maxDecisions {
 			t.Errorf("%d proposals", len(s.mu.proposals))
 		}
@@ -215,11 +215,13 @@ func TestFullMetadataQueueReturnsARetriableError(t *testing.T) {
 				p, err = c.initX()
 				return err
 			}},
-			{"Add", func() error { return c.Add(t.Context(), "x-0", p, at) }},
-			{"Begin", func() error { return c.Begin(t.Context(), "x-0", p, l.topic("more"+newID(t).String(), 2)) }},
+			{"Add", func() error { return c.AddPartitions(t.Context(), "x-0", p, at) }},
+			{"Begin", func() error {
+				return c.AddPartitionsOnFirstWrite(t.Context(), "x-0", p, l.topic("more"+newID(t).String(), 2))
+			}},
 			{"Verify", func() error { // the image here does not know of the transaction
-				s.change(func() { s.mu.stale, s.mu.seen = true, metadata.Empty() })
-				return c.Verify(t.Context(), "x-0", p, at)[0]
+				s.change(func() { s.mu.stale, s.mu.seen = true, metadata.EmptyImage() })
+				return c.VerifyPartitions(t.Context(), "x-0", p, at)[0]
 			}},
 			{"End", func() (err error) {
 				_, err = c.commit("x-0", p)
@@ -230,7 +232,7 @@ func TestFullMetadataQueueReturnsARetriableError(t *testing.T) {
 			before := l.txn("x-0")
 			s.change(func() { s.mu.full = &quorum.BusyError{Waiting: 1} })
 			err := step.ask()
-			wantError(t, step.what, err, txn.ErrBusy)
+			wantError(t, step.what, err, txn.ErrConcurrentTransactions)
 			if errors.Is(err, ErrNotAvailable) {
 				t.Errorf("%s: it is no reason to look for another coordinator: %v", step.what, err)
 			}
@@ -267,15 +269,15 @@ func TestRequestWaitsForThePreviousTransaction(t *testing.T) {
 		if err != nil || !time.Now().Equal(began) {
 			t.Fatalf("the decision is answered before the markers: %v after %s", err, time.Since(began))
 		}
-		wantError(t, "too long", c.Add(t.Context(), "x-0", next, at), txn.ErrBusy)
+		wantError(t, "too long", c.AddPartitions(t.Context(), "x-0", next, at), txn.ErrConcurrentTransactions)
 		if d := time.Since(began); d != completionWait {
 			t.Errorf("waited %s", d)
 		}
 		hurried, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		wantError(t, "cancelled", c.Add(hurried, "x-0", next, at), context.DeadlineExceeded)
+		wantError(t, "cancelled", c.AddPartitions(hurried, "x-0", next, at), context.DeadlineExceeded)
 		time.Sleep(time.Until(reachable) - completionWait/2)
-		if err := c.Add(t.Context(), "x-0", next, at); err != nil {
+		if err := c.AddPartitions(t.Context(), "x-0", next, at); err != nil {
 			t.Errorf("completed meanwhile: %v", err)
 		}
 	})

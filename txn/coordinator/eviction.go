@@ -84,7 +84,7 @@ func (c *Coordinator) evictIdle(ctx context.Context) {
 			return
 		case <-c.eviction.wake:
 		case <-sample:
-			sample = time.After(txn.SampleInterval)
+			sample = time.After(txn.AvailabilitySampleInterval)
 			c.sampleAvailability()
 			c.evictIdleProducers(ctx)
 		}
@@ -107,11 +107,11 @@ func (c *Coordinator) sampleAvailability() {
 			}
 		}
 	}
-	c.eviction.recentWrites.Sample(txn.Moment{Millis: c.wallMillis(), Revision: im.Index()}, offline)
+	c.eviction.recentWrites.RecordAvailability(txn.TimeAndIndex{Millis: c.wallMillis(), Revision: im.Index()}, offline)
 }
 
 func (c *Coordinator) minISR(im *metadata.Image, topic string, p *metadata.Partition) int {
-	layers := c.o.Set.Layers(im, topic)
+	layers := c.o.Set.ConfigLayers(im, topic)
 	return p.MinISR(layers.ConfiguredMinISR())
 }
 
@@ -153,7 +153,7 @@ func (c *Coordinator) evictIdleIDs(ctx context.Context) {
 		outcome = fmt.Sprintf("no id can be evicted yet, and new ids will be rejected at the hard limit of %d",
 			metadata.MaxTxns)
 	}
-	c.reportEviction(s, taskhealth.Task{Kind: taskhealth.TxnIDs, Name: prefix + "*"}, fmt.Errorf(
+	c.reportEviction(s, taskhealth.Task{Kind: taskhealth.KindTxnIDEviction, Name: prefix + "*"}, fmt.Errorf(
 		"the cluster has %d transactional ids, but the %s memory budget holds only %d, and this prefix is the most "+
 			"common; %s",
 		count, humanize.Size(c.o.IdleBytes), s.capacity, outcome))
@@ -173,7 +173,7 @@ func (c *Coordinator) reportEviction(s *evictionState, work taskhealth.Task, why
 	if work != s.reported {
 		c.o.Failures.Report(s.reported, nil)
 		msg := "transactional ids exceed their memory budget; the name field shows their most common prefix"
-		if work.Kind == taskhealth.Producers {
+		if work.Kind == taskhealth.KindProducerEviction {
 			msg = "producer state exceeds its memory budget; the name field shows the topic with the most producers"
 		}
 		c.o.Logger.Warn(msg, "of", work.Kind, "name", work.Name, "why", why)

@@ -44,12 +44,12 @@ func (c *Coordinator) evictIdleProducers(ctx context.Context) {
 		dropped += c.evictOldestProducers(ctx, logs, count-dropped-txn.EvictionTarget(capacity), needed)
 	}
 	c.metrics.droppedProducers.Add(float64(dropped))
-	s.notBefore = began + min(evictionBackoffFactor*(c.monotonicNow()-began), txn.MinIdleTime/10)
+	s.notBefore = began + min(evictionBackoffFactor*(c.monotonicNow()-began), txn.MinIdleBeforeEviction/10)
 	// Many active producers are not a problem, unless a log nears the hard limit at which it evicts
 	// active ones too.
 	if dropped > 0 || most > txn.EvictionTarget(max(capacity, commitlog.DefaultMaxProducers)) {
 		s.capacity = min(capacity, count-dropped)
-		c.reportEviction(s, taskhealth.Task{Kind: taskhealth.Producers, Topic: topic, Name: topic}, fmt.Errorf(
+		c.reportEviction(s, taskhealth.Task{Kind: taskhealth.KindProducerEviction, Topic: topic, Name: topic}, fmt.Errorf(
 			"the broker tracks %d producers in total, and this topic has the most; the limit is %d per broker "+
 				"and %d per partition",
 			count, capacity, min(capacity, producerCapacityPerLog)))
@@ -61,7 +61,7 @@ func (c *Coordinator) evictIdleProducers(ctx context.Context) {
 func (c *Coordinator) evictOldestProducers(ctx context.Context, logs []replica.LocalLog, n int, needed map[int64]bool,
 ) (dropped int) {
 	evictable := func(l replica.LocalLog, newest int64) func(id, wroteMs int64) bool {
-		recent := c.eviction.recentWrites.RecentIn(l.At)
+		recent := c.eviction.recentWrites.IsRecentFunc(l.At)
 		return func(id, wroteMs int64) bool { return wroteMs <= newest && !recent(wroteMs) && !needed[id] }
 	}
 	var times []int64

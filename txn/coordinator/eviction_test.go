@@ -35,7 +35,7 @@ func TestIdleProducersAreEvicted(t *testing.T) {
 			}
 			time.Sleep(time.Millisecond)
 		}
-		time.Sleep(txn.MinIdleTime - time.Second)
+		time.Sleep(txn.MinIdleBeforeEviction - time.Second)
 		if all, _ := p.Producers(); len(all) != 100 || len(failures.Failures()) > 0 {
 			t.Fatalf("%d recent producers are left: %v", len(all), failures.Failures())
 		}
@@ -43,7 +43,7 @@ func TestIdleProducersAreEvicted(t *testing.T) {
 		if all, _ := p.Producers(); len(all) != 70 || all[0].ID != 30 {
 			t.Errorf("%d producers are left, from %d", len(all), all[0].ID)
 		}
-		if reported := failures.Failures(); len(reported) != 1 || reported[0].Kind != taskhealth.Producers || reported[0].Topic != "t" {
+		if reported := failures.Failures(); len(reported) != 1 || reported[0].Kind != taskhealth.KindProducerEviction || reported[0].Topic != "t" {
 			t.Errorf("reported: %v", reported)
 		}
 	})
@@ -59,7 +59,7 @@ func TestIDLimitRejectsOnlyNewIDsWithARetriableError(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		_, err := c.Init(t.Context(), txn.InitRequest{ID: "y", TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}})
+		_, err := c.InitProducerID(t.Context(), txn.InitProducerIDRequest{ID: "y", TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}})
 		wantError(t, "a new id", err, txn.ErrTooManyIDs)
 	})
 }
@@ -76,9 +76,9 @@ func TestManyClientsCannotOutpaceEviction(t *testing.T) {
 		const clients, capacity = 300, 2000
 		c, s := newFakeMetadataLog(t).join(1, func(o *Options) { o.IdleBytes, o.Quorum = capacity*580, slowQuorum{o.Quorum} })
 		s.lead(1)
-		tasks.Each(clients, 15_000, func(i int) {
-			q := txn.InitRequest{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
-			_, err := c.Init(t.Context(), q)
+		tasks.RunParallel(clients, 15_000, func(i int) {
+			q := txn.InitProducerIDRequest{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
+			_, err := c.InitProducerID(t.Context(), q)
 			if n := s.Image().TxnCount(); (err != nil || n > capacity+3*clients) && !t.Failed() {
 				t.Errorf("%d ids after the number %d: %v", n, i, err)
 			}
@@ -110,8 +110,8 @@ func TestFailedEvictionAdmitsNoNewIDs(t *testing.T) {
 		s.lead(1)
 		for i := range 3 * capacity {
 			fails.Store(i < 2*capacity)
-			q := txn.InitRequest{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
-			_, err := c.Init(t.Context(), q)
+			q := txn.InitProducerIDRequest{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
+			_, err := c.InitProducerID(t.Context(), q)
 			synctest.Wait()
 			if n := s.Image().TxnCount(); n > capacity+capacity/4 || err != nil && !fails.Load() {
 				t.Fatalf("%d ids after the number %d: %v", n, i, err)

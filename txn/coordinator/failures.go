@@ -19,7 +19,7 @@ func workWithFailoverGrace(part taskhealth.Kind, owner taskhealth.Owner) taskhea
 // controllerRole is a taskhealth.Owner that lasts while this broker is the coordinator.
 type controllerRole struct{ c *Coordinator }
 
-func (r controllerRole) Ended() bool { return !r.c.o.Quorum.IsLeader() }
+func (r controllerRole) MirroringEnded() bool { return !r.c.o.Quorum.IsLeader() }
 
 // incompleteTxn is a taskhealth.Owner that lasts while this broker has to complete a prepared
 // transaction.
@@ -29,9 +29,9 @@ type incompleteTxn struct {
 	revision uint64
 }
 
-func (u incompleteTxn) Ended() bool {
+func (u incompleteTxn) MirroringEnded() bool {
 	t, ok := u.c.o.Quorum.Image().Txn(u.id)
-	return !ok || t.Revision != u.revision || u.controllerRole.Ended()
+	return !ok || t.Revision != u.revision || u.controllerRole.MirroringEnded()
 }
 
 // reportProposal records the result of a command that the coordinator has proposed in the
@@ -41,14 +41,14 @@ func (c *Coordinator) reportProposal(err error) {
 	if errors.As(err, new(*metadata.TxnConflictError)) {
 		err = nil
 	}
-	c.o.Failures.Report(workWithFailoverGrace(taskhealth.TxnCoordinator, controllerRole{c}), err)
+	c.o.Failures.Report(workWithFailoverGrace(taskhealth.KindTxnCoordinator, controllerRole{c}), err)
 }
 
 // reportMissingMarker records that a transaction cannot be completed, because a leader has not
 // written its marker. A leaderless partition is not recorded here, because a separate health check
 // reports it.
 func (c *Coordinator) reportMissingMarker(im *metadata.Image, t *metadata.Txn, at metadata.TxnPartition, err error) {
-	work := workWithFailoverGrace(taskhealth.TxnCoordinator, incompleteTxn{controllerRole{c}, t.ID, t.Revision})
+	work := workWithFailoverGrace(taskhealth.KindTxnCoordinator, incompleteTxn{controllerRole{c}, t.ID, t.Revision})
 	work.Topic, _ = partitionOf(im, at)
 	work.Partition = at.Partition
 	c.o.Failures.Report(work, fmt.Errorf("the partition leader has not confirmed the commit or abort: %w", err))
@@ -60,8 +60,8 @@ type leadership struct {
 	epoch metadata.LeaderEpoch
 }
 
-func (l leadership) Ended() bool {
-	_, err := l.p.Ends(l.epoch)
+func (l leadership) MirroringEnded() bool {
+	_, err := l.p.OffsetBounds(l.epoch)
 	return err != nil
 }
 
@@ -72,7 +72,7 @@ func (m *markerWriter) reportWrite(p *replica.Partition, err error) {
 		err = nil
 	}
 	_, epoch := p.Leader()
-	work := workWithFailoverGrace(taskhealth.TxnMarkers, leadership{p, epoch})
+	work := workWithFailoverGrace(taskhealth.KindTxnMarkers, leadership{p, epoch})
 	work.Topic, work.Partition = p.Topic(), p.Index()
 	m.failures.Report(work, err)
 }

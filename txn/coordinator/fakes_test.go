@@ -30,7 +30,7 @@ type fakeMetadataLog struct {
 	}
 }
 
-// fakeBroker provides one coordinator's dependencies: a Quorum, ProducerIDs, Peers and a
+// fakeBroker provides one coordinator's dependencies: a Quorum, ProducerIDAllocator, Peers and a
 // Subscription.
 type fakeBroker struct {
 	log    *fakeMetadataLog
@@ -116,8 +116,8 @@ func (s *fakeBroker) ProposeEach(_ context.Context, cs []metadata.Command) []err
 	return errs
 }
 
-// ProposeWith applies both commands at one index.
-func (s *fakeBroker) ProposeWith(_ context.Context, first metadata.Command, second func(*metadata.Image, uint64) metadata.Command,
+// ProposePair applies both commands at one index.
+func (s *fakeBroker) ProposePair(_ context.Context, first metadata.Command, second func(*metadata.Image, uint64) metadata.Command,
 ) (bool, error) {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
@@ -140,14 +140,14 @@ func (s *fakeBroker) Leader() (metadata.BrokerID, bool) {
 	return s.id, s.mu.leads
 }
 
-func (s *fakeBroker) Begin(ctx context.Context, _ metadata.BrokerID, b BeginRequest) (uint64, error) {
+func (s *fakeBroker) Begin(ctx context.Context, _ metadata.BrokerID, b FirstWriteRequest) (uint64, error) {
 	s.mu.Lock()
 	coordinator := s.mu.coordinator
 	s.mu.Unlock()
-	return coordinator.ServeBegin(ctx, b)
+	return coordinator.HandleFirstWrite(ctx, b)
 }
 
-func (s *fakeBroker) ProducerID(context.Context) (int64, error) {
+func (s *fakeBroker) NextProducerID(context.Context) (int64, error) {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
 	s.log.mu.last++
@@ -170,8 +170,8 @@ func (s *fakeBroker) Sync(_ context.Context, broker metadata.BrokerID, q SyncReq
 	return s.mu.sync(broker, q)
 }
 
-func (s *fakeBroker) SearchMarkers(context.Context, metadata.BrokerID, SearchRequest) (SearchResponse, error) {
-	return SearchResponse{}, ErrNotAvailable
+func (s *fakeBroker) SearchMarkers(context.Context, metadata.BrokerID, MarkerSearchRequest) (MarkerSearchResponse, error) {
+	return MarkerSearchResponse{}, ErrNotAvailable
 }
 
 // change calls how while it holds the broker's mutex.
@@ -262,7 +262,7 @@ func (l *fakeMetadataLog) txn(id string) *metadata.Txn {
 
 func newFakeMetadataLog(t *testing.T) *fakeMetadataLog {
 	l := &fakeMetadataLog{t: t}
-	l.mu.image = metadata.Empty()
+	l.mu.image = metadata.EmptyImage()
 	l.must(
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: newID(t)}},
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(t)}},
@@ -320,7 +320,7 @@ func (l *fakeMetadataLog) join(id metadata.BrokerID, with func(*Options)) (*Coor
 	s := &fakeBroker{log: l, id: id, deltas: make(replicatest.Updates, 100_000), set: set}
 	o := Options{
 		BrokerID: id, Quorum: s, Set: s.set, IDs: s, Peers: s, Subscribe: func() replica.Subscription { return s.deltas },
-		Rules: txn.Rules{Expiry: time.Hour},
+		Rules: txn.StateMachine{Expiry: time.Hour},
 	}
 	if with != nil {
 		with(&o)

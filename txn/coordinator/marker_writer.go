@@ -31,11 +31,11 @@ type MarkerRequest struct {
 // OffsetsTopicWriter writes markers to partitions of __consumer_offsets. They go through the group
 // coordinator, which must apply them to its state.
 type OffsetsTopicWriter interface {
-	// TopicID returns the id of __consumer_offsets, or zero if this broker does not know the topic.
-	TopicID() uuid.UUID
-	// WriteMarker writes a marker to a partition that this broker leads. done is called once, when the marker is committed or
+	// OffsetsTopicID returns the id of __consumer_offsets, or zero if this broker does not know the topic.
+	OffsetsTopicID() uuid.UUID
+	// WriteTxnMarker writes a marker to a partition that this broker leads. done is called once, when the marker is committed or
 	// could not be; it must not block.
-	WriteMarker(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error))
+	WriteTxnMarker(partition int32, b batch.Batch, o replica.TxnMarkerOptions, done func(error))
 }
 
 // markerWriter writes the transaction markers of the partitions that this broker leads.
@@ -202,9 +202,9 @@ func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q MarkerRequest, at
 			m.writePartitionMarker(t, q, at, tries, done)
 			return
 		}
-		done(cmp.Or(err, ErrNotCommitted))
+		done(cmp.Or(err, ErrMarkerNotReplicated))
 	}
-	if d, lost := l.LostMarker(); lost {
+	if d, lost := l.DecisionOfLostMarker(); lost {
 		m.rewriteLostMarker(p, l, d, again)
 		return
 	}
@@ -228,7 +228,7 @@ func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q MarkerRequest, at
 func checkHighWatermarkPassed(p *replica.Partition, offset int64) error {
 	at, err := p.LeaderProgress()
 	if err == nil && at.Committed <= offset {
-		return ErrNotCommitted
+		return ErrMarkerNotReplicated
 	}
 	return err
 }
@@ -244,7 +244,7 @@ func (m *markerWriter) producerState(
 	if err != nil {
 		return txn.ProducerView{}, nil, err
 	}
-	g, err := p.TxnGuard(producerID)
+	g, err := p.ProducerTxnState(producerID)
 	return m.viewOf(id, at, producerID, g), p, err
 }
 
@@ -263,7 +263,7 @@ func (m *markerWriter) write(p *replica.Partition, d metadata.TxnDecision, g *pr
 	done func(error),
 ) {
 	now := m.wall()
-	o := replica.MarkerOptions{Epoch: -1, Guard: g, Now: now}
+	o := replica.TxnMarkerOptions{Epoch: -1, Guard: g, Now: now}
 	m.append(p, txn.MarkerBatch(d, epoch, now.UnixMilli()), o, func(err error) {
 		fenced, ok := errors.AsType[*producer.CoordinatorEpochError](err)
 		if ok && uint64(fenced.Newest) > m.quorum.Term() {
@@ -276,12 +276,12 @@ func (m *markerWriter) write(p *replica.Partition, d metadata.TxnDecision, g *pr
 }
 
 // append appends a marker, and calls done once it is committed or could not be.
-func (m *markerWriter) append(p *replica.Partition, b batch.Batch, o replica.MarkerOptions, done func(error)) {
-	if m.offsets != nil && p.TopicID() == m.offsets.TopicID() {
-		m.offsets.WriteMarker(p.Index(), b, o, done)
+func (m *markerWriter) append(p *replica.Partition, b batch.Batch, o replica.TxnMarkerOptions, done func(error)) {
+	if m.offsets != nil && p.TopicID() == m.offsets.OffsetsTopicID() {
+		m.offsets.WriteTxnMarker(p.Index(), b, o, done)
 		return
 	}
-	a, err := p.AppendMarker(b, o)
+	a, err := p.AppendTxnMarker(b, o)
 	if err != nil || a.Committed {
 		done(err)
 		return
@@ -303,7 +303,7 @@ type markerResults struct {
 
 func newMarkerResults(partitions int, done func([]error)) *markerResults {
 	w := &markerResults{}
-	w.mu.open, w.mu.errs, w.mu.done = partitions, slices.Repeat([]error{ErrNotCommitted}, partitions), done
+	w.mu.open, w.mu.errs, w.mu.done = partitions, slices.Repeat([]error{ErrMarkerNotReplicated}, partitions), done
 	w.timer = time.AfterFunc(markerResponseWait, w.respond)
 	return w
 }
@@ -343,18 +343,18 @@ type markerCommitWaiter struct {
 	timer *time.Timer
 }
 
-func waitForMarkerCommit(p *replica.Partition, a replica.Appended, done func(error)) {
+func waitForMarkerCommit(p *replica.Partition, a replica.AppendResult, done func(error)) {
 	w := &markerCommitWaiter{part: p, done: done}
 	w.CommitWait = replica.CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: w, FailOnExpiredLeadership: true}
 	w.timer = time.AfterFunc(commitWait, func() {
-		if p.CancelWait(&w.CommitWait) {
-			done(ErrNotCommitted)
+		if p.CancelCommitWait(&w.CommitWait) {
+			done(ErrMarkerNotReplicated)
 		}
 	})
 	p.AwaitCommit(&w.CommitWait)
 }
 
-// Committed implements replica.Committer. The marker counts as written even if the ISR has shrunk
+// Committed implements replica.CommitListener. The marker counts as written even if the ISR has shrunk
 // meanwhile.
 func (w *markerCommitWaiter) Committed(_ *replica.CommitWait, err error) {
 	w.timer.Stop()
@@ -367,9 +367,9 @@ func (w *markerCommitWaiter) Committed(_ *replica.CommitWait, err error) {
 // WriteAdminMarker writes a marker that an administrator has requested, regardless of the
 // transaction's state in the image. done is called once, when the marker is committed or has
 // failed; it must not block.
-func (c *Coordinator) WriteAdminMarker(topic string, partition int32, m batch.Marker, done func(error)) {
+func (c *Coordinator) WriteAdminMarker(topic string, partition int32, m batch.TxnMarker, done func(error)) {
 	p, err := c.o.Set.Get(topic, partition)
-	if err == nil && replica.AsIngester(p).Foreign() { // the log of an ingesting partition would silently drop the marker
+	if err == nil && replica.AsIngester(p).SourceOwnsLog() { // the log of an ingesting partition would silently drop the marker
 		err = replica.AsIngester(p).ProduceError()
 	}
 	if err != nil {
@@ -378,5 +378,5 @@ func (c *Coordinator) WriteAdminMarker(topic string, partition int32, m batch.Ma
 	}
 	now := c.o.Wall()
 	m.Timestamp = now.UnixMilli()
-	c.marker.append(p, batch.EndTxnMarker(m), replica.MarkerOptions{Epoch: -1, Now: now}, done)
+	c.marker.append(p, batch.EndTxnMarker(m), replica.TxnMarkerOptions{Epoch: -1, Now: now}, done)
 }

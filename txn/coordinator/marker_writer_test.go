@@ -24,12 +24,12 @@ func TestDuplicateMarkerDoesNotEndALaterTransaction(t *testing.T) {
 		with func(*Coordinator, txn.Producer, []metadata.TxnPartition) error
 	}{
 		{"begun by the write", func(c *Coordinator, p txn.Producer, at []metadata.TxnPartition) error {
-			return c.Begin(context.Background(), "x-0", p, at)
+			return c.AddPartitionsOnFirstWrite(context.Background(), "x-0", p, at)
 		}},
 		{"begun before", func(c *Coordinator, p txn.Producer, at []metadata.TxnPartition) error {
 			im := c.o.Quorum.(*fakeBroker).log
 			im.must(metadata.AddToTxn{ID: "x-0", Revision: im.txn("x-0").Revision, Partitions: at})
-			return c.Verify(context.Background(), "x-0", p, at)[0]
+			return c.VerifyPartitions(context.Background(), "x-0", p, at)[0]
 		}},
 	} {
 		t.Run(begin.name, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestDuplicateMarkerDoesNotEndALaterTransaction(t *testing.T) {
 				l.hold(s, false)
 				synctest.Wait()
 				requireMarkersWritten(t, c, m)
-				if g, err := part.TxnGuard(1000); err != nil || g.Epoch != 1 || g.First < 0 {
+				if g, err := part.ProducerTxnState(1000); err != nil || g.Epoch != 1 || g.First < 0 {
 					t.Errorf("the second transaction stands at %+v, %v", g, err)
 				}
 			})
@@ -94,8 +94,8 @@ func TestTransactionsDoNotWaitForOtherTopics(t *testing.T) {
 			var err error
 			p, err = coordinator.commit("x-0", p)
 			wantError(t, "commit", err, nil)
-			wantError(t, "Begin", leader.Begin(ctx, "x-0", p, at), nil)
-			wantError(t, "Verify", leader.Verify(ctx, "x-0", p, at)[0], nil)
+			wantError(t, "Begin", leader.AddPartitionsOnFirstWrite(ctx, "x-0", p, at), nil)
+			wantError(t, "Verify", leader.VerifyPartitions(ctx, "x-0", p, at)[0], nil)
 		}
 		if now, _ := leader.marker.Progress(at[0]); now.End != 3 || time.Since(began) != 0 {
 			t.Errorf("%d markers in %s", now.End, time.Since(began))
@@ -132,7 +132,7 @@ func TestTransactionsWaitForAChangeOfTheirOwnPartition(t *testing.T) {
 			l.open(2, at)
 			l.decide("x-1")
 			responses := make(chan []error, 2)
-			go func() { responses <- c.Verify(t.Context(), "x-0", txn.Producer{ID: 1000}, at) }()
+			go func() { responses <- c.VerifyPartitions(t.Context(), "x-0", txn.Producer{ID: 1000}, at) }()
 			c.WriteMarkers(MarkerRequest{ID: "x-1", Revision: l.txn("x-1").Revision, Partitions: at}, func(errs []error) { responses <- errs })
 			synctest.Wait()
 			if now, _ := c.marker.Progress(at[0]); len(responses) > 0 || now.End > 0 {
@@ -206,7 +206,7 @@ func TestUncommittedMarkerGetsAQuickResponseAndIsWrittenOnce(t *testing.T) {
 		for range 3 {
 			result := make(chan []error, 1)
 			c.WriteMarkers(MarkerRequest{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at}, func(errs []error) { result <- errs })
-			wantError(t, "the marker", (<-result)[0], ErrNotCommitted)
+			wantError(t, "the marker", (<-result)[0], ErrMarkerNotReplicated)
 		}
 		if now, _ := c.marker.Progress(at[0]); now.End != 1 || time.Since(began) != markerResponseWait {
 			t.Errorf("%d markers in %v", now.End, time.Since(began))
@@ -221,7 +221,7 @@ func TestOnlyACoordinatorOfThisClusterFencesMarkers(t *testing.T) {
 		c, s := l.join(2, nil)
 		at := l.topic("t", 2)
 		l.open(1, at)
-		c.WriteAdminMarker("t", 0, batch.Marker{ProducerID: 1000, CoordinatorEpoch: 15}, func(err error) { wantError(t, "Write", err, nil) })
+		c.WriteAdminMarker("t", 0, batch.TxnMarker{ProducerID: 1000, CoordinatorEpoch: 15}, func(err error) { wantError(t, "Write", err, nil) })
 		l.decide("x-0")
 		m := MarkerRequest{ID: "x-0", Revision: l.txn("x-0").Revision, CoordinatorEpoch: 2, Partitions: at}
 		s.change(func() { s.mu.term = 15 })
@@ -255,7 +255,7 @@ func TestLostMarkerIsRewrittenBeforeTheNextTransaction(t *testing.T) {
 			l.must(metadata.AddToTxn{ID: "x-0", Revision: l.txn("x-0").Revision, Partitions: at})
 			if writes {
 				wantError(t, "EndEarlier", c.WriteMarkersBeforeBatch(t.Context(), "x-0", p, at[0]), nil)
-				if g, err := part.TxnGuard(p.ID); err != nil || g.First >= 0 {
+				if g, err := part.ProducerTxnState(p.ID); err != nil || g.First >= 0 {
 					t.Errorf("the batch would join the transaction at %+v, %v", g, err)
 				}
 			}

@@ -19,7 +19,7 @@ import (
 // leads. It rewrites the markers that a log has lost, and releases an outcome once the log is
 // synced on the in-sync replicas. It requests no sync for that, and no producer waits for one. The
 // coordinator is not involved, so a change of coordinator does not matter here. txn.ProducerView
-// and txn.OutcomeReleaser have the rules.
+// and txn.UnsyncedOutcomeReleaser have the rules.
 
 const (
 	releaseInterval = 200 * time.Millisecond
@@ -42,7 +42,7 @@ func (c *Coordinator) ContinuesOpenTxn(id string, p txn.Producer, at metadata.Tx
 // this broker leads. There are none unless the log has lost some. Writing one invalidates any guard
 // that was read earlier.
 //
-// Errors: txn.ErrBusy, txn.ErrFenced, ErrNotAvailable.
+// Errors: txn.ErrConcurrentTransactions, txn.ErrFenced, ErrNotAvailable.
 func (c *Coordinator) WriteMarkersBeforeBatch(ctx context.Context, id string, p txn.Producer, at metadata.TxnPartition) error {
 	if c.isUsedEpoch(id, p) {
 		return txn.ErrFenced
@@ -65,7 +65,7 @@ func (c *Coordinator) WriteMarkersBeforeBatch(ctx context.Context, id string, p 
 			return fmt.Errorf("%w: %w", ErrNotAvailable, err)
 		}
 	}
-	return txn.ErrBusy
+	return txn.ErrConcurrentTransactions
 }
 
 // awaitLatestMetadata waits until this broker has applied all metadata that was committed before
@@ -84,7 +84,7 @@ func (m *markerWriter) rewriteLostMarker(p *replica.Partition, l txn.ProducerVie
 		if err == nil {
 			m.metrics.rewritten.Inc()
 			m.logger.Info("rewrote a transaction marker that was missing from the log", "txn", l.ID, "topic", p.Topic(),
-				"partition", p.Index(), "commit", d.Outcome == metadata.OutcomeCommit)
+				"partition", p.Index(), "commit", d.Outcome == metadata.TxnOutcomeCommit)
 		}
 		done(err)
 	})
@@ -104,7 +104,7 @@ func (m *markerWriter) rewriteAndWait(ctx context.Context, p *replica.Partition,
 // maintainUnsyncedOutcomes periodically rewrites lost transaction markers, and releases the
 // outcomes whose markers are synced. It sleeps while there are no unsynced outcomes.
 func (c *Coordinator) maintainUnsyncedOutcomes(ctx context.Context) {
-	var releaser txn.OutcomeReleaser
+	var releaser txn.UnsyncedOutcomeReleaser
 	recovered, leaderlessAt := wasRecovered(c.o.Quorum.Image()), c.monotonicNow()
 	for {
 		applied := c.nextApplied()
@@ -136,7 +136,7 @@ func (c *Coordinator) maintainUnsyncedOutcomes(ctx context.Context) {
 func (m *markerWriter) rewriteLostMarkers(lost []txn.ProducerView) {
 	for _, was := range lost {
 		if l, p, err := m.producerState(was.ID, was.At, was.ProducerID); err == nil {
-			if d, ok := l.LostMarker(); ok {
+			if d, ok := l.DecisionOfLostMarker(); ok {
 				m.rewriteLostMarker(p, l, d, func(error) {})
 			}
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // nextTxnWait is how long a transaction that has all its markers waits for the producer's next one,
-// so that they share an entry of the metadata log; see txn.Rules.BeginNext. Consumers do not wait
+// so that they share an entry of the metadata log; see txn.StateMachine.BeginNextTxn. Consumers do not wait
 // for that entry.
 const nextTxnWait = 5 * time.Millisecond
 
@@ -24,8 +24,8 @@ type runningCompletion struct {
 	began    bool          // next was applied; set before done is closed
 
 	// Guarded by Coordinator.mu.
-	next     *txn.AddRequest // the first partitions of the next transaction
-	proposed bool            // the completion has been proposed, so next can no longer change
+	next     *txn.AddPartitionsRequest // the first partitions of the next transaction
+	proposed bool                      // the completion has been proposed, so next can no longer change
 }
 
 // proposeCompletion completes a transaction that has all its markers, and begins the producer's next
@@ -45,8 +45,8 @@ func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn, ru
 		_, err = c.propose(ctx, complete)
 	} else {
 		next.NowMillis = complete.NowMillis
-		run.began, err = c.o.Quorum.ProposeWith(ctx, complete, func(im *metadata.Image, index uint64) metadata.Command {
-			return c.o.Rules.BeginNext(im, index, complete, *next)
+		run.began, err = c.o.Quorum.ProposePair(ctx, complete, func(im *metadata.Image, index uint64) metadata.Command {
+			return c.o.Rules.BeginNextTxn(im, index, complete, *next)
 		})
 		_, err = c.proposalResult(err)
 	}
@@ -61,9 +61,9 @@ func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn, ru
 // addWithCompletion adds partitions in the same metadata entry that completes the previous
 // transaction, if this broker is currently completing it. It returns false if the partitions still
 // have to be added.
-func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.AddRequest, until time.Time) bool {
+func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.AddPartitionsRequest, until time.Time) bool {
 	t, _ := c.o.Quorum.Image().Txn(id)
-	if d, _ := c.o.Rules.Add(t, q); !d.Wait {
+	if d, _ := c.o.Rules.AddPartitions(t, q); !d.Wait {
 		return false
 	}
 	run := c.joinCompletion(t, q)
@@ -84,7 +84,7 @@ func (c *Coordinator) addWithCompletion(ctx context.Context, id string, q txn.Ad
 
 // joinCompletion attaches q to the running completion of t. It returns nil if there is none, or if
 // the completion cannot include q.
-func (c *Coordinator) joinCompletion(t *metadata.Txn, q txn.AddRequest) *runningCompletion {
+func (c *Coordinator) joinCompletion(t *metadata.Txn, q txn.AddPartitionsRequest) *runningCompletion {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	run := c.mu.working[t.ID]
@@ -112,18 +112,18 @@ func (c *Coordinator) hurryCompletion(id string) {
 	}
 }
 
-// BeginRequest asks the coordinator to add partitions because of a first write to them; see Begin.
-type BeginRequest struct {
+// FirstWriteRequest asks the coordinator to add partitions because of a first write to them; see Begin.
+type FirstWriteRequest struct {
 	ID         string // transactional id
 	Producer   txn.Producer
 	Partitions []metadata.TxnPartition
 }
 
-// ServeBegin is the coordinator's part of a call of Begin on another broker. It returns an index of
+// HandleFirstWrite is the coordinator's part of a call of Begin on another broker. It returns an index of
 // the metadata log at which the partitions had been added. Its errors are those of Add.
-func (c *Coordinator) ServeBegin(ctx context.Context, b BeginRequest) (index uint64, err error) {
+func (c *Coordinator) HandleFirstWrite(ctx context.Context, b FirstWriteRequest) (index uint64, err error) {
 	if err = c.checkIsCoordinator(ctx); err == nil {
-		err = c.add(ctx, b.ID, txn.AddRequest{Producer: b.Producer, Partitions: b.Partitions, Version: 2})
+		err = c.add(ctx, b.ID, txn.AddPartitionsRequest{Producer: b.Producer, Partitions: b.Partitions, Version: 2})
 	}
 	return c.o.Quorum.Image().Index(), err
 }
@@ -132,14 +132,14 @@ func (c *Coordinator) ServeBegin(ctx context.Context, b BeginRequest) (index uin
 // allow that yet. That is usual right after a commit, and only the coordinator learns immediately
 // when the commit's markers are written. It returns false if this broker must make the decision
 // locally.
-func (c *Coordinator) beginAtCoordinator(ctx context.Context, id string, q txn.AddRequest) bool {
+func (c *Coordinator) beginAtCoordinator(ctx context.Context, id string, q txn.AddPartitionsRequest) bool {
 	t, _ := c.o.Quorum.Image().Txn(id)
 	coordinator, known := c.o.Quorum.Leader()
-	if d, err := c.o.Rules.Add(t, q); err == nil && !d.Wait || !known || coordinator == c.o.BrokerID || c.o.Peers == nil {
+	if d, err := c.o.Rules.AddPartitions(t, q); err == nil && !d.Wait || !known || coordinator == c.o.BrokerID || c.o.Peers == nil {
 		return false
 	}
 	asking, cancel := context.WithTimeout(ctx, completionWait)
 	defer cancel()
-	index, err := c.o.Peers.Begin(asking, coordinator, BeginRequest{ID: id, Producer: q.Producer, Partitions: q.Partitions})
+	index, err := c.o.Peers.Begin(asking, coordinator, FirstWriteRequest{ID: id, Producer: q.Producer, Partitions: q.Partitions})
 	return err == nil && c.awaitImage(ctx, q.Partitions, func(im *metadata.Image) bool { return im.Index() >= index }) == nil
 }

@@ -43,7 +43,7 @@ func TestNextTransactionBeginsInTheEntryThatCompletesTheLast(t *testing.T) {
 			for leader, fakeBroker := range leaders {
 				writes.Go(func() {
 					for range 2 {
-						wantError(t, "Begin", leader.Begin(t.Context(), "x-0", p, at[fakeBroker.id-2:][:1]), nil)
+						wantError(t, "Begin", leader.AddPartitionsOnFirstWrite(t.Context(), "x-0", p, at[fakeBroker.id-2:][:1]), nil)
 					}
 				})
 			}

@@ -21,11 +21,11 @@ const (
 	maxDecisions = 50
 )
 
-// Init assigns a producer id and epoch to a transactional id (InitProducerId).
+// InitProducerID assigns a producer id and epoch to a transactional id (InitProducerId).
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Init; txn.ErrBusy, also while
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.InitProducerID; txn.ErrConcurrentTransactions, also while
 // the metadata log's queue is full; txn.ErrTooManyIDs.
-func (c *Coordinator) Init(ctx context.Context, q txn.InitRequest) (txn.Producer, error) {
+func (c *Coordinator) InitProducerID(ctx context.Context, q txn.InitProducerIDRequest) (txn.Producer, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
 	}
@@ -37,37 +37,37 @@ func (c *Coordinator) Init(ctx context.Context, q txn.InitRequest) (txn.Producer
 	return c.decideAndApply(ctx, q.ID, until, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
 		if o, ok := c.rolledBackIDs[q.ID]; ok { // finishFencing may come too late for this producer
-			if d := c.o.Rules.SkipUsedEpochs(t, o, q.NowMillis); !d.Done() {
+			if d := c.o.Rules.SkipUsedEpochs(t, o, q.NowMillis); !d.NeedsNoAction() {
 				d.DecideAgain = true
 				return d, nil
 			}
 		}
-		return c.o.Rules.Init(t, q)
+		return c.o.Rules.InitProducerID(t, q)
 	})
 }
 
 // Abort aborts an open transaction as its timeout would, unless it has changed meanwhile.
 func (c *Coordinator) Abort(ctx context.Context, t *metadata.Txn) error {
-	_, err := c.propose(ctx, txn.Abort(t, c.wallMillis()))
+	_, err := c.propose(ctx, txn.AbortCommand(t, c.wallMillis()))
 	return err
 }
 
-// Add adds partitions to a transaction (AddPartitionsToTxn, AddOffsetsToTxn).
+// AddPartitions adds partitions to a transaction (AddPartitionsToTxn, AddOffsetsToTxn).
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Add; txn.ErrBusy.
-func (c *Coordinator) Add(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.AddPartitions; txn.ErrConcurrentTransactions.
+func (c *Coordinator) AddPartitions(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return err
 	}
-	return c.add(ctx, id, txn.AddRequest{Producer: p, Partitions: partitions})
+	return c.add(ctx, id, txn.AddPartitionsRequest{Producer: p, Partitions: partitions})
 }
 
-// Begin adds partitions that this broker leads to a transaction, on the first write to them
+// AddPartitionsOnFirstWrite adds partitions that this broker leads to a transaction, on the first write to them
 // (transaction version 2). It works on every broker, and returns once the local partitions know the
 // transaction. Its errors are those of Add, except for ErrNotCoordinator.
-func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
-	q := txn.AddRequest{Producer: p, Partitions: partitions, Version: 2}
-	// A write that has waited for the previous transaction's marker is checked twice. As in Verify,
+func (c *Coordinator) AddPartitionsOnFirstWrite(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
+	q := txn.AddPartitionsRequest{Producer: p, Partitions: partitions, Version: 2}
+	// A write that has waited for the previous transaction's marker is checked twice. As in VerifyPartitions,
 	// a successful check on this broker's image is sufficient, because the caller appends with a
 	// guard.
 	if cmp.Or(c.verify(id, p, partitions)...) != nil && !c.beginAtCoordinator(ctx, id, q) {
@@ -78,22 +78,22 @@ func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, part
 	return c.awaitApplied(ctx, id, partitions)
 }
 
-func (c *Coordinator) add(ctx context.Context, id string, q txn.AddRequest) error {
+func (c *Coordinator) add(ctx context.Context, id string, q txn.AddPartitionsRequest) error {
 	until := time.Now().Add(completionWait)
 	if c.addWithCompletion(ctx, id, q, until) {
 		return nil
 	}
 	_, err := c.decideAndApply(ctx, id, until, func(t *metadata.Txn, _ int64) (txn.Decision, error) {
 		q.NowMillis = c.wallMillis()
-		return c.o.Rules.Add(t, q)
+		return c.o.Rules.AddPartitions(t, q)
 	})
 	return err
 }
 
-// Verify checks whether each partition is in the producer's open transaction. It works on every broker, and returns once the local
-// partitions know the transaction. Each result is nil or an error of txn.Rules.Verify. If the check is impossible, it is
-// ErrNotAvailable, or txn.ErrBusy while the metadata log's queue is full.
-func (c *Coordinator) Verify(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) []error {
+// VerifyPartitions checks whether each partition is in the producer's open transaction. It works on every broker, and returns once the local
+// partitions know the transaction. Each result is nil or an error of txn.StateMachine.VerifyPartition. If the check is impossible, it is
+// ErrNotAvailable, or txn.ErrConcurrentTransactions while the metadata log's queue is full.
+func (c *Coordinator) VerifyPartitions(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) []error {
 	errs := c.verify(id, p, partitions)
 	if slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
 		if err := c.confirmImageIsCurrent(ctx); err != nil {
@@ -143,23 +143,23 @@ func (c *Coordinator) verify(id string, p txn.Producer, partitions []metadata.Tx
 	t, _ := c.o.Quorum.Image().Txn(id)
 	errs := make([]error, len(partitions))
 	for i, at := range partitions {
-		errs[i] = c.o.Rules.Verify(t, p, at)
+		errs[i] = c.o.Rules.VerifyPartition(t, p, at)
 	}
 	return errs
 }
 
-// End decides on the outcome of a transaction (EndTxn) and returns the producer's next id and epoch. The markers follow.
+// EndTxn decides on the outcome of a transaction (EndTxn) and returns the producer's next id and epoch. The markers follow.
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.End; txn.ErrBusy,
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.EndTxn; txn.ErrConcurrentTransactions,
 // txn.ErrRecordsLost.
-func (c *Coordinator) End(ctx context.Context, id string, q txn.EndRequest) (txn.Producer, error) {
+func (c *Coordinator) EndTxn(ctx context.Context, id string, q txn.EndTxnRequest) (txn.Producer, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
 	}
 	until := time.Now().Add(completionWait)
 	next, err := c.decideAndApply(ctx, id, until, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
-		d, err := c.o.Rules.End(t, q)
+		d, err := c.o.Rules.EndTxn(t, q)
 		if prepare, decides := d.Command.(metadata.PrepareTxn); decides && prepare.Commit {
 			err = c.makeDurable(ctx, t)
 		}
@@ -185,22 +185,22 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, until time.
 		t, _ := c.o.Quorum.Image().Txn(id)
 		d, err := decide(t, fresh)
 		switch {
-		case err != nil && certain, errors.Is(err, txn.ErrBusy):
+		case err != nil && certain, errors.Is(err, txn.ErrConcurrentTransactions):
 			return txn.Producer{}, err
-		case !certain && (err != nil || d.Done()):
+		case !certain && (err != nil || d.NeedsNoAction()):
 			if err := c.confirmImageIsCurrent(ctx); err != nil {
 				return txn.Producer{}, err
 			}
 			certain = true
 		case d.NeedID:
-			if fresh, err = c.o.IDs.ProducerID(ctx); err != nil {
+			if fresh, err = c.o.IDs.NextProducerID(ctx); err != nil {
 				return txn.Producer{}, unavailable(err)
 			}
 		case d.Wait:
 			if err := c.awaitNewRevision(ctx, id, t.Revision, changed, until); err != nil {
 				return txn.Producer{}, err
 			}
-		case d.Done():
+		case d.NeedsNoAction():
 			return d.Response, nil
 		default:
 			applied, err := c.propose(ctx, d.Command)
@@ -212,7 +212,7 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, until time.
 			}
 		}
 	}
-	return txn.Producer{}, txn.ErrBusy
+	return txn.Producer{}, txn.ErrConcurrentTransactions
 }
 
 // isOnlyBroker reports whether this is the only broker, whose image is therefore always current.
@@ -260,10 +260,10 @@ func (c *Coordinator) proposalResult(err error) (applied bool, _ error) {
 }
 
 // unavailable wraps an error of the metadata log. A full queue is no reason to look for another coordinator, so it becomes
-// txn.ErrBusy: the client backs off and retries.
+// txn.ErrConcurrentTransactions: the client backs off and retries.
 func unavailable(err error) error {
 	if errors.As(err, new(*quorum.BusyError)) {
-		return fmt.Errorf("%w: %w", txn.ErrBusy, err)
+		return fmt.Errorf("%w: %w", txn.ErrConcurrentTransactions, err)
 	}
 	return fmt.Errorf("%w: %w", ErrNotAvailable, err)
 }
@@ -278,7 +278,7 @@ func (c *Coordinator) awaitNewRevision(ctx context.Context, id string, revision 
 		select {
 		case <-changed:
 		case <-limit.C:
-			return txn.ErrBusy
+			return txn.ErrConcurrentTransactions
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -20,7 +20,7 @@ import (
 //
 // Clients can forge producer ids and epochs, so nothing that it finds stops the broker.
 func (c *Coordinator) DetectMetadataRollback(ctx context.Context, im *metadata.Image, firstLocalID int64) {
-	layers := c.o.Set.Layers(im, "")
+	layers := c.o.Set.ConfigLayers(im, "")
 	verified := layers.BrokerBool("transaction.partition.verification.enable")
 	ids := sync.OnceValue(func() map[int64]string { return idsByProducer(im) })
 	ahead := map[string][]replica.LocalLog{}
@@ -42,7 +42,7 @@ func (c *Coordinator) DetectMetadataRollback(ctx context.Context, im *metadata.I
 			local := p.ID >= firstLocalID && p.ID < im.NextProducerID()
 			if l.IsAheadOfMetadata() {
 				t, _ := im.Txn(l.ID)
-				c.rolledBackIDs[l.ID] = txn.RolledBackID{Txn: t, LastUsedEpoch: max(c.rolledBackIDs[l.ID].LastUsedEpoch, l.UsedEpoch(p.LastSequence))}
+				c.rolledBackIDs[l.ID] = txn.RolledBackTransactionalID{Txn: t, LastUsedEpoch: max(c.rolledBackIDs[l.ID].LastUsedEpoch, l.HighestUsedEpoch(p.LastSequence))}
 				ahead[l.ID] = append(ahead[l.ID], log)
 			}
 			if (l.IsAheadOfMetadata() || verified && local) && l.DetectOrphanedTxn(c.isIntact(log), p.LastTimestamp) {
@@ -63,7 +63,7 @@ func idsByProducer(im *metadata.Image) map[int64]string {
 
 // isIntact reports whether a replica was in sync, and its partition has never lost records.
 func (c *Coordinator) isIntact(l replica.LocalLog) bool {
-	m := l.Mark()
+	m := l.IncompleteMark()
 	return slices.Contains(l.Meta.ISR, c.o.BrokerID) && !m.Causes.IndicatesLoss() && m.LossPoint.Epoch == 0
 }
 
@@ -94,22 +94,22 @@ func (c *Coordinator) fenceRolledBackIDs(ctx context.Context, ahead map[string][
 }
 
 func outcomeFromLogs(ctx context.Context, logs []replica.LocalLog, t *metadata.Txn) (commit, known bool) {
-	q, found := txn.OutcomeRecoveryOfOngoing(t), make([][]txn.MarkerEvidence, 1)
+	q, found := txn.NewOutcomeRecoveryForOngoingTxn(t), make([][]txn.MarkerEvidence, 1)
 	for _, l := range logs {
-		_ = searchLog(ctx, l, SearchRequest{Queries: []txn.MarkerQuery{q.MarkerQuery}}, found) // after an error, the log gives no evidence
+		_ = searchLog(ctx, l, MarkerSearchRequest{Queries: []txn.MarkerQuery{q.MarkerQuery}}, found) // after an error, the log gives no evidence
 	}
 	d, known := q.Resolve(found[0])
-	return d.Outcome == metadata.OutcomeCommit, known
+	return d.Outcome == metadata.TxnOutcomeCommit, known
 }
 
-// skipUsedEpochs takes one step of txn.Rules.SkipUsedEpochs, and reports whether no step was left.
-func (c *Coordinator) skipUsedEpochs(ctx context.Context, o txn.RolledBackID) bool {
+// skipUsedEpochs takes one step of txn.StateMachine.SkipUsedEpochs, and reports whether no step was left.
+func (c *Coordinator) skipUsedEpochs(ctx context.Context, o txn.RolledBackTransactionalID) bool {
 	t, _ := c.o.Quorum.Image().Txn(o.Txn.ID)
 	d := c.o.Rules.SkipUsedEpochs(t, o, c.wallMillis())
 	if d.Command != nil {
 		c.reportProposal(c.o.Quorum.ProposeEach(ctx, []metadata.Command{d.Command})[0])
 	}
-	return d.Done()
+	return d.NeedsNoAction()
 }
 
 // finishFencing takes the remaining steps for the rolled-back transactional ids, which had to wait

@@ -20,22 +20,22 @@ const (
 	maxSearchBytes     = 256 << 20
 )
 
-// SearchRequest asks a leader for the markers that show how orphaned transactions have ended.
-type SearchRequest struct {
+// MarkerSearchRequest asks a leader for the markers that show how orphaned transactions have ended.
+type MarkerSearchRequest struct {
 	Queries    []txn.MarkerQuery
 	Partitions []metadata.TxnPartition
 	Recovered  bool // search only what was written before the last metadata recovery
 }
 
-// SearchResponse holds the evidence for each of SearchRequest.Queries.
-type SearchResponse struct {
+// MarkerSearchResponse holds the evidence for each of MarkerSearchRequest.Queries.
+type MarkerSearchResponse struct {
 	Found    [][]txn.MarkerEvidence
 	Complete bool // every partition was searched
 }
 
 // SearchMarkers searches the requested partitions that this broker leads. The request may come from
 // another broker.
-func (c *Coordinator) SearchMarkers(ctx context.Context, q SearchRequest) SearchResponse {
+func (c *Coordinator) SearchMarkers(ctx context.Context, q MarkerSearchRequest) MarkerSearchResponse {
 	found := make([][]txn.MarkerEvidence, len(q.Queries))
 	missing := map[metadata.TxnPartition]bool{}
 	for _, at := range q.Partitions {
@@ -46,7 +46,7 @@ func (c *Coordinator) SearchMarkers(ctx context.Context, q SearchRequest) Search
 			delete(missing, l.At)
 		}
 	}
-	return SearchResponse{Found: found, Complete: len(missing) == 0}
+	return MarkerSearchResponse{Found: found, Complete: len(missing) == 0}
 }
 
 // leadsWithLongestLog reports whether this broker leads a partition, and expects no replica to have
@@ -63,7 +63,7 @@ func (c *Coordinator) leadsWithLongestLog(at metadata.TxnPartition) bool {
 }
 
 // searchLog adds a log's evidence to found. It reads nothing of a log that the producers did not use.
-func searchLog(ctx context.Context, l replica.LocalLog, q SearchRequest, found [][]txn.MarkerEvidence) error {
+func searchLog(ctx context.Context, l replica.LocalLog, q MarkerSearchRequest, found [][]txn.MarkerEvidence) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func searchLog(ctx context.Context, l replica.LocalLog, q SearchRequest, found [
 		err := l.Scan(ctx, from, end, func(b batch.Batch) error {
 			bytes += len(b)
 			for _, s := range byProducer[b.ProducerID()] {
-				s.Read(b)
+				s.ObserveBatch(b)
 			}
 			return nil
 		})
@@ -116,17 +116,17 @@ func relevantQueries(producers []producer.Info, list []txn.MarkerQuery) map[int]
 
 // searchAllLeaders sends the queries to the leaders of all partitions of the cluster, and merges
 // their responses.
-func (c *Coordinator) searchAllLeaders(ctx context.Context, q SearchRequest) SearchResponse {
+func (c *Coordinator) searchAllLeaders(ctx context.Context, q MarkerSearchRequest) MarkerSearchResponse {
 	byBroker := partitionsByLeader(c.o.Quorum.Image())
 	ctx, cancel := c.contextUntilLeaderChange(ctx, evidenceWait, byBroker)
 	defer cancel()
-	responses := make(chan SearchResponse, len(byBroker))
+	responses := make(chan MarkerSearchResponse, len(byBroker))
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	for broker, at := range byBroker {
-		asking.Go(func() { responses <- c.searchOnBroker(ctx, broker, SearchRequest{q.Queries, at, q.Recovered}) })
+		asking.Go(func() { responses <- c.searchOnBroker(ctx, broker, MarkerSearchRequest{q.Queries, at, q.Recovered}) })
 	}
-	all := SearchResponse{Found: make([][]txn.MarkerEvidence, len(q.Queries)), Complete: true}
+	all := MarkerSearchResponse{Found: make([][]txn.MarkerEvidence, len(q.Queries)), Complete: true}
 	for range byBroker {
 		a := <-responses
 		all.Complete = all.Complete && a.Complete
@@ -137,12 +137,12 @@ func (c *Coordinator) searchAllLeaders(ctx context.Context, q SearchRequest) Sea
 	return all
 }
 
-func (c *Coordinator) searchOnBroker(ctx context.Context, broker metadata.BrokerID, q SearchRequest) SearchResponse {
+func (c *Coordinator) searchOnBroker(ctx context.Context, broker metadata.BrokerID, q MarkerSearchRequest) MarkerSearchResponse {
 	switch {
 	case broker == c.o.BrokerID:
 		return c.SearchMarkers(ctx, q)
 	case broker == metadata.NoBroker || c.o.Peers == nil:
-		return SearchResponse{}
+		return MarkerSearchResponse{}
 	}
 	a, err := c.o.Peers.SearchMarkers(ctx, broker, q)
 	if err != nil {

@@ -59,7 +59,7 @@ func (m *markerWriter) isOrphaned(l txn.ProducerView) bool {
 	if err != nil {
 		return false
 	}
-	ends, err := p.Ends(-1)
+	ends, err := p.OffsetBounds(-1)
 	if err != nil || len(m.orphanedAtStartup) == 0 && !recoveredSince(0, ends.Epoch) {
 		return false
 	}
@@ -139,7 +139,7 @@ func (c *Coordinator) recoverOutcomes(ctx context.Context, all []orphanedTxn, be
 	if len(all) == 0 {
 		return nil
 	}
-	q, index := SearchRequest{Recovered: true}, map[txn.MarkerQuery]int{}
+	q, index := MarkerSearchRequest{Recovered: true}, map[txn.MarkerQuery]int{}
 	for _, f := range all {
 		q.Recovered = q.Recovered && f.recovered
 		if _, listed := index[f.MarkerQuery]; !listed {
@@ -165,7 +165,7 @@ func (c *Coordinator) recoverOutcomes(ctx context.Context, all []orphanedTxn, be
 // endOrphanedTxn starts to write the marker of an orphaned transaction. The next scan shows whether
 // the write has succeeded.
 func (c *Coordinator) endOrphanedTxn(f orphanedTxn, d metadata.TxnDecision, known bool) {
-	if g, err := f.part.TxnGuard(d.ProducerID); err != nil || g != f.guard {
+	if g, err := f.part.ProducerTxnState(d.ProducerID); err != nil || g != f.guard {
 		return
 	}
 	if !known && !c.abortsReported[f.openTxn] {
@@ -178,7 +178,7 @@ func (c *Coordinator) endOrphanedTxn(f orphanedTxn, d metadata.TxnDecision, know
 	c.marker.write(f.part, d, &f.guard, int32(min(c.o.Quorum.Term(), math.MaxInt32)), func(err error) {
 		if err == nil {
 			c.o.Logger.Warn("ended an open transaction that was missing from the cluster metadata", "topic", f.part.Topic(),
-				"partition", f.part.Index(), "producer", d.ProducerID, "commit", d.Outcome == metadata.OutcomeCommit,
+				"partition", f.part.Index(), "producer", d.ProducerID, "commit", d.Outcome == metadata.TxnOutcomeCommit,
 				"outcome_known", known)
 		}
 	})

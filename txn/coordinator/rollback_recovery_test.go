@@ -25,7 +25,7 @@ func TestOutcomeRecoveryTimesOutOnUnreachableLeaders(t *testing.T) {
 		go c.endOrphanedTxns(t.Context())
 		wantOpen := func(id int64, want bool) {
 			t.Helper()
-			if g, err := part.TxnGuard(id); err != nil || g.First >= 0 != want {
+			if g, err := part.ProducerTxnState(id); err != nil || g.First >= 0 != want {
 				t.Errorf("producer %d stands at %+v, %v", id, g, err)
 			}
 		}

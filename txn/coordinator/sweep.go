@@ -40,7 +40,7 @@ func (c *Coordinator) sweep(ctx context.Context) {
 			clock.Observe(c.o.Quorum.Image(), c.monotonicNow())
 		case <-abort.C:
 			if c.checkIsCoordinator(ctx) == nil {
-				c.proposeAll(ctx, clock.TimedOut(c.o.Quorum.Image(), c.monotonicNow(), c.wallMillis(), c.o.Rules))
+				c.proposeAll(ctx, clock.AbortCommands(c.o.Quorum.Image(), c.monotonicNow(), c.wallMillis(), c.o.Rules))
 			}
 		case <-ctx.Done():
 			return
@@ -78,7 +78,7 @@ func (c *Coordinator) expireTxnIDs(ctx context.Context) {
 			if c.o.Expiry != nil {
 				rules.Expiry = c.o.Expiry()
 			}
-			expired := c.proposeAll(ctx, rules.ExpiredIDs(c.o.Quorum.Image(), c.o.Cutoff, metadata.MaxTxns))
+			expired := c.proposeAll(ctx, rules.ExpireIDCommands(c.o.Quorum.Image(), c.o.Cutoff, metadata.MaxTxns))
 			c.metrics.expired.Add(float64(expired))
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestInvalidSettingsAreRejected(t *testing.T) {
-	clitest.Tree(configcmd.Command).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(configcmd.Command).ExpectUsageErrors(t, map[string]string{
 		"config get":                         "missing resource",
 		"config get tpoic t":                 "did you mean topic?",
 		"config get broker one":              "not a broker id",
@@ -21,7 +21,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 }
 
 func TestSettingsAreExplainedOffline(t *testing.T) {
-	kctl := clitest.Tree(configcmd.Command)
+	kctl := clitest.CommandTree(configcmd.Command)
 	out, _, status := kctl.Run(t, nil, "config explain retention.ms")
 	if status != exit.OK || !strings.Contains(out, "604800000") {
 		t.Errorf("status %d: %s", status, out)

@@ -10,7 +10,7 @@ import (
 )
 
 func TestDashboardHasEveryQueryFilledIn(t *testing.T) {
-	out, stderr, status := clitest.Tree(metricscmd.Command).Run(t, nil, "metrics dashboard")
+	out, stderr, status := clitest.CommandTree(metricscmd.Command).Run(t, nil, "metrics dashboard")
 	var dashboard struct {
 		Panels []struct {
 			Title, Type string

@@ -8,7 +8,7 @@ import (
 )
 
 func TestConflictingPartitionFlagsAreRejected(t *testing.T) {
-	clitest.Tree(partitioncmd.Command).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(partitioncmd.Command).ExpectUsageErrors(t, map[string]string{
 		"partition reassign t":                    "missing reassignment target",
 		"partition reassign --to 1":               "or use --all",
 		"partition reassign t --all --to 1":       "cannot be used",

@@ -23,8 +23,8 @@ func TestProfilesAreAddedSwitchedAndDeleted(t *testing.T) {
 		{"use two", "two", exit.OK},
 		{"delete two", "", exit.OK},
 	} {
-		out, stderr, status := clitest.Tree(profilecmd.Command).Run(t, env, "profile "+step.line+" -o json")
-		current, _, _ := clitest.Tree(profilecmd.Command).Run(t, env, "profile current -o name")
+		out, stderr, status := clitest.CommandTree(profilecmd.Command).Run(t, env, "profile "+step.line+" -o json")
+		current, _, _ := clitest.CommandTree(profilecmd.Command).Run(t, env, "profile current -o name")
 		if status != step.status || strings.TrimSpace(current) != step.current || strings.Contains(out, "hunter2") {
 			t.Errorf("%s: status %d, current %q: %s%s", step.line, status, current, out, stderr)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestInvalidSchemaCommandsAreRejectedBeforeConnecting(t *testing.T) {
-	clitest.Tree(schemacmd.Command).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(schemacmd.Command).ExpectUsageErrors(t, map[string]string{
 		"schema get":                                 "missing the subject",
 		"schema get s --id 1 --version 2":            "only one of",
 		"schema get --id 0":                          "--id must be",

@@ -22,7 +22,7 @@ func TestDumpDistinguishesIntactAndCorruptFiles(t *testing.T) {
 		if err := os.WriteFile(c.name, []byte(c.content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		out, stderr, status := clitest.Tree(storagecmd.LogCommand).Run(t, nil, "log dump "+c.name)
+		out, stderr, status := clitest.CommandTree(storagecmd.LogCommand).Run(t, nil, "log dump "+c.name)
 		if status != c.status || !strings.Contains(out, c.want) {
 			t.Errorf("%s: status %d: %s%s", c.name, status, out, stderr)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestInvalidTopicChangesAreRejected(t *testing.T) {
-	clitest.Tree(topiccmd.Command).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(topiccmd.Command).ExpectUsageErrors(t, map[string]string{
 		"topic create":                          "missing topic",
 		"topic create t -p 0":                   "--partitions must be at least 1",
 		"topic create t --assignments 0:1 -p 2": "omit -p and -r",

@@ -8,7 +8,7 @@ import (
 )
 
 func TestTxnCommandsRequireFullyIdentifiedTransaction(t *testing.T) {
-	clitest.Tree(txncmd.Command).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(txncmd.Command).ExpectUsageErrors(t, map[string]string{
 		"txn commit --topic t --partition 0":    "--start-offset",
 		"txn commit --topic t --start-offset 0": "--partition",
 		"txn abort":                             "--txn-id",

@@ -180,7 +180,7 @@ func (c *attempt) collectReports(backup *archive.Backup) (notes []kctlmsg.Note) 
 			if !ok {
 				r.PartitionID, r.Failure = id, unreportedReason(t.Partitions[i].Leader, failures)
 			}
-			part, reason := r.ToRange(im)
+			part, reason := r.ToBackupRange(im)
 			backup.Ranges = append(backup.Ranges, part)
 			if !part.Lagging {
 				continue

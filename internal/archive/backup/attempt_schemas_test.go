@@ -17,7 +17,7 @@ func TestBackupContainsTheSchemaOfEveryRecord(t *testing.T) {
 		schemas := metadata.PartitionID{Topic: uuid.UUID{3}}
 		r.apply(metadata.CreateTopic{
 			ID: schemas.Topic, Name: "_schemas", Partitions: [][]metadata.BrokerID{{2}},
-			Configs: map[string]string{config.RegistryOwner: "true"},
+			Configs: map[string]string{config.RegistryOwnerKey: "true"},
 		})
 		r.onStep(func(_ context.Context, to metadata.BrokerID, _ int32) error {
 			if to == 3 {

@@ -18,7 +18,7 @@ import (
 )
 
 func endOf(p *archive.Backup, id metadata.PartitionID) int64 {
-	c, _ := p.RangeOf(id)
+	c, _ := p.PartitionRange(id)
 	return c.End
 }
 
@@ -72,7 +72,7 @@ func TestBackupIsRetriedAfterTxnEndOrLeaderChange(t *testing.T) {
 		"a deposed controller commits": func(r *testCluster, commit metadata.Command) error { return r.propose(commit) },
 		"a leader fails":               func(*testCluster, metadata.Command) error { return errors.New("refused") },
 		"a leader changes": func(r *testCluster, _ metadata.Command) error {
-			return r.propose(metadata.AdoptArchives{Generation: 1, Entries: []metadata.ArchiveAdoption{{PartitionID: data}}})
+			return r.propose(metadata.AdoptArchives{Generation: 1, Entries: []metadata.ImportedArchivePointer{{PartitionID: data}}})
 		},
 		"a partition is added": func(r *testCluster, _ metadata.Command) error {
 			return r.propose(metadata.CreatePartitions{ID: data.Topic, Count: 1, New: [][]metadata.BrokerID{{3}}})
@@ -120,7 +120,7 @@ func TestNoEndOffsetIsChosenWhileTxnMarkerIsLost(t *testing.T) {
 			t.Errorf("got %+v", a.Backup)
 		}
 		d := metadata.UnsyncedTxnsOf(r.image()).Decisions("x", metadata.TxnPartition(data))[0]
-		_, err := r.partition(data).AppendMarker(txn.MarkerBatch(d, 1, 0), replica.MarkerOptions{Epoch: -1, Now: time.Now()})
+		_, err := r.partition(data).AppendTxnMarker(txn.MarkerBatch(d, 1, 0), replica.TxnMarkerOptions{Epoch: -1, Now: time.Now()})
 		r.must(err)
 		if p, _ := r.backUp(); p.Partial || endOf(p, data) != 2 {
 			t.Errorf("with the marker, the cuts are %+v", p.Ranges)
@@ -193,7 +193,7 @@ func TestUnresponsiveLeaderDoesNotBlockBackupAndIsReported(t *testing.T) {
 		r.wantUploadsResumed()
 		for _, id := range []metadata.BrokerID{1, 2} {
 			r.elect(id)
-			if s := r.controller().Status(); s.LastGood != archive.FormatName(good.Name) || len(s.Failed) == 0 {
+			if s := r.controller().Status(); s.LastGood != archive.FormatObjectName(good.Name) || len(s.Failed) == 0 {
 				t.Errorf("controller %d has the status %+v", id, s)
 			}
 		}

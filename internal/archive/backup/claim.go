@@ -20,10 +20,10 @@ func (t *term) claimEmptyStore(ctx context.Context) error {
 	if err != nil || metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone {
 		return err
 	}
-	if err := backupstore.ClaimEmpty(ctx, t.o.Store, im.ClusterID()); err != nil {
+	if err := backupstore.ClaimEmptyStore(ctx, t.o.Store, im.ClusterID()); err != nil {
 		return err
 	}
-	_ = t.writeHeartbeat(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1}) // runHeartbeats retries
+	_ = t.writeHeartbeat(ctx, archive.StoreOwner{Cluster: im.ClusterID(), Generation: 1}) // runHeartbeats retries
 	return t.o.Quorum.Propose(ctx, metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
 }
 
@@ -39,7 +39,7 @@ func (t *term) reclaimStore(ctx context.Context, q kctlmsg.ClaimStoreRequest, a 
 	if metadata.RestoreOf(im).InProgress() {
 		return archive.Rejectedf("a restore is in progress; wait for it to finish, or cancel it")
 	}
-	plan, err := backupstore.PlanClaim(ctx, t.o.Store, im, q.OtherLosesStore)
+	plan, err := backupstore.PlanOwnershipClaim(ctx, t.o.Store, im, q.OtherLosesStore)
 	a.AlreadyOwned, a.Generation = plan.Held, int64(plan.Next.Generation)
 	a.Partitions, a.Notes = len(plan.Adopt), plan.Notes
 	if err != nil || plan.Held || q.DryRun {
@@ -53,7 +53,7 @@ func (t *term) reclaimStore(ctx context.Context, q kctlmsg.ClaimStoreRequest, a 
 	if err := backupstore.CompareAndSwapOwner(ctx, t.o.Store, plan.Previous, plan.Next); err != nil {
 		return err
 	}
-	if err := backupstore.WriteOrigin(ctx, t.o.Store, plan.Origin); err != nil {
+	if err := backupstore.WriteGenerationOrigin(ctx, t.o.Store, plan.Origin); err != nil {
 		return err
 	}
 	for entries := range slices.Chunk(plan.Adopt, adoptionsPerCommand) {
@@ -69,7 +69,7 @@ func (t *term) reclaimStore(ctx context.Context, q kctlmsg.ClaimStoreRequest, a 
 	t.mu.Lock()
 	t.setFailedLocked(nil)
 	t.mu.gcError = ""
-	t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.ArchiveGC, Owner: t}, nil)
+	t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindArchiveGC, Owner: t}, nil)
 	t.mu.Unlock()
 	t.o.Logger.Info("claimed the object store", "generation", held.Generation, "partitions", len(plan.Adopt))
 	if q.OtherLosesStore {

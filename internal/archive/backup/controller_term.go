@@ -53,7 +53,7 @@ type term struct {
 	ended        <-chan struct{}
 	collector    *gc.Collector
 	checker      *repair.Checker
-	census       *repair.KeyCensus
+	census       *repair.EncryptionKeyCounter
 	checkedClaim metadata.StoreOwnership // the claim for which runBackups last requested an integrity check
 	jobs         chan *job
 	// writing is a lock that is held from reading a backup's metadata image until its PUT returns,
@@ -61,7 +61,7 @@ type term struct {
 	writing tasks.Semaphore
 	stale   atomic.Bool // the backups must be listed again
 	warned  atomic.Bool // the warning about unencrypted password hashes has been logged
-	key     storereader.KeyCheck
+	key     storereader.EncryptionKeyCheck
 	// unclaimed indicates that the cluster had no claim on the store when a backup last failed.
 	unclaimed atomic.Bool
 
@@ -90,7 +90,7 @@ type job struct {
 func newTerm(s *Service, ended <-chan struct{}) *term {
 	t := &term{
 		Service: s, number: s.o.Quorum.Term(), ended: ended, jobs: make(chan *job, maxJobs/4),
-		writing: make(tasks.Semaphore, 1), census: repair.NewKeyCensus(s.o.Store, s.o.Encrypted, s.o.Wall),
+		writing: make(tasks.Semaphore, 1), census: repair.NewEncryptionKeyCounter(s.o.Store, s.o.Encrypted, s.o.Wall),
 	}
 	t.collector = gc.New(gc.Options{
 		Store: s.o.Store, Image: t.image, WriteInterim: t.writeInterim, Wall: s.o.Wall, Now: s.o.Now,
@@ -101,7 +101,7 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 		},
 	})
 	t.checker = repair.New(repair.Options{
-		Store: s.o.Store, Image: t.image, Scan: t.collector.Scan, Repair: t.requestRepair, Compacted: s.compacted, Now: s.o.Wall,
+		Store: s.o.Store, Image: t.image, Scan: t.collector.ScanBackups, Repair: t.requestRepair, Compacted: s.compacted, Now: s.o.Wall,
 		RetryBackoff: s.taskInterval, Logger: s.o.Logger, OnRepaired: func(n int) { s.metrics.repaired.Add(float64(n)) },
 	})
 	t.stale.Store(true)
@@ -140,7 +140,7 @@ func (t *term) runBackups(ctx context.Context) {
 		select {
 		case j := <-t.jobs:
 			j.err = j.run(ctx, j)
-			t.census.Request()
+			t.census.RequestCount()
 			close(j.done)
 		case <-poll.C:
 			claim := metadata.ArchivesOf(t.o.Quorum.Image()).Ownership()
@@ -193,7 +193,7 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 		// which must not stop the backups.
 		return min(interval-age, timeutil.UntilTick(time.Now(), pollInterval)), nil
 	}
-	return 0, t.createBackup(ctx, false, repair.DepthSuspects, new(kctlmsg.CreatedBackup))
+	return 0, t.createBackup(ctx, false, repair.CheckDepthSuspectPartitions, new(kctlmsg.CreatedBackup))
 }
 
 // checkAfterNewClaim requests an integrity check when the term begins, after a claim, and after a
@@ -206,16 +206,16 @@ func (t *term) checkAfterNewClaim() {
 	}
 	if claim != t.checkedClaim {
 		t.checkedClaim = claim
-		t.checker.Request(repair.DepthListing)
-		t.census.Request()
+		t.checker.RequestCheck(repair.CheckDepthListAndSample)
+		t.census.RequestCount()
 	}
 }
 
 // awaitCheck requests an integrity check, and waits for at most checkTimeout until the check has
 // repaired what it can.
-func (t *term) awaitCheck(ctx context.Context, depth repair.Depth) {
+func (t *term) awaitCheck(ctx context.Context, depth repair.CheckDepth) {
 	select {
-	case <-t.checker.Request(depth):
+	case <-t.checker.RequestCheck(depth):
 	case <-time.After(checkTimeout):
 	case <-ctx.Done():
 	}
@@ -251,7 +251,7 @@ func (t *term) scanBackups(ctx context.Context) error {
 	t.mu.Lock()
 	t.mu.last = archive.BackupHeader{}
 	t.mu.Unlock()
-	l, err := t.collector.Scan(ctx)
+	l, err := t.collector.ScanBackups(ctx)
 	if err != nil {
 		return err
 	}
@@ -260,7 +260,7 @@ func (t *term) scanBackups(ctx context.Context) error {
 	for _, h := range l.Headers {
 		t.recordBackupLocked(h)
 	}
-	t.setFailedLocked(backupstore.Describe(t.mu.last).Lagging)
+	t.setFailedLocked(backupstore.HeaderToMessage(t.mu.last).Lagging)
 	return nil
 }
 
@@ -281,13 +281,13 @@ func (t *term) runGarbageCollection(ctx context.Context) {
 		if metadata.ArchivesOf(t.o.Quorum.Image()).Ownership().State == metadata.OwnershipNone {
 			continue
 		}
-		t.awaitCheck(ctx, repair.DepthListing)
+		t.awaitCheck(ctx, repair.CheckDepthListAndSample)
 		err := t.collector.Collect(ctx)
-		t.census.Request()
-		if errors.Is(err, gc.ErrRestoring) || ctx.Err() != nil {
+		t.census.RequestCount()
+		if errors.Is(err, gc.ErrRestoreInProgress) || ctx.Err() != nil {
 			err = nil
 		}
-		t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.ArchiveGC, Owner: t}, err)
+		t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindArchiveGC, Owner: t}, err)
 		text := ""
 		if err != nil {
 			t.o.Logger.Warn("garbage collection in the object store failed", "err", err)
@@ -321,7 +321,7 @@ func (t *term) setFailedLocked(notes []kctlmsg.Note) {
 		err = errors.New("the last backup is partial; `kctl backup status` lists the partitions with missing records")
 	}
 	t.unclaimed.Store(err != nil && !t.hasClaim())
-	t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Backups, Owner: failedBackup{t}}, err)
+	t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindBackups, Owner: failedBackup{t}}, err)
 }
 
 func (t *term) hasClaim() bool {
@@ -331,15 +331,17 @@ func (t *term) hasClaim() bool {
 // failedBackup is the owner, in the failure tracker, of the failure of a term's last backup.
 type failedBackup struct{ t *term }
 
-// Ended reports whether the term is over, or the cluster has taken the store over since.
-func (f failedBackup) Ended() bool { return f.t.Ended() || f.t.unclaimed.Load() && f.t.hasClaim() }
+// MirroringEnded reports whether the term is over, or the cluster has taken the store over since.
+func (f failedBackup) MirroringEnded() bool {
+	return f.t.MirroringEnded() || f.t.unclaimed.Load() && f.t.hasClaim()
+}
 
-// Ended reports whether the controller's Raft term is over.
-func (t *term) Ended() bool { return !t.isCurrent() }
+// MirroringEnded reports whether the controller's Raft term is over.
+func (t *term) MirroringEnded() bool { return !t.isCurrent() }
 
 func (t *term) status() (s kctlmsg.BackupStatus) {
-	t.checker.FillStatus(t.o.Quorum.Image(), &s)
-	s.Encryption = t.census.Last()
+	t.checker.FillBackupStatus(t.o.Quorum.Image(), &s)
+	s.Encryption = t.census.LastResult()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.Failed, s.GCError = slices.Clone(t.mu.failed), t.mu.gcError

@@ -69,7 +69,7 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		r.set("karst.backup.interval.ms", "0")
 		r.wantBackups(time.Minute, 1+1) // the newest stays
 		s, left := r.controller().Status(), r.backups()
-		if archive.FormatName(left[0].Name) != kept.Backup.Name || s.LastGoodMs != left[1].TimeMillis || s.GCError != "" {
+		if archive.FormatObjectName(left[0].Name) != kept.Backup.Name || s.LastGoodMs != left[1].TimeMillis || s.GCError != "" {
 			t.Errorf("the status is %+v, and the store has %+v", s, left)
 		}
 		_, err = r.controller().Delete(r.t.Context(), kctlmsg.DeleteBackupRequest{Backup: s.LastGood})
@@ -83,13 +83,13 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 
 func TestBackupsResumeAfterAnOutage(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
-		r.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.OpPut)
 		r.wantBackups(5*time.Minute, 1)
 		s, signs := r.controller().Status(), int(5*time.Minute/backupstore.HeartbeatInterval)
-		if !strings.Contains(fmt.Sprint(s.Failed), "away") || r.store.Requests(objstore.Put) > 20+signs {
-			t.Errorf("after %d PUTs, the status is %+v", r.store.Requests(objstore.Put), s)
+		if !strings.Contains(fmt.Sprint(s.Failed), "away") || r.store.RequestCount(objstore.OpPut) > 20+signs {
+			t.Errorf("after %d PUTs, the status is %+v", r.store.RequestCount(objstore.OpPut), s)
 		}
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		for range 60 {
 			if len(r.backups()) == 1 {
 				time.Sleep(time.Second)
@@ -152,7 +152,7 @@ func TestNoBackupWithoutATopicOrTheStore(t *testing.T) {
 			t.Errorf("the cuts are %+v", p.Ranges)
 		}
 		r.once(3, stepUpload, func() {
-			r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{8}, Generation: 2}.Encode())
+			r.store.SetRawObject(archive.OwnerKey, archive.StoreOwner{Cluster: uuid.UUID{8}, Generation: 2}.Encode())
 		})
 		if _, err := r.create(false); !errors.As(err, new(*archive.RejectedError)) || len(r.backups()) != 1 {
 			t.Errorf("after a take-over, got %v and %d backups", err, len(r.backups()))
@@ -165,7 +165,7 @@ func TestUnencryptedPasswordHashesCauseAWarning(t *testing.T) {
 		if _, a := r.backUp(); a.Notes != nil || r.controller().Status().HashesUnencrypted {
 			t.Errorf("without users, got %v", a.Notes)
 		}
-		c, err := scram.Derive(scram.SHA256, "secret", []byte("0123456789abcdef"), 4096)
+		c, err := scram.DeriveCredential(scram.SHA256, "secret", []byte("0123456789abcdef"), 4096)
 		r.must(err)
 		r.apply(metadata.AlterSecurity{Put: []metadata.SecurityRecord{metadata.SCRAMCredential{User: "alice", Credential: c}}})
 		_, a := r.backUp()
@@ -186,14 +186,14 @@ func TestStoreIsReclaimedAfterMetadataRecovery(t *testing.T) {
 		claim := func(dry bool) (kctlmsg.ClaimStoreResponse, error) {
 			return r.controller().Claim(r.t.Context(), kctlmsg.ClaimStoreRequest{DryRun: dry})
 		}
-		if a, err := claim(true); err != nil || a.Generation != 2 || metadata.StampOf(r.image()).Generation != 1 {
+		if a, err := claim(true); err != nil || a.Generation != 2 || metadata.ArchiveVersionOf(r.image()).Generation != 1 {
 			t.Errorf("a dry run gave %+v, %v", a, err)
 		}
-		r.store.SetFault(objstoretest.Fault{LoseResponse: true}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{LoseResponse: true}, objstore.OpPut)
 		if _, err := claim(false); err == nil {
 			t.Error("a claim succeeded without the store")
 		}
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		for _, already := range []bool{false, true} {
 			if a, err := claim(false); err != nil || a.AlreadyOwned != already || a.Generation != 3 {
 				t.Errorf("the claim gave %+v, %v", a, err)
@@ -207,9 +207,9 @@ func TestStoreIsReclaimedAfterMetadataRecovery(t *testing.T) {
 
 func TestEmptyPrefixCanBeClaimedAfterACancelledTakeOver(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
-		cancelled := metadata.Restore{WholeCluster: true, Generation: 1, Phase: metadata.RestoreCancelled}
+		cancelled := metadata.Restore{WholeCluster: true, Generation: 1, Phase: metadata.RestorePhaseCancelled}
 		r.apply(metadata.AlterRestore{Restore: cancelled, With: []metadata.Command{metadata.ReleaseStoreOwnership{}}})
-		r.store.SetRaw(archive.OwnerKey, nil)
+		r.store.SetRawObject(archive.OwnerKey, nil)
 		if _, err := r.create(false); !strings.Contains(fmt.Sprint(err), "an empty prefix on the brokers and claim it") {
 			t.Errorf("without a claim, got %v", err)
 		}
@@ -237,8 +237,8 @@ func TestGCWorksWithTheShortestRetention(t *testing.T) {
 		r.backUp()
 		r.backUp()
 		r.wantBackups(time.Minute, 1)
-		if s := r.controller().Status(); s.GCError != "" || len(r.store.Names()) > 4 {
-			t.Errorf("the status is %+v, and the store has %v", s, r.store.Names())
+		if s := r.controller().Status(); s.GCError != "" || len(r.store.ObjectNames()) > 4 {
+			t.Errorf("the status is %+v, and the store has %v", s, r.store.ObjectNames())
 		}
 	}, "karst.backup.retention.ms", "1", "karst.store.sweep.interval.ms", "1000")
 }
@@ -246,18 +246,18 @@ func TestGCWorksWithTheShortestRetention(t *testing.T) {
 func TestOwnerWritesHeartbeatsUntilItIsReplaced(t *testing.T) {
 	inBubble(t, func(r *testCluster) {
 		time.Sleep(time.Minute)
-		if _, err := backupstore.WatchOwner(r.t.Context(), r.store, nil); !errors.Is(err, backupstore.ErrOwnerAlive) {
+		if _, err := backupstore.WatchOwnerHeartbeat(r.t.Context(), r.store, nil); !errors.Is(err, backupstore.ErrOwnerAlive) {
 			t.Errorf("the watch of an idle owner gives %v", err)
 		}
-		puts, gets := r.store.Requests(objstore.Put), r.store.Requests(objstore.Get)
+		puts, gets := r.store.RequestCount(objstore.OpPut), r.store.RequestCount(objstore.OpGet)
 		time.Sleep(10 * time.Minute)
-		puts, gets = r.store.Requests(objstore.Put)-puts, r.store.Requests(objstore.Get)-gets
+		puts, gets = r.store.RequestCount(objstore.OpPut)-puts, r.store.RequestCount(objstore.OpGet)-gets
 		if dollars := (float64(puts)*0.005 + float64(gets)*0.0004) / 1000 * 6 * 24 * 31; dollars > 2 {
 			t.Errorf("%d PUTs and %d GETs in ten minutes cost $%.2f a month", puts, gets, dollars)
 		}
 		synctest.Wait() // for a heartbeat that is due at this very moment
-		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xf}, Generation: 2}.Encode())
-		if _, err := backupstore.WatchOwner(r.t.Context(), r.store, nil); err != nil {
+		r.store.SetRawObject(archive.OwnerKey, archive.StoreOwner{Cluster: uuid.UUID{0xf}, Generation: 2}.Encode())
+		if _, err := backupstore.WatchOwnerHeartbeat(r.t.Context(), r.store, nil); err != nil {
 			t.Errorf("the watch of a replaced owner gives %v", err)
 		}
 	}, "karst.backup.interval.ms", "0")
@@ -274,19 +274,19 @@ func TestIntactBackupIsKeptWhileNewerOnesAreCorrupt(t *testing.T) {
 			}
 			for _, p := range made[2:] {
 				cut := slices.IndexFunc(p.Ranges, func(c archive.BackupRange) bool { return c.PartitionID == data })
-				c, name := archive.Catalog{End: 1}, archive.NewName(p.Image, 1)
-				c.DataObjects = []archive.DataObject{{Name: archive.NewName(p.Image, 2), End: 1, Bytes: 99, IndexBytes: 99}} // it is lost
+				c, name := archive.Catalog{End: 1}, archive.NewObjectName(p.Image, 1)
+				c.DataObjects = []archive.DataObject{{Name: archive.NewObjectName(p.Image, 2), End: 1, Bytes: 99, IndexBytes: 99}} // it is lost
 				object, pointer, err := c.Encode(data, name)
 				r.must(err)
-				r.store.SetRaw(archive.CatalogKey(data, name), object)
+				r.store.SetRawObject(archive.CatalogKey(data, name), object)
 				p.Ranges[cut].Pointer = pointer
 				object, err = p.Encode()
 				r.must(err)
-				r.store.SetRaw(archive.BackupKey(p.Name), object)
+				r.store.SetRawObject(archive.BackupKey(p.Name), object)
 			}
 			for _, id := range []metadata.BrokerID{2, 3} {
 				r.wantBackups(time.Minute, 2)
-				if s := r.controller().Status(); s.LastGood != archive.FormatName(made[1].Name) || s.CorruptBackups != 1 {
+				if s := r.controller().Status(); s.LastGood != archive.FormatObjectName(made[1].Name) || s.CorruptBackups != 1 {
 					t.Errorf("with %d damaged backups, the status is %+v", corrupt, s)
 				}
 				r.elect(id)
@@ -309,12 +309,12 @@ func TestClaimAbandonsTheBackupsOfTheOtherCluster(t *testing.T) {
 			p.Name.Generation, p.Cluster = 2, c.other
 			object, err := p.Encode()
 			r.must(err)
-			r.store.SetRaw(archive.BackupKey(p.Name), object)
-			r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: c.other, Generation: 2}.Encode())
+			r.store.SetRawObject(archive.BackupKey(p.Name), object)
+			r.store.SetRawObject(archive.OwnerKey, archive.StoreOwner{Cluster: c.other, Generation: 2}.Encode())
 			_, err = r.controller().Claim(r.t.Context(), kctlmsg.ClaimStoreRequest{OtherLosesStore: true})
 			r.must(err)
 			if c.originLost {
-				r.store.SetRaw(archive.OriginKey(3), nil)
+				r.store.SetRawObject(archive.OriginKey(3), nil)
 			}
 			time.Sleep(time.Minute) // both backups have expired
 			v, err := r.controller().Verify(r.t.Context(), kctlmsg.VerifyBackupRequest{})

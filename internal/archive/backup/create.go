@@ -34,13 +34,13 @@ const (
 
 // createBackup makes a backup. It returns an error only if nothing was written: a partial backup is
 // not an error. It first runs an integrity check of the given depth.
-func (t *term) createBackup(ctx context.Context, keep bool, depth repair.Depth, a *kctlmsg.CreatedBackup) error {
+func (t *term) createBackup(ctx context.Context, keep bool, depth repair.CheckDepth, a *kctlmsg.CreatedBackup) error {
 	if err := t.prepareStore(ctx); err != nil {
 		return err
 	}
 	im, err := t.imageIfOwner(ctx)
 	if storereader.IsMissingOrCorrupt(err) || errors.As(err, new(*archive.RejectedError)) {
-		t.awaitCheck(ctx, repair.DepthSuspects) // rewrites a lost owner object
+		t.awaitCheck(ctx, repair.CheckDepthSuspectPartitions) // rewrites a lost owner object
 		im, err = t.imageIfOwner(ctx)
 	}
 	switch {
@@ -51,7 +51,7 @@ func (t *term) createBackup(ctx context.Context, keep bool, depth repair.Depth, 
 	case !t.enabled(im):
 		return archive.Rejectedf("no topics are enabled for backup; set karst.backup=true on the brokers or on a topic")
 	}
-	if depth > repair.DepthSuspects || !t.checker.IsClean(im) {
+	if depth > repair.CheckDepthSuspectPartitions || !t.checker.IsArchiveVerifiedIntact(im) {
 		t.setProgress("checking for missing objects", -1)
 		t.awaitCheck(ctx, depth)
 	}
@@ -70,7 +70,7 @@ func (t *term) createBackup(ctx context.Context, keep bool, depth repair.Depth, 
 		}
 	}
 	if !a.Backup.Partial && t.status().SampledMs == 0 { // sample the first backup now, and not in an hour
-		t.awaitCheck(ctx, repair.DepthListing)
+		t.awaitCheck(ctx, repair.CheckDepthListAndSample)
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *kctlmsg.Cr
 		t.setProgress("retrying, because the backup would be partial", -1)
 		return nil
 	}
-	notes = append(t.checker.IncompleteReasons(backup), notes...)
+	notes = append(t.checker.IncompleteBackupReasons(backup), notes...)
 	backup.Partial = len(notes) > 0
 	if err := t.writeBackup(ctx, backup, keep); err != nil {
 		return err
@@ -142,7 +142,7 @@ func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *kctlmsg.Cr
 		t.checker.RecordBackup(backup.BackupHeader)
 	}
 	t.recordFailure(notes)
-	a.Backup = new(backupstore.Describe(backup.BackupHeader))
+	a.Backup = new(backupstore.HeaderToMessage(backup.BackupHeader))
 	if backup.Partial {
 		a.Backup.Lagging = notes
 	}
@@ -171,11 +171,11 @@ func (t *term) writeBackup(ctx context.Context, p *archive.Backup, keep bool) er
 	if err := t.writeDeletions(ctx); err != nil {
 		return err
 	}
-	return t.putBackup(ctx, p, metadata.StampOf(p.Image), keep)
+	return t.putBackup(ctx, p, metadata.ArchiveVersionOf(p.Image), keep)
 }
 
 // putBackup gives a backup its name and expiry, and stores it in the object store.
-func (t *term) putBackup(ctx context.Context, p *archive.Backup, stamp metadata.Stamp, keep bool) error {
+func (t *term) putBackup(ctx context.Context, p *archive.Backup, stamp metadata.ArchiveVersion, keep bool) error {
 	im, err := t.imageIfOwner(ctx)
 	if err != nil {
 		return err
@@ -183,7 +183,7 @@ func (t *term) putBackup(ctx context.Context, p *archive.Backup, stamp metadata.
 		return archive.Rejectedf("the ownership of the object store changed during the backup")
 	}
 	p.Name = archive.NewBackupName(p.Image, p.TimeMillis, rand.Uint64())
-	p.Name.Stamp, p.Cluster, p.Defaults = stamp, im.ClusterID(), t.topicDefaults(p.Image)
+	p.Name.ArchiveVersion, p.Cluster, p.Defaults = stamp, im.ClusterID(), t.topicDefaults(p.Image)
 	retention := t.settings(im).BackupRetention
 	if p.Interim {
 		retention = max(retention, minInterimRetention)
@@ -195,8 +195,8 @@ func (t *term) putBackup(ctx context.Context, p *archive.Backup, stamp metadata.
 	if err != nil {
 		return err
 	}
-	if err := t.o.Store.Put(ctx, archive.BackupKey(p.Name), objstore.Bytes(object)); err != nil {
-		t.collector.RecordUnconfirmed(p)
+	if err := t.o.Store.Put(ctx, archive.BackupKey(p.Name), objstore.BytesBody(object)); err != nil {
+		t.collector.RecordUnconfirmedBackup(p)
 		return err
 	}
 	t.collector.RecordBackup(p.Name)
@@ -207,7 +207,7 @@ func (t *term) putBackup(ctx context.Context, p *archive.Backup, stamp metadata.
 		t.o.Logger.Warn(unencryptedWarning)
 	}
 	if !p.Interim {
-		t.o.Logger.Info("wrote a backup", "backup", archive.FormatName(p.Name), "partial", p.Partial)
+		t.o.Logger.Info("wrote a backup", "backup", archive.FormatObjectName(p.Name), "partial", p.Partial)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ import (
 
 // recordDeletedTopics makes sure that the backups of deleted topics get written, until ctx ends.
 func (s *Service) recordDeletedTopics(ctx context.Context) {
-	work := taskhealth.Task{Kind: taskhealth.Backups, Name: "the backup of a deleted topic", Grace: taskhealth.FailoverGrace}
+	work := taskhealth.Task{Kind: taskhealth.KindBackups, Name: "the backup of a deleted topic", Grace: taskhealth.FailoverGrace}
 	backoff := timeutil.Backoff{First: pollInterval, Max: 10 * time.Second}
 	for ctx.Err() == nil {
 		select {
@@ -72,7 +72,7 @@ func (s *Service) unrecordedDeletions(ctx context.Context) ([]deletedTopic, erro
 	all, im := s.o.Deleted.list(), s.o.Quorum.Image()
 	for i, d := range all {
 		if im.Index() < d.before.Index() || metadata.ArchivesOf(im).Ownership() == metadata.ArchivesOf(d.before).Ownership() {
-			from := archive.BackupsPrefix + archive.FormatName(metadata.ObjectName{Stamp: d.stamp()})
+			from := archive.BackupsPrefix + archive.FormatObjectName(metadata.ObjectName{ArchiveVersion: d.stamp()})
 			later, _, err := s.o.Store.ListAfter(ctx, archive.BackupsPrefix, from)
 			if err != nil || !slices.ContainsFunc(later, isBackupObject) {
 				return all[i:], err
@@ -84,7 +84,7 @@ func (s *Service) unrecordedDeletions(ctx context.Context) ([]deletedTopic, erro
 }
 
 func isBackupObject(o objstore.Object) bool {
-	k, ok := archive.ParseKey(o.Name)
+	k, ok := archive.ParseObjectKey(o.Name)
 	return ok && k.Kind == archive.KindBackup
 }
 

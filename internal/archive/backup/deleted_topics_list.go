@@ -17,10 +17,10 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// DeletedTopics lists the deletions of archived topics whose backups may not be in the store yet.
+// PendingTopicDeletions lists the deletions of archived topics whose backups may not be in the store yet.
 // Each deletion is saved in a file, because the store may be unavailable for longer than the
 // metadata log is retained.
-type DeletedTopics struct {
+type PendingTopicDeletions struct {
 	dir   string // empty for a broker without a disk
 	wall  func() time.Time
 	added chan struct{}
@@ -38,17 +38,17 @@ type deletedTopic struct {
 	before *metadata.Image
 }
 
-func (d deletedTopic) stamp() metadata.Stamp {
-	return metadata.Stamp{Generation: metadata.StampOf(d.before).Generation, Index: d.index}
+func (d deletedTopic) stamp() metadata.ArchiveVersion {
+	return metadata.ArchiveVersion{Generation: metadata.ArchiveVersionOf(d.before).Generation, Index: d.index}
 }
 
 const deletionFile = "%d-%d.image"
 
 func (d deletedTopic) file() string { return fmt.Sprintf(deletionFile, d.index, d.millis) }
 
-// OpenDeletedTopics reads the list from dir. After an error, the result has what could be read.
-func OpenDeletedTopics(dir string, wall func() time.Time) (*DeletedTopics, error) {
-	l := &DeletedTopics{dir: dir, wall: wall, added: make(chan struct{}, 1)}
+// OpenPendingTopicDeletions reads the list from dir. After an error, the result has what could be read.
+func OpenPendingTopicDeletions(dir string, wall func() time.Time) (*PendingTopicDeletions, error) {
+	l := &PendingTopicDeletions{dir: dir, wall: wall, added: make(chan struct{}, 1)}
 	entries, failed := os.ReadDir(dir)
 	if errors.Is(failed, fs.ErrNotExist) {
 		return l, nil
@@ -73,7 +73,7 @@ func OpenDeletedTopics(dir string, wall func() time.Time) (*DeletedTopics, error
 
 // Observe is the callback for quorum.Options.OnDeletion. It ignores a topic without an archive, and
 // one that a restore has not finished.
-func (l *DeletedTopics) Observe(index uint64, before *metadata.Image, t *metadata.Topic) {
+func (l *PendingTopicDeletions) Observe(index uint64, before *metadata.Image, t *metadata.Topic) {
 	archives := metadata.ArchivesOf(before)
 	if archives.Ownership().State != metadata.OwnershipHeld || beingRestored(before)[t.ID] {
 		return
@@ -86,7 +86,7 @@ func (l *DeletedTopics) Observe(index uint64, before *metadata.Image, t *metadat
 	}
 }
 
-func (l *DeletedTopics) add(d deletedTopic) {
+func (l *PendingTopicDeletions) add(d deletedTopic) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	byIndex := func(a, b deletedTopic) int { return cmp.Compare(a.index, b.index) }
@@ -96,14 +96,14 @@ func (l *DeletedTopics) add(d deletedTopic) {
 	}
 }
 
-func (l *DeletedTopics) list() []deletedTopic {
+func (l *PendingTopicDeletions) list() []deletedTopic {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.mu.list)
 }
 
 // save writes the files that are missing.
-func (l *DeletedTopics) save() error {
+func (l *PendingTopicDeletions) save() error {
 	l.files.Lock()
 	defer l.files.Unlock()
 	for _, d := range l.list() {
@@ -122,7 +122,7 @@ func (l *DeletedTopics) save() error {
 	return nil
 }
 
-func (l *DeletedTopics) forget(d deletedTopic) {
+func (l *PendingTopicDeletions) forget(d deletedTopic) {
 	l.files.Lock()
 	defer l.files.Unlock()
 	if l.dir != "" {

@@ -12,7 +12,7 @@ import (
 )
 
 // runHeartbeats shows other clusters that the store's owner is running, until ctx ends; see
-// backupstore.WatchOwner. It uses no Raft barrier, because the heartbeat of a deposed controller is
+// backupstore.WatchOwnerHeartbeat. It uses no Raft barrier, because the heartbeat of a deposed controller is
 // equally good evidence of that.
 func (t *term) runHeartbeats(ctx context.Context) {
 	backoff := timeutil.Backoff{First: pollInterval, Max: backupstore.HeartbeatInterval}
@@ -22,10 +22,10 @@ func (t *term) runHeartbeats(ctx context.Context) {
 		if im := t.o.Quorum.Image(); metadata.ArchivesOf(im).Ownership().State == metadata.OwnershipHeld {
 			delay = backupstore.HeartbeatInterval
 			if storereader.CheckOwner(ctx, t.o.Store, im) == nil { // the uploads report this error
-				err = t.writeHeartbeat(ctx, archive.OwnerOf(im))
+				err = t.writeHeartbeat(ctx, archive.ExpectedStoreOwner(im))
 			}
 		}
-		t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.StoreHeartbeat, Owner: t, Grace: taskhealth.FailoverGrace}, err)
+		t.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindStoreHeartbeat, Owner: t, Grace: taskhealth.FailoverGrace}, err)
 		if err == nil {
 			failures = 0
 		} else {
@@ -35,6 +35,6 @@ func (t *term) runHeartbeats(ctx context.Context) {
 	}
 }
 
-func (t *term) writeHeartbeat(ctx context.Context, owner archive.Owner) error {
-	return backupstore.WriteHeartbeat(ctx, t.o.Store, archive.Heartbeat{Owner: owner, TimeMillis: t.o.Wall().UnixMilli()})
+func (t *term) writeHeartbeat(ctx context.Context, owner archive.StoreOwner) error {
+	return backupstore.WriteHeartbeat(ctx, t.o.Store, archive.OwnerHeartbeat{StoreOwner: owner, TimeMillis: t.o.Wall().UnixMilli()})
 }

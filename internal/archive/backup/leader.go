@@ -39,17 +39,17 @@ var errNoAttempt = errors.New("the broker abandoned this backup attempt")
 
 // Uploader uploads the partitions that this broker leads.
 type Uploader interface {
-	// Backlog returns how many bytes of backed-up partitions wait for upload: in total, and in the
+	// BacklogBytes returns how many bytes of backed-up partitions wait for upload: in total, and in the
 	// partition that has most.
-	Backlog() (total, largest int64)
-	// Pause keeps periodic uploads of backed-up partitions from starting until resume is called.
-	Pause() (resume func())
-	// UploadTo uploads each partition exactly up to its target offset. It returns an error, or nil,
+	BacklogBytes() (total, largest int64)
+	// PauseBackupUploads keeps periodic uploads of backed-up partitions from starting until resume is called.
+	PauseBackupUploads() (resume func())
+	// UploadToOffsets uploads each partition exactly up to its target offset. It returns an error, or nil,
 	// for each target.
-	UploadTo(context.Context, []archive.UploadTarget) []error
-	// Repair uploads lost data objects again from this broker's replica, which need not be the
+	UploadToOffsets(context.Context, []archive.UploadTarget) []error
+	// ReuploadLostObjects uploads lost data objects again from this broker's replica, which need not be the
 	// leader. It returns those that it has stored under their original names.
-	Repair(context.Context, archive.RepairRequest) ([]metadata.ObjectName, error)
+	ReuploadLostObjects(context.Context, archive.RepairRequest) ([]metadata.ObjectName, error)
 }
 
 // leader performs a broker's part of a backup attempt, for the partitions that the broker leads.
@@ -151,7 +151,7 @@ func (l *leader) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAn
 	if err != nil {
 		a.Failure = err.Error()
 	} else if q.GetStep() == stepBacklog || q.GetStep() == stepUpload && !a.GetUploaded() {
-		a.BacklogBytes, a.LargestBacklogBytes = l.o.Uploads.Backlog()
+		a.BacklogBytes, a.LargestBacklogBytes = l.o.Uploads.BacklogBytes()
 	}
 	return a
 }
@@ -196,7 +196,7 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 // controller may be gone.
 func (l *leader) beginAttempt(ctx context.Context, id uint64) error {
 	c := &leaderAttempt{
-		id: id, resume: l.o.Uploads.Pause(), parts: l.ledPartitions(), called: make(chan struct{}, 1),
+		id: id, resume: l.o.Uploads.PauseBackupUploads(), parts: l.ledPartitions(), called: make(chan struct{}, 1),
 		upload: make(chan struct{}), abandoned: make(chan struct{}), done: make(chan struct{}),
 	}
 	c.startUpload, c.abandon = sync.OnceFunc(func() { close(c.upload) }), sync.OnceFunc(func() { close(c.abandoned) })
@@ -280,17 +280,17 @@ func (c *leaderAttempt) chooseOffsets(image func() *metadata.Image, step int32) 
 
 func (p *attemptPartition) chooseOffset(image func() *metadata.Image, outcomes []txn.ProducerView) (err error) {
 	for _, l := range outcomes {
-		if l.Guard, err = p.partition.TxnGuard(l.ProducerID); err != nil {
+		if l.Guard, err = p.partition.ProducerTxnState(l.ProducerID); err != nil {
 			return err
 		}
 		l.Image = image()
-		if _, lost := l.LostMarker(); lost {
+		if _, lost := l.DecisionOfLostMarker(); lost {
 			return errors.New("a transaction's commit or abort marker was lost and has not been rewritten yet")
 		}
 	}
-	e, err := p.partition.ConfirmedEnds(p.Epoch)
-	at := archive.LogPosition{HighWatermark: e.HighWatermark, End: e.End, HighWatermarkMayLag: e.HighWatermarkErr != nil, HasTxnOutcome: len(outcomes) > 0}
-	p.Start, p.End = e.Start, at.BackupEnd()
+	e, err := p.partition.ConfirmedOffsetBounds(p.Epoch)
+	at := archive.LeaderLogPosition{HighWatermark: e.HighWatermark, End: e.End, HighWatermarkMayLag: e.HighWatermarkErr != nil, HasTxnOutcome: len(outcomes) > 0}
+	p.Start, p.End = e.Start, at.BackupEndOffset()
 	return err
 }
 
@@ -314,7 +314,7 @@ func (l *leader) uploadToEndOffsets(ctx context.Context, c *leaderAttempt) []*wi
 	}
 	limited, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
-	errs := l.o.Uploads.UploadTo(limited, targets)
+	errs := l.o.Uploads.UploadToOffsets(limited, targets)
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -18,7 +18,7 @@ import (
 
 // This file implements the inter-broker messages of the integrity check: any broker reports lost
 // objects to the controller, and the controller asks replicas to upload them again. The messages
-// are sent as additional steps of wire.BackupStep.
+// are sent as additional steps of wire.BackupStepRPC.
 const (
 	stepReportLost = 7 // to the controller: these objects seem to be lost
 	stepRepair     = 8 // uploads data objects under their original names; repeated until done
@@ -43,20 +43,20 @@ type reporter struct {
 	wake chan struct{}
 	mu   struct {
 		sync.Mutex
-		waiting []archive.Key
-		seen    map[archive.Key]bool // the objects reported in the period that began at since
+		waiting []archive.ObjectKey
+		seen    map[archive.ObjectKey]bool // the objects reported in the period that began at since
 		since   time.Time
 	}
 }
 
-// ReportLost reports an object of the cluster's archive that seems to be missing or corrupt. The
-// zero key means the owner object. ReportLost does not block.
-func (s *Service) ReportLost(k archive.Key) {
+// ReportLostObject reports an object of the cluster's archive that seems to be missing or corrupt. The
+// zero key means the owner object. ReportLostObject does not block.
+func (s *Service) ReportLostObject(k archive.ObjectKey) {
 	r := &s.reporter
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.seen == nil || time.Since(r.mu.since) > reportEvery*s.taskInterval {
-		r.mu.seen, r.mu.since = map[archive.Key]bool{}, time.Now()
+		r.mu.seen, r.mu.since = map[archive.ObjectKey]bool{}, time.Now()
 	}
 	if !r.mu.seen[k] && len(r.mu.seen) < maxReports && len(r.mu.waiting) < maxReports {
 		r.mu.seen[k], r.mu.waiting = true, append(r.mu.waiting, k)
@@ -64,7 +64,7 @@ func (s *Service) ReportLost(k archive.Key) {
 	}
 }
 
-// runReports sends the reports that ReportLost has queued, until ctx ends.
+// runReports sends the reports that ReportLostObject has queued, until ctx ends.
 func (s *Service) runReports(ctx context.Context) {
 	for r := &s.reporter; ; {
 		select {
@@ -75,7 +75,7 @@ func (s *Service) runReports(ctx context.Context) {
 		r.mu.Lock()
 		q := &wire.PbCutStep{Step: stepReportLost}
 		for _, k := range r.mu.waiting {
-			if k != (archive.Key{}) {
+			if k != (archive.ObjectKey{}) {
 				q.Objects = append(q.Objects, k.String())
 			}
 		}
@@ -103,10 +103,10 @@ func (s *Service) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutA
 			return &wire.PbCutAnswer{Failure: err.Error()}
 		}
 		var backup metadata.ObjectName
-		if name, ok := archive.ParseName(q.GetBackup()); ok {
+		if name, ok := archive.ParseObjectName(q.GetBackup()); ok {
 			backup = name
 		}
-		t.checker.ReportLost(backup, parseKeys(q.GetObjects()))
+		t.checker.ReportLostObjects(backup, parseKeys(q.GetObjects()))
 		return &wire.PbCutAnswer{}
 	case stepRepair, stepReplace:
 		return s.repairer.serve(ctx, q)
@@ -114,16 +114,16 @@ func (s *Service) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutA
 	return s.leader.serveStep(ctx, q)
 }
 
-func parseKeys(texts []string) (keys []archive.Key) {
+func parseKeys(texts []string) (keys []archive.ObjectKey) {
 	for _, text := range texts {
-		if k, ok := archive.ParseKey(text); ok {
+		if k, ok := archive.ParseObjectKey(text); ok {
 			keys = append(keys, k)
 		}
 	}
 	return keys
 }
 
-func namesOf(keys []archive.Key) (names []metadata.ObjectName) {
+func namesOf(keys []archive.ObjectKey) (names []metadata.ObjectName) {
 	for _, k := range keys {
 		names = append(names, k.Name)
 	}
@@ -214,7 +214,7 @@ func (m *repairer) run(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer
 	err := m.o.Set.WaitApplied(ctx, q.GetIndex())
 	if err == nil {
 		request := archive.RepairRequest{Catalog: keys[0], DataObjects: namesOf(keys[1:]), Replace: q.GetStep() == stepReplace}
-		repaired, err = m.o.Uploads.Repair(ctx, request)
+		repaired, err = m.o.Uploads.ReuploadLostObjects(ctx, request)
 	}
 	if err != nil {
 		return &wire.PbCutAnswer{Failure: err.Error()}

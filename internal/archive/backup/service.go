@@ -75,7 +75,7 @@ type Options struct {
 	Peers     wire.Caller
 	Gate      *TxnGate // the transaction coordinator proposes its commands through this gate
 	Uploads   Uploader
-	Deleted   *DeletedTopics
+	Deleted   *PendingTopicDeletions
 	Store     objstore.Store
 	Encrypted bool // the store's objects are encrypted
 	// Wall is the clock that dates and schedules backups. Now is the clock by which they expire,
@@ -123,7 +123,7 @@ func New(o Options) *Service {
 		}),
 	}}
 	s.taskInterval = s.settings(o.Quorum.Image()).TaskInterval
-	s.repairer.o, s.repairer.tasks, s.repairer.jobs = &s.o, tasks.New(), map[uint64]*repairJob{}
+	s.repairer.o, s.repairer.tasks, s.repairer.jobs = &s.o, tasks.NewGroup(), map[uint64]*repairJob{}
 	s.reporter.wake = make(chan struct{}, 1)
 	s.leader.o, s.leader.begun = &s.o, make(chan *leaderAttempt)
 	o.Registry.MustRegister(s.metrics.held, s.metrics.deleted, s.metrics.repaired)
@@ -180,16 +180,16 @@ func (s *Service) runAsController(ctx context.Context) {
 // API returns the handler through which this broker receives a backup's steps from the controller,
 // on the cluster port.
 func (s *Service) API() protocol.API {
-	return wire.BackupStep.Route(func(c *protocol.Call, q *wire.PbCutStep) {
-		wire.BackupStep.Reply(c, s.serveStep(c.Ctx(), q))
+	return wire.BackupStepRPC.Handler(func(c *protocol.Call, q *wire.PbCutStep) {
+		wire.BackupStepRPC.Reply(c, s.serveStep(c.Ctx(), q))
 	})
 }
 
-// APIWithoutStore replaces API on a broker that has no object store. Without a handler, that broker
+// HandlerWithoutObjectStore replaces API on a broker that has no object store. Without a handler, that broker
 // would close the connection, and the backup could not report why it is partial.
-func APIWithoutStore() protocol.API {
-	return wire.BackupStep.Route(func(c *protocol.Call, _ *wire.PbCutStep) {
-		wire.BackupStep.Reply(c, &wire.PbCutAnswer{Failure: "the broker has no object store (karst.store)"})
+func HandlerWithoutObjectStore() protocol.API {
+	return wire.BackupStepRPC.Handler(func(c *protocol.Call, _ *wire.PbCutStep) {
+		wire.BackupStepRPC.Reply(c, &wire.PbCutAnswer{Failure: "the broker has no object store (karst.store)"})
 	})
 }
 
@@ -201,7 +201,7 @@ func (s *Service) sendStep(ctx context.Context, to metadata.BrokerID, q *wire.Pb
 	} else {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		a, err = wire.BackupStep.Call(ctx, s.o.Peers, to, q)
+		a, err = wire.BackupStepRPC.Call(ctx, s.o.Peers, to, q)
 	}
 	if a.GetFailure() != "" {
 		return nil, errors.New(a.GetFailure())
@@ -220,8 +220,8 @@ func (s *Service) Verify(ctx context.Context, q kctlmsg.VerifyBackupRequest) (kc
 	a, err := backupstore.Verify(ctx, s.o.Store, q)
 	report := &wire.PbCutStep{Step: stepReportLost, Objects: a.CorruptObjects, Backup: a.Backup.Name}
 	if corruption, ok := errors.AsType[*archive.CorruptionError](err); ok { // in the backup's own object
-		k, _ := archive.ParseKey(corruption.Key)
-		report.Objects, report.Backup = []string{corruption.Key}, archive.FormatName(k.Name)
+		k, _ := archive.ParseObjectKey(corruption.Key)
+		report.Objects, report.Backup = []string{corruption.Key}, archive.FormatObjectName(k.Name)
 	}
 	if len(report.GetObjects()) > 0 {
 		if err := s.report(ctx, report); err != nil {
@@ -252,7 +252,7 @@ func (s *Service) Create(ctx context.Context, q kctlmsg.CreateBackupRequest) (a 
 		return a, err
 	}
 	j, err := t.submitJob("create "+q.Ticket, func(ctx context.Context, j *job) error {
-		err := t.createBackup(ctx, q.Keep, repair.DepthFull, &j.created)
+		err := t.createBackup(ctx, q.Keep, repair.CheckDepthFull, &j.created)
 		im := t.o.Quorum.Image()
 		if err != nil && ctx.Err() == nil && t.enabled(im) && !restoringCluster(im) {
 			// Show the failure in the status too, in case a script has ignored the error. A
@@ -304,16 +304,16 @@ func (s *Service) Delete(ctx context.Context, q kctlmsg.DeleteBackupRequest) (kc
 	if err != nil {
 		return kctlmsg.Backup{}, err
 	}
-	p, err := t.collector.Delete(ctx, q)
+	p, err := t.collector.DeleteBackup(ctx, q)
 	if q.DryRun {
 		return p, err
 	}
-	t.census.Request()
+	t.census.RequestCount()
 	if status := t.status(); status.LastGood == q.Backup || status.LastGood == "" {
 		t.stale.Store(true)
-		t.checker.Invalidate()
+		t.checker.RequireFullCheck()
 	} else if status.CorruptBackups > 0 {
-		t.checker.Request(repair.DepthSuspects)
+		t.checker.RequestCheck(repair.CheckDepthSuspectPartitions)
 	}
 	return p, err
 }

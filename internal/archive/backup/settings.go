@@ -7,14 +7,14 @@ import (
 
 // settings returns the tiering and backup settings that are in effect on this broker.
 func (s *Service) settings(im *metadata.Image) config.Archive {
-	return config.ArchiveOf(s.o.Set.Layers(im, ""))
+	return config.ResolveArchive(s.o.Set.ConfigLayers(im, ""))
 }
 
 // backedUpFilter returns a function that reports whether a topic has karst.backup=true. It also
 // works for topics without a replica on this broker. For the name "" it reports the brokers'
 // default.
 func (s *Service) backedUpFilter(im *metadata.Image) func(topic string) bool {
-	l := s.o.Set.Layers(im, "")
+	l := s.o.Set.ConfigLayers(im, "")
 	return func(topic string) bool {
 		l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 		v, _ := l.TopicValue("karst.backup")
@@ -24,7 +24,7 @@ func (s *Service) backedUpFilter(im *metadata.Image) func(topic string) bool {
 
 // compacted reports whether a topic's cleanup.policy has compact.
 func (s *Service) compacted(im *metadata.Image, topic string) bool {
-	c, _ := config.ParseTopic(s.o.Set.Layers(im, topic)) // the brokers with replicas log invalid settings
+	c, _ := config.ParseTopic(s.o.Set.ConfigLayers(im, topic)) // the brokers with replicas log invalid settings
 	return c.Retention.Compact
 }
 
@@ -44,7 +44,7 @@ func (s *Service) enabled(im *metadata.Image) bool {
 
 // topicDefaults returns the settings that apply to a topic which sets none itself.
 func (s *Service) topicDefaults(im *metadata.Image) map[string]string {
-	l, values := s.o.Set.Layers(im, ""), map[string]string{}
+	l, values := s.o.Set.ConfigLayers(im, ""), map[string]string{}
 	l.DefaultMinISR = 0 // record only what holds for every replication factor
 	for _, o := range config.Options(config.ScopeTopic) {
 		if v, ok := l.TopicValue(o.Name); ok && !v.Null {

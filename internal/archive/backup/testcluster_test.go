@@ -35,7 +35,7 @@ import (
 // is the controller at first. Broker 2 leads __consumer_offsets, and broker 3 the topic "t".
 type testCluster struct {
 	t       *testing.T
-	store   *objstoretest.Memory
+	store   *objstoretest.MemoryStore
 	brokers map[metadata.BrokerID]*broker
 	jump    atomic.Int64 // how far the wall clock has been set forward
 
@@ -70,8 +70,8 @@ type broker struct {
 
 func inBubble(t *testing.T, test func(*testCluster), static ...string) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &testCluster{t: t, store: objstoretest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
-		r.mu.im, r.mu.changed = metadata.Empty(), make(chan struct{})
+		r := &testCluster{t: t, store: objstoretest.NewMemoryStore(), brokers: map[metadata.BrokerID]*broker{}}
+		r.mu.im, r.mu.changed = metadata.EmptyImage(), make(chan struct{})
 		settings := map[string]string{"karst.backup": "true", "karst.backup.interval.ms": "0"}
 		for i := 0; i < len(static); i += 2 {
 			settings[static[i]] = static[i+1]
@@ -99,7 +99,7 @@ func (r *testCluster) join(id metadata.BrokerID, static map[string]string) {
 	r.t.Cleanup(func() { _ = dirs.Close() })
 	b, settings := &broker{testCluster: r, id: id}, replicatest.CacheDurabilitySettings()
 	maps.Copy(settings, static)
-	deleted, err := OpenDeletedTopics("", time.Now)
+	deleted, err := OpenPendingTopicDeletions("", time.Now)
 	r.must(err)
 	b.Service = New(Options{
 		Self: id, Quorum: b, Peers: b, Uploads: b,
@@ -212,7 +212,7 @@ func (r *testCluster) begin() metadata.Command {
 
 // create polls the controller until it has made a backup.
 func (r *testCluster) create(keep bool) (a kctlmsg.CreatedBackup, err error) {
-	q := kctlmsg.CreateBackupRequest{Ticket: archive.FormatName(archive.NewName(r.image(), rand.Uint64())), Keep: keep}
+	q := kctlmsg.CreateBackupRequest{Ticket: archive.FormatObjectName(archive.NewObjectName(r.image(), rand.Uint64())), Keep: keep}
 	for a.Backup == nil && err == nil {
 		a, err = r.controller().Create(r.t.Context(), q)
 	}
@@ -223,7 +223,7 @@ func (r *testCluster) backUp() (*archive.Backup, kctlmsg.CreatedBackup) {
 	r.t.Helper()
 	a, err := r.create(false)
 	r.must(err)
-	name, _ := archive.ParseName(a.Backup.Name)
+	name, _ := archive.ParseObjectName(a.Backup.Name)
 	p, err := backupstore.Read(r.t.Context(), r.store, name)
 	r.must(err)
 	return p, a
@@ -233,7 +233,7 @@ func (r *testCluster) backUp() (*archive.Backup, kctlmsg.CreatedBackup) {
 func (r *testCluster) backups() (heads []archive.BackupHeader) {
 	r.t.Helper()
 	synctest.Wait()
-	l, err := backupstore.Scan(r.t.Context(), r.store)
+	l, err := backupstore.ScanHeaders(r.t.Context(), r.store)
 	r.must(err)
 	for _, h := range l.Headers {
 		if !h.Interim {
@@ -263,7 +263,7 @@ func (b *broker) Propose(_ context.Context, cs ...metadata.Command) error {
 
 func (b *broker) Leader() (metadata.BrokerID, bool) { return b.testCluster.controller().id, true }
 
-func (b *broker) Repair(context.Context, archive.RepairRequest) ([]metadata.ObjectName, error) {
+func (b *broker) ReuploadLostObjects(context.Context, archive.RepairRequest) ([]metadata.ObjectName, error) {
 	return nil, nil
 }
 
@@ -296,25 +296,25 @@ func (b *broker) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Reques
 	return resp, errors.Join(err, resp.ReadFrom(reply))
 }
 
-func (b *broker) Backlog() (total, largest int64) { return b.backlog.Load(), b.backlog.Load() }
+func (b *broker) BacklogBytes() (total, largest int64) { return b.backlog.Load(), b.backlog.Load() }
 
-func (b *broker) Pause() func() {
+func (b *broker) PauseBackupUploads() func() {
 	b.pauses.Add(1)
 	return func() { b.pauses.Add(-1) }
 }
 
-// UploadTo commits catalogs without data objects.
-func (b *broker) UploadTo(_ context.Context, targets []archive.UploadTarget) []error {
+// UploadToOffsets commits catalogs without data objects.
+func (b *broker) UploadToOffsets(_ context.Context, targets []archive.UploadTarget) []error {
 	time.Sleep(time.Duration(b.uploadTime.Load()))
 	errs := make([]error, len(targets))
 	for i, t := range targets {
 		im := b.Image()
-		old, name := metadata.ArchivesOf(im).Pointer(t.Topic, t.Partition), archive.NewName(im, rand.Uint64())
+		old, name := metadata.ArchivesOf(im).Pointer(t.Topic, t.Partition), archive.NewObjectName(im, rand.Uint64())
 		if old.End == t.End {
 			continue
 		}
 		object, next, _ := (&archive.Catalog{Start: b.purgeTo.Load(), End: t.End}).Encode(t.PartitionID, name)
-		b.testCluster.store.SetRaw(archive.CatalogKey(t.PartitionID, name), object)
+		b.testCluster.store.SetRawObject(archive.CatalogKey(t.PartitionID, name), object)
 		errs[i] = b.testCluster.propose(metadata.CommitArchives{Generation: name.Generation, Entries: []metadata.ArchiveCommit{
 			{PartitionID: t.PartitionID, LeaderEpoch: t.Epoch, Previous: old.Committed, Pointer: next},
 		}})

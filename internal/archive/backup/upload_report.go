@@ -26,13 +26,13 @@ func reportFromProto(m *wire.PbCutReport) (r archive.UploadReport) {
 	r.Start, r.End, r.Failure = m.GetStart(), m.GetEnd(), m.GetFailure()
 	r.Pointer = metadata.ArchivePointer{
 		Catalog: metadata.ObjectName{
-			Stamp:  metadata.Stamp{Generation: p.GetCatalogGeneration(), Index: p.GetCatalogIndex()},
-			Random: p.GetCatalogRandom(),
+			ArchiveVersion: metadata.ArchiveVersion{Generation: p.GetCatalogGeneration(), Index: p.GetCatalogIndex()},
+			Random:         p.GetCatalogRandom(),
 		},
 		CatalogBytes: p.GetCatalogBytes(), Start: p.GetStart(), End: p.GetEnd(),
 		LastEpoch: metadata.LeaderEpoch(p.GetLastEpoch()), Bytes: p.GetBytes(),
 		OldestMillis: p.GetOldestMs(), NewestMillis: p.GetNewestMs(), OldestBytes: p.GetOldestBytes(),
-		Committed: metadata.Stamp{Generation: p.GetCommittedGeneration(), Index: p.GetCommittedIndex()},
+		Committed: metadata.ArchiveVersion{Generation: p.GetCommittedGeneration(), Index: p.GetCommittedIndex()},
 	}
 	return r
 }

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// CheckDir is the folder for the test objects that Client.Check writes. Nothing else reads them.
-const CheckDir = "checks/"
+// AccessCheckDir is the folder for the test objects that Client.CheckAccess writes. Nothing else reads them.
+const AccessCheckDir = "checks/"
 
-// CheckStep is the outcome of one kind of request in Client.Check, the test of an object store.
-type CheckStep struct {
+// AccessCheckResult is the outcome of one kind of request in Client.CheckAccess, the test of an object store.
+type AccessCheckResult struct {
 	Op      Op
 	Took    time.Duration
 	Err     error
@@ -24,16 +24,16 @@ type CheckStep struct {
 // before kctl's request times out.
 const stepTimeout = 4 * time.Second
 
-// Check tests the store by trying each kind of request once. It does not queue behind the client's
+// CheckAccess tests the store by trying each kind of request once. It does not queue behind the client's
 // other requests. It writes and deletes one object with the given name, so repeated checks leave at
 // most that one object in a store that denies deletions.
-func (c *Client) Check(ctx context.Context, name string) (steps []CheckStep) {
+func (c *Client) CheckAccess(ctx context.Context, name string) (steps []AccessCheckResult) {
 	o := c.o
 	o.Attempts, o.Timeout = 1, min(o.Timeout, stepTimeout)
-	s, name, content := New(c.backend, o), CheckDir+name+".check", []byte(rand.Text())
+	s, name, content := New(c.backend, o), AccessCheckDir+name+".check", []byte(rand.Text())
 	object, reachable := Object{Name: name, Size: int64(len(content)), Encrypted: s.encrypts(name)}, true
 	run := func(op Op, possible bool, request func() error) bool {
-		step, began := CheckStep{Op: op, Skipped: !possible || !reachable}, time.Now()
+		step, began := AccessCheckResult{Op: op, Skipped: !possible || !reachable}, time.Now()
 		if !step.Skipped {
 			step.Err, step.Took = request(), time.Since(began)
 			reachable = step.Err == nil || errors.Is(step.Err, ErrDenied) || errors.Is(step.Err, errWrongResponse)
@@ -41,25 +41,25 @@ func (c *Client) Check(ctx context.Context, name string) (steps []CheckStep) {
 		steps = append(steps, step)
 		return !step.Skipped && step.Err == nil
 	}
-	written := run(Put, true, func() error { return s.Put(ctx, name, Bytes(content)) })
-	run(Get, written, func() error {
+	written := run(OpPut, true, func() error { return s.Put(ctx, name, BytesBody(content)) })
+	run(OpGet, written, func() error {
 		part := make([]byte, len(content)-2)
 		err := s.GetRange(ctx, name, 1, part)
 		return expect(err, bytes.Equal(part, content[1:len(content)-1]), "a range read returned different bytes than "+
 			"were written")
 	})
 	isListed := func() (listed bool, err error) {
-		err = s.List(ctx, CheckDir, func(o Object) error {
+		err = s.List(ctx, AccessCheckDir, func(o Object) error {
 			listed = listed || o == object
 			return nil
 		})
 		return listed, err
 	}
-	listed := run(List, true, func() error {
+	listed := run(OpList, true, func() error {
 		listed, err := isListed()
 		return expect(err, listed || !written, "an object that was just written is missing from the listing")
 	})
-	run(Delete, true, func() error {
+	run(OpDelete, true, func() error {
 		if err := s.DeleteListed(ctx, object); err != nil || !listed {
 			return err
 		}

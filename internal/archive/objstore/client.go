@@ -17,7 +17,7 @@ import (
 
 // Options configures a Client. The zero value works.
 type Options struct {
-	Keys     Keys
+	Keys     EncryptionKeys
 	ReadOnly bool          // Put and Delete fail without a request
 	Timeout  time.Duration // how long a request may make no progress; 0: 20 s
 	Attempts int           // tries per request on temporary errors; 0 means 3
@@ -50,8 +50,8 @@ func New(b Backend, o Options) *Client {
 	o.Timeout, o.Attempts = cmp.Or(o.Timeout, 20*time.Second), cmp.Or(o.Attempts, 3)
 	listDelete := make(tasks.Semaphore, listDeleteSlots)
 	return &Client{backend: b, o: o, slots: map[Op]tasks.Semaphore{
-		Get: make(tasks.Semaphore, readSlots), Put: make(tasks.Semaphore, uploadSlots),
-		List: listDelete, Delete: listDelete,
+		OpGet: make(tasks.Semaphore, readSlots), OpPut: make(tasks.Semaphore, uploadSlots),
+		OpList: listDelete, OpDelete: listDelete,
 	}}
 }
 
@@ -64,7 +64,7 @@ func (c *Client) Close() {
 
 // Put implements Store.
 func (c *Client) Put(ctx context.Context, name string, body Body) error {
-	return c.do(ctx, Put, name, func(a *attempt) error {
+	return c.do(ctx, OpPut, name, func(a *attempt) error {
 		stored, sent := name, a.watchBody(body)
 		if c.encrypts(name) {
 			stored, sent = encryptedName(name), c.o.Keys.encrypt(name, sent)
@@ -134,7 +134,7 @@ func errShort(end int64) error { return fmt.Errorf("%w: it has fewer than %d byt
 // If no such object exists, it tries the other name. So objects from before a key was added stay
 // readable, and a missing key is not mistaken for a missing object.
 func (c *Client) read(ctx context.Context, name string, get func(a *attempt, encrypted bool) error) error {
-	return c.do(ctx, Get, name, func(a *attempt) error {
+	return c.do(ctx, OpGet, name, func(a *attempt) error {
 		err := get(a, c.encrypts(name))
 		if errors.Is(err, ErrNotFound) && isEncryptable(name) {
 			return get(a, !c.encrypts(name))
@@ -150,7 +150,7 @@ func (c *Client) List(ctx context.Context, dir string, each func(Object) error) 
 	for token, more := "", true; more; more = token != "" {
 		var page []Object
 		var next string
-		err := c.do(ctx, List, dir, func(a *attempt) (err error) {
+		err := c.do(ctx, OpList, dir, func(a *attempt) (err error) {
 			page, next, err = c.backend.List(a.ctx, dir, token)
 			return err
 		})
@@ -178,10 +178,10 @@ func isValidName(name string) bool {
 
 func (c *Client) checkRequest(op Op, name string) error {
 	switch {
-	case c.o.ReadOnly && (op == Put || op == Delete):
+	case c.o.ReadOnly && (op == OpPut || op == OpDelete):
 		return fmt.Errorf("%s %s: %w: the object store was opened read-only", op, name, ErrRejected)
-	case op == List && name != "" && !(strings.HasSuffix(name, "/") && isValidName(name[:len(name)-1])),
-		op != List && !isValidName(name):
+	case op == OpList && name != "" && !(strings.HasSuffix(name, "/") && isValidName(name[:len(name)-1])),
+		op != OpList && !isValidName(name):
 		return fmt.Errorf("%s %q: %w", op, name, errName)
 	}
 	return nil
@@ -206,7 +206,7 @@ func (c *Client) do(ctx context.Context, op Op, name string, request func(*attem
 }
 
 func isPermanent(err error) bool {
-	final := []error{ErrNotFound, ErrDenied, ErrRejected, ErrCorrupt, ErrNoKey, ErrWrongKey}
+	final := []error{ErrNotFound, ErrDenied, ErrRejected, ErrCorrupt, ErrNoEncryptionKey, ErrWrongEncryptionKey}
 	_, ofBody := errors.AsType[bodyError](err)
 	return ofBody || slices.ContainsFunc(final, func(e error) bool { return errors.Is(err, e) })
 }

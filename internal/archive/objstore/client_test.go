@@ -25,11 +25,11 @@ func must(t testing.TB, err error) {
 	}
 }
 
-var hello = objstore.Bytes([]byte("hello"))
+var hello = objstore.BytesBody([]byte("hello"))
 
 // An upload whose content fails, even after its last byte, leaves no object.
 func TestMemoryStoreSatisfiesContract(t *testing.T) {
-	objstoretest.RunContractTests(t, objstoretest.NewMemory(), 1100)
+	objstoretest.RunContractTests(t, objstoretest.NewMemoryStore(), 1100)
 }
 
 func TestOnlyTemporaryErrorsAreRetried(t *testing.T) {
@@ -52,8 +52,8 @@ func TestOnlyTemporaryErrorsAreRetried(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			m, registry, seen := objstoretest.NewMemory(), prometheus.NewRegistry(), atomic.Int32{}
-			m.SetFaults(func(objstoretest.Request) objstoretest.Fault {
+			m, registry, seen := objstoretest.NewMemoryStore(), prometheus.NewRegistry(), atomic.Int32{}
+			m.SetFaultFunc(func(objstoretest.Request) objstoretest.Fault {
 				if seen.Add(1) > c.times {
 					return objstoretest.Fault{}
 				}
@@ -61,7 +61,7 @@ func TestOnlyTemporaryErrorsAreRetried(t *testing.T) {
 			})
 			s := objstore.New(m.Backend(), objstore.Options{Metrics: objstore.NewMetrics(registry)})
 			err := s.Put(t.Context(), "a.piece", hello)
-			got := fmt.Sprint(err, m.Requests(objstore.Put), sum(t, registry, "karst_store_requests_total"),
+			got := fmt.Sprint(err, m.RequestCount(objstore.OpPut), sum(t, registry, "karst_store_requests_total"),
 				sum(t, registry, "karst_store_errors_total"))
 			if want := fmt.Sprint(c.want, " ", c.requests, c.requests, c.failures); got != want {
 				t.Errorf("%s: %s; want %s", c.name, got, want)
@@ -106,8 +106,8 @@ func (s slow) Open(ctx context.Context, name string, offset, length int64) (io.R
 
 func TestTimeoutIsExtendedByProgressButNotByATrickle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := objstoretest.NewMemory()
-		m.SetRaw("a.piece", make([]byte, 4<<20))
+		m := objstoretest.NewMemoryStore()
+		m.SetRawObject("a.piece", make([]byte, 4<<20))
 		if _, err := objstore.New(slow{m.Backend(), 64 << 10}, objstore.Options{}).Get(t.Context(), "a.piece"); err != nil {
 			t.Errorf("a download of 64 s: %v", err)
 		}
@@ -120,9 +120,9 @@ func TestTimeoutIsExtendedByProgressButNotByATrickle(t *testing.T) {
 
 func TestStuckUploadsDelayNoReaderAndEndWithTheirContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := objstoretest.NewMemory()
-		m.SetRaw("a.piece", []byte("x"))
-		m.SetFault(objstoretest.Fault{Hold: make(chan struct{})}, objstore.Put)
+		m := objstoretest.NewMemoryStore()
+		m.SetRawObject("a.piece", []byte("x"))
+		m.SetFault(objstoretest.Fault{Hold: make(chan struct{})}, objstore.OpPut)
 		ctx, cancel := context.WithCancel(t.Context())
 		var uploads sync.WaitGroup
 		for range 3 * objstore.UploadSlots {
@@ -136,7 +136,7 @@ func TestStuckUploadsDelayNoReaderAndEndWithTheirContext(t *testing.T) {
 		began := time.Now()
 		_, err := m.Get(ctx, "a.piece")
 		must(t, err)
-		if n := m.Requests(objstore.Put); n != objstore.UploadSlots {
+		if n := m.RequestCount(objstore.OpPut); n != objstore.UploadSlots {
 			t.Errorf("%d uploads are in flight", n)
 		}
 		cancel()
@@ -167,7 +167,7 @@ func TestBodyIsNotReadAfterPutReturns(t *testing.T) {
 }
 
 func TestRejectedRequestsDoNotReachTheBackend(t *testing.T) {
-	m, ctx := objstoretest.NewMemory(), t.Context()
+	m, ctx := objstoretest.NewMemoryStore(), t.Context()
 	reader := objstore.New(m.Backend(), objstore.Options{ReadOnly: true})
 	errs := []error{reader.Put(ctx, "a.piece", hello), reader.Delete(ctx, "a.piece"), m.List(ctx, "topics", nil)}
 	for _, name := range []string{"", ".", "../a", "/a", "a//b", "a/", "a/../../b", ".tmp/a"} {
@@ -179,7 +179,7 @@ func TestRejectedRequestsDoNotReachTheBackend(t *testing.T) {
 			t.Errorf("request %d: %v", i, err)
 		}
 	}
-	if n := m.Requests(objstore.Put) + m.Requests(objstore.Delete) + m.Requests(objstore.Get); n != 0 {
+	if n := m.RequestCount(objstore.OpPut) + m.RequestCount(objstore.OpDelete) + m.RequestCount(objstore.OpGet); n != 0 {
 		t.Errorf("%d requests", n)
 	}
 }
@@ -187,16 +187,16 @@ func TestRejectedRequestsDoNotReachTheBackend(t *testing.T) {
 func TestCheckReportsTheFailingRequest(t *testing.T) {
 	for want, rule := range map[string]map[objstore.Op]error{
 		"put get list delete":                              nil,
-		"put=denied get=skipped list delete":               {objstore.Put: objstore.ErrDenied},
-		"put get=denied list delete":                       {objstore.Get: objstore.ErrDenied},
-		"put get list=denied delete":                       {objstore.List: objstore.ErrDenied},
-		"put get list delete=denied":                       {objstore.Delete: objstore.ErrDenied},
-		"put=away get=skipped list=skipped delete=skipped": {objstore.Put: objstoretest.ErrUnavailable},
+		"put=denied get=skipped list delete":               {objstore.OpPut: objstore.ErrDenied},
+		"put get=denied list delete":                       {objstore.OpGet: objstore.ErrDenied},
+		"put get list=denied delete":                       {objstore.OpList: objstore.ErrDenied},
+		"put get list delete=denied":                       {objstore.OpDelete: objstore.ErrDenied},
+		"put=away get=skipped list=skipped delete=skipped": {objstore.OpPut: objstoretest.ErrUnavailable},
 	} {
-		m := objstoretest.NewMemory()
-		m.SetFaults(func(r objstoretest.Request) objstoretest.Fault { return objstoretest.Fault{Err: rule[r.Op]} })
+		m := objstoretest.NewMemoryStore()
+		m.SetFaultFunc(func(r objstoretest.Request) objstoretest.Fault { return objstoretest.Fault{Err: rule[r.Op]} })
 		var got []string
-		for _, s := range m.Check(t.Context(), "broker") {
+		for _, s := range m.CheckAccess(t.Context(), "broker") {
 			switch {
 			case s.Skipped:
 				got = append(got, string(s.Op)+"=skipped")
@@ -206,7 +206,7 @@ func TestCheckReportsTheFailingRequest(t *testing.T) {
 				got = append(got, string(s.Op))
 			}
 		}
-		if left := m.Names(); strings.Join(got, " ") != want || len(left) > 0 != (rule[objstore.Delete] != nil) {
+		if left := m.ObjectNames(); strings.Join(got, " ") != want || len(left) > 0 != (rule[objstore.OpDelete] != nil) {
 			t.Errorf("%v, and %v is left; want %s", got, left, want)
 		}
 	}

@@ -21,13 +21,13 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// Dir is the Backend for a directory, which several brokers may share. An upload is written to a
+// DirBackend is the Backend for a directory, which several brokers may share. An upload is written to a
 // file in the folder .tmp, synced, and then renamed, so an object appears completely or not at all.
 //
 // A call into a network file system can hang, and cannot be interrupted. So all file operations run
 // in separate goroutines with buffers of their own. When its context ends, the caller returns and
 // leaves the goroutine behind. The number of these goroutines is bounded.
-type Dir struct {
+type DirBackend struct {
 	fs        vfs.FS
 	root      string
 	calls     chan struct{} // a semaphore for the goroutines that do file operations
@@ -48,16 +48,16 @@ const (
 var errRootMissing = errors.New("the directory used to contain objects, but is now empty or missing; remount it, or " +
 	"restart the broker to start with an empty directory")
 
-// NewDir returns the Backend for the directory root. It does no I/O: the first upload creates the
+// NewDirBackend returns the Backend for the directory root. It does no I/O: the first upload creates the
 // directory.
-func NewDir(root string) *Dir {
-	d := &Dir{fs: vfs.OS(), root: filepath.Clean(root), calls: make(chan struct{}, maxDirCalls)}
+func NewDirBackend(root string) *DirBackend {
+	d := &DirBackend{fs: vfs.OS(), root: filepath.Clean(root), calls: make(chan struct{}, maxDirCalls)}
 	d.buffers.New = func() any { return new([progressBytes]byte) }
 	return d
 }
 
 // runInBackground runs call in a goroutine, and returns the channel of its result.
-func (d *Dir) runInBackground(ctx context.Context, call func() error) <-chan error {
+func (d *DirBackend) runInBackground(ctx context.Context, call func() error) <-chan error {
 	done := make(chan error, 1)
 	select {
 	case d.calls <- struct{}{}:
@@ -84,9 +84,11 @@ func wait(ctx context.Context, done <-chan error) error {
 	}
 }
 
-func (d *Dir) pathOf(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
+func (d *DirBackend) pathOf(name string) string {
+	return filepath.Join(d.root, filepath.FromSlash(name))
+}
 
-func (d *Dir) copy(w io.Writer, r io.Reader) error {
+func (d *DirBackend) copy(w io.Writer, r io.Reader) error {
 	buffer := d.buffers.Get().(*[progressBytes]byte)
 	defer d.buffers.Put(buffer)
 	// The wrappers hide ReadFrom and WriteTo, which would use a buffer of only 32 KiB.
@@ -96,7 +98,7 @@ func (d *Dir) copy(w io.Writer, r io.Reader) error {
 
 // Put implements Backend. Its goroutine may still read body after Put has returned; the Client
 // makes those reads fail.
-func (d *Dir) Put(ctx context.Context, name string, body Body) error {
+func (d *DirBackend) Put(ctx context.Context, name string, body Body) error {
 	return wait(ctx, d.runInBackground(ctx, func() error {
 		tmp := filepath.Join(d.root, tmpDir, rand.Text())
 		err := d.write(tmp, body)
@@ -115,7 +117,7 @@ func (d *Dir) Put(ctx context.Context, name string, body Body) error {
 	}))
 }
 
-func (d *Dir) write(tmp string, body Body) error {
+func (d *DirBackend) write(tmp string, body Body) error {
 	if err := d.prepareRoot(); err != nil {
 		return err
 	}
@@ -134,7 +136,7 @@ func (d *Dir) write(tmp string, body Body) error {
 
 // prepareRoot creates the root directory and removes stale temporary files. It does so at the first
 // upload, and then once in each leftoverAge.
-func (d *Dir) prepareRoot() error {
+func (d *DirBackend) prepareRoot() error {
 	now, tmp := time.Now(), filepath.Join(d.root, tmpDir)
 	if now.Sub(time.Unix(d.cleanedAt.Load(), 0)) < leftoverAge {
 		return nil
@@ -163,7 +165,7 @@ func (d *Dir) prepareRoot() error {
 
 // renameIntoPlace renames a temporary file to its object's name. It then syncs every directory up
 // to the root, because a concurrent upload may have created one of them and not synced it yet.
-func (d *Dir) renameIntoPlace(tmp, name string) error {
+func (d *DirBackend) renameIntoPlace(tmp, name string) error {
 	if err := d.fs.MkdirAll(d.pathOf(path.Dir(name)), 0o750); err != nil {
 		return err
 	}
@@ -180,7 +182,7 @@ func (d *Dir) renameIntoPlace(tmp, name string) error {
 }
 
 // Open implements Backend.
-func (d *Dir) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
+func (d *DirBackend) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
 	r, w := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = w.CloseWithError(ctx.Err()) })
 	var n int64
@@ -204,7 +206,7 @@ func (d *Dir) Open(ctx context.Context, name string, offset, length int64) (io.R
 	return r, n, nil
 }
 
-func (d *Dir) openFile(name string) (vfs.File, int64, error) {
+func (d *DirBackend) openFile(name string) (vfs.File, int64, error) {
 	f, err := d.fs.OpenFile(name, os.O_RDONLY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, ErrNotFound
@@ -221,7 +223,7 @@ func (d *Dir) openFile(name string) (vfs.File, int64, error) {
 
 // List implements Backend. The token is the path of the last directory that the previous page
 // covered.
-func (d *Dir) List(ctx context.Context, dir, token string) ([]Object, string, error) {
+func (d *DirBackend) List(ctx context.Context, dir, token string) ([]Object, string, error) {
 	w := listingWalk{d: d}
 	if token != "" {
 		w.after = strings.Split(token, "/")
@@ -235,7 +237,7 @@ func (d *Dir) List(ctx context.Context, dir, token string) ([]Object, string, er
 // listingWalk collects one page of a listing. It lists a directory's files before its
 // subdirectories, and never splits one directory's files between pages.
 type listingWalk struct {
-	d     *Dir
+	d     *DirBackend
 	after []string
 	page  []Object
 	next  string
@@ -286,7 +288,7 @@ func ignoreMissing(err error) error {
 
 // Delete implements Backend. It also removes the directories that become empty. If that makes a
 // concurrent upload fail, the Client retries the upload.
-func (d *Dir) Delete(ctx context.Context, names []string) error {
+func (d *DirBackend) Delete(ctx context.Context, names []string) error {
 	return wait(ctx, d.runInBackground(ctx, func() error {
 		for _, name := range names {
 			if err := ctx.Err(); err != nil {

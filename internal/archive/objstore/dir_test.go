@@ -21,7 +21,7 @@ func onDisk(fsys vfs.FS) *objstore.Client {
 }
 
 func TestDirectoryStoreSatisfiesContract(t *testing.T) {
-	objstoretest.RunContractTests(t, objstore.New(objstore.NewDir(filepath.Join(t.TempDir(), "new")), objstore.Options{}), 10)
+	objstoretest.RunContractTests(t, objstore.New(objstore.NewDirBackend(filepath.Join(t.TempDir(), "new")), objstore.Options{}), 10)
 	objstoretest.RunContractTests(t, onDisk(vfs.NewMem(1)), 2500) // three pages
 }
 
@@ -36,8 +36,8 @@ func TestUploadIsAtomicAcrossPowerLoss(t *testing.T) {
 			}
 			return nil
 		})
-		done = onDisk(faulty).Put(t.Context(), "topics/t/0/a.piece", objstore.Bytes(content)) == nil
-		disk.LoseUnsynced()
+		done = onDisk(faulty).Put(t.Context(), "topics/t/0/a.piece", objstore.BytesBody(content)) == nil
+		disk.LoseUnsyncedData()
 		got, err := onDisk(disk).Get(t.Context(), "topics/t/0/a.piece")
 		if !bytes.Equal(got, content) && (done || !errors.Is(err, objstore.ErrNotFound)) {
 			t.Fatalf("failing from operation %d on (uploaded: %t) leaves %d bytes, %v", failAt, done, len(got), err)
@@ -50,7 +50,7 @@ func TestTemporaryFilesAreHiddenAndRemovedWhenOld(t *testing.T) {
 	old, young := filepath.Join(root, ".tmp", "old"), filepath.Join(root, ".tmp", "young")
 	must(t, errors.Join(os.Mkdir(filepath.Dir(old), 0o700), os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600),
 		os.Chtimes(old, time.Time{}, time.Now().Add(-2*time.Hour))))
-	s := objstore.New(objstore.NewDir(root), objstore.Options{})
+	s := objstore.New(objstore.NewDirBackend(root), objstore.Options{})
 	must(t, s.List(t.Context(), "", func(o objstore.Object) error { return errors.New(o.Name + " is listed") }))
 	must(t, s.Put(t.Context(), "topics/t/0/a.piece", hello))
 	must(t, s.Delete(t.Context(), "topics/t/0/a.piece"))
@@ -84,7 +84,7 @@ func TestAHangingFileSystemTimesOutAndPublishesNothingLater(t *testing.T) {
 
 func TestAReadOnlyDirectoryIsDenied(t *testing.T) {
 	faulty := vfs.NewFaulty(vfs.NewMem(1))
-	faulty.SetHook(vfs.ReadOnly)
+	faulty.SetHook(vfs.FailAsReadOnly)
 	if err := onDisk(faulty).Put(t.Context(), "a.piece", hello); !errors.Is(err, objstore.ErrDenied) {
 		t.Error(err)
 	}
@@ -92,8 +92,8 @@ func TestAReadOnlyDirectoryIsDenied(t *testing.T) {
 
 func TestNothingIsWrittenToAnUnmountedDirectory(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "store")
-	store := objstore.New(objstore.NewDir(root), objstore.Options{Attempts: 2})
-	put := func() error { return store.Put(t.Context(), "topics/a.piece", objstore.Bytes([]byte("a"))) }
+	store := objstore.New(objstore.NewDirBackend(root), objstore.Options{Attempts: 2})
+	put := func() error { return store.Put(t.Context(), "topics/a.piece", objstore.BytesBody([]byte("a"))) }
 	if err := errors.Join(put(), os.Rename(root, root+".away"), os.Mkdir(root, 0o750)); err != nil {
 		t.Fatal(err)
 	}

@@ -42,23 +42,23 @@ const (
 	encryptedInfix      = ".sealed"
 )
 
-// Keys are the user's encryption keys. New objects are encrypted with the first key, and any of
+// EncryptionKeys are the user's encryption keys. New objects are encrypted with the first key, and any of
 // them can decrypt.
-type Keys []Key
+type EncryptionKeys []EncryptionKey
 
-// Key is a secret of 32 bytes. It prints as its id.
-type Key struct {
+// EncryptionKey is a secret of 32 bytes. It prints as its id.
+type EncryptionKey struct {
 	secret [32]byte
 	id     [4]byte
 }
 
 // String returns the key's id, which encrypted objects carry. The id reveals nothing about the
 // secret.
-func (k Key) String() string { return hex.EncodeToString(k.id[:]) }
+func (k EncryptionKey) String() string { return hex.EncodeToString(k.id[:]) }
 
-// ParseKeys reads keys in base64 or hex, one on each line or separated by commas. A # begins a
+// ParseEncryptionKeys reads keys in base64 or hex, one on each line or separated by commas. A # begins a
 // comment. Errors never quote the text, which is secret.
-func ParseKeys(text string) (keys Keys, err error) {
+func ParseEncryptionKeys(text string) (keys EncryptionKeys, err error) {
 	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
 		line, _, _ = strings.Cut(line, "#")
 		for word := range strings.FieldsSeq(strings.ReplaceAll(line, ",", " ")) {
@@ -67,10 +67,10 @@ func ParseKeys(text string) (keys Keys, err error) {
 				word = strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimSuffix(word, "="))
 				secret, err = base64.RawStdEncoding.DecodeString(word)
 			}
-			if err != nil || len(secret) != len(Key{}.secret) {
+			if err != nil || len(secret) != len(EncryptionKey{}.secret) {
 				return nil, fmt.Errorf("key number %d is not 32 bytes in base64 or hex", len(keys)+1)
 			}
-			k := Key{secret: [32]byte(secret)}
+			k := EncryptionKey{secret: [32]byte(secret)}
 			k.id = [4]byte(k.derive("id"))
 			keys = append(keys, k)
 		}
@@ -81,13 +81,13 @@ func ParseKeys(text string) (keys Keys, err error) {
 	return keys, nil
 }
 
-func (k Key) derive(purpose string) []byte {
+func (k EncryptionKey) derive(purpose string) []byte {
 	mac := hmac.New(sha256.New, k.secret[:])
 	_, _ = mac.Write([]byte("karst store " + purpose))
 	return mac.Sum(nil)
 }
 
-func (k Key) cipherOf(name string) cipher.AEAD {
+func (k EncryptionKey) cipherOf(name string) cipher.AEAD {
 	block, _ := aes.NewCipher(k.derive("object " + name)) // 32 bytes are a valid key
 	aead, _ := cipher.NewGCM(block)                       // AES has GCM's block size
 	return aead
@@ -130,7 +130,7 @@ func encryptedRange(offset, length int64) (from, n int64) {
 	return from, chunksOf(offset+length, chunkBytes)*encryptedChunkBytes - from
 }
 
-func (keys Keys) encrypt(name string, b Body) Body {
+func (keys EncryptionKeys) encrypt(name string, b Body) Body {
 	header := [headerBytes]byte{encryptionVersion}
 	copy(header[2:], keys[0].id[:])
 	_, _ = rand.Read(header[6:]) // never fails
@@ -180,9 +180,9 @@ type contentRange struct {
 
 // decrypt decrypts chunks from r into want.p. r has size bytes, and begins with the chunk that
 // holds the first wanted byte.
-func (keys Keys) decrypt(name string, r io.Reader, size int64, want contentRange) error {
+func (keys EncryptionKeys) decrypt(name string, r io.Reader, size int64, want contentRange) error {
 	if len(keys) == 0 {
-		return ErrNoKey
+		return ErrNoEncryptionKey
 	}
 	buffer, end := make([]byte, min(size, encryptedChunkBytes)), want.offset+int64(len(want.p))
 	p, skip := want.p, int(want.offset%chunkBytes)
@@ -227,23 +227,23 @@ func errAltered(position int64) error {
 
 // keyForChunk returns the key whose id a chunk carries. If the id is unknown but one of the keys
 // decrypts the chunk anyway, the error reports a corrupt object rather than a missing key.
-func (keys Keys) keyForChunk(name string, chunk []byte, position int64) (Key, error) {
+func (keys EncryptionKeys) keyForChunk(name string, chunk []byte, position int64) (EncryptionKey, error) {
 	id := [4]byte(chunk[2:])
-	if i := slices.IndexFunc(keys, func(k Key) bool { return k.id == id }); i >= 0 {
+	if i := slices.IndexFunc(keys, func(k EncryptionKey) bool { return k.id == id }); i >= 0 {
 		return keys[i], nil
 	}
-	opens := func(k Key) bool {
+	opens := func(k EncryptionKey) bool {
 		_, err := k.cipherOf(name).Open(nil, nonce(chunk, position), chunk[headerBytes:], chunk[:2])
 		return err == nil
 	}
 	if chunk[0] != encryptionVersion || slices.ContainsFunc(keys, opens) {
-		return Key{}, errAltered(position)
+		return EncryptionKey{}, errAltered(position)
 	}
-	return Key{}, fmt.Errorf("%w: the object requires key ID %x, but the configured key IDs are %v", ErrWrongKey, id, keys)
+	return EncryptionKey{}, fmt.Errorf("%w: the object requires key ID %x, but the configured key IDs are %v", ErrWrongEncryptionKey, id, keys)
 }
 
-// KeyIDs returns the ids of the client's keys, in their order.
-func (c *Client) KeyIDs() (ids []string) {
+// EncryptionKeyIDs returns the ids of the client's keys, in their order.
+func (c *Client) EncryptionKeyIDs() (ids []string) {
 	for _, k := range c.o.Keys {
 		ids = append(ids, k.String())
 	}
@@ -252,7 +252,7 @@ func (c *Client) KeyIDs() (ids []string) {
 
 // KeyOf implements Store.
 func (c *Client) KeyOf(ctx context.Context, name string) (id string, err error) {
-	err = c.do(ctx, Get, name, func(a *attempt) error {
+	err = c.do(ctx, OpGet, name, func(a *attempt) error {
 		r, size, err := a.open(c.backend, encryptedName(name), 0, headerBytes)
 		if err != nil {
 			return err

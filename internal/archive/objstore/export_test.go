@@ -2,9 +2,9 @@ package objstore
 
 import "github.com/karstlog/karst/internal/util/vfs"
 
-// NewDirOn is NewDir on another file system.
-func NewDirOn(fsys vfs.FS, root string) *Dir {
-	d := NewDir(root)
+// NewDirOn is NewDirBackend on another file system.
+func NewDirOn(fsys vfs.FS, root string) *DirBackend {
+	d := NewDirBackend(root)
 	d.fs = fsys
 	return d
 }

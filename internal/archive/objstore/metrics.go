@@ -16,7 +16,7 @@ type Metrics struct {
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	counter := func(name, help string) *prometheus.CounterVec {
 		c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{"op"})
-		for _, op := range []Op{Put, Get, List, Delete} {
+		for _, op := range []Op{OpPut, OpGet, OpList, OpDelete} {
 			c.WithLabelValues(string(op))
 		}
 		r.MustRegister(c)

@@ -53,8 +53,8 @@ type Body struct {
 	Open func() io.Reader
 }
 
-// Bytes is a Body in memory.
-func Bytes(b []byte) Body {
+// BytesBody is a Body in memory.
+func BytesBody(b []byte) Body {
 	return Body{Size: int64(len(b)), Open: func() io.Reader { return bytes.NewReader(b) }}
 }
 
@@ -72,10 +72,10 @@ var (
 	ErrDenied   = errors.New("access denied")
 	// ErrRejected means that the store does not accept requests with the current configuration:
 	// there is no such bucket, the region is wrong, or the certificate is not trusted.
-	ErrRejected = errors.New("request rejected")
-	ErrCorrupt  = errors.New("the object is corrupt")
-	ErrNoKey    = errors.New("the object is encrypted, and karst.store.key is not set")
-	ErrWrongKey = errors.New("the object is encrypted with a key that is not in karst.store.key")
+	ErrRejected           = errors.New("request rejected")
+	ErrCorrupt            = errors.New("the object is corrupt")
+	ErrNoEncryptionKey    = errors.New("the object is encrypted, and karst.store.key is not set")
+	ErrWrongEncryptionKey = errors.New("the object is encrypted with a key that is not in karst.store.key")
 	// ErrColdStorage means that the object is in an archive storage class. It wraps ErrDenied, but
 	// concerns one object and not the credentials.
 	ErrColdStorage = fmt.Errorf("%w: the object is in an archive storage class and must be restored from it first", ErrDenied)
@@ -89,10 +89,10 @@ type Op string
 
 // The kinds of request.
 const (
-	Put    Op = "put"
-	Get    Op = "get"
-	List   Op = "list"
-	Delete Op = "delete"
+	OpPut    Op = "put"
+	OpGet    Op = "get"
+	OpList   Op = "list"
+	OpDelete Op = "delete"
 )
 
 // Backend is the driver for one kind of object store, such as S3. Each call makes one attempt,
@@ -106,9 +106,9 @@ type Backend interface {
 	// List returns one page of a listing, and the token for the next page. Pass an empty token for
 	// the first page. next is empty after the last page.
 	List(ctx context.Context, dir, token string) (page []Object, next string, err error)
-	// Delete removes at most DeleteBatch objects.
+	// Delete removes at most MaxDeleteBatchSize objects.
 	Delete(ctx context.Context, names []string) error
 }
 
-// DeleteBatch is S3's limit on the names in one request.
-const DeleteBatch = 1000
+// MaxDeleteBatchSize is S3's limit on the names in one request.
+const MaxDeleteBatchSize = 1000

@@ -11,19 +11,19 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// KeyCheck keeps a broker from writing objects unless it can read what its cluster has written
+// EncryptionKeyCheck keeps a broker from writing objects unless it can read what its cluster has written
 // last. With a wrong encryption key, the broker would write objects that become unreadable once its
 // key is corrected. Without a key, it would write unencrypted objects.
-type KeyCheck struct {
+type EncryptionKeyCheck struct {
 	verified atomic.Bool // keys do not change while a broker runs
 }
 
 // Check returns an error unless this broker may write objects.
-func (k *KeyCheck) Check(ctx context.Context, store objstore.Store, im *metadata.Image) error {
+func (k *EncryptionKeyCheck) Check(ctx context.Context, store objstore.Store, im *metadata.Image) error {
 	if k.verified.Load() {
 		return nil
 	}
-	exists, err := ReadNewest(ctx, store, im)
+	exists, err := ProbeNewestObjects(ctx, store, im)
 	k.verified.Store(exists && err == nil)
 	if err == nil || IsMissingOrCorrupt(err) { // a missing or corrupt catalog must not halt the other partitions
 		return nil
@@ -31,11 +31,11 @@ func (k *KeyCheck) Check(ctx context.Context, store objstore.Store, im *metadata
 	return fmt.Errorf("cannot read the cluster's most recent write to the object store: %w", err)
 }
 
-// ReadNewest reads one byte of the backup and of the catalog that the cluster has written last.
+// ProbeNewestObjects reads one byte of the backup and of the catalog that the cluster has written last.
 // That shows whether this broker has the right encryption key. exists is false if there is neither.
-func ReadNewest(ctx context.Context, store objstore.Store, im *metadata.Image) (exists bool, err error) {
+func ProbeNewestObjects(ctx context.Context, store objstore.Store, im *metadata.Image) (exists bool, err error) {
 	read := func(key string) error { return store.GetRange(ctx, key, 0, make([]byte, 1)) }
-	backup, err := newestBackupKey(ctx, store, metadata.StampOf(im).Generation)
+	backup, err := newestBackupKey(ctx, store, metadata.ArchiveVersionOf(im).Generation)
 	if err != nil {
 		return false, err
 	}
@@ -45,7 +45,7 @@ func ReadNewest(ctx context.Context, store objstore.Store, im *metadata.Image) (
 		}
 		exists = err == nil
 	}
-	if catalog := archive.NewestCatalog(im); catalog != "" {
+	if catalog := archive.NewestCatalogKey(im); catalog != "" {
 		return true, read(catalog)
 	}
 	return exists, nil
@@ -53,10 +53,10 @@ func ReadNewest(ctx context.Context, store objstore.Store, im *metadata.Image) (
 
 // newestBackupKey returns the key of the last backup of an ownership generation, or "".
 func newestBackupKey(ctx context.Context, store objstore.Store, generation uint32) (key string, err error) {
-	newest := metadata.Stamp{Generation: generation}
+	newest := metadata.ArchiveVersion{Generation: generation}
 	err = store.List(ctx, archive.BackupsPrefix, func(o objstore.Object) error {
-		if k, ok := archive.ParseKey(o.Name); ok && k.Name.Generation == generation && k.Name.Compare(newest) >= 0 {
-			key, newest = o.Name, k.Name.Stamp
+		if k, ok := archive.ParseObjectKey(o.Name); ok && k.Name.Generation == generation && k.Name.Compare(newest) >= 0 {
+			key, newest = o.Name, k.Name.ArchiveVersion
 		}
 		return nil
 	})

@@ -21,14 +21,14 @@ type Store interface {
 	GetRange(ctx context.Context, name string, offset int64, p []byte) error
 }
 
-// Partition reads the catalogs and data objects of one partition from a store.
-type Partition struct {
+// PartitionReader reads the catalogs and data objects of one partition from a store.
+type PartitionReader struct {
 	Store Store
 	ID    metadata.PartitionID
 }
 
-// Catalog reads a catalog.
-func (p Partition) Catalog(ctx context.Context, name metadata.ObjectName) (*archive.Catalog, error) {
+// ReadCatalog reads a catalog.
+func (p PartitionReader) ReadCatalog(ctx context.Context, name metadata.ObjectName) (*archive.Catalog, error) {
 	object, err := p.Store.Get(ctx, archive.CatalogKey(p.ID, name))
 	if err != nil {
 		return nil, err
@@ -36,8 +36,8 @@ func (p Partition) Catalog(ctx context.Context, name metadata.ObjectName) (*arch
 	return archive.DecodeCatalog(p.ID, name, object)
 }
 
-// Index reads a data object's index.
-func (p Partition) Index(ctx context.Context, obj archive.DataObject) (*archive.Index, error) {
+// ReadIndex reads a data object's index.
+func (p PartitionReader) ReadIndex(ctx context.Context, obj archive.DataObject) (*archive.DataObjectIndex, error) {
 	index := make([]byte, obj.IndexBytes)
 	if err := p.Store.GetRange(ctx, archive.DataObjectKey(p.ID, obj.Name), obj.Bytes, index); err != nil {
 		return nil, err
@@ -45,21 +45,21 @@ func (p Partition) Index(ctx context.Context, obj archive.DataObject) (*archive.
 	return archive.DecodeIndex(p.ID, obj, index)
 }
 
-// Describe reads a data object's catalog entry from its index, given the object's size; see
-// archive.DescribeDataObject.
-func (p Partition) Describe(ctx context.Context, name metadata.ObjectName, size int64) (archive.DataObject, error) {
+// ReadCatalogEntry reads a data object's catalog entry from its index, given the object's size; see
+// archive.DataObjectFromIndex.
+func (p PartitionReader) ReadCatalogEntry(ctx context.Context, name metadata.ObjectName, size int64) (archive.DataObject, error) {
 	key, tail := archive.DataObjectKey(p.ID, name), make([]byte, min(size, tailBytes))
 	if err := p.Store.GetRange(ctx, key, size-int64(len(tail)), tail); err != nil {
 		return archive.DataObject{}, err
 	}
-	n := min(archive.IndexBytesOf(tail), size)
+	n := min(archive.IndexSizeFromTrailer(tail), size)
 	if n > int64(len(tail)) {
 		tail = make([]byte, n)
 		if err := p.Store.GetRange(ctx, key, size-n, tail); err != nil {
 			return archive.DataObject{}, err
 		}
 	}
-	return archive.DescribeDataObject(p.ID, name, size, tail[int64(len(tail))-n:])
+	return archive.DataObjectFromIndex(p.ID, name, size, tail[int64(len(tail))-n:])
 }
 
 // LeadingBlocks returns the first blocks that fit into maxBytes, but at least one, and their size.
@@ -71,9 +71,9 @@ func LeadingBlocks(blocks []archive.Block, maxBytes int64) ([]archive.Block, int
 	return blocks[:n], size
 }
 
-// Blocks reads consecutive blocks of a data object in one request, and verifies their checksums. It
+// ReadBlocks reads consecutive blocks of a data object in one request, and verifies their checksums. It
 // reads into buffer if that is large enough.
-func (p Partition) Blocks(ctx context.Context, obj archive.DataObject, blocks []archive.Block, buffer []byte,
+func (p PartitionReader) ReadBlocks(ctx context.Context, obj archive.DataObject, blocks []archive.Block, buffer []byte,
 ) ([]byte, error) {
 	key, from, last := archive.DataObjectKey(p.ID, obj.Name), blocks[0].Position, blocks[len(blocks)-1]
 	size := int(last.Position + last.Bytes - from)
@@ -86,10 +86,10 @@ func (p Partition) Blocks(ctx context.Context, obj archive.DataObject, blocks []
 	return verifyBlocks(key, blocks, buffer[:size])
 }
 
-// Check reads and verifies all batches of a data object, one block at a time.
-func (p Partition) Check(ctx context.Context, obj archive.DataObject) (err error) {
+// VerifyDataObject reads and verifies all batches of a data object, one block at a time.
+func (p PartitionReader) VerifyDataObject(ctx context.Context, obj archive.DataObject) (err error) {
 	cursor := p.OpenDataObject(obj, obj.Start)
-	for cursor.RangeBytes = archive.BlockBytes; err == nil; {
+	for cursor.RangeBytes = archive.MaxBlockBytes; err == nil; {
 		_, err = cursor.Next(ctx)
 	}
 	if errors.Is(err, io.EOF) {
@@ -98,9 +98,9 @@ func (p Partition) Check(ctx context.Context, obj archive.DataObject) (err error
 	return err
 }
 
-// ReadAll returns all batches of a data object. It reads the batches and their index in one
+// ReadDataObject returns all batches of a data object. It reads the batches and their index in one
 // request.
-func (p Partition) ReadAll(ctx context.Context, obj archive.DataObject) ([]byte, error) {
+func (p PartitionReader) ReadDataObject(ctx context.Context, obj archive.DataObject) ([]byte, error) {
 	key, object := archive.DataObjectKey(p.ID, obj.Name), make([]byte, obj.ObjectBytes())
 	if err := p.Store.GetRange(ctx, key, 0, object); err != nil {
 		return nil, err
@@ -114,17 +114,17 @@ func (p Partition) ReadAll(ctx context.Context, obj archive.DataObject) ([]byte,
 
 func verifyBlocks(key string, blocks []archive.Block, batches []byte) ([]byte, error) {
 	for _, b := range blocks {
-		if err := b.Check(key, batches[b.Position-blocks[0].Position:][:b.Bytes]); err != nil {
+		if err := b.VerifyChecksum(key, batches[b.Position-blocks[0].Position:][:b.Bytes]); err != nil {
 			return nil, err
 		}
 	}
 	return batches, nil
 }
 
-// BatchesFrom drops the leading batches that lie entirely below offset, and returns the rest.
-func BatchesFrom(batches []byte, offset int64) ([]byte, error) {
+// BatchesFromOffset drops the leading batches that lie entirely below offset, and returns the rest.
+func BatchesFromOffset(batches []byte, offset int64) ([]byte, error) {
 	for len(batches) > 0 {
-		b, rest, err := batch.Next(batches)
+		b, rest, err := batch.SplitFirst(batches)
 		if err != nil {
 			return nil, fmt.Errorf("cannot parse an archived batch before offset %d: %w", offset, err)
 		}
@@ -136,38 +136,38 @@ func BatchesFrom(batches []byte, offset int64) ([]byte, error) {
 	return batches, nil
 }
 
-// Cursor reads a catalog's batches in order.
-type Cursor struct {
+// BatchCursor reads a catalog's batches in order.
+type BatchCursor struct {
 	// RangeBytes is the most bytes that one call of Next reads, unless a single block is larger.
 	// The caller may change it.
 	RangeBytes int64
 
-	of          Partition
+	of          PartitionReader
 	dataObjects []archive.DataObject // the data objects that are not completely read yet
 	blocks      []archive.Block      // the unread blocks of dataObjects[0]; empty until its index is read
 	from        int64
 	buffer      []byte
 }
 
-// Open returns a cursor that starts at the batch with the offset from, or at the next batch if
+// OpenCursor returns a cursor that starts at the batch with the offset from, or at the next batch if
 // there is a gap. It makes no request.
-func (p Partition) Open(c *archive.Catalog, from int64) *Cursor {
-	return &Cursor{RangeBytes: 4 << 20, of: p, dataObjects: c.DataObjects[c.Find(from):], from: from}
+func (p PartitionReader) OpenCursor(c *archive.Catalog, from int64) *BatchCursor {
+	return &BatchCursor{RangeBytes: 4 << 20, of: p, dataObjects: c.DataObjects[c.FindByOffset(from):], from: from}
 }
 
 // OpenDataObject is Open for a single data object.
-func (p Partition) OpenDataObject(obj archive.DataObject, from int64) *Cursor {
-	return p.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
+func (p PartitionReader) OpenDataObject(obj archive.DataObject, from int64) *BatchCursor {
+	return p.OpenCursor(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
 }
 
 // Each calls do for the remaining batches that lie below the offset end, until it fails.
-func (c *Cursor) Each(ctx context.Context, end int64, do func(batch.Batch) error) error {
+func (c *BatchCursor) Each(ctx context.Context, end int64, do func(batch.Batch) error) error {
 	for len(c.dataObjects) > 0 && c.dataObjects[0].Start < end {
 		batches, err := c.Next(ctx)
 		if err != nil {
 			return err
 		}
-		for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+		for b, rest, err := batch.SplitFirst(batches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 			if b.NextOffset() > end {
 				return nil
 			}
@@ -181,19 +181,19 @@ func (c *Cursor) Each(ctx context.Context, end int64, do func(batch.Batch) error
 
 // Next returns one or more whole batches, which are valid until the next call, or io.EOF. After any
 // other error, the next call tries the same batches again.
-func (c *Cursor) Next(ctx context.Context) ([]byte, error) {
+func (c *BatchCursor) Next(ctx context.Context) ([]byte, error) {
 	if len(c.dataObjects) == 0 {
 		return nil, io.EOF
 	}
 	if len(c.blocks) == 0 {
-		index, err := c.of.Index(ctx, c.dataObjects[0])
+		index, err := c.of.ReadIndex(ctx, c.dataObjects[0])
 		if err != nil {
 			return nil, err
 		}
-		c.blocks = index.Blocks[index.Find(c.from):]
+		c.blocks = index.Blocks[index.FindBlock(c.from):]
 	}
 	blocks, _ := LeadingBlocks(c.blocks, c.RangeBytes)
-	batches, err := c.of.Blocks(ctx, c.dataObjects[0], blocks, c.buffer)
+	batches, err := c.of.ReadBlocks(ctx, c.dataObjects[0], blocks, c.buffer)
 	if err != nil {
 		return nil, err
 	}
@@ -201,5 +201,5 @@ func (c *Cursor) Next(ctx context.Context) ([]byte, error) {
 	if len(c.blocks) == 0 {
 		c.dataObjects = c.dataObjects[1:]
 	}
-	return BatchesFrom(batches, c.from)
+	return BatchesFromOffset(batches, c.from)
 }

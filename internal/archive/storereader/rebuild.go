@@ -21,7 +21,7 @@ import (
 //
 // Sizes and offsets do not distinguish an abandoned data object from the right one. So an object of
 // an earlier generation counts only if it is listed by a catalog of this generation, or by the
-// catalog that this generation has adopted (archive.Origin). If the adopted catalog is lost too, it
+// catalog that this generation has adopted (archive.GenerationOrigin). If the adopted catalog is lost too, it
 // is rebuilt in the same way.
 //
 // No data object of a catalog is newer than the catalog, and whatever replaces an object is newer
@@ -51,8 +51,8 @@ type Lister interface {
 	List(ctx context.Context, dir string, each func(objstore.Object) error) error
 }
 
-// OriginLookup returns the origin of a generation.
-type OriginLookup func(ctx context.Context, generation uint32) (archive.Origin, error)
+// GenerationOriginLookup returns the origin of a generation.
+type GenerationOriginLookup func(ctx context.Context, generation uint32) (archive.GenerationOrigin, error)
 
 // IsMissingOrCorrupt reports whether an error means that an object is missing or corrupt. It is
 // false for an object whose encryption key is missing.
@@ -80,7 +80,7 @@ type RebuiltCatalog struct {
 	// exist. A transaction whose marker lies in a lost range counts as open.
 	Catalog *archive.Catalog
 	// Lost has the offsets whose records are in none of those data objects, in order.
-	Lost []archive.Range
+	Lost []archive.OffsetRange
 	// Holes covers the same offsets with catalog entries: those of the lost data objects where they
 	// are known, and placeholders elsewhere.
 	Holes []archive.DataObject
@@ -89,8 +89,8 @@ type RebuiltCatalog struct {
 // RebuildCatalog rebuilds a lost catalog. An error means that the store could not be read: missing
 // and corrupt objects are not an error. Corruption is detected only in the indexes and batches that
 // it reads.
-func RebuildCatalog(ctx context.Context, store Lister, origins OriginLookup, q LostCatalog) (RebuiltCatalog, error) {
-	s := &rebuilder{LostCatalog: q, store: store, at: Partition{store, q.ID}, sizes: map[metadata.ObjectName]int64{}}
+func RebuildCatalog(ctx context.Context, store Lister, origins GenerationOriginLookup, q LostCatalog) (RebuiltCatalog, error) {
+	s := &rebuilder{LostCatalog: q, store: store, at: PartitionReader{store, q.ID}, sizes: map[metadata.ObjectName]int64{}}
 	if err := s.readInventory(ctx, origins); err != nil {
 		return RebuiltCatalog{}, err
 	}
@@ -117,7 +117,7 @@ func RebuildCatalog(ctx context.Context, store Lister, origins OriginLookup, q L
 		r.Holes = append(r.Holes, s.placeholder(at, c.End))
 	}
 	for _, p := range r.Holes {
-		r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: max(p.Start, c.Start), End: p.End})
+		r.Lost = archive.AppendOffsetRange(r.Lost, archive.OffsetRange{Start: max(p.Start, c.Start), End: p.End})
 	}
 	return r, nil
 }
@@ -129,8 +129,8 @@ func (s *rebuilder) placeholder(start, end int64) archive.DataObject {
 	if !ok {
 		open = -1
 	}
-	name := metadata.ObjectName{Stamp: s.Pointer.Catalog.Stamp, Random: rand.Uint64()}
-	return archive.Placeholder(name, archive.Range{Start: start, End: end}, s.newestMillis(), open)
+	name := metadata.ObjectName{ArchiveVersion: s.Pointer.Catalog.ArchiveVersion, Random: rand.Uint64()}
+	return archive.LostDataPlaceholder(name, archive.OffsetRange{Start: start, End: end}, s.newestMillis(), open)
 }
 
 // newestMillis is the substitute for times that were lost with the catalog. It ensures that
@@ -141,7 +141,7 @@ func (s *rebuilder) newestMillis() int64 { return max(s.Pointer.NewestMillis, s.
 type rebuilder struct {
 	LostCatalog
 	store Lister
-	at    Partition
+	at    PartitionReader
 	sizes map[metadata.ObjectName]int64 // of the existing data objects that are not newer than the catalog
 	// bases are earlier catalogs that the catalog's own generation has written or adopted, newest
 	// first.
@@ -160,11 +160,11 @@ func (s *rebuilder) isInherited(name metadata.ObjectName) bool {
 	return name.Generation < s.Pointer.Catalog.Generation
 }
 
-func (s *rebuilder) readInventory(ctx context.Context, origins OriginLookup) error {
+func (s *rebuilder) readInventory(ctx context.Context, origins GenerationOriginLookup) error {
 	catalogs, inherits := map[metadata.ObjectName]int64{}, false
 	if err := s.store.List(ctx, archive.PartitionPrefix(s.ID), func(o objstore.Object) error {
-		switch k, ok := archive.ParseKey(o.Name); {
-		case !ok || k.Name.Compare(s.Pointer.Catalog.Stamp) > 0:
+		switch k, ok := archive.ParseObjectKey(o.Name); {
+		case !ok || k.Name.Compare(s.Pointer.Catalog.ArchiveVersion) > 0:
 		case k.Kind == archive.KindDataObject:
 			s.sizes[k.Name], inherits = o.Size, inherits || s.isInherited(k.Name)
 		case k.Name != s.Pointer.Catalog && !s.isInherited(k.Name):
@@ -185,7 +185,7 @@ func (s *rebuilder) readInventory(ctx context.Context, origins OriginLookup) err
 }
 
 func (s *rebuilder) readBases(ctx context.Context, catalogs map[metadata.ObjectName]int64) error {
-	for v := range s.at.NewestFirst(ctx, catalogs) {
+	for v := range s.at.CatalogsNewestFirst(ctx, catalogs) {
 		if IsMissingOrCorrupt(v.Err) {
 			continue
 		} else if v.Err != nil {
@@ -199,13 +199,13 @@ func (s *rebuilder) readBases(ctx context.Context, catalogs map[metadata.ObjectN
 }
 
 // readAdoptedBase reads or rebuilds the catalog that the generation has adopted, if that is known.
-func (s *rebuilder) readAdoptedBase(ctx context.Context, origins OriginLookup) error {
+func (s *rebuilder) readAdoptedBase(ctx context.Context, origins GenerationOriginLookup) error {
 	origin, err := origins(ctx, s.Pointer.Catalog.Generation)
 	adopted, ok := origin.Adopted[s.ID]
 	if err != nil || !ok {
 		return err
 	}
-	base, err := s.at.Catalog(ctx, adopted.Catalog)
+	base, err := s.at.ReadCatalog(ctx, adopted.Catalog)
 	if IsMissingOrCorrupt(err) {
 		var rebuilt RebuiltCatalog
 		q := LostCatalog{ID: s.ID, Pointer: adopted, Compacted: s.Compacted, DataObjectsOnly: true}
@@ -213,7 +213,7 @@ func (s *rebuilder) readAdoptedBase(ctx context.Context, origins OriginLookup) e
 		base = rebuilt.Catalog
 	}
 	// After a claim, a log whose records differ from the adopted archive is uploaded again in full.
-	if err == nil && (!origin.MayBeFromClaim() || s.mayShareFirstObject(base, adopted)) {
+	if err == nil && (!origin.MayBeFromStoreClaim() || s.mayShareFirstObject(base, adopted)) {
 		s.bases = append(s.bases, base)
 	}
 	return err
@@ -222,7 +222,7 @@ func (s *rebuilder) readAdoptedBase(ctx context.Context, origins OriginLookup) e
 // mayShareFirstObject reports whether the lost catalog's first data object may be one of those in
 // c, whose pointer is p.
 func (s *rebuilder) mayShareFirstObject(c *archive.Catalog, p metadata.ArchivePointer) bool {
-	i := c.Find(s.Pointer.Start)
+	i := c.FindByOffset(s.Pointer.Start)
 	return p.OldestBytes == s.Pointer.OldestBytes && p.OldestMillis == s.Pointer.OldestMillis ||
 		i < len(c.DataObjects) && s.mayBeFirst(c.DataObjects[i])
 }
@@ -246,7 +246,7 @@ func (s *rebuilder) findCandidates(ctx context.Context) error {
 		}
 	}
 	found := make([]archive.DataObject, len(unlisted))
-	if err := tasks.UntilError(parallel, len(unlisted), func(i int) (err error) {
+	if err := tasks.RunParallelUntilError(parallel, len(unlisted), func(i int) (err error) {
 		if found[i], err = s.describe(ctx, unlisted[i]); IsMissingOrCorrupt(err) {
 			return nil
 		}
@@ -260,7 +260,7 @@ func (s *rebuilder) findCandidates(ctx context.Context) error {
 	// Within one stamp, a retry reaches further than the attempt before it, and a merged object
 	// begins before its last part.
 	slices.SortFunc(s.candidates, func(a, b archive.DataObject) int {
-		return cmp.Or(b.Name.Compare(a.Name.Stamp), cmp.Compare(b.End, a.End), cmp.Compare(a.Start, b.Start),
+		return cmp.Or(b.Name.Compare(a.Name.ArchiveVersion), cmp.Compare(b.End, a.End), cmp.Compare(a.Start, b.Start),
 			newestFirst(a.Name, b.Name))
 	})
 	return nil
@@ -268,7 +268,7 @@ func (s *rebuilder) findCandidates(ctx context.Context) error {
 
 // describe reads a data object's catalog entry from its index.
 func (s *rebuilder) describe(ctx context.Context, name metadata.ObjectName) (archive.DataObject, error) {
-	p, err := s.at.Describe(ctx, name, s.sizes[name])
+	p, err := s.at.ReadCatalogEntry(ctx, name, s.sizes[name])
 	p.UploadedMillis = s.newestMillis()
 	return p, err
 }
@@ -291,9 +291,9 @@ func (s *rebuilder) choose() (dataObjects []archive.DataObject, exact bool) {
 	}
 	// The log may have been uploaded again in full, but no later than the upload of the catalog's
 	// first data object.
-	since := s.Pointer.Catalog.Stamp
+	since := s.Pointer.Catalog.ArchiveVersion
 	if i := slices.IndexFunc(s.candidates, s.mayBeFirst); i >= 0 {
-		since = s.candidates[i].Name.Stamp
+		since = s.candidates[i].Name.ArchiveVersion
 	}
 	return s.pick(func(p archive.DataObject) bool { return p.Name.Compare(since) >= 0 }), false
 }
@@ -302,7 +302,7 @@ func (s *rebuilder) choose() (dataObjects []archive.DataObject, exact bool) {
 // were uploaded together with the lost catalog.
 func (s *rebuilder) continuing(base *archive.Catalog) func(archive.DataObject) bool {
 	return func(p archive.DataObject) bool {
-		return lists(base.DataObjects, p) || p.Start >= base.End || p.Name.Stamp == s.Pointer.Catalog.Stamp
+		return lists(base.DataObjects, p) || p.Start >= base.End || p.Name.ArchiveVersion == s.Pointer.Catalog.ArchiveVersion
 	}
 }
 
@@ -325,7 +325,7 @@ func (s *rebuilder) pick(allowed func(archive.DataObject) bool) []archive.DataOb
 }
 
 func (s *rebuilder) matchesPointer(dataObjects []archive.DataObject) bool {
-	have := (&archive.Catalog{DataObjects: dataObjects}).Pointer(s.Pointer.Catalog, 0)
+	have := (&archive.Catalog{DataObjects: dataObjects}).ArchivePointer(s.Pointer.Catalog, 0)
 	return have.Bytes == s.Pointer.Bytes && have.NewestMillis == s.Pointer.NewestMillis &&
 		(len(dataObjects) == 0 || s.mayBeFirst(dataObjects[0]))
 }
@@ -333,9 +333,9 @@ func (s *rebuilder) matchesPointer(dataObjects []archive.DataObject) bool {
 // mayBeFirst reports whether p has the size and age of the lost catalog's first data object. The
 // age is the upload time if the object has no timestamp, or one that was in the future.
 func (s *rebuilder) mayBeFirst(p archive.DataObject) bool {
-	uploadedWithIt := p.Name.Stamp == s.Pointer.Catalog.Stamp
+	uploadedWithIt := p.Name.ArchiveVersion == s.Pointer.Catalog.ArchiveVersion
 	return p.Bytes == s.Pointer.OldestBytes &&
-		(p.MaxMillis < 0 || p.AgeMillis() == s.Pointer.OldestMillis || uploadedWithIt)
+		(p.MaxMillis < 0 || p.RetentionBaseMillis() == s.Pointer.OldestMillis || uploadedWithIt)
 }
 
 func bytesOf(dataObjects []archive.DataObject) (bytes int64) {
@@ -347,6 +347,6 @@ func bytesOf(dataObjects []archive.DataObject) (bytes int64) {
 
 // lists reports whether p is one of dataObjects, which are sorted.
 func lists(dataObjects []archive.DataObject, p archive.DataObject) bool {
-	i := (&archive.Catalog{DataObjects: dataObjects}).Find(p.Start)
+	i := (&archive.Catalog{DataObjects: dataObjects}).FindByOffset(p.Start)
 	return i < len(dataObjects) && dataObjects[i].Name == p.Name
 }

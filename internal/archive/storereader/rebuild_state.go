@@ -25,7 +25,7 @@ func (s *rebuilder) rebuildState(ctx context.Context, c *archive.Catalog, dataOb
 		}
 	}
 	s.undecided = map[int64]int64{r.end: r.firstUndecided()}
-	for _, p := range dataObjects[all.Find(r.end):] {
+	for _, p := range dataObjects[all.FindByOffset(r.end):] {
 		if !s.exists(p) {
 			continue
 		}
@@ -40,19 +40,19 @@ func (s *rebuilder) rebuildState(ctx context.Context, c *archive.Catalog, dataOb
 	r.epochs = slices.DeleteFunc(r.epochs, func(e files.EpochStart) bool { return e.Epoch > last })
 	r.noteEpoch(last, min(r.end, c.End-1))
 	c.Epochs = r.epochs
-	c.SetProducers(r.producers)
+	c.SetProducerState(r.producers)
 	return nil
 }
 
 // isPrefix reports whether c continues base: it has the first data object of base, and the last one
 // either unchanged or as part of a merged object.
 func (s *rebuilder) isPrefix(base, c *archive.Catalog) bool {
-	own := base.DataObjects[base.Find(s.Pointer.Start):]
+	own := base.DataObjects[base.FindByOffset(s.Pointer.Start):]
 	if len(own) == 0 || base.End > s.Pointer.End || !lists(c.DataObjects, own[0]) {
 		return false
 	}
 	last := own[len(own)-1]
-	i := c.Find(last.Start)
+	i := c.FindByOffset(last.Start)
 	return lists(c.DataObjects, last) || i < len(c.DataObjects) && c.DataObjects[i].Start < last.Start
 }
 

@@ -21,11 +21,11 @@ import (
 // history writes the objects of one partition, as its leaders would.
 type history struct {
 	t       *testing.T
-	store   *objstoretest.Memory
+	store   *objstoretest.MemoryStore
 	id      metadata.PartitionID
-	now     metadata.Stamp
+	now     metadata.ArchiveVersion
 	random  uint64
-	origin  archive.Origin
+	origin  archive.GenerationOrigin
 	epoch   int32
 	millis  int64
 	batches map[metadata.ObjectName][]batch.Batch
@@ -33,8 +33,8 @@ type history struct {
 
 func newHistory(t *testing.T) *history {
 	return &history{
-		t: t, store: objstoretest.NewMemory(), id: metadata.PartitionID{Topic: uuid.UUID{1}},
-		now: metadata.Stamp{Generation: 1}, batches: map[metadata.ObjectName][]batch.Batch{},
+		t: t, store: objstoretest.NewMemoryStore(), id: metadata.PartitionID{Topic: uuid.UUID{1}},
+		now: metadata.ArchiveVersion{Generation: 1}, batches: map[metadata.ObjectName][]batch.Batch{},
 	}
 }
 
@@ -47,7 +47,7 @@ func (h *history) must(err error) {
 
 func (h *history) name() metadata.ObjectName {
 	h.random++
-	return metadata.ObjectName{Stamp: h.now, Random: h.random}
+	return metadata.ObjectName{ArchiveVersion: h.now, Random: h.random}
 }
 
 // record returns a batch of one record. All have the same size. A producer makes it transactional.
@@ -70,7 +70,7 @@ func (h *history) dataObjectOf(aborted []files.AbortedTxn, batches ...batch.Batc
 		object = append(object, b...)
 	}
 	p, index := builder.Finish(h.id, h.name(), aborted)
-	h.store.SetRaw(archive.DataObjectKey(h.id, p.Name), append(object, index...))
+	h.store.SetRawObject(archive.DataObjectKey(h.id, p.Name), append(object, index...))
 	h.batches[p.Name], p.UploadedMillis = batches, h.millis
 	return p
 }
@@ -100,7 +100,7 @@ func (h *history) catalogOf(dataObjects ...archive.DataObject) *archive.Catalog 
 			}
 		}
 	}
-	c.SetProducers(ps)
+	c.SetProducerState(ps)
 	return c
 }
 
@@ -108,21 +108,23 @@ func (h *history) catalog(dataObjects ...archive.DataObject) metadata.ArchivePoi
 	name := h.name()
 	object, pointer, err := h.catalogOf(dataObjects...).Encode(h.id, name)
 	h.must(err)
-	h.store.SetRaw(archive.CatalogKey(h.id, name), object)
+	h.store.SetRawObject(archive.CatalogKey(h.id, name), object)
 	return pointer
 }
 
 func (h *history) lose(dataObjects ...archive.DataObject) {
 	for _, p := range dataObjects {
-		h.store.SetRaw(archive.DataObjectKey(h.id, p.Name), nil)
+		h.store.SetRawObject(archive.DataObjectKey(h.id, p.Name), nil)
 	}
 }
 
-func (h *history) originOf(context.Context, uint32) (archive.Origin, error) { return h.origin, nil }
+func (h *history) originOf(context.Context, uint32) (archive.GenerationOrigin, error) {
+	return h.origin, nil
+}
 
 func (h *history) rebuild(p metadata.ArchivePointer, compacted bool) RebuiltCatalog {
 	h.t.Helper()
-	h.store.SetRaw(archive.CatalogKey(h.id, p.Catalog), nil)
+	h.store.SetRawObject(archive.CatalogKey(h.id, p.Catalog), nil)
 	got, err := RebuildCatalog(h.t.Context(), h.store, h.originOf, LostCatalog{ID: h.id, Pointer: p, Compacted: compacted})
 	h.must(err)
 	_, pointer, err := got.Catalog.Encode(h.id, p.Catalog)
@@ -133,7 +135,7 @@ func (h *history) rebuild(p metadata.ArchivePointer, compacted bool) RebuiltCata
 	return got
 }
 
-func (h *history) expect(got RebuiltCatalog, lost []archive.Range, dataObjects ...archive.DataObject) {
+func (h *history) expect(got RebuiltCatalog, lost []archive.OffsetRange, dataObjects ...archive.DataObject) {
 	h.t.Helper()
 	if !slices.Equal(got.Lost, lost) ||
 		!slices.EqualFunc(got.Catalog.DataObjects, dataObjects, func(a, b archive.DataObject) bool { return a.Name == b.Name }) {
@@ -149,7 +151,7 @@ func TestRebuildRestoresEpochsAndTransactions(t *testing.T) {
 			h.catalog(a)
 		}
 		h.now.Index, h.epoch = 1, 3
-		abort := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Timestamp: 1})
+		abort := batch.EndTxnMarker(batch.TxnMarker{ProducerID: 7, Timestamp: 1})
 		abort.SetBaseOffset(2)
 		abort.SetLeaderEpoch(3)
 		b := h.dataObjectOf([]files.AbortedTxn{{ProducerID: 7, First: 0, Last: 2}}, abort, h.record(3, 0))
@@ -183,14 +185,14 @@ func TestRebuildReportsLostOffsets(t *testing.T) {
 	c, d, e := h.uploadObject(4, 5), h.uploadObject(6), h.uploadObject(7)
 	p := h.catalog(a, b, c, d, e)
 	h.lose(a)
-	h.expect(h.rebuild(p, false), []archive.Range{{Start: 0, End: 2}}, b, c, d, e)
+	h.expect(h.rebuild(p, false), []archive.OffsetRange{{Start: 0, End: 2}}, b, c, d, e)
 	h.lose(e)
-	object := h.store.Raw(archive.DataObjectKey(h.id, c.Name))
+	object := h.store.RawObject(archive.DataObjectKey(h.id, c.Name))
 	object[30] ^= 1
-	h.store.SetRaw(archive.DataObjectKey(h.id, c.Name), object)
-	h.expect(h.rebuild(p, false), []archive.Range{{Start: 0, End: 2}, {Start: 4, End: 6}, {Start: 7, End: 8}}, b, d)
+	h.store.SetRawObject(archive.DataObjectKey(h.id, c.Name), object)
+	h.expect(h.rebuild(p, false), []archive.OffsetRange{{Start: 0, End: 2}, {Start: 4, End: 6}, {Start: 7, End: 8}}, b, d)
 
-	h.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.Get)
+	h.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.OpGet)
 	_, err := RebuildCatalog(t.Context(), h.store, h.originOf, LostCatalog{ID: h.id, Pointer: p})
 	if !errors.Is(err, objstoretest.ErrUnavailable) {
 		t.Errorf("a store that is away gives %v", err)
@@ -205,7 +207,7 @@ func TestRebuildDoesNotResurrectErasedRecords(t *testing.T) {
 	p := h.catalog(a, b)
 	h.expect(h.rebuild(p, true), nil, a, b)
 	h.lose(a) // an erased record of the same size is there to take its place
-	h.expect(h.rebuild(p, true), []archive.Range{{Start: 0, End: 3}}, b)
+	h.expect(h.rebuild(p, true), []archive.OffsetRange{{Start: 0, End: 3}}, b)
 }
 
 func TestRebuildSkipsFailedUploadOfCompactedLog(t *testing.T) {
@@ -221,17 +223,17 @@ func TestRebuildDoesNotSubstituteAbandonedRecords(t *testing.T) {
 	h := newHistory(t)
 	a, abandoned := h.uploadObject(0), h.uploadObject(1)
 	h.catalog(a, abandoned)
-	h.now, h.epoch = metadata.Stamp{Generation: 2}, 1
+	h.now, h.epoch = metadata.ArchiveVersion{Generation: 2}, 1
 	b := h.uploadObject(1)
 	first := h.catalog(a, b)
-	h.expect(h.rebuild(first, false), []archive.Range{{Start: 0, End: 1}}, b) // nothing shows that a was adopted
+	h.expect(h.rebuild(first, false), []archive.OffsetRange{{Start: 0, End: 1}}, b) // nothing shows that a was adopted
 
 	h.lose(b)
-	h.expect(h.rebuild(first, false), []archive.Range{{Start: 0, End: 2}})
+	h.expect(h.rebuild(first, false), []archive.OffsetRange{{Start: 0, End: 2}})
 
 	h.catalog(a, b)
 	c := h.uploadObject(2)
-	h.expect(h.rebuild(h.catalog(a, b, c), false), []archive.Range{{Start: 1, End: 2}}, a, c)
+	h.expect(h.rebuild(h.catalog(a, b, c), false), []archive.OffsetRange{{Start: 1, End: 2}}, a, c)
 }
 
 func TestRebuildUsesOriginToFindAdoptedObjects(t *testing.T) {
@@ -239,20 +241,20 @@ func TestRebuildUsesOriginToFindAdoptedObjects(t *testing.T) {
 	a := h.uploadObject(0)
 	adopted := h.catalog(a)
 	h.catalog(a, h.uploadObject(1))
-	h.now, h.epoch = metadata.Stamp{Generation: 2}, 1
+	h.now, h.epoch = metadata.ArchiveVersion{Generation: 2}, 1
 	h.origin.Generation = 2
-	h.origin.Adopt(h.id, adopted)
+	h.origin.RecordInheritedArchive(h.id, adopted)
 	b, c := h.uploadObject(1), h.uploadObject(2)
 	h.lose(b)
-	h.expect(h.rebuild(h.catalog(a, b, c), false), []archive.Range{{Start: 1, End: 2}}, a, c)
+	h.expect(h.rebuild(h.catalog(a, b, c), false), []archive.OffsetRange{{Start: 1, End: 2}}, a, c)
 }
 
 func TestRebuildIgnoresArchiveReplacedAfterClaim(t *testing.T) {
 	h := newHistory(t)
-	h.origin = archive.ContinuationOf(2, 1)
-	h.origin.Adopt(h.id, h.catalog(h.uploadObject(0), h.uploadObject(1)))
-	h.now, h.epoch = metadata.Stamp{Generation: 2}, 1
+	h.origin = archive.OriginFromParentGeneration(2, 1)
+	h.origin.RecordInheritedArchive(h.id, h.catalog(h.uploadObject(0), h.uploadObject(1)))
+	h.now, h.epoch = metadata.ArchiveVersion{Generation: 2}, 1
 	reuploaded, b := h.uploadObject(0, 1), h.uploadObject(2)
 	h.lose(reuploaded)
-	h.expect(h.rebuild(h.catalog(reuploaded, b), false), []archive.Range{{Start: 0, End: 2}}, b)
+	h.expect(h.rebuild(h.catalog(reuploaded, b), false), []archive.OffsetRange{{Start: 0, End: 2}}, b)
 }

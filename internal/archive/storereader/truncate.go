@@ -17,24 +17,24 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// Truncate writes a catalog that has only the offsets in keep of a partition's archive in im, and
+// WriteTruncatedCatalog writes a catalog that has only the offsets in keep of a partition's archive in im, and
 // returns its pointer for the caller to commit. It is for a mirror's recovery, which truncates a
 // log below the archive's end. keep must lie within the archive. Existing objects stay as they are,
 // so earlier backups keep the removed records.
-func Truncate(ctx context.Context, store objstore.Store, im *metadata.Image, id metadata.PartitionID, keep archive.Range,
+func WriteTruncatedCatalog(ctx context.Context, store objstore.Store, im *metadata.Image, id metadata.PartitionID, keep archive.OffsetRange,
 ) (metadata.ArchivePointer, error) {
 	if err := CheckOwner(ctx, store, im); err != nil {
 		return metadata.ArchivePointer{}, err
 	}
-	p := Partition{store, id}
-	old, err := p.Catalog(ctx, metadata.ArchivesOf(im).Pointer(id.Topic, id.Partition).Catalog)
+	p := PartitionReader{store, id}
+	old, err := p.ReadCatalog(ctx, metadata.ArchivesOf(im).Pointer(id.Topic, id.Partition).Catalog)
 	if err != nil {
 		return metadata.ArchivePointer{}, err
 	}
-	n := old.Find(keep.End)
+	n := old.FindByOffset(keep.End)
 	dataObjects := slices.Clone(old.DataObjects[:n])
 	if n < len(old.DataObjects) && old.DataObjects[n].Start < keep.End {
-		head, err := p.putPrefix(ctx, store, old.DataObjects[n], keep.End, archive.NewName(im, rand.Uint64()))
+		head, err := p.putPrefix(ctx, store, old.DataObjects[n], keep.End, archive.NewObjectName(im, rand.Uint64()))
 		if err != nil {
 			return metadata.ArchivePointer{}, err
 		}
@@ -44,21 +44,21 @@ func Truncate(ctx context.Context, store objstore.Store, im *metadata.Image, id 
 	if err != nil {
 		return metadata.ArchivePointer{}, err
 	}
-	next, name := new(archive.Catalog).Next(keep.Start, keep.End, dataObjects, old.Epochs), archive.NewName(im, rand.Uint64())
-	next.SetProducers(producers)
+	next, name := new(archive.Catalog).AfterUpload(keep.Start, keep.End, dataObjects, old.Epochs), archive.NewObjectName(im, rand.Uint64())
+	next.SetProducerState(producers)
 	object, pointer, err := next.Encode(id, name)
 	if err != nil {
 		return metadata.ArchivePointer{}, err
 	}
-	return pointer, store.Put(ctx, archive.CatalogKey(id, name), objstore.Bytes(object))
+	return pointer, store.Put(ctx, archive.CatalogKey(id, name), objstore.BytesBody(object))
 }
 
 // putPrefix stores the batches of a data object that lie below the offset end as a new data object,
 // if there are any.
-func (p Partition) putPrefix(ctx context.Context, store objstore.Store, obj archive.DataObject, end int64,
+func (p PartitionReader) putPrefix(ctx context.Context, store objstore.Store, obj archive.DataObject, end int64,
 	name metadata.ObjectName,
 ) ([]archive.DataObject, error) {
-	index, err := p.Index(ctx, obj)
+	index, err := p.ReadIndex(ctx, obj)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (p Partition) putPrefix(ctx context.Context, store objstore.Store, obj arch
 // memory.
 type cursorReader struct {
 	ctx    context.Context // of the one upload for which the reader is made
-	cursor *Cursor
+	cursor *BatchCursor
 	ready  []byte
 }
 
@@ -96,10 +96,10 @@ func (r *cursorReader) Read(p []byte) (n int, err error) {
 // producersAt returns the producer state at an offset within a catalog. An archive may hold years
 // of records, so the replay reaches back only as far as the transactions that are open at that
 // offset. The producers that have been idle since then are dropped, as if they had expired.
-func (p Partition) producersAt(ctx context.Context, c *archive.Catalog, offset int64) (*producer.State, error) {
+func (p PartitionReader) producersAt(ctx context.Context, c *archive.Catalog, offset int64) (*producer.State, error) {
 	// Such a transaction is still open at the catalog's end, or has its marker after the offset.
 	mayBeOpen := map[int64]bool{}
-	err := p.Open(c, offset).Each(ctx, c.End, func(b batch.Batch) error {
+	err := p.OpenCursor(c, offset).Each(ctx, c.End, func(b batch.Batch) error {
 		if _, seen := mayBeOpen[b.ProducerID()]; !seen && b.Transactional() {
 			mayBeOpen[b.ProducerID()] = b.Control() || b.BaseSequence() != 0
 		}
@@ -107,7 +107,7 @@ func (p Partition) producersAt(ctx context.Context, c *archive.Catalog, offset i
 	})
 	maps.DeleteFunc(mayBeOpen, func(_ int64, open bool) bool { return !open })
 	from := min(c.StableOffset, offset-1)
-	for i := min(c.Find(offset-1), len(c.DataObjects)-1); err == nil && i >= 0 && len(mayBeOpen) > 0; i-- {
+	for i := min(c.FindByOffset(offset-1), len(c.DataObjects)-1); err == nil && i >= 0 && len(mayBeOpen) > 0; i-- {
 		from = min(from, c.DataObjects[i].Start)
 		err = p.OpenDataObject(c.DataObjects[i], from).Each(ctx, offset, func(b batch.Batch) error {
 			if b.Control() || b.BaseSequence() == 0 { // no transaction reaches back beyond this batch
@@ -120,5 +120,5 @@ func (p Partition) producersAt(ctx context.Context, c *archive.Catalog, offset i
 		return nil, err
 	}
 	r := replay{producers: producer.NewState(math.MaxInt)}
-	return r.producers, p.Open(c, from).Each(ctx, offset, r.apply)
+	return r.producers, p.OpenCursor(c, from).Each(ctx, offset, r.apply)
 }

@@ -15,19 +15,19 @@ import (
 
 // imageWith returns the image of a cluster that owns the store, and has this archive.
 func (h *history) imageWith(p metadata.ArchivePointer) *metadata.Image {
-	im := metadata.Empty()
+	im := metadata.EmptyImage()
 	for _, c := range []metadata.Command{
 		metadata.SetClusterID{ID: uuid.UUID{7}},
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}},
 		metadata.CreateTopic{ID: h.id.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}}},
 		metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}},
-		metadata.AdoptArchives{Generation: 1, Entries: []metadata.ArchiveAdoption{{PartitionID: h.id, Pointer: p}}},
+		metadata.AdoptArchives{Generation: 1, Entries: []metadata.ImportedArchivePointer{{PartitionID: h.id, Pointer: p}}},
 	} {
 		next, _, err := im.Apply(im.Index()+1, c)
 		h.must(err)
 		im = next
 	}
-	h.store.SetRaw(archive.OwnerKey, archive.OwnerOf(im).Encode())
+	h.store.SetRawObject(archive.OwnerKey, archive.ExpectedStoreOwner(im).Encode())
 	return im
 }
 
@@ -43,7 +43,7 @@ func TestTruncatedArchiveMatchesLogAtAnyOffset(t *testing.T) {
 		b.SetBaseSequence(sequences[id])
 		sequences[id]++
 		if id < 0 {
-			b = batch.EndTxnMarker(batch.Marker{ProducerID: -id, Timestamp: 1})
+			b = batch.EndTxnMarker(batch.TxnMarker{ProducerID: -id, Timestamp: 1})
 			b.SetBaseOffset(int64(i))
 			b.SetLeaderEpoch(h.epoch)
 		}
@@ -52,17 +52,17 @@ func TestTruncatedArchiveMatchesLogAtAnyOffset(t *testing.T) {
 	im := h.imageWith(h.catalog(h.dataObjectOf(nil, log[:3]...), h.dataObjectOf(nil, log[3:6]...),
 		h.dataObjectOf([]files.AbortedTxn{{ProducerID: 7, First: 1, Last: 7}}, log[6:9]...), h.dataObjectOf(nil, log[9:]...)))
 	for end := int64(1); end < 12; end++ {
-		pointer, err := Truncate(t.Context(), h.store, im, h.id, archive.Range{End: end})
+		pointer, err := WriteTruncatedCatalog(t.Context(), h.store, im, h.id, archive.OffsetRange{End: end})
 		h.must(err)
-		p, want := Partition{h.store, h.id}, h.catalogOf(h.dataObjectOf(nil, log[:end]...))
-		c, err := p.Catalog(t.Context(), pointer.Catalog)
+		p, want := PartitionReader{h.store, h.id}, h.catalogOf(h.dataObjectOf(nil, log[:end]...))
+		c, err := p.ReadCatalog(t.Context(), pointer.Catalog)
 		h.must(err)
 		var got []batch.Batch
-		h.must(p.Open(c, 0).Each(t.Context(), 12, func(b batch.Batch) error {
+		h.must(p.OpenCursor(c, 0).Each(t.Context(), 12, func(b batch.Batch) error {
 			got = append(got, slices.Clone(b))
 			return nil
 		}))
-		aborts := len(slices.Collect(c.WithAbortsIn(0, end))) > 0
+		aborts := len(slices.Collect(c.ObjectsWithAbortedTxns(0, end))) > 0
 		if !cmp.Equal(got, log[:end]) || c.StableOffset != want.StableOffset || !cmp.Equal(c.Epochs, want.Epochs) || aborts != (end > 7) {
 			t.Errorf("up to %d: %d batches in %+v, want the state of %+v", end, len(got), c, want)
 		}

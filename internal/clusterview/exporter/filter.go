@@ -9,19 +9,19 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// Hidden selects the topics and groups that a scraper must not see.
-type Hidden struct{ Topic, Group func(name string) bool }
+// HiddenResources selects the topics and groups that a scraper must not see.
+type HiddenResources struct{ Topic, Group func(name string) bool }
 
 type hiddenKey struct{}
 
-// WithHidden returns a request for which the Handler omits the series of hidden topics and groups.
-func WithHidden(r *http.Request, h Hidden) *http.Request {
+// WithHiddenResources returns a request for which the Handler omits the series of hidden topics and groups.
+func WithHiddenResources(r *http.Request, h HiddenResources) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, h))
 }
 
-// ClearHidden undoes WithHidden. It is for a scraper that would get all series anyway if it did not
+// WithoutHiddenResources undoes WithHiddenResources. It is for a scraper that would get all series anyway if it did not
 // authenticate.
-func ClearHidden(r *http.Request) *http.Request {
+func WithoutHiddenResources(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, nil))
 }
 
@@ -49,7 +49,7 @@ func gatherNative(ctx context.Context, native prometheus.Gatherer) ([]*dto.Metri
 }
 
 func withoutHidden(ctx context.Context, all []*dto.MetricFamily) []*dto.MetricFamily {
-	h, ok := ctx.Value(hiddenKey{}).(Hidden)
+	h, ok := ctx.Value(hiddenKey{}).(HiddenResources)
 	if !ok {
 		return all
 	}

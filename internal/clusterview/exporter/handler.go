@@ -35,8 +35,8 @@ var compatSets = map[string]func(*scrape){
 	"jmx":      (*scrape).addJMXMetrics,
 }
 
-// Source is the running broker whose metrics are served.
-type Source struct {
+// MetricsSource is the running broker whose metrics are served.
+type MetricsSource struct {
 	ID          int32
 	Version     string
 	ClusterView *clusterview.Service
@@ -49,8 +49,8 @@ type Source struct {
 // external exporter instead: it serves all topics and groups, and no native metrics.
 type Handler struct {
 	Native prometheus.Gatherer
-	Sets   []string       // the default of ?compat=
-	Source func() *Source // nil while the broker starts
+	Sets   []string              // the default of ?compat=
+	Source func() *MetricsSource // nil while the broker starts
 
 	cpu cpuMeter
 }
@@ -71,7 +71,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the broker is starting", http.StatusServiceUnavailable)
 		return
 	}
-	if preauth.Charge(r.Context(), scrapeBytes) != nil {
+	if preauth.ChargeRequestMemory(r.Context(), scrapeBytes) != nil {
 		return // the connection is closed
 	}
 	gather := func() ([]*dto.MetricFamily, error) {
@@ -104,14 +104,14 @@ func (h *Handler) gather(ctx context.Context, names []string, clusterScope bool)
 	if err != nil || source == nil || len(names) == 0 {
 		return all, err
 	}
-	s := &scrape{Source: source, clusterScope: clusterScope, cpu: &h.cpu, all: all, byName: map[string]*dto.MetricFamily{}}
+	s := &scrape{MetricsSource: source, clusterScope: clusterScope, cpu: &h.cpu, all: all, byName: map[string]*dto.MetricFamily{}}
 	for _, f := range all {
 		s.byName[f.GetName()] = f
 	}
-	if s.view, err = source.ClusterView.ViewWithin(ctx, viewWait); err != nil {
+	if s.view, err = source.ClusterView.ViewWithTimeout(ctx, viewWait); err != nil {
 		return nil, err
 	}
-	s.detailed = s.view.Image.PartitionCount() <= clusterview.MaxDetailedPartitions
+	s.detailed = s.view.Image.PartitionCount() <= clusterview.MaxPartitionsWithMetrics
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		compatSets[name](s)
 	}
@@ -120,7 +120,7 @@ func (h *Handler) gather(ctx context.Context, names []string, clusterScope bool)
 
 // scrape collects the metrics of one request.
 type scrape struct {
-	*Source
+	*MetricsSource
 	view         *clusterview.View
 	clusterScope bool
 	detailed     bool // the scrape includes per-partition series
@@ -159,7 +159,7 @@ func (s *scrape) labelPairs(labels []string) []*dto.LabelPair {
 		s.labels, s.pairs = append(s.labels[:0], labels...), make([]*dto.LabelPair, 0, len(labels)/2)
 		for pair := range slices.Chunk(labels, 2) {
 			if pair[1] != "" {
-				s.pairs = append(s.pairs, &dto.LabelPair{Name: new(pair[0]), Value: new(clusterview.LabelValue(pair[1]))})
+				s.pairs = append(s.pairs, &dto.LabelPair{Name: new(pair[0]), Value: new(clusterview.SanitizeLabelValue(pair[1]))})
 			}
 		}
 	}

@@ -22,13 +22,13 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-const unknown = clusterview.Unknown
+const unknown = clusterview.UnknownCount
 
 // sampleView returns a view of two brokers that did not report their logs. Broker 1 is the
 // controller and coordinates the group, which has an offset in one of two partitions. Broker 2 owns
 // the topic.
 func sampleView(t *testing.T) *clusterview.View {
-	im := metadata.Empty()
+	im := metadata.EmptyImage()
 	broker := func(id metadata.BrokerID, host string) metadata.Command {
 		at := []metadata.Endpoint{{Name: "PLAINTEXT", Host: host, Port: 9092}}
 		return metadata.RegisterBroker{Broker: metadata.Broker{ID: id, Incarnation: uuid.UUID{byte(id)}, Endpoints: at}}
@@ -58,8 +58,8 @@ func sampleView(t *testing.T) *clusterview.View {
 func scrapeOf(t *testing.T, v *clusterview.View, id int32) *scrape {
 	dirs := replicatest.OpenDirs(t, storage.DirsOptions{})
 	t.Cleanup(func() { _ = dirs.Close() }) // they are in memory and empty
-	source := &Source{ID: id, Version: "1", Set: replica.NewSet(replica.Options{Dirs: dirs})}
-	return &scrape{Source: source, view: v, clusterScope: id == 0, detailed: true, byName: map[string]*dto.MetricFamily{}}
+	source := &MetricsSource{ID: id, Version: "1", Set: replica.NewSet(replica.Options{Dirs: dirs})}
+	return &scrape{MetricsSource: source, view: v, clusterScope: id == 0, detailed: true, byName: map[string]*dto.MetricFamily{}}
 }
 
 // series returns the sorted lines of a scrape: the name, the values of the labels, the value.
@@ -184,7 +184,7 @@ func TestCPUIdleRatioIsMeasuredOverAtLeastASecond(t *testing.T) {
 func TestScrapeWhileBrokerIsStarting(t *testing.T) {
 	native := prometheus.NewRegistry()
 	native.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{Name: "karst_sample"}))
-	h := &Handler{Native: native, Sets: []string{"jmx"}, Source: func() *Source { return nil }}
+	h := &Handler{Native: native, Sets: []string{"jmx"}, Source: func() *MetricsSource { return nil }}
 	for _, c := range []struct {
 		query  string
 		status int

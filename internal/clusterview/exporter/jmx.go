@@ -176,7 +176,7 @@ func (s *scrape) jmxRequests() {
 	fetches := map[string]string{"karst_requests_total": "FetchConsumer", "karst_internal_requests_total": "FetchFollower"}
 	for family, fetch := range fetches {
 		for _, m := range s.byName[family].GetMetric() {
-			api, version, n := protocol.KafkaName(label(m, "api")), label(m, "version"), m.GetCounter().GetValue()
+			api, version, n := protocol.KafkaAPIName(label(m, "api")), label(m, "version"), m.GetCounter().GetValue()
 			if api == "Fetch" {
 				requests[[2]string{fetch, version}] += n
 			}
@@ -195,7 +195,7 @@ func (s *scrape) jmxRequests() {
 		return
 	}
 	for _, r := range s.view.Brokers[i].Requests {
-		r.API = protocol.KafkaName(r.API)
+		r.API = protocol.KafkaAPIName(r.API)
 		if r.API == "Fetch" {
 			r.API = "FetchConsumer"
 		}

@@ -20,7 +20,7 @@ func (s *scrape) addExporterMetrics() {
 		}
 	}
 	for _, t := range s.view.Topics {
-		if s.includesOwner(s.view.Owner(t.Name)) {
+		if s.includesOwner(s.view.TopicMetricsBroker(t.Name)) {
 			s.exporterTopic(t)
 		}
 	}

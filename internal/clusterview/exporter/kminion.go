@@ -28,7 +28,7 @@ func (s *scrape) addKminionMetrics() {
 			"controller_id", fmt.Sprint(v.Controller), "cluster_id", v.Image.ClusterID().String())
 	}
 	for _, t := range v.Topics {
-		if s.includesOwner(v.Owner(t.Name)) {
+		if s.includesOwner(v.TopicMetricsBroker(t.Name)) {
 			s.kminionTopic(t)
 		}
 	}
@@ -44,7 +44,7 @@ func (s *scrape) kminionTopic(t clusterview.Topic) {
 	info := []string{
 		"topic_name", t.Name, "partition_count", fmt.Sprint(t.Partitions), "replication_factor", fmt.Sprint(t.ReplicationFactor),
 	}
-	layers := s.Set.Layers(s.view.Image, t.Name)
+	layers := s.Set.ConfigLayers(s.view.Image, t.Name)
 	if topic, ok := s.view.Image.Topic(t.Name); ok {
 		layers.DefaultMinISR = topic.DefaultMinISR()
 	}

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// Minutes is the number of data points that a series keeps.
-	Minutes = 24 * 60
-	// Unknown is the value of a minute that was not recorded.
-	Unknown = -1
+	// RetentionMinutes is the number of data points that a series keeps.
+	RetentionMinutes = 24 * 60
+	// NotRecorded is the value of a minute that was not recorded.
+	NotRecorded = -1
 
 	seriesBytes = 160 // a series and its map entry, without its name and changes
 	changeBytes = 8
 )
 
-// Key identifies a series.
-type Key struct {
+// SeriesKey identifies a series.
+type SeriesKey struct {
 	Kind int8
 	Name string
 }
@@ -39,17 +39,17 @@ type series struct {
 // Store is a set of series. It is not safe for concurrent use.
 type Store struct {
 	limit, bytes int64
-	series       map[Key]*series
+	series       map[SeriesKey]*series
 }
 
 // New returns a store that holds at most limit bytes.
-func New(limit int64) *Store { return &Store{limit: limit, series: map[Key]*series{}} }
+func New(limit int64) *Store { return &Store{limit: limit, series: map[SeriesKey]*series{}} }
 
-// Bytes is the memory in use.
-func (s *Store) Bytes() int64 { return s.bytes }
+// MemoryBytes is the memory in use.
+func (s *Store) MemoryBytes() int64 { return s.bytes }
 
 // Record stores the values of a minute. Above the limit, it drops the series that have been constant for longest.
-func (s *Store) Record(minute int32, values map[Key]int64) {
+func (s *Store) Record(minute int32, values map[SeriesKey]int64) {
 	for k, v := range values {
 		if s.series[k] == nil {
 			s.series[k] = &series{}
@@ -58,7 +58,7 @@ func (s *Store) Record(minute int32, values map[Key]int64) {
 	}
 	s.bytes = 0
 	for k, one := range s.series {
-		if one.last <= minute-Minutes {
+		if one.last <= minute-RetentionMinutes {
 			delete(s.series, k)
 		} else {
 			s.bytes += s.size(k)
@@ -69,14 +69,14 @@ func (s *Store) Record(minute int32, values map[Key]int64) {
 	}
 }
 
-func (s *Store) size(k Key) int64 {
+func (s *Store) size(k SeriesKey) int64 {
 	return int64(seriesBytes + len(k.Name) + changeBytes*cap(s.series[k].changes))
 }
 
 // evict drops series until the store is within its memory limit. Of two equally active series it
 // drops the newer one, so that the older one stays complete.
 func (s *Store) evict() {
-	for _, k := range slices.SortedFunc(maps.Keys(s.series), func(a, b Key) int {
+	for _, k := range slices.SortedFunc(maps.Keys(s.series), func(a, b SeriesKey) int {
 		x, y := s.series[a], s.series[b]
 		return cmp.Or(cmp.Compare(x.active, y.active), cmp.Compare(y.changes[0].minute, x.changes[0].minute))
 	}) {
@@ -96,9 +96,9 @@ func (s *series) changesUpTo(minute int32) int {
 
 func (s *series) add(minute int32, value float32) {
 	s.changes = s.changes[:s.changesUpTo(minute-1)] // the clock may have been set back
-	s.changes = slices.Delete(s.changes, 0, max(0, s.changesUpTo(minute-Minutes+1)-1))
+	s.changes = slices.Delete(s.changes, 0, max(0, s.changesUpTo(minute-RetentionMinutes+1)-1))
 	if len(s.changes) > 0 && s.last < minute-1 {
-		s.changes = append(s.changes, change{s.last + 1, Unknown})
+		s.changes = append(s.changes, change{s.last + 1, NotRecorded})
 	}
 	s.last = minute
 	if n := len(s.changes); n > 0 {
@@ -106,19 +106,19 @@ func (s *series) add(minute int32, value float32) {
 		if before == value {
 			return
 		}
-		if before != Unknown && value != Unknown {
+		if before != NotRecorded && value != NotRecorded {
 			s.active = minute
 		}
 	}
 	s.changes = append(s.changes, change{minute, value})
 }
 
-// At returns the value of a series in a minute.
-func (s *Store) At(k Key, minute int32) int64 {
+// ValueAt returns the value of a series in a minute.
+func (s *Store) ValueAt(k SeriesKey, minute int32) int64 {
 	if one := s.series[k]; one != nil && minute <= one.last {
 		if n := one.changesUpTo(minute); n > 0 {
 			return int64(one.changes[n-1].value)
 		}
 	}
-	return Unknown
+	return NotRecorded
 }

@@ -63,8 +63,8 @@ func (all metrics) sorted() []Metric {
 	return slices.SortedFunc(maps.Values(all), func(a, b Metric) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// Combine merges the metrics that have the same name, and returns the result sorted by name.
-func Combine(list []Metric) []Metric {
+// MergeByName merges the metrics that have the same name, and returns the result sorted by name.
+func MergeByName(list []Metric) []Metric {
 	all := metrics{}
 	for _, m := range list {
 		all.add(m)

@@ -27,7 +27,7 @@ import (
 var (
 	ErrInvalidInstance     = errors.New("the client instance id is missing, has been terminated or belongs to another user")
 	ErrSubscriptionChanged = errors.New("the telemetry subscription has changed")
-	ErrTooEarly            = errors.New("the client pushed metrics again before its push interval had elapsed")
+	ErrPushTooEarly        = errors.New("the client pushed metrics again before its push interval had elapsed")
 	ErrTooLarge            = errors.New("the metrics exceed telemetry.max.bytes")
 	ErrUnknownCodec        = errors.New("the metrics use an unknown compression type")
 	ErrMalformed           = errors.New("the metrics are not in OpenTelemetry (OTLP) format")
@@ -50,9 +50,9 @@ type Client struct {
 	Addr                                       netip.AddrPort
 }
 
-// Push holds the metrics that a client instance pushed last. Brokers exchange it in gob as part of
+// PushedMetrics holds the metrics that a client instance pushed last. Brokers exchange it in gob as part of
 // the cluster view, so its exported fields, and those of Client and Metric, must not be renamed.
-type Push struct {
+type PushedMetrics struct {
 	Client
 	At      time.Time
 	Metrics []Metric
@@ -83,7 +83,7 @@ type Receiver struct {
 	rules atomic.Pointer[[]rule]
 
 	mu      sync.Mutex
-	pushes  map[uuid.UUID]Push
+	pushes  map[uuid.UUID]PushedMetrics
 	bytes   int
 	senders map[sender]int // the stored bytes of each sender
 }
@@ -97,13 +97,13 @@ func (c Client) sender() sender { return sender{c.Principal, c.Addr.Addr()} }
 
 // NewReceiver returns a Receiver without subscriptions.
 func NewReceiver(maxBytes int32) *Receiver {
-	r := &Receiver{MaxBytes: maxBytes, pushes: map[uuid.UUID]Push{}, senders: map[sender]int{}}
+	r := &Receiver{MaxBytes: maxBytes, pushes: map[uuid.UUID]PushedMetrics{}, senders: map[sender]int{}}
 	r.rules.Store(&[]rule{})
 	return r
 }
 
-// Configure replaces the subscriptions with those of a metadata image.
-func (r *Receiver) Configure(im *metadata.Image) {
+// UpdateSubscriptions replaces the subscriptions with those of a metadata image.
+func (r *Receiver) UpdateSubscriptions(im *metadata.Image) {
 	var rules []rule
 	for resource := range im.ConfigResources() {
 		if resource.Type != metadata.ResourceClientMetrics || len(im.Configs(resource)) == 0 {
@@ -155,16 +155,16 @@ func (r *Receiver) Subscription(c Client) (s Subscription) {
 	return s
 }
 
-// Request is a PushTelemetry request.
-type Request struct {
+// PushRequest is a PushTelemetry request.
+type PushRequest struct {
 	Subscription int32
 	Terminating  bool
 	Compression  int8
 	Data         []byte
 }
 
-// Accept checks and stores a push.
-func (r *Receiver) Accept(now time.Time, c Client, req Request) error {
+// AcceptPush checks and stores a push.
+func (r *Receiver) AcceptPush(now time.Time, c Client, req PushRequest) error {
 	s := r.Subscription(c)
 	r.mu.Lock()
 	last := r.pushes[c.Instance]
@@ -175,7 +175,7 @@ func (r *Receiver) Accept(now time.Time, c Client, req Request) error {
 	case req.Subscription != s.ID:
 		return ErrSubscriptionChanged
 	case !req.Terminating && last.subscription == s.ID && now.Sub(last.At) < s.Interval/2: // clients add jitter
-		return ErrTooEarly
+		return ErrPushTooEarly
 	case len(s.Metrics) == 0:
 		return nil
 	}
@@ -189,7 +189,7 @@ func (r *Receiver) Accept(now time.Time, c Client, req Request) error {
 			metrics = append(metrics, old)
 		}
 	}
-	r.store(Push{
+	r.store(PushedMetrics{
 		Client: c, At: now, subscription: s.ID, expires: now.Add(max(time.Minute, 3*s.Interval)), terminated: req.Terminating,
 		Metrics: slices.Clone(slices.DeleteFunc(metrics, func(m Metric) bool { return !s.covers(m.Name) })),
 	})
@@ -200,7 +200,7 @@ func (s Subscription) covers(name string) bool {
 	return slices.ContainsFunc(s.Metrics, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-func (r *Receiver) read(req Request) ([]Metric, error) {
+func (r *Receiver) read(req PushRequest) ([]Metric, error) {
 	switch {
 	case req.Compression < 0 || req.Compression > int8(batch.Zstd):
 		return nil, ErrUnknownCodec
@@ -216,7 +216,7 @@ func (r *Receiver) read(req Request) ([]Metric, error) {
 	return decode(data)
 }
 
-func (r *Receiver) store(p Push) {
+func (r *Receiver) store(p PushedMetrics) {
 	const pushBytes, metricBytes = 320, 40
 	p.bytes = pushBytes + len(p.ID) + len(p.Software) + len(p.Version) + len(p.Principal)
 	for _, m := range p.Metrics {
@@ -241,8 +241,8 @@ func (r *Receiver) removeLocked(instance uuid.UUID) {
 	}
 }
 
-// Pushes returns the metrics of the instances that are still pushing, and frees expired ones. Call it periodically.
-func (r *Receiver) Pushes(now time.Time) (all []Push) {
+// LatestPushes returns the metrics of the instances that are still pushing, and frees expired ones. Call it periodically.
+func (r *Receiver) LatestPushes(now time.Time) (all []PushedMetrics) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, p := range r.pushes {

@@ -28,7 +28,7 @@ func gauge(name string, values ...float64) []byte {
 }
 
 func subscribed(t *testing.T) *Receiver {
-	im, _, err := metadata.Empty().Apply(1, metadata.SetConfigs{
+	im, _, err := metadata.EmptyImage().Apply(1, metadata.SetConfigs{
 		Resource: metadata.Resource{Type: metadata.ResourceClientMetrics, Name: "s"},
 		Set:      map[string]string{"metrics": "a.", "interval.ms": "10000", "match": "client_id=app.*"},
 	})
@@ -36,7 +36,7 @@ func subscribed(t *testing.T) *Receiver {
 		t.Fatal(err)
 	}
 	r := NewReceiver(1000)
-	r.Configure(im)
+	r.UpdateSubscriptions(im)
 	return r
 }
 
@@ -46,30 +46,30 @@ func TestAcceptValidatesAndStoresPushes(t *testing.T) {
 	if s.Interval != 10*time.Second || len(other.Metrics) > 0 || other.Interval != defaultInterval {
 		t.Fatalf("matching: %+v, other: %+v", s, other)
 	}
-	push := func(req Request, want error) {
+	push := func(req PushRequest, want error) {
 		t.Helper()
 		req.Subscription += s.ID
-		if err := r.Accept(now, c, req); !errors.Is(err, want) {
+		if err := r.AcceptPush(now, c, req); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	}
 	data := slices.Concat(gauge("a.avg", 1, 2, 6), gauge("a.max", 5, 3), gauge("a.total", 1, 2, math.NaN()), gauge("unasked", 1))
-	push(Request{Subscription: 1}, ErrSubscriptionChanged)
-	push(Request{Compression: 9}, ErrUnknownCodec)
-	push(Request{Data: make([]byte, 1001)}, ErrTooLarge)
-	push(Request{Data: data[:9]}, ErrMalformed)
-	push(Request{Data: data, Compression: 1}, ErrMalformed)
-	push(Request{Data: data}, nil)
-	push(Request{Data: data}, ErrTooEarly)
-	if got := r.Pushes(now)[0].Metrics; !slices.Equal(got, []Metric{{"a.avg", 3, 3}, {"a.max", 5, 2}, {"a.total", 3, 2}}) {
+	push(PushRequest{Subscription: 1}, ErrSubscriptionChanged)
+	push(PushRequest{Compression: 9}, ErrUnknownCodec)
+	push(PushRequest{Data: make([]byte, 1001)}, ErrTooLarge)
+	push(PushRequest{Data: data[:9]}, ErrMalformed)
+	push(PushRequest{Data: data, Compression: 1}, ErrMalformed)
+	push(PushRequest{Data: data}, nil)
+	push(PushRequest{Data: data}, ErrPushTooEarly)
+	if got := r.LatestPushes(now)[0].Metrics; !slices.Equal(got, []Metric{{"a.avg", 3, 3}, {"a.max", 5, 2}, {"a.total", 3, 2}}) {
 		t.Errorf("stored %v", got)
 	}
 	c.Principal = "User:other"
-	push(Request{Terminating: true}, ErrInvalidInstance)
+	push(PushRequest{Terminating: true}, ErrInvalidInstance)
 	c.Principal = ""
-	push(Request{Data: data, Terminating: true}, nil)
-	push(Request{}, ErrInvalidInstance)
-	if got := r.Pushes(now); len(got) > 0 {
+	push(PushRequest{Data: data, Terminating: true}, nil)
+	push(PushRequest{}, ErrInvalidInstance)
+	if got := r.LatestPushes(now); len(got) > 0 {
 		t.Errorf("a terminated client is listed: %v", got)
 	}
 }
@@ -82,11 +82,11 @@ func TestMemoryIsBoundedAndFreed(t *testing.T) {
 		if i == 40 && len(r.pushes) != 24 {
 			t.Errorf("one sender holds %d pushes", len(r.pushes))
 		}
-		if err := r.Accept(now, c, Request{Subscription: r.Subscription(c).ID, Data: gauge("a.b", 1)}); err != nil {
+		if err := r.AcceptPush(now, c, PushRequest{Subscription: r.Subscription(c).ID, Data: gauge("a.b", 1)}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if held, left := len(r.Pushes(now)), len(r.Pushes(now.Add(time.Hour))); held != 99 || left != 0 || r.bytes+len(r.senders) != 0 {
+	if held, left := len(r.LatestPushes(now)), len(r.LatestPushes(now.Add(time.Hour))); held != 99 || left != 0 || r.bytes+len(r.senders) != 0 {
 		t.Errorf("%d pushes held, %d with %d bytes left after an hour", held, left, r.bytes)
 	}
 }

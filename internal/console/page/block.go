@@ -24,16 +24,16 @@ type CodeBlock struct {
 	Diff        []DiffLine
 }
 
-// Code adds a block of text.
-func (p *Page) Code(title, text string) *CodeBlock {
+// AddCodeBlock adds a block of text.
+func (p *Page) AddCodeBlock(title, text string) *CodeBlock {
 	c := &CodeBlock{Title: title, Text: text}
 	p.blocks = append(p.blocks, block{Code: c})
 	return c
 }
 
-// Diff adds a block that shows which lines were removed and added between two texts.
-func (p *Page) Diff(title, before, after string) *CodeBlock {
-	c := p.Code(title, after)
+// AddDiff adds a block that shows which lines were removed and added between two texts.
+func (p *Page) AddDiff(title, before, after string) *CodeBlock {
+	c := p.AddCodeBlock(title, after)
 	c.Diff = diff(strings.Split(before, "\n"), strings.Split(after, "\n"))
 	return c
 }

@@ -19,15 +19,15 @@ type Chart struct {
 
 type tick struct{ At, Text string }
 
-// EventMark is an event that charts show at its time.
-type EventMark struct {
+// ChartEventMarker is an event that charts show at its time.
+type ChartEventMarker struct {
 	At   time.Time
 	Tone Tone
 	Text string
 }
 
 type placedMark struct {
-	EventMark
+	ChartEventMarker
 	X int
 }
 
@@ -44,7 +44,7 @@ func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, 
 	if n := len(points); n > 1 && points[n-2] < 0 { // this minute has not been measured yet
 		points[n-2] = int64(now)
 	}
-	marked := func(m EventMark) bool { return m.At.After(start) && !m.At.After(start.Add(time.Minute)) }
+	marked := func(m ChartEventMarker) bool { return m.At.After(start) && !m.At.After(start.Add(time.Minute)) }
 	for len(points) > 2 && points[0] < 0 && !slices.ContainsFunc(p.Marks, marked) { // a short series is stretched to the full width
 		points, start = points[1:], start.Add(time.Minute)
 	}

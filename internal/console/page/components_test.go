@@ -30,15 +30,15 @@ func TestEveryComponentEscapesUntrustedText(t *testing.T) {
 		p.Title, p.Cluster, p.User, p.Live, p.Measured = x, x, x, true, time.Now()
 		p.Menu, p.Query = []MenuGroup{{Sections: []Link{{"Topics", "/"}}}}, &Form{Title: "Show", Fields: fields}
 		p.Forms = []Form{{Title: "A", Help: x, Fields: fields}, {Title: "B", Danger: true}, {Title: "C", Expanded: true}}
-		p.Headline(Bad, x, "`"+x+"`")
-		p.Note(Warn, x)
-		p.Tile("Tile", Toned{Bad, Hinted{x, x}})
-		p.Marks = []EventMark{{time.Now(), Bad, x}}
+		p.SetHeadline(ToneBad, x, "`"+x+"`")
+		p.AddNote(ToneWarn, x)
+		p.AddTile("Tile", ColouredValue{ToneBad, ValueWithHint{x, x}})
+		p.Marks = []ChartEventMarker{{time.Now(), ToneBad, x}}
 		AddChart(p, "Chart", time.Now().Add(-time.Hour), []int64{1, 2}, Rate(3))
-		p.Code(x, x).Help = x
-		p.Diff(x, x, x+x)
-		row := []any{List{Badge{Bad, x}}, DisplayValue{As: Prose(x + "`" + x)}, Bar{Value: 1, Of: 2}, Sparkline{1, 2}}
-		p.Table("T", "A, B, C, D", [][]any{row}).AddColumn("E", func([]any) any { return p.NewRowForm("Edit", p.Forms[0]) })
+		p.AddCodeBlock(x, x).Help = x
+		p.AddDiff(x, x, x+x)
+		row := []any{CellValues{Badge{ToneBad, x}}, DisplayValue{As: Prose(x + "`" + x)}, BarGauge{Value: 1, Of: 2}, Sparkline{1, 2}}
+		p.AddTable("T", "A, B, C, D", [][]any{row}).AddColumn("E", func([]any) any { return p.NewRowForm("Edit", p.Forms[0]) })
 	})
 	if strings.Contains(got, "<x-evil") || strings.Count(got, "&lt;x-evil") < 20 {
 		t.Error(got)
@@ -59,8 +59,8 @@ func TestProseFormatsCodeAndTimesButNotQuotedNames(t *testing.T) {
 		"enter " + at:              "enter " + at,
 	} {
 		got := renderPage(t, "", func(p *Page) {
-			p.Headline(Info, text)
-			p.Note(Warn, text)
+			p.SetHeadline(ToneInfo, text)
+			p.AddNote(ToneWarn, text)
 			p.Forms = []Form{{Title: "A", Help: text, Losses: []string{text}}}
 		})
 		if strings.Count(got, ">"+want+"</") != 4 {
@@ -83,8 +83,8 @@ func TestFoldedFieldsAreExpandedOnlyIfOneHasAValue(t *testing.T) {
 
 func TestExportsOmitDisplayOnlyContent(t *testing.T) {
 	fill := func(p *Page) {
-		table := p.Table("T", "A, B, C, D", [][]any{{
-			Toned{Bad, Bar{Bytes(2048), 4096, Warn}}, Hinted{"x", "hint"}, DisplayValue{"7 days", 604800000}, List{1, 2},
+		table := p.AddTable("T", "A, B, C, D", [][]any{{
+			ColouredValue{ToneBad, BarGauge{Bytes(2048), 4096, ToneWarn}}, ValueWithHint{"x", "hint"}, DisplayValue{"7 days", 604800000}, CellValues{1, 2},
 		}})
 		table.HideColumns("D")
 		table.AddColumn("E", func([]any) any { return "added" })
@@ -115,7 +115,7 @@ func TestDangerousActionIsNotThePrimaryButton(t *testing.T) {
 
 func TestChartsHaveRoundAxesAndMarkEventsAtTheirTime(t *testing.T) {
 	now := time.Now()
-	p := &Page{Marks: []EventMark{{At: now.Add(-15 * time.Minute)}, {At: now.Add(-2 * time.Hour)}}}
+	p := &Page{Marks: []ChartEventMarker{{At: now.Add(-15 * time.Minute)}, {At: now.Add(-2 * time.Hour)}}}
 	AddChart(p, "", now.Add(-time.Hour), []int64{0, -1, 35 << 20}, Rate(1024))
 	c := p.Charts[0]
 	if DisplayText(c.Scale[0]) != "40.0 MiB/s" || DisplayText(c.Scale[1]) != "20.0 MiB/s" ||

@@ -47,11 +47,11 @@ func icon(name any) string {
 		return ring + "v13M8 5h4M8 8h5M8 11h4"
 	case "clock":
 		return ring + "M8 4.5V8l2.5 1.5"
-	case Good:
+	case ToneGood:
 		return ring + "M5.2 8.2l2 2L11 6"
-	case Warn:
+	case ToneWarn:
 		return "M8 2l6.5 11.5h-13zM8 6.5V9M8 11.3v.1"
-	case Bad:
+	case ToneBad:
 		return ring + "M8 4.5v4M8 11.2v.1"
 	}
 	return ring + "M8 7.5v4M8 4.8v.1"

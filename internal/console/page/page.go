@@ -28,8 +28,8 @@ type Page struct {
 	Leading             *Headline
 	Tiles               []Tile
 	Span                string
-	Spans               []Link      // the time spans that the charts can show
-	Marks               []EventMark // for the charts that are added afterwards
+	Spans               []Link             // the time spans that the charts can show
+	Marks               []ChartEventMarker // for the charts that are added afterwards
 	Charts              []Chart
 	Query               *Form // changes what the page shows
 	Tables              []*Table
@@ -75,10 +75,10 @@ type Tone string
 
 // The tones.
 const (
-	Info Tone = "info"
-	Good Tone = "good"
-	Warn Tone = "warn"
-	Bad  Tone = "bad"
+	ToneInfo Tone = "info"
+	ToneGood Tone = "good"
+	ToneWarn Tone = "warn"
+	ToneBad  Tone = "bad"
 )
 
 // Note is a banner.
@@ -101,26 +101,26 @@ type Headline struct {
 	Details []string
 }
 
-// Headline sets the sentence at the top of the page. Exports include it in the notes. The browser
+// SetHeadline sets the sentence at the top of the page. Exports include it in the notes. The browser
 // converts a time that is written as "15:04 UTC" to its own time zone.
-func (p *Page) Headline(tone Tone, text string, details ...string) {
+func (p *Page) SetHeadline(tone Tone, text string, details ...string) {
 	p.Leading = &Headline{tone, text, details}
 }
 
-// Note adds a banner.
-func (p *Page) Note(tone Tone, text string) { p.Notes = append(p.Notes, Note{tone, text}) }
+// AddNote adds a banner.
+func (p *Page) AddNote(tone Tone, text string) { p.Notes = append(p.Notes, Note{tone, text}) }
 
 // MarkIncomplete warns that rows or values are missing, and marks exports accordingly.
 func (p *Page) MarkIncomplete(text string) {
 	p.incomplete = true
-	p.Note(Warn, text)
+	p.AddNote(ToneWarn, text)
 }
 
-// Tile adds a labelled value that is shown prominently at the top of the page.
-func (p *Page) Tile(label string, value any) { p.TitledTile(label, label, value) }
+// AddTile adds a labelled value that is shown prominently at the top of the page.
+func (p *Page) AddTile(label string, value any) { p.AddTileWithTitle(label, label, value) }
 
-// TitledTile adds a tile that is shown under title, while exports keep the key of label.
-func (p *Page) TitledTile(label, title string, value any) {
+// AddTileWithTitle adds a tile that is shown under title, while exports keep the key of label.
+func (p *Page) AddTileWithTitle(label, title string, value any) {
 	p.Tiles = append(p.Tiles, Tile{label, title, value})
 }
 
@@ -146,8 +146,8 @@ func (p *Page) Without(names ...string) url.Values {
 	return q
 }
 
-// Format is "json", "csv", or empty for HTML.
-func (p *Page) Format() string {
+// ExportFormat is "json", "csv", or empty for HTML.
+func (p *Page) ExportFormat() string {
 	if f := p.URL.Query().Get("format"); f == "json" || f == "csv" {
 		return f
 	}
@@ -160,9 +160,9 @@ func (p *Page) Write(w http.ResponseWriter) {
 	var err error
 	kind := "text/html; charset=utf-8"
 	switch {
-	case p.Format() == "":
+	case p.ExportFormat() == "":
 		err = templates().Execute(&body, p)
-	case p.Format() == "csv" && p.Status == http.StatusOK && len(p.Tables) > 0:
+	case p.ExportFormat() == "csv" && p.Status == http.StatusOK && len(p.Tables) > 0:
 		name := p.Tables[0].ID
 		if p.incomplete || p.More != "" { // CSV has no place for the URL of the next page
 			name += "-incomplete"

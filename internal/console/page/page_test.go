@@ -9,7 +9,7 @@ import (
 
 func respond(query string, rows ...[]any) string {
 	p, w := &Page{URL: &url.URL{Path: "/", RawQuery: query}, Status: 200}, httptest.NewRecorder()
-	p.Table("T", "Name, Size", rows)
+	p.AddTable("T", "Name, Size", rows)
 	p.Write(w)
 	return w.Body.String()
 }

@@ -42,12 +42,12 @@ var keyReplacer = strings.NewReplacer(" ", "_", "-", "_")
 
 func keyOf(title string) string { return keyReplacer.Replace(strings.ToLower(title)) }
 
-// Table adds a table, and takes ownership of the slice rows. The title and the comma-separated
+// AddTable adds a table, and takes ownership of the slice rows. The title and the comma-separated
 // column names are also the keys in exports, so they must be constants: renaming one changes the
 // JSON.
-func (p *Page) Table(title, columns string, rows [][]any) *Table {
+func (p *Page) AddTable(title, columns string, rows [][]any) *Table {
 	q := p.URL.Query()
-	t := &Table{ID: keyOf(title), Title: title, export: p.Format() != ""}
+	t := &Table{ID: keyOf(title), Title: title, export: p.ExportFormat() != ""}
 	if only := q.Get("table"); only != "" && only != t.ID {
 		return t
 	}
@@ -78,7 +78,7 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 		t.Heads = append(t.Heads, h)
 	}
 	t.Rows, t.Total = rows, len(rows)
-	if p.Format() != "" {
+	if p.ExportFormat() != "" {
 		return t
 	}
 	n, _ := strconv.Atoi(q.Get(t.ID + ".page"))
@@ -193,7 +193,7 @@ func (t *Table) writeCSV(w io.Writer) error {
 	for _, row := range t.Rows {
 		line := make([]string, len(lines[0]))
 		for i := range line {
-			line[i] = textfile.EscapeFormula(textOf(exportValue(row[i])))
+			line[i] = textfile.EscapeCSVFormula(textOf(exportValue(row[i])))
 		}
 		lines = append(lines, line)
 	}

@@ -22,15 +22,15 @@ var (
 
 var templates = sync.OnceValue(func() *template.Template {
 	t := template.New("page").Funcs(template.FuncMap{
-		"cell": cellOf, "prose": proseOf, "visible": EscapeControls, "icon": icon,
+		"cell": cellOf, "prose": proseOf, "visible": EscapeControlChars, "icon": icon,
 		"actions": (*Page).actions, "query": (*Page).queryForm, "blocks": (*Page).shownBlocks,
 	})
 	return template.Must(t.Parse(pageSource + componentsSource))
 })
 
-// Assets serves the files below /assets/. Browsers revalidate each file at every use, and download
+// AssetsHandler serves the files below /assets/. Browsers revalidate each file at every use, and download
 // it only if it has changed.
-func Assets() http.Handler {
+func AssetsHandler() http.Handler {
 	files := http.FileServerFS(assets)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if data, err := assets.ReadFile(strings.TrimPrefix(r.URL.Path, "/")); err == nil {

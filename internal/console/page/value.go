@@ -44,21 +44,21 @@ type Code struct {
 	Export any
 }
 
-// Toned is a value that is coloured. In a tile it colours the tile. An empty tone does nothing.
-type Toned struct {
+// ColouredValue is a value that is coloured. In a tile it colours the tile. An empty tone does nothing.
+type ColouredValue struct {
 	Tone  Tone
 	Value any
 }
 
-// Hinted is a value with a remark in small type, which exports omit.
-type Hinted struct {
+// ValueWithHint is a value with a remark in small type, which exports omit.
+type ValueWithHint struct {
 	Value any
 	Hint  string
 }
 
-// Bar is an integer, or a link that shows one, drawn with a bar that is full when the integer
+// BarGauge is an integer, or a link that shows one, drawn with a bar that is full when the integer
 // reaches Of.
-type Bar struct {
+type BarGauge struct {
 	Value any
 	Of    int64
 	Tone  Tone
@@ -73,8 +73,8 @@ type DisplayValue struct{ As, Export any }
 // the help and losses of a form are formatted in the same way.
 type Prose string
 
-// List is several values in one cell.
-type List []any
+// CellValues is several values in one cell.
+type CellValues []any
 
 // Sparkline is a series that is drawn as a small line chart inside a cell.
 type Sparkline []int64
@@ -103,15 +103,15 @@ func exportValue(value any) any {
 		return v
 	case Sparkline, *RowForm:
 		return nil
-	case Toned:
+	case ColouredValue:
 		return exportValue(v.Value)
-	case Hinted:
+	case ValueWithHint:
 		return exportValue(v.Value)
-	case Bar:
+	case BarGauge:
 		return exportValue(v.Value)
 	case DisplayValue:
 		return exportValue(v.Export)
-	case List:
+	case CellValues:
 		parts := make([]string, len(v))
 		for i, part := range v {
 			parts[i] = ExportText(part)
@@ -161,20 +161,20 @@ func cellOf(value any) (c cell) {
 		if strings.TrimSpace(c.Text) == "" {
 			c.Text = strconv.Quote(c.Text)
 		}
-	case Toned:
+	case ColouredValue:
 		c = cellOf(v.Value)
 		c.Tone = cmp.Or(v.Tone, c.Tone)
-	case Hinted:
+	case ValueWithHint:
 		c = cellOf(v.Value)
-		c.Hint = EscapeControls(Truncate(v.Hint, maxText))
-	case Bar:
+		c.Hint = EscapeControlChars(Truncate(v.Hint, maxText))
+	case BarGauge:
 		c = cellOf(v.Value)
 		if n, ok := exportValue(v.Value).(int64); ok {
 			c.Bar, c.BarTone = barLength(n, v.Of), v.Tone
 		}
 	case DisplayValue:
 		return cellOf(v.As)
-	case List:
+	case CellValues:
 		c.Kind = "list"
 		for _, part := range v {
 			c.Parts = append(c.Parts, cellOf(part))
@@ -184,9 +184,9 @@ func cellOf(value any) (c cell) {
 	case *RowForm:
 		return cell{Kind: "act", Form: v}
 	case Badge:
-		return cell{Kind: "badge", Text: EscapeControls(v.Text), Tone: v.Tone}
+		return cell{Kind: "badge", Text: EscapeControlChars(v.Text), Tone: v.Tone}
 	case Code:
-		return cell{Kind: "code", Text: EscapeControls(v.Text)}
+		return cell{Kind: "code", Text: EscapeControlChars(v.Text)}
 	case Sparkline:
 		points := downsample(v)
 		line, _ := svgPaths(points, slices.Max(append(points, 1)))
@@ -203,7 +203,7 @@ var proseMarkup = lazyregexp.New(`"(?:[^"\\]|\\.)*"|` + "\\B`([^`]+)`\\B|" +
 	` (?:at|before|after|since|until) (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)`)
 
 func proseOf(text string) cell {
-	text = EscapeControls(text)
+	text = EscapeControlChars(text)
 	c, next := cell{Kind: "prose"}, 0
 	add := func(from, to int, part cell) {
 		c.Parts, next = append(c.Parts, cell{Text: text[next:from]}, part), to
@@ -246,7 +246,7 @@ func simpleCell(value any) cell {
 		case Percent:
 			c.Bar = barLength(v, 100)
 			if v >= nearlyFull {
-				c.BarTone = Bad
+				c.BarTone = ToneBad
 			}
 		case Progress:
 			c.Bar = barLength(v, 100)
@@ -255,7 +255,7 @@ func simpleCell(value any) cell {
 	case float64:
 		return cell{Kind: "num", Text: strconv.FormatFloat(math.Round(v*1e4)/1e4, 'f', -1, 64)}
 	default:
-		text := EscapeControls(Truncate(fmt.Sprint(v), maxText))
+		text := EscapeControlChars(Truncate(fmt.Sprint(v), maxText))
 		if len(text) > 36 {
 			return cell{Kind: "long", Text: text}
 		}
@@ -301,8 +301,8 @@ func Truncate(text string, n int) string {
 	return strings.ToValidUTF8(text[:n], "") + "…"
 }
 
-// EscapeControls escapes the Unicode characters that would hide or reorder text.
-func EscapeControls(text string) string {
+// EscapeControlChars escapes the Unicode characters that would hide or reorder text.
+func EscapeControlChars(text string) string {
 	var b strings.Builder
 	for _, r := range text {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' || unicode.Is(unicode.Bidi_Control, r) {

@@ -16,10 +16,10 @@ type TxnState string
 
 // The transaction states. The state of most records is empty.
 const (
-	Aborted TxnState = "aborted"
-	// Pending marks a transactional record at or after the last stable offset. Its own transaction,
+	TxnAborted TxnState = "aborted"
+	// TxnPending marks a transactional record at or after the last stable offset. Its own transaction,
 	// or one that began earlier, is still open.
-	Pending TxnState = "pending"
+	TxnPending TxnState = "pending"
 )
 
 // Record is a record that owns its bytes, so it stays valid after the buffer of its fetch response
@@ -29,8 +29,8 @@ type Record struct {
 	State TxnState
 }
 
-// Chunk is the result of one fetch.
-type Chunk struct {
+// FetchResult is the result of one fetch.
+type FetchResult struct {
 	Records []*Record
 	Next    int64 // the offset to fetch next
 	Bytes   int   // the memory that the records take
@@ -46,7 +46,7 @@ const (
 // others, which makes a search several times faster than a client's decoding.
 type collector struct {
 	Reader
-	Chunk
+	FetchResult
 	to           int64 // the end of the range
 	lastStable   int64
 	decodedBytes int // bytes that were decoded
@@ -55,13 +55,13 @@ type collector struct {
 }
 
 // chunkOf returns the wanted records that a response has in a range.
-func (t Reader) chunkOf(f *logread.FetchResult, r Range) (Chunk, error) {
+func (t Reader) chunkOf(f *logread.FetchResult, r OffsetRange) (FetchResult, error) {
 	t.MaxBatchBytes = min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)
 	c := collector{
 		Reader: t, Next: r.From, to: r.To, lastStable: f.LastStableOffset,
 		decoder: logread.NewDecoder(ops.TopicPartition{Topic: t.Name, Partition: f.Partition}, t.MaxBatchBytes),
 	}
-	failure := batch.ErrShort // returned if no complete batch advances the offset
+	failure := batch.ErrTruncated // returned if no complete batch advances the offset
 	for b, err := range logread.Batches(f) {
 		if err == nil {
 			err = c.addBatch(b)
@@ -72,9 +72,9 @@ func (t Reader) chunkOf(f *logread.FetchResult, r Range) (Chunk, error) {
 		}
 	}
 	if c.Next > r.From || len(f.RecordBatches) == 0 { // the next fetch will report any error
-		return c.Chunk, nil
+		return c.FetchResult, nil
 	}
-	return Chunk{Next: r.From}, failure
+	return FetchResult{Next: r.From}, failure
 }
 
 // addBatch copies the wanted records of a batch, until the range ends or the chunk is full.
@@ -112,7 +112,7 @@ func (c *collector) excludesAll(b logread.Batch) bool {
 		payload = c.decompressed
 	}
 	c.decodedBytes += len(payload)
-	if err != nil || !batch.EveryKey(payload, c.Excludes) {
+	if err != nil || !batch.AllKeysMatch(payload, c.Excludes) {
 		c.Excludes = nil
 	}
 	return c.Excludes != nil
@@ -122,9 +122,9 @@ func (c *collector) excludesAll(b logread.Batch) bool {
 func (c *collector) copyRecord(b logread.Batch, r *kgo.Record) {
 	k := &Record{Record: *r}
 	if b.Aborted {
-		k.State = Aborted
+		k.State = TxnAborted
 	} else if b.Transactional() && b.BaseOffset() >= c.lastStable {
-		k.State = Pending
+		k.State = TxnPending
 	}
 	k.Key, k.Value, k.Headers = slices.Clone(k.Key), slices.Clone(k.Value), slices.Clone(k.Headers)
 	c.Bytes += recordBytes + len(k.Key) + len(k.Value)

@@ -32,7 +32,7 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 		return build(t, batch.BuilderOptions{HasProducer: true, ProducerID: producer, Transactional: true}, 1, nil)
 	}
 	end := func(producer int64, commit bool) batch.Batch {
-		return batch.EndTxnMarker(batch.Marker{ProducerID: producer, Commit: commit})
+		return batch.EndTxnMarker(batch.TxnMarker{ProducerID: producer, Commit: commit})
 	}
 	f := &logread.FetchResult{LastStableOffset: 10}
 	f.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{
@@ -47,12 +47,12 @@ func TestRecordsOfAbortedTransactionsAreMarked(t *testing.T) {
 	}
 	for _, x := range []struct {
 		committed bool
-		r         Range
+		r         OffsetRange
 		want      string
 	}{
-		{false, Range{0, 12}, "[0aborted 1 2 3aborted 5 8aborted 10pending 11]"},
-		{false, Range{3, 6}, "[3aborted 5]"},
-		{true, Range{0, 10}, "[1 2 5]"},
+		{false, OffsetRange{0, 12}, "[0aborted 1 2 3aborted 5 8aborted 10pending 11]"},
+		{false, OffsetRange{3, 6}, "[3aborted 5]"},
+		{true, OffsetRange{0, 10}, "[1 2 5]"},
 	} {
 		chunk, err := Reader{Topic: &metadata.Topic{}, ReadCommitted: x.committed}.chunkOf(f, x.r)
 		var got []string
@@ -71,7 +71,7 @@ func TestChunkSizeIsBoundedAndTheNextChunkContinues(t *testing.T) {
 	topic := Reader{Topic: &metadata.Topic{}}
 	f := &logread.FetchResult{RecordBatches: build(t, batch.BuilderOptions{Codec: batch.Gzip}, count, nil)}
 	for next := int64(0); next < count; {
-		chunk, err := topic.chunkOf(f, Range{next, count})
+		chunk, err := topic.chunkOf(f, OffsetRange{next, count})
 		if n := len(chunk.Records); err != nil || n == 0 || n > chunkBytes/recordBytes || chunk.Records[0].Offset != next {
 			t.Fatalf("from %d: %d records, %v", next, n, err)
 		}
@@ -80,7 +80,7 @@ func TestChunkSizeIsBoundedAndTheNextChunkContinues(t *testing.T) {
 		}
 	}
 	topic.Match = func(*kgo.Record) bool { return false }
-	if allocs := testing.AllocsPerRun(1, func() { _, _ = topic.chunkOf(f, Range{0, count}) }); allocs > count/100 {
+	if allocs := testing.AllocsPerRun(1, func() { _, _ = topic.chunkOf(f, OffsetRange{0, count}) }); allocs > count/100 {
 		t.Errorf("%v allocations for records that are passed", allocs)
 	}
 }
@@ -93,11 +93,11 @@ func TestCorruptAndOversizedBatchesAreAnError(t *testing.T) {
 		bad.SetBaseOffset(1)
 		topic := Reader{Topic: &metadata.Topic{}, MaxBatchBytes: 1 << 20}
 		good := build(t, batch.BuilderOptions{}, 1, nil)
-		chunk, err := topic.chunkOf(&logread.FetchResult{RecordBatches: slices.Concat(good, bad)}, Range{0, 2})
+		chunk, err := topic.chunkOf(&logread.FetchResult{RecordBatches: slices.Concat(good, bad)}, OffsetRange{0, 2})
 		if err != nil || chunk.Next != 1 {
 			t.Errorf("case %d: the record before it: %+v, %v", i, chunk, err)
 		}
-		if _, err := topic.chunkOf(&logread.FetchResult{RecordBatches: bad}, Range{1, 2}); err == nil {
+		if _, err := topic.chunkOf(&logread.FetchResult{RecordBatches: bad}, OffsetRange{1, 2}); err == nil {
 			t.Errorf("case %d is read", i)
 		}
 	}
@@ -138,7 +138,7 @@ func TestKeyPrefilterMissesNoMatchingRecord(t *testing.T) {
 			Excludes: func(key, headers []byte) bool {
 				return string(key) != "wanted" && !bytes.Contains(headers, []byte("wanted"))
 			},
-		}.chunkOf(f, Range{0, offset})
+		}.chunkOf(f, OffsetRange{0, offset})
 		if err != nil || len(chunk.Records) != want || chunk.Next != offset || want == 0 && asked > 0 {
 			t.Fatalf("%d records of %d, up to %d of %d, %d were read; %v",
 				len(chunk.Records), want, chunk.Next, offset, asked, err)

@@ -46,7 +46,7 @@ func TestDirectFetcherReusesItsConnectionAndCopiesRecords(t *testing.T) {
 	topic := Reader{Topic: &metadata.Topic{Partitions: []metadata.Partition{{Leader: 1}}}, Direct: d}
 	var all []*Record
 	for range frames {
-		chunk, err := topic.Fetch(ctx, 0, Range{0, 1})
+		chunk, err := topic.Fetch(ctx, 0, OffsetRange{0, 1})
 		if err != nil || len(chunk.Records) != 1 {
 			t.Fatal(chunk, err)
 		}
@@ -55,7 +55,7 @@ func TestDirectFetcherReusesItsConnectionAndCopiesRecords(t *testing.T) {
 	if got := string(all[0].Value) + string(all[1].Value); got != "onetwo" || dials != 1 {
 		t.Errorf("%q over %d connections", got, dials)
 	}
-	if _, err := topic.Fetch(ctx, 0, Range{0, 1}); !errors.Is(err, context.Canceled) || len(d.conns) > 0 {
+	if _, err := topic.Fetch(ctx, 0, OffsetRange{0, 1}); !errors.Is(err, context.Canceled) || len(d.conns) > 0 {
 		t.Errorf("%v, and %d connections are kept", err, len(d.conns))
 	}
 }

@@ -17,10 +17,10 @@ const (
 	failoverBackoff = 100 * time.Millisecond
 )
 
-// Failover retries the requests of one page during leader changes. The requests share one time
+// LeaderChangeRetrier retries the requests of one page during leader changes. The requests share one time
 // limit, so many unavailable partitions delay the page no longer than one does. It is not safe for
 // concurrent use.
-type Failover struct {
+type LeaderChangeRetrier struct {
 	Lookup func() (*metadata.Topic, bool) // returns the topic's current metadata
 
 	deadline time.Time
@@ -51,7 +51,7 @@ func (t Reader) withLeaders(ctx context.Context, request func(Reader) error) err
 	}
 }
 
-func (f *Failover) current(t *metadata.Topic) *metadata.Topic {
+func (f *LeaderChangeRetrier) current(t *metadata.Topic) *metadata.Topic {
 	if now, ok := f.Lookup(); ok {
 		return now
 	}

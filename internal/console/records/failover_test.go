@@ -19,7 +19,7 @@ func TestRequestsFollowALeaderChange(t *testing.T) {
 		kerr.LeaderNotAvailable: {1}, kerr.OffsetOutOfRange: {1}, errLoading: {1},
 	} {
 		now := ledBy(1)
-		topic := Reader{Topic: now, Failover: &Failover{Lookup: func() (*metadata.Topic, bool) { return now, true }}}
+		topic := Reader{Topic: now, Failover: &LeaderChangeRetrier{Lookup: func() (*metadata.Topic, bool) { return now, true }}}
 		var asked []metadata.BrokerID
 		err := topic.withLeaders(t.Context(), func(at Reader) error {
 			asked, now = append(asked, at.Partitions[0].Leader), ledBy(2)

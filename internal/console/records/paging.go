@@ -6,10 +6,10 @@ import (
 	"slices"
 )
 
-// NonEmpty returns the ranges that contain an offset.
-func (c Cursor) NonEmpty() Cursor {
+// NonEmptyRanges returns the ranges that contain an offset.
+func (c Cursor) NonEmptyRanges() Cursor {
 	c = maps.Clone(c)
-	maps.DeleteFunc(c, func(_ int32, r Range) bool { return r.From >= r.To })
+	maps.DeleteFunc(c, func(_ int32, r OffsetRange) bool { return r.From >= r.To })
 	return c
 }
 
@@ -17,52 +17,52 @@ func (c Cursor) NonEmpty() Cursor {
 func (c Cursor) ScanStart(backward bool) Cursor {
 	edge := Cursor{}
 	for p, r := range c {
-		edge[p] = Range{r.From, r.From}
+		edge[p] = OffsetRange{r.From, r.From}
 		if backward {
-			edge[p] = Range{r.To, r.To}
+			edge[p] = OffsetRange{r.To, r.To}
 		}
 	}
 	return edge
 }
 
-// Scanned returns the part of c that a scan has covered if it has left rest unread.
-func (c Cursor) Scanned(rest Cursor, backward bool) Cursor {
+// ScannedRanges returns the part of c that a scan has covered if it has left rest unread.
+func (c Cursor) ScannedRanges(rest Cursor, backward bool) Cursor {
 	scanned := maps.Clone(c)
 	for p, unread := range rest {
-		scanned[p] = Range{c[p].From, unread.From}
+		scanned[p] = OffsetRange{c[p].From, unread.From}
 		if backward {
-			scanned[p] = Range{unread.To, c[p].To}
+			scanned[p] = OffsetRange{unread.To, c[p].To}
 		}
 	}
 	return scanned
 }
 
-// Beyond returns the part of c that a scan reads after it has passed the ranges of page.
-func (c Cursor) Beyond(page Cursor, backward bool) Cursor {
+// RangesAfterPage returns the part of c that a scan reads after it has passed the ranges of page.
+func (c Cursor) RangesAfterPage(page Cursor, backward bool) Cursor {
 	rest := Cursor{}
 	for p, passed := range page {
 		if r, ok := c[p]; ok && backward {
-			rest[p] = Range{r.From, min(r.To, passed.From)}
+			rest[p] = OffsetRange{r.From, min(r.To, passed.From)}
 		} else if ok {
-			rest[p] = Range{max(r.From, passed.To), r.To}
+			rest[p] = OffsetRange{max(r.From, passed.To), r.To}
 		}
 	}
-	return rest.NonEmpty()
+	return rest.NonEmptyRanges()
 }
 
-// Include widens c so that it contains the ranges of other.
-func (c Cursor) Include(other Cursor) {
+// ExtendToCover widens c so that it contains the ranges of other.
+func (c Cursor) ExtendToCover(other Cursor) {
 	for p, r := range other {
 		if old, ok := c[p]; ok {
-			r = Range{min(old.From, r.From), max(old.To, r.To)}
+			r = OffsetRange{min(old.From, r.From), max(old.To, r.To)}
 		}
 		c[p] = r
 	}
 }
 
-// Merge orders records by offset within each partition, and by timestamp across partitions. The
+// MergeByTimestamp orders records by offset within each partition, and by timestamp across partitions. The
 // result does not depend on the order in which the records were read.
-func Merge(found []*Record, backward bool) (merged []*Record) {
+func MergeByTimestamp(found []*Record, backward bool) (merged []*Record) {
 	found = slices.SortedFunc(slices.Values(found), func(a, b *Record) int { return cmp.Compare(a.Offset, b.Offset) })
 	if backward {
 		slices.Reverse(found)

@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/internal/ops/logread"
 )
 
-// End is the timestamp for which Reader.Offsets returns the end offsets of the partitions.
-const End = logread.End
+// LatestTimestamp is the timestamp for which Reader.ListOffsets returns the end offsets of the partitions.
+const LatestTimestamp = logread.LatestTimestamp
 
 const (
 	fetchBytes    = 1 << 20
@@ -36,10 +36,10 @@ var errLoading = errors.New("the records are still being loaded from the object 
 type Reader struct {
 	*metadata.Topic
 	Client        *kgo.Client
-	Direct        *DirectFetcher // if set, used for fetches instead of Client
-	Failover      *Failover      // if set, requests are repeated during a leader change
-	OnlyPartition int32          // a partition, or -1 for all
-	ReadCommitted bool           // read_committed
+	Direct        *DirectFetcher       // if set, used for fetches instead of Client
+	Failover      *LeaderChangeRetrier // if set, requests are repeated during a leader change
+	OnlyPartition int32                // a partition, or -1 for all
+	ReadCommitted bool                 // read_committed
 	// MaxBatchBytes bounds the memory of one decompressed batch; 0 and larger values mean 128 MiB.
 	MaxBatchBytes int
 	// Match selects records by key, value and headers. It must not retain the record. If Match is
@@ -59,33 +59,33 @@ func (t Reader) send(ctx context.Context, leader int32, req kmsg.Request) (kmsg.
 	return t.Client.Broker(int(leader)).Request(ctx, req)
 }
 
-// Offsets returns each partition's first offset at or after a timestamp, or -1. With an error, some
+// OffsetsForTimestamp returns each partition's first offset at or after a timestamp, or -1. With an error, some
 // partitions are missing.
-func (t Reader) Offsets(ctx context.Context, timestamp int64) (offsets map[int32]int64, err error) {
+func (t Reader) OffsetsForTimestamp(ctx context.Context, timestamp int64) (offsets map[int32]int64, err error) {
 	err = t.withLeaders(ctx, func(now Reader) (err error) {
-		var logs []ops.PartitionLog
+		var logs []ops.LogRange
 		for p := range int32(len(t.Partitions)) {
 			if t.OnlyPartition < 0 || t.OnlyPartition == p {
-				logs = append(logs, logread.FromImage(now.Topic, p))
+				logs = append(logs, logread.PartitionFromImage(now.Topic, p))
 			}
 		}
-		offsets, err = logread.Reader{Send: t.send, Committed: t.ReadCommitted}.Offsets(ctx, logs, timestamp)
+		offsets, err = logread.Reader{Send: t.send, Committed: t.ReadCommitted}.ListOffsets(ctx, logs, timestamp)
 		return err
 	})
 	return offsets, err
 }
 
-// Bounds returns the offsets that each partition holds. With an error, some partitions are missing.
-func (t Reader) Bounds(ctx context.Context) (Cursor, error) {
-	starts, failure := t.Offsets(ctx, logread.Start)
-	ends, err := t.Offsets(ctx, End)
+// OffsetRanges returns the offsets that each partition holds. With an error, some partitions are missing.
+func (t Reader) OffsetRanges(ctx context.Context) (Cursor, error) {
+	starts, failure := t.OffsetsForTimestamp(ctx, logread.EarliestTimestamp)
+	ends, err := t.OffsetsForTimestamp(ctx, LatestTimestamp)
 	if err != nil {
 		failure = err
 	}
 	c := Cursor{}
 	for p, start := range starts {
 		if end, ok := ends[p]; ok {
-			c[p] = Range{start, end}
+			c[p] = OffsetRange{start, end}
 		}
 	}
 	return c, failure
@@ -97,14 +97,14 @@ type DecodeError struct{ error }
 func (e DecodeError) Unwrap() error { return e.error }
 
 // Fetch reads from the start of a range. It waits only for archived records and for a new leader.
-func (t Reader) Fetch(ctx context.Context, partition int32, r Range) (Chunk, error) {
+func (t Reader) Fetch(ctx context.Context, partition int32, r OffsetRange) (FetchResult, error) {
 	var f *logread.FetchResult
 	err := t.withLeaders(ctx, func(now Reader) (err error) {
 		f, err = now.fetchBatches(ctx, partition, r)
 		return err
 	})
 	if err != nil {
-		return Chunk{Next: r.From}, err
+		return FetchResult{Next: r.From}, err
 	}
 	chunk, err := t.chunkOf(f, r)
 	if err != nil {
@@ -113,8 +113,8 @@ func (t Reader) Fetch(ctx context.Context, partition int32, r Range) (Chunk, err
 	return chunk, nil
 }
 
-func (t Reader) fetchBatches(ctx context.Context, partition int32, r Range) (*logread.FetchResult, error) {
-	log := logread.FromImage(t.Topic, partition)
+func (t Reader) fetchBatches(ctx context.Context, partition int32, r OffsetRange) (*logread.FetchResult, error) {
+	log := logread.PartitionFromImage(t.Topic, partition)
 	// Only the response to a read_committed fetch lists the aborted transactions.
 	reader := logread.Reader{Send: t.send, Committed: true, MaxBytes: fetchBytes}
 	f, err := reader.Fetch(ctx, log, r.From)
@@ -131,19 +131,19 @@ func (t Reader) fetchBatches(ctx context.Context, partition int32, r Range) (*lo
 	if r.From >= f.HighWatermark || t.ReadCommitted && r.From >= f.LastStableOffset {
 		return nil, kerr.OffsetNotAvailable // a new leader's end can lag behind that of the previous one
 	}
-	return fetchArchived(ctx, reader, logread.At(log, r.From), f)
+	return fetchArchived(ctx, reader, logread.PositionAt(log, r.From), f)
 }
 
 // fetchArchived is called after a fetch has returned no records. If the offset is in the object
 // store, it fetches again and waits for the records. Otherwise there really are no more records.
-func fetchArchived(ctx context.Context, reader logread.Reader, at logread.Position, empty *logread.FetchResult,
+func fetchArchived(ctx context.Context, reader logread.Reader, at logread.FetchPosition, empty *logread.FetchResult,
 ) (*logread.FetchResult, error) {
-	local, err := reader.Offset(ctx, at.PartitionLog, logread.LocalStart)
+	local, err := reader.ListOffset(ctx, at.LogRange, logread.EarliestLocalTimestamp)
 	if err != nil || at.Offset >= local {
 		return empty, err
 	}
 	reader.Wait = archiveWait
-	f, err := reader.Fetch(ctx, at.PartitionLog, at.Offset)
+	f, err := reader.Fetch(ctx, at.LogRange, at.Offset)
 	if err == nil && len(f.RecordBatches) == 0 {
 		err = errLoading
 	}

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// Range is the offsets from From up to, but not including, To.
-type Range struct{ From, To int64 }
+// OffsetRange is the offsets from From up to, but not including, To.
+type OffsetRange struct{ From, To int64 }
 
 // Cursor is what remains to be read, by partition.
-type Cursor map[int32]Range
+type Cursor map[int32]OffsetRange
 
 // String is the form that ParseCursor reads.
 func (c Cursor) String() string {
@@ -29,7 +29,7 @@ func ParseCursor(text string, partitions int) (Cursor, error) {
 	c := Cursor{}
 	for part := range strings.SplitSeq(text, "-") {
 		var p int32
-		var r Range
+		var r OffsetRange
 		if _, err := fmt.Sscanf(part, "%d.%d.%d", &p, &r.From, &r.To); err != nil || int(p) >= partitions {
 			return nil, fmt.Errorf("invalid cursor: %q is not a valid partition and offset range for this topic", part)
 		}
@@ -48,7 +48,7 @@ func (c Cursor) OffsetCount() (n int64) {
 
 // Scan describes how to read one page.
 type Scan struct {
-	Fetch    func(ctx context.Context, partition int32, r Range) (Chunk, error)
+	Fetch    func(ctx context.Context, partition int32, r OffsetRange) (FetchResult, error)
 	Backward bool
 	Limit    int // the most records on the page
 	Bytes    int // the scan stops when the records found take this much memory
@@ -64,7 +64,7 @@ const firstWindow = 4
 
 type partition struct {
 	index  int32
-	unread Range
+	unread OffsetRange
 	window int64
 	found  []*Record // in the order of the scan
 	failed bool
@@ -159,7 +159,7 @@ func (s *Scan) loadNextRecords(ctx context.Context, p *partition) (err error) {
 }
 
 func (s *Scan) read(ctx context.Context, p *partition, at int64) (found []*Record, next int64, err error) {
-	chunk, err := s.Fetch(ctx, p.index, Range{at, p.unread.To})
+	chunk, err := s.Fetch(ctx, p.index, OffsetRange{at, p.unread.To})
 	if err != nil {
 		return nil, at, err
 	}

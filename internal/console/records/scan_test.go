@@ -20,17 +20,17 @@ func TestPagingReturnsEveryMatchExactlyOnce(t *testing.T) {
 			if rapid.Bool().Draw(t, "match") {
 				r.Value, want = []byte("x"), append(want, i)
 			}
-			logs[p], c[p] = append(logs[p], r), Range{0, r.Offset + 1}
+			logs[p], c[p] = append(logs[p], r), OffsetRange{0, r.Offset + 1}
 		}
 		size := rapid.IntRange(1, 30).Draw(t, "records per fetch")
 		s := Scan{
 			Backward: rapid.Bool().Draw(t, "backward"), Limit: rapid.IntRange(1, 20).Draw(t, "limit"),
 			Bytes: rapid.SampledFrom([]int{1, 7, 1e9}).Draw(t, "bytes"), Deadline: time.Now().Add(time.Hour),
-			Fetch: func(_ context.Context, p int32, in Range) (Chunk, error) {
+			Fetch: func(_ context.Context, p int32, in OffsetRange) (FetchResult, error) {
 				rs := logs[p][slices.IndexFunc(logs[p], func(r *Record) bool { return r.Offset >= in.From }):]
 				rs = rs[:min(size, len(rs))]
 				unwanted := func(r *Record) bool { return r.Value == nil || r.Offset >= in.To }
-				return Chunk{slices.DeleteFunc(slices.Clone(rs), unwanted), rs[len(rs)-1].Offset + 1, 1}, nil
+				return FetchResult{slices.DeleteFunc(slices.Clone(rs), unwanted), rs[len(rs)-1].Offset + 1, 1}, nil
 			},
 		}
 		if rapid.Bool().Draw(t, "impatient") {

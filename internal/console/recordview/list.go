@@ -1,5 +1,5 @@
 // Package recordview renders records as HTML for the console. Each record is one line, which
-// expands into a JSON tree, text or a hex dump. Style.Record prepares a record for the template,
+// expands into a JSON tree, text or a hex dump. DisplayOptions.FormatRecord prepares a record for the template,
 // and List adds a page of them to a page.Page. Everything is readable without JavaScript, and the
 // template escapes all text.
 package recordview
@@ -29,7 +29,7 @@ func render[T any](name string, data T) (string, error) {
 }
 
 func include[T any](p *page.Page, name string, data T) error {
-	if p.Format() != "" {
+	if p.ExportFormat() != "" {
 		return nil
 	}
 	html, err := render(name, data)
@@ -40,15 +40,15 @@ func include[T any](p *page.Page, name string, data T) error {
 
 // The query parameters that choose how Protobuf values and keys without a schema id are decoded.
 const (
-	ProtoSubject = "proto_subject"
-	ProtoMessage = "proto_message"
+	ParamProtoSubject = "proto_subject"
+	ParamProtoMessage = "proto_message"
 
-	KeyProtoSubject = "key_proto_subject"
-	KeyProtoMessage = "key_proto_message"
+	ParamKeyProtoSubject = "key_proto_subject"
+	ParamKeyProtoMessage = "key_proto_message"
 )
 
 // AddSearchForm adds the form that selects records, filled in from the page's URL. It suggests
-// protoMessages for ProtoMessage.
+// protoMessages for ParamProtoMessage.
 func AddSearchForm(p *page.Page, protoMessages []string) error {
 	q := p.URL.Query()
 	field := func(name, label, hint string, options ...string) page.Field {
@@ -76,10 +76,10 @@ func AddSearchForm(p *page.Page, protoMessages []string) error {
 		},
 		more,
 		[]page.Field{
-			field(ProtoSubject, "Protobuf subject", "such as "+q.Get("name")+"-value"),
-			field(ProtoMessage, "Protobuf message", "required if the schema has several"),
-			field(KeyProtoSubject, "Key Protobuf subject", "such as "+q.Get("name")+"-key"),
-			field(KeyProtoMessage, "Key Protobuf message", "required if the schema has several"),
+			field(ParamProtoSubject, "Protobuf subject", "such as "+q.Get("name")+"-value"),
+			field(ParamProtoMessage, "Protobuf message", "required if the schema has several"),
+			field(ParamKeyProtoSubject, "Key Protobuf subject", "such as "+q.Get("name")+"-key"),
+			field(ParamKeyProtoMessage, "Key Protobuf message", "required if the schema has several"),
 		},
 		protoMessages,
 		q.Get("invert") == "1",
@@ -93,7 +93,7 @@ func AddSearchForm(p *page.Page, protoMessages []string) error {
 type List struct {
 	Records []Record
 	Columns []string
-	Choices []ColumnChoice
+	Choices []ColumnToggleLink
 	Summary string // what was read
 	Empty   string
 	Address string // a URL that always shows the same records
@@ -102,30 +102,30 @@ type List struct {
 	Pager   Pager
 	Latest  string // the URL that reloads the list, if newer records exist
 
-	Subjects []string // suggestions for ProtoSubject
+	Subjects []string // suggestions for ParamProtoSubject
 }
 
 // Pager has the URLs of the neighbouring pages or records. Each is empty if there is none.
 type Pager struct{ Older, Newer string }
 
-// AddTo puts the links on a record's page.
-func (links Pager) AddTo(p *page.Page) error { return include(p, "pager", links) }
+// AddToPage puts the links on a record's page.
+func (links Pager) AddToPage(p *page.Page) error { return include(p, "pager", links) }
 
-// ColumnChoice is a link that adds or removes a column.
-type ColumnChoice struct {
+// ColumnToggleLink is a link that adds or removes a column.
+type ColumnToggleLink struct {
 	Field, Address string
 	Chosen         bool
 }
 
-// AddTo puts the list on a page.
-func (l List) AddTo(p *page.Page) error { return include(p, "list", l) }
+// AddToPage puts the list on a page.
+func (l List) AddToPage(p *page.Page) error { return include(p, "list", l) }
 
-// AddTo puts the opened record on a page.
-func (r Record) AddTo(p *page.Page) error { return include(p, "alone", r) }
+// AddToPage puts the opened record on a page.
+func (r Record) AddToPage(p *page.Page) error { return include(p, "alone", r) }
 
-// RenderLines renders records for a list that the browser already shows, and below them a line for each
+// RenderRecordRows renders records for a list that the browser already shows, and below them a line for each
 // gap between these records and the earlier ones.
-func RenderLines(records []Record, gaps []string) (string, error) {
+func RenderRecordRows(records []Record, gaps []string) (string, error) {
 	return render("update", struct {
 		Records []Record
 		Gaps    []string
@@ -137,10 +137,10 @@ const maxChoices = 12
 
 // SuggestColumns sets the headings of the columns that the user has chosen. It also offers the
 // first fields of the sample value as further columns.
-func (l *List) SuggestColumns(p *page.Page, paths []recordops.Path, value []byte) {
+func (l *List) SuggestColumns(p *page.Page, paths []recordops.FieldPath, value []byte) {
 	var chosen []string
 	for _, path := range paths {
-		chosen, l.Columns = append(chosen, path.String()), append(l.Columns, page.EscapeControls(path.String()))
+		chosen, l.Columns = append(chosen, path.String()), append(l.Columns, page.EscapeControlChars(path.String()))
 	}
 	fields := slices.Clone(chosen)
 	for _, f := range scalarFields(nil, "", recordops.ValidJSON(value)) {
@@ -154,7 +154,7 @@ func (l *List) SuggestColumns(p *page.Page, paths []recordops.Path, value []byte
 			columns = slices.Delete(slices.Clone(chosen), i, i+1)
 		}
 		address := p.With("columns", strings.Join(columns, ", "))
-		l.Choices = append(l.Choices, ColumnChoice{page.EscapeControls(f), address, i < len(chosen)})
+		l.Choices = append(l.Choices, ColumnToggleLink{page.EscapeControlChars(f), address, i < len(chosen)})
 	}
 }
 
@@ -164,8 +164,8 @@ func scalarFields(paths []string, prefix string, doc []byte) []string {
 	if doc == nil || doc[0] != '{' {
 		return paths
 	}
-	for name, value := range recordops.Members(doc) {
-		path := prefix + recordops.PathStep(string(recordops.Unquoted(name)))
+	for name, value := range recordops.JSONMembers(doc) {
+		path := prefix + recordops.FormatFieldPathElement(string(recordops.UnquoteJSON(name)))
 		switch {
 		case len(paths) == maxChoices:
 			return paths

@@ -16,13 +16,13 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Style specifies how records are displayed.
-type Style struct {
+// DisplayOptions specifies how records are displayed.
+type DisplayOptions struct {
 	Format    string         // "text" or "hex"; otherwise detected for each key and value
 	Highlight *regexp.Regexp // may be nil
-	Columns   []recordops.Path
+	Columns   []recordops.FieldPath
 	Whole     bool // the record is shown on its own page
-	// Proto has ProtoSubject and the related parameters, which the links to a record's page pass on.
+	// Proto has ParamProtoSubject and the related parameters, which the links to a record's page pass on.
 	Proto url.Values
 }
 
@@ -66,7 +66,7 @@ type content struct {
 // headers together.
 type displayLimits struct{ bytes, nodes int }
 
-func (s Style) limits() displayLimits {
+func (s DisplayOptions) limits() displayLimits {
 	if s.Whole {
 		return displayLimits{256 << 10, 20_000}
 	}
@@ -78,9 +78,9 @@ func RecordURL(r *records.Record) string {
 	return fmt.Sprintf("/topic/record?name=%s&partition=%d&offset=%d", r.Topic, r.Partition, r.Offset)
 }
 
-// Record prepares a record for the HTML template. The parameter view is the decoded form of the
+// FormatRecord prepares a record for the HTML template. The parameter view is the decoded form of the
 // same record.
-func (s Style) Record(r *records.Record, view *recordops.View) Record {
+func (s DisplayOptions) FormatRecord(r *records.Record, view *recordops.LazyRecord) Record {
 	shown := Record{
 		Partition: r.Partition, Offset: r.Offset, State: r.State, Address: RecordURL(r), Whole: s.Whole,
 		Key: s.content("Key", r.Topic, view.Key()), Value: s.content("Value", r.Topic, view.Value()),
@@ -93,7 +93,7 @@ func (s Style) Record(r *records.Record, view *recordops.View) Record {
 		shown.Instant, shown.UTC = humanize.Timestamp(ms), r.Timestamp.UTC().Format(time.DateTime)
 	}
 	for _, p := range s.Columns {
-		shown.Columns = append(shown.Columns, column{page.EscapeControls(p.String()), s.cell(p.Select(view))})
+		shown.Columns = append(shown.Columns, column{page.EscapeControlChars(p.String()), s.cell(p.Select(view))})
 	}
 	t := tree{mark: s.Highlight, bytes: s.limits().bytes}
 	for _, h := range r.Headers {
@@ -112,7 +112,7 @@ func (s Style) Record(r *records.Record, view *recordops.View) Record {
 }
 
 // cell shows the values of a chosen field, and strings without their quotes.
-func (s Style) cell(values [][]byte) []textRun {
+func (s DisplayOptions) cell(values [][]byte) []textRun {
 	if len(values) == 1 && values[0][0] != '"' {
 		return excerpt(values[0], true, s.Highlight)
 	}
@@ -126,29 +126,29 @@ func ColumnText(values [][]byte) []byte {
 		return nil
 	}
 	for i, v := range values {
-		values[i] = recordops.Unquoted(v)
+		values[i] = recordops.UnquoteJSON(v)
 	}
 	return append([]byte{}, bytes.Join(values, []byte(", "))...)
 }
 
-func (s Style) isText(data []byte) bool {
+func (s DisplayOptions) isText(data []byte) bool {
 	return s.Format != "hex" && recordops.IsText(data) || s.Format == "text" && utf8.Valid(data)
 }
 
-func (s Style) textOrHex(data []byte, most int) []byte {
+func (s DisplayOptions) textOrHex(data []byte, most int) []byte {
 	if s.isText(data) {
 		return data
 	}
 	return fmt.Appendf(nil, "% x", data[:min(len(data), most)])
 }
 
-func (s Style) content(title, topic string, f *recordops.Field) content {
+func (s DisplayOptions) content(title, topic string, f *recordops.KeyOrValue) content {
 	c := content{Title: title, Size: humanize.Size(int64(len(f.Raw)))}
 	if f.Err != nil {
-		c.Failure = page.EscapeControls(page.Truncate(f.Err.Error(), 1000))
+		c.Failure = page.EscapeControlChars(page.Truncate(f.Err.Error(), 1000))
 	}
 	data := f.DisplayValue()
-	_, isNumber := f.Number()
+	_, isNumber := f.AsInt64()
 	if s.Format == "hex" || isNumber && s.Format == "text" {
 		data, isNumber = f.Raw, false
 	}
@@ -175,7 +175,7 @@ func (s Style) content(title, topic string, f *recordops.Field) content {
 
 // fillText sets the content from text. JSON objects and arrays, and any text that is known to be
 // JSON, become a tree.
-func (s Style) fillText(c *content, text []byte, typed bool) {
+func (s DisplayOptions) fillText(c *content, text []byte, typed bool) {
 	t := tree{mark: s.Highlight, nodes: s.limits().nodes, bytes: s.limits().bytes}
 	if doc := recordops.ValidJSON(text); doc != nil && s.Format != "text" && (typed || classOf(doc[0]) == "") {
 		root, _ := t.node(nil, doc, 0)
@@ -186,11 +186,11 @@ func (s Style) fillText(c *content, text []byte, typed bool) {
 	}
 	c.Clipped = t.clipped
 	if len(text) <= s.limits().bytes {
-		c.Copy = string(recordops.AppendString(nil, text))
+		c.Copy = string(recordops.AppendJSONString(nil, text))
 	}
 }
 
-func (s Style) fillHex(c *content, data []byte) {
+func (s DisplayOptions) fillHex(c *content, data []byte) {
 	head := data[:min(len(data), s.limits().bytes/4)]
 	c.Kind, c.Line = "hex", excerpt(fmt.Appendf(nil, "% x", head[:min(len(head), lineBytes)]), false, nil)
 	c.Text = splitIntoRuns([]byte(hex.Dump(head)), nil, nil)

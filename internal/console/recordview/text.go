@@ -55,7 +55,7 @@ func runeStart(text []byte, at int) int {
 
 // classifyJSONBytes sets the class of each byte of a JSON document from an index on.
 func classifyJSONBytes(doc []byte, from int, classes []string) {
-	d := textfile.NewDecoder(bytes.NewBuffer(doc))
+	d := textfile.NewJSONDecoder(bytes.NewBuffer(doc))
 	for at := 0; at < from+len(classes); {
 		if _, err := d.ReadToken(); err != nil {
 			return
@@ -99,7 +99,7 @@ func splitIntoRuns(text []byte, classes []string, mark *regexp.Regexp) (runs []t
 	}
 	for from, to := 0, 1; from < len(text); to++ {
 		if to == len(text) || marked[to] != marked[from] || classes != nil && classes[to] != classes[from] {
-			r := textRun{Text: page.EscapeControls(string(text[from:to])), Marked: marked[from]}
+			r := textRun{Text: page.EscapeControlChars(string(text[from:to])), Marked: marked[from]}
 			if classes != nil {
 				r.Class = classes[from]
 			}
@@ -137,11 +137,11 @@ const (
 func (t *tree) node(name, doc []byte, depth int) (n node, marked bool) {
 	t.nodes--
 	if name != nil {
-		n.Name, marked = t.runs(recordops.Unquoted(name))
+		n.Name, marked = t.runs(recordops.UnquoteJSON(name))
 	}
 	if n.Class = classOf(doc[0]); n.Class != "" || len(doc) == 2 || depth == maxDepth {
 		if n.Class == "string" { // without escapes such as \u00fc
-			doc = recordops.AppendString(nil, recordops.Unquoted(doc))
+			doc = recordops.AppendJSONString(nil, recordops.UnquoteJSON(doc))
 		}
 		value, found := t.runs(doc)
 		n.Value = value
@@ -149,7 +149,7 @@ func (t *tree) node(name, doc []byte, depth int) (n node, marked bool) {
 	}
 	n.Brackets = []string{string(doc[0]), string(doc[len(doc)-1])}
 	count, inside := 0, false
-	for name, value := range recordops.Members(doc) {
+	for name, value := range recordops.JSONMembers(doc) {
 		count++
 		if t.nodes > 0 && t.bytes > 0 {
 			child, found := t.node(name, value, depth+1)

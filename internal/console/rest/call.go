@@ -41,7 +41,7 @@ type call struct {
 	// metadata image batchImage.
 	batchBytes int
 	batchImage *metadata.Image
-	// confluent is config.ConfluentJSON in that image. Without it, fields that have no effect are
+	// confluent is config.ConfluentJSONKey in that image. Without it, fields that have no effect are
 	// ignored, as earlier releases did.
 	confluent bool
 }
@@ -83,11 +83,11 @@ func (c *call) allows(op acl.Operation, t acl.ResourceType, name string) bool {
 	e := c.accessEvent(op, t, name)
 	e.Allowed, e.Rule = d.Allowed, d.Rule()
 	if d.Allowed {
-		c.s.o.Audit.LogRecurring(e)
+		c.s.o.Audit.LogUnlessRecent(e)
 	} else {
 		c.s.o.Audit.Log(e)
 		c.deniedPermission = errorstats.Permission{Operation: int8(op), ResourceType: int8(t), Resource: name, DenyACL: d.DenyRule()}
-		c.s.o.ErrorStats.AddDenial(errorstats.Denial{Caller: c.caller(), Groups: u.Groups, Request: "HTTP", Permission: c.deniedPermission})
+		c.s.o.ErrorStats.AddDenial(errorstats.ACLDenial{Caller: c.caller(), Groups: u.Groups, Request: "HTTP", Permission: c.deniedPermission})
 	}
 	return d.Allowed
 }
@@ -95,7 +95,7 @@ func (c *call) allows(op acl.Operation, t acl.ResourceType, name string) bool {
 // accessEvent returns the audit log's line for an access that is allowed.
 func (c *call) accessEvent(op acl.Operation, t acl.ResourceType, name string) audit.Event {
 	return audit.Event{
-		Kind: audit.Access, Allowed: true, Principal: c.user.Principal, Host: c.user.Host.String(),
+		Kind: audit.KindAccess, Allowed: true, Principal: c.user.Principal, Host: c.user.Host.String(),
 		Listener: config.HTTPListener, ClientID: clientID, Request: c.r.URL.Path, Operation: op.String(),
 		ResourceType: t.String(), Resource: name,
 	}
@@ -128,7 +128,7 @@ func (c *call) warningMember() string {
 	if c.warning == "" {
 		return ""
 	}
-	return string(recordops.AppendString([]byte(`,"warning":`), []byte(c.warning)))
+	return string(recordops.AppendJSONString([]byte(`,"warning":`), []byte(c.warning)))
 }
 
 // sendStatus sends the status. The content type is JSON unless the handler has set another.

@@ -18,18 +18,18 @@ func (c *call) countError(err error) {
 	}
 	e := classify(err)
 	r := errorstats.ClientError{
-		Caller: c.caller(), Request: "HTTP", Error: errorstats.HTTPError(e.status), Reason: e.text, MissingPermission: c.deniedPermission,
+		Caller: c.caller(), Request: "HTTP", Error: errorstats.HTTPErrorName(e.status), Reason: e.text, MissingPermission: c.deniedPermission,
 		Topic: c.r.PathValue("topic"), Group: c.r.PathValue("group"), Waited: time.Since(c.began),
 	}
 	if e.kafka != nil {
-		r.Error = errorstats.KafkaError(e.kafka.Code)
+		r.Error = errorstats.KafkaErrorName(e.kafka.Code)
 	}
 	r.Class = errorstats.ClassOf(r.Request, r.Error)
 	switch {
 	case !c.routed && c.r.ContentLength == 0: // probably a port probe
-		r.Class = errorstats.Expected
+		r.Class = errorstats.ClassExpected
 	case e.text == errNoMemory.text: // karst.memory.limit, which one client's uploads can reach
-		r.Class = errorstats.ClientFault
+		r.Class = errorstats.ClassClientFault
 	case c.r.Method != http.MethodPost:
 	case e.status == http.StatusBadRequest, e.status == http.StatusUnprocessableEntity:
 		r.Reason = "a record or parameter is invalid; details are sent only to the client because they may contain record data"

@@ -66,9 +66,9 @@ func classify(err error) *apiError {
 	switch kind := kindOf(err); {
 	case operr.IsDenied(err):
 		r.status = http.StatusForbidden
-	case kind == operr.Invalid:
+	case kind == operr.KindInvalid:
 		r.status = http.StatusBadRequest
-	case kind == operr.NotFound:
+	case kind == operr.KindNotFound:
 		r.status = http.StatusNotFound
 	case errors.Is(err, context.Canceled): // or the client is gone, and reads nothing
 		return errStopping
@@ -166,9 +166,9 @@ func WriteError(w http.ResponseWriter, r *http.Request, status int, message stri
 	fail(w, r, &apiError{status: status, text: message})
 }
 
-// EndStream adds an error to a response that Serve has begun, if that is a stream, and reports
+// EndStreamWithError adds an error to a response that Serve has begun, if that is a stream, and reports
 // whether it did.
-func EndStream(w http.ResponseWriter, r *http.Request, status int, message string) bool {
+func EndStreamWithError(w http.ResponseWriter, r *http.Request, status int, message string) bool {
 	var last []byte
 	e := &apiError{status: status, text: message}
 	switch {

@@ -61,7 +61,7 @@ type polls struct {
 // poll is a fetch from one leader.
 type poll struct {
 	leader     metadata.BrokerID
-	partitions []logread.Position
+	partitions []logread.FetchPosition
 	cancel     context.CancelFunc
 	conn       *brokerConn
 	err        error
@@ -113,7 +113,7 @@ func (f *fetcher) planPolls() (all []*poll, complete bool, err error) {
 	}
 	f.topic, complete = now, true
 	if added := slices.DeleteFunc(partitionsOf(f.topic), f.hasPosition); !f.at.onlyListed && len(added) > 0 {
-		starts, err := f.c.listOffsets(f.topic, added, logread.Start, false)
+		starts, err := f.c.listOffsets(f.topic, added, logread.EarliestTimestamp, false)
 		if err != nil && !retriable(err) {
 			return nil, false, err
 		}
@@ -139,7 +139,7 @@ func (f *fetcher) planPolls() (all []*poll, complete bool, err error) {
 			n, all = len(all), append(all, &poll{leader: state.Leader})
 		}
 		all[n].partitions = append(all[n].partitions,
-			logread.Position{PartitionLog: logread.FromImage(f.topic, p), Offset: at.offset, LastEpoch: at.epoch})
+			logread.FetchPosition{LogRange: logread.PartitionFromImage(f.topic, p), Offset: at.offset, LastEpoch: at.epoch})
 	}
 	return all, complete, nil
 }
@@ -282,7 +282,7 @@ func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 		p.err = cmp.Or(f.c.receive(p.conn, resp, *buffer), kerr.ErrorForCode(resp.ErrorCode))
 	}
 	if p.err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(p.partitions)) {
-		p.err = unreachable{operr.ErrNoResult}
+		p.err = unreachable{operr.ErrMissingFromResponse}
 	}
 	failed := false
 	for i, asked := range p.partitions {

@@ -48,7 +48,7 @@ func withFixture(t *testing.T, test func(*fixture)) {
 		r.produce = func(batch.Batch) (int16, bool) { return 0, true }
 		r.fetch = func(kmsg.FetchRequestTopicPartition, *kmsg.FetchResponseTopicPartition) {}
 		broker := metadata.Broker{ID: 1, Incarnation: uuid.UUID{2}}
-		im, _, err := metadata.Empty().Apply(1, metadata.RegisterBroker{Broker: broker})
+		im, _, err := metadata.EmptyImage().Apply(1, metadata.RegisterBroker{Broker: broker})
 		r.must(err)
 		im, _, err = im.Apply(2, metadata.CreateTopic{ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
 		r.must(err)

@@ -70,7 +70,7 @@ func (c *call) commit() error {
 	}
 	var asked struct{ Topic, Cursor string }
 	err := c.withBody(func(text []byte) error {
-		if len(text) > maxCommitBytes || textfile.DecodeJSON(text, maxMembers, &asked) != nil || asked.Topic == "" {
+		if len(text) > maxCommitBytes || textfile.DecodeJSONWithLimit(text, maxMembers, &asked) != nil || asked.Topic == "" {
 			return invalid(`the body must be {"topic":"NAME","cursor":"CURSOR"}`)
 		}
 		return nil

@@ -34,9 +34,9 @@ const (
 
 // registry returns a client of the schema registry that has the user's permissions.
 func (c *call) registry() *schemaops.Client {
-	return schemaops.NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+	return schemaops.NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
 		return c.s.o.Schemas(ctx, c.user, q), nil
-	}).LimitCache(parsedSchemaBytes)
+	}).WithCacheLimit(parsedSchemaBytes)
 }
 
 func mediaType(r *http.Request) string {
@@ -184,7 +184,7 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 		}
 	}
 	rest := io.MultiReader(strings.NewReader(strings.Repeat("\n", done)), bytes.NewReader(textfile.ToUTF8(text)))
-	for objects := textfile.NewObjectReader(rest, 2*maxBodyBytes); len(text) > 0; {
+	for objects := textfile.NewJSONObjectReader(rest, 2*maxBodyBytes); len(text) > 0; {
 		object, err := objects.Next()
 		if errors.Is(err, io.EOF) {
 			break

@@ -42,20 +42,20 @@ func (w *write) addPlainLines(text []byte, encoder *recordops.Encoder, given *kg
 // addElements makes the JSON of each element of an array a value.
 func (w *write) addElements(text []byte, encoder *recordops.Encoder, given *kgo.Record) (err error) {
 	w.independent = true
-	p := textfile.NewParser(textfile.ToUTF8(text))
+	p := textfile.NewJSONParser(textfile.ToUTF8(text))
 	defer p.Close()
-	if p.Kind() != '[' {
+	if p.PeekKind() != '[' {
 		err = invalid("input=array requires a single JSON array; use input=lines to send one value per line")
 	} else {
 		for range p.Items() {
-			_, element := p.Compact()
+			_, element := p.ReadCompactValue()
 			if err = w.addValue(element, encoder, given); err != nil {
 				err = operr.Wrap(fmt.Sprintf("element [%d]", len(w.records)), err)
 				break
 			}
 		}
 	}
-	if bad := p.End(); bad != nil {
+	if bad := p.ExpectEnd(); bad != nil {
 		return invalid("input=array requires a single JSON array: %v", bad)
 	}
 	return err

@@ -55,9 +55,9 @@ func (f format) bytes(given jsonData) ([]byte, error) {
 	case data[0] != '"':
 		return nil, fmt.Errorf("format %s requires a string", f)
 	case f == formatString:
-		return textfile.Unquote(data), nil
+		return textfile.UnquoteJSON(data), nil
 	}
-	decoded, err := base64.RawStdEncoding.AppendDecode([]byte{}, bytes.TrimRight(textfile.Unquote(data), "="))
+	decoded, err := base64.RawStdEncoding.AppendDecode([]byte{}, bytes.TrimRight(textfile.UnquoteJSON(data), "="))
 	if err != nil {
 		return nil, fmt.Errorf("invalid base64: %w", err)
 	}
@@ -70,7 +70,7 @@ func (c *call) normalizeJSONKey(f format, key []byte) ([]byte, error) {
 	if !c.confluent || f != formatJSON || key == nil {
 		return key, nil
 	}
-	need, err := schema.CheckValueCount(key)
+	need, err := schema.CheckJSONValueCount(key)
 	if err != nil {
 		return nil, invalid("%v", err)
 	}
@@ -79,7 +79,7 @@ func (c *call) normalizeJSONKey(f format, key []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer reservation.Release()
-	if key, err = jsonschema.ProxyKey(key); err != nil {
+	if key, err = jsonschema.EncodeRESTProxyKey(key); err != nil {
 		return nil, invalid("%v", err)
 	}
 	return key, nil
@@ -107,7 +107,7 @@ func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 		Name, Key string
 		Value     json.RawMessage
 	}
-	err := textfile.DecodeJSON(text, maxHeaderValues, &all)
+	err := textfile.DecodeJSONWithLimit(text, maxHeaderValues, &all)
 	if _, tooMany := errors.AsType[*textfile.TooManyValuesError](err); tooMany || len(h.list)+len(all) > maxHeaders {
 		return errTooManyHeaders
 	} else if err != nil || len(text) > maxChunkBytes {
@@ -127,12 +127,12 @@ func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 }
 
 func checkHeaderFields(list []byte) error {
-	p := textfile.NewParser(list)
+	p := textfile.NewJSONParser(list)
 	defer p.Close()
 	for range p.Items() {
 		var names []string
 		for name := range p.Items() {
-			names = append(names, textfile.FieldName(name))
+			names = append(names, textfile.LowerJSONFieldName(name))
 		}
 		slices.Sort(names)
 		if has := strings.Join(names, " "); !slices.Contains([]string{"key", "name", "key value", "name value"}, has) {
@@ -148,13 +148,13 @@ func checkHeaderFields(list []byte) error {
 //
 // A name without a target is rejected. Otherwise a record whose value field is misspelt, or whose
 // value is not wrapped, would be written as a tombstone.
-func (c *call) readMembers(p *textfile.Parser, target func(name string) any) error {
-	if p.Kind() != '{' {
+func (c *call) readMembers(p *textfile.JSONParser, target func(name string) any) error {
+	if p.PeekKind() != '{' {
 		return errors.New("the JSON value must be an object")
 	}
 	seen := make([]string, 0, 8)
 	for quoted := range p.Items() {
-		name := textfile.FieldName(quoted)
+		name := textfile.LowerJSONFieldName(quoted)
 		if c.confluent && name != "headers" && slices.Contains(seen, name) {
 			return fmt.Errorf("duplicate field %.100q", name)
 		}
@@ -165,13 +165,13 @@ func (c *call) readMembers(p *textfile.Parser, target func(name string) any) err
 		case nil:
 			return fmt.Errorf(`unknown field %.100q; put the record content in "value" (in v3, in "value.data")`, name)
 		case *json.RawMessage:
-			*into = p.Value()
+			*into = p.ReadValue()
 		case *jsonData:
-			into.raw, into.compact = p.Compact()
+			into.raw, into.compact = p.ReadCompactValue()
 		case func():
 			into()
 		default:
-			err := json.Unmarshal(p.Value(), into)
+			err := json.Unmarshal(p.ReadValue(), into)
 			// Replace the JSON decoder's error, whose text names Go types that mean nothing to a
 			// client.
 			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {

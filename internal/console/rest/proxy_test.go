@@ -23,7 +23,7 @@ const (
 // A record of the REST Proxy with an unknown field is rejected, and never written as a tombstone.
 func TestMisspeltValueFieldIsNotWrittenAsATombstone(t *testing.T) {
 	q := requestV2{c: &call{}, format: formatJSON, partition: -1}
-	p := textfile.NewParser([]byte(`{"key":"k","vaule":1} {"key":"k","value":{"vaule":1}}`))
+	p := textfile.NewJSONParser([]byte(`{"key":"k","vaule":1} {"key":"k","value":{"vaule":1}}`))
 	defer p.Close()
 	if r, err := q.record(p, nil); err == nil {
 		t.Errorf("it is written with the value %q", r.Value)

@@ -26,8 +26,8 @@ import (
 const typeV2 = "application/vnd.kafka.v2+json"
 
 func unprocessable(code int, err error) error {
-	registryFailed := strings.HasPrefix(strconv.Itoa(schemaops.Code(err)), "5")
-	if registryFailed || operr.IsDenied(err) || kindOf(err) == operr.Timeout || errors.Is(err, context.Canceled) ||
+	registryFailed := strings.HasPrefix(strconv.Itoa(schemaops.ErrorCode(err)), "5")
+	if registryFailed || operr.IsDenied(err) || kindOf(err) == operr.KindTimeout || errors.Is(err, context.Canceled) ||
 		errors.Is(err, errNoMemory) {
 		return err
 	}
@@ -91,8 +91,8 @@ func failureV2(e *apiError) *apiError {
 
 // read parses and validates the request's body. It calls readRecords when the parser is at the
 // records.
-func (q *requestV2) read(text []byte, readRecords func(*textfile.Parser)) error {
-	p := textfile.NewParser(textfile.ToUTF8(text))
+func (q *requestV2) read(text []byte, readRecords func(*textfile.JSONParser)) error {
+	p := textfile.NewJSONParser(textfile.ToUTF8(text))
 	defer p.Close()
 	targets := map[string]any{
 		"records": func() { readRecords(p) }, "key_schema": &q.keySchema, "value_schema": &q.valueSchema,
@@ -106,7 +106,7 @@ func (q *requestV2) read(text []byte, readRecords func(*textfile.Parser)) error 
 		unknown = append(unknown, name)
 		return new(json.RawMessage)
 	})
-	switch err = cmp.Or(p.End(), err); {
+	switch err = cmp.Or(p.ExpectEnd(), err); {
 	case err != nil || !q.c.confluent:
 		return err
 	case unknown != nil:
@@ -125,9 +125,9 @@ func (q *requestV2) add(w *write, text []byte) error {
 	w.independent = true
 	var records []byte
 	rejected := errNoRecords()
-	if err := q.read(text, func(p *textfile.Parser) {
+	if err := q.read(text, func(p *textfile.JSONParser) {
 		if q.format.schemaType() != "" {
-			records = p.Value()
+			records = p.ReadValue()
 			return
 		}
 		w.discard() // of duplicate fields, the last one applies
@@ -139,7 +139,7 @@ func (q *requestV2) add(w *write, text []byte) error {
 	if encoder == nil {
 		return cmp.Or(err, rejected)
 	}
-	p := textfile.NewParser(records)
+	p := textfile.NewJSONParser(records)
 	defer p.Close()
 	return q.addRecords(w, p, encoder)
 }
@@ -148,8 +148,8 @@ func errNoRecords() error {
 	return unprocessable(0, errors.New("records must be a list with at least one record"))
 }
 
-func (q *requestV2) addRecords(w *write, p *textfile.Parser, encoder *recordops.Encoder) error {
-	if p.Kind() != '[' {
+func (q *requestV2) addRecords(w *write, p *textfile.JSONParser, encoder *recordops.Encoder) error {
+	if p.PeekKind() != '[' {
 		return errNoRecords()
 	}
 	for range p.Items() {
@@ -187,7 +187,7 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 		e, err = w.c.encoder(registry, w.topic, choice)
 	}
 	if err == nil && q.c.confluent {
-		err = e.CheckType(kind)
+		err = e.CheckSchemaType(kind)
 	}
 	if err != nil {
 		return nil, unprocessable(codeBadSchema, err)
@@ -208,7 +208,7 @@ func byID(id int32) string {
 	return fmt.Sprint("id:", id)
 }
 
-func (q *requestV2) record(p *textfile.Parser, encoder *recordops.Encoder) (*kgo.Record, error) {
+func (q *requestV2) record(p *textfile.JSONParser, encoder *recordops.Encoder) (*kgo.Record, error) {
 	given := struct {
 		Key, Value jsonData
 		Partition  int32
@@ -269,6 +269,6 @@ func (q *requestV2) respond(w *write) error {
 		}
 		text := e.name() + ": " + e.text
 		b = fmt.Appendf(b, `{"partition":null,"offset":null,"error_code":%d,"error":`, failureV2(e).proxyCode())
-		return append(recordops.AppendString(b, []byte(text)), '}')
+		return append(recordops.AppendJSONString(b, []byte(text)), '}')
 	})
 }

@@ -51,8 +51,8 @@ type dataV3 struct {
 }
 
 // readData reads a key or a value. It returns nil for null.
-func (c *call) readData(p *textfile.Parser) *dataV3 {
-	if p.Kind() == 'n' {
+func (c *call) readData(p *textfile.JSONParser) *dataV3 {
+	if p.PeekKind() == 'n' {
 		return nil
 	}
 	d := &dataV3{}
@@ -60,7 +60,7 @@ func (c *call) readData(p *textfile.Parser) *dataV3 {
 	return d
 }
 
-func (d *dataV3) read(c *call, p *textfile.Parser) error {
+func (d *dataV3) read(c *call, p *textfile.JSONParser) error {
 	var id, version *int32
 	targets := map[string]any{
 		"type": &d.Type, "data": &d.Data, "subject": &d.Subject, "subject_name_strategy": &d.Strategy,
@@ -187,7 +187,7 @@ func failureV3(err error) []byte { return jsonLine(classify(err).proxy()) }
 // long-lived one would keep a buffer as large as the largest object.
 func (s *streamV3) next() (object []byte, err error) {
 	ahead := bytes.NewReader(s.ahead)
-	decoder := textfile.NewDecoder(io.MultiReader(ahead, s.bodyReader))
+	decoder := textfile.NewJSONDecoder(io.MultiReader(ahead, s.bodyReader))
 	s.body.start()
 	object, err = decoder.ReadValue()
 	last, _ := s.bodyReader.Peek(s.bodyReader.Buffered()) // it is in memory
@@ -277,7 +277,7 @@ type recordV3 struct {
 }
 
 // read parses the next record.
-func (s *streamV3) read(p *textfile.Parser) *recordV3 {
+func (s *streamV3) read(p *textfile.JSONParser) *recordV3 {
 	r := &recordV3{record: kgo.Record{Partition: -1}}
 	headers := proxyHeaders{c: s.c}
 	targets := map[string]any{
@@ -294,19 +294,19 @@ func (s *streamV3) read(p *textfile.Parser) *recordV3 {
 // object to that method.
 func (s *streamV3) bufferedRecords(first []byte) iter.Seq[*recordV3] {
 	return func(yield func(*recordV3) bool) {
-		p := textfile.NewParser(first)
+		p := textfile.NewJSONParser(first)
 		r := s.read(p)
-		r.err = cmp.Or(p.End(), r.err)
+		r.err = cmp.Or(p.ExpectEnd(), r.err)
 		p.Close()
 		ahead := s.ahead
-		p = textfile.NewParser(ahead)
+		p = textfile.NewJSONParser(ahead)
 		defer p.Close()
-		for yield(r) && p.Kind() == '{' {
+		for yield(r) && p.PeekKind() == '{' {
 			r = s.read(p)
 			if p.Failed() {
 				return
 			}
-			s.ahead = ahead[len(p.Consumed()):]
+			s.ahead = ahead[len(p.ConsumedText()):]
 		}
 	}
 }
@@ -357,7 +357,7 @@ func (s *streamV3) encode(d *dataV3, part string) ([]byte, *writtenV3, error) {
 	own := s.topic.Name + "-" + part
 	v, err := s.schemaOf(d, cmp.Or(d.Subject, own), f.schemaType())
 	if err == nil && d.Subject != "" {
-		err = s.registry.CheckReadable(s.c.ctx, v, own)
+		err = s.registry.CheckIDResolvesToSchema(s.c.ctx, v, own)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -370,7 +370,7 @@ func (s *streamV3) encode(d *dataV3, part string) ([]byte, *writtenV3, error) {
 	*encoded, *chosen = data, byID(v.ID)
 	encoder, err := s.c.encoder(s.registry, s.topic, choice)
 	if err == nil && f != "" && s.c.confluent {
-		err = encoder.CheckType(f.schemaType())
+		err = encoder.CheckSchemaType(f.schemaType())
 	}
 	if err == nil {
 		err = errors.Unwrap(encoder.Encode(r)) // the caller names the part
@@ -389,9 +389,9 @@ func (s *streamV3) schemaOf(d *dataV3, subject string, kind schema.Type) (v stat
 			return v, unprocessable(codeBadSchema, err)
 		}
 	case id == 0:
-		return s.registry.Version(s.c.ctx, subject, cmp.Or(d.SchemaVersion, state.Latest), false)
+		return s.registry.Version(s.c.ctx, subject, cmp.Or(d.SchemaVersion, state.LatestVersion), false)
 	}
-	v, err = s.registry.ByID(s.c.ctx, id, subject)
+	v, err = s.registry.SchemaByID(s.c.ctx, id, subject)
 	if err == nil && s.c.confluent && d.Subject != "" && v.Subject != subject {
 		_, err = s.registry.Lookup(s.c.ctx, subject, v.Schema, false) // it fails unless the subject is an alias
 	}

@@ -53,7 +53,7 @@ func (c *call) read() error {
 		return e
 	}
 	defer c.s.readers.Release(c.user.Principal)
-	preauth.Exempt(c.ctx)
+	preauth.ExemptRequest(c.ctx)
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer context.AfterFunc(c.s.stopping, cancel)()
 	c.ctx = ctx
@@ -168,14 +168,14 @@ func (f *fetcher) wantedPartitions() (wanted []int32, _ error) {
 func (f *fetcher) resolveStartOffsets(start string, wanted []int32) error {
 	if after, ok := strings.CutPrefix(start, " "); ok { // query decoding turns a plus into a space
 		start = "+" + after
-	} else if ops.IsTime(start) && strings.Contains(start, "T") {
+	} else if ops.IsTimePosition(start) && strings.Contains(start, "T") {
 		start = strings.ReplaceAll(start, " ", "+")
 	}
 	position, err := ops.ParsePosition(start)
 	if err != nil {
 		return fmt.Errorf("start: %w", err)
 	}
-	if position.Kind == ops.PerPartition {
+	if position.Kind == ops.PositionPerPartition {
 		f.at.onlyListed = true
 	} else {
 		wanted = slices.DeleteFunc(wanted, f.hasPosition)
@@ -185,10 +185,10 @@ func (f *fetcher) resolveStartOffsets(start string, wanted []int32) error {
 		return err
 	}
 	offsets := map[ops.TopicPartition]int64{}
-	if ops.IsTime(start) {
+	if ops.IsTimePosition(start) {
 		err = f.offsetsAt(start, logs, offsets)
 	} else {
-		offsets, err = ops.Client{}.Resolve(f.c.ctx, position, logs) // only a time needs a client
+		offsets, err = ops.Client{}.ResolvePosition(f.c.ctx, position, logs) // only a time needs a client
 	}
 	for tp, offset := range offsets {
 		if !f.hasPosition(tp.Partition) {
@@ -199,7 +199,7 @@ func (f *fetcher) resolveStartOffsets(start string, wanted []int32) error {
 }
 
 // offsetsAt finds the first record at or after a time in each log, or else its end.
-func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.TopicPartition]int64) error {
+func (f *fetcher) offsetsAt(text string, logs []ops.LogRange, into map[ops.TopicPartition]int64) error {
 	at, err := timeparse.Time(text, time.Now())
 	if err != nil {
 		return invalid("start: %v", err)

@@ -27,7 +27,7 @@ const (
 
 // send writes a part of the response, and flushes it.
 func (c *call) send(text []byte) error {
-	return slowclient.Send(c.ctx, c.w, text, c.s.o.Memory.HTTP.Pages)
+	return slowclient.WriteAndFlush(c.ctx, c.w, text, c.s.o.Memory.HTTP.Pages)
 }
 
 var errNoMemory = &apiError{status: http.StatusServiceUnavailable, text: "the broker does not currently have enough " +
@@ -37,7 +37,7 @@ var errNoMemory = &apiError{status: http.StatusServiceUnavailable, text: "the br
 func (c *call) reserveMemory(pool *memory.Pool, bytes int) (memory.Reservation, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, writeTimeout)
 	defer cancel()
-	reservation, err := pool.Wait(ctx, bytes)
+	reservation, err := pool.Reserve(ctx, bytes)
 	if err != nil {
 		return reservation, errNoMemory
 	}
@@ -78,7 +78,7 @@ func (b *body) start() {
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // the read reports a closed connection
 	b.reservation.Release()
 	b.read, b.received, b.large = 0, 0, false
-	b.watchdog = slowclient.Watch(b.c.ctx, control.SetReadDeadline)
+	b.watchdog = slowclient.StartWatchdog(b.c.ctx, control.SetReadDeadline)
 }
 
 func (b *body) Read(p []byte) (int, error) {
@@ -142,7 +142,7 @@ func (b *body) reserveFullSize() (err error) {
 	if b.reservation, err = b.c.reserveMemory(pool, bodyCost*int(size)); err != nil {
 		return err
 	}
-	b.large, b.watchdog = true, slowclient.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
+	b.large, b.watchdog = true, slowclient.StartWatchdog(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)
 	return nil
 }
 
@@ -153,7 +153,7 @@ func (b *body) finish() error {
 	if b.large {
 		b.reservation.Shrink(bodyCost * b.read)
 	} else {
-		b.reservation = b.c.s.o.Memory.HTTP.Bodies.Force(bodyCost * b.read)
+		b.reservation = b.c.s.o.Memory.HTTP.Bodies.ForceReserve(bodyCost * b.read)
 	}
 	if b.read > maxBodyBytes {
 		return errBodyTooLarge

@@ -62,13 +62,13 @@ func (o *responseBuffer) maxBytes() int {
 func (o *responseBuffer) reserve(ctx context.Context, size int) (memory.Reservation, error) {
 	pools := o.memory.HTTP
 	for {
-		work, err := pools.Reading.Wait(ctx, size+min(expansion*size, o.maxBytes()))
+		work, err := pools.Reading.Reserve(ctx, size+min(expansion*size, o.maxBytes()))
 		if err != nil || o.count > 0 || !pools.Pages.Full() {
 			o.limit = o.maxBytes()
 			return work, err
 		}
 		work.Release()
-		turn, err := pools.Pages.Wait(ctx, smallPageBytes)
+		turn, err := pools.Pages.Reserve(ctx, smallPageBytes)
 		turn.Release()
 		if err != nil {
 			return turn, err
@@ -83,7 +83,7 @@ func (o *responseBuffer) updateReservation() {
 		o.text = nil
 	}
 	old := o.reservation
-	o.reservation = o.memory.HTTP.Pages.Force(cap(o.text))
+	o.reservation = o.memory.HTTP.Pages.ForceReserve(cap(o.text))
 	old.Release()
 }
 
@@ -137,7 +137,7 @@ func (o *responseBuffer) add(ctx context.Context, r *kgo.Record) bool {
 	if o.codec == nil {
 		text = recordops.AppendJSON(text, r, false)
 	} else {
-		text = recordops.AppendDecodedJSON(text, o.codec.View(ctx, r))
+		text = recordops.AppendDecodedJSON(text, o.codec.DecodeLazily(ctx, r))
 	}
 	if o.full = o.count > 0 && len(text) > o.limit; o.full {
 		return false

@@ -40,9 +40,9 @@ import (
 )
 
 const (
-	// MaxReaders is the most reads and streams that a broker serves at a time, apart from the
+	// MaxConcurrentReads is the most reads and streams that a broker serves at a time, apart from the
 	// reserve of package fairshare.
-	MaxReaders = 1000
+	MaxConcurrentReads = 1000
 
 	clientID = "karst-http"
 	// stopGrace lets the requests in flight finish at shutdown. Reads and streams end immediately.
@@ -63,9 +63,9 @@ type Options struct {
 	Audit      *audit.Logger        // nil: none
 	ErrorStats *errorstats.Counters // nil: none
 	Memory     *memory.Budget
-	Readers    int // at most MaxReaders
+	Readers    int // at most MaxConcurrentReads
 	// Schemas serves a call to the schema registry, with the permissions of a user.
-	Schemas func(context.Context, User, kctlmsg.SchemaRequest) kctlmsg.SchemaResponse
+	Schemas func(context.Context, User, kctlmsg.SchemaRegistryRequest) kctlmsg.SchemaRegistryResponse
 }
 
 // User identifies the sender of a request.
@@ -119,8 +119,8 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// Readers is the number of reads and streams in progress.
-func (s *Service) Readers() int { return s.readers.InUse() }
+// ActiveReads is the number of reads and streams in progress.
+func (s *Service) ActiveReads() int { return s.readers.InUse() }
 
 // route is one endpoint of the API. In its path, a segment in braces is a wildcard.
 type route struct {
@@ -146,8 +146,8 @@ func routes() []route {
 	}
 }
 
-// Patterns lists the routes as "METHOD PATH", for tests that must cover all of them.
-func Patterns() (all []string) {
+// RoutePatterns lists the routes as "METHOD PATH", for tests that must cover all of them.
+func RoutePatterns() (all []string) {
 	for _, rt := range routes() {
 		all = append(all, rt.method+" "+rt.path)
 	}

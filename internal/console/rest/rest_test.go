@@ -100,7 +100,7 @@ func TestLostRecordsAndMissingLeadersAreReported(t *testing.T) {
 		}
 		r.locked(func() {
 			r.fetch = func(_ kmsg.FetchRequestTopicPartition, p *kmsg.FetchResponseTopicPartition) {
-				p.RecordBatches = batch.NewFiller(1, 2, 0)
+				p.RecordBatches = batch.NewGapFiller(1, 2, 0)
 				p.RecordBatches[30] ^= 1
 			}
 		})
@@ -154,7 +154,7 @@ func TestStalledStreamsAreEvictedUnderMemoryPressure(t *testing.T) {
 			t.Errorf("%d wait, and %d of %d bytes are used", pages.Waiting(), pages.Used(), pages.Size())
 		}
 		r.expect("POST "+recordsPath, "writes have their own pool", 200, "offset")
-		if _, took := r.expect("GET "+recordsPath, "", 200, `"offset":0`); took > 3*slowclient.Grace {
+		if _, took := r.expect("GET "+recordsPath, "", 200, `"offset":0`); took > 3*slowclient.GracePeriod {
 			t.Errorf("a page has waited %v", took)
 		}
 	})

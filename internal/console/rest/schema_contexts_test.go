@@ -17,15 +17,15 @@ type readOnlyRegistry struct {
 	state *state.State
 }
 
-func (b readOnlyRegistry) Read(_ context.Context, _ bool, query func(state.View) error) error {
-	return query(state.View{State: b.state})
+func (b readOnlyRegistry) Read(_ context.Context, _ bool, query func(state.UserView) error) error {
+	return query(state.UserView{State: b.state})
 }
 
 func (r *fixture) addRegistry() readOnlyRegistry {
 	b := readOnlyRegistry{state: state.New(schema.MaxCacheBytes)}
-	r.service.o.Schemas = func(ctx context.Context, _ User, q kctlmsg.SchemaRequest) kctlmsg.SchemaResponse {
+	r.service.o.Schemas = func(ctx context.Context, _ User, q kctlmsg.SchemaRegistryRequest) kctlmsg.SchemaRegistryResponse {
 		a := api.Serve(ctx, b, api.Call{Method: q.Method, URI: q.URI})
-		return kctlmsg.SchemaResponse{Status: a.Status, Body: a.Body}
+		return kctlmsg.SchemaRegistryResponse{Status: a.Status, Body: a.Body}
 	}
 	return b
 }
@@ -35,7 +35,7 @@ func (b readOnlyRegistry) addEnum(subject, symbols string) {
 	text := `{"type":"enum","name":"E","symbols":` + symbols + `}`
 	b.state.Apply(state.Record{
 		Key:   fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":%q,"version":1,"magic":1}`, subject),
-		Value: state.JSON(state.Version{Subject: subject, Version: 1, ID: 1, Text: text}),
+		Value: state.EncodeJSON(state.Version{Subject: subject, Version: 1, ID: 1, Text: text}),
 	})
 }
 

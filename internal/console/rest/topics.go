@@ -29,7 +29,7 @@ func (c *call) topicNames() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.s.o.Audit.LogRecurring(c.accessEvent(acl.Describe, acl.Topic, ""))
+	c.s.o.Audit.LogUnlessRecent(c.accessEvent(acl.Describe, acl.Topic, ""))
 	names := []string{}
 	for _, t := range resp.Topics {
 		if t.Topic != nil && !t.IsInternal {
@@ -103,16 +103,16 @@ func partitionsOf(t *metadata.Topic) []int32 {
 }
 
 // logsOf returns the start and end offsets of partitions. It retries while their leaders change.
-func (c *call) logsOf(t *metadata.Topic, partitions []int32, committed bool) (logs []ops.PartitionLog, err error) {
+func (c *call) logsOf(t *metadata.Topic, partitions []int32, committed bool) (logs []ops.LogRange, err error) {
 	var starts, ends map[int32]int64
 	err = c.retry(func() (err error) {
-		if starts, err = c.listOffsets(t, partitions, logread.Start, committed); err == nil {
-			ends, err = c.listOffsets(t, partitions, logread.End, committed)
+		if starts, err = c.listOffsets(t, partitions, logread.EarliestTimestamp, committed); err == nil {
+			ends, err = c.listOffsets(t, partitions, logread.LatestTimestamp, committed)
 		}
 		return err
 	})
 	for _, p := range partitions {
-		logs = append(logs, ops.PartitionLog{
+		logs = append(logs, ops.LogRange{
 			Topic: t.Name, Partition: p, Start: starts[p], End: ends[p],
 		})
 	}
@@ -127,14 +127,14 @@ func (c *call) listOffsets(t *metadata.Topic, partitions []int32, timestamp int6
 	if err != nil {
 		return nil, err
 	}
-	var logs []ops.PartitionLog
+	var logs []ops.LogRange
 	for _, p := range partitions {
-		logs = append(logs, logread.FromImage(t, p))
+		logs = append(logs, logread.PartitionFromImage(t, p))
 	}
 	send := func(_ context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
 		return callBroker[kmsg.Response](c, metadata.BrokerID(leader), req)
 	}
-	offsets, err := logread.Reader{Send: send, Committed: committed, CheckEpoch: true}.Offsets(c.ctx, logs, timestamp)
+	offsets, err := logread.Reader{Send: send, Committed: committed, CheckEpoch: true}.ListOffsets(c.ctx, logs, timestamp)
 	failed, ok := errors.AsType[*logread.PartitionError](err)
 	// The partition exists, so a broker that does not know it has old metadata.
 	if ok && (errors.Is(err, kerr.LeaderNotAvailable) || errors.Is(err, kerr.UnknownTopicOrPartition)) {

@@ -104,7 +104,7 @@ type recordRef struct {
 func newWrite(c *call, t *metadata.Topic) (*write, error) {
 	if im := c.s.o.Image(); im != c.batchImage {
 		layers := c.s.o.Layers(im, t.Name)
-		c.confluent = layers.BrokerBool(config.ConfluentJSON)
+		c.confluent = layers.BrokerBool(config.ConfluentJSONKey)
 		settings, err := config.ParseTopic(layers)
 		if err != nil {
 			return nil, err
@@ -152,7 +152,7 @@ func (w *write) add(r *kgo.Record) error {
 	if r.Timestamp.IsZero() {
 		r.Timestamp = time.Now()
 	} else {
-		recordops.WarnOf1970(r.Timestamp, w.c.warn)
+		recordops.WarnOfWrongTimestampUnit(r.Timestamp, w.c.warn)
 	}
 	record := batch.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value}
 	size := recordOverhead + len(r.Key) + len(r.Value)
@@ -331,7 +331,7 @@ func (w *write) readOutcomes(l *brokerConn, sent []kmsg.ProduceRequestTopicParti
 		err = w.c.receive(l, resp, nil)
 	}
 	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(sent)) {
-		err = operr.ErrNoResult
+		err = operr.ErrMissingFromResponse
 	}
 	for i, p := range sent {
 		ch := w.chunks[p.Partition][0]

@@ -110,7 +110,7 @@ func (r *Relay) serve(ctx context.Context, c net.Conn) {
 	}
 	_ = c.SetDeadline(time.Time{})
 	who := protocol.Identity{Principal: h.Principal, Groups: h.Groups, Host: h.Host, Listener: "http"}
-	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, who, r.revocationCheck(h))
+	r.o.Server.ServeRelayedConn(ctx, stream{c, h.Host}, h.Listener, who, r.revocationCheck(h))
 }
 
 var errRevoked = errors.New("the principal was revoked")

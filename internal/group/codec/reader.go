@@ -18,17 +18,17 @@ type Reader struct {
 	Err      error
 }
 
-// ReadValue starts reading a flexible record value of version 0.
-func ReadValue(value []byte) *Reader {
-	r := ReadTag(value)
+// NewValueReader starts reading a flexible record value of version 0.
+func NewValueReader(value []byte) *Reader {
+	r := NewTaggedFieldReader(value)
 	if r.Int16() != 0 {
 		r.Fail("unknown version")
 	}
 	return r
 }
 
-// ReadTag starts reading the content of a tagged field.
-func ReadTag(data []byte) *Reader { return &Reader{Rest: data, Flexible: true} }
+// NewTaggedFieldReader starts reading the content of a tagged field.
+func NewTaggedFieldReader(data []byte) *Reader { return &Reader{Rest: data, Flexible: true} }
 
 // Fail stops the reader with an error, unless the reader has already failed.
 func (r *Reader) Fail(reason string) {
@@ -144,8 +144,8 @@ func (r *Reader) ArrayLen(smallest int) int {
 	return max(n, 0)
 }
 
-// Tags reads the tagged fields at the end of a structure, if the version has them.
-func (r *Reader) Tags(each func(tag uint64, data []byte)) {
+// TaggedFields reads the tagged fields at the end of a structure, if the version has them.
+func (r *Reader) TaggedFields(each func(tag uint64, data []byte)) {
 	if !r.Flexible {
 		return
 	}

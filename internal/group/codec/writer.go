@@ -10,8 +10,8 @@ import (
 // Writer appends fields in the flexible encoding (KIP-482). Like append, every method returns the longer slice.
 type Writer []byte
 
-// NewValue starts a record value of version 0.
-func NewValue() Writer { return make(Writer, 2, 64) }
+// NewValueWriter starts a record value of version 0.
+func NewValueWriter() Writer { return make(Writer, 2, 64) }
 
 // Int8 appends one byte.
 func (w Writer) Int8(v int8) Writer { return append(w, byte(v)) }
@@ -37,8 +37,8 @@ func (w Writer) ArrayLen(n int) Writer { return binary.AppendUvarint(w, uint64(n
 // String appends a compact string.
 func (w Writer) String(s string) Writer { return append(w.ArrayLen(len(s)), s...) }
 
-// PlainString appends a string with a 16-bit length, as keys have them.
-func (w Writer) PlainString(s string) Writer { return append(w.Int16(int16(len(s))), s...) }
+// NonCompactString appends a string with a 16-bit length, as keys have them.
+func (w Writer) NonCompactString(s string) Writer { return append(w.Int16(int16(len(s))), s...) }
 
 // NullableString appends a compact string, or null for an empty one.
 func (w Writer) NullableString(s string) Writer {
@@ -69,8 +69,8 @@ func (w Writer) Strings(vs []string) Writer {
 	return w
 }
 
-// Tags ends a structure. The position of a field is its tag; nil fields are left out.
-func (w Writer) Tags(fields ...Writer) Writer {
+// TaggedFields ends a structure. The position of a field is its tag; nil fields are left out.
+func (w Writer) TaggedFields(fields ...Writer) Writer {
 	count := len(w)
 	w = append(w, 0)
 	for tag, f := range fields {

@@ -46,12 +46,12 @@ func (g *Group) commonProtocol(protocols []group.Protocol) (string, bool) {
 	return "", false
 }
 
-func (g *Group) classicJoin(s *group.Step, r *group.Join) error {
+func (g *Group) classicJoin(s *group.MembershipStep, r *group.JoinRequest) error {
 	conf := g.config()
 	if _, ok := g.commonProtocol(r.Protocols); !ok || r.ProtocolType != protocolType {
 		return group.ErrInconsistentProtocol
 	}
-	if _, err := g.Find(r.MemberID, ""); err != nil && !conf.Upgrade && !conf.Downgrade {
+	if _, err := g.FindMember(r.MemberID, ""); err != nil && !conf.Upgrade && !conf.Downgrade {
 		return fmt.Errorf("%w: a member that uses the classic protocol cannot join while "+
 			"group.consumer.migration.policy is disabled", group.ErrInconsistentProtocol)
 	}
@@ -68,10 +68,10 @@ func (g *Group) classicJoin(s *group.Step, r *group.Join) error {
 	g.updateMember(s, m, memberSettings{names: sub.topics, classic: classic}, sub.rack)
 	g.bumpIfTopicsChanged(s)
 	// The assignment interval does not apply: it would cost the member a second rebalance.
-	return g.UpdateTarget(s, m, 0, g.planAssignment, func(s *group.Step) error {
+	return g.UpdateTargetAssignment(s, m, 0, g.planAssignment, func(s *group.MembershipStep) error {
 		classic.joining = false
 		g.reconcile(s, m, sub.owned)
-		g.SetRebalanceTimer(s.Now, m, m.State == membership.UnrevokedPartitions)
+		g.SetRebalanceTimer(s.Now, m, m.State == membership.MemberUnrevokedPartitions)
 		g.SetRebalanceTimer(s.Now, m, true) // for its SyncGroup
 		s.Respond(&group.JoinResponse{MemberID: m.ID, Generation: m.Epoch, ProtocolType: protocolType, Protocol: r.Protocols[0].Name})
 		g.maybeDowngrade(s)
@@ -79,7 +79,7 @@ func (g *Group) classicJoin(s *group.Step, r *group.Join) error {
 	})
 }
 
-func (g *Group) admitClassic(s *group.Step, r *group.Join) (*member, error) {
+func (g *Group) admitClassic(s *group.MembershipStep, r *group.JoinRequest) (*member, error) {
 	id := r.MemberID
 	if id == "" {
 		id = cmp.Or(r.InstanceID, r.ClientID) + "-" + r.MemberIDSuffix
@@ -89,15 +89,15 @@ func (g *Group) admitClassic(s *group.Step, r *group.Join) (*member, error) {
 		if old := g.StaticMember(r.InstanceID); old != nil {
 			g.ReplaceMemberID(s, old, id)
 		}
-	} else if _, err := g.Find(id, ""); err == nil || r.InstanceID != "" {
+	} else if _, err := g.FindMember(id, ""); err == nil || r.InstanceID != "" {
 		return g.findClassic(id, r.InstanceID)
 	}
-	m, _, err := g.Admit(s, membership.Caller{MemberID: id, InstanceID: r.InstanceID}, nil, g.config().MaxSize)
+	m, _, err := g.FindOrAddMember(s, membership.HeartbeatSender{MemberID: id, InstanceID: r.InstanceID}, nil, g.config().MaxSize)
 	return m, err
 }
 
 func (g *Group) findClassic(memberID, instanceID string) (*member, error) {
-	m, err := g.Find(memberID, instanceID)
+	m, err := g.FindMember(memberID, instanceID)
 	if err == nil && m.Data.classic == nil {
 		return nil, group.ErrUnknownMember
 	}
@@ -105,7 +105,7 @@ func (g *Group) findClassic(memberID, instanceID string) (*member, error) {
 }
 
 // renewClassicSession checks the caller of a SyncGroup or Heartbeat and renews its session.
-func (g *Group) renewClassicSession(s *group.Step, c membership.Caller) (*member, error) {
+func (g *Group) renewClassicSession(s *group.MembershipStep, c membership.HeartbeatSender) (*member, error) {
 	m, err := g.findClassic(c.MemberID, c.InstanceID)
 	switch {
 	case err != nil:
@@ -119,8 +119,8 @@ func (g *Group) renewClassicSession(s *group.Step, c membership.Caller) (*member
 	return m, nil
 }
 
-func (g *Group) classicSync(s *group.Step, r *group.Sync) error {
-	m, err := g.renewClassicSession(s, membership.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
+func (g *Group) classicSync(s *group.MembershipStep, r *group.SyncRequest) error {
+	m, err := g.renewClassicSession(s, membership.HeartbeatSender{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
 	if err != nil {
 		return err
 	}
@@ -129,16 +129,16 @@ func (g *Group) classicSync(s *group.Step, r *group.Sync) error {
 	case cmp.Or(r.ProtocolType, protocolType) != protocolType ||
 		!slices.Contains(m.Data.classic.protocolNames(), protocol):
 		return group.ErrInconsistentProtocol
-	case m.Epoch < g.TargetEpoch && m.State != membership.UnrevokedPartitions:
+	case m.Epoch < g.TargetEpoch && m.State != membership.MemberUnrevokedPartitions:
 		return group.ErrRebalanceInProgress
 	}
-	g.SetRebalanceTimer(s.Now, m, m.State == membership.UnrevokedPartitions)
+	g.SetRebalanceTimer(s.Now, m, m.State == membership.MemberUnrevokedPartitions)
 	s.Respond(&group.SyncResponse{ProtocolType: protocolType, Protocol: protocol, Assignment: encodeAssignment(m, g.cluster.Image())})
 	return nil
 }
 
-func (g *Group) classicHeartbeat(s *group.Step, r *group.Heartbeat) error {
-	m, err := g.renewClassicSession(s, membership.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
+func (g *Group) classicHeartbeat(s *group.MembershipStep, r *group.HeartbeatRequest) error {
+	m, err := g.renewClassicSession(s, membership.HeartbeatSender{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
 	if err != nil {
 		return err
 	}
@@ -154,27 +154,27 @@ func (g *Group) classicHeartbeat(s *group.Step, r *group.Heartbeat) error {
 // mustRejoin reports whether a classic member must be asked to rejoin. A member that waits for
 // partitions rejoins only once, when all of them are free.
 func (g *Group) mustRejoin(m *member) bool {
-	if m.Epoch < g.Epoch || m.State == membership.UnrevokedPartitions {
+	if m.Epoch < g.Epoch || m.State == membership.MemberUnrevokedPartitions {
 		return true
 	}
 	for topic, p := range m.Target.Minus(m.Assigned).All() {
-		if g.Blocked(m, topic, p) {
+		if g.MustWaitForPartition(m, topic, p) {
 			return false
 		}
 	}
-	return m.State == membership.UnreleasedPartitions
+	return m.State == membership.MemberUnreleasedPartitions
 }
 
 // classicLeave handles a LeaveGroup request. It also removes members of the consumer protocol,
 // because admin tools use LeaveGroup for all members.
-func (g *Group) classicLeave(s *group.Step, r *group.Leave) {
+func (g *Group) classicLeave(s *group.MembershipStep, r *group.LeaveRequest) {
 	a := &group.LeaveResponse{}
 	for _, l := range r.Members {
 		id := l.MemberID
 		if static := g.StaticMember(l.InstanceID); static != nil && id == "" {
 			id = static.ID
 		}
-		m, err := g.Find(id, l.InstanceID)
+		m, err := g.FindMember(id, l.InstanceID)
 		if err == nil {
 			g.Remove(s, m)
 		}

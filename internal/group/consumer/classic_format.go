@@ -82,7 +82,7 @@ func encodeAssignment(m *member, im *metadata.Image) []byte {
 	for _, id := range membership.TopicIDs(m.Assigned) {
 		if t, ok := im.TopicByID(id); ok {
 			count++
-			topics = topics.PlainString(t.Name).Int32(int32(len(m.Assigned[id])))
+			topics = topics.NonCompactString(t.Name).Int32(int32(len(m.Assigned[id])))
 			for _, p := range m.Assigned[id] {
 				topics = topics.Int32(p)
 			}

@@ -25,22 +25,22 @@ type fixture struct {
 	im       *metadata.Image
 	settings config.GroupConfig
 	conf     group.Config
-	now      group.Now
+	now      group.ClockReading
 	g        *group.Group
 
 	log           []group.Record // committed
 	queue, flight []group.Decision
-	jobs          []*group.Job
-	waiting       map[group.Ticket]func(group.Response, error)
-	tickets       group.Ticket
+	jobs          []*group.BackgroundJob
+	waiting       map[group.CallID]func(group.Response, error)
+	tickets       group.CallID
 	finished      int // jobs
 }
 
 func newFixture(t testing.TB, settings config.GroupConfig) *fixture {
-	r := &fixture{t: t, im: metadata.Empty(), settings: settings, conf: group.DefaultConfig(), now: group.Now{Wall: 1e12}}
-	r.waiting = map[group.Ticket]func(group.Response, error){}
+	r := &fixture{t: t, im: metadata.EmptyImage(), settings: settings, conf: group.DefaultConfig(), now: group.ClockReading{Wall: 1e12}}
+	r.waiting = map[group.CallID]func(group.Response, error){}
 	cluster := Cluster{Image: func() *metadata.Image { return r.im }, Config: func(string) *config.GroupConfig { return &r.settings }}
-	r.conf.InitialDelay, r.conf.MinSession, r.conf.Loaders = 0, 0, map[group.Type]group.Loader{group.Consumer: cluster.Load}
+	r.conf.InitialDelay, r.conf.MinSession, r.conf.Loaders = 0, 0, map[group.Type]group.MembershipLoader{group.TypeConsumer: cluster.LoadGroup}
 	r.conf.Image = cluster.Image
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	r.g = r.load()
@@ -73,7 +73,7 @@ func (r *fixture) load() *group.Group {
 	for _, record := range r.log {
 		g.Apply(record)
 	}
-	g.Resume(r.now)
+	g.ResumeAsCoordinator(r.now)
 	return g
 }
 
@@ -128,8 +128,8 @@ func (r *fixture) finishJob() {
 }
 
 func (r *fixture) rejectWrite() {
-	r.take(r.g.WriteRejected(r.now, shift(&r.queue).Write, errUnavailable))
-	r.queue = slices.DeleteFunc(r.queue, func(d group.Decision) bool { return !r.g.WriteInFlight(d.Write) })
+	r.take(r.g.OnWriteRejected(r.now, shift(&r.queue).Write, errUnavailable))
+	r.queue = slices.DeleteFunc(r.queue, func(d group.Decision) bool { return !r.g.IsWriteInFlight(d.Write) })
 }
 
 func (r *fixture) commitWrite() {
@@ -142,7 +142,7 @@ func (r *fixture) commitWrite() {
 			r.g.Apply(record)
 		}
 	}
-	r.take(r.g.WriteCommitted(r.now, d.Write))
+	r.take(r.g.OnWriteCommitted(r.now, d.Write))
 }
 
 func (r *fixture) drain() {
@@ -162,11 +162,11 @@ func (r *fixture) advance(d time.Duration) {
 	}
 }
 
-func (r *fixture) request(h *Heartbeat) group.Request {
+func (r *fixture) request(h *HeartbeatRequest) group.Request {
 	if h.Permissions.MayDescribe == nil {
 		h.Permissions.MayDescribe = func(string) bool { return true }
 	}
-	q, err := h.Request(&r.settings.Consumer)
+	q, err := h.ToMembershipRequest(&r.settings.Consumer)
 	if err != nil {
 		r.t.Fatal(err)
 	}

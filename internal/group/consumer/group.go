@@ -46,7 +46,7 @@ type memberDetails struct {
 	subscription *assignor.Subscription // the union of names and matched
 	matched      []string               // the topics that regex matches and the member may describe
 	resolved     bool                   // matched is up to date for this regex and these permissions
-	permissions  Permissions
+	permissions  MemberTopicPermissions
 	connection   string // the connection of the member's last heartbeat
 }
 
@@ -70,23 +70,23 @@ func (c *nameCounts) add(name string, n int) {
 	}
 }
 
-// Load is the group.Loader of consumer groups.
-func (c Cluster) Load(id string, now group.Now, rs group.Records) group.Membership {
+// LoadGroup is the group.MembershipLoader of consumer groups.
+func (c Cluster) LoadGroup(id string, now group.ClockReading, rs group.CompactedRecords) group.Membership {
 	g := &Group{id: id, cluster: c}
 	var epoch int32
-	epoch, g.topics.hash = decodeGroup(rs[group.Key{Type: typeGroup}])
-	g.Tracker = membership.Load(membership.Schema[uuid.UUID, memberDetails]{
+	epoch, g.topics.hash = decodeGroup(rs[group.RecordKey{Type: typeGroup}])
+	g.Tracker = membership.LoadTracker(membership.Schema[uuid.UUID, memberDetails]{
 		Member: memberCodec, Target: targetCodec, Current: currentCodec, TargetEpochType: typeTargetEpoch,
 		SaveGroup: g.saveGroupEpoch, Session: g.sessionTimeout,
 		Replaceable: func(m *member) bool { return m.Data.classic != nil },
-		Removed: func(s *group.Step, m *member) {
+		Removed: func(s *group.MembershipStep, m *member) {
 			g.setMemberSettings(s, m, memberSettings{})
 			g.topics.release(m.Data.subscription)
 		},
 	}, now, epoch, rs)
 	matches := map[string][]string{}
-	for regex, value := range rs.Of(typeRegex) {
-		matches[regex] = sortedUnique(codec.ReadValue(value).Strings())
+	for regex, value := range rs.OfType(typeRegex) {
+		matches[regex] = sortedUnique(codec.NewValueReader(value).Strings())
 	}
 	for _, m := range g.Members() {
 		m.Data.matched = matches[m.Data.regex]
@@ -110,9 +110,9 @@ func (g *Group) sessionTimeout(m *member) time.Duration {
 
 // saveGroupEpoch writes the group epoch with the hash of the topics that the next assignment is
 // for.
-func (g *Group) saveGroupEpoch(s *group.Step) {
+func (g *Group) saveGroupEpoch(s *group.MembershipStep) {
 	g.topics.refresh(s.Now, g.cluster.Image())
-	s.Put(typeGroup, "", encodeGroup(g.Epoch, g.topics.hash))
+	s.PutRecord(typeGroup, "", encodeGroup(g.Epoch, g.topics.hash))
 }
 
 // tallySettings adds a member's settings to the group's counts (n is 1), or removes them (n is -1).
@@ -136,13 +136,13 @@ func (g *Group) tallySettings(c memberSettings, n int) {
 }
 
 // setMemberSettings replaces the settings that a member has asked for.
-func (g *Group) setMemberSettings(s *group.Step, m *member, c memberSettings) {
+func (g *Group) setMemberSettings(s *group.MembershipStep, m *member, c memberSettings) {
 	d := &m.Data
 	g.tallySettings(c, 1)
 	g.tallySettings(d.memberSettings, -1)
 	if p := g.patterns[d.regex]; p != nil && p.users == 0 {
 		delete(g.patterns, d.regex)
-		s.Put(typeRegex, d.regex, nil)
+		s.PutRecord(typeRegex, d.regex, nil)
 	}
 	if c.regex == "" {
 		d.matched = nil
@@ -150,8 +150,8 @@ func (g *Group) setMemberSettings(s *group.Step, m *member, c memberSettings) {
 	d.memberSettings, d.resolved = c, d.resolved && c.regex == d.regex
 }
 
-// Assignor is the assignor that most members ask for. The order of group.consumer.assignors breaks a tie.
-func (g *Group) Assignor() string {
+// PreferredAssignor is the assignor that most members ask for. The order of group.consumer.assignors breaks a tie.
+func (g *Group) PreferredAssignor() string {
 	names := g.config().Assignors
 	best := names[0]
 	for _, name := range names {
@@ -163,17 +163,17 @@ func (g *Group) Assignor() string {
 }
 
 // Decide implements group.Membership.
-func (g *Group) Decide(s *group.Step, request any) error {
+func (g *Group) Decide(s *group.MembershipStep, request any) error {
 	switch r := request.(type) {
-	case *Heartbeat:
+	case *HeartbeatRequest:
 		return g.heartbeat(s, r)
-	case *group.Join:
+	case *group.JoinRequest:
 		return g.classicJoin(s, r)
-	case *group.Sync:
+	case *group.SyncRequest:
 		return g.classicSync(s, r)
-	case *group.Heartbeat:
+	case *group.HeartbeatRequest:
 		return g.classicHeartbeat(s, r)
-	case *group.Leave:
+	case *group.LeaveRequest:
 		g.classicLeave(s, r)
 		return nil
 	}
@@ -181,15 +181,15 @@ func (g *Group) Decide(s *group.Step, request any) error {
 }
 
 // Tick implements group.Membership.
-func (g *Group) Tick(s *group.Step) {
+func (g *Group) Tick(s *group.MembershipStep) {
 	g.Tracker.Tick(s)
 	g.maybeDowngrade(s)
 }
 
-// MayCommit implements group.CommitValidator.
-func (g *Group) MayCommit(c *group.Commit) error {
-	topic := func(o *group.CommitOffset) uuid.UUID { return o.TopicID }
-	m, err := g.Find(c.MemberID, "")
+// CheckOffsetCommit implements group.CommitValidator.
+func (g *Group) CheckOffsetCommit(c *group.CommitRequest) error {
+	topic := func(o *group.OffsetToCommit) uuid.UUID { return o.TopicID }
+	m, err := g.FindMember(c.MemberID, "")
 	if err != nil || m.Data.classic == nil {
 		return g.CheckCommit(c, topic)
 	}
@@ -198,16 +198,16 @@ func (g *Group) MayCommit(c *group.Commit) error {
 	return errorForMember(m, g.CheckCommit(&anyVersion, topic))
 }
 
-// MayFetch implements group.CommitValidator.
-func (g *Group) MayFetch(memberID string, epoch int32) error {
-	m, err := g.Find(memberID, "")
+// CheckOffsetFetch implements group.CommitValidator.
+func (g *Group) CheckOffsetFetch(memberID string, epoch int32) error {
+	m, err := g.FindMember(memberID, "")
 	if err != nil {
 		return err
 	}
-	return errorForMember(m, g.Tracker.MayFetch(memberID, epoch))
+	return errorForMember(m, g.Tracker.CheckOffsetFetch(memberID, epoch))
 }
 
-// ClientIDs implements group.Resettable.
+// ClientIDs implements group.ResettableMembership.
 func (g *Group) ClientIDs() (ids []string) {
 	for _, m := range g.Members() {
 		ids = append(ids, m.ClientID)
@@ -215,7 +215,7 @@ func (g *Group) ClientIDs() (ids []string) {
 	return ids
 }
 
-// ClassicSubscription implements group.Resettable.
+// ClassicSubscription implements group.ResettableMembership.
 func (g *Group) ClassicSubscription(memberID string) []byte {
 	m, err := g.findClassic(memberID, "")
 	if err != nil {

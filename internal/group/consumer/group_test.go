@@ -39,12 +39,12 @@ func (r *fixture) call(q group.Request, want error) (resp group.Response) {
 	return resp
 }
 
-func joining(id string, topics ...string) *Heartbeat {
-	return &Heartbeat{MemberID: id, RebalanceTimeout: time.Minute, Topics: topics, Owned: membership.Partitions{}}
+func joining(id string, topics ...string) *HeartbeatRequest {
+	return &HeartbeatRequest{MemberID: id, RebalanceTimeout: time.Minute, Topics: topics, Owned: membership.Partitions{}}
 }
 
 // heartbeat sends h, and updates it like a member that applies its assignment immediately.
-func (r *fixture) heartbeat(h *Heartbeat) *HeartbeatResponse {
+func (r *fixture) heartbeat(h *HeartbeatRequest) *HeartbeatResponse {
 	r.t.Helper()
 	a := r.call(r.request(h), nil).(*HeartbeatResponse)
 	h.Epoch = a.Epoch
@@ -54,7 +54,7 @@ func (r *fixture) heartbeat(h *Heartbeat) *HeartbeatResponse {
 	return a
 }
 
-func (r *fixture) settle(members ...*Heartbeat) {
+func (r *fixture) settle(members ...*HeartbeatRequest) {
 	r.t.Helper()
 	for range 4 {
 		for _, h := range members {
@@ -74,8 +74,8 @@ func (r *fixture) equal(got any, want string) {
 	}
 }
 
-func (r *fixture) joinClassic(id string, owned membership.Partitions) *group.Join {
-	return &group.Join{MemberID: id, ProtocolType: "consumer", Protocols: r.subscription([]string{"a"}, owned, 0), SessionTimeout: time.Minute}
+func (r *fixture) joinClassic(id string, owned membership.Partitions) *group.JoinRequest {
+	return &group.JoinRequest{MemberID: id, ProtocolType: "consumer", Protocols: r.subscription([]string{"a"}, owned, 0), SessionTimeout: time.Minute}
 }
 
 // classicGroup loads a classic group in generation 7 whose members c0, c1, ... have these assignments.
@@ -95,11 +95,11 @@ func TestFencing(t *testing.T) {
 	m, twin := joining("m", "a"), joining("twin", "a")
 	m.InstanceID, twin.InstanceID = "i", "i"
 	r.settle(m)
-	r.call(r.request(joining("other", "a")), group.ErrMaxSize)
+	r.call(r.request(joining("other", "a")), group.ErrMaxSizeReached)
 	r.call(r.request(twin), group.ErrUnreleasedInstance)
 	m.Epoch++
 	r.call(r.request(m), group.ErrFencedEpoch)
-	r.heartbeat(&Heartbeat{MemberID: "m", Epoch: membership.StaticLeaveEpoch})
+	r.heartbeat(&HeartbeatRequest{MemberID: "m", Epoch: membership.StaticLeaveEpoch})
 	r.failOver()
 	r.equal(r.heartbeat(twin).Assignment, "[{a [0 1 2 3]}]")
 	r.equal(twin.Epoch, "2")
@@ -122,7 +122,7 @@ func TestTimeoutsRemoveMembersAndAppearInRebalanceHistory(t *testing.T) {
 	r.advance(time.Second)
 	r.equal(r.g.State(), "Empty")
 	var history []string
-	for _, h := range r.g.History() {
+	for _, h := range r.g.RebalanceHistory() {
 		history = append(history, fmt.Sprintf("%s: %s, %v, %d removed [%s];", h.Cause, h.Member, h.Took, h.Removed, h.Late))
 	}
 	r.equal(history, "[member joined: stuck, 0s, 0 removed []; member joined: m, 1m0s, 1 removed [stuck]; "+
@@ -157,7 +157,7 @@ func TestAssignmentInterval(t *testing.T) {
 func TestAssignmentIsResentOnANewConnection(t *testing.T) {
 	r, _ := start(t)
 	r.heartbeat(joining("m", "a"))
-	h := &Heartbeat{MemberID: "m", Epoch: 2, RebalanceTimeout: -1}
+	h := &HeartbeatRequest{MemberID: "m", Epoch: 2, RebalanceTimeout: -1}
 	r.equal(r.heartbeat(h).Assignment == nil, "true")
 	h.Connection = "new"
 	r.equal(r.heartbeat(h).Assignment, "[{a [0 1 2 3]}]")
@@ -202,7 +202,7 @@ func TestRegexMatchesWhatEachMemberMayDescribe(t *testing.T) {
 	r.grow("xab", 1)
 	admin, guest, hidden := joining("admin"), joining("guest"), "ab"
 	admin.Regex, guest.Regex = new("a|a."), new("a|a.")
-	guest.Permissions = Permissions{CacheKey: "guest", MayDescribe: func(name string) bool { return name != hidden }}
+	guest.Permissions = MemberTopicPermissions{CacheKey: "guest", MayDescribe: func(name string) bool { return name != hidden }}
 	r.settle(guest)
 	r.equal(r.g.Subscriptions(), "[a]")
 	for range 2 {
@@ -227,7 +227,7 @@ func TestUpgradeWithAPartitionAssignedTwice(t *testing.T) {
 	r.failOver()
 	r.call(r.joinClassic("c0", membership.Partitions{a: {0, 1}}), nil)
 	r.equal(r.heartbeat(m).Assignment, "[]") // c1 still reads partition 2
-	r.call(&group.Heartbeat{MemberID: "c1", Generation: 7}, group.ErrRebalanceInProgress)
+	r.call(&group.HeartbeatRequest{MemberID: "c1", Generation: 7}, group.ErrRebalanceInProgress)
 	r.call(r.joinClassic("c1", membership.Partitions{a: {3}}), nil)
 	r.equal(r.heartbeat(m).Assignment, "[{a [2]}]")
 }
@@ -237,7 +237,7 @@ func TestUpgradeInTheMiddleOfACooperativeRebalance(t *testing.T) {
 	j := r.call(r.joinClassic("", membership.Partitions{a: {0, 1, 2, 3}}), nil).(*group.JoinResponse)
 	kept := membership.Partitions{a: {0, 1}}
 	assignments := []group.Assignment{{MemberID: j.MemberID, Data: r.assignment(kept)}}
-	r.call(&group.Sync{MemberID: j.MemberID, Generation: j.Generation, Assignments: assignments}, nil)
+	r.call(&group.SyncRequest{MemberID: j.MemberID, Generation: j.Generation, Assignments: assignments}, nil)
 	m := joining("m", "a")
 	r.equal(r.heartbeat(m).Assignment, "[]")
 	r.call(r.joinClassic(j.MemberID, kept), nil)
@@ -255,14 +255,14 @@ func TestRejectedUpgradeLeavesClassicGroupUnchanged(t *testing.T) {
 		{"", "consumer", []byte{1, 2, 3}, group.ErrNotFound},
 		{"", "consumer", withUserData, group.ErrNotFound},
 		{"group.consumer.migration.policy=downgrade", "consumer", nil, group.ErrNotFound},
-		{"group.consumer.max.size=1", "consumer", nil, group.ErrMaxSize},
+		{"group.consumer.max.size=1", "consumer", nil, group.ErrMaxSizeReached},
 	} {
 		r, _ := start(t, c.setting)
 		r.classicGroup(c.protocolType, c.assignment)
 		r.drain()
 		before := len(r.log)
 		r.call(r.request(joining("m", "a")), c.want)
-		r.call(&group.Heartbeat{MemberID: "c0", Generation: 7}, nil)
+		r.call(&group.HeartbeatRequest{MemberID: "c0", Generation: 7}, nil)
 		r.equal(fmt.Sprint(r.g.Type(), len(r.log)-before), "classic 0")
 	}
 }
@@ -296,11 +296,11 @@ func TestOffsetsExpire(t *testing.T) {
 	r, _ := start(t)
 	m := joining("m", "a")
 	r.settle(m)
-	offsets := []group.CommitOffset{{Topic: "a"}, {Topic: "unsubscribed"}}
-	r.call(&group.Commit{MemberID: "m", Generation: m.Epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: offsets}, nil)
+	offsets := []group.OffsetToCommit{{Topic: "a"}, {Topic: "unsubscribed"}}
+	r.call(&group.CommitRequest{MemberID: "m", Generation: m.Epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: offsets}, nil)
 	after := func(d time.Duration) string {
 		r.now.Wall += d.Milliseconds()
-		r.take(r.g.Expire(r.now, 0, group.RetentionPolicy{CutoffMs: r.now.Wall - time.Hour.Milliseconds()}))
+		r.take(r.g.ExpireOffsets(r.now, 0, group.RetentionPolicy{CutoffMs: r.now.Wall - time.Hour.Milliseconds()}))
 		r.drain()
 		r.failOver()
 		return fmt.Sprint(r.g.State(), len(r.g.Offsets()), r.g.IsRemovable())
@@ -312,7 +312,7 @@ func TestOffsetsExpire(t *testing.T) {
 	r.equal(after(time.Second), "Dead 0 true")
 }
 
-func largeGroup(t testing.TB) (r *fixture, members []*Heartbeat) {
+func largeGroup(t testing.TB) (r *fixture, members []*HeartbeatRequest) {
 	r, _ = start(t, "group.consumer.assignment.interval.ms=")
 	r.grow("a", 10_000-4)
 	for i := range 1000 {
@@ -347,7 +347,7 @@ func TestLargeGroupIsAssignedOncePerChange(t *testing.T) {
 
 func BenchmarkHeartbeatInALargeGroup(b *testing.B) {
 	r, members := largeGroup(b)
-	q := r.request(&Heartbeat{Caller: members[0].Caller, RebalanceTimeout: -1})
+	q := r.request(&HeartbeatRequest{HeartbeatSender: members[0].HeartbeatSender, RebalanceTimeout: -1})
 	for b.Loop() {
 		r.g.Decide(r.now, 1, q)
 	}
@@ -371,7 +371,7 @@ func FuzzStoredGroup(f *testing.F) {
 	f.Add(uint(0), r.joinClassic("", nil).Protocols[0].Metadata)
 	f.Fuzz(func(t *testing.T, i uint, value []byte) {
 		r := build(t)
-		r.log = append(r.log, &group.MembershipRecord{Group: "g", Key: r.log[i%uint(len(r.log))].(*group.MembershipRecord).Key, Value: value})
+		r.log = append(r.log, &group.MembershipRecord{Group: "g", RecordKey: r.log[i%uint(len(r.log))].(*group.MembershipRecord).RecordKey, Value: value})
 		r.failOver()
 		join := r.joinClassic("d", nil)
 		join.Protocols[0].Metadata = value
@@ -385,11 +385,11 @@ func FuzzStoredGroup(f *testing.F) {
 
 // retryDuringSlowWrite sends h several times while the write of the first attempt is slow, like a
 // client that retries on one connection.
-func (r *fixture) retryDuringSlowWrite(h *Heartbeat, attempts int) {
+func (r *fixture) retryDuringSlowWrite(h *HeartbeatRequest, attempts int) {
 	for i := range attempts {
 		r.send(r.request(h), func(_ group.Response, err error) { r.equal(err, errUnavailable.Error()) })
 		if i == 0 || len(r.waiting) > 0 {
-			r.take(r.g.WriteTimedOut(r.now, r.queue[len(r.queue)-1].Write, errUnavailable))
+			r.take(r.g.OnWriteTimedOut(r.now, r.queue[len(r.queue)-1].Write, errUnavailable))
 		}
 	}
 	r.drain()
@@ -404,7 +404,7 @@ func TestAssignmentIsResentAfterAWriteTimeout(t *testing.T) {
 		r.heartbeat(m)
 		r.heartbeat(old)
 		r.heartbeat(old)
-		short := &Heartbeat{Caller: m.Caller, RebalanceTimeout: -1}
+		short := &HeartbeatRequest{HeartbeatSender: m.HeartbeatSender, RebalanceTimeout: -1}
 		r.retryDuringSlowWrite(short, attempts) // grants the partitions within the same epoch
 		r.equal(r.heartbeat(short).Assignment, "[{a [2 3]}]")
 		r.equal(r.heartbeat(short).Assignment == nil, "true")

@@ -14,28 +14,28 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Heartbeat is ConsumerGroupHeartbeat (68). Fields that are nil, empty strings or negative are unchanged.
-type Heartbeat struct {
-	membership.Caller
+// HeartbeatRequest is ConsumerGroupHeartbeat (68). Fields that are nil, empty strings or negative are unchanged.
+type HeartbeatRequest struct {
+	membership.HeartbeatSender
 	RackID, ClientID, ClientHost string
 	Connection                   string // differs between connections
-	Permissions                  Permissions
+	Permissions                  MemberTopicPermissions
 	RebalanceTimeout             time.Duration
 	Topics                       []string
 	Regex, Assignor              *string
 	Owned                        membership.Partitions
 }
 
-// HeartbeatResponse is the response to Heartbeat.
+// HeartbeatResponse is the response to HeartbeatRequest.
 type HeartbeatResponse struct {
 	Epoch      int32
 	Interval   time.Duration
 	Assignment membership.Partitions // nil: unchanged
 }
 
-// Request validates the parts of the heartbeat that do not depend on the group, outside the group's
+// ToMembershipRequest validates the parts of the heartbeat that do not depend on the group, outside the group's
 // lock, and wraps the heartbeat for group.Group.Decide.
-func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.MembershipRequest, error) {
+func (r *HeartbeatRequest) ToMembershipRequest(c *config.ConsumerGroup) (*group.MembershipRequest, error) {
 	if problem := r.validationProblem(); problem != "" {
 		return nil, fmt.Errorf("%w: %s", group.ErrInvalidRequest, problem)
 	}
@@ -48,10 +48,10 @@ func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.MembershipRequest, 
 		}
 	}
 	r.Topics = sortedUnique(r.Topics)
-	return &group.MembershipRequest{Type: group.Consumer, Create: r.Epoch == membership.JoinEpoch, Body: r}, nil
+	return &group.MembershipRequest{Type: group.TypeConsumer, Create: r.Epoch == membership.JoinEpoch, Body: r}, nil
 }
 
-func (r *Heartbeat) validationProblem() string {
+func (r *HeartbeatRequest) validationProblem() string {
 	switch {
 	case strings.TrimSpace(r.MemberID) == "":
 		return "the member id is empty"
@@ -71,13 +71,13 @@ func (r *Heartbeat) validationProblem() string {
 
 // hasAllFields reports whether the heartbeat sets all fields, as a member's heartbeat does after an
 // error.
-func (r *Heartbeat) hasAllFields() bool {
+func (r *HeartbeatRequest) hasAllFields() bool {
 	return r.RebalanceTimeout >= 0 && (r.Topics != nil || r.Regex != nil) && r.Owned != nil
 }
 
 // appliedTo returns the member's earlier settings c, updated with the fields that the heartbeat
 // sets. A joining member starts from empty settings.
-func (r *Heartbeat) appliedTo(c memberSettings) memberSettings {
+func (r *HeartbeatRequest) appliedTo(c memberSettings) memberSettings {
 	if r.Epoch == membership.JoinEpoch {
 		c = memberSettings{}
 	}
@@ -93,8 +93,8 @@ func (r *Heartbeat) appliedTo(c memberSettings) memberSettings {
 	return c
 }
 
-func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
-	known, _ := g.Find(r.MemberID, "")
+func (g *Group) heartbeat(s *group.MembershipStep, r *HeartbeatRequest) error {
+	known, _ := g.FindMember(r.MemberID, "")
 	switch {
 	case known != nil && known.Data.classic != nil && r.Epoch != membership.JoinEpoch:
 		return group.ErrUnknownMember
@@ -105,7 +105,7 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 		return g.leave(s, r)
 	}
 	conf := g.config()
-	m, _, err := g.Admit(s, r.Caller, r.Owned, conf.MaxSize)
+	m, _, err := g.FindOrAddMember(s, r.HeartbeatSender, r.Owned, conf.MaxSize)
 	if err != nil {
 		return err
 	}
@@ -121,13 +121,13 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 		m.ClientID, m.ClientHost = r.ClientID, r.ClientHost
 		g.updateMember(s, m, r.appliedTo(m.Data.memberSettings), cmp.Or(r.RackID, m.RackID))
 	}
-	return g.resolveRegex(s, m, func(s *group.Step) error {
+	return g.resolveRegex(s, m, func(s *group.MembershipStep) error {
 		g.bumpIfTopicsChanged(s)
 		interval := conf.AssignmentInterval
 		if !conf.AssignmentIntervalSet {
 			interval = g.HeartbeatInterval(s.Now, interval)
 		}
-		return g.UpdateTarget(s, m, interval, g.planAssignment, func(s *group.Step) error {
+		return g.UpdateTargetAssignment(s, m, interval, g.planAssignment, func(s *group.MembershipStep) error {
 			send := g.reconcile(s, m, r.Owned)
 			a := &HeartbeatResponse{Epoch: m.Epoch, Interval: g.HeartbeatInterval(s.Now, conf.HeartbeatInterval)}
 			if send || reconnected || r.hasAllFields() {
@@ -139,8 +139,8 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 	})
 }
 
-func (g *Group) leave(s *group.Step, r *Heartbeat) error {
-	if err := g.Leave(s, r.Caller); err != nil {
+func (g *Group) leave(s *group.MembershipStep, r *HeartbeatRequest) error {
+	if err := g.Leave(s, r.HeartbeatSender); err != nil {
 		return err
 	}
 	s.Respond(&HeartbeatResponse{Epoch: r.Epoch})
@@ -150,29 +150,29 @@ func (g *Group) leave(s *group.Step, r *Heartbeat) error {
 
 // updateMember stores a member's metadata, and raises the group epoch if the assignor's input
 // changed.
-func (g *Group) updateMember(s *group.Step, m *member, c memberSettings, rack string) {
-	before, chosen := m.Data.memberSettings, g.Assignor()
+func (g *Group) updateMember(s *group.MembershipStep, m *member, c memberSettings, rack string) {
+	before, chosen := m.Data.memberSettings, g.PreferredAssignor()
 	changed := rack != m.RackID || c.regex != before.regex
 	m.RackID = rack
 	g.setMemberSettings(s, m, c)
 	g.RenewSession(s.Now, m) // the session timeout depends on the protocol
 	g.SaveMember(s, m)
-	if g.topics.subscribe(m) || changed || chosen != g.Assignor() {
-		g.BumpEpoch(s)
+	if g.topics.subscribe(m) || changed || chosen != g.PreferredAssignor() {
+		g.BumpGroupEpoch(s)
 	}
 }
 
 // bumpIfTopicsChanged raises the group epoch if subscribed topics were created, deleted, enlarged
 // or moved to other racks.
-func (g *Group) bumpIfTopicsChanged(s *group.Step) {
+func (g *Group) bumpIfTopicsChanged(s *group.MembershipStep) {
 	if g.topics.refresh(s.Now, g.cluster.Image()) {
-		g.BumpEpoch(s)
+		g.BumpGroupEpoch(s)
 	}
 }
 
 // reconcile moves a member toward its target assignment. Topics that the member no longer
 // subscribes to are revoked immediately, without waiting for the next target assignment.
-func (g *Group) reconcile(s *group.Step, m *member, owned membership.Partitions) (send bool) {
+func (g *Group) reconcile(s *group.MembershipStep, m *member, owned membership.Partitions) (send bool) {
 	if g.Epoch == g.TargetEpoch {
 		return g.Reconcile(s, m, owned, nil)
 	}
@@ -188,6 +188,6 @@ func (g *Group) planAssignment(members []*member) func() []membership.Partitions
 	for i, m := range members {
 		in[i] = assignor.Member{ID: m.ID, InstanceID: m.InstanceID, Rack: m.RackID, Subscription: m.Data.subscription, Previous: m.Target}
 	}
-	assign, topics := assignor.ByName[g.Assignor()], g.topics.snapshot()
+	assign, topics := assignor.ByName[g.PreferredAssignor()], g.topics.snapshot()
 	return func() []membership.Partitions { return assign(topics, in) }
 }

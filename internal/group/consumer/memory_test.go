@@ -31,19 +31,19 @@ func TestSmallGroupHeapUsageIsBounded(t *testing.T) {
 	}
 	for name, join := range map[string]func(member string) (string, int32){
 		"classic": func(member string) (string, int32) {
-			a := ask(&group.Join{
+			a := ask(&group.JoinRequest{
 				MemberIDSuffix: member, ProtocolType: "consumer", Protocols: r.subscription([]string{"orders"}, nil, -1),
 				SessionTimeout: time.Minute,
 			}).(*group.JoinResponse)
 			all := r.assignment(membership.Partitions{id: {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}})
-			ask(&group.Sync{
+			ask(&group.SyncRequest{
 				MemberID: a.MemberID, Generation: a.Generation,
 				Assignments: []group.Assignment{{MemberID: a.MemberID, Data: all}},
 			})
 			return a.MemberID, a.Generation
 		},
 		"consumer": func(member string) (string, int32) {
-			h := &Heartbeat{MemberID: member, Topics: []string{"orders"}, Owned: membership.Partitions{}}
+			h := &HeartbeatRequest{MemberID: member, Topics: []string{"orders"}, Owned: membership.Partitions{}}
 			return member, ask(r.request(h)).(*HeartbeatResponse).Epoch
 		},
 	} {
@@ -51,10 +51,10 @@ func TestSmallGroupHeapUsageIsBounded(t *testing.T) {
 		for i := range all {
 			r.log = nil
 			r.g = r.load()
-			commit := &group.Commit{SupportsMemberEpoch: true, Retention: -1}
+			commit := &group.CommitRequest{SupportsMemberEpoch: true, Retention: -1}
 			commit.MemberID, commit.Generation = join(strings.Repeat("m", 36))
 			for p := range int32(10) {
-				commit.Offsets = append(commit.Offsets, group.CommitOffset{Topic: "orders", TopicID: id, Partition: p})
+				commit.Offsets = append(commit.Offsets, group.OffsetToCommit{Topic: "orders", TopicID: id, Partition: p})
 			}
 			ask(commit)
 			if r.g.State() != group.Stable || len(r.g.Offsets()) != 10 {

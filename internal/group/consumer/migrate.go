@@ -11,7 +11,7 @@ import (
 
 // Upgrade implements group.ClassicCompatible. Members keep their ids and their partitions, and
 // their generation becomes their epoch.
-func (g *Group) Upgrade(s *group.Step, old *group.Metadata, protocols map[string][]group.Protocol) error {
+func (g *Group) Upgrade(s *group.MembershipStep, old *group.Metadata, protocols map[string][]group.Protocol) error {
 	members, err := g.convertClassicMembers(old, protocols)
 	if err != nil {
 		return group.NotFoundError(fmt.Sprintf("Cannot upgrade classic group %s to a consumer group: %v.", g.id, err))
@@ -20,9 +20,9 @@ func (g *Group) Upgrade(s *group.Step, old *group.Metadata, protocols map[string
 		g.tallySettings(m.Data.memberSettings, 1)
 		g.topics.subscribe(m)
 	}
-	g.AdoptClassicMembers(s, max(old.Generation, 1), members)
+	g.ImportClassicMembers(s, max(old.Generation, 1), members)
 	if !g.targetIsComplete() {
-		g.BumpEpoch(s)
+		g.BumpGroupEpoch(s)
 	}
 	return nil
 }
@@ -35,7 +35,7 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 	case old.ProtocolType != protocolType:
 		return nil, fmt.Errorf("its protocol type is %q, not %q", old.ProtocolType, protocolType)
 	}
-	im, taken := g.cluster.Image(), map[membership.Element[uuid.UUID]]bool{}
+	im, taken := g.cluster.Image(), map[membership.PartitionKey[uuid.UUID]]bool{}
 	for _, r := range old.Members {
 		classic := &classicMember{session: r.SessionTimeout, protocols: protocols[r.ID]}
 		sub, err := decodeSubscription(classic.metadata(old.Protocol), im)
@@ -52,7 +52,7 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 		}
 		// If the leader assigned a partition twice, the first member keeps it and the other must revoke it (KAFKA-21684).
 		m.Assigned = assigned.Filter(func(topic uuid.UUID, p int32) bool {
-			u := membership.Element[uuid.UUID]{Key: topic, Partition: p}
+			u := membership.PartitionKey[uuid.UUID]{Key: topic, Partition: p}
 			free := !taken[u]
 			taken[u] = true
 			return free
@@ -61,7 +61,7 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 		assigned = assigned.Union(sub.owned)
 		m.Target, m.Revoking = m.Assigned, assigned.Minus(m.Assigned)
 		if len(m.Revoking) > 0 {
-			m.State = membership.UnrevokedPartitions
+			m.State = membership.MemberUnrevokedPartitions
 		}
 		members = append(members, m)
 	}
@@ -93,7 +93,7 @@ const maxDowngradeBytes = 900 << 10
 // maybeDowngrade converts the group to a classic group once it has only classic members. It waits
 // until they have the same epoch, because a classic group has one generation and would reject the
 // commits of the other members.
-func (g *Group) maybeDowngrade(s *group.Step) {
+func (g *Group) maybeDowngrade(s *group.MembershipStep) {
 	if g.classicMembers == 0 || g.classicMembers < g.Len() || !g.config().Downgrade {
 		return
 	}
@@ -102,7 +102,7 @@ func (g *Group) maybeDowngrade(s *group.Step) {
 	next := &group.Metadata{ProtocolType: protocolType, Protocol: protocol, Generation: members[0].Epoch, StateTime: s.Now.Wall}
 	for _, m := range members {
 		c := m.Data.classic
-		if m.Epoch != next.Generation || m.State == membership.UnrevokedPartitions || c.joining {
+		if m.Epoch != next.Generation || m.State == membership.MemberUnrevokedPartitions || c.joining {
 			return
 		}
 		next.Members = append(next.Members, group.MemberRecord{
@@ -113,6 +113,6 @@ func (g *Group) maybeDowngrade(s *group.Step) {
 		size += tombstones * (frame + len(g.id) + len(m.ID))
 	}
 	if ok && size+len(group.AppendValue(nil, &group.MetadataRecord{Metadata: next})) <= maxDowngradeBytes {
-		s.Downgrade(next)
+		s.DowngradeToClassic(next)
 	}
 }

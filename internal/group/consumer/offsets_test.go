@@ -58,15 +58,15 @@ func (a *app) expect(want error, q group.Request) (resp group.Response) {
 
 func (a *app) join() {
 	if a.way == "classic" {
-		j := a.expect(nil, &group.Join{
+		j := a.expect(nil, &group.JoinRequest{
 			MemberIDSuffix: fmt.Sprint(a.tickets), InstanceID: "i", ClientID: "app", SessionTimeout: 30 * time.Minute,
 			ProtocolType: "consumer", Protocols: a.subscription([]string{"t"}, nil, -1),
 		}).(*group.JoinResponse)
 		a.member, a.epoch = j.MemberID, j.Generation
-		a.expect(nil, &group.Sync{MemberID: a.member, Generation: a.epoch})
+		a.expect(nil, &group.SyncRequest{MemberID: a.member, Generation: a.epoch})
 		return
 	}
-	h := &Heartbeat{
+	h := &HeartbeatRequest{
 		MemberID: "m", InstanceID: "i", ClientID: "app", Topics: []string{"t"},
 		Owned: membership.Partitions{},
 	}
@@ -96,19 +96,19 @@ func (a *app) addPartition() {
 	a.take(group.Decision{})
 }
 
-func (a *app) at(offset int64) []group.CommitOffset {
+func (a *app) at(offset int64) []group.OffsetToCommit {
 	t, _ := a.im.Topic("t")
-	return []group.CommitOffset{{Topic: "t", TopicID: t.ID, Offset: offset}}
+	return []group.OffsetToCommit{{Topic: "t", TopicID: t.ID, Offset: offset}}
 }
 
-func (a *app) commit(offset int64) *group.Commit {
-	return &group.Commit{
+func (a *app) commit(offset int64) *group.CommitRequest {
+	return &group.CommitRequest{
 		MemberID: a.member, InstanceID: "i", Generation: a.epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: a.at(offset),
 	}
 }
 
-func (a *app) inTxn(producer, offset int64) *group.TxnCommit {
-	return &group.TxnCommit{
+func (a *app) inTxn(producer, offset int64) *group.TxnCommitRequest {
+	return &group.TxnCommitRequest{
 		Producer: group.Producer{ID: producer}, MemberID: a.member, Generation: a.epoch, Offsets: a.at(offset),
 	}
 }
@@ -188,11 +188,11 @@ func TestStoppedGroupGetsInitialOffsetsForNewPartitionsOnce(t *testing.T) {
 	a.grow("t", 2)
 	a.reload()
 	a.has("0@7 3@0 4@0")
-	a.expect(nil, &group.DeleteOffsets{Partitions: []group.TopicPartition{{Topic: "t", Partition: 4}}})
+	a.expect(nil, &group.DeleteOffsetsRequest{Partitions: []group.TopicPartition{{Topic: "t", Partition: 4}}})
 	a.reload()
 	a.has("0@7 3@0")
 
-	a.take(a.g.Expire(a.now, 0, group.RetentionPolicy{CutoffMs: committed}))
+	a.take(a.g.ExpireOffsets(a.now, 0, group.RetentionPolicy{CutoffMs: committed}))
 	a.addPartition()
 	a.has("")
 	a.reload()
@@ -242,27 +242,27 @@ func TestNoLateCommitUndoesALiveReset(t *testing.T) {
 			late = group.ErrIllegalGeneration
 		}
 		old, oldTxn := a.commit(90), a.inTxn(1, 90)
-		nobody := &group.Commit{Generation: -1, Retention: -1, Offsets: a.at(90)}
-		unnamed := &group.TxnCommit{Generation: -1, Offsets: a.at(90)}
+		nobody := &group.CommitRequest{Generation: -1, Retention: -1, Offsets: a.at(90)}
+		unnamed := &group.TxnCommitRequest{Generation: -1, Offsets: a.at(90)}
 		a.expect(nil, old)
-		a.send(&group.LiveReset{Offsets: a.at(50)}, func(group.Response, error) {})
+		a.send(&group.LiveResetRequest{Offsets: a.at(50)}, func(group.Response, error) {})
 		if len(a.queue) != 1 || a.g.MemberCount() > 0 {
 			t.Fatalf("%d writes leave %d members", len(a.queue), a.g.MemberCount())
 		}
 		a.expect(late, nobody) // while the reset is being written
 		a.join()
 		a.expect(late, old)
-		a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
-		a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+		a.expect(nil, &group.LiveResetRequest{Offsets: a.at(50)})
+		a.expect(nil, &group.LiveResetRequest{Offsets: a.at(50)})
 		a.reload()
 		a.expect(group.ErrUnknownMember, a.commit(90))
 		a.expect(group.ErrUnknownMember, oldTxn)
 		a.expect(late, nobody)
 		a.join()
-		a.expect(nil, &group.MarkResetFetched{ClientID: "a tool", Partitions: first})
+		a.expect(nil, &group.MarkResetFetchedRequest{ClientID: "a tool", Partitions: first})
 		a.expect(late, a.commit(90))
 		a.expect(late, a.inTxn(1, 90))
-		a.expect(nil, &group.MarkResetFetched{ClientID: "app", Partitions: first})
+		a.expect(nil, &group.MarkResetFetchedRequest{ClientID: "app", Partitions: first})
 		a.reload()
 		a.expect(late, unnamed)
 		a.expect(late, a.commit(49))
@@ -270,7 +270,7 @@ func TestNoLateCommitUndoesALiveReset(t *testing.T) {
 		a.expect(nil, a.commit(51))
 		a.expect(nil, a.commit(3))
 
-		a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+		a.expect(nil, &group.LiveResetRequest{Offsets: a.at(50)})
 		a.join()
 		a.advance(5 * time.Minute)
 		a.expect(nil, a.commit(4)) // a consumer that never fetches offsets
@@ -279,15 +279,15 @@ func TestNoLateCommitUndoesALiveReset(t *testing.T) {
 
 func TestAnotherToolCanCommitToEmptyGroupAfterLiveReset(t *testing.T) {
 	a := newApp(t, "classic")
-	from := func(client string) *group.Commit {
-		return &group.Commit{ClientID: client, Generation: -1, Retention: -1, Offsets: a.at(90)}
+	from := func(client string) *group.CommitRequest {
+		return &group.CommitRequest{ClientID: client, Generation: -1, Retention: -1, Offsets: a.at(90)}
 	}
 	a.join()
-	a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+	a.expect(nil, &group.LiveResetRequest{Offsets: a.at(50)})
 	a.reload() // the new coordinator does not know who was removed
 	a.expect(group.ErrIllegalGeneration, from("app"))
 	a.join()
-	a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+	a.expect(nil, &group.LiveResetRequest{Offsets: a.at(50)})
 	a.advance(time.Minute)
 	a.expect(group.ErrIllegalGeneration, from("app"))
 	a.expect(nil, from("tool"))
@@ -296,18 +296,18 @@ func TestAnotherToolCanCommitToEmptyGroupAfterLiveReset(t *testing.T) {
 
 func TestLiveResetWaitsForTransactionsAndHoldsNewOnes(t *testing.T) {
 	eachSubscriber(t, func(_ *testing.T, a *app) {
-		reset := &group.LiveReset{Offsets: a.at(5)}
+		reset := &group.LiveResetRequest{Offsets: a.at(5)}
 		a.expect(nil, a.inTxn(1, 90))
 		a.expect(group.ErrResetBlockedByTxn, reset)
-		a.expect(group.ErrResetting, a.inTxn(2, 92))
+		a.expect(group.ErrResetInProgress, a.inTxn(2, 92))
 		a.expect(nil, a.inTxn(1, 91))
 		a.g.EndTxn(1, true)
-		a.expect(group.ErrResetting, a.inTxn(1, 92))
+		a.expect(group.ErrResetInProgress, a.inTxn(1, 92))
 		a.advance(time.Minute) // the user has abandoned the reset
 		a.expect(nil, a.inTxn(1, 92))
 		a.g.EndTxn(1, true)
 		a.expect(group.ErrOffsetChanged,
-			&group.LiveReset{Offsets: a.at(5), Expected: map[group.TopicPartition]int64{{Topic: "t"}: 4}})
+			&group.LiveResetRequest{Offsets: a.at(5), Expected: map[group.TopicPartition]int64{{Topic: "t"}: 4}})
 		a.has("0@92")
 		a.expect(nil, reset)
 		a.has("0@5")
@@ -317,7 +317,7 @@ func TestLiveResetWaitsForTransactionsAndHoldsNewOnes(t *testing.T) {
 func TestLiveResetIsRejectedForUnsupportedGroups(t *testing.T) {
 	joins := func(client, kind, protocol string) func(*app) {
 		return func(a *app) {
-			a.expect(nil, &group.Join{ClientID: client, ProtocolType: kind, Protocols: []group.Protocol{{Name: protocol}}})
+			a.expect(nil, &group.JoinRequest{ClientID: client, ProtocolType: kind, Protocols: []group.Protocol{{Name: protocol}}})
 		}
 	}
 	for why, prepare := range map[string]func(*app){
@@ -328,13 +328,13 @@ func TestLiveResetIsRejectedForUnsupportedGroups(t *testing.T) {
 		"without joining the group": func(a *app) { a.expect(nil, a.commit(1)) },
 		"without a member id": func(a *app) {
 			a.join()
-			a.expect(nil, &group.TxnCommit{Generation: -1, Offsets: a.at(1)})
+			a.expect(nil, &group.TxnCommitRequest{Generation: -1, Offsets: a.at(1)})
 			a.reload()
 		},
 	} {
 		a := newApp(t, "classic")
 		prepare(a)
-		d := a.g.Decide(a.now, 99, &group.LiveReset{Offsets: a.at(5)})
+		d := a.g.Decide(a.now, 99, &group.LiveResetRequest{Offsets: a.at(5)})
 		if d.Write != 0 || !strings.Contains(fmt.Sprint(d.Replies), why) {
 			t.Errorf("%s: %+v", why, d)
 		}
@@ -348,7 +348,7 @@ func TestAssignmentAfterALiveResetWaitsForTheMembers(t *testing.T) {
 		join := func(id string) {
 			q := a.request(joining(id, "t"))
 			if way == "classic" {
-				q = &group.Join{MemberIDSuffix: id, ProtocolType: "consumer", Protocols: a.subscription(nil, nil, -1), SessionTimeout: time.Minute}
+				q = &group.JoinRequest{MemberIDSuffix: id, ProtocolType: "consumer", Protocols: a.subscription(nil, nil, -1), SessionTimeout: time.Minute}
 			}
 			a.send(q, func(group.Response, error) {})
 			for range 2 {
@@ -358,7 +358,7 @@ func TestAssignmentAfterALiveResetWaitsForTheMembers(t *testing.T) {
 		}
 		join("a")
 		join("b")
-		a.expect(nil, &group.LiveReset{Offsets: a.at(5)})
+		a.expect(nil, &group.LiveResetRequest{Offsets: a.at(5)})
 		for _, id := range []string{"a", "b"} {
 			join(id)
 			if got := a.g.State(); (got == waiting) != (id == "a") {
@@ -371,12 +371,12 @@ func TestAssignmentAfterALiveResetWaitsForTheMembers(t *testing.T) {
 func TestMemberCannotKeepAPartitionThroughALiveReset(t *testing.T) {
 	a := newApp(t, "classic")
 	a.join()
-	a.expect(nil, &group.LiveReset{Offsets: a.at(5)})
-	q := &group.Join{MemberIDSuffix: "x", ProtocolType: "consumer", SessionTimeout: time.Minute}
+	a.expect(nil, &group.LiveResetRequest{Offsets: a.at(5)})
+	q := &group.JoinRequest{MemberIDSuffix: "x", ProtocolType: "consumer", SessionTimeout: time.Minute}
 	for owned, want := range []error{group.ErrIllegalGeneration, nil} {
 		q.Protocols = a.subscription([]string{"t"}, membership.Partitions{a.at(0)[0].TopicID: {int32(owned)}}, 1)
 		j := a.expect(nil, q).(*group.JoinResponse)
 		q.MemberID = j.MemberID
-		a.expect(want, &group.Sync{MemberID: j.MemberID, Generation: j.Generation})
+		a.expect(want, &group.SyncRequest{MemberID: j.MemberID, Generation: j.Generation})
 	}
 }

@@ -30,15 +30,15 @@ func encodeGroup(epoch int32, hash int64) []byte {
 	if hash != 0 {
 		tag = tag.Int64(hash)
 	}
-	return codec.NewValue().Int32(epoch).Tags(tag)
+	return codec.NewValueWriter().Int32(epoch).TaggedFields(tag)
 }
 
 func decodeGroup(value []byte) (epoch int32, hash int64) {
-	r := codec.ReadValue(value)
+	r := codec.NewValueReader(value)
 	epoch = r.Int32()
-	r.Tags(func(tag uint64, data []byte) {
+	r.TaggedFields(func(tag uint64, data []byte) {
 		if tag == 0 {
-			hash = codec.ReadTag(data).Int64()
+			hash = codec.NewTaggedFieldReader(data).Int64()
 		}
 	})
 	return epoch, hash
@@ -50,27 +50,27 @@ func encodeMember(m *member) []byte {
 	if c := d.classic; c != nil {
 		classic = codec.Writer{1}.Millis(c.session).ArrayLen(len(c.protocols))
 		for _, p := range c.protocols {
-			classic = classic.String(p.Name).Bytes(p.Metadata).Tags()
+			classic = classic.String(p.Name).Bytes(p.Metadata).TaggedFields()
 		}
-		classic = classic.Tags()
+		classic = classic.TaggedFields()
 	}
-	return codec.NewValue().NullableString(m.InstanceID).NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).
-		Strings(d.names).String(d.regex).Millis(m.RebalanceTimeout).NullableString(d.assignor).Tags(classic)
+	return codec.NewValueWriter().NullableString(m.InstanceID).NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).
+		Strings(d.names).String(d.regex).Millis(m.RebalanceTimeout).NullableString(d.assignor).TaggedFields(classic)
 }
 
 func decodeMember(m *member, r *codec.Reader) {
 	d := &m.Data
 	m.InstanceID, m.RackID, m.ClientID, m.ClientHost = r.String(), r.String(), r.String(), r.String()
 	d.names, d.regex, m.RebalanceTimeout, d.assignor = sortedUnique(r.Strings()), r.String(), r.Millis(), r.String()
-	r.Tags(func(tag uint64, data []byte) {
-		t := codec.ReadTag(data)
+	r.TaggedFields(func(tag uint64, data []byte) {
+		t := codec.NewTaggedFieldReader(data)
 		if tag != 0 || t.Int8() <= 0 {
 			return
 		}
 		d.classic = &classicMember{session: t.Millis()}
 		for range t.ArrayLen(3) {
 			d.classic.protocols = append(d.classic.protocols, group.Protocol{Name: t.String(), Metadata: t.Bytes()})
-			t.Tags(nil)
+			t.TaggedFields(nil)
 		}
 		if t.Err != nil || len(d.classic.protocols) == 0 {
 			r.Fail("unreadable protocols of a classic member")
@@ -79,15 +79,15 @@ func decodeMember(m *member, r *codec.Reader) {
 }
 
 func encodeTarget(m *member) []byte {
-	return membership.AppendPartitions(codec.NewValue(), m.Target, nil).Tags()
+	return membership.AppendPartitions(codec.NewValueWriter(), m.Target, nil).TaggedFields()
 }
 
 func decodeTarget(m *member, r *codec.Reader) { m.Target = membership.ReadPartitions(r, nil) }
 
 func encodeCurrentAssignment(m *member) []byte {
-	w := codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State))
+	w := codec.NewValueWriter().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State))
 	w = membership.AppendPartitions(w, m.Assigned, &m.AssignedEpochs)
-	return membership.AppendPartitions(w, m.Revoking, &m.AssignedEpochs).Tags()
+	return membership.AppendPartitions(w, m.Revoking, &m.AssignedEpochs).TaggedFields()
 }
 
 func decodeCurrentAssignment(m *member, r *codec.Reader) {

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// Permissions holds a member's permissions, which determine the topics that its regular expression
+// MemberTopicPermissions holds a member's permissions, which determine the topics that its regular expression
 // may match.
-type Permissions struct {
+type MemberTopicPermissions struct {
 	CacheKey    string                  // equal for members with equal permissions
 	MayDescribe func(topic string) bool // called outside the lock; nil until this coordinator has had a heartbeat
 }
@@ -33,7 +33,7 @@ type pattern struct {
 
 // stale reports whether the pattern must be matched against all topics again. It limits how often
 // that happens, since most new images change neither topics nor permissions.
-func (p *pattern) stale(now group.Now, im *metadata.Image) bool {
+func (p *pattern) stale(now group.ClockReading, im *metadata.Image) bool {
 	interval := 10 * time.Second
 	if im.TopicCount() != p.topicCount {
 		interval = time.Second
@@ -71,13 +71,13 @@ func filter(names []string, keep func(string) bool) []string {
 
 // resolveRegex matches the member's regular expression against the topics again, outside the lock,
 // and then calls the continuation then. Each member gets only the topics that it may describe.
-func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) error) error {
+func (g *Group) resolveRegex(s *group.MembershipStep, m *member, then func(*group.MembershipStep) error) error {
 	regex, im := m.Data.regex, g.cluster.Image()
 	p := g.patterns[regex]
 	if p == nil || m.Data.resolved && !p.stale(s.Now, im) {
 		return then(s)
 	}
-	permissions := map[string]Permissions{m.Data.permissions.CacheKey: m.Data.permissions}
+	permissions := map[string]MemberTopicPermissions{m.Data.permissions.CacheKey: m.Data.permissions}
 	users := func() []*member {
 		return slices.DeleteFunc(g.Members(), func(u *member) bool {
 			return u.Data.regex != regex || u.Data.permissions.MayDescribe == nil
@@ -91,13 +91,13 @@ func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) er
 		}
 	}
 	var all []string
-	visible, resume := map[string][]string{}, g.ResumeIfCurrent(m, then)
-	s.Offload(func() {
+	visible, resume := map[string][]string{}, g.ContinueIfLatestRequest(m, then)
+	s.RunOutsideLock(func() {
 		all = matchingTopics(regex, im)
 		for cacheKey, r := range permissions {
 			visible[cacheKey] = filter(all, r.MayDescribe)
 		}
-	}, func(s *group.Step) error {
+	}, func(s *group.MembershipStep) error {
 		if g.patterns[regex] != p || p.index > im.Index() {
 			return resume(s)
 		}
@@ -111,10 +111,10 @@ func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) er
 		}
 		if used := filter(all, g.Subscribed); !slices.Equal(used, p.stored) {
 			p.stored = used
-			s.Put(typeRegex, regex, codec.NewValue().Strings(used).Int64(int64(im.Index())).Int64(s.Now.Wall).Tags())
+			s.PutRecord(typeRegex, regex, codec.NewValueWriter().Strings(used).Int64(int64(im.Index())).Int64(s.Now.Wall).TaggedFields())
 		}
 		if changed {
-			g.BumpEpoch(s)
+			g.BumpGroupEpoch(s)
 		}
 		return resume(s)
 	})

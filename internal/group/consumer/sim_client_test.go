@@ -34,14 +34,14 @@ type client struct {
 	epoch    int32
 	owned    membership.Partitions
 	received membership.Partitions // the assignment that it has yet to act on, at revokeAt
-	offsets  map[membership.Element[uuid.UUID]]int64
-	late     *group.Commit // is stuck in the network
+	offsets  map[membership.PartitionKey[uuid.UUID]]int64
+	late     *group.CommitRequest // is stuck in the network
 
 	next, revokeAt time.Duration
 	lease          time.Duration // the coordinator cannot expire its session before this time
 	busy, stopped  bool
 	dirty          bool // it must send a full heartbeat, or rejoin
-	sync           *group.Sync
+	sync           *group.SyncRequest
 	image          uint64 // the metadata image that it last joined with
 }
 
@@ -68,7 +68,7 @@ func (c *client) subscribe() {
 }
 
 func (c *client) lose() {
-	c.epoch, c.owned, c.received, c.dirty, c.offsets = 0, membership.Partitions{}, nil, true, map[membership.Element[uuid.UUID]]int64{}
+	c.epoch, c.owned, c.received, c.dirty, c.offsets = 0, membership.Partitions{}, nil, true, map[membership.PartitionKey[uuid.UUID]]int64{}
 }
 
 func (c *client) reading() bool { return c.w.now.Mono < c.lease }
@@ -78,11 +78,11 @@ func (c *client) stop(graceful bool) {
 	switch {
 	case !graceful:
 	case c.protocol == incremental && c.instance != "":
-		c.call(c.w.request(&Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: membership.StaticLeaveEpoch}), nil)
+		c.call(c.w.request(&HeartbeatRequest{MemberID: c.id, InstanceID: c.instance, Epoch: membership.StaticLeaveEpoch}), nil)
 	case c.protocol == incremental:
-		c.call(c.w.request(&Heartbeat{MemberID: c.id, Epoch: membership.LeaveEpoch}), nil)
+		c.call(c.w.request(&HeartbeatRequest{MemberID: c.id, Epoch: membership.LeaveEpoch}), nil)
 	case c.instance == "":
-		c.call(&group.Leave{Members: []group.LeavingMember{{MemberID: c.id}}}, nil)
+		c.call(&group.LeaveRequest{Members: []group.LeavingMember{{MemberID: c.id}}}, nil)
 	}
 }
 
@@ -98,7 +98,7 @@ func (c *client) step() {
 	case c.received != nil && w.now.Mono >= c.revokeAt:
 		c.dirty = c.dirty || c.protocol == incremental || len(c.owned.Minus(c.received)) > 0
 		for id, p := range c.received.Minus(c.owned).All() {
-			c.offsets[membership.Element[uuid.UUID]{Key: id, Partition: p}] = w.serial
+			c.offsets[membership.PartitionKey[uuid.UUID]{Key: id, Partition: p}] = w.serial
 		}
 		w.serial++
 		c.owned, c.received = c.received, nil
@@ -138,7 +138,7 @@ func (c *client) call(q group.Request, ok func(group.Response)) {
 		}
 		c.busy = false
 		required, needsID := errors.AsType[*group.MemberIDRequiredError](err)
-		_, classicHeartbeat := q.(*group.Heartbeat)
+		_, classicHeartbeat := q.(*group.HeartbeatRequest)
 		switch {
 		case c.stopped:
 		case err == nil:
@@ -170,7 +170,7 @@ func (c *client) receiveAssignment(assigned membership.Partitions) {
 }
 
 func (c *client) heartbeat() {
-	h := &Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: c.epoch, RebalanceTimeout: -1}
+	h := &HeartbeatRequest{MemberID: c.id, InstanceID: c.instance, Epoch: c.epoch, RebalanceTimeout: -1}
 	if c.dirty {
 		h.RebalanceTimeout, h.Topics, h.Owned = simRebalance, slices.Clone(c.topics), c.owned.Union(c.received)
 		if c.byRegex {
@@ -204,16 +204,16 @@ func (c *client) classic() {
 			c.owned = membership.Partitions{}
 		}
 		c.dirty, c.image = false, w.im.Index()
-		c.call(&group.Join{
+		c.call(&group.JoinRequest{
 			MemberID: c.id, InstanceID: c.instance, ProtocolType: "consumer", Protocols: w.subscription(c.topics, c.owned, c.epoch),
 			SessionTimeout: simSession, RebalanceTimeout: simRebalance, MemberIDSuffix: w.fresh(), RequireKnownMemberID: true,
 		}, func(resp group.Response) {
 			a := resp.(*group.JoinResponse)
 			c.id, c.epoch = a.MemberID, a.Generation
-			c.sync = &group.Sync{MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, Assignments: w.lead(a.Members)}
+			c.sync = &group.SyncRequest{MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, Assignments: w.lead(a.Members)}
 		})
 	default:
-		c.call(&group.Heartbeat{MemberID: c.id, InstanceID: c.instance, Generation: c.epoch}, func(group.Response) {
+		c.call(&group.HeartbeatRequest{MemberID: c.id, InstanceID: c.instance, Generation: c.epoch}, func(group.Response) {
 			c.next = w.now.Mono + 500*time.Millisecond
 		})
 	}
@@ -255,9 +255,9 @@ func (c *client) commit() {
 	w, ids := c.w, membership.TopicIDs(c.owned)
 	t, _ := w.im.TopicByID(ids[w.rnd.IntN(len(ids))])
 	p := c.owned[t.ID][w.rnd.IntN(len(c.owned[t.ID]))]
-	o := group.CommitOffset{Topic: t.Name, TopicID: t.ID, Partition: p, Offset: c.offsets[membership.Element[uuid.UUID]{Key: t.ID, Partition: p}]}
-	q := &group.Commit{
-		MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: []group.CommitOffset{o},
+	o := group.OffsetToCommit{Topic: t.Name, TopicID: t.ID, Partition: p, Offset: c.offsets[membership.PartitionKey[uuid.UUID]{Key: t.ID, Partition: p}]}
+	q := &group.CommitRequest{
+		MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: []group.OffsetToCommit{o},
 	}
 	if c.late == nil && c.protocol == incremental {
 		c.late = q

@@ -122,20 +122,20 @@ func (w *world) run() {
 
 func (w *world) storedEpoch(member string) int32 {
 	for _, r := range slices.Backward(w.log) {
-		if k, ok := r.(*group.MembershipRecord); ok && k.Key == (group.Key{Type: typeCurrent, Name: member}) {
-			return codec.ReadValue(k.Value).Int32()
+		if k, ok := r.(*group.MembershipRecord); ok && k.RecordKey == (group.RecordKey{Type: typeCurrent, Name: member}) {
+			return codec.NewValueReader(k.Value).Int32()
 		}
 	}
 	return 0
 }
 
 func describe(g *group.Group) string {
-	m, err := g.MembershipAs(group.Consumer)
+	m, err := g.MembershipAs(group.TypeConsumer)
 	if err != nil {
 		return err.Error()
 	}
 	c := m.(*Group)
-	return fmt.Sprint(c.Epoch, c.TargetEpoch, c.State(), c.Assignor(), c.Describe())
+	return fmt.Sprint(c.Epoch, c.TargetEpoch, c.State(), c.PreferredAssignor(), c.Describe())
 }
 
 func (w *world) step() {
@@ -154,7 +154,7 @@ func (w *world) step() {
 	case w.fault("rollout", 100):
 		w.favored = protocol(w.rnd.IntN(3))
 	case len(w.flight) > 0 && w.fault("overdue write", 20):
-		w.take(w.g.WriteTimedOut(w.now, w.flight[0].Write, errUnavailable))
+		w.take(w.g.OnWriteTimedOut(w.now, w.flight[0].Write, errUnavailable))
 	}
 	for _, i := range w.rnd.Perm(len(w.clients)) {
 		c := w.clients[i]
@@ -167,7 +167,7 @@ func (w *world) step() {
 		w.stepLog()
 	}
 	if members > 0 && typ != w.g.Type() {
-		w.seen[map[group.Type]string{group.Classic: "upgrade", group.Consumer: "downgrade"}[typ]]++
+		w.seen[map[group.Type]string{group.TypeClassic: "upgrade", group.TypeConsumer: "downgrade"}[typ]]++
 	}
 }
 
@@ -198,7 +198,7 @@ func (w *world) unsettled() string {
 		}
 	}
 	modern := slices.ContainsFunc(w.clients, func(c *client) bool { return c.protocol == incremental })
-	if w.g.State() != group.Stable || w.g.MemberCount() != len(w.clients) || modern != (w.g.Type() == group.Consumer) {
+	if w.g.State() != group.Stable || w.g.MemberCount() != len(w.clients) || modern != (w.g.Type() == group.TypeConsumer) {
 		return fmt.Sprintf("%v with %d of %d members", w.g.State(), w.g.MemberCount(), len(w.clients))
 	}
 	return ""

@@ -95,7 +95,7 @@ func (t *subscribedTopics) countSubscribers(names []string, n int) {
 const refreshIntervalPerTopic = 50 * time.Microsecond
 
 // refresh looks the topics up and reports whether their hash changed.
-func (t *subscribedTopics) refresh(now group.Now, im *metadata.Image) bool {
+func (t *subscribedTopics) refresh(now group.ClockReading, im *metadata.Image) bool {
 	if t.fresh && (im.Index() == t.index || now.Mono-t.refreshed < time.Duration(t.names.Len())*refreshIntervalPerTopic) {
 		return false
 	}

@@ -22,8 +22,8 @@ const (
 // deleted records. That requires a request to the partitions' leaders, which an ordinary commit
 // must not wait for. So it asks them only if this broker's replica starts above the old offset or,
 // without a local replica, if the consumer was away.
-func (s *shard) fillLogStarts(id string, offsets []group.CommitOffset) {
-	var asked []*group.CommitOffset
+func (s *shard) fillLogStarts(id string, offsets []group.OffsetToCommit) {
+	var asked []*group.OffsetToCommit
 	var lags []Lag
 	_ = s.viewGroup(id, func(g *group.Group) { // the commit itself gets the same error
 		for i := range offsets {
@@ -33,8 +33,8 @@ func (s *shard) fillLogStarts(id string, offsets []group.CommitOffset) {
 				continue
 			}
 			o.LogStart, ok = replica.LogStart(s.c.set, o.TopicID, o.Partition)
-			away := !ok && (g.MembersJoinedAfter(&old) || s.c.wall().Sub(time.UnixMilli(old.CommitTime)) > idleCommitGap)
-			if away || lag.At(old.Offset, o.LogStart, o.Offset).Lost() > 0 {
+			away := !ok && (g.AllMembersJoinedAfterCommit(&old) || s.c.wall().Sub(time.UnixMilli(old.CommitTime)) > idleCommitGap)
+			if away || lag.NewPosition(old.Offset, o.LogStart, o.Offset).MissedCount() > 0 {
 				// For an offset beyond the end, the leader reads no record.
 				at := LagQuery{Topic: o.Topic, Partition: o.Partition, Offset: math.MaxInt64}
 				at.PassedFrom, at.PassedTo = old.Offset, o.Offset

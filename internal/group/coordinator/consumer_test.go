@@ -15,7 +15,7 @@ import (
 )
 
 func consumerJoin(member, topic string) group.Request {
-	return &group.MembershipRequest{Type: group.Consumer, Create: true, Body: &consumer.Heartbeat{
+	return &group.MembershipRequest{Type: group.TypeConsumer, Create: true, Body: &consumer.HeartbeatRequest{
 		MemberID: member, RebalanceTimeout: time.Hour, Topics: []string{topic}, Owned: membership.Partitions{},
 	}}
 }

@@ -41,8 +41,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Topic is the internal topic that stores groups and their offsets.
-const Topic = metadata.OffsetsTopic
+// OffsetsTopic is the internal topic that stores groups and their offsets.
+const OffsetsTopic = metadata.OffsetsTopic
 
 // Errors that make a client find the coordinator again or retry later.
 var (
@@ -96,7 +96,7 @@ type Coordinator struct {
 	failures *taskhealth.Tracker
 	conf     config.Groups
 	groups   *group.Config
-	settings *Settings
+	settings *GroupConfigCache
 	states   *store.Store
 	queues   ShareQueues
 	codec    batch.Codec
@@ -150,7 +150,7 @@ func New(o Options) *Coordinator {
 	if o.Config.NewPartitionsFromStart {
 		c.groups.Image = o.Set.Image
 	}
-	c.settings = NewSettings(o.BrokerID, o.Static)
+	c.settings = NewGroupConfigCache(o.BrokerID, o.Static)
 	c.groups.Loaders = c.groupLoaders()
 	c.shards.Store(&[]*shard{})
 	c.metrics = newMetrics(c, o.Registry)
@@ -175,14 +175,14 @@ func (c *Coordinator) Run(ctx context.Context) error {
 }
 
 // now reads the wall clock and the monotonic clock.
-func (c *Coordinator) now() group.Now {
-	return group.Now{Mono: time.Since(c.start), Wall: c.wall().UnixMilli()}
+func (c *Coordinator) now() group.ClockReading {
+	return group.ClockReading{Mono: time.Since(c.start), Wall: c.wall().UnixMilli()}
 }
 
 // PartitionCount returns the number of partitions of __consumer_offsets, or 0 while the topic does
 // not exist.
 func (c *Coordinator) PartitionCount() int32 {
-	t, ok := c.set.Image().Topic(Topic)
+	t, ok := c.set.Image().Topic(OffsetsTopic)
 	if !ok {
 		return 0
 	}
@@ -203,7 +203,7 @@ func (c *Coordinator) shardAt(i int) (*shard, error) {
 	if i >= len(shards) || shards[i] == nil {
 		return nil, c.noShardError(i)
 	}
-	if shards[i].part.AwaitConfirmed() != nil {
+	if shards[i].part.AwaitLeadershipConfirmed() != nil {
 		return nil, ErrNotCoordinator
 	}
 	return shards[i], nil
@@ -212,7 +212,7 @@ func (c *Coordinator) shardAt(i int) (*shard, error) {
 // noShardError returns the error for a partition of __consumer_offsets that has no shard here. A
 // new leader is without its shard only briefly.
 func (c *Coordinator) noShardError(partition int) error {
-	if p, err := c.set.Get(Topic, int32(partition)); err == nil && p.Confirmed() {
+	if p, err := c.set.Get(OffsetsTopic, int32(partition)); err == nil && p.IsLeadershipConfirmed() {
 		return ErrLoading
 	}
 	return ErrNotCoordinator
@@ -225,13 +225,13 @@ type ReplyFunc func(a group.Response, err error)
 // Call passes a request to a group. done may be called before Call returns, or much later.
 func (c *Coordinator) Call(id string, r group.Request, done ReplyFunc) {
 	s, err := c.shardOf(id)
-	if commit, ok := r.(*group.Commit); ok && err == nil {
+	if commit, ok := r.(*group.CommitRequest); ok && err == nil {
 		c.fillUnseenEpochs(commit.Offsets)
 		if !commit.Reset {
 			s.fillLogStarts(id, commit.Offsets)
 		}
 	}
-	if reset, ok := r.(*group.LiveReset); ok {
+	if reset, ok := r.(*group.LiveResetRequest); ok {
 		c.fillUnseenEpochs(reset.Offsets)
 	}
 	if err == nil {
@@ -254,9 +254,9 @@ func (c *Coordinator) CallAndWait(id string, r group.Request) (resp group.Respon
 	return resp, err
 }
 
-// View calls f with a group. f must not modify it or block. On an error, which is one of Call's, f is not called. A group
+// WithGroup calls f with a group. f must not modify it or block. On an error, which is one of Call's, f is not called. A group
 // that does not exist has the state Dead.
-func (c *Coordinator) View(id string, f func(*group.Group)) error {
+func (c *Coordinator) WithGroup(id string, f func(*group.Group)) error {
 	s, err := c.shardOf(id)
 	if err != nil {
 		return err
@@ -276,9 +276,9 @@ func (c *Coordinator) EachGroup(f func(*group.Group)) error {
 	return err
 }
 
-// EachGroupIn is like EachGroup for one partition of __consumer_offsets. It returns the same errors
+// EachGroupInPartition is like EachGroup for one partition of __consumer_offsets. It returns the same errors
 // as Call. If it returns nil, it has visited every group of the partition.
-func (c *Coordinator) EachGroupIn(partition int32, f func(*group.Group)) error {
+func (c *Coordinator) EachGroupInPartition(partition int32, f func(*group.Group)) error {
 	s, err := c.shardAt(int(partition))
 	if err != nil {
 		return err
@@ -290,24 +290,24 @@ func (c *Coordinator) EachGroupIn(partition int32, f func(*group.Group)) error {
 }
 
 // groupLoaders lists the group types that are served besides the classic one, with their loaders.
-func (c *Coordinator) groupLoaders() map[group.Type]group.Loader {
-	return map[group.Type]group.Loader{
-		group.Consumer: consumer.Cluster{Image: c.set.Image, Config: c.Config}.Load,
-		group.Share:    share.Loader(shareEnv{c}),
-		group.Streams:  c.loadStreams,
+func (c *Coordinator) groupLoaders() map[group.Type]group.MembershipLoader {
+	return map[group.Type]group.MembershipLoader{
+		group.TypeConsumer: consumer.Cluster{Image: c.set.Image, Config: c.GroupConfig}.LoadGroup,
+		group.TypeShare:    share.Loader(shareEnv{c}),
+		group.TypeStreams:  c.loadStreams,
 	}
 }
 
-// Config returns the settings in effect for a group, which need not exist. The result must not be
+// GroupConfig returns the settings in effect for a group, which need not exist. The result must not be
 // modified.
-func (c *Coordinator) Config(id string) *config.GroupConfig {
+func (c *Coordinator) GroupConfig(id string) *config.GroupConfig {
 	return c.settings.ForGroup(c.set.Image(), id)
 }
 
-// loadStreams is the group.Loader of streams groups.
-func (c *Coordinator) loadStreams(id string, now group.Now, rs group.Records) group.Membership {
+// loadStreams is the group.MembershipLoader of streams groups.
+func (c *Coordinator) loadStreams(id string, now group.ClockReading, rs group.CompactedRecords) group.Membership {
 	return streams.Load(streams.Env{
-		Config: func() *config.StreamsGroup { return &c.Config(id).Streams },
+		Config: func() *config.StreamsGroup { return &c.GroupConfig(id).Streams },
 		Partitions: func(topic string) int32 {
 			if t, ok := c.set.Image().Topic(topic); ok {
 				return int32(len(t.Partitions))

@@ -60,7 +60,7 @@ func TestCommitFromOldGenerationIsRejected(t *testing.T) {
 }
 
 // member returns a commit by a member.
-func member(j *group.JoinResponse, offset int64) *group.Commit {
+func member(j *group.JoinResponse, offset int64) *group.CommitRequest {
 	c := commit(offset)
 	c.MemberID, c.Generation = j.MemberID, j.Generation
 	return c
@@ -85,7 +85,7 @@ func TestGroupSurvivesCoordinatorChange(t *testing.T) {
 		}
 	}
 	r.waitActive()
-	if a := r.callWhenLoaded("g", &group.Heartbeat{MemberID: m.MemberID, Generation: m.Generation}); a.err != nil {
+	if a := r.callWhenLoaded("g", &group.HeartbeatRequest{MemberID: m.MemberID, Generation: m.Generation}); a.err != nil {
 		t.Errorf("the member is not known any more: %v", a.err)
 	}
 	if got := r.offset("g"); got != 10 {
@@ -108,7 +108,7 @@ func TestRequestsAreNotServedUntilLoadCompletes(t *testing.T) {
 		t.Fatalf("over the end of a leadership: %v", a.err)
 	}
 	r.eventually("it is loading", func() bool {
-		return errors.Is(r.View("g", func(*group.Group) {}), ErrLoading)
+		return errors.Is(r.WithGroup("g", func(*group.Group) {}), ErrLoading)
 	})
 	if a := r.wait(r.begin("g", commit(9))); !errors.Is(a.err, ErrLoading) {
 		t.Errorf("while loading: %v", a.err)
@@ -128,7 +128,7 @@ func TestDeposedCoordinatorServesNoRequests(t *testing.T) {
 	if a := r.callWhenLoaded("g", commit(5)); a.err != nil {
 		t.Fatal(a.err)
 	}
-	p, err := r.set.Get(Topic, 0)
+	p, err := r.set.Get(OffsetsTopic, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,11 +138,11 @@ func TestDeposedCoordinatorServesNoRequests(t *testing.T) {
 	if a := r.wait(r.begin("g", commit(6))); !errors.Is(a.err, ErrNotCoordinator) {
 		t.Errorf("commit: %v", a.err)
 	}
-	if err := r.View("g", func(*group.Group) {}); !errors.Is(err, ErrNotCoordinator) {
+	if err := r.WithGroup("g", func(*group.Group) {}); !errors.Is(err, ErrNotCoordinator) {
 		t.Errorf("view: %v", err)
 	}
 	s := (*r.shards.Load())[0]
-	if _, err := s.part.AppendIn(s.epoch, nil, replica.AppendOptions{}); !errors.As(err, new(*replica.NotLeaderError)) {
+	if _, err := s.part.AppendInEpoch(s.epoch, nil, replica.AppendOptions{}); !errors.As(err, new(*replica.NotLeaderError)) {
 		t.Errorf("append: %v", err)
 	}
 }
@@ -164,14 +164,14 @@ func TestOffsetsOfADeletedTopicAreDropped(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	id := r.topic("doomed", 1, nil)
 	c := commit(5)
-	c.Offsets = append(c.Offsets, group.CommitOffset{Topic: "doomed", Offset: 9, TopicID: id})
+	c.Offsets = append(c.Offsets, group.OffsetToCommit{Topic: "doomed", Offset: 9, TopicID: id})
 	if a := r.callWhenLoaded("g", c); a.err != nil {
 		t.Fatal(a.err)
 	}
 	r.apply(metadata.DeleteTopic{ID: id})
 	r.eventually("the offset is gone", func() bool {
 		there := true
-		_ = r.View("g", func(g *group.Group) { _, there = g.Offset("doomed", 0) })
+		_ = r.WithGroup("g", func(g *group.Group) { _, there = g.Offset("doomed", 0) })
 		return !there
 	})
 	if got := r.offset("g"); got != 5 {
@@ -179,7 +179,7 @@ func TestOffsetsOfADeletedTopicAreDropped(t *testing.T) {
 	}
 	r.register()
 	r.waitActive()
-	_ = r.View("g", func(g *group.Group) {
+	_ = r.WithGroup("g", func(g *group.Group) {
 		if len(g.Offsets()) != 1 {
 			t.Errorf("after loading again: %v", g.Offsets())
 		}
@@ -221,7 +221,7 @@ func TestRequestsForUnknownGroupsLeaveNoState(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	for i := range 100 {
 		id := fmt.Sprint("g", i)
-		if a := r.callWhenLoaded(id, &group.Heartbeat{MemberID: "x", Generation: 1}); a.err == nil {
+		if a := r.callWhenLoaded(id, &group.HeartbeatRequest{MemberID: "x", Generation: 1}); a.err == nil {
 			t.Error("a heartbeat of nobody was accepted")
 		}
 	}
@@ -240,7 +240,7 @@ func TestOversizedRecordFailsOnlyItsOwnWrite(t *testing.T) {
 		t.Fatal(a.err)
 	}
 	m := a.Response.(*group.JoinResponse)
-	s := r.callWhenLoaded("g", &group.Sync{
+	s := r.callWhenLoaded("g", &group.SyncRequest{
 		MemberID: m.MemberID, Generation: m.Generation, Assignments: []group.Assignment{{MemberID: m.MemberID, Data: make([]byte, 1000)}},
 	})
 	if !errors.As(s.err, new(*batch.TooLargeError)) {
@@ -303,7 +303,7 @@ func TestConcurrentCommitsKeepTheirOrder(t *testing.T) {
 func TestOffsetsTopicRecordsMatchKafka(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	id := r.topic("jtx", 1, nil)
-	c := &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Topic: "jtx", TopicID: id, Offset: 6}}}
+	c := &group.CommitRequest{Generation: -1, Retention: -1, Offsets: []group.OffsetToCommit{{Topic: "jtx", TopicID: id, Offset: 6}}}
 	r.wall.Store(0x01a227b97fb5)
 	if a := r.callWhenLoaded("g-consumer", c); a.err != nil {
 		t.Fatal(a.err)
@@ -327,7 +327,7 @@ func TestOffsetsTopicRecordsMatchKafka(t *testing.T) {
 // batches reads the offsets topic.
 func (r *fixture) batches() []batch.Batch {
 	r.t.Helper()
-	p, err := r.set.Get(Topic, 0)
+	p, err := r.set.Get(OffsetsTopic, 0)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -342,7 +342,7 @@ func (r *fixture) batches() []batch.Batch {
 	}
 	var all []batch.Batch
 	for len(set) > 0 {
-		b, rest, err := batch.Next(set)
+		b, rest, err := batch.SplitFirst(set)
 		if err != nil {
 			r.t.Fatal(err)
 		}
@@ -371,7 +371,7 @@ func TestClockJumpExpiresNoOffsets(t *testing.T) {
 func TestOffsetWithAPendingCommitDoesNotExpire(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	r.callWhenLoaded("g", commit(5))
-	if a := r.callWhenLoaded("g", &group.TxnCommit{Producer: group.Producer{ID: 7}, Generation: -1, Offsets: commit(9).Offsets}); a.err != nil {
+	if a := r.callWhenLoaded("g", &group.TxnCommitRequest{Producer: group.Producer{ID: 7}, Generation: -1, Offsets: commit(9).Offsets}); a.err != nil {
 		t.Fatal(a.err)
 	}
 	r.wall.Add(2 * time.Hour.Milliseconds())

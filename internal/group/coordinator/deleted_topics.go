@@ -20,7 +20,7 @@ import (
 
 // The offsets of a deleted topic are removed, so that a recreated topic does not inherit them.
 // Before that, they are saved with the topic's retained logs, so that an undelete can restore them.
-// Meanwhile their topic id hides them from clients (see OffsetBelongsTo). If the coordinator fails
+// Meanwhile their topic id hides them from clients (see OffsetBelongsToTopic). If the coordinator fails
 // in between, the next one finds the offsets and saves them.
 //
 // All this happens in the background, when clients may already commit offsets in a new topic of the
@@ -66,7 +66,7 @@ func (c *Coordinator) topicsDeleted(topics []*metadata.Topic) {
 	withoutID := map[uuid.UUID][]*wire.PbRetainedOffset{}
 	c.dropOffsets(func(g *group.Group) (gone []group.CommittedOffset) {
 		for _, t := range topics {
-			offsets := g.OffsetsStoredByName(t)
+			offsets := g.OffsetsWithoutTopicID(t)
 			gone, withoutID[t.ID] = append(gone, offsets...), appendRetained(withoutID[t.ID], g.ID(), offsets)
 		}
 		return gone
@@ -78,13 +78,13 @@ func (c *Coordinator) topicsDeleted(topics []*metadata.Topic) {
 }
 
 // findDeletedTopics looks for the offsets of deleted topics after a load. It drops those that
-// OffsetBelongsTo cannot hide, because the record of an offset with its own retention time has no
+// OffsetBelongsToTopic cannot hide, because the record of an offset with its own retention time has no
 // topic id.
 func (s *shard) findDeletedTopics() {
 	im, unknown := s.c.set.Image(), map[uuid.UUID]string{}
 	s.dropOffsets(func(g *group.Group) (gone []group.CommittedOffset) {
 		g.VisitOffsets(func(o group.CommittedOffset) {
-			if t, _ := im.Topic(o.Topic); !o.BelongsTo(t) {
+			if t, _ := im.Topic(o.Topic); !o.BelongsToTopic(t) {
 				unknown[o.TopicID] = o.Topic
 			} else if t == nil && o.ExpireTime >= 0 {
 				gone = append(gone, o)
@@ -112,12 +112,12 @@ func (c *Coordinator) dropOffsets(choose func(*group.Group) []group.CommittedOff
 }
 
 func (s *shard) dropOffsets(choose func(*group.Group) []group.CommittedOffset) {
-	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
+	s.decideForEachGroup(func(e *groupEntry, now group.ClockReading) group.Decision {
 		gone := choose(e.Group)
 		if len(gone) == 0 {
 			return group.Decision{}
 		}
-		return e.Decide(now, 0, &group.DropOffsets{Offsets: gone, Deleted: true})
+		return e.Decide(now, 0, &group.DropOffsetsRequest{Offsets: gone, Deleted: true})
 	})
 }
 
@@ -176,7 +176,7 @@ func (c *Coordinator) offsetsIn(ctx context.Context, topics map[uuid.UUID]delete
 	visit := func(g *group.Group) {
 		for id, t := range topics {
 			f := found[id]
-			offsets, producers, writing := g.OffsetsIn(t.name, id)
+			offsets, producers, writing := g.OffsetsForTopicID(t.name, id)
 			if len(offsets) > 0 {
 				f.byGroup[g.ID()], f.retained = offsets, appendRetained(f.retained, g.ID(), offsets)
 			}
@@ -185,7 +185,7 @@ func (c *Coordinator) offsetsIn(ctx context.Context, topics map[uuid.UUID]delete
 		for _, p := range sharePartitionsWithState(g) {
 			if found[p.Topic] != nil {
 				key := share.Key{Group: g.ID(), TopicPartition: p.TopicPartition}
-				states = append(states, share.Op{Kind: share.OpSummary, Key: key})
+				states = append(states, share.Op{Kind: share.OpReadSummary, Key: key})
 			}
 		}
 	}
@@ -197,7 +197,7 @@ func (c *Coordinator) offsetsIn(ctx context.Context, topics map[uuid.UUID]delete
 	if len(states) == 0 {
 		return found, shards, nil
 	}
-	for i, r := range c.states.Do(ctx, states...) {
+	for i, r := range c.states.ApplyOps(ctx, states...) {
 		if r.Err != nil {
 			return nil, 0, r.Err
 		}
@@ -214,7 +214,7 @@ func (c *Coordinator) offsetsIn(ctx context.Context, topics map[uuid.UUID]delete
 
 // visitAll visits every group of an active shard, also one that has only uncommitted offsets.
 func (s *shard) visitAll(visit func(*group.Group)) (active bool) {
-	s.decideForEachGroup(func(e *groupEntry, _ group.Now) group.Decision {
+	s.decideForEachGroup(func(e *groupEntry, _ group.ClockReading) group.Decision {
 		visit(e.Group)
 		return group.Decision{}
 	})
@@ -244,14 +244,14 @@ func (c *Coordinator) SaveDeletedTopicOffsets(ctx context.Context, id uuid.UUID,
 	return shards, found[id].producers, c.saveDeleted(ctx, id, found[id].retained)
 }
 
-// AssignedGroups returns the groups for which group.Group.IsAssigned holds.
-func (c *Coordinator) AssignedGroups(topic string) (ids []string) {
+// GroupsAssignedToTopic returns the groups for which group.Group.HasClassicAssignment holds.
+func (c *Coordinator) GroupsAssignedToTopic(topic string) (ids []string) {
 	for _, s := range *c.shards.Load() {
 		if s == nil {
 			continue
 		}
 		s.visitAll(func(g *group.Group) {
-			if g.IsAssigned(topic) {
+			if g.HasClassicAssignment(topic) {
 				ids = append(ids, g.ID())
 			}
 		})
@@ -271,7 +271,7 @@ func (c *Coordinator) RestoreOffsets(ctx context.Context, id uuid.UUID, name str
 	for _, o := range offsets {
 		if o.Share {
 			key := share.Key{Group: string(o.Group), Topic: id, Partition: o.Partition}
-			states = append(states, share.Op{Kind: share.OpEnsure, Key: key, Start: o.Offset})
+			states = append(states, share.Op{Kind: share.OpInitializeIfAbsent, Key: key, Start: o.Offset})
 			continue
 		}
 		restored, err := restoredOffset(o, id, name)
@@ -282,12 +282,12 @@ func (c *Coordinator) RestoreOffsets(ctx context.Context, id uuid.UUID, name str
 	}
 	const maxCommits = 64
 	groups := slices.Collect(maps.Keys(byGroup))
-	err := tasks.UntilError(maxCommits, len(groups), func(i int) error {
-		_, err := c.CallAndWait(groups[i], &group.RestoreOffsets{Offsets: byGroup[groups[i]]})
+	err := tasks.RunParallelUntilError(maxCommits, len(groups), func(i int) error {
+		_, err := c.CallAndWait(groups[i], &group.RestoreOffsetsRequest{Offsets: byGroup[groups[i]]})
 		return err
 	})
 	if len(states) > 0 {
-		for _, r := range c.states.Do(ctx, states...) {
+		for _, r := range c.states.ApplyOps(ctx, states...) {
 			err = cmp.Or(err, r.Err)
 		}
 	}

@@ -67,7 +67,7 @@ func TestLoadedOffsetWithoutTopicIDIsRemovedWithItsTopic(t *testing.T) {
 	r.register()
 	r.eventually("the offset is loaded", func() bool {
 		var loaded bool
-		err := r.View("g", func(g *group.Group) { o, ok := g.Offset("t", 0); loaded = ok && o.TopicID.IsZero() })
+		err := r.WithGroup("g", func(g *group.Group) { o, ok := g.Offset("t", 0); loaded = ok && o.TopicID.IsZero() })
 		return err == nil && loaded
 	})
 	r.apply(metadata.DeleteTopic{ID: old.ID})

@@ -37,7 +37,7 @@ type logStarts struct {
 // deleted topic.
 func (l logStarts) isOutOfLog(o group.CommittedOffset) bool {
 	t, exists := l.im.Topic(o.Topic)
-	if !exists || !OffsetBelongsTo(t, &o.Offset) || uint(o.Partition) >= uint(len(t.Partitions)) {
+	if !exists || !OffsetBelongsToTopic(t, &o.Offset) || uint(o.Partition) >= uint(len(t.Partitions)) {
 		return true
 	}
 	return o.Offset.Offset < l.of[o.TopicPartition]
@@ -54,7 +54,7 @@ func (l logStarts) retains(o group.CommittedOffset) bool {
 // become long-lived.
 func (s *shard) logStartsPastRetention(ctx context.Context, policy group.RetentionPolicy) logStarts {
 	starts := logStarts{im: s.c.set.Image(), of: map[group.TopicPartition]int64{}}
-	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
+	s.decideForEachGroup(func(e *groupEntry, now group.ClockReading) group.Decision {
 		e.OffsetsPastRetention(policy, func(o group.CommittedOffset) { starts.of[o.TopicPartition] = lag.Unknown })
 		return e.MarkLongLived(now, policy)
 	})
@@ -85,13 +85,13 @@ type dormantGroup struct {
 // dormantGroups lists the dormant groups that are known to keep an offset. An unknown log start
 // therefore causes no eviction.
 func (s *shard) dormantGroups(policy group.RetentionPolicy, starts logStarts) (all []dormantGroup) {
-	s.decideForEachGroup(func(e *groupEntry, _ group.Now) group.Decision {
+	s.decideForEachGroup(func(e *groupEntry, _ group.ClockReading) group.Decision {
 		retained := false
-		if e.Dormant(policy) {
+		if e.IsDormant(policy) {
 			e.OffsetsPastRetention(policy, func(o group.CommittedOffset) { retained = retained || starts.retains(o) })
 		}
 		if retained {
-			all = append(all, dormantGroup{e.ID(), e.Committer(), e.LastUsedMs()})
+			all = append(all, dormantGroup{e.ID(), e.LastCommitterHash(), e.LastUsedMs()})
 		}
 		return group.Decision{}
 	})

@@ -21,10 +21,10 @@ func newDefaultFixture(t *testing.T) *fixture {
 }
 
 // commitIn commits an offset in partition 0 of a topic, on behalf of the caller in c.
-func (r *fixture) commitIn(id, topic string, offset int64, c group.Commit) {
+func (r *fixture) commitIn(id, topic string, offset int64, c group.CommitRequest) {
 	r.t.Helper()
 	t, _ := r.im.Topic(topic)
-	c.Retention, c.Offsets = -1, []group.CommitOffset{{Topic: topic, TopicID: t.ID, Offset: offset, LeaderEpoch: -1}}
+	c.Retention, c.Offsets = -1, []group.OffsetToCommit{{Topic: topic, TopicID: t.ID, Offset: offset, LeaderEpoch: -1}}
 	if c.MemberID == "" {
 		c.Generation = -1
 	}
@@ -57,7 +57,7 @@ func (r *fixture) trim(offset int64) {
 func (r *fixture) wantTopics(id string, want ...string) {
 	r.t.Helper()
 	var got []string
-	err := r.View(id, func(g *group.Group) { got = slices.Sorted(g.CommittedTopics()) })
+	err := r.WithGroup(id, func(g *group.Group) { got = slices.Sorted(g.CommittedTopics()) })
 	if err != nil || !slices.Equal(got, want) {
 		r.t.Errorf("group %s has offsets in %v, want %v: %v", id, got, want, err)
 	}
@@ -69,11 +69,11 @@ func TestLongLivedGroupKeepsOffsetsWithinTheLog(t *testing.T) {
 	r.apply(metadata.CreateTopic{ID: newID(t), Name: "silent", Partitions: [][]metadata.BrokerID{{2}}})
 	r.topic("quiet", 1, nil)
 	r.produce(0, 1, 2, 3, 4, 5)
-	r.commitIn("g", "quiet", 0, group.Commit{})
-	r.commitIn("g", "silent", 1, group.Commit{})
+	r.commitIn("g", "quiet", 0, group.CommitRequest{})
+	r.commitIn("g", "silent", 1, group.CommitRequest{})
 	r.wall.Add((2 * day).Milliseconds())
-	r.commitIn("g", "t", 2, group.Commit{})
-	r.commitIn("trial", "t", 2, group.Commit{})
+	r.commitIn("g", "t", 2, group.CommitRequest{})
+	r.commitIn("trial", "t", 2, group.CommitRequest{})
 	r.register()
 
 	r.expireAfter(30 * day)
@@ -93,27 +93,27 @@ func TestLongLivedGroupKeepsOffsetsWithinTheLog(t *testing.T) {
 
 func TestConfiguredRetentionAlsoAppliesToLongLivedGroups(t *testing.T) {
 	r := newFixture(t, fixtureOptions{static: map[string]string{"offsets.retention.minutes": "10080"}})
-	r.commitIn("g", "t", 0, group.Commit{})
+	r.commitIn("g", "t", 0, group.CommitRequest{})
 	r.wall.Add((2 * day).Milliseconds())
-	r.commitIn("g", "t", 0, group.Commit{})
+	r.commitIn("g", "t", 0, group.CommitRequest{})
 	r.expireAfter(7 * day)
 	r.wantTopics("g")
 }
 
 func TestGroupsWithMembersKeepTheirOffsets(t *testing.T) {
 	subscription := []byte{0, 0, 0, 0, 0, 1, 0, 1, 't'}
-	for name, begin := range map[string]func(*fixture) (member group.Commit, leave group.Request){
-		"classic": func(r *fixture) (group.Commit, group.Request) {
+	for name, begin := range map[string]func(*fixture) (member group.CommitRequest, leave group.Request){
+		"classic": func(r *fixture) (group.CommitRequest, group.Request) {
 			j := join("")
 			j.Protocols[0].Metadata, j.SessionTimeout = subscription, time.Hour
 			a := r.stable("g", j)
-			return group.Commit{MemberID: a.MemberID, Generation: a.Generation},
-				&group.Leave{Members: []group.LeavingMember{{MemberID: a.MemberID}}}
+			return group.CommitRequest{MemberID: a.MemberID, Generation: a.Generation},
+				&group.LeaveRequest{Members: []group.LeavingMember{{MemberID: a.MemberID}}}
 		},
-		"consumer": func(r *fixture) (group.Commit, group.Request) {
+		"consumer": func(r *fixture) (group.CommitRequest, group.Request) {
 			a := r.callWhenLoaded("g", consumerJoin("m", "t")).Response.(*consumer.HeartbeatResponse)
-			return group.Commit{MemberID: "m", Generation: a.Epoch, SupportsMemberEpoch: true},
-				&group.MembershipRequest{Type: group.Consumer, Body: &consumer.Heartbeat{
+			return group.CommitRequest{MemberID: "m", Generation: a.Epoch, SupportsMemberEpoch: true},
+				&group.MembershipRequest{Type: group.TypeConsumer, Body: &consumer.HeartbeatRequest{
 					MemberID: "m", Epoch: -1,
 				}}
 		},
@@ -125,9 +125,9 @@ func TestGroupsWithMembersKeepTheirOffsets(t *testing.T) {
 				t.Helper()
 				r.wantTopics("g", "old", "t")
 				term, _ := r.RetentionPolicy()
-				_ = r.View("g", func(g *group.Group) { // wantTopics has reported the error
-					if g.Dormant(term) != dormant || !slices.Equal(g.FormerTopics(term), former) {
-						t.Errorf("dormant: %t, former topics: %v", g.Dormant(term), g.FormerTopics(term))
+				_ = r.WithGroup("g", func(g *group.Group) { // wantTopics has reported the error
+					if g.IsDormant(term) != dormant || !slices.Equal(g.NoLongerConsumedTopics(term), former) {
+						t.Errorf("dormant: %t, former topics: %v", g.IsDormant(term), g.NoLongerConsumedTopics(term))
 					}
 				})
 			}
@@ -154,10 +154,10 @@ func TestEvictionSparesOtherUsersAndIsReported(t *testing.T) {
 	r := newDefaultFixture(t)
 	r.produce(0, 1, 2, 3)
 	for range 2 {
-		r.commitIn("modest", "t", 1, group.Commit{Committer: 1})
+		r.commitIn("modest", "t", 1, group.CommitRequest{Committer: 1})
 		for i := range maxDormantGroups + 1 {
 			r.wall.Add(1)
-			r.commitIn(fmt.Sprint("g", i), "t", 1, group.Commit{Committer: 2})
+			r.commitIn(fmt.Sprint("g", i), "t", 1, group.CommitRequest{Committer: 2})
 		}
 		r.wall.Add((2 * day).Milliseconds())
 	}

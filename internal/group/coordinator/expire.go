@@ -24,11 +24,11 @@ const (
 // offsets.retention.minutes that is in effect.
 func (c *Coordinator) RetentionPolicy() (group.RetentionPolicy, time.Duration) {
 	im := c.set.Image()
-	layers := c.set.Layers(im, "")
+	layers := c.set.ConfigLayers(im, "")
 	const option = "offsets.retention.minutes"
 	retention := layers.BrokerDuration(option)
 	policy := group.RetentionPolicy{
-		CutoffMs: c.cutoff(retention).UnixMilli(), CutoffFor: c.cutoff, KeepLongLived: !layers.SetOnAllBrokers(option),
+		CutoffMs: c.cutoff(retention).UnixMilli(), CutoffFor: c.cutoff, KeepLongLived: !layers.IsSetOnAllBrokers(option),
 	}
 	if r := metadata.RestoreOf(im); r != nil {
 		policy.RestoredMs = r.GroupsMillis
@@ -67,13 +67,13 @@ func (s *shard) expireOffsets(ctx context.Context) (begun []expiry) {
 		evictions = chooseEvictions(s.dormantGroups(policy, starts), maxDormantGroups)
 		policy.OutOfLog = starts.isOutOfLog
 	}
-	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
+	s.decideForEachGroup(func(e *groupEntry, now group.ClockReading) group.Decision {
 		s.mu.tickets++
-		own, evicted := policy, evictions[e.ID()] && e.Dormant(policy) // its consumers may just have returned
+		own, evicted := policy, evictions[e.ID()] && e.IsDormant(policy) // its consumers may just have returned
 		if evicted {
 			own.KeepLongLived = false
 		}
-		d := e.Expire(now, s.mu.tickets, own)
+		d := e.ExpireOffsets(now, s.mu.tickets, own)
 		if d.Write != 0 {
 			x := expiry{e.ID(), make(chan group.Response, 1), evicted}
 			s.mu.calls[s.mu.tickets] = func(a group.Response, _ error) { x.resp <- a }
@@ -112,17 +112,17 @@ func (c *Coordinator) recordExpiries(ctx context.Context, begun []expiry) {
 func (c *Coordinator) recordExpiry(x expiry, lags []Lag) {
 	id, cause := x.group, ""
 	if x.evicted {
-		cause = "; it was evicted because its partition of " + Topic + " has too many dormant groups"
+		cause = "; it was evicted because its partition of " + OffsetsTopic + " has too many dormant groups"
 	}
-	e := kctlmsg.Event{Kind: kctlmsg.EventBroker, Name: "offsets-expired", Subject: "group " + id, Group: id}
+	e := kctlmsg.Event{Kind: kctlmsg.EventKindBroker, Name: "offsets-expired", Subject: "group " + id, Group: id}
 	var offsets []string
 	records, known := int64(0), true
 	for _, l := range lags {
-		if l.Known && l.Position().Unread() == 0 {
+		if l.Known && l.Position().UnreadCount() == 0 {
 			continue
 		}
 		if known = known && l.Known; known {
-			records += l.Position().Unread()
+			records += l.Position().UnreadCount()
 		}
 		if len(offsets) < maxOffsetsInEvent {
 			e.Names = slices.Compact(append(e.Names, kctlmsg.EventResource{Type: int8(acl.Topic), Name: l.Topic}))

@@ -47,7 +47,7 @@ type fixtureOptions struct {
 
 func newFixture(t *testing.T, o fixtureOptions) *fixture {
 	t.Helper()
-	r := &fixture{t: t, im: metadata.Empty(), feed: make(replicatest.Updates, 100)}
+	r := &fixture{t: t, im: metadata.EmptyImage(), feed: make(replicatest.Updates, 100)}
 	r.wall.Store(1_700_000_000_000)
 	r.dirs = replicatest.OpenDirs(t, storage.DirsOptions{
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.OnLogSynced(l) },
@@ -66,7 +66,7 @@ func newFixture(t *testing.T, o fixtureOptions) *fixture {
 		configs["karst.durability"] = "fsync"
 	}
 	maps.Copy(configs, o.configs)
-	r.topic(Topic, 1, configs)
+	r.topic(OffsetsTopic, 1, configs)
 	r.topic("t", 4, nil)
 	c := config.Groups{
 		MinSession: time.Millisecond, MaxSession: time.Hour, MaxSize: 100, MaxMetadataBytes: 4096,
@@ -115,7 +115,7 @@ func (r *fixture) topic(name string, partitions int, configs map[string]string) 
 
 // log is the log of the offsets topic.
 func (r *fixture) log() *commitlog.Log {
-	l, ok := r.dirs.Get(files.TopicPartition{Topic: Topic})
+	l, ok := r.dirs.Get(files.TopicPartition{Topic: OffsetsTopic})
 	if !ok {
 		r.t.Fatal("no log")
 	}
@@ -175,7 +175,7 @@ func (r *fixture) wantPending(what string, c chan callResult) {
 // waitActive waits until groups are served in the newest epoch.
 func (r *fixture) waitActive() {
 	r.t.Helper()
-	r.eventually("the partition is loaded", func() bool { return r.View("g", func(*group.Group) {}) == nil })
+	r.eventually("the partition is loaded", func() bool { return r.WithGroup("g", func(*group.Group) {}) == nil })
 }
 
 func (r *fixture) eventually(what string, ok func() bool) {
@@ -187,7 +187,7 @@ func (r *fixture) eventually(what string, ok func() bool) {
 func (r *fixture) offset(id string) int64 {
 	r.t.Helper()
 	at := int64(-1)
-	err := r.View(id, func(g *group.Group) {
+	err := r.WithGroup(id, func(g *group.Group) {
 		if o, ok := g.Offset("t", 0); ok {
 			at = o.Offset
 		}
@@ -199,21 +199,21 @@ func (r *fixture) offset(id string) int64 {
 }
 
 func (r *fixture) state(id string) (st group.State, members int) {
-	if err := r.View(id, func(g *group.Group) { st, members = g.State(), g.MemberCount() }); err != nil {
+	if err := r.WithGroup(id, func(g *group.Group) { st, members = g.State(), g.MemberCount() }); err != nil {
 		r.t.Fatal(err)
 	}
 	return st, members
 }
 
 // commit returns a commit of t-0 by a non-member.
-func commit(offset int64) *group.Commit {
-	return &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Topic: "t", Offset: offset, LeaderEpoch: -1}}}
+func commit(offset int64) *group.CommitRequest {
+	return &group.CommitRequest{Generation: -1, Retention: -1, Offsets: []group.OffsetToCommit{{Topic: "t", Offset: offset, LeaderEpoch: -1}}}
 }
 
 // join returns the JoinGroup request of an old client, which needs no second request for its member
 // id.
-func join(member string) *group.Join {
-	return &group.Join{
+func join(member string) *group.JoinRequest {
+	return &group.JoinRequest{
 		MemberID: member, ClientID: "c", ProtocolType: "consumer", Protocols: []group.Protocol{{Name: "range", Metadata: []byte("m")}},
 		SessionTimeout: time.Minute, RebalanceTimeout: time.Minute, MemberIDSuffix: "fresh",
 	}
@@ -221,14 +221,14 @@ func join(member string) *group.Join {
 
 // stable creates a group with one member and its assignment, and returns the member's JoinGroup
 // response.
-func (r *fixture) stable(id string, j *group.Join) *group.JoinResponse {
+func (r *fixture) stable(id string, j *group.JoinRequest) *group.JoinResponse {
 	r.t.Helper()
 	a := r.callWhenLoaded(id, j)
 	if a.err != nil {
 		r.t.Fatal(a.err)
 	}
 	joined := a.Response.(*group.JoinResponse)
-	s := r.begin(id, &group.Sync{
+	s := r.begin(id, &group.SyncRequest{
 		MemberID: joined.MemberID, Generation: joined.Generation,
 		Assignments: []group.Assignment{{MemberID: joined.MemberID, Data: []byte("all")}},
 	})

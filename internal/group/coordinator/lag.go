@@ -31,7 +31,7 @@ type LagQuery struct {
 	Topic       string
 	Partition   int32
 	Offset      int64 // -1: the log start
-	UnseenEpoch int32 // see UnseenEpochOf
+	UnseenEpoch int32 // see UnreadLeaderEpoch
 
 	ShareGroup  string // see kctlmsg.LagQuery
 	ResetMs     int64
@@ -62,12 +62,12 @@ type LagResult struct {
 // PositionAt returns the position of a group at the offset that was measured. d.Known must be true.
 func (d LagResult) PositionAt(offset int64) lag.Position {
 	unknown := new(int64(lag.Unknown))
-	p := lag.At(*cmp.Or(d.RewindTo, &offset), *cmp.Or(d.Start, unknown), d.End)
+	p := lag.NewPosition(*cmp.Or(d.RewindTo, &offset), *cmp.Or(d.Start, unknown), d.End)
 	p.Queue = lag.NewShareQueue(d.Deferred)
 	if d.Next != nil {
 		p.Next.Offset = *d.Next
 	}
-	if p.Searching() && (d.Producer != nil || d.Timestamp >= 0) {
+	if p.NeedsNextRecordSearch() && (d.Producer != nil || d.Timestamp >= 0) {
 		p.Next.Found, p.Next.Timestamp, p.Next.Producer = true, d.Timestamp, *cmp.Or(d.Producer, unknown)
 	}
 	return p
@@ -92,15 +92,15 @@ func (l Lag) Position() lag.Position {
 	return p
 }
 
-// Lag measures a group's lag in each partition with a committed offset, in order. It returns the same errors as View. It may
+// MeasureGroupLag measures a group's lag in each partition with a committed offset, in order. It returns the same errors as WithGroup. It may
 // ask other brokers for partitions that they lead.
-func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
+func (c *Coordinator) MeasureGroupLag(ctx context.Context, id string) ([]Lag, error) {
 	var offsets []group.CommittedOffset
 	var shared []share.PartitionOffset
-	err := c.View(id, func(g *group.Group) { offsets, shared = g.Offsets(), SharePartitions(g) })
+	err := c.WithGroup(id, func(g *group.Group) { offsets, shared = g.Offsets(), SharePartitions(g) })
 	out := c.unmeasuredLags(offsets)
 	if len(shared) > 0 {
-		out, err = c.ShareLags(ctx, id, shared)
+		out, err = c.ShareStartOffsets(ctx, id, shared)
 	}
 	if err != nil {
 		return nil, err
@@ -112,10 +112,10 @@ func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 func (c *Coordinator) unmeasuredLags(offsets []group.CommittedOffset) []Lag {
 	out, im := make([]Lag, 0, len(offsets)), c.set.Image()
 	for _, o := range offsets {
-		if t, _ := im.Topic(o.Topic); OffsetBelongsTo(t, &o.Offset) {
+		if t, _ := im.Topic(o.Topic); OffsetBelongsToTopic(t, &o.Offset) {
 			at := LagQuery{
 				Topic: o.Topic, Partition: o.Partition,
-				Offset: c.ResumeOffset(o.Partition, &o.Offset), UnseenEpoch: UnseenEpochOf(&o.Offset),
+				Offset: c.ResumeOffset(o.Partition, &o.Offset), UnseenEpoch: UnreadLeaderEpoch(&o.Offset),
 			}
 			out = append(out, Lag{LagQuery: at, Committed: time.UnixMilli(o.CommitTime)})
 		}
@@ -135,7 +135,7 @@ func (c *Coordinator) MeasureLags(ctx context.Context, lags []Lag) {
 			continue
 		}
 		if leader := t.Partitions[l.Partition].Leader; leader == c.self {
-			l.LagResult = c.MeasureLag(l.LagQuery)
+			l.LagResult = c.MeasureLocalLag(l.LagQuery)
 		} else if leader >= 0 && c.remote != nil {
 			elsewhere[leader] = append(elsewhere[leader], i)
 		}
@@ -157,23 +157,23 @@ func (c *Coordinator) MeasureLags(ctx context.Context, lags []Lag) {
 	wg.Wait()
 }
 
-// MeasureLag returns how far an offset is from the end of a partition that this broker leads. For any
+// MeasureLocalLag returns how far an offset is from the end of a partition that this broker leads. For any
 // other partition the result is unknown.
-func (c *Coordinator) MeasureLag(p LagQuery) LagResult {
+func (c *Coordinator) MeasureLocalLag(p LagQuery) LagResult {
 	part, err := c.set.Get(p.Topic, p.Partition)
 	if err != nil {
 		return LagResult{}
 	}
-	ends, err := part.ConfirmedEnds(-1)
+	ends, err := part.ConfirmedOffsetBounds(-1)
 	if err != nil {
 		return LagResult{}
 	}
-	at := lag.At(part.ResumeOffset(p.Offset, p.UnseenEpoch), ends.Start, ends.HighWatermark)
+	at := lag.NewPosition(part.ResumeOffset(p.Offset, p.UnseenEpoch), ends.Start, ends.HighWatermark)
 	waits := c.skipRetries(p, &at)
 	searchLog(part, &at, ends.Stable)
 	d := LagResult{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
-		Deferred: waits, OutOfRangeBelow: part.OutOfRangeBelow(),
+		Deferred: waits, OutOfRangeBelow: part.OutOfRangeFetchEnd(),
 		Skipped: part.CountSkippedOffsets(p.PassedFrom, p.PassedTo),
 	}
 	if p.NewGroup != "" && c.queues != nil {
@@ -196,10 +196,10 @@ func (c *Coordinator) MeasureLag(p LagQuery) LagResult {
 func searchLog(part *replica.Partition, at *lag.Position, stable int64) {
 	const firstRead, laterReads = 512, 64 << 10
 	txns := abortedTxns{part: part, stable: stable}
-	for size, read := firstRead, 0; at.Searching() && read < lag.SearchBytes; size = laterReads {
+	for size, read := firstRead, 0; at.NeedsNextRecordSearch() && read < lag.MaxNextRecordSearchBytes; size = laterReads {
 		later := size == laterReads
 		batches, err := part.PeekBatches(at.Next.Offset, size, later)
-		if err != nil || !at.Scan(batches, txns.contain) && later {
+		if err != nil || !at.ScanForNextRecord(batches, txns.contain) && later {
 			return
 		}
 		read += len(batches)

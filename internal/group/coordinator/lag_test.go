@@ -40,7 +40,7 @@ func (r *fixture) wallNow() time.Time { return time.UnixMilli(r.wall.Load()) }
 // lag returns the lag, in records and in time, of each partition in which a group has an offset.
 func (r *fixture) lag(id string) (out []measured) {
 	r.t.Helper()
-	lags, err := r.Lag(context.Background(), id)
+	lags, err := r.MeasureGroupLag(context.Background(), id)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -66,9 +66,9 @@ type measured struct {
 
 func (r *fixture) commitAt(id string, offsets ...int64) {
 	r.t.Helper()
-	c := &group.Commit{Generation: -1, Retention: -1}
+	c := &group.CommitRequest{Generation: -1, Retention: -1}
 	for p, o := range offsets {
-		c.Offsets = append(c.Offsets, group.CommitOffset{Topic: "t", Partition: int32(p), Offset: o, LeaderEpoch: -1})
+		c.Offsets = append(c.Offsets, group.OffsetToCommit{Topic: "t", Partition: int32(p), Offset: o, LeaderEpoch: -1})
 	}
 	if a := r.callWhenLoaded(id, c); a.err != nil {
 		r.t.Fatal(a.err)
@@ -129,7 +129,7 @@ func TestLagOfPartitionsLedByOtherBrokers(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(t)}})
 	r.apply(metadata.CreateTopic{ID: newID(t), Name: "far", Partitions: [][]metadata.BrokerID{{2}}})
-	commitFar := &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Topic: "far", Offset: 4, LeaderEpoch: -1}}}
+	commitFar := &group.CommitRequest{Generation: -1, Retention: -1, Offsets: []group.OffsetToCommit{{Topic: "far", Offset: 4, LeaderEpoch: -1}}}
 	if a := r.callWhenLoaded("g", commitFar); a.err != nil {
 		t.Fatal(a.err)
 	}

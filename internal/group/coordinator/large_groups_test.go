@@ -13,17 +13,17 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func wideCommit(topic string, from, n int32) *group.Commit {
-	c := &group.Commit{Generation: -1, Retention: -1}
+func wideCommit(topic string, from, n int32) *group.CommitRequest {
+	c := &group.CommitRequest{Generation: -1, Retention: -1}
 	for p := range n {
-		c.Offsets = append(c.Offsets, group.CommitOffset{Topic: topic, Partition: from + p, Offset: 7})
+		c.Offsets = append(c.Offsets, group.OffsetToCommit{Topic: topic, Partition: from + p, Offset: 7})
 	}
 	return c
 }
 
 func (r *fixture) offsetCount(id string) (n int) {
 	r.waitActive()
-	if err := r.View(id, func(g *group.Group) { n = len(g.Offsets()) }); err != nil {
+	if err := r.WithGroup(id, func(g *group.Group) { n = len(g.Offsets()) }); err != nil {
 		r.t.Fatal(err)
 	}
 	return n
@@ -35,7 +35,7 @@ func TestLargeGroupsAreStoredAndLoaded(t *testing.T) {
 	classic.Protocols[0].Metadata = make([]byte, 2<<20)
 	r.stable("classic", classic)
 	modern := consumerJoin("m", "t")
-	beat := modern.(*group.MembershipRequest).Body.(*consumer.Heartbeat)
+	beat := modern.(*group.MembershipRequest).Body.(*consumer.HeartbeatRequest)
 	for i := range 6000 {
 		beat.Topics = append(beat.Topics, fmt.Sprintf("%0200d", i))
 	}
@@ -57,7 +57,7 @@ func TestLargeGroupsAreStoredAndLoaded(t *testing.T) {
 func TestOffsetDeletionCanSpanSeveralBatches(t *testing.T) {
 	for name, remove := range map[string]func(*fixture){
 		"with the group": func(r *fixture) {
-			if err := r.callWhenLoaded("g", &group.Delete{}).err; err != nil || r.offsetCount("g") > 0 {
+			if err := r.callWhenLoaded("g", &group.DeleteRequest{}).err; err != nil || r.offsetCount("g") > 0 {
 				r.t.Fatalf("%v, with %d offsets left", err, r.offsetCount("g"))
 			}
 		},
@@ -96,7 +96,7 @@ func TestOversizedWriteIsReportedForItsGroupUntilLimitIsLifted(t *testing.T) {
 		t.Fatalf("reported: %+v", f)
 	}
 	r.apply(metadata.SetConfigs{
-		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: Topic}, Delete: []string{"max.message.bytes"},
+		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: OffsetsTopic}, Delete: []string{"max.message.bytes"},
 	})
 	if err := r.callWhenLoaded("sink", wideCommit("t", 0, 100)).err; err != nil || len(r.failures.Failures()) > 0 {
 		t.Errorf("%v; reported: %+v", err, r.failures.Failures())

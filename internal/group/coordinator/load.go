@@ -20,8 +20,8 @@ var errSlowLoad = errors.New("the partition is still being read, or its latest r
 
 // load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {
-	work := taskhealth.Task{Kind: taskhealth.GroupCoordinator, Topic: Topic, Partition: s.part.Index()}
-	work.Owner = taskhealth.While(func() bool { return !s.leaderEpochEnded() })
+	work := taskhealth.Task{Kind: taskhealth.KindGroupCoordinator, Topic: OffsetsTopic, Partition: s.part.Index()}
+	work.Owner = taskhealth.OwnerWhile(func() bool { return !s.leaderEpochEnded() })
 	defer s.c.failures.Report(work, nil)
 	firstAttempt := work // groups also wait during the first attempt, before any failure
 	firstAttempt.Grace = taskhealth.FailoverGrace
@@ -35,7 +35,7 @@ func (s *shard) load(ctx context.Context) {
 		s.c.failures.Report(work, err)
 		s.c.metrics.loadFailures.Inc()
 		s.c.logger.Error("cannot load an offsets topic partition, so its groups are unavailable; will retry",
-			"topic", Topic, "partition", s.part.Index(), "err", err)
+			"topic", OffsetsTopic, "partition", s.part.Index(), "err", err)
 		if !timeutil.Sleep(ctx.Done(), loadRetryDelay) {
 			return
 		}
@@ -49,7 +49,7 @@ func (s *shard) leaderEpochEnded() bool {
 }
 
 func (s *shard) loadOnce(ctx context.Context) error {
-	ends, err := s.part.Ends(s.epoch)
+	ends, err := s.part.OffsetBounds(s.epoch)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	s.c.metrics.observeLoad(time.Since(began), l.records)
 	if l.corrupt > 0 {
 		s.c.logger.Warn("skipped unreadable group records; some committed offsets or group state may be lost",
-			"topic", Topic, "partition", s.part.Index(), "records", l.corrupt)
+			"topic", OffsetsTopic, "partition", s.part.Index(), "records", l.corrupt)
 	}
 	s.c.logger.Debug("groups of a partition are loaded", "partition", s.part.Index(), "epoch", int32(s.epoch),
 		"groups", len(l.groups), "records", l.records)
@@ -90,12 +90,12 @@ func (s *shard) activate(groups map[string]*group.Group) {
 	}
 	s.mu.phase = phaseActive
 	for _, g := range groups {
-		g.Resume(now)
+		g.ResumeAsCoordinator(now)
 		if g.IsRemovable() {
 			continue
 		}
 		e := s.addLocked(g)
-		for _, producer := range g.PendingProducers() {
+		for _, producer := range g.ProducersWithPendingOffsets() {
 			s.mu.pending.add(producer, e)
 		}
 		if when, ok := g.NextDeadline(); ok {
@@ -143,7 +143,7 @@ func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error
 	found := map[string][]group.CommittedOffset{}
 	for id, g := range l.groups {
 		for _, o := range g.Offsets() {
-			if OffsetBelongsTo(topic, &o.Offset) {
+			if OffsetBelongsToTopic(topic, &o.Offset) {
 				found[id] = append(found[id], o)
 			}
 		}

@@ -25,7 +25,7 @@ func (r *fixture) put(o batch.BuilderOptions, recs ...batch.Record) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	p, err := r.set.Get(Topic, 0)
+	p, err := r.set.Get(OffsetsTopic, 0)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func TestLoadAppliesOnlyCommittedAndReadableRecords(t *testing.T) {
 		r.put(batch.BuilderOptions{HasProducer: true, ProducerID: pid, Transactional: true}, recs...)
 	}
 	end := func(pid int64, commit bool) {
-		b := batch.EndTxnMarker(batch.Marker{ProducerID: pid, Commit: commit, CoordinatorEpoch: 1})
+		b := batch.EndTxnMarker(batch.TxnMarker{ProducerID: pid, Commit: commit, CoordinatorEpoch: 1})
 		_, epoch := (*r.shards.Load())[0].part.Leader()
 		how := commitlog.AppendOptions{Epoch: int32(epoch), Now: time.UnixMilli(r.wall.Load()), Marker: true}
 		if _, err := r.log().Append(b, how); err != nil {
@@ -70,7 +70,7 @@ func TestLoadAppliesOnlyCommittedAndReadableRecords(t *testing.T) {
 	r.register()
 	r.waitActive()
 	got := map[int32]int64{}
-	if err := r.View("g", func(g *group.Group) {
+	if err := r.WithGroup("g", func(g *group.Group) {
 		for _, o := range g.Offsets() {
 			got[o.Partition] = o.Offset.Offset
 		}
@@ -87,7 +87,7 @@ func TestLoadSkipsMarkersThatCompactionHasEmptied(t *testing.T) {
 	r.waitActive()
 	r.put(batch.BuilderOptions{}, record(0, 1))
 	for _, commit := range []bool{true, false} {
-		emptied := batch.WithoutRecords(batch.EndTxnMarker(batch.Marker{ProducerID: 10, Commit: commit}))
+		emptied := batch.WithoutRecords(batch.EndTxnMarker(batch.TxnMarker{ProducerID: 10, Commit: commit}))
 		epoch := int32((*r.shards.Load())[0].epoch)
 		emptied.SetBaseOffset(r.log().End())
 		emptied.SetLeaderEpoch(epoch)
@@ -115,7 +115,7 @@ func TestLoadReadsBatchesLargerThanItsBuffer(t *testing.T) {
 	r.register()
 	r.waitActive()
 	n := 0
-	if err := r.View("g", func(g *group.Group) { n = len(g.Offsets()) }); err != nil || n != 1000 {
+	if err := r.WithGroup("g", func(g *group.Group) { n = len(g.Offsets()) }); err != nil || n != 1000 {
 		t.Errorf("%d offsets, %v", n, err)
 	}
 	if got := r.offset("g"); got != 77 {

@@ -13,7 +13,7 @@ import (
 
 // fillUnseenEpochs sets UnseenEpoch where it cannot be derived from the client's leader epoch. Some
 // clients send no epoch, and some always send 0.
-func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
+func (c *Coordinator) fillUnseenEpochs(offsets []group.OffsetToCommit) {
 	im := c.set.Image()
 	for i := range offsets {
 		o := &offsets[i]
@@ -37,12 +37,12 @@ func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
 	}
 }
 
-// UnseenEpochOf returns a leader epoch such that the group has read no record of that epoch or a
+// UnreadLeaderEpoch returns a leader epoch such that the group has read no record of that epoch or a
 // later one. It returns 0 if that is unknown.
-func UnseenEpochOf(o *group.Offset) int32 { return max(o.UnseenEpoch, o.LeaderEpoch+1) }
+func UnreadLeaderEpoch(o *group.Offset) int32 { return max(o.UnseenEpoch, o.LeaderEpoch+1) }
 
 // ResumeOffset returns the offset at which a group continues in a partition: the committed offset,
-// unless records below it were lost. It may read from the disk, so do not call it from View.
+// unless records below it were lost. It may read from the disk, so do not call it from WithGroup.
 func (c *Coordinator) ResumeOffset(partition int32, o *group.Offset) int64 {
 	if o.UnseenEpoch == 0 {
 		return o.Offset

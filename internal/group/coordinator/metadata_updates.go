@@ -37,8 +37,8 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 		shardsChanged := false
 		for _, t := range delta.Topics {
 			switch {
-			case t.Name == Topic:
-				topic, _ = im.Topic(Topic) // a restore replaces it, which makes two changes
+			case t.Name == OffsetsTopic:
+				topic, _ = im.Topic(OffsetsTopic) // a restore replaces it, which makes two changes
 				shardsChanged = true
 			case t.Before != nil && t.After == nil:
 				deleted = append(deleted, t.Before)
@@ -105,7 +105,7 @@ func (c *Coordinator) reconcileShards(ctx context.Context, wg *sync.WaitGroup, t
 		part, err := c.set.ByID(t.ID, int32(i))
 		if err != nil {
 			c.logger.Debug("cannot act as the group coordinator for an offsets topic partition",
-				"topic", Topic, "partition", i, "err", err)
+				"topic", OffsetsTopic, "partition", i, "err", err)
 			continue
 		}
 		if i < len(old) && old[i] != nil && old[i].part == part && old[i].epoch == p.LeaderEpoch {
@@ -126,10 +126,10 @@ func (c *Coordinator) reconcileShards(ctx context.Context, wg *sync.WaitGroup, t
 	}
 }
 
-// OffsetBelongsTo reports whether an offset was committed for the topic now, and not for a deleted
+// OffsetBelongsToTopic reports whether an offset was committed for the topic now, and not for a deleted
 // topic of the same name. now is nil if no topic has that name. The check is needed because the
 // offsets of a deleted topic are dropped only after they have been saved, and not at all after a
 // failover.
-func OffsetBelongsTo(now *metadata.Topic, o *group.Offset) bool {
-	return o.BelongsTo(now)
+func OffsetBelongsToTopic(now *metadata.Topic, o *group.Offset) bool {
+	return o.BelongsToTopic(now)
 }

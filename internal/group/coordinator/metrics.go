@@ -96,7 +96,7 @@ func (k *groupCountCollector) Collect(out chan<- prometheus.Metric) {
 	} {
 		gauge(k.groups, states[st], st.String())
 	}
-	for t := group.Classic; t <= group.Streams; t++ {
+	for t := group.TypeClassic; t <= group.TypeStreams; t++ {
 		gauge(k.types, types[t], t.String())
 	}
 	gauge(k.partitions, phases[phaseLoading], "loading")

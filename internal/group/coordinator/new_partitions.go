@@ -20,7 +20,7 @@ func (s *shard) syncPartitionCounts(grown []*metadata.Topic) {
 	if s == nil || s.c.groups.Image == nil {
 		return
 	}
-	s.decideForEachGroup(func(e *groupEntry, _ group.Now) group.Decision {
+	s.decideForEachGroup(func(e *groupEntry, _ group.ClockReading) group.Decision {
 		for _, t := range grown {
 			e.NotePartitionsAdded(t)
 		}
@@ -28,9 +28,9 @@ func (s *shard) syncPartitionCounts(grown []*metadata.Topic) {
 	})
 }
 
-// SyncImage waits until this broker's metadata includes every partition that a client can know
+// AwaitCurrentMetadata waits until this broker's metadata includes every partition that a client can know
 // about.
-func (c *Coordinator) SyncImage(ctx context.Context) error {
+func (c *Coordinator) AwaitCurrentMetadata(ctx context.Context) error {
 	if c.sync == nil {
 		return nil
 	}
@@ -42,11 +42,11 @@ func (c *Coordinator) SyncImage(ctx context.Context) error {
 	return nil
 }
 
-// LogStarts returns the offsets at which a consumer starts in new partitions. Below the log start
+// NewPartitionStartOffsets returns the offsets at which a consumer starts in new partitions. Below the log start
 // offset, it would be out of range and might jump to the end. If a leader does not respond, the
 // local replica's log start offset is used, or 0, because an error would also block the consumer's
 // other partitions.
-func (c *Coordinator) LogStarts(ctx context.Context, offsets map[group.TopicPartition]group.Offset,
+func (c *Coordinator) NewPartitionStartOffsets(ctx context.Context, offsets map[group.TopicPartition]group.Offset,
 ) map[group.TopicPartition]int64 {
 	var lags []Lag
 	starts := map[group.TopicPartition]int64{}

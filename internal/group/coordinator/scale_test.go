@@ -57,7 +57,7 @@ func (c *largeGroup) joinAll(n int) error {
 func (c *largeGroup) sync() error {
 	results := make(chan callResult, len(c.members))
 	for _, m := range c.members {
-		q := &group.Sync{MemberID: m, Generation: c.generation}
+		q := &group.SyncRequest{MemberID: m, Generation: c.generation}
 		if m == c.leader {
 			for _, each := range c.members {
 				q.Assignments = append(q.Assignments, group.Assignment{MemberID: each, Data: []byte(each)})
@@ -80,7 +80,7 @@ func (c *largeGroup) sync() error {
 
 func (c *largeGroup) heartbeat() error {
 	for _, m := range c.members {
-		if a := c.call(&group.Heartbeat{MemberID: m, Generation: c.generation}); a.err != nil {
+		if a := c.call(&group.HeartbeatRequest{MemberID: m, Generation: c.generation}); a.err != nil {
 			return fmt.Errorf("%s: heartbeat: %w", c.id, a.err)
 		}
 	}
@@ -143,8 +143,8 @@ func TestManyLargeGroupsStayStable(t *testing.T) {
 		if st, n := r.state(c.id); st != group.Stable || n != members {
 			t.Fatalf("%s is %v with %d members", c.id, st, n)
 		}
-		if err := r.View(c.id, func(g *group.Group) {
-			if h := g.History(); len(h) != 1 || h[0].Members != members {
+		if err := r.WithGroup(c.id, func(g *group.Group) {
+			if h := g.RebalanceHistory(); len(h) != 1 || h[0].Members != members {
 				t.Errorf("%s went through %+v", c.id, h)
 			}
 		}); err != nil {
@@ -152,7 +152,7 @@ func TestManyLargeGroupsStayStable(t *testing.T) {
 		}
 	}
 	first := all[0]
-	if a := first.call(&group.Leave{Members: []group.LeavingMember{{MemberID: first.members[len(first.members)-1]}}}); a.err != nil {
+	if a := first.call(&group.LeaveRequest{Members: []group.LeavingMember{{MemberID: first.members[len(first.members)-1]}}}); a.err != nil {
 		t.Fatal(a.err)
 	}
 	first.members = first.members[:len(first.members)-1]

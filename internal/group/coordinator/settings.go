@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// Settings resolves the settings of groups and caches them per image. It is safe for concurrent use.
-type Settings struct {
+// GroupConfigCache resolves the settings of groups and caches them per image. It is safe for concurrent use.
+type GroupConfigCache struct {
 	broker metadata.Resource
 	static map[string]string
 
@@ -18,15 +18,15 @@ type Settings struct {
 	parsed map[string]*config.GroupConfig // by group id; groups without settings of their own share ""
 }
 
-// NewSettings returns the Settings of a broker. static holds the settings with which the broker was
+// NewGroupConfigCache returns the GroupConfigCache of a broker. static holds the settings with which the broker was
 // started.
-func NewSettings(self metadata.BrokerID, static map[string]string) *Settings {
-	return &Settings{broker: metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(self))}, static: static}
+func NewGroupConfigCache(self metadata.BrokerID, static map[string]string) *GroupConfigCache {
+	return &GroupConfigCache{broker: metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(self))}, static: static}
 }
 
 // ForGroup returns the settings in effect for a group, which need not exist. The result must not be
 // modified.
-func (s *Settings) ForGroup(im *metadata.Image, id string) *config.GroupConfig {
+func (s *GroupConfigCache) ForGroup(im *metadata.Image, id string) *config.GroupConfig {
 	own := im.Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: id})
 	if len(own) == 0 {
 		id = ""

@@ -35,8 +35,8 @@ type shard struct {
 		phase    shardPhase
 		groups   map[string]*groupEntry
 		due      deadlineHeap
-		calls    map[group.Ticket]ReplyFunc // waiting for a reply
-		tickets  group.Ticket               // the last ticket issued
+		calls    map[group.CallID]ReplyFunc // waiting for a reply
+		tickets  group.CallID               // the last ticket issued
 		queue    []write                    // decided, not appended
 		flushing bool                       // some goroutine appends the queue
 		inFlight []write                    // appended but not committed, by end offset
@@ -71,7 +71,7 @@ type write struct {
 	txn      *txnWrite // set for transactional writes
 	of       *groupEntry
 	id       group.WriteID
-	caller   group.Ticket // see group.Decision
+	caller   group.CallID // see group.Decision
 	records  []group.Record
 	end      int64         // the offset after the write's records, once appended
 	since    time.Duration // when the write was appended
@@ -79,11 +79,11 @@ type write struct {
 }
 
 func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) *shard {
-	_, err := p.Ends(epoch)
+	_, err := p.OffsetBounds(epoch)
 	s := &shard{c: c, part: p, epoch: epoch, hadLog: err == nil}
 	s.next.Store(maxTime)
 	s.mu.groups = map[string]*groupEntry{}
-	s.mu.calls = map[group.Ticket]ReplyFunc{}
+	s.mu.calls = map[group.CallID]ReplyFunc{}
 	s.mu.pending = pendingGroups{}
 	return s
 }
@@ -106,7 +106,7 @@ func (o outbox) send() {
 // leadershipConfirmed reports whether the followers confirm the leadership. If not, another broker
 // may coordinate the groups by now, with newer offsets and generations. It takes the partition's
 // lock, so call it without the shard's.
-func (s *shard) leadershipConfirmed() bool { return s.part.Confirmed() }
+func (s *shard) leadershipConfirmed() bool { return s.part.IsLeadershipConfirmed() }
 
 // readyLocked returns an error while the shard cannot serve requests. It detects a new leader or
 // leader epoch of the partition even before the shard is notified.
@@ -135,7 +135,7 @@ func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done 
 		if len(s.mu.groups) >= maxGroups {
 			s.mu.Unlock()
 			return fmt.Errorf("%w: the group's partition of %s has reached the limit of %d groups; delete unused groups",
-				ErrNotAvailable, Topic, maxGroups)
+				ErrNotAvailable, OffsetsTopic, maxGroups)
 		}
 		e = s.addLocked(group.New(id, s.c.groups))
 	}
@@ -156,7 +156,7 @@ func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done 
 }
 
 // runJob runs a group's job outside the lock, on the goroutine of the call that caused it.
-func (s *shard) runJob(e *groupEntry, j *group.Job) {
+func (s *shard) runJob(e *groupEntry, j *group.BackgroundJob) {
 	s.flush()
 	j.Run()
 	now := s.c.now()

@@ -51,7 +51,7 @@ func (s *shard) append(ws []write) []write {
 	if x := ws[0].txn; x != nil {
 		o.Guard = x.guard
 	}
-	a, err := s.part.AppendIn(s.epoch, b, o)
+	a, err := s.part.AppendInEpoch(s.epoch, b, o)
 	if err != nil {
 		return s.rejectWrites(ws[:n], ws[n:], err)
 	}
@@ -68,7 +68,7 @@ func (s *shard) append(ws []write) []write {
 // of commits, so no size limit would be enough to delete them all in one batch. An interrupted
 // deletion leaves a group with fewer offsets, and is not acknowledged.
 func (s *shard) leadingTombstones(rs []group.Record) []group.Record {
-	room, _ := s.part.GroupBatchBytes()
+	room, _ := s.part.CoordinatorBatchLimits()
 	room -= batch.HeaderSize
 	n := 0
 	for ; n < len(rs)-1; n++ {
@@ -86,7 +86,7 @@ func (s *shard) leadingTombstones(rs []group.Record) []group.Record {
 }
 
 // trackAppended tracks appended writes until they are committed.
-func (s *shard) trackAppended(ws []write, a replica.Appended) {
+func (s *shard) trackAppended(ws []write, a replica.AppendResult) {
 	end := a.Last + 1
 	now := s.c.now().Mono
 	s.mu.Lock()
@@ -114,7 +114,7 @@ func (s *shard) trackAppended(ws []write, a replica.Appended) {
 // buildBatch builds a batch from the writes ws. If even the first write does not fit, only that
 // write is rejected, with a *batch.TooLargeError. A transactional write gets a batch of its own.
 func (s *shard) buildBatch(ws []write) (b batch.Batch, taken, records int, err error) {
-	usual, limit := s.part.GroupBatchBytes()
+	usual, limit := s.part.CoordinatorBatchLimits()
 	if size := sizeOf(ws[0].records); size > maxRecordBytes { // it might fit when compressed, but could never be loaded
 		return nil, 1, 0, &batch.TooLargeError{Size: size, Max: min(limit, maxRecordBytes)}
 	}
@@ -186,7 +186,7 @@ func sizeOf(rs []group.Record) int {
 // remaining queued writes, without those that depend on a rejected write.
 func (s *shard) rejectWrites(ws, rest []write, err error) []write {
 	if errors.As(err, new(*batch.TooLargeError)) || errors.As(err, new(*commitlog.SegmentTooSmallError)) {
-		s.c.failures.Report(s.part.GroupWriteTask(ws[0].of.ID()), err) // the partition reports other causes
+		s.c.failures.Report(s.part.GroupWriteHealthTask(ws[0].of.ID()), err) // the partition reports other causes
 	}
 	err = toCoordinatorError(err)
 	now := s.c.now()
@@ -194,7 +194,7 @@ func (s *shard) rejectWrites(ws, rest []write, err error) []write {
 	s.mu.Lock()
 	if s.mu.phase == phaseActive {
 		for _, w := range ws {
-			d := w.of.WriteRejected(now, w.id, err)
+			d := w.of.OnWriteRejected(now, w.id, err)
 			for i, r := range d.Replies {
 				if w.caller != 0 && r.Ticket != w.caller { // other callers must retry, even if the error is fatal for this one
 					d.Replies[i].Err = fmt.Errorf("%w: %w", ErrNotAvailable, err)
@@ -204,7 +204,7 @@ func (s *shard) rejectWrites(ws, rest []write, err error) []write {
 		}
 		s.updateDeadlineLocked()
 	}
-	cancelled := func(w write) bool { return w.of != nil && (s.mu.phase != phaseActive || !w.of.WriteInFlight(w.id)) }
+	cancelled := func(w write) bool { return w.of != nil && (s.mu.phase != phaseActive || !w.of.IsWriteInFlight(w.id)) }
 	rest, s.mu.queue = slices.DeleteFunc(rest, cancelled), slices.DeleteFunc(s.mu.queue, cancelled)
 	s.mu.Unlock()
 	out.send()
@@ -231,7 +231,7 @@ type commitWait struct {
 	shard *shard
 }
 
-// Committed implements replica.Committer. A shrunken ISR is not an error here, because the high watermark has passed the
+// Committed implements replica.CommitListener. A shrunken ISR is not an error here, because the high watermark has passed the
 // records.
 func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
 	if _, shrunk := errors.AsType[*replica.NotEnoughReplicasAfterAppendError](err); err == nil || shrunk {
@@ -278,7 +278,7 @@ func (s *shard) applyCommitted(end int64) {
 		for _, r := range w.records {
 			w.of.Apply(r)
 		}
-		out = s.applyDecisionLocked(out, w.of, w.of.WriteCommitted(now, w.id))
+		out = s.applyDecisionLocked(out, w.of, w.of.OnWriteCommitted(now, w.id))
 	}
 	if s.mu.inFlight = s.mu.inFlight[n:]; len(s.mu.inFlight) == 0 {
 		s.mu.inFlight = nil

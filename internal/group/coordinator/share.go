@@ -24,7 +24,7 @@ type shareEnv struct{ c *Coordinator }
 
 func (e shareEnv) Version() uint64 { return e.c.set.Image().Index() }
 
-func (e shareEnv) Config(id string) *config.ShareGroup { return &e.c.Config(id).Share }
+func (e shareEnv) Config(id string) *config.ShareGroup { return &e.c.GroupConfig(id).Share }
 
 func (e shareEnv) Topic(name string) (uuid.UUID, int32) {
 	if t, ok := e.c.set.Image().Topic(name); ok {
@@ -50,18 +50,18 @@ func sharePartitionsWithState(g *group.Group) []share.PartitionOffset {
 }
 
 func asShareGroup(g *group.Group) *share.Group {
-	if g.Type() != group.Share {
+	if g.Type() != group.TypeShare {
 		return nil
 	}
-	m, _ := g.MembershipAs(group.Share)
+	m, _ := g.MembershipAs(group.TypeShare)
 	s, _ := m.(*share.Group)
 	return s
 }
 
-// ShareLags returns the start offsets of a share group, with the lag not yet measured. It leaves
+// ShareStartOffsets returns the start offsets of a share group, with the lag not yet measured. It leaves
 // out partitions without a start offset. Partitions that were added, or were offline when the group
 // started, are first given one, so that their records count even if the group has no members.
-func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []share.PartitionOffset) (lags []Lag, err error) {
+func (c *Coordinator) ShareStartOffsets(ctx context.Context, id string, partitions []share.PartitionOffset) (lags []Lag, err error) {
 	// Viewing an imported share group must not create __share_group_state.
 	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok {
 		return nil, nil
@@ -84,15 +84,15 @@ func (c *Coordinator) storedShareLags(ctx context.Context, id string, partitions
 ) (lags []Lag, undecided bool, _ error) {
 	ops := make([]share.Op, len(partitions))
 	for i, p := range partitions {
-		ops[i] = share.Op{Kind: share.OpSummary, Key: share.Key{Group: id, TopicPartition: p.TopicPartition}}
+		ops[i] = share.Op{Kind: share.OpReadSummary, Key: share.Key{Group: id, TopicPartition: p.TopicPartition}}
 	}
-	for i, r := range c.states.Do(ctx, ops...) {
+	for i, r := range c.states.ApplyOps(ctx, ops...) {
 		if r.Err != nil {
 			return nil, false, r.Err
 		}
 		if s, p := r.State, partitions[i]; s != nil && s.Start > share.NoStartOffset {
 			lags = append(lags, Lag{
-				Topic: p.Name, Partition: p.Partition, Offset: s.Start, ShareGroup: id, ResetMs: s.Created, AwaitingDLQ: s.ArchivingCount(),
+				Topic: p.Name, Partition: p.Partition, Offset: s.Start, ShareGroup: id, ResetMs: s.Created, AwaitingDLQ: s.PendingDeadLetterCount(),
 				Committed: time.UnixMilli(s.Written),
 				Complete:  int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch, Discarded: s.Discarded,
 			})
@@ -161,7 +161,7 @@ func (c *Coordinator) ChooseShareStartOffsets(ctx context.Context, ops []share.O
 	defer cancel()
 	c.MeasureLags(ctx, lags)
 	for i, l := range lags {
-		switch conf := c.Config(l.NewGroup).Share; {
+		switch conf := c.GroupConfig(l.NewGroup).Share; {
 		case !l.Known:
 			err = fmt.Errorf("the leader of %s-%d did not report the group's start offset", l.Topic, l.Partition)
 		case l.First != nil:

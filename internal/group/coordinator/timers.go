@@ -93,13 +93,13 @@ func (s *shard) tick() {
 }
 
 // timeOutWritesLocked fails the callers of writes that are not committed within offsets.commit.timeout.ms.
-func (s *shard) timeOutWritesLocked(now group.Now, out outbox) outbox {
+func (s *shard) timeOutWritesLocked(now group.ClockReading, out outbox) outbox {
 	err := fmt.Errorf("%w: the write was not replicated within %v", ErrNotAvailable, s.c.conf.CommitTimeout)
 	return s.failWritesLocked(out, now, now.Mono-s.c.conf.CommitTimeout, err)
 }
 
 // failWritesLocked fails the callers of the writes that were appended at or before the time until.
-func (s *shard) failWritesLocked(out outbox, now group.Now, until time.Duration, err error) outbox {
+func (s *shard) failWritesLocked(out outbox, now group.ClockReading, until time.Duration, err error) outbox {
 	for i := range s.mu.inFlight {
 		w := &s.mu.inFlight[i]
 		if w.timedOut {
@@ -119,7 +119,7 @@ const expireChunk = 100
 
 // decideForEachGroup calls decide for every group and applies its decision. It releases the lock
 // after each chunk of groups.
-func (s *shard) decideForEachGroup(decide func(*groupEntry, group.Now) group.Decision) {
+func (s *shard) decideForEachGroup(decide func(*groupEntry, group.ClockReading) group.Decision) {
 	s.mu.Lock()
 	ids := make([]string, 0, len(s.mu.groups))
 	if s.mu.phase == phaseActive {

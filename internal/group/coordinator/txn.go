@@ -15,7 +15,7 @@ import (
 )
 
 // Transactional offsets are written in batches with the producer's id, and stay pending in their
-// groups until the marker. The transaction coordinator writes the marker through WriteMarker,
+// groups until the marker. The transaction coordinator writes the marker through WriteTxnMarker,
 // because the shard must see it in log order.
 
 // txnWrite is the transactional part of a write.
@@ -28,7 +28,7 @@ type txnWrite struct {
 // pendingMarker is a transaction marker in flight.
 type pendingMarker struct {
 	batch   batch.Batch
-	options replica.MarkerOptions
+	options replica.TxnMarkerOptions
 	commit  bool
 	done    func(error)
 }
@@ -51,9 +51,9 @@ func (p pendingGroups) take(producer int64) []*groupEntry {
 	return list
 }
 
-// TopicID returns the id of __consumer_offsets, or zero while the topic does not exist.
-func (c *Coordinator) TopicID() uuid.UUID {
-	t, ok := c.set.Image().Topic(Topic)
+// OffsetsTopicID returns the id of __consumer_offsets, or zero while the topic does not exist.
+func (c *Coordinator) OffsetsTopicID() uuid.UUID {
+	t, ok := c.set.Image().Topic(OffsetsTopic)
 	if !ok {
 		return uuid.UUID{}
 	}
@@ -64,7 +64,7 @@ func (c *Coordinator) TopicID() uuid.UUID {
 //
 // Error: ErrNotAvailable while there is no topic.
 func (c *Coordinator) TxnPartition(id string) (metadata.TxnPartition, error) {
-	t, ok := c.set.Image().Topic(Topic)
+	t, ok := c.set.Image().Topic(OffsetsTopic)
 	if !ok {
 		return metadata.TxnPartition{}, ErrNotAvailable
 	}
@@ -78,7 +78,7 @@ func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, 
 	if err != nil {
 		return producer.TxnGuard{}, err
 	}
-	g, err := s.part.TxnGuard(producerID)
+	g, err := s.part.ProducerTxnState(producerID)
 	if err != nil {
 		return producer.TxnGuard{}, toCoordinatorError(err)
 	}
@@ -88,7 +88,7 @@ func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, 
 // CallInTxn is Call for an offset commit in a transaction. It can also fail with
 // *producer.EpochError, or with *producer.TxnChangedError if the open transaction is no longer the
 // one that was verified.
-func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.TxnGuard, done ReplyFunc) {
+func (c *Coordinator) CallInTxn(id string, r *group.TxnCommitRequest, guard producer.TxnGuard, done ReplyFunc) {
 	c.fillUnseenEpochs(r.Offsets)
 	s, err := c.shardOf(id)
 	if err == nil {
@@ -100,10 +100,10 @@ func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.Tx
 	}
 }
 
-// WriteMarker writes the marker that ends a producer's transaction in a partition which this
+// WriteTxnMarker writes the marker that ends a producer's transaction in a partition which this
 // broker leads. done is called once, with nil after the marker is committed and the pending offsets
 // are applied or discarded. Like a ReplyFunc, it must not block.
-func (c *Coordinator) WriteMarker(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error)) {
+func (c *Coordinator) WriteTxnMarker(partition int32, b batch.Batch, o replica.TxnMarkerOptions, done func(error)) {
 	shards := *c.shards.Load()
 	if int(partition) >= len(shards) || shards[partition] == nil {
 		done(c.noShardError(int(partition)))
@@ -136,7 +136,7 @@ func (c *Coordinator) WriteMarker(partition int32, b batch.Batch, o replica.Mark
 func (s *shard) appendMarker(w write) {
 	m := w.txn.marker
 	m.options.Epoch = s.epoch
-	a, err := s.part.AppendMarker(m.batch, m.options)
+	a, err := s.part.AppendTxnMarker(m.batch, m.options)
 	if err != nil {
 		m.done(err)
 		return
@@ -145,14 +145,14 @@ func (s *shard) appendMarker(w write) {
 }
 
 // txnCommittedLocked applies a transactional write that is below the high watermark.
-func (s *shard) txnCommittedLocked(out outbox, now group.Now, w write) outbox {
+func (s *shard) txnCommittedLocked(out outbox, now group.ClockReading, w write) outbox {
 	producer := w.txn.producer.ID
 	if w.txn.marker == nil {
 		for _, r := range w.records {
 			w.of.ApplyTxn(producer, r)
 		}
 		s.mu.pending.add(producer, w.of)
-		return s.applyDecisionLocked(out, w.of, w.of.WriteCommitted(now, w.id))
+		return s.applyDecisionLocked(out, w.of, w.of.OnWriteCommitted(now, w.id))
 	}
 	for _, e := range s.mu.pending.take(producer) {
 		e.EndTxn(producer, w.txn.marker.commit)
@@ -183,9 +183,9 @@ func completeMarkers(ws []write, err error) {
 }
 
 // failTimedOutLocked fails the callers of a write that was not committed in time.
-func (s *shard) failTimedOutLocked(out outbox, now group.Now, w *write, err error) outbox {
+func (s *shard) failTimedOutLocked(out outbox, now group.ClockReading, w *write, err error) outbox {
 	if w.txn == nil || w.txn.marker == nil {
-		return s.applyDecisionLocked(out, w.of, w.of.WriteTimedOut(now, w.id, err))
+		return s.applyDecisionLocked(out, w.of, w.of.OnWriteTimedOut(now, w.id, err))
 	}
 	done := w.txn.marker.done
 	w.txn.marker.done = func(error) {}

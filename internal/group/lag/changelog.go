@@ -2,8 +2,8 @@ package lag
 
 import "strings"
 
-// TopicUse describes how a group uses one of its topics.
-type TopicUse struct {
+// TopicUsage describes how a group uses one of its topics.
+type TopicUsage struct {
 	Name           string
 	Compacted      bool // cleanup.policy includes compact; false if the policy is unknown
 	Share          bool // the group is a share group
@@ -19,7 +19,7 @@ type TopicUse struct {
 // either. So the topic must be compacted, and named as Kafka Streams, Quix Streams and Faust name
 // their changelogs. A changelog with another name shows a false lag, which is safer than hiding a
 // real one. A share group cannot restore state from a topic, so it has no changelogs.
-func (u TopicUse) IsChangelog() bool {
+func (u TopicUsage) IsChangelog() bool {
 	return u.Compacted && !u.Share && u.OffsetsInTopic == 0 && u.OffsetsInGroup > 0 &&
 		strings.Contains(u.Name, "changelog")
 }

@@ -4,7 +4,7 @@ import "testing"
 
 func TestIsChangelog(t *testing.T) {
 	const name = "app-counts-changelog"
-	for use, want := range map[TopicUse]bool{
+	for use, want := range map[TopicUsage]bool{
 		{Name: "prices", Compacted: true, OffsetsInGroup: 1}:                          false,
 		{Name: "changelog__app--orders--default", Compacted: true, OffsetsInGroup: 1}: true,
 		{Name: name, Compacted: true, OffsetsInGroup: 1}:                              true,

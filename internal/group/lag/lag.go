@@ -2,7 +2,7 @@
 //
 // The difference between two offsets is not enough, because the range between them may contain
 // transaction markers, aborted records, gaps left by compaction, and deleted records. So
-// Position.Scan finds the next record that the group would receive, and every value and diagnosis
+// Position.ScanForNextRecord finds the next record that the group would receive, and every value and diagnosis
 // is derived from that. A partition's leader passes it the batches of its log, and kctl passes the
 // batches that it fetches from any Kafka-compatible broker.
 //
@@ -37,9 +37,9 @@ type NextRecord struct {
 	Timestamp, Producer int64 // the record's values; Unknown if absent, or if no record was Found
 }
 
-// At returns a position whose search for the next record has not begun. Until then, every offset
+// NewPosition returns a position whose search for the next record has not begun. Until then, every offset
 // counts as a record.
-func At(committed, start, end int64) Position {
+func NewPosition(committed, start, end int64) Position {
 	return Position{
 		Committed: committed, Start: start, End: end,
 		Next: NextRecord{Offset: max(committed, start), Timestamp: Unknown, Producer: Unknown},
@@ -62,25 +62,25 @@ func (p Position) OffsetLag() int64 {
 	return max(0, p.End-from-p.Done)
 }
 
-// Unread counts the offsets from the next record on, plus the records that are being retried. It is
+// UnreadCount counts the offsets from the next record on, plus the records that are being retried. It is
 // 0 if the group would receive nothing.
-func (p Position) Unread() int64 {
+func (p Position) UnreadCount() int64 {
 	return min(p.OffsetLag(), max(0, p.End-p.Next.Offset)+p.Queue.Retries)
 }
 
-// Waiting counts the Unread records that are not due.
-func (p Position) Waiting() int64 {
-	return max(0, min(p.Unread(), p.Queue.Paused+p.Queue.Delayed+p.Queue.AwaitingDLQ))
+// DelayedCount counts the unread records that are not due.
+func (p Position) DelayedCount() int64 {
+	return max(0, min(p.UnreadCount(), p.Queue.Paused+p.Queue.Delayed+p.Queue.AwaitingDLQ))
 }
 
-// NextIsDue reports whether there is a next record, and no delay holds it back.
-func (p Position) NextIsDue() bool { return p.Next.Offset < p.End-p.Queue.Delayed }
+// IsNextRecordDue reports whether there is a next record, and no delay holds it back.
+func (p Position) IsNextRecordDue() bool { return p.Next.Offset < p.End-p.Queue.Delayed }
 
-// Lost counts the offsets that were deleted before the group read them. Most clients commit the
+// MissedCount counts the offsets that were deleted before the group read them. Most clients commit the
 // offset after their last record, which is the offset of its transaction's marker. So a single
 // deleted offset does not count as a loss. If a share group's leader counts the losses, they are in
 // Discarded instead.
-func (p Position) Lost() int64 {
+func (p Position) MissedCount() int64 {
 	if p.Queue.Counting || p.Queue.Counted != nil {
 		return 0
 	}
@@ -90,17 +90,19 @@ func (p Position) Lost() int64 {
 	return 0
 }
 
-// Behind counts the records that the group has not received, whether unread or lost. At 0 the group
+// UnreadOrMissedCount counts the records that the group has not received, whether unread or lost. At 0 the group
 // has caught up.
-func (p Position) Behind() int64 { return min(p.OffsetLag(), p.Unread()+p.Lost()) }
+func (p Position) UnreadOrMissedCount() int64 {
+	return min(p.OffsetLag(), p.UnreadCount()+p.MissedCount())
+}
 
 // TimeLagMs returns the time lag: how long the oldest record has been due, or 0 if none is due.
 // Without a retry backoff or a delivery delay, that is the age of the next record.
 func (p Position) TimeLagMs(nowMs int64) int64 {
-	switch unread := p.Unread(); {
+	switch unread := p.UnreadCount(); {
 	case unread == 0 || unread == Unknown:
 		return unread
-	case !p.NextIsDue():
+	case !p.IsNextRecordDue():
 		return p.Queue.OverdueMs
 	case p.Next.Timestamp < 0:
 		return Unknown
@@ -110,18 +112,18 @@ func (p Position) TimeLagMs(nowMs int64) int64 {
 
 // CountsInTimeLag reports whether a partition's TimeLagMs is part of its group's time lag in metrics and
 // totals. A consumer that starts at the end of a partition commits no offset there until it gets a
-// record, so the diagnosis ignores the age in every partition without an offset (see AddTo). Metrics
+// record, so the diagnosis ignores the age in every partition without an offset (see AddToProgress). Metrics
 // and totals do so if the group is evidently consuming the topic. Otherwise nothing would alert on a
 // consumer that fails before its first commit.
 func CountsInTimeLag(hasOffset bool, members, offsetsInTopic int) bool {
 	return hasOffset || members == 0 || offsetsInTopic == 0
 }
 
-// AddTo adds the position to a group's progress, on which its diagnosis is based. filling indicates
+// AddToProgress adds the position to a group's progress, on which its diagnosis is based. filling indicates
 // that the records below the committed offset are known to be on their way into the log.
-func (p Position) AddTo(t *kctlmsg.TopicProgress, partition int32, nowMs int64, filling bool) {
+func (p Position) AddToProgress(t *kctlmsg.TopicProgress, partition int32, nowMs int64, filling bool) {
 	p.addQueueTo(&t.Queue, partition, nowMs)
-	switch unread := p.Unread() - p.Waiting(); {
+	switch unread := p.UnreadCount() - p.DelayedCount(); {
 	case p.BeyondLogEnd():
 		t.Ahead++
 		if !filling {
@@ -132,19 +134,19 @@ func (p Position) AddTo(t *kctlmsg.TopicProgress, partition int32, nowMs int64, 
 	case p.Committed < 0:
 		t.Lag, t.Uncommitted = t.Lag+unread, t.Uncommitted+unread
 	default:
-		t.Lag, t.Lost, t.TimeLagMs = t.Lag+unread, t.Lost+p.Lost(), max(t.TimeLagMs, p.TimeLagMs(nowMs))
+		t.Lag, t.Lost, t.TimeLagMs = t.Lag+unread, t.Lost+p.MissedCount(), max(t.TimeLagMs, p.TimeLagMs(nowMs))
 	}
 }
 
-// Total aggregates the values of several partitions. If some are Unknown, the result of the others
+// Aggregate aggregates the values of several partitions. If some are Unknown, the result of the others
 // is still returned as a lower bound, unless it is 0, which would look like "caught up".
-type Total struct {
+type Aggregate struct {
 	sum, most      int64
 	known, unknown bool
 }
 
 // Add adds the value of one partition.
-func (t *Total) Add(value int64) {
+func (t *Aggregate) Add(value int64) {
 	if value < 0 {
 		t.unknown = true
 	} else {
@@ -153,15 +155,15 @@ func (t *Total) Add(value int64) {
 }
 
 // Sum returns the sum of the values, or Unknown.
-func (t Total) Sum() int64 { return t.unlessUnknown(t.sum) }
+func (t Aggregate) Sum() int64 { return t.unlessUnknown(t.sum) }
 
 // Max returns the largest value, or Unknown.
-func (t Total) Max() int64 { return t.unlessUnknown(t.most) }
+func (t Aggregate) Max() int64 { return t.unlessUnknown(t.most) }
 
-// Partial reports whether a value was Unknown.
-func (t Total) Partial() bool { return t.unknown }
+// HasUnknownValues reports whether a value was Unknown.
+func (t Aggregate) HasUnknownValues() bool { return t.unknown }
 
-func (t Total) unlessUnknown(n int64) int64 {
+func (t Aggregate) unlessUnknown(n int64) int64 {
 	if !t.known || t.unknown && n == 0 {
 		return Unknown
 	}

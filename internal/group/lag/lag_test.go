@@ -23,7 +23,7 @@ func records(base, producer int64, timestamps ...int64) batch.Batch {
 }
 
 func marker(offset int64) batch.Batch {
-	b := batch.EndTxnMarker(batch.Marker{Timestamp: 1})
+	b := batch.EndTxnMarker(batch.TxnMarker{Timestamp: 1})
 	b.SetBaseOffset(offset)
 	return b
 }
@@ -33,7 +33,7 @@ func TestNextRecord(t *testing.T) {
 	const now, good, aborts = 100, 1, 2
 	three := records(0, good, 10, 15, 30)
 	only := func(kept int) batch.Batch {
-		return must(batch.Filter(three, batch.FilterOptions{Keep: func(i int) bool { return i == kept }, Horizon: 5000}))
+		return must(batch.FilterRecords(three, batch.FilterOptions{Keep: func(i int) bool { return i == kept }, Horizon: 5000}))
 	}
 	legacy, _, err := batch.DownConvert(nil, three, 1, batch.DownConvertOptions{})
 	if err != nil {
@@ -45,34 +45,34 @@ func TestNextRecord(t *testing.T) {
 		log  []byte
 		want values
 	}{
-		"within a batch":        {At(1, 0, 3), three, values{2, 2, 85}},
-		"only its header":       {At(1, 0, 3), three[:batch.HeaderSize], values{2, 2, 80}},
-		"an old format":         {At(1, 0, 3), legacy, values{2, 2, 85}},
-		"no offset":             {At(Unknown, 2, 3), three, values{1, 1, 70}},
-		"markers":               {At(3, 0, 5), slices.Concat(marker(3), marker(4)), values{2, 0, 0}},
-		"behind a marker":       {At(3, 0, 5), slices.Concat(marker(3), records(4, good, 60)), values{2, 1, 40}},
-		"aborted":               {At(0, 0, 3), slices.Concat(records(0, aborts, 1, 2), marker(2)), values{3, 0, 0}},
-		"a gap":                 {At(0, 0, 10), records(9, good, 60), values{10, 1, 40}},
-		"an emptied batch":      {At(0, 0, 3), batch.WithoutRecords(three), values{3, 0, 0}},
-		"a compacted head":      {At(0, 0, 3), only(2), values{3, 1, 70}},
-		"a compacted tail":      {At(1, 0, 3), only(0), values{2, 0, 0}},
-		"compacted and cut off": {At(1, 0, 3), only(0)[:batch.HeaderSize], values{2, 2, Unknown}},
-		"no timestamp":          {At(0, 0, 1), records(0, good, -1), values{1, 1, Unknown}},
-		"from the future":       {At(0, 0, 1), records(0, good, 500), values{1, 1, 0}},
-		"unreadable":            {At(0, 0, 3), nil, values{3, 3, Unknown}},
-		"a deleted marker":      {At(2, 3, 3), nil, values{1, 0, 0}},
-		"deleted records":       {At(0, 3, 3), nil, values{3, 3, 0}},
-		"beyond the end":        {At(4, 0, 3), nil, values{Unknown, Unknown, Unknown}},
+		"within a batch":        {NewPosition(1, 0, 3), three, values{2, 2, 85}},
+		"only its header":       {NewPosition(1, 0, 3), three[:batch.HeaderSize], values{2, 2, 80}},
+		"an old format":         {NewPosition(1, 0, 3), legacy, values{2, 2, 85}},
+		"no offset":             {NewPosition(Unknown, 2, 3), three, values{1, 1, 70}},
+		"markers":               {NewPosition(3, 0, 5), slices.Concat(marker(3), marker(4)), values{2, 0, 0}},
+		"behind a marker":       {NewPosition(3, 0, 5), slices.Concat(marker(3), records(4, good, 60)), values{2, 1, 40}},
+		"aborted":               {NewPosition(0, 0, 3), slices.Concat(records(0, aborts, 1, 2), marker(2)), values{3, 0, 0}},
+		"a gap":                 {NewPosition(0, 0, 10), records(9, good, 60), values{10, 1, 40}},
+		"an emptied batch":      {NewPosition(0, 0, 3), batch.WithoutRecords(three), values{3, 0, 0}},
+		"a compacted head":      {NewPosition(0, 0, 3), only(2), values{3, 1, 70}},
+		"a compacted tail":      {NewPosition(1, 0, 3), only(0), values{2, 0, 0}},
+		"compacted and cut off": {NewPosition(1, 0, 3), only(0)[:batch.HeaderSize], values{2, 2, Unknown}},
+		"no timestamp":          {NewPosition(0, 0, 1), records(0, good, -1), values{1, 1, Unknown}},
+		"from the future":       {NewPosition(0, 0, 1), records(0, good, 500), values{1, 1, 0}},
+		"unreadable":            {NewPosition(0, 0, 3), nil, values{3, 3, Unknown}},
+		"a deleted marker":      {NewPosition(2, 3, 3), nil, values{1, 0, 0}},
+		"deleted records":       {NewPosition(0, 3, 3), nil, values{3, 3, 0}},
+		"beyond the end":        {NewPosition(4, 0, 3), nil, values{Unknown, Unknown, Unknown}},
 	} {
-		c.at.Scan(c.log, func(b batch.Batch) bool { return b.ProducerID() == aborts })
-		if got := (values{c.at.OffsetLag(), c.at.Behind(), c.at.TimeLagMs(now)}); got != c.want {
+		c.at.ScanForNextRecord(c.log, func(b batch.Batch) bool { return b.ProducerID() == aborts })
+		if got := (values{c.at.OffsetLag(), c.at.UnreadOrMissedCount(), c.at.TimeLagMs(now)}); got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}
 }
 
 func TestTotalWithUnknownValuesIsNeverZero(t *testing.T) {
-	var total Total
+	var total Aggregate
 	for _, step := range [][2]int64{{0, 0}, {Unknown, Unknown}, {3, 3}, {4, 7}} {
 		total.Add(step[0])
 		if total.Sum() != step[1] {

@@ -6,24 +6,26 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// SearchBytes is how much of a log a search for one record should read. If that holds only aborted
+// MaxNextRecordSearchBytes is how much of a log a search for one record should read. If that holds only aborted
 // records, the rest counts as unread, and its age is Unknown.
-const SearchBytes = 16 << 20
+const MaxNextRecordSearchBytes = 16 << 20
 
-// Searching reports whether the next record is still to be found.
-func (p Position) Searching() bool { return !p.Next.Found && p.Unread() > 0 && p.Next.Offset < p.End }
+// NeedsNextRecordSearch reports whether the next record is still to be found.
+func (p Position) NeedsNextRecordSearch() bool {
+	return !p.Next.Found && p.UnreadCount() > 0 && p.Next.Offset < p.End
+}
 
-// Scan looks for the next record in the batches that a read from p.Next.Offset has returned, and
+// ScanForNextRecord looks for the next record in the batches that a read from p.Next.Offset has returned, and
 // reports whether the search advanced. The last batch may be truncated. aborted is called for each
 // batch in order, except for a truncated marker.
-func (p *Position) Scan(batches []byte, aborted func(batch.Batch) bool) bool {
+func (p *Position) ScanForNextRecord(batches []byte, aborted func(batch.Batch) bool) bool {
 	before := p.Next
-	for p.Searching() && len(batches) > 0 {
-		b, rest, err := batch.Next(batches)
+	for p.NeedsNextRecordSearch() && len(batches) > 0 {
+		b, rest, err := batch.SplitFirst(batches)
 		switch {
 		case batch.IsLegacy(batches):
 			b, rest, err = batch.UpConvert(batches, p.Next.Offset)
-		case errors.Is(err, batch.ErrShort) && len(batches) >= batch.HeaderSize && !batch.Batch(batches).Control():
+		case errors.Is(err, batch.ErrTruncated) && len(batches) >= batch.HeaderSize && !batch.Batch(batches).Control():
 			b, rest, err = batches, nil, nil // its header may be enough
 		}
 		if err != nil || b != nil && !p.Next.visit(b, aborted(b)) {
@@ -53,7 +55,7 @@ func (n *NextRecord) visit(b batch.Batch, aborted bool) bool {
 }
 
 func (n *NextRecord) visitRecords(b batch.Batch) bool {
-	r := batch.NewReader(SearchBytes)
+	r := batch.NewReader(MaxNextRecordSearchBytes)
 	defer r.Close()
 	for _ = r.Reset(b); r.Next(); { // Err repeats the error of Reset
 		if record := r.Record(); record.Offset >= n.Offset {

@@ -6,7 +6,7 @@ import "github.com/karstlog/karst/protocol/kctlmsg"
 type ShareQueue struct {
 	kctlmsg.DeferredRecords
 	Known     bool                     // the partition's leader reports Waits and counts discarded records
-	Discarded kctlmsg.DiscardedRecords // as stored; see Position.Discarded
+	Discarded kctlmsg.DiscardedRecords // as stored; see Position.DiscardedRecords
 }
 
 // NewShareQueue returns the ShareQueue for a leader's report, which may be nil.
@@ -17,9 +17,9 @@ func NewShareQueue(waits *kctlmsg.DeferredRecords) ShareQueue {
 	return ShareQueue{DeferredRecords: *waits, Known: true}
 }
 
-// Discarded returns a share group's counts of discarded records, including the deleted records that
+// DiscardedRecords returns a share group's counts of discarded records, including the deleted records that
 // its leader has not counted yet.
-func (p Position) Discarded(nowMs int64) kctlmsg.DiscardedRecords {
+func (p Position) DiscardedRecords(nowMs int64) kctlmsg.DiscardedRecords {
 	g := p.Queue.Discarded
 	if p.Queue.Counted != nil {
 		g = *p.Queue.Counted
@@ -41,7 +41,7 @@ func (p Position) uncounted() int64 {
 
 func (p Position) addQueueTo(t *kctlmsg.ShareProgress, partition int32, nowMs int64) {
 	q := p.Queue
-	q.Discarded = p.Discarded(nowMs)
+	q.Discarded = p.DiscardedRecords(nowMs)
 	t.Paused, t.Delayed, t.GivenUp = t.Paused+q.Paused, t.Delayed+q.Delayed, t.GivenUp+q.Discarded.Records
 	t.Kept, t.Failed = t.Kept+q.AwaitingDLQ, t.Failed+q.Failed
 	if q.Known {

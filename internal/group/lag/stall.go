@@ -29,9 +29,9 @@ const (
 	minRounds = 2
 )
 
-// UnusualDelayMs returns the wait from which running consumers count as late, based on the typical
+// LateCommitThresholdMs returns the wait from which running consumers count as late, based on the typical
 // commit delay observed so far.
-func UnusualDelayMs(h kctlmsg.TypicalCommitDelay) int64 {
+func LateCommitThresholdMs(h kctlmsg.TypicalCommitDelay) int64 {
 	return max(minStallThreshold.Milliseconds(), stallFactor*h.WaitMs)
 }
 
@@ -39,9 +39,9 @@ func UnusualDelayMs(h kctlmsg.TypicalCommitDelay) int64 {
 // as stalled.
 func StallThresholdMs(h kctlmsg.TypicalCommitDelay) int64 {
 	if h.Rounds < minRounds {
-		return max(initialStallThreshold.Milliseconds(), UnusualDelayMs(h))
+		return max(initialStallThreshold.Milliseconds(), LateCommitThresholdMs(h))
 	}
-	return UnusualDelayMs(h)
+	return LateCommitThresholdMs(h)
 }
 
 // WaitingSinceMs returns when the longest current wait in a topic began, or p.AtMs if no record is
@@ -62,8 +62,8 @@ func WaitingSinceMs(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) int64 {
 	return max(since, a.MovedMs)
 }
 
-// Stalled reports whether a group is stalled in one of its topics.
-func Stalled(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) bool {
+// IsStalled reports whether a group is stalled in one of its topics.
+func IsStalled(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) bool {
 	if p.Replaced || t.Stalled {
 		return !p.Replaced
 	}
@@ -74,7 +74,7 @@ func Stalled(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) bool {
 	if max(since, a.MovedMs) < a.BackMs {
 		hadChance, goneMs = true, since
 	}
-	if p.Members == 0 && (!a.ExpectedToReturn() || t.ArrivalMs-goneMs < lateArrivalGrace.Milliseconds()) {
+	if p.Members == 0 && (!a.ExpectedToRestart() || t.ArrivalMs-goneMs < lateArrivalGrace.Milliseconds()) {
 		return false
 	}
 	threshold := StallThresholdMs(a.Habit)
@@ -85,9 +85,9 @@ func Stalled(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) bool {
 	return p.AtMs-since >= max(threshold, stallFactor*a.PauseMs) || hadChance && p.AtMs-max(since, a.BackMs) >= threshold
 }
 
-// StallUndecided reports whether a group has old records to read, but has not been observed for
+// IsStallUndetermined reports whether a group has old records to read, but has not been observed for
 // long enough to determine whether it is stalled. That does not resolve an earlier warning.
-func StallUndecided(p *kctlmsg.GroupProgress) bool {
+func IsStallUndetermined(p *kctlmsg.GroupProgress) bool {
 	threshold := StallThresholdMs(p.Activity.Habit)
 	for i := range p.Topics {
 		t := &p.Topics[i]
@@ -95,8 +95,8 @@ func StallUndecided(p *kctlmsg.GroupProgress) bool {
 		mayProgress := t.Subscribed && t.TimeLagMs >= threshold && (t.SpanMs == 0 || waited >= minRoundDuration.Milliseconds())
 		// Such a group is not stalled only because its typical commit delay is unknown, as after an
 		// upgrade from 0.6.0, which does not measure it.
-		mayReturn := p.Members == 0 && p.Activity.ExpectedToReturn() && waited >= UnusualDelayMs(p.Activity.Habit) && waited < threshold
-		if (mayProgress || mayReturn) && !Stalled(p, t) {
+		mayReturn := p.Members == 0 && p.Activity.ExpectedToRestart() && waited >= LateCommitThresholdMs(p.Activity.Habit) && waited < threshold
+		if (mayProgress || mayReturn) && !IsStalled(p, t) {
 			return true
 		}
 	}

@@ -26,7 +26,7 @@ func TestStoppedGroupWithoutKnownCommitDelayIsUndecidedUntilStalled(t *testing.T
 			Activity: kctlmsg.Activity{Joined: true, RanMs: c.ran.Milliseconds(), LastMs: nowMs - c.gone.Milliseconds()},
 			Topics:   []kctlmsg.TopicProgress{{Lag: 100, TimeLagMs: c.gone.Milliseconds(), ArrivalMs: nowMs}},
 		}
-		if undecided, stalled := StallUndecided(&p), Stalled(&p, &p.Topics[0]); undecided != c.undecided || stalled != c.stalled {
+		if undecided, stalled := IsStallUndetermined(&p), IsStalled(&p, &p.Topics[0]); undecided != c.undecided || stalled != c.stalled {
 			t.Errorf("gone for %s after %s: undecided %t, stalled %t", c.gone, c.ran, undecided, stalled)
 		}
 	}

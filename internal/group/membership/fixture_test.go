@@ -38,31 +38,31 @@ func (*fakeGroup) Subscriptions() []string { return nil }
 func (*fakeGroup) Subscribed(string) bool  { return false }
 
 // Decide runs the test's function as the request.
-func (*fakeGroup) Decide(s *group.Step, request any) error {
-	return request.(func(*group.Step) error)(s)
+func (*fakeGroup) Decide(s *group.MembershipStep, request any) error {
+	return request.(func(*group.MembershipStep) error)(s)
 }
 
-func loadFakeGroup(shared bool, now group.Now, rs group.Records) *fakeGroup {
+func loadFakeGroup(shared bool, now group.ClockReading, rs group.CompactedRecords) *fakeGroup {
 	g := &fakeGroup{}
 	type part = Codec[uuid.UUID, struct{}]
-	g.Tracker = Load(Schema[uuid.UUID, struct{}]{
+	g.Tracker = LoadTracker(Schema[uuid.UUID, struct{}]{
 		Shared: shared, TargetEpochType: typeTargetEpoch,
-		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.NewValue().Int32(g.Epoch)) },
+		SaveGroup: func(s *group.MembershipStep) { s.PutRecord(typeGroup, "", codec.NewValueWriter().Int32(g.Epoch)) },
 		Session:   func(*member) time.Duration { return sessionTimeout },
 		Member: part{
 			typeMember,
-			func(m *member) []byte { return codec.NewValue().String(m.InstanceID).Millis(m.RebalanceTimeout) },
+			func(m *member) []byte { return codec.NewValueWriter().String(m.InstanceID).Millis(m.RebalanceTimeout) },
 			func(m *member, r *codec.Reader) { m.InstanceID, m.RebalanceTimeout = r.String(), r.Millis() },
 		},
 		Target: part{
 			typeTarget,
-			func(m *member) []byte { return AppendPartitions(codec.NewValue(), m.Target, nil) },
+			func(m *member) []byte { return AppendPartitions(codec.NewValueWriter(), m.Target, nil) },
 			func(m *member, r *codec.Reader) { m.Target = ReadPartitions(r, nil) },
 		},
 		Current: part{
 			typeCurrent,
 			func(m *member) []byte {
-				w := codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State))
+				w := codec.NewValueWriter().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State))
 				return AppendPartitions(AppendPartitions(w, m.Assigned, &m.AssignedEpochs), m.Revoking, &m.AssignedEpochs)
 			},
 			func(m *member, r *codec.Reader) {
@@ -70,7 +70,7 @@ func loadFakeGroup(shared bool, now group.Now, rs group.Records) *fakeGroup {
 				m.Assigned, m.Revoking = ReadPartitions(r, &m.AssignedEpochs), ReadPartitions(r, &m.AssignedEpochs)
 			},
 		},
-	}, now, codec.ReadValue(rs[group.Key{Type: typeGroup}]).Int32(), rs)
+	}, now, codec.NewValueReader(rs[group.RecordKey{Type: typeGroup}]).Int32(), rs)
 	return g
 }
 
@@ -93,27 +93,27 @@ type fixture struct {
 	t        *testing.T
 	shared   bool
 	interval time.Duration // between two assignments
-	now      group.Now
+	now      group.ClockReading
 	g        *group.Group
 	log      []group.Record
 }
 
 func newFixture(t *testing.T, shared bool) *fixture {
-	r := &fixture{t: t, shared: shared, now: group.Now{Wall: 1}}
+	r := &fixture{t: t, shared: shared, now: group.ClockReading{Wall: 1}}
 	r.failOver()
 	return r
 }
 
 func (r *fixture) failOver() {
-	load := func(_ string, now group.Now, rs group.Records) group.Membership {
+	load := func(_ string, now group.ClockReading, rs group.CompactedRecords) group.Membership {
 		r.fakeGroup = loadFakeGroup(r.shared, now, rs)
 		return r.fakeGroup
 	}
-	r.g = group.New("g", &group.Config{Loaders: map[group.Type]group.Loader{group.Consumer: load}})
+	r.g = group.New("g", &group.Config{Loaders: map[group.Type]group.MembershipLoader{group.TypeConsumer: load}})
 	for _, record := range r.log {
 		r.g.Apply(record)
 	}
-	r.g.Resume(r.now)
+	r.g.ResumeAsCoordinator(r.now)
 }
 
 // run commits a decision and all that follow from it, and returns their replies.
@@ -123,7 +123,7 @@ func (r *fixture) run(d group.Decision) []group.Reply {
 	}
 	r.log = append(r.log, d.Records...)
 	if d.Write != 0 {
-		d.Replies = append(d.Replies, r.run(r.g.WriteCommitted(r.now, d.Write))...)
+		d.Replies = append(d.Replies, r.run(r.g.OnWriteCommitted(r.now, d.Write))...)
 	}
 	if d.Job != nil {
 		d.Job.Run()
@@ -133,13 +133,13 @@ func (r *fixture) run(d group.Decision) []group.Reply {
 }
 
 func (r *fixture) advance(d time.Duration) {
-	r.now = group.Now{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
+	r.now = group.ClockReading{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
 	r.run(r.g.Tick(r.now))
 }
 
 // decide begins a heartbeat, in the steps that the package comment lists.
-func (r *fixture) decide(c Caller, owned Partitions) group.Decision {
-	heartbeat := func(s *group.Step) error {
+func (r *fixture) decide(c HeartbeatSender, owned Partitions) group.Decision {
+	heartbeat := func(s *group.MembershipStep) error {
 		if c.Epoch < 0 {
 			err := r.Leave(s, c)
 			if err == nil {
@@ -147,16 +147,16 @@ func (r *fixture) decide(c Caller, owned Partitions) group.Decision {
 			}
 			return err
 		}
-		m, added, err := r.Admit(s, c, owned, maxSize)
+		m, added, err := r.FindOrAddMember(s, c, owned, maxSize)
 		if err != nil {
 			return err
 		}
 		m.RebalanceTimeout = rebalanceTimeout
 		r.SaveMember(s, m)
 		if added {
-			r.BumpEpoch(s)
+			r.BumpGroupEpoch(s)
 		}
-		return r.UpdateTarget(s, m, r.interval, roundRobin, func(s *group.Step) error {
+		return r.UpdateTargetAssignment(s, m, r.interval, roundRobin, func(s *group.MembershipStep) error {
 			if r.Reconcile(s, m, owned, nil) {
 				s.Respond(fmt.Sprint(m.Epoch, m.Assigned[topic]))
 			} else {
@@ -165,19 +165,19 @@ func (r *fixture) decide(c Caller, owned Partitions) group.Decision {
 			return nil
 		})
 	}
-	return r.g.Decide(r.now, 1, &group.MembershipRequest{Type: group.Consumer, Create: true, Body: heartbeat})
+	return r.g.Decide(r.now, 1, &group.MembershipRequest{Type: group.TypeConsumer, Create: true, Body: heartbeat})
 }
 
 // heartbeat sends a heartbeat. want is the member's epoch, and its assignment if the response has
 // one.
-func (r *fixture) heartbeat(c Caller, owned Partitions, want string) {
+func (r *fixture) heartbeat(c HeartbeatSender, owned Partitions, want string) {
 	r.t.Helper()
 	if got := r.run(r.decide(c, owned))[0]; got.Err != nil || got.Response != want {
 		r.t.Fatalf("%+v: got %v, %v; want %s", c, got.Response, got.Err, want)
 	}
 }
 
-func (r *fixture) wantRejected(c Caller, owned Partitions, want error) {
+func (r *fixture) wantRejected(c HeartbeatSender, owned Partitions, want error) {
 	r.t.Helper()
 	r.is(r.run(r.decide(c, owned))[0].Err, want)
 }
@@ -196,7 +196,7 @@ func (r *fixture) wantGroup(state group.State, members int) {
 	}
 }
 
-func at(id string, epoch int32) Caller { return Caller{MemberID: id, Epoch: epoch} }
+func at(id string, epoch int32) HeartbeatSender { return HeartbeatSender{MemberID: id, Epoch: epoch} }
 
 func owns(ps ...int32) Partitions {
 	s := Partitions{}

@@ -7,8 +7,8 @@
 // epoch for which the target assignment was computed. A member's epoch is the newest target epoch
 // for which it has nothing left to revoke.
 //
-// To handle a heartbeat, a group either calls Leave, or calls Admit, SaveMember, BumpEpoch (if the
-// assignor's input changed), UpdateTarget and Reconcile, in that order. The package is pure.
+// To handle a heartbeat, a group either calls Leave, or calls FindOrAddMember, SaveMember, BumpGroupEpoch (if the
+// assignor's input changed), UpdateTargetAssignment and Reconcile, in that order. The package is pure.
 package membership
 
 import (
@@ -42,8 +42,8 @@ type Member[K comparable, D any] struct {
 
 	Epoch, PreviousEpoch       int32
 	State                      MemberState
-	Target, Assigned, Revoking Set[K]
-	AssignedEpochs             Epochs[K] // for Assigned and Revoking
+	Target, Assigned, Revoking PartitionSet[K]
+	AssignedEpochs             AssignmentEpochs[K] // for Assigned and Revoking
 
 	session, rebalance time.Duration // deadlines
 	requests           uint64        // the number of calls of RenewSession
@@ -65,7 +65,7 @@ type Schema[K comparable, D any] struct {
 	Member, Target, Current Codec[K, D]
 	TargetEpochType         int16
 	// SaveGroup writes the record that holds the group epoch.
-	SaveGroup func(*group.Step)
+	SaveGroup func(*group.MembershipStep)
 	// Session is the session timeout of a member.
 	Session func(*Member[K, D]) time.Duration
 
@@ -74,12 +74,12 @@ type Schema[K comparable, D any] struct {
 	// Shared indicates that several members may hold the same partition, so they get their target
 	// assignment immediately.
 	Shared bool
-	// Blocked reports whether a member must wait for a partition. By default it waits while there are Holders.
+	// Blocked reports whether a member must wait for a partition. By default it waits while there are PartitionOwners.
 	Blocked func(m *Member[K, D], k K, partition int32) bool
 	// Replaceable reports whether a static member may be replaced although it has not left.
 	Replaceable func(*Member[K, D]) bool
 	// Removed is called after a member is removed, before the group epoch rises.
-	Removed func(*group.Step, *Member[K, D])
+	Removed func(*group.MembershipStep, *Member[K, D])
 }
 
 // Tracker holds the members of one group. Embedded, it provides most of group.Membership.
@@ -89,7 +89,7 @@ type Tracker[K comparable, D any] struct {
 	schema       Schema[K, D]
 	members      group.SmallMap[string, *Member[K, D]]
 	instances    group.SmallMap[string, *Member[K, D]]
-	holders      map[Element[K]][]*Member[K, D]      // nil until there are two members
+	holders      map[PartitionKey[K]][]*Member[K, D] // nil until there are two members
 	unreconciled group.SmallMap[*Member[K, D], bool] // members that have not reached the target
 	assigning    bool                                // a job computes the target
 	targetTime   int64                               // when the target was computed, in milliseconds since 1970; 0: never
@@ -99,23 +99,23 @@ type Tracker[K comparable, D any] struct {
 	history      rebalanceTracker
 }
 
-// Load builds the Tracker of a group from its records. epoch is the stored group epoch, or 0. A
+// LoadTracker builds the Tracker of a group from its records. epoch is the stored group epoch, or 0. A
 // member with an unreadable record is left out, and so has to rejoin.
-func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, rs group.Records) *Tracker[K, D] {
+func LoadTracker[K comparable, D any](schema Schema[K, D], now group.ClockReading, epoch int32, rs group.CompactedRecords) *Tracker[K, D] {
 	r := &Tracker[K, D]{schema: schema, changed: never, wake: never}
-	v := codec.ReadValue(rs[group.Key{Type: schema.TargetEpochType}])
+	v := codec.NewValueReader(rs[group.RecordKey{Type: schema.TargetEpochType}])
 	r.TargetEpoch = max(v.Int32(), 1)
-	v.Tags(func(tag uint64, data []byte) {
+	v.TaggedFields(func(tag uint64, data []byte) {
 		if tag == 0 {
-			r.targetTime = codec.ReadTag(data).Int64()
+			r.targetTime = codec.NewTaggedFieldReader(data).Int64()
 		}
 	})
 	r.Epoch, r.emptySince = max(epoch, r.TargetEpoch), cmp.Or(r.targetTime, now.Wall)
-	for id := range rs.Of(schema.Member.Type) {
+	for id := range rs.OfType(schema.Member.Type) {
 		m, readable := &Member[K, D]{ID: id}, true
 		for _, c := range []Codec[K, D]{schema.Member, schema.Target, schema.Current} {
-			if value := rs[group.Key{Type: c.Type, Name: id}]; value != nil {
-				v := codec.ReadValue(value)
+			if value := rs[group.RecordKey{Type: c.Type, Name: id}]; value != nil {
+				v := codec.NewValueReader(value)
 				c.Decode(m, v)
 				readable = readable && v.Err == nil
 			}
@@ -132,8 +132,8 @@ func Load[K comparable, D any](schema Schema[K, D], now group.Now, epoch int32, 
 	return r
 }
 
-// AdoptClassicMembers fills a new Tracker with the members of a classic group, at their generation.
-func (r *Tracker[K, D]) AdoptClassicMembers(s *group.Step, epoch int32, members []*Member[K, D]) {
+// ImportClassicMembers fills a new Tracker with the members of a classic group, at their generation.
+func (r *Tracker[K, D]) ImportClassicMembers(s *group.MembershipStep, epoch int32, members []*Member[K, D]) {
 	r.Epoch, r.TargetEpoch = epoch, epoch
 	r.schema.SaveGroup(s)
 	for _, m := range members {
@@ -143,9 +143,9 @@ func (r *Tracker[K, D]) AdoptClassicMembers(s *group.Step, epoch int32, members 
 	r.saveTargetEpoch(s)
 }
 
-func (r *Tracker[K, D]) insert(now group.Now, m *Member[K, D]) {
+func (r *Tracker[K, D]) insert(now group.ClockReading, m *Member[K, D]) {
 	if r.holders == nil && r.Len() == 1 {
-		r.holders = map[Element[K]][]*Member[K, D]{}
+		r.holders = map[PartitionKey[K]][]*Member[K, D]{}
 		first := r.Members()[0]
 		r.setHeldPartitions(first, first.Assigned, first.Revoking)
 	}
@@ -157,12 +157,12 @@ func (r *Tracker[K, D]) insert(now group.Now, m *Member[K, D]) {
 	r.updateReconciled(m)
 	r.RenewSession(now, m)
 	r.SetRebalanceTimer(now, m, false)
-	r.SetRebalanceTimer(now, m, m.State == UnrevokedPartitions)
+	r.SetRebalanceTimer(now, m, m.State == MemberUnrevokedPartitions)
 }
 
-func (r *Tracker[K, D]) putRecords(s *group.Step, m *Member[K, D], parts ...Codec[K, D]) {
+func (r *Tracker[K, D]) putRecords(s *group.MembershipStep, m *Member[K, D], parts ...Codec[K, D]) {
 	for _, c := range parts {
-		s.Put(c.Type, m.ID, c.Encode(m))
+		s.PutRecord(c.Type, m.ID, c.Encode(m))
 	}
 }
 
@@ -187,8 +187,8 @@ func (r *Tracker[K, D]) StaticMember(instanceID string) *Member[K, D] {
 	return r.instances.Get(instanceID)
 }
 
-// Find returns the member with the ids of a request. The instance id may be empty.
-func (r *Tracker[K, D]) Find(memberID, instanceID string) (*Member[K, D], error) {
+// FindMember returns the member with the ids of a request. The instance id may be empty.
+func (r *Tracker[K, D]) FindMember(memberID, instanceID string) (*Member[K, D], error) {
 	m := r.members.Get(memberID)
 	if instanceID != "" {
 		m = r.instances.Get(instanceID)
@@ -202,20 +202,20 @@ func (r *Tracker[K, D]) Find(memberID, instanceID string) (*Member[K, D], error)
 	return m, nil
 }
 
-// Caller is the sender of a heartbeat.
-type Caller struct {
+// HeartbeatSender is the sender of a heartbeat.
+type HeartbeatSender struct {
 	MemberID, InstanceID string
 	Epoch                int32
 }
 
-// Admit finds the member that sent a heartbeat, or adds it at JoinEpoch, and renews its session.
+// FindOrAddMember finds the member that sent a heartbeat, or adds it at JoinEpoch, and renews its session.
 // owned is nil if the heartbeat does not list the member's partitions. added is false for a static
 // member that takes over the assignment and Data of its predecessor. An error leaves the Tracker
 // unchanged.
-func (r *Tracker[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int) (m *Member[K, D], added bool, err error) {
+func (r *Tracker[K, D]) FindOrAddMember(s *group.MembershipStep, c HeartbeatSender, owned PartitionSet[K], maxSize int) (m *Member[K, D], added bool, err error) {
 	if c.Epoch == JoinEpoch {
 		m, added, err = r.join(s, c, maxSize)
-	} else if m, err = r.Find(c.MemberID, c.InstanceID); err == nil && c.Epoch != m.Epoch {
+	} else if m, err = r.FindMember(c.MemberID, c.InstanceID); err == nil && c.Epoch != m.Epoch {
 		// The response that raised the epoch may have been lost.
 		lost := c.Epoch == m.PreviousEpoch && m.Epoch != StaticLeaveEpoch && (r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
 		if !lost {
@@ -231,11 +231,11 @@ func (r *Tracker[K, D]) Admit(s *group.Step, c Caller, owned Set[K], maxSize int
 	return m, added, nil
 }
 
-func (r *Tracker[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, D], added bool, err error) {
+func (r *Tracker[K, D]) join(s *group.MembershipStep, c HeartbeatSender, maxSize int) (m *Member[K, D], added bool, err error) {
 	m, old := r.members.Get(c.MemberID), r.instances.Get(c.InstanceID)
 	switch {
 	case len(c.MemberID) > math.MaxInt16 || len(c.InstanceID) > math.MaxInt16:
-		return nil, false, group.ErrTooLong
+		return nil, false, group.ErrNameTooLong
 	case m != nil && c.InstanceID != "" && m != old:
 		return nil, false, group.ErrFencedInstance
 	case m != nil:
@@ -247,16 +247,16 @@ func (r *Tracker[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K,
 		r.ReplaceMemberID(s, old, c.MemberID)
 		return old, false, nil
 	case r.members.Len() >= maxSize:
-		return nil, false, fmt.Errorf("%w: %d", group.ErrMaxSize, maxSize)
+		return nil, false, fmt.Errorf("%w: %d", group.ErrMaxSizeReached, maxSize)
 	}
 	m = &Member[K, D]{ID: c.MemberID, InstanceID: c.InstanceID}
 	r.insert(s.Now, m)
-	r.history.begin(s.Now, group.CauseJoined, m.ID)
+	r.history.begin(s.Now, group.CauseMemberJoined, m.ID)
 	return m, true, nil
 }
 
 // ReplaceMemberID replaces a static member's id with that of its successor, which fences the old member id.
-func (r *Tracker[K, D]) ReplaceMemberID(s *group.Step, m *Member[K, D], id string) {
+func (r *Tracker[K, D]) ReplaceMemberID(s *group.MembershipStep, m *Member[K, D], id string) {
 	r.eraseMember(s, m)
 	m.ID, m.Epoch, m.PreviousEpoch = id, JoinEpoch, JoinEpoch
 	r.members.Set(id, m)
@@ -264,20 +264,20 @@ func (r *Tracker[K, D]) ReplaceMemberID(s *group.Step, m *Member[K, D], id strin
 	r.putRecords(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
 }
 
-func (r *Tracker[K, D]) eraseMember(s *group.Step, m *Member[K, D]) {
+func (r *Tracker[K, D]) eraseMember(s *group.MembershipStep, m *Member[K, D]) {
 	r.members.Delete(m.ID)
 	for _, typ := range []int16{r.schema.Current.Type, r.schema.Target.Type, r.schema.Member.Type} {
-		s.Put(typ, m.ID, nil)
+		s.PutRecord(typ, m.ID, nil)
 	}
 }
 
 // SaveMember writes the member's metadata if it changed.
-func (r *Tracker[K, D]) SaveMember(s *group.Step, m *Member[K, D]) {
+func (r *Tracker[K, D]) SaveMember(s *group.MembershipStep, m *Member[K, D]) {
 	r.putRecords(s, m, r.schema.Member)
 }
 
-// BumpEpoch raises the group epoch, so that a new target assignment will be computed.
-func (r *Tracker[K, D]) BumpEpoch(s *group.Step) {
+// BumpGroupEpoch raises the group epoch, so that a new target assignment will be computed.
+func (r *Tracker[K, D]) BumpGroupEpoch(s *group.MembershipStep) {
 	r.Epoch++
 	r.changed = s.Now.Mono
 	r.history.begin(s.Now, group.CauseTopicsChanged, "")
@@ -285,8 +285,8 @@ func (r *Tracker[K, D]) BumpEpoch(s *group.Step) {
 }
 
 // Leave handles a heartbeat with LeaveEpoch or StaticLeaveEpoch.
-func (r *Tracker[K, D]) Leave(s *group.Step, c Caller) error {
-	m, err := r.Find(c.MemberID, c.InstanceID)
+func (r *Tracker[K, D]) Leave(s *group.MembershipStep, c HeartbeatSender) error {
+	m, err := r.FindMember(c.MemberID, c.InstanceID)
 	if err != nil {
 		return err
 	}
@@ -299,16 +299,16 @@ func (r *Tracker[K, D]) Leave(s *group.Step, c Caller) error {
 	for _, u := range m.AssignedEpochs.Keys() {
 		m.AssignedEpochs.Set(u, JoinEpoch)
 	}
-	r.setMemberState(s, m, Stable, m.Assigned, nil)
+	r.setMemberState(s, m, MemberStable, m.Assigned, nil)
 	return nil
 }
 
 // Remove takes members out of the group and frees their partitions.
-func (r *Tracker[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
+func (r *Tracker[K, D]) Remove(s *group.MembershipStep, members ...*Member[K, D]) {
 	if len(members) == 0 {
 		return
 	}
-	r.history.begin(s.Now, group.CauseLeft, members[0].ID)
+	r.history.begin(s.Now, group.CauseMemberLeft, members[0].ID)
 	for _, m := range members {
 		r.eraseMember(s, m)
 		r.setHeldPartitions(m, nil, nil)
@@ -318,7 +318,7 @@ func (r *Tracker[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 			r.schema.Removed(s, m)
 		}
 	}
-	r.BumpEpoch(s)
+	r.BumpGroupEpoch(s)
 	if r.members.Len() == 0 {
 		r.TargetEpoch, r.targetTime, r.emptySince = r.Epoch, s.Now.Wall, s.Now.Wall
 		r.saveTargetEpoch(s)
@@ -328,15 +328,15 @@ func (r *Tracker[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 }
 
 // RemoveAll removes all members for an offset reset, and returns the previous group epoch.
-func (r *Tracker[K, D]) RemoveAll(s *group.Step) int32 {
+func (r *Tracker[K, D]) RemoveAll(s *group.MembershipStep) int32 {
 	epoch := r.Epoch
-	r.history.begin(s.Now, group.CauseReset, "")
+	r.history.begin(s.Now, group.CauseOffsetReset, "")
 	r.Remove(s, r.Members()...)
 	return epoch
 }
 
 // RenewSession renews a member's session.
-func (r *Tracker[K, D]) RenewSession(now group.Now, m *Member[K, D]) {
+func (r *Tracker[K, D]) RenewSession(now group.ClockReading, m *Member[K, D]) {
 	m.requests++
 	m.session = now.Mono + r.schema.Session(m)
 	r.wake = min(r.wake, m.session)
@@ -344,7 +344,7 @@ func (r *Tracker[K, D]) RenewSession(now group.Now, m *Member[K, D]) {
 
 // SetRebalanceTimer starts or stops the member's rebalance timeout. A timeout that is already running is not
 // restarted.
-func (r *Tracker[K, D]) SetRebalanceTimer(now group.Now, m *Member[K, D], waiting bool) {
+func (r *Tracker[K, D]) SetRebalanceTimer(now group.ClockReading, m *Member[K, D], waiting bool) {
 	if !waiting {
 		m.rebalance = never
 		return
@@ -360,7 +360,7 @@ func (r *Tracker[K, D]) NextDeadline() (time.Duration, bool) { return r.wake, r.
 const maxExpired = 200
 
 // Tick removes the members whose session or rebalance timeout has passed.
-func (r *Tracker[K, D]) Tick(s *group.Step) {
+func (r *Tracker[K, D]) Tick(s *group.MembershipStep) {
 	if s.Now.Mono < r.wake {
 		return
 	}
@@ -400,7 +400,7 @@ func (r *Tracker[K, D]) State() group.State {
 // HeartbeatInterval returns the heartbeat interval for a response. Members learn of changes only
 // through heartbeats, so the interval is short while the group reconciles. It stays short for one
 // configured interval after a change, because members tend to start together.
-func (r *Tracker[K, D]) HeartbeatInterval(now group.Now, configured time.Duration) time.Duration {
+func (r *Tracker[K, D]) HeartbeatInterval(now group.ClockReading, configured time.Duration) time.Duration {
 	if r.allReconciled() && (r.changed == never || now.Mono-r.changed >= configured) {
 		return configured
 	}

@@ -31,8 +31,8 @@ func TestPartitionMovesOnlyAfterItIsRevoked(t *testing.T) {
 	r.heartbeat(at("a", 2), owns(0, 2), "3")
 	r.heartbeat(at("b", 3), owns(), "3 [1 3]")
 	r.wantGroup(group.Stable, 2)
-	history := r.g.History()
-	if last := history[len(history)-1]; last.Cause != group.CauseJoined || last.Member != "b" || last.Generation != 3 {
+	history := r.g.RebalanceHistory()
+	if last := history[len(history)-1]; last.Cause != group.CauseMemberJoined || last.Member != "b" || last.Generation != 3 {
 		t.Errorf("the last rebalance is %+v", last)
 	}
 }
@@ -91,11 +91,11 @@ func TestMemberIsRemovedAfterSessionTimeout(t *testing.T) {
 
 func TestStaticMemberKeepsItsAssignment(t *testing.T) {
 	r := newFixture(t, false)
-	r.heartbeat(Caller{"old", "host", JoinEpoch}, nil, "2 [0 1 2 3]")
-	r.wantRejected(Caller{"new", "host", JoinEpoch}, nil, group.ErrUnreleasedInstance)
-	r.heartbeat(Caller{"old", "host", StaticLeaveEpoch}, nil, "left")
-	r.heartbeat(Caller{"new", "host", JoinEpoch}, nil, "2 [0 1 2 3]")
-	r.wantRejected(Caller{"old", "host", 2}, nil, group.ErrFencedInstance)
+	r.heartbeat(HeartbeatSender{"old", "host", JoinEpoch}, nil, "2 [0 1 2 3]")
+	r.wantRejected(HeartbeatSender{"new", "host", JoinEpoch}, nil, group.ErrUnreleasedInstance)
+	r.heartbeat(HeartbeatSender{"old", "host", StaticLeaveEpoch}, nil, "left")
+	r.heartbeat(HeartbeatSender{"new", "host", JoinEpoch}, nil, "2 [0 1 2 3]")
+	r.wantRejected(HeartbeatSender{"old", "host", 2}, nil, group.ErrFencedInstance)
 	r.failOver()
 	r.wantGroup(group.Stable, 1)
 }
@@ -103,7 +103,7 @@ func TestStaticMemberKeepsItsAssignment(t *testing.T) {
 func TestFullGroupRejectsOnlyNewMembers(t *testing.T) {
 	r := revoking(t)
 	r.heartbeat(at("c", JoinEpoch), nil, "4 []")
-	r.wantRejected(at("d", JoinEpoch), nil, group.ErrMaxSize)
+	r.wantRejected(at("d", JoinEpoch), nil, group.ErrMaxSizeReached)
 	r.heartbeat(at("c", JoinEpoch), nil, "4 []")
 }
 
@@ -134,9 +134,9 @@ func TestCommitAtOlderEpochIsAcceptedOnlyForPartitionsStillOwned(t *testing.T) {
 	r.heartbeat(at("a", 2), owns(0, 2), "3")
 	r.heartbeat(at("b", 3), owns(), "3 [1 3]")
 	commit := func(id string, epoch, partition int32) error {
-		c := &group.Commit{MemberID: id, Generation: epoch, SupportsMemberEpoch: true}
-		c.Offsets = append(c.Offsets, group.CommitOffset{Partition: partition})
-		return r.CheckCommit(c, func(*group.CommitOffset) uuid.UUID { return topic })
+		c := &group.CommitRequest{MemberID: id, Generation: epoch, SupportsMemberEpoch: true}
+		c.Offsets = append(c.Offsets, group.OffsetToCommit{Partition: partition})
+		return r.CheckCommit(c, func(*group.OffsetToCommit) uuid.UUID { return topic })
 	}
 	for range 2 {
 		r.is(commit("a", 2, 0), nil)
@@ -144,15 +144,15 @@ func TestCommitAtOlderEpochIsAcceptedOnlyForPartitionsStillOwned(t *testing.T) {
 		r.is(commit("a", 4, 0), group.ErrStaleEpoch)
 		r.is(commit("b", 2, 1), group.ErrStaleEpoch)
 		r.is(commit("b", 3, 1), nil)
-		r.is(r.MayFetch("a", 2), group.ErrStaleEpoch)
+		r.is(r.CheckOffsetFetch("a", 2), group.ErrStaleEpoch)
 		r.failOver()
 	}
 }
 
 func TestMemberWithAnUnreadableRecordMustJoinAgain(t *testing.T) {
 	r := revoking(t)
-	key := group.Key{Type: typeCurrent, Name: "a"}
-	r.log = append(r.log, &group.MembershipRecord{Group: "g", Key: key, Value: codec.NewValue()})
+	key := group.RecordKey{Type: typeCurrent, Name: "a"}
+	r.log = append(r.log, &group.MembershipRecord{Group: "g", RecordKey: key, Value: codec.NewValueWriter()})
 	r.failOver()
 	r.wantRejected(at("a", 2), nil, group.ErrUnknownMember)
 	r.heartbeat(at("b", 3), owns(), "4 [0 1 2 3]")
@@ -170,7 +170,7 @@ func TestHeartbeatsAreFrequentAfterAChange(t *testing.T) {
 }
 
 func TestSetOperationsMatchAMapModel(t *testing.T) {
-	type model = map[Element[uuid.UUID]]int32
+	type model = map[PartitionKey[uuid.UUID]]int32
 	draw := func(t *rapid.T) (Partitions, model) {
 		s, m := Partitions{}, model{}
 		for range rapid.IntRange(0, 4).Draw(t, "adds") {
@@ -178,7 +178,7 @@ func TestSetOperationsMatchAMapModel(t *testing.T) {
 			ps := rapid.SliceOfN(rapid.Int32Range(0, 6), 0, 5).Draw(t, "partitions")
 			s.Add(id, ps...)
 			for _, p := range ps {
-				m[Element[uuid.UUID]{id, p}] = p + 10
+				m[PartitionKey[uuid.UUID]{id, p}] = p + 10
 			}
 		}
 		return s, m
@@ -188,7 +188,7 @@ func TestSetOperationsMatchAMapModel(t *testing.T) {
 		b, inB := draw(t)
 		union, minus, size := a.Union(b), a.Minus(b), 0
 		for i := range 14 {
-			u := Element[uuid.UUID]{uuid.UUID{byte(1 + i/7)}, int32(i % 7)}
+			u := PartitionKey[uuid.UUID]{uuid.UUID{byte(1 + i/7)}, int32(i % 7)}
 			x, y := inA[u] != 0, inB[u] != 0
 			if union.Has(u.Key, u.Partition) != (x || y) || minus.Has(u.Key, u.Partition) != (x && !y) {
 				t.Fatalf("%v and %v give %v and %v", a, b, union, minus)
@@ -200,11 +200,11 @@ func TestSetOperationsMatchAMapModel(t *testing.T) {
 				t.Fatalf("a list of %v is empty or not sorted", a)
 			}
 		}
-		var written, since Epochs[uuid.UUID]
+		var written, since AssignmentEpochs[uuid.UUID]
 		for u, epoch := range inA {
 			written.Set(u, epoch)
 		}
-		read := ReadPartitions(codec.ReadValue(AppendPartitions(codec.NewValue(), a, &written)), &since)
+		read := ReadPartitions(codec.NewValueReader(AppendPartitions(codec.NewValueWriter(), a, &written)), &since)
 		if size != len(inA) || !read.Equal(a) || !maps.Equal(maps.Collect(since.All()), inA) {
 			t.Fatalf("%v of %v is read as %v of %v", a, inA, read, since)
 		}

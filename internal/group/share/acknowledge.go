@@ -10,9 +10,9 @@ import (
 
 // Errors of acknowledgements.
 var (
-	ErrInvalidAck  = errors.New("invalid acknowledgement")
-	ErrNotAcquired = errors.New("the member does not hold the record's lock")
-	ErrNoRenewal   = errors.New("locks cannot be renewed: the group has share.renew.acknowledge.enable=false")
+	ErrInvalidAck          = errors.New("invalid acknowledgement")
+	ErrNotAcquired         = errors.New("the member does not hold the record's lock")
+	ErrLockRenewalDisabled = errors.New("locks cannot be renewed: the group has share.renew.acknowledge.enable=false")
 )
 
 // The acknowledgement types, with Kafka's values.
@@ -57,10 +57,10 @@ func CheckAcks(acks []Ack, renewing bool) error {
 // Acknowledge applies all acknowledgements or none. They must have passed CheckAcks. Offsets below
 // the start are ignored, except that they have no lock to renew.
 func (p *Partition) Acknowledge(now time.Duration, member string, acks []Ack) error {
-	p.Expire(now)
+	p.ExpireLocksAndDelays(now)
 	for _, a := range acks {
 		if !p.Config.Renew && slices.Contains(a.Types, AckRenew) {
-			return ErrNoRenewal
+			return ErrLockRenewalDisabled
 		}
 		if !p.holdsLocks(member, a.First, a.Last) || a.Last < p.start && slices.Contains(a.Types, AckRenew) {
 			return fmt.Errorf("offsets %d-%d: %w", a.First, a.Last, ErrNotAcquired)
@@ -84,7 +84,7 @@ func (p *Partition) Acknowledge(now time.Duration, member string, acks []Ack) er
 
 func (p *Partition) holdsLocks(member string, first, last int64) bool {
 	for i := p.findRun(first); i < len(p.runs) && p.runs[i].First <= last; i++ {
-		if p.runs[i].Status != Acquired || p.runs[i].member != member {
+		if p.runs[i].Status != RecordAcquired || p.runs[i].member != member {
 			return false
 		}
 	}
@@ -94,12 +94,12 @@ func (p *Partition) holdsLocks(member string, first, last int64) bool {
 func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 	switch kind {
 	case AckGap:
-		r.setStatus(Archived)
+		r.setStatus(RecordArchived)
 		p.dirty = true
 	case AckAccept:
 		p.events.Accepted += r.Len()
-		p.failures.accept(r.Batch)
-		r.setStatus(Acknowledged)
+		p.failures.accept(r.StateBatch)
+		r.setStatus(RecordAcknowledged)
 		p.dirty = true
 	case AckRelease:
 		p.events.Released += r.Len()

@@ -19,18 +19,18 @@ type Acquisition struct {
 	// BatchSize is the number of records after which a new element of Batches begins, at the next record batch.
 	BatchSize int64
 
-	Batches  []Batch
+	Batches  []StateBatch
 	isolated bool // the acquisition holds often-failed records, and takes no others
 }
 
 // Full reports whether the acquisition takes no more record batches.
 func (a *Acquisition) Full() bool { return a.Remaining <= 0 || a.isolated }
 
-// NextAvailable returns the first offset at or after from that can be acquired, which may be beyond the end
+// NextAvailableOffset returns the first offset at or after from that can be acquired, which may be beyond the end
 // of the log. It reports false if the window is full, or if the next record batch is delayed.
-func (p *Partition) NextAvailable(from int64) (int64, bool) {
+func (p *Partition) NextAvailableOffset(from int64) (int64, bool) {
 	for i := p.findRun(from); i < len(p.runs); i++ {
-		if r := &p.runs[i]; r.Status == Available {
+		if r := &p.runs[i]; r.Status == RecordAvailable {
 			return max(from, r.First), true
 		}
 	}
@@ -53,14 +53,14 @@ func (p *Partition) inFlightRoom() int64 {
 	return room
 }
 
-// WindowBlockedBy reports whether the in-flight window is full and the member holds records in it.
+// MemberBlocksInFlightWindow reports whether the in-flight window is full and the member holds records in it.
 // It also returns how long the member has held the first of them.
-func (p *Partition) WindowBlockedBy(now time.Duration, member string) (held time.Duration, ok bool) {
+func (p *Partition) MemberBlocksInFlightWindow(now time.Duration, member string) (held time.Duration, ok bool) {
 	if p.inFlightRoom() > 0 {
 		return 0, false
 	}
 	for i := range p.runs {
-		if r := &p.runs[i]; r.Status == Acquired && r.member == member {
+		if r := &p.runs[i]; r.Status == RecordAcquired && r.member == member {
 			return now - r.until + p.Config.LockDuration + r.prolonged, true
 		}
 	}
@@ -78,7 +78,7 @@ func (p *Partition) canBypassWaitingRecords() bool {
 func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64) (acquired bool) {
 	defer p.advanceStartAndMerge()
 	for from := first; !a.isolated && (a.Remaining > 0 || acquired && !a.HardLimit); {
-		at, ok := p.NextAvailable(from)
+		at, ok := p.NextAvailableOffset(from)
 		if !ok || at > last {
 			break
 		}
@@ -88,10 +88,10 @@ func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64
 		}
 		p.extendInFlight(at + n)
 		p.eachRun(at, at+n-1, func(r *offsetRun) {
-			r.Status, r.member, r.until = Acquired, a.Member, now+p.Config.LockDuration
+			r.Status, r.member, r.until = RecordAcquired, a.Member, now+p.Config.LockDuration
 			r.prolonged = 0
 			r.Deliveries++
-			a.add(r.Batch)
+			a.add(r.StateBatch)
 		})
 		p.dirty, acquired, from = true, true, at+n
 	}
@@ -129,7 +129,7 @@ func (p *Partition) acquirableCount(a *Acquisition, at, last, batchLen int64) in
 	return max(1, min(n, batchLen>>halvings))
 }
 
-func (a *Acquisition) add(b Batch) {
+func (a *Acquisition) add(b StateBatch) {
 	a.Remaining -= b.Len()
 	if n := len(a.Batches); n > 0 && !a.HardLimit && a.BatchSize > 0 && a.Batches[n-1].Len() >= a.BatchSize {
 		a.Batches = append(a.Batches, b)
@@ -139,11 +139,11 @@ func (a *Acquisition) add(b Batch) {
 }
 
 // UndoAcquire takes back records that were acquired and not sent. That does not count as a delivery.
-func (p *Partition) UndoAcquire(member string, batches []Batch) {
+func (p *Partition) UndoAcquire(member string, batches []StateBatch) {
 	for _, b := range batches {
 		p.eachRun(b.First, b.Last, func(r *offsetRun) {
-			if r.Status == Acquired && r.member == member && r.Deliveries == b.Deliveries {
-				r.Status, r.member, r.until, r.lock = Available, "", 0, plainLock
+			if r.Status == RecordAcquired && r.member == member && r.Deliveries == b.Deliveries {
+				r.Status, r.member, r.until, r.lock = RecordAvailable, "", 0, plainLock
 				r.Deliveries--
 			}
 		})

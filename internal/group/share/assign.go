@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// Assignor is the name of the only assignor.
-const Assignor = "simple"
+// AssignorName is the name of the only assignor.
+const AssignorName = "simple"
 
 // planAssignment implements membership.AssignmentPlanner.
 func (g *Group) planAssignment(members []*Member) func() []membership.Partitions {

@@ -45,9 +45,9 @@ func retryBackoff(c *config.ShareGroup, deliveries int16) time.Duration {
 	return d
 }
 
-// LongestWait returns the total delay and backoff of a record that uses up all its delivery
+// MaxTotalDeliveryDelay returns the total delay and backoff of a record that uses up all its delivery
 // attempts.
-func LongestWait(c *config.ShareGroup) time.Duration {
+func MaxTotalDeliveryDelay(c *config.ShareGroup) time.Duration {
 	sum := c.Delay
 	for deliveries := range int16(c.DeliveryLimit) {
 		sum += retryBackoff(c, deliveries)
@@ -55,12 +55,12 @@ func LongestWait(c *config.ShareGroup) time.Duration {
 	return sum
 }
 
-// Observe passes the current time to the partition, and the end offset that the log had reached by
-// then. It also calls Expire.
-func (p *Partition) Observe(now group.Now, logEnd int64) {
+// ObserveLogEnd passes the current time to the partition, and the end offset that the log had reached by
+// then. It also calls ExpireLocksAndDelays.
+func (p *Partition) ObserveLogEnd(now group.ClockReading, logEnd int64) {
 	p.observed = now
 	p.noteArrival(now.Mono, logEnd)
-	p.Expire(now.Mono)
+	p.ExpireLocksAndDelays(now.Mono)
 }
 
 func (p *Partition) noteArrival(now time.Duration, end int64) {
@@ -81,9 +81,9 @@ func (p *Partition) noteArrival(now time.Duration, end int64) {
 	}
 }
 
-// ApplyDelay holds back the record batch that ends at the offset last, if it is too recent for its
+// ApplyDeliveryDelay holds back the record batch that ends at the offset last, if it is too recent for its
 // first delivery. The caller passes each batch here before Acquire, with its newest timestamp.
-func (p *Partition) ApplyDelay(now time.Duration, last, timestamp int64) {
+func (p *Partition) ApplyDeliveryDelay(now time.Duration, last, timestamp int64) {
 	if p.Config.Delay == 0 || last < p.end || p.isDelayed() {
 		return
 	}
@@ -108,23 +108,23 @@ func (p *Partition) endWaits(now time.Duration) {
 		p.delayed = timedOffset{}
 	}
 	for i := range p.runs {
-		if r := &p.runs[i]; r.Status == BackingOff && p.backoffEnd(r) <= now {
-			r.Status, r.since = Available, now
+		if r := &p.runs[i]; r.Status == RecordBackingOff && p.backoffEnd(r) <= now {
+			r.Status, r.since = RecordAvailable, now
 		}
 	}
 }
 
-// Never is later than any time.
-const Never time.Duration = math.MaxInt64
+// NoDeadline is later than any time.
+const NoDeadline time.Duration = math.MaxInt64
 
-// NextDue returns the time at which Expire would end the next wait, or Never.
-func (p *Partition) NextDue() time.Duration {
-	due := Never
+// NextWaitDeadline returns the time at which ExpireLocksAndDelays would end the next wait, or NoDeadline.
+func (p *Partition) NextWaitDeadline() time.Duration {
+	due := NoDeadline
 	if p.isDelayed() {
 		due = p.delayed.at + p.Config.Delay
 	}
 	for i := range p.runs {
-		if r := &p.runs[i]; r.Status == BackingOff {
+		if r := &p.runs[i]; r.Status == RecordBackingOff {
 			due = min(due, p.backoffEnd(r))
 		}
 	}
@@ -142,25 +142,25 @@ type Backlog struct {
 	Created          int64 // see State
 }
 
-// Backlog describes the partition as of the last Observe.
+// Backlog describes the partition as of the last ObserveLogEnd.
 func (p *Partition) Backlog(logEnd int64) Backlog {
 	b := Backlog{
 		Known: p.isDelayed(), Next: p.end, FirstUndelivered: p.end, Created: p.owner.Created,
 		Full: p.inFlightRoom() <= 0 && p.end < logEnd,
 	}
 	if e := p.expirations; e.records > 0 {
-		b.Locks = kctlmsg.LockStats{Expired: e.records, Again: e.again, DurationMs: p.Config.LockDuration.Milliseconds()}
+		b.Locks = kctlmsg.AcquisitionLockStats{Expired: e.records, Again: e.again, DurationMs: p.Config.LockDuration.Milliseconds()}
 	}
 	for _, r := range p.runs {
 		switch {
-		case r.Status == Acquired && r.prolonged > 0:
+		case r.Status == RecordAcquired && r.prolonged > 0:
 			b.Retries += r.Len()
-			b.Locks.Add(kctlmsg.LockStats{Renewed: r.Len(), RunningMs: r.prolonged.Milliseconds()})
-		case r.Status == Acquired && r.First < p.logStart:
+			b.Locks.Add(kctlmsg.AcquisitionLockStats{Renewed: r.Len(), RunningMs: r.prolonged.Milliseconds()})
+		case r.Status == RecordAcquired && r.First < p.logStart:
 			b.Retries += r.Len()
-		case r.Status == Archiving:
+		case r.Status == RecordArchiving:
 			b.Retries, b.AwaitingDLQ = b.Retries+r.Len(), b.AwaitingDLQ+r.Len()
-		case r.Status == BackingOff:
+		case r.Status == RecordBackingOff:
 			b.Retries, b.Paused = b.Retries+r.Len(), b.Paused+r.Len()
 		case r.since > 0:
 			b.Retries, b.OverdueMs = b.Retries+r.Len(), max(b.OverdueMs, (p.observed.Mono-r.since).Milliseconds())

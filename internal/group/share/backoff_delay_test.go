@@ -9,20 +9,22 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-func clocksAt(now time.Duration) group.Now { return group.Now{Mono: now, Wall: now.Milliseconds()} }
+func clocksAt(now time.Duration) group.ClockReading {
+	return group.ClockReading{Mono: now, Wall: now.Milliseconds()}
+}
 
 func waitingPartition(backoff, delay time.Duration) *Partition {
 	conf := defaults()
 	conf.Backoff, conf.Delay = backoff, delay
-	return NewPartition(group.Now{}, State{}, 0, conf)
+	return NewPartition(group.ClockReading{}, State{}, 0, conf)
 }
 
 // fetchAt offers a log of single records with these timestamps, and counts the acquired ones.
 func fetchAt(p *Partition, now time.Duration, timestamps ...int64) int64 {
 	a := Acquisition{Remaining: 1000}
-	p.Observe(clocksAt(now), int64(len(timestamps)))
+	p.ObserveLogEnd(clocksAt(now), int64(len(timestamps)))
 	for offset, timestamp := range timestamps {
-		p.ApplyDelay(now, int64(offset), timestamp)
+		p.ApplyDeliveryDelay(now, int64(offset), timestamp)
 		p.Acquire(now, &a, int64(offset), int64(offset))
 	}
 	return 1000 - a.Remaining
@@ -30,7 +32,7 @@ func fetchAt(p *Partition, now time.Duration, timestamps ...int64) int64 {
 
 // save applies the partition's changes to a state, and reads that back from its record.
 func save(t *testing.T, p *Partition, old *State) *State {
-	next, err := (&Op{Kind: OpSave, State: p.Snapshot()}).Apply(old, 0)
+	next, err := (&Op{Kind: OpWriteAsOwner, State: p.Snapshot()}).Apply(old, 0)
 	is(t, err, nil)
 	r := StateRecord{State: next}
 	r, err = DecodeStateRecord(r.EncodeKey(), r.EncodeValue())
@@ -44,8 +46,8 @@ func TestRetryBackoffDoublesForEveryKindOfRelease(t *testing.T) {
 		"release": func(p *Partition, now time.Duration) {
 			_ = p.Acknowledge(now, "", []Ack{{0, 0, []int8{AckRelease}}})
 		},
-		"connection": func(p *Partition, now time.Duration) { p.ReleaseAll(now, "") },
-		"lock":       (*Partition).Expire,
+		"connection": func(p *Partition, now time.Duration) { p.ReleaseMemberRecords(now, "") },
+		"lock":       (*Partition).ExpireLocksAndDelays,
 		"leader": func(p *Partition, now time.Duration) {
 			*p = *NewPartition(clocksAt(now), p.Snapshot(), 0, p.Config)
 		},
@@ -59,10 +61,10 @@ func TestRetryBackoffDoublesForEveryKindOfRelease(t *testing.T) {
 				}
 				giveBack(p, now)
 				now += time.Duration(minutes) * time.Minute
-				same(t, p.NextDue(), now)
+				same(t, p.NextWaitDeadline(), now)
 				same(t, fetchAt(p, now-1, 0), 0)
 			}
-			same(t, LongestWait(p.Config), 36*time.Minute)
+			same(t, MaxTotalDeliveryDelay(p.Config), 36*time.Minute)
 		})
 	}
 }
@@ -70,7 +72,7 @@ func TestRetryBackoffDoublesForEveryKindOfRelease(t *testing.T) {
 func TestNewSettingsApplyToWaitingRecords(t *testing.T) {
 	p := waitingPartition(time.Second, time.Second)
 	same(t, fetchAt(p, time.Second, 0, 1000), 1)
-	p.ReleaseAll(time.Second, "")
+	p.ReleaseMemberRecords(time.Second, "")
 	p.Config.Backoff, p.Config.Delay = time.Hour, time.Hour // the backoff is above its maximum
 	same(t, fetchAt(p, time.Hour, 0, 1000), 0)
 	same(t, p.Backlog(2).DeferredRecords, kctlmsg.DeferredRecords{Retries: 1, Paused: 1, Delayed: 1})
@@ -86,7 +88,7 @@ func TestFutureTimestampsDoNotAccumulateDelay(t *testing.T) {
 		same(t, fetchAt(p, time.Duration(second)*time.Second, log...), int64(min(1, second/10)))
 	}
 	for i := range int64(1_000_000) {
-		p.Observe(clocksAt(time.Minute+time.Duration(i)*50*time.Microsecond), 30+i)
+		p.ObserveLogEnd(clocksAt(time.Minute+time.Duration(i)*50*time.Microsecond), 30+i)
 	}
 	same(t, len(p.arrivals) <= arrivalSteps+2, true)
 }
@@ -123,16 +125,16 @@ func TestDiscardedRecordsAreCounted(t *testing.T) {
 	state := save(t, p, &State{})
 	same(t, state.Discarded, kctlmsg.DiscardedRecords{Records: 3, Dropped: kctlmsg.DiscardStreak{Records: 2, From: 1, LastMs: 1000}})
 
-	p = NewPartition(group.Now{}, *state, 0, p.Config)
+	p = NewPartition(group.ClockReading{}, *state, 0, p.Config)
 	for i, topic := range []string{"dlq", ""} {
 		p.Config.DeadLetters.Topic = "dlq"
 		fail(2*time.Hour, int64(3+i), AckRelease)
 		p.Config.DeadLetters.Topic = topic
 		p.Archive(p.PendingDeadLetters(10))
 	}
-	p.Trim(6)
+	p.DiscardBelowLogStart(6)
 	p.Config.Delay = time.Hour
-	p.Trim(9)
+	p.DiscardBelowLogStart(9)
 	same(t, save(t, p, state).Discarded, kctlmsg.DiscardedRecords{
 		Records: 9, Dropped: kctlmsg.DiscardStreak{Records: 1, From: 4, LastMs: 7_200_000},
 		Deleted: kctlmsg.DiscardStreak{Records: 4, LastMs: 7_200_001},

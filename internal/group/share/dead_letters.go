@@ -8,12 +8,12 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A record that has failed permanently stays in the state Archiving until its dead-letter record is
+// A record that has failed permanently stays in the state RecordArchiving until its dead-letter record is
 // written. That can take months if the dead-letter topic is misconfigured. So such records take no
 // room in the in-flight window, and the group continues with the later records.
 
 const (
-	// maxArchivingRuns bounds the stored state, which takes 40 bytes for each range of Archiving
+	// maxArchivingRuns bounds the stored state, which takes 40 bytes for each range of RecordArchiving
 	// records. At the limit the partition delivers no new records, since the only alternative is to
 	// drop dead-letter records.
 	maxArchivingRuns = 10_000
@@ -62,24 +62,24 @@ func CheckDeadLetterTopic(conf config.DeadLetters, topic config.Layers, exists, 
 	return faulty
 }
 
-// ArchivingCount counts the records that are waiting to be written to the dead-letter topic.
-func (s *State) ArchivingCount() (n int64) {
+// PendingDeadLetterCount counts the records that are waiting to be written to the dead-letter topic.
+func (s *State) PendingDeadLetterCount() (n int64) {
 	for _, b := range s.Batches {
-		if b.Status == Archiving {
+		if b.Status == RecordArchiving {
 			n += b.Len()
 		}
 	}
 	return n
 }
 
-// Summary returns the state without its batches, which can be many. One placeholder batch, whose
-// offsets are meaningless, represents the Archiving records, so that their number can be sent in
+// WithoutBatches returns the state without its batches, which can be many. One placeholder batch, whose
+// offsets are meaningless, represents the RecordArchiving records, so that their number can be sent in
 // Kafka's format of a state.
-func (s State) Summary() *State {
-	kept := s.ArchivingCount()
+func (s State) WithoutBatches() *State {
+	kept := s.PendingDeadLetterCount()
 	s.Batches = nil
 	if kept > 0 {
-		s.Batches = []Batch{{Last: kept - 1, Status: Archiving}}
+		s.Batches = []StateBatch{{Last: kept - 1, Status: RecordArchiving}}
 	}
 	return &s
 }
@@ -91,9 +91,9 @@ type failureStreak struct {
 	from, records, lastMs int64
 }
 
-func (f *failureStreak) accept(b Batch) { *f = failureStreak{from: max(f.from, b.Last+1)} }
+func (f *failureStreak) accept(b StateBatch) { *f = failureStreak{from: max(f.from, b.Last+1)} }
 
-func (f *failureStreak) add(b Batch, nowMs int64) {
+func (f *failureStreak) add(b StateBatch, nowMs int64) {
 	if b.First >= f.from {
 		f.records, f.lastMs = f.records+b.Len(), nowMs
 	}

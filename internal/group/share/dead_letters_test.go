@@ -27,10 +27,10 @@ func TestPendingDeadLettersDoNotBlockDeliveryUpToALimit(t *testing.T) {
 	for range maxArchivingRuns / 500 {
 		same(t, deliverAndAck(t, p, slices.Repeat([]int8{AckReject, AckAccept, AckGap, AckAccept}, 500)...), true)
 		state = save(t, p, state)
-		p = NewPartition(group.Now{}, *state, 0, p.Config)
+		p = NewPartition(group.ClockReading{}, *state, 0, p.Config)
 	}
 	same(t, len(state.Batches), 2*maxArchivingRuns)
-	same(t, state.Summary().ArchivingCount(), maxArchivingRuns)
+	same(t, state.WithoutBatches().PendingDeadLetterCount(), maxArchivingRuns)
 	same(t, deliverAndAck(t, p, AckAccept), false)
 	same(t, p.Backlog(p.end+1).AwaitingDLQ, maxArchivingRuns)
 	p.Archive(p.PendingDeadLetters(1))
@@ -50,13 +50,13 @@ func TestOnlyConsecutiveFailuresAreReported(t *testing.T) {
 		deliverAndAck(t, p, AckAccept)
 	}
 	deliverAndAck(t, p, slices.Repeat([]int8{AckReject}, failureStreakThreshold)...)
-	p.Observe(clocksAt(time.Hour), p.end)
+	p.ObserveLogEnd(clocksAt(time.Hour), p.end)
 	same(t, failed(), 0)
 }
 
 func TestCheckDeadLetterTopicDetectsMisconfiguration(t *testing.T) {
 	type values = map[string]string
-	const enable = config.DeadLetterEnable
+	const enable = config.DeadLetterEnableKey
 	for _, c := range []struct {
 		name         string
 		topic        values

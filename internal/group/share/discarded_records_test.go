@@ -12,12 +12,12 @@ func TestDeletedRecordIsLostUnlessItsHolderAcceptsIt(t *testing.T) {
 	p := waitingPartition(0, 0)
 	take(p, Acquisition{Remaining: 3}, 3, 3)
 	is(t, p.Acknowledge(0, "", []Ack{{2, 2, []int8{AckAccept}}}), nil)
-	p.Skip(3, 3)
-	p.Trim(5004)
-	same(t, p.Discarded().Records, 5000)
+	p.SkipOffsets(3, 3)
+	p.DiscardBelowLogStart(5004)
+	same(t, p.DiscardedRecords().Records, 5000)
 	same(t, p.Backlog(5005).DeferredRecords, kctlmsg.DeferredRecords{Retries: 2}) // and the window is not full
 	is(t, p.Acknowledge(0, "", []Ack{{0, 1, []int8{AckAccept, AckRelease}}}), nil)
-	p.Trim(5004)
+	p.DiscardBelowLogStart(5004)
 	state := save(t, p, &State{})
 	same(t, state.Start, 5004)
 	same(t, state.Discarded.Deleted.Records, 5001)
@@ -25,20 +25,20 @@ func TestDeletedRecordIsLostUnlessItsHolderAcceptsIt(t *testing.T) {
 
 func TestLostRecordCountAccumulatesUntilDismissed(t *testing.T) {
 	p := waitingPartition(0, 0)
-	p.Trim(1)
-	p.Observe(clocksAt(48*time.Hour), 9)
-	p.Trim(3)
-	p.DismissLosses(time.Hour.Milliseconds())
-	late, state := Op{Kind: OpSave, State: p.Snapshot()}, save(t, p, &State{})
+	p.DiscardBelowLogStart(1)
+	p.ObserveLogEnd(clocksAt(48*time.Hour), 9)
+	p.DiscardBelowLogStart(3)
+	p.ResetLostRecordCount(time.Hour.Milliseconds())
+	late, state := Op{Kind: OpWriteAsOwner, State: p.Snapshot()}, save(t, p, &State{})
 	same(t, state.Discarded.Deleted.Records, 3)
-	p.DismissLosses(state.Discarded.Deleted.LastMs)
+	p.ResetLostRecordCount(state.Discarded.Deleted.LastMs)
 	state, err := late.Apply(save(t, p, state), 0)
 	is(t, err, nil)
 	p = NewPartition(clocksAt(48*time.Hour), *state, 0, p.Config)
-	p.Trim(4)
-	p.DismissLosses(state.Discarded.Deleted.LastMs)
-	same(t, p.Discarded().Deleted.Records, 1)
-	same(t, p.Discarded().Records, 4)
+	p.DiscardBelowLogStart(4)
+	p.ResetLostRecordCount(state.Discarded.Deleted.LastMs)
+	same(t, p.DiscardedRecords().Deleted.Records, 1)
+	same(t, p.DiscardedRecords().Records, 4)
 }
 
 func TestBacklogReportsExpiredAndRenewedLocks(t *testing.T) {
@@ -47,11 +47,11 @@ func TestBacklogReportsExpiredAndRenewedLocks(t *testing.T) {
 		same(t, p.Backlog(1).Locks.Again, false)
 		same(t, fetchAt(p, second*time.Second, 0), 1)
 	}
-	same(t, p.Backlog(1).Locks, kctlmsg.LockStats{Expired: 2, DurationMs: 30_000, Again: true})
+	same(t, p.Backlog(1).Locks, kctlmsg.AcquisitionLockStats{Expired: 2, DurationMs: 30_000, Again: true})
 	for now := 80 * time.Second; now <= 4*time.Minute; now += 20 * time.Second {
 		is(t, p.Acknowledge(now, "", []Ack{{0, 0, []int8{AckRenew}}}), nil)
 	}
-	same(t, p.Backlog(1).Locks, kctlmsg.LockStats{Renewed: 1, RunningMs: 180_000})
+	same(t, p.Backlog(1).Locks, kctlmsg.AcquisitionLockStats{Renewed: 1, RunningMs: 180_000})
 	same(t, p.Backlog(1).Next, 1)
 }
 
@@ -62,7 +62,7 @@ func TestStartOffsetIsAcceptedOnlyFromTheInitialLeaderEpoch(t *testing.T) {
 		unseen int32
 		want   int64
 	}{{NoStartOffset, 3, NoStartOffset}, {90, 4, NoStartOffset}, {50, 3, 50}, {60, 3, 50}} {
-		state, _ = (&Op{Kind: OpEnsure, Start: c.start, UnseenEpoch: c.unseen}).Apply(state, 0)
+		state, _ = (&Op{Kind: OpInitializeIfAbsent, Start: c.start, UnseenEpoch: c.unseen}).Apply(state, 0)
 		same(t, state.Start, c.want)
 	}
 }

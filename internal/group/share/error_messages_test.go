@@ -9,7 +9,7 @@ import (
 // as they do with Apache Kafka.
 func TestOnlyErrNoRenewalMentionsRenewal(t *testing.T) {
 	const word = "renew"
-	if !strings.Contains(ErrNoRenewal.Error(), word) || strings.Contains(ErrNotAcquired.Error(), word) {
-		t.Errorf("%q must contain %q, and %q must not", ErrNoRenewal, word, ErrNotAcquired)
+	if !strings.Contains(ErrLockRenewalDisabled.Error(), word) || strings.Contains(ErrNotAcquired.Error(), word) {
+		t.Errorf("%q must contain %q, and %q must not", ErrLockRenewalDisabled, word, ErrNotAcquired)
 	}
 }

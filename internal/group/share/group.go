@@ -53,11 +53,11 @@ type Group struct {
 }
 
 // Loader returns the loader of share groups.
-func Loader(env Env) group.Loader {
-	return func(id string, now group.Now, rs group.Records) group.Membership {
-		g := &Group{id: id, env: env, stateMeta: decodeStateMetadata(rs[group.Key{Type: typeStateMetadata}]), subscribers: map[string]int{}}
-		v := codec.ReadValue(rs[group.Key{Type: typeGroup}])
-		g.Tracker, g.hash = membership.Load(g.schema(), now, v.Int32(), rs), v.Int64()
+func Loader(env Env) group.MembershipLoader {
+	return func(id string, now group.ClockReading, rs group.CompactedRecords) group.Membership {
+		g := &Group{id: id, env: env, stateMeta: decodeStateMetadata(rs[group.RecordKey{Type: typeStateMetadata}]), subscribers: map[string]int{}}
+		v := codec.NewValueReader(rs[group.RecordKey{Type: typeGroup}])
+		g.Tracker, g.hash = membership.LoadTracker(g.schema(), now, v.Int32(), rs), v.Int64()
 		for _, m := range g.Members() {
 			g.countSubscribers(m.Data, 1)
 		}
@@ -69,30 +69,34 @@ func (g *Group) schema() membership.Schema[uuid.UUID, []string] {
 	type part = membership.Codec[uuid.UUID, []string]
 	return membership.Schema[uuid.UUID, []string]{
 		Shared: true, TargetEpochType: typeTargetEpoch,
-		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.NewValue().Int32(g.Epoch).Int64(g.hash).Tags()) },
-		Session:   func(*Member) time.Duration { return g.env.Config(g.id).SessionTimeout },
-		Removed: func(_ *group.Step, m *Member) {
+		SaveGroup: func(s *group.MembershipStep) {
+			s.PutRecord(typeGroup, "", codec.NewValueWriter().Int32(g.Epoch).Int64(g.hash).TaggedFields())
+		},
+		Session: func(*Member) time.Duration { return g.env.Config(g.id).SessionTimeout },
+		Removed: func(_ *group.MembershipStep, m *Member) {
 			g.countSubscribers(m.Data, -1)
 			g.hash = g.currentHash()
 		},
 		Member: part{
 			Type: typeMember,
 			Encode: func(m *Member) []byte {
-				return codec.NewValue().NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).Strings(m.Data).Tags()
+				return codec.NewValueWriter().NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).Strings(m.Data).TaggedFields()
 			},
 			Decode: func(m *Member, r *codec.Reader) {
 				m.RackID, m.ClientID, m.ClientHost, m.Data = r.String(), r.String(), r.String(), sortedUnique(r.Strings())
 			},
 		},
 		Target: part{
-			Type:   typeTarget,
-			Encode: func(m *Member) []byte { return membership.AppendPartitions(codec.NewValue(), m.Target, nil).Tags() },
+			Type: typeTarget,
+			Encode: func(m *Member) []byte {
+				return membership.AppendPartitions(codec.NewValueWriter(), m.Target, nil).TaggedFields()
+			},
 			Decode: func(m *Member, r *codec.Reader) { m.Target = membership.ReadPartitions(r, nil) },
 		},
 		Current: part{
 			Type: typeCurrent,
 			Encode: func(m *Member) []byte {
-				return membership.AppendPartitions(codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(0), m.Assigned, nil).Tags()
+				return membership.AppendPartitions(codec.NewValueWriter().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(0), m.Assigned, nil).TaggedFields()
 			},
 			Decode: func(m *Member, r *codec.Reader) {
 				m.Epoch, m.PreviousEpoch, _, m.Assigned = r.Int32(), r.Int32(), r.Int8(), membership.ReadPartitions(r, nil)
@@ -120,8 +124,8 @@ func (g *Group) Subscriptions() []string { return slices.Sorted(maps.Keys(g.subs
 // Subscribed implements group.Membership.
 func (g *Group) Subscribed(topic string) bool { return g.subscribers[topic] > 0 }
 
-// Heartbeat is a ShareGroupHeartbeat request. The response is a *HeartbeatResponse.
-type Heartbeat struct {
+// HeartbeatRequest is a ShareGroupHeartbeat request. The response is a *HeartbeatResponse.
+type HeartbeatRequest struct {
 	MemberID             string
 	Epoch                int32
 	RackID               *string  // nil: unchanged
@@ -129,7 +133,7 @@ type Heartbeat struct {
 	ClientID, ClientHost string
 }
 
-// HeartbeatResponse is the response to a Heartbeat.
+// HeartbeatResponse is the response to a HeartbeatRequest.
 type HeartbeatResponse struct {
 	Epoch      int32
 	Interval   time.Duration
@@ -139,7 +143,7 @@ type HeartbeatResponse struct {
 }
 
 // Check returns a group.ErrInvalidRequest if the heartbeat is malformed.
-func (h *Heartbeat) Check(groupID string) error {
+func (h *HeartbeatRequest) Check(groupID string) error {
 	var fault string
 	switch {
 	case strings.TrimSpace(groupID) == "":
@@ -159,9 +163,9 @@ func (h *Heartbeat) Check(groupID string) error {
 }
 
 // Decide implements group.Membership.
-func (g *Group) Decide(s *group.Step, request any) error {
+func (g *Group) Decide(s *group.MembershipStep, request any) error {
 	switch r := request.(type) {
-	case *Heartbeat:
+	case *HeartbeatRequest:
 		return g.heartbeat(s, r)
 	case SyncStates:
 		g.markAdded(s, r.Added)
@@ -181,8 +185,8 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	return nil
 }
 
-func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
-	caller, conf := membership.Caller{MemberID: h.MemberID, Epoch: h.Epoch}, g.env.Config(g.id)
+func (g *Group) heartbeat(s *group.MembershipStep, h *HeartbeatRequest) error {
+	caller, conf := membership.HeartbeatSender{MemberID: h.MemberID, Epoch: h.Epoch}, g.env.Config(g.id)
 	if h.Epoch == membership.LeaveEpoch {
 		err := g.Leave(s, caller)
 		if err == nil {
@@ -191,7 +195,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 		return err
 	}
 	first := g.Len() == 0
-	m, changed, err := g.Admit(s, caller, nil, conf.MaxSize)
+	m, changed, err := g.FindOrAddMember(s, caller, nil, conf.MaxSize)
 	if err != nil {
 		return err
 	}
@@ -211,7 +215,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	}
 	g.SaveMember(s, m)
 	if g.refreshTopics(s, first) || changed {
-		g.BumpEpoch(s)
+		g.BumpGroupEpoch(s)
 	}
 	interval := conf.AssignmentInterval
 	if g.urgent {
@@ -219,7 +223,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	} else if !conf.AssignmentIntervalSet {
 		interval = g.HeartbeatInterval(s.Now, interval)
 	}
-	return g.UpdateTarget(s, m, interval, g.planAssignment, func(s *group.Step) error {
+	return g.UpdateTargetAssignment(s, m, interval, g.planAssignment, func(s *group.MembershipStep) error {
 		send := g.Reconcile(s, m, nil, wanted)
 		a := &HeartbeatResponse{Epoch: m.Epoch, Interval: g.HeartbeatInterval(s.Now, conf.HeartbeatInterval), NeedsSync: g.needsSync(s.Now)}
 		if len(g.stateMeta.initializing) > 0 {
@@ -237,7 +241,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 // refreshTopics adds new partitions of the subscribed topics to the group's state metadata, and
 // reports whether the assignor's input changed. first indicates that the group had no member until
 // now.
-func (g *Group) refreshTopics(s *group.Step, first bool) bool {
+func (g *Group) refreshTopics(s *group.MembershipStep, first bool) bool {
 	version := g.env.Version()
 	if g.fresh && version == g.version {
 		return false

@@ -24,14 +24,14 @@ type fixture struct {
 	conf       *config.ShareGroup
 	topic      uuid.UUID
 	partitions int32
-	now        group.Now
+	now        group.ClockReading
 	g          *group.Group
 	log        []group.Record
 	states     map[Key]*State
 }
 
 func newFixture(t *testing.T, conf *config.ShareGroup, partitions int32) *fixture {
-	r := &fixture{t: t, conf: conf, topic: uuid.UUID{1}, partitions: partitions, now: group.Now{Wall: 1}, states: map[Key]*State{}}
+	r := &fixture{t: t, conf: conf, topic: uuid.UUID{1}, partitions: partitions, now: group.ClockReading{Wall: 1}, states: map[Key]*State{}}
 	r.failOver()
 	return r
 }
@@ -47,11 +47,11 @@ func (r *fixture) Topic(name string) (uuid.UUID, int32) {
 }
 
 func (r *fixture) failOver() {
-	r.g = group.New("work", &group.Config{Loaders: map[group.Type]group.Loader{group.Share: Loader(r)}})
+	r.g = group.New("work", &group.Config{Loaders: map[group.Type]group.MembershipLoader{group.TypeShare: Loader(r)}})
 	for _, record := range r.log {
 		r.g.Apply(record)
 	}
-	r.g.Resume(r.now)
+	r.g.ResumeAsCoordinator(r.now)
 }
 
 // run commits a decision and all that follow from it, and returns their replies.
@@ -61,7 +61,7 @@ func (r *fixture) run(d group.Decision) []group.Reply {
 	}
 	r.log = append(r.log, d.Records...)
 	if d.Write != 0 {
-		d.Replies = append(d.Replies, r.run(r.g.WriteCommitted(r.now, d.Write))...)
+		d.Replies = append(d.Replies, r.run(r.g.OnWriteCommitted(r.now, d.Write))...)
 	}
 	if d.Job != nil {
 		d.Job.Run()
@@ -71,13 +71,13 @@ func (r *fixture) run(d group.Decision) []group.Reply {
 }
 
 func (r *fixture) call(body any) group.Reply {
-	replies := r.run(r.g.Decide(r.now, 1, &group.MembershipRequest{Type: group.Share, Create: true, Body: body}))
+	replies := r.run(r.g.Decide(r.now, 1, &group.MembershipRequest{Type: group.TypeShare, Create: true, Body: body}))
 	same(r.t, len(replies), 1)
 	return replies[0]
 }
 
 func (r *fixture) advance(d time.Duration) {
-	r.now = group.Now{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
+	r.now = group.ClockReading{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
 	r.run(r.g.Tick(r.now))
 }
 
@@ -107,7 +107,7 @@ type client struct {
 }
 
 func (c *client) heartbeat(r *fixture, syncLimit int) {
-	h := &Heartbeat{MemberID: c.id, Epoch: c.epoch, ClientID: "console-share-consumer", ClientHost: "/127.0.0.1"}
+	h := &HeartbeatRequest{MemberID: c.id, Epoch: c.epoch, ClientID: "console-share-consumer", ClientHost: "/127.0.0.1"}
 	if c.epoch == 0 {
 		h.Topics = []string{"jobs"}
 	}
@@ -244,11 +244,11 @@ func TestLegacyAssignmentOfAllPartitionsIsRecomputed(t *testing.T) {
 	for _, record := range r.log {
 		switch k, epoch := record.(*group.MembershipRecord), clients[0].epoch; k.Type {
 		case typeGroup:
-			k.Value = codec.NewValue().Int32(epoch).Int64(int64(hash.Sum64())).Tags()
+			k.Value = codec.NewValueWriter().Int32(epoch).Int64(int64(hash.Sum64())).TaggedFields()
 		case typeTarget:
-			k.Value = membership.AppendPartitions(codec.NewValue(), whole, nil).Tags()
+			k.Value = membership.AppendPartitions(codec.NewValueWriter(), whole, nil).TaggedFields()
 		case typeCurrent:
-			k.Value = membership.AppendPartitions(codec.NewValue().Int32(epoch).Int32(0).Int8(0), whole, nil).Tags()
+			k.Value = membership.AppendPartitions(codec.NewValueWriter().Int32(epoch).Int32(0).Int8(0), whole, nil).TaggedFields()
 		}
 	}
 	for _, c := range clients {

@@ -15,17 +15,17 @@ import "time"
 // leader change.
 const maxLockBytes = 64 << 10
 
-// lockBytes is the encoded size of a Lock whose member id is empty.
+// lockBytes is the encoded size of a AcquisitionLock whose member id is empty.
 const lockBytes = 19
 
-// Lock is a stored acquisition lock. It is valid only for the delivery count that it records.
-type Lock struct {
+// AcquisitionLock is a stored acquisition lock. It is valid only for the delivery count that it records.
+type AcquisitionLock struct {
 	First, Last int64
 	Deliveries  int16
 	Member      string
 }
 
-// lockKind determines what happens to the lock of an Acquired run when the leader changes.
+// lockKind determines what happens to the lock of an RecordAcquired run when the leader changes.
 type lockKind int8
 
 const (
@@ -34,32 +34,32 @@ const (
 	inheritedLock                 // it is stored, and was last renewed at an earlier leader
 )
 
-func (p *Partition) locksToStore() (locks []Lock) {
+func (p *Partition) locksToStore() (locks []AcquisitionLock) {
 	size := 0
 	for _, r := range p.runs {
-		if r.Status != Acquired || r.lock == plainLock {
+		if r.Status != RecordAcquired || r.lock == plainLock {
 			continue
 		}
 		if size += lockBytes + len(r.member); size > maxLockBytes {
 			break
 		}
-		locks = append(locks, Lock{r.First, r.Last, r.Deliveries, r.member})
+		locks = append(locks, AcquisitionLock{r.First, r.Last, r.Deliveries, r.member})
 	}
 	return locks
 }
 
 // inheritLocks gives the stored locks back to their members, and releases the other records that
 // the previous leader had delivered.
-func (p *Partition) inheritLocks(now time.Duration, locks []Lock) {
+func (p *Partition) inheritLocks(now time.Duration, locks []AcquisitionLock) {
 	for _, l := range locks {
 		p.eachRun(l.First, l.Last, func(r *offsetRun) {
-			if r.Status == Available && r.Deliveries == l.Deliveries {
-				r.Status, r.member, r.until, r.lock = Acquired, l.Member, now+p.Config.LockDuration, inheritedLock
+			if r.Status == RecordAvailable && r.Deliveries == l.Deliveries {
+				r.Status, r.member, r.until, r.lock = RecordAcquired, l.Member, now+p.Config.LockDuration, inheritedLock
 			}
 		})
 	}
 	for i := range p.runs {
-		if r := &p.runs[i]; r.Status == Available || r.Status == Acquired && r.lock == plainLock {
+		if r := &p.runs[i]; r.Status == RecordAvailable || r.Status == RecordAcquired && r.lock == plainLock {
 			p.release(now, r)
 		}
 	}

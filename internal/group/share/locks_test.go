@@ -10,12 +10,12 @@ import (
 // nextLeader saves a partition, and loads it from the bytes of its record.
 func nextLeader(t *testing.T, p *Partition) *Partition {
 	t.Helper()
-	saved, err := (&Op{Kind: OpSave, State: p.Snapshot()}).Apply(&State{}, 0)
+	saved, err := (&Op{Kind: OpWriteAsOwner, State: p.Snapshot()}).Apply(&State{}, 0)
 	is(t, err, nil)
 	r := StateRecord{State: saved}
 	r, err = DecodeStateRecord(r.EncodeKey(), r.EncodeValue())
 	is(t, err, nil)
-	return NewPartition(group.Now{}, *r.State, 0, p.Config)
+	return NewPartition(group.ClockReading{}, *r.State, 0, p.Config)
 }
 
 func ackFirst(p *Partition, member string, kind int8) error {
@@ -23,7 +23,7 @@ func ackFirst(p *Partition, member string, kind int8) error {
 }
 
 func TestRenewedLockSurvivesLeaderChanges(t *testing.T) {
-	p := NewPartition(group.Now{}, State{}, 0, defaults())
+	p := NewPartition(group.ClockReading{}, State{}, 0, defaults())
 	same(t, take(p, Acquisition{Member: "a", Remaining: 2}, 2, 2), "0-1#1")
 	p.Snapshot()
 	is(t, ackFirst(p, "a", AckRenew), nil)
@@ -36,30 +36,30 @@ func TestRenewedLockSurvivesLeaderChanges(t *testing.T) {
 }
 
 func TestLeaderChangesDoNotIncreaseDeliveryCountOfRenewedLock(t *testing.T) {
-	p := NewPartition(group.Now{}, State{}, 0, defaults())
+	p := NewPartition(group.ClockReading{}, State{}, 0, defaults())
 	for range 2 * p.Config.DeliveryLimit {
 		same(t, take(p, Acquisition{Member: "a", Remaining: 1}, 1, 1), "0-0#1")
 		is(t, ackFirst(p, "a", AckRenew), nil)
 		p = nextLeader(t, p)
-		p.Expire(p.Config.LockDuration)
+		p.ExpireLocksAndDelays(p.Config.LockDuration)
 	}
 }
 
 func TestReleaseAfterLeaderChangeCountsAsADelivery(t *testing.T) {
 	for _, last := range []int8{AckRelease, AckRenew} {
-		p := NewPartition(group.Now{}, State{}, 0, defaults())
+		p := NewPartition(group.ClockReading{}, State{}, 0, defaults())
 		take(p, Acquisition{Member: "a", Remaining: 1}, 1, 1)
 		is(t, ackFirst(p, "a", AckRenew), nil)
 		p = nextLeader(t, p)
 		is(t, ackFirst(p, "a", last), nil)
-		p.Expire(p.Config.LockDuration)
+		p.ExpireLocksAndDelays(p.Config.LockDuration)
 		same(t, p.Dirty(), true)
 		same(t, take(nextLeader(t, p), Acquisition{Remaining: 1}, 1, 1), "0-0#2")
 	}
 }
 
 func TestStoredLocksAreBounded(t *testing.T) {
-	p := NewPartition(group.Now{}, State{}, 0, defaults())
+	p := NewPartition(group.ClockReading{}, State{}, 0, defaults())
 	for i, letter := range members {
 		member := strings.Repeat(letter, maxLockBytes/3)
 		take(p, Acquisition{Member: member, Remaining: 1}, 1, 3)

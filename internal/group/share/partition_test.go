@@ -41,7 +41,7 @@ func is(t *testing.T, got, want error) {
 }
 
 func TestAcquireModes(t *testing.T) {
-	p := NewPartition(group.Now{}, State{}, 0, defaults())
+	p := NewPartition(group.ClockReading{}, State{}, 0, defaults())
 	same(t, take(p, Acquisition{Remaining: 6, HardLimit: true}, 10, 100), "0-5#1")
 	same(t, take(p, Acquisition{Remaining: 12}, 10, 100), "6-19#1")
 	same(t, take(p, Acquisition{Remaining: 20, BatchSize: 4}, 10, 100), "20-29#1 30-39#1")
@@ -50,36 +50,36 @@ func TestAcquireModes(t *testing.T) {
 }
 
 func TestFailingRecordsAreIsolated(t *testing.T) {
-	p := NewPartition(group.Now{}, State{}, 0, defaults())
+	p := NewPartition(group.ClockReading{}, State{}, 0, defaults())
 	for _, fetches := range [][]string{{"0-39#1"}, {"0-39#2"}, {"0-39#3"}, {"0-19#4", "20-39#4"}, {"0-0#5", "1-1#5"}} {
 		for _, want := range fetches {
 			same(t, take(p, Acquisition{Remaining: 500}, 40, 40), want)
 		}
-		p.ReleaseAll(0, "")
+		p.ReleaseMemberRecords(0, "")
 	}
 	same(t, p.Snapshot().Start, 2)
-	same(t, p.TakeEvents().Exhausted, 2)
+	same(t, p.TakeDeliveryCounts().Exhausted, 2)
 }
 
 func TestLockLimitIsFreedOnlyWhenStartOffsetAdvances(t *testing.T) {
-	p := NewPartition(group.Now{}, State{}, 0, defaults())
+	p := NewPartition(group.ClockReading{}, State{}, 0, defaults())
 	same(t, take(p, Acquisition{Remaining: 5000}, 100, 5000), "0-1999#1")
 	is(t, p.Acknowledge(0, "", []Ack{{1, 1999, []int8{AckAccept}}}), nil)
 	same(t, take(p, Acquisition{Remaining: 1}, 100, 5000), "")
-	p.ReleaseAll(0, "")
-	p.Trim(1)
+	p.ReleaseMemberRecords(0, "")
+	p.DiscardBelowLogStart(1)
 	same(t, take(p, Acquisition{Remaining: 1}, 100, 5000), "2000-2099#1")
-	p.ReleaseAll(0, "")
-	p.Trim(1 << 40)
+	p.ReleaseMemberRecords(0, "")
+	p.DiscardBelowLogStart(1 << 40)
 	same(t, p.Snapshot().Start, 1<<40)
 }
 
 func TestAcknowledgementsAreAtomic(t *testing.T) {
-	p := NewPartition(group.Now{}, State{}, 0, defaults())
+	p := NewPartition(group.ClockReading{}, State{}, 0, defaults())
 	take(p, Acquisition{Member: "a", Remaining: 10}, 10, 10)
 	is(t, p.Acknowledge(0, "a", []Ack{{0, 4, []int8{AckAccept}}, {5, 10, []int8{AckAccept}}}), ErrNotAcquired)
 	is(t, p.Acknowledge(0, "b", []Ack{{0, 4, []int8{AckAccept}}}), ErrNotAcquired)
-	same(t, p.Count(Acquired), 10)
+	same(t, p.CountInState(RecordAcquired), 10)
 	is(t, p.Acknowledge(20*time.Second, "a", []Ack{{0, 4, []int8{AckRenew}}}), nil)
 	is(t, p.Acknowledge(40*time.Second, "a", []Ack{{5, 5, []int8{AckAccept}}}), ErrNotAcquired)
 	is(t, p.Acknowledge(40*time.Second, "a", []Ack{{0, 4, []int8{AckAccept}}}), nil)

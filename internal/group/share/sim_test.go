@@ -29,8 +29,8 @@ type world struct {
 	seed         int
 	conf         config.ShareGroup
 	now          time.Duration
-	log          []Batch // record batches; those with the status Archived are transaction markers
-	stamps       []stamp // of each record batch
+	log          []StateBatch // record batches; those with the status RecordArchived are transaction markers
+	stamps       []stamp      // of each record batch
 	state        *State
 	epoch        int32
 	leaders      []*simLeader
@@ -74,7 +74,7 @@ func (w *world) store(op Op) error {
 	r := StateRecord{State: next}
 	loaded, decodeErr := DecodeStateRecord(r.EncodeKey(), r.EncodeValue())
 	w.require(decodeErr == nil, "the state cannot be decoded", 0)
-	w.require(op.Kind != OpSave || next.Start >= w.state.Start, "the start offset went back", 0)
+	w.require(op.Kind != OpWriteAsOwner || next.Start >= w.state.Start, "the start offset went back", 0)
 	w.state = loaded.State
 	return err
 }
@@ -87,10 +87,10 @@ func (w *world) end() int64 {
 }
 
 func (w *world) produce() {
-	b := Batch{First: w.end() + w.Int64N(9)/8*3} // some follow a gap
+	b := StateBatch{First: w.end() + w.Int64N(9)/8*3} // some follow a gap
 	b.Last = b.First + w.Int64N(8)
 	if w.IntN(8) == 0 {
-		b.Last, b.Status = b.First, Archived
+		b.Last, b.Status = b.First, RecordArchived
 	}
 	if b.Last < int64(len(w.outcomes)) {
 		skew := []time.Duration{0, 0, -10 * time.Second, 10 * time.Second, 1000 * time.Hour}[w.IntN(5)]
@@ -98,7 +98,9 @@ func (w *world) produce() {
 	}
 }
 
-func (w *world) clocks() group.Now { return group.Now{Mono: w.now, Wall: w.now.Milliseconds()} }
+func (w *world) clocks() group.ClockReading {
+	return group.ClockReading{Mono: w.now, Wall: w.now.Milliseconds()}
+}
 
 func (w *world) drawWaits() {
 	draw := func() time.Duration { return time.Duration(w.IntN(2)*(1+w.IntN(20))) * time.Second }
@@ -118,7 +120,7 @@ func (w *world) requireDue(l *simLeader, offset int64, delivery int16) {
 		pause := min(c.Backoff<<(delivery-2), max(c.Backoff, c.MaxBackoff))
 		w.require(w.now >= max(l.loaded, l.returned[offset])+pause, "delivered before the end of its pause", offset)
 	} else if l.outcomes[offset].acquired == 0 {
-		s := w.stamps[slices.IndexFunc(w.log, func(b Batch) bool { return b.Last >= offset })]
+		s := w.stamps[slices.IndexFunc(w.log, func(b StateBatch) bool { return b.Last >= offset })]
 		w.require(w.now >= min(s.timestamp, s.written)+c.Delay, "delivered before the end of the delay", offset)
 	}
 	l.returned[offset] = w.now + w.conf.LockDuration
@@ -126,18 +128,18 @@ func (w *world) requireDue(l *simLeader, offset int64, delivery int16) {
 
 func (w *world) elect() {
 	w.epoch += w.Int32N(2) // a leader also reloads within its epoch
-	w.require(w.store(Op{Kind: OpClaim, LeaderEpoch: w.epoch}) == nil, "the claim failed", 0)
+	w.require(w.store(Op{Kind: OpTakeOwnership, LeaderEpoch: w.epoch}) == nil, "the claim failed", 0)
 	w.leaders = append(w.leaders, &simLeader{
 		Partition: NewPartition(w.clocks(), *w.state, 0, &w.conf), outcomes: w.outcomes, locks: map[int64]offsetRun{},
 		loaded: w.now, returned: map[int64]time.Duration{}, lowest: w.conf,
 	})
 	l := w.leaders[len(w.leaders)-1]
 	for _, r := range l.runs {
-		if r.Status != Acquired {
+		if r.Status != RecordAcquired {
 			continue
 		}
 		l.held = append(l.held, r)
-		for _, o := range offsets(r.Batch) {
+		for _, o := range offsets(r.StateBatch) {
 			w.require(l.outcomes[o].renewed, "a lock was inherited that nobody has renewed", o)
 			l.locks[o] = r
 			l.outcomes[o].inherited++
@@ -169,7 +171,7 @@ func (w *world) write(l *simLeader, timeout bool) {
 	if l.save == nil {
 		l.saving, l.next = l.next, nil
 		if l.Dirty() {
-			l.save = &Op{Kind: OpSave, State: l.Snapshot()}
+			l.save = &Op{Kind: OpWriteAsOwner, State: l.Snapshot()}
 			return
 		}
 	}
@@ -189,7 +191,7 @@ func (w *world) write(l *simLeader, timeout bool) {
 	l.save, l.saving = nil, nil
 }
 
-func offsets(batches ...Batch) (out []int64) {
+func offsets(batches ...StateBatch) (out []int64) {
 	for _, b := range batches {
 		for o := b.First; o <= b.Last; o++ {
 			out = append(out, o)
@@ -199,18 +201,18 @@ func offsets(batches ...Batch) (out []int64) {
 }
 
 func (w *world) fetch(l *simLeader, member string) {
-	l.Observe(w.clocks(), w.end())
+	l.ObserveLogEnd(w.clocks(), w.end())
 	a := &Acquisition{Member: member, Remaining: 1 + w.Int64N(12), HardLimit: w.IntN(2) == 0, BatchSize: w.Int64N(6)}
 	at := int64(0)
 	for i, b := range w.log {
-		if _, open := l.NextAvailable(at); !open || a.Full() {
+		if _, open := l.NextAvailableOffset(at); !open || a.Full() {
 			break
 		}
-		l.Skip(at, b.First-1)
-		if b.Status == Archived {
-			l.Skip(b.First, b.Last)
+		l.SkipOffsets(at, b.First-1)
+		if b.Status == RecordArchived {
+			l.SkipOffsets(b.First, b.Last)
 		} else {
-			l.ApplyDelay(w.now, b.Last, w.stamps[i].timestamp.Milliseconds())
+			l.ApplyDeliveryDelay(w.now, b.Last, w.stamps[i].timestamp.Milliseconds())
 			l.Acquire(w.now, a, b.First, b.Last)
 		}
 		at = b.Last + 1
@@ -221,7 +223,7 @@ func (w *world) fetch(l *simLeader, member string) {
 			w.requireDue(l, o, b.Deliveries)
 		}
 	}
-	if l.Count(BackingOff) > 0 && l.isDelayed() {
+	if l.CountInState(RecordBackingOff) > 0 && l.isDelayed() {
 		w.seen["waiting"]++
 	}
 	lock, finished := offsetRun{member: member, until: w.now + w.conf.LockDuration}, int64(-1)
@@ -237,7 +239,7 @@ func (w *world) fetch(l *simLeader, member string) {
 		if !ok {
 			l.UndoAcquire(member, a.Batches)
 			for _, o := range offsets(a.Batches...) {
-				if l.statusOf(o) != Acquired {
+				if l.statusOf(o) != RecordAcquired {
 					delete(l.locks, o)
 					delete(l.returned, o)
 				}
@@ -250,14 +252,14 @@ func (w *world) fetch(l *simLeader, member string) {
 			w.require(l.outcomes[o].delivered-l.outcomes[o].inherited <= w.conf.DeliveryLimit, "delivered beyond the limit", o)
 		}
 		for _, b := range a.Batches {
-			l.held = append(l.held, offsetRun{Batch: b, member: member})
+			l.held = append(l.held, offsetRun{StateBatch: b, member: member})
 		}
 	})
 }
 
-func (p *Partition) statusOf(offset int64) Status {
+func (p *Partition) statusOf(offset int64) RecordState {
 	if offset < p.start {
-		return Archived
+		return RecordArchived
 	}
 	return p.runs[p.findRun(offset)].Status
 }
@@ -270,7 +272,7 @@ func (w *world) acknowledge(l *simLeader, choices ...int8) {
 	for range h.Len() {
 		ack.Types = append(ack.Types, choices[w.IntN(len(choices))])
 	}
-	l.Expire(w.now)
+	l.ExpireLocksAndDelays(w.now)
 	start := l.start
 	if l.Acknowledge(w.now, h.member, []Ack{ack}) != nil {
 		w.seen["late"]++
@@ -293,7 +295,7 @@ func (w *world) acknowledge(l *simLeader, choices ...int8) {
 }
 
 func (w *world) disconnect(l *simLeader, member string) {
-	l.ReleaseAll(w.now, member)
+	l.ReleaseMemberRecords(w.now, member)
 	for o, lock := range l.locks {
 		if lock.member == member {
 			l.returned[o] = min(l.returned[o], w.now)
@@ -367,8 +369,8 @@ func (w *world) heal() {
 	for _, b := range w.log {
 		for _, o := range offsets(b) {
 			f := w.outcomes[o]
-			w.require(b.Status == Archived || f.accepted || f.deadLettered, "lost", o)
-			w.require(b.Status != Archived || f.acquired == 0, "a marker was delivered", o)
+			w.require(b.Status == RecordArchived || f.accepted || f.deadLettered, "lost", o)
+			w.require(b.Status != RecordArchived || f.acquired == 0, "a marker was delivered", o)
 		}
 	}
 }

@@ -26,10 +26,10 @@ import (
 
 // Errors of operations on a State.
 var (
-	ErrNoState      = errors.New("the share group has no state for this partition: no member has subscribed to it")
-	ErrStateEpoch   = errors.New("the request is fenced: the share state has a newer state epoch")
-	ErrLeaderEpoch  = errors.New("the request is fenced: the share state belongs to a newer leader")
-	ErrInvalidState = errors.New("the share state has a negative epoch or a malformed batch")
+	ErrNoState           = errors.New("the share group has no state for this partition: no member has subscribed to it")
+	ErrFencedStateEpoch  = errors.New("the request is fenced: the share state has a newer state epoch")
+	ErrFencedLeaderEpoch = errors.New("the request is fenced: the share state belongs to a newer leader")
+	ErrInvalidState      = errors.New("the share state has a negative epoch or a malformed batch")
 )
 
 // TopicPartition identifies a partition by topic id.
@@ -47,39 +47,39 @@ type Key struct {
 // String is the key of FindCoordinator, whose hash chooses the partition of __share_group_state.
 func (k Key) String() string { return fmt.Sprintf("%s:%s:%d", k.Group, k.Topic, k.Partition) }
 
-// Status is the delivery state of a record, with Kafka's values.
-type Status int8
+// RecordState is the delivery state of a record, with Kafka's values.
+type RecordState int8
 
 // The delivery states.
 const (
-	Available    Status = iota
-	Acquired            // locked by a member; stored as Available
-	Acknowledged        // accepted
-	Archiving           // waits to be written to the dead-letter topic
-	Archived            // discarded, or not a record; with a backoff or a dead-letter topic, also accepted
-	BackingOff          // waits for its next delivery; specific to Karst, and stored as Available
+	RecordAvailable    RecordState = iota
+	RecordAcquired                 // locked by a member; stored as RecordAvailable
+	RecordAcknowledged             // accepted
+	RecordArchiving                // waits to be written to the dead-letter topic
+	RecordArchived                 // discarded, or not a record; with a backoff or a dead-letter topic, also accepted
+	RecordBackingOff               // waits for its next delivery; specific to Karst, and stored as RecordAvailable
 )
 
-func (s Status) complete() bool { return s == Acknowledged || s == Archived }
+func (s RecordState) complete() bool { return s == RecordAcknowledged || s == RecordArchived }
 
-// Batch is a range of offsets with the same state. It is unrelated to the record batches of the log.
-type Batch struct {
+// StateBatch is a range of offsets with the same state. It is unrelated to the record batches of the log.
+type StateBatch struct {
 	First, Last int64
-	Status      Status
+	Status      RecordState
 	Deliveries  int16
 }
 
 // Len is the number of offsets.
-func (b Batch) Len() int64 { return b.Last - b.First + 1 }
+func (b StateBatch) Len() int64 { return b.Last - b.First + 1 }
 
-func (b Batch) malformed() bool {
-	return b.First < 0 || b.Last < b.First || b.Last == math.MaxInt64 || b.Status < Available || b.Status > Archived || b.Deliveries < 0
+func (b StateBatch) malformed() bool {
+	return b.First < 0 || b.Last < b.First || b.Last == math.MaxInt64 || b.Status < RecordAvailable || b.Status > RecordArchived || b.Deliveries < 0
 }
 
 // hasEarlierStateThan reports whether b's delivery state comes before c's in the lifecycle of a
 // record.
-func (b Batch) hasEarlierStateThan(c Batch) bool {
-	stage := [...]int{Available: 0, Acquired: 0, Archiving: 1, Acknowledged: 2, Archived: 2}
+func (b StateBatch) hasEarlierStateThan(c StateBatch) bool {
+	stage := [...]int{RecordAvailable: 0, RecordAcquired: 0, RecordArchiving: 1, RecordAcknowledged: 2, RecordArchived: 2}
 	return cmp.Or(stage[b.Status]-stage[c.Status], int(b.Deliveries-c.Deliveries)) < 0
 }
 
@@ -88,26 +88,26 @@ const NoStartOffset = -1
 
 // State is the stored state of a share partition. It is immutable.
 type State struct {
-	// SnapshotEpoch rises with each OpClaim and each reset. Together with Created it is the fencing
-	// token of OpSave.
+	// SnapshotEpoch rises with each OpTakeOwnership and each reset. Together with Created it is the fencing
+	// token of OpWriteAsOwner.
 	SnapshotEpoch    int32
 	StateEpoch       int32 // the group epoch at the last reset
 	LeaderEpoch      int32
 	Start            int64 // every record below this offset is complete
 	Created, Written int64 // milliseconds since 1970
 	Complete         int32 // offsets from Start on that are acknowledged or archived; -1: unknown
-	Batches          []Batch
-	Locks            []Lock // the locks at the last write; Kafka has no such field
-	// UnseenEpoch is one more than the leader epoch of the last OpSave, or than the leader epoch in
+	Batches          []StateBatch
+	Locks            []AcquisitionLock // the locks at the last write; Kafka has no such field
+	// UnseenEpoch is one more than the leader epoch of the last OpWriteAsOwner, or than the leader epoch in
 	// which the group started; 0 if there was neither. The state covers no record that was appended
 	// in epoch UnseenEpoch or later. Kafka has no such field.
 	UnseenEpoch int32
 	Discarded   kctlmsg.DiscardedRecords // Kafka has no such field either
 }
 
-// Truncated returns the state without the offsets from end on.
-func (s State) Truncated(end int64) State {
-	var kept []Batch
+// TruncatedTo returns the state without the offsets from end on.
+func (s State) TruncatedTo(end int64) State {
+	var kept []StateBatch
 	for _, b := range s.Batches {
 		b.Last = min(b.Last, end-1)
 		if b.Len() > 0 {
@@ -124,14 +124,14 @@ type OpKind int8
 // The first five operations are Kafka's APIs 83 to 87. Karst's brokers use the other operations,
 // which are safe even when they are repeated or delayed.
 const (
-	OpInitialize OpKind = iota + 1 // replaces the state by an empty one at Start
-	OpRead                         // returns the state and stores a newer LeaderEpoch
-	OpWrite                        // merges Start and Batches
-	OpDelete                       // removes the state unless its StateEpoch is newer
-	OpSummary                      // returns the state
-	OpEnsure                       // OpInitialize if there is no state, or the state has no Start
-	OpClaim                        // OpRead that takes ownership, and fences every earlier reader
-	OpSave                         // OpWrite, accepted only from the current owner
+	OpInitialize         OpKind = iota + 1 // replaces the state by an empty one at Start
+	OpRead                                 // returns the state and stores a newer LeaderEpoch
+	OpWrite                                // merges Start and Batches
+	OpDelete                               // removes the state unless its StateEpoch is newer
+	OpReadSummary                          // returns the state
+	OpInitializeIfAbsent                   // OpInitialize if there is no state, or the state has no Start
+	OpTakeOwnership                        // OpRead that takes ownership, and fences every earlier reader
+	OpWriteAsOwner                         // OpWrite, accepted only from the current owner
 )
 
 // Op is an operation with its arguments, which are the fields of State that its kind uses.
@@ -140,10 +140,10 @@ type Op struct {
 	Key  Key
 	State
 	// IsLatestEpoch indicates that the metadata has no newer leader epoch than that of this
-	// OpClaim. Such an operation also wins against a higher stored epoch, which an import from
+	// OpTakeOwnership. Such an operation also wins against a higher stored epoch, which an import from
 	// Kafka can leave behind.
 	IsLatestEpoch bool
-	// New marks an OpEnsure for a partition that the group has not read before, and Awaited one whose
+	// New marks an OpInitializeIfAbsent for a partition that the group has not read before, and Awaited one whose
 	// topic was created while members subscribed to it. Neither is sent to the store.
 	New, Awaited bool
 }
@@ -151,23 +151,23 @@ type Op struct {
 // Apply returns the state after the operation, or old itself if nothing must be written. Nil is the absent state.
 func (op *Op) Apply(old *State, now int64) (*State, error) {
 	switch {
-	case op.Kind < OpInitialize || op.Kind > OpSave:
+	case op.Kind < OpInitialize || op.Kind > OpWriteAsOwner:
 		return old, ErrInvalidState
-	case op.Kind == OpSummary, op.Kind == OpEnsure && old != nil && !op.providesStartOffset(old):
+	case op.Kind == OpReadSummary, op.Kind == OpInitializeIfAbsent && old != nil && !op.providesStartOffset(old):
 		return old, nil
-	case op.StateEpoch < 0 || op.LeaderEpoch < 0 || slices.ContainsFunc(op.Batches, Batch.malformed):
+	case op.StateEpoch < 0 || op.LeaderEpoch < 0 || slices.ContainsFunc(op.Batches, StateBatch.malformed):
 		return old, ErrInvalidState
-	case op.Kind == OpInitialize || op.Kind == OpEnsure || op.Kind == OpDelete:
+	case op.Kind == OpInitialize || op.Kind == OpInitializeIfAbsent || op.Kind == OpDelete:
 		return op.replace(old, now)
 	case old == nil:
 		return nil, ErrNoState
-	case op.Kind == OpRead || op.Kind == OpClaim:
+	case op.Kind == OpRead || op.Kind == OpTakeOwnership:
 		return op.read(old, now)
 	}
 	return op.write(old, now)
 }
 
-// providesStartOffset reports whether an OpEnsure provides the start offset of a state that has
+// providesStartOffset reports whether an OpInitializeIfAbsent provides the start offset of a state that has
 // none. An offset from a later leader epoch does not qualify, because it would skip the records
 // produced since the group started.
 func (op *Op) providesStartOffset(s *State) bool {
@@ -177,7 +177,7 @@ func (op *Op) providesStartOffset(s *State) bool {
 
 func (op *Op) replace(old *State, now int64) (*State, error) {
 	if old != nil && op.StateEpoch < old.StateEpoch {
-		return old, ErrStateEpoch
+		return old, ErrFencedStateEpoch
 	}
 	if op.Kind == OpDelete {
 		return nil, nil
@@ -195,7 +195,7 @@ func (op *Op) replace(old *State, now int64) (*State, error) {
 
 func (op *Op) read(old *State, now int64) (*State, error) {
 	if op.LeaderEpoch < old.LeaderEpoch && !op.IsLatestEpoch {
-		return old, ErrLeaderEpoch
+		return old, ErrFencedLeaderEpoch
 	}
 	if op.Kind == OpRead && op.LeaderEpoch == old.LeaderEpoch {
 		return old, nil
@@ -207,15 +207,15 @@ func (op *Op) read(old *State, now int64) (*State, error) {
 }
 
 func (op *Op) write(old *State, now int64) (*State, error) {
-	reclaimed := op.Kind == OpSave && (op.SnapshotEpoch != old.SnapshotEpoch || op.Created != old.Created)
+	reclaimed := op.Kind == OpWriteAsOwner && (op.SnapshotEpoch != old.SnapshotEpoch || op.Created != old.Created)
 	switch {
 	case op.LeaderEpoch < old.LeaderEpoch || reclaimed:
-		return old, ErrLeaderEpoch
+		return old, ErrFencedLeaderEpoch
 	case op.StateEpoch < old.StateEpoch:
-		return old, ErrStateEpoch
+		return old, ErrFencedStateEpoch
 	}
 	base := *old
-	if op.Kind == OpSave && op.LeaderEpoch >= old.UnseenEpoch { // a new leader may have truncated the state, so it replaces it
+	if op.Kind == OpWriteAsOwner && op.LeaderEpoch >= old.UnseenEpoch { // a new leader may have truncated the state, so it replaces it
 		base.Start, base.Batches, base.UnseenEpoch = NoStartOffset, nil, op.LeaderEpoch+1
 	}
 	next := base.merged(&op.State)
@@ -252,7 +252,7 @@ func (s *State) merged(update *State) *State {
 }
 
 // normalize sorts batches and resolves their overlaps.
-func normalize(batches []Batch) []Batch {
+func normalize(batches []StateBatch) []StateBatch {
 	for i := 1; i < len(batches); i++ {
 		if batches[i].First <= batches[i-1].Last {
 			half := len(batches) / 2
@@ -263,8 +263,8 @@ func normalize(batches []Batch) []Batch {
 }
 
 // overlay merges two normalized lists from an offset on. Where both have an offset, the more advanced state wins.
-func overlay(a, b []Batch, from int64) []Batch {
-	var out []Batch
+func overlay(a, b []StateBatch, from int64) []StateBatch {
+	var out []StateBatch
 	for {
 		for len(a) > 0 && a[0].Last < from {
 			a = a[1:]
@@ -295,7 +295,7 @@ func overlay(a, b []Batch, from int64) []Batch {
 }
 
 // appendMerged appends b to the list, or merges it into the last batch if b continues that batch.
-func appendMerged(batches []Batch, b Batch) []Batch {
+func appendMerged(batches []StateBatch, b StateBatch) []StateBatch {
 	if n := len(batches) - 1; n >= 0 && batches[n].continuedBy(b) {
 		batches[n].Last = b.Last
 		return batches
@@ -303,6 +303,6 @@ func appendMerged(batches []Batch, b Batch) []Batch {
 	return append(batches, b)
 }
 
-func (b Batch) continuedBy(c Batch) bool {
+func (b StateBatch) continuedBy(c StateBatch) bool {
 	return b.Last+1 == c.First && b.Status == c.Status && b.Deliveries == c.Deliveries
 }

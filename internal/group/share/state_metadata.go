@@ -67,7 +67,7 @@ func (l *stateMetadata) markForInit(name string, tp TopicPartition) {
 	}
 }
 
-func (g *Group) markAdded(s *group.Step, added []PartitionOffset) {
+func (g *Group) markAdded(s *group.MembershipStep, added []PartitionOffset) {
 	for _, at := range added {
 		if len(g.stateMeta.initialized[at.Topic]) > 0 { // its offsets may have been deleted meanwhile
 			g.stateMeta.markForInit(at.Name, at.TopicPartition)
@@ -129,7 +129,7 @@ func (g *Group) PartitionsWithState() (out []PartitionOffset) {
 	return out
 }
 
-func (g *Group) needsSync(now group.Now) bool {
+func (g *Group) needsSync(now group.ClockReading) bool {
 	return len(g.stateMeta.initializing)+len(g.stateMeta.deleting) > 0 || now.Mono >= g.verifyAt
 }
 
@@ -137,7 +137,7 @@ func (g *Group) newOp(kind OpKind, tp TopicPartition, start int64) Op {
 	return Op{Kind: kind, Key: Key{g.id, tp}, StateEpoch: g.Epoch, Start: start}
 }
 
-func (g *Group) pendingOps(s *group.Step) (ops []Op) {
+func (g *Group) pendingOps(s *group.MembershipStep) (ops []Op) {
 	l, verify := &g.stateMeta, s.Now.Mono >= g.verifyAt
 	if verify {
 		g.verifyAt = s.Now.Mono + verifyInterval
@@ -146,7 +146,7 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 		add := func(kind OpKind, start int64, partitions ...int32) {
 			for _, p := range partitions {
 				op := g.newOp(kind, TopicPartition{id, p}, start)
-				op.New = kind == OpEnsure && l.initializing.Has(id, p)
+				op.New = kind == OpInitializeIfAbsent && l.initializing.Has(id, p)
 				_, op.Awaited = slices.BinarySearch(l.awaited, l.names[id])
 				ops = append(ops, op)
 			}
@@ -160,9 +160,9 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 		case !g.topicExists(id):
 			add(OpDelete, 0, slices.Concat(l.initializing[id], l.initialized[id])...)
 		default:
-			add(OpEnsure, l.firstOffset(id), l.initializing[id]...)
+			add(OpInitializeIfAbsent, l.firstOffset(id), l.initializing[id]...)
 			if verify {
-				add(OpEnsure, NoStartOffset, l.initialized[id]...)
+				add(OpInitializeIfAbsent, NoStartOffset, l.initialized[id]...)
 			}
 		}
 	}
@@ -179,7 +179,7 @@ func (l *stateMetadata) firstOffset(id uuid.UUID) int64 {
 	return NoStartOffset
 }
 
-func (g *Group) recordSynced(s *group.Step, ops []Op) {
+func (g *Group) recordSynced(s *group.MembershipStep, ops []Op) {
 	l, ready := &g.stateMeta, map[TopicPartition]bool{}
 	for _, op := range ops {
 		if op.Kind == OpDelete {
@@ -197,18 +197,18 @@ func (g *Group) recordSynced(s *group.Step, ops []Op) {
 	s.Respond(nil)
 }
 
-func (g *Group) resetStartOffsets(s *group.Step, positions ResetOffsets) error {
+func (g *Group) resetStartOffsets(s *group.MembershipStep, positions ResetOffsets) error {
 	if g.Len() > 0 {
 		return group.ErrNonEmpty
 	}
-	g.BumpEpoch(s)
+	g.BumpGroupEpoch(s)
 	var ops, others []Op
 	for _, at := range positions {
 		if _, known := g.stateMeta.names[at.Topic]; !known { // the topic's other partitions must not later count as added
 			_, partitions := g.env.Topic(at.Name)
 			for p := range partitions {
 				g.stateMeta.markForInit(at.Name, TopicPartition{at.Topic, p})
-				others = append(others, g.newOp(OpEnsure, TopicPartition{at.Topic, p}, NoStartOffset))
+				others = append(others, g.newOp(OpInitializeIfAbsent, TopicPartition{at.Topic, p}, NoStartOffset))
 			}
 		}
 		g.stateMeta.markForInit(at.Name, at.TopicPartition)
@@ -219,7 +219,7 @@ func (g *Group) resetStartOffsets(s *group.Step, positions ResetOffsets) error {
 	return nil
 }
 
-func (g *Group) markForDeletion(s *group.Step, f DeleteStates) error {
+func (g *Group) markForDeletion(s *group.MembershipStep, f DeleteStates) error {
 	if g.Len() > 0 {
 		return group.ErrNonEmpty
 	}
@@ -236,9 +236,9 @@ func (g *Group) markForDeletion(s *group.Step, f DeleteStates) error {
 	return nil
 }
 
-func (g *Group) saveStateMetadata(s *group.Step) {
+func (g *Group) saveStateMetadata(s *group.MembershipStep) {
 	g.fresh = false
-	s.Put(typeStateMetadata, "", g.stateMeta.encode())
+	s.PutRecord(typeStateMetadata, "", g.stateMeta.encode())
 }
 
 func sortedIDs[V any](m map[uuid.UUID]V) []uuid.UUID {
@@ -246,29 +246,29 @@ func sortedIDs[V any](m map[uuid.UUID]V) []uuid.UUID {
 }
 
 func (l *stateMetadata) encode() []byte {
-	w := codec.NewValue()
+	w := codec.NewValueWriter()
 	for _, set := range []membership.Partitions{l.initializing, l.initialized} {
 		w = w.ArrayLen(len(set))
 		for _, id := range sortedIDs(set) {
-			w = w.UUID(id).String(l.names[id]).Int32s(set[id]).Tags()
+			w = w.UUID(id).String(l.names[id]).Int32s(set[id]).TaggedFields()
 		}
 	}
 	w = w.ArrayLen(len(l.deleting))
 	for _, id := range sortedIDs(l.deleting) {
-		w = w.UUID(id).String(l.names[id]).Tags()
+		w = w.UUID(id).String(l.names[id]).TaggedFields()
 	}
 	var tags [tagAwaited + 1]codec.Writer
 	if len(l.awaited) > 0 {
 		tags[tagAwaited] = codec.Writer{}.Strings(l.awaited)
 	}
-	return w.Tags(tags[:]...)
+	return w.TaggedFields(tags[:]...)
 }
 
 // decodeStateMetadata returns empty metadata for a missing or corrupt value. Later heartbeats list
 // the partitions again, and the stored share states are kept.
 func decodeStateMetadata(value []byte) stateMetadata {
 	l := stateMetadata{map[uuid.UUID]string{}, membership.Partitions{}, membership.Partitions{}, map[uuid.UUID]bool{}, nil}
-	r := codec.ReadValue(value)
+	r := codec.NewValueReader(value)
 	for _, set := range []membership.Partitions{l.initializing, l.initialized, nil} {
 		for range r.ArrayLen(len(uuid.UUID{})) {
 			id := r.UUID()
@@ -278,12 +278,12 @@ func decodeStateMetadata(value []byte) stateMetadata {
 			} else {
 				l.deleting[id] = true
 			}
-			r.Tags(nil)
+			r.TaggedFields(nil)
 		}
 	}
-	r.Tags(func(tag uint64, data []byte) {
+	r.TaggedFields(func(tag uint64, data []byte) {
 		if tag == tagAwaited {
-			l.awaited = sortedUnique(codec.ReadTag(data).Strings())
+			l.awaited = sortedUnique(codec.NewTaggedFieldReader(data).Strings())
 		}
 	})
 	if r.Err != nil && value != nil {

@@ -36,7 +36,7 @@ func (r StateRecord) EncodeKey() []byte {
 	if r.Update {
 		typ = typeUpdate
 	}
-	return codec.Writer{}.Int16(typ).PlainString(r.Key.Group).UUID(r.Key.Topic).Int32(r.Key.Partition)
+	return codec.Writer{}.Int16(typ).NonCompactString(r.Key.Group).UUID(r.Key.Topic).Int32(r.Key.Partition)
 }
 
 // EncodeValue returns the value of a snapshot, or nil for a tombstone.
@@ -45,10 +45,10 @@ func (r StateRecord) EncodeValue() []byte {
 	if s == nil {
 		return nil
 	}
-	w := codec.NewValue().Int32(s.SnapshotEpoch).Int32(s.StateEpoch).Int32(s.LeaderEpoch).Int64(s.Start).Int64(s.Created).Int64(s.Written)
+	w := codec.NewValueWriter().Int32(s.SnapshotEpoch).Int32(s.StateEpoch).Int32(s.LeaderEpoch).Int64(s.Start).Int64(s.Created).Int64(s.Written)
 	w = w.ArrayLen(len(s.Batches))
 	for _, b := range s.Batches {
-		w = w.Int64(b.First).Int64(b.Last).Int8(int8(b.Status)).Int16(b.Deliveries).Tags()
+		w = w.Int64(b.First).Int64(b.Last).Int8(int8(b.Status)).Int16(b.Deliveries).TaggedFields()
 	}
 	var tags [tagLocks + 1]codec.Writer
 	if s.Complete != -1 {
@@ -65,7 +65,7 @@ func (r StateRecord) EncodeValue() []byte {
 	for _, l := range s.Locks {
 		tags[tagLocks] = tags[tagLocks].Int64(l.First).Int64(l.Last).Int16(l.Deliveries).String(l.Member)
 	}
-	return w.Tags(tags[:]...)
+	return w.TaggedFields(tags[:]...)
 }
 
 func storedFields(g *kctlmsg.DiscardedRecords) []*int64 {
@@ -86,7 +86,7 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 	if value == nil {
 		return r, k.Err
 	}
-	v := codec.ReadValue(value)
+	v := codec.NewValueReader(value)
 	s := &State{SnapshotEpoch: v.Int32(), Complete: -1}
 	if r.Update {
 		s.LeaderEpoch, s.Start = v.Int32(), v.Int64()
@@ -94,23 +94,23 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 		s.StateEpoch, s.LeaderEpoch, s.Start, s.Created, s.Written = v.Int32(), v.Int32(), v.Int64(), v.Int64(), v.Int64()
 	}
 	for range v.ArrayLen(20) {
-		b := Batch{First: v.Int64(), Last: v.Int64(), Status: Status(v.Int8()), Deliveries: v.Int16()}
-		v.Tags(nil)
+		b := StateBatch{First: v.Int64(), Last: v.Int64(), Status: RecordState(v.Int8()), Deliveries: v.Int16()}
+		v.TaggedFields(nil)
 		if b.malformed() {
 			return r, ErrInvalidState
 		}
 		s.Batches = append(s.Batches, b)
 	}
-	v.Tags(func(tag uint64, data []byte) {
+	v.TaggedFields(func(tag uint64, data []byte) {
 		switch tag {
 		case tagComplete:
-			s.Complete = codec.ReadTag(data).Int32()
+			s.Complete = codec.NewTaggedFieldReader(data).Int32()
 		case tagLocks:
-			s.Locks = decodeLocks(codec.ReadTag(data))
+			s.Locks = decodeLocks(codec.NewTaggedFieldReader(data))
 		case tagUnseenEpoch:
-			s.UnseenEpoch = codec.ReadTag(data).Int32()
+			s.UnseenEpoch = codec.NewTaggedFieldReader(data).Int32()
 		case tagDiscarded:
-			fields := codec.ReadTag(data)
+			fields := codec.NewTaggedFieldReader(data)
 			for _, n := range storedFields(&s.Discarded) {
 				*n = fields.Int64()
 			}
@@ -121,10 +121,10 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 }
 
 // decodeLocks leaves out malformed locks, which only causes their records to be redelivered.
-func decodeLocks(r *codec.Reader) (locks []Lock) {
+func decodeLocks(r *codec.Reader) (locks []AcquisitionLock) {
 	for len(r.Rest) > 0 && r.Err == nil {
-		l := Lock{r.Int64(), r.Int64(), r.Int16(), r.String()}
-		if r.Err == nil && l.Deliveries > 0 && !(Batch{First: l.First, Last: l.Last}).malformed() {
+		l := AcquisitionLock{r.Int64(), r.Int64(), r.Int16(), r.String()}
+		if r.Err == nil && l.Deliveries > 0 && !(StateBatch{First: l.First, Last: l.Last}).malformed() {
 			locks = append(locks, l)
 		}
 	}

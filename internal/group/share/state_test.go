@@ -72,21 +72,21 @@ func FuzzDecodeStateRecord(f *testing.F) {
 func TestOverlapsKeepTheMostAdvancedState(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 0))
 	for range 2000 {
-		var batches []Batch
-		var got, want [40]Batch
+		var batches []StateBatch
+		var got, want [40]StateBatch
 		for range rng.IntN(8) {
-			b := Batch{First: rng.Int64N(30), Status: []Status{Available, Archiving, Archived}[rng.IntN(3)], Deliveries: int16(1 + rng.IntN(3))}
+			b := StateBatch{First: rng.Int64N(30), Status: []RecordState{RecordAvailable, RecordArchiving, RecordArchived}[rng.IntN(3)], Deliveries: int16(1 + rng.IntN(3))}
 			b.Last = b.First + rng.Int64N(10)
 			batches = append(batches, b)
 			for _, o := range offsets(b) {
 				if want[o].hasEarlierStateThan(b) {
-					want[o] = Batch{Status: b.Status, Deliveries: b.Deliveries}
+					want[o] = StateBatch{Status: b.Status, Deliveries: b.Deliveries}
 				}
 			}
 		}
 		for _, b := range normalize(batches) {
 			for _, o := range offsets(b) {
-				got[o] = Batch{Status: b.Status, Deliveries: got[o].Deliveries + b.Deliveries}
+				got[o] = StateBatch{Status: b.Status, Deliveries: got[o].Deliveries + b.Deliveries}
 			}
 		}
 		same(t, got, want)
@@ -102,12 +102,12 @@ func TestEpochsFenceOperations(t *testing.T) {
 	}{
 		{Op{Kind: OpRead}, nil, ErrNoState},
 		{Op{Kind: OpRead, LeaderEpoch: -1}, stored, ErrInvalidState},
-		{Op{Kind: OpClaim, LeaderEpoch: 4}, stored, ErrLeaderEpoch},
-		{Op{Kind: OpClaim, LeaderEpoch: 4, IsLatestEpoch: true}, stored, nil},
-		{Op{Kind: OpWrite, StateEpoch: 2, LeaderEpoch: 5}, stored, ErrStateEpoch},
+		{Op{Kind: OpTakeOwnership, LeaderEpoch: 4}, stored, ErrFencedLeaderEpoch},
+		{Op{Kind: OpTakeOwnership, LeaderEpoch: 4, IsLatestEpoch: true}, stored, nil},
+		{Op{Kind: OpWrite, StateEpoch: 2, LeaderEpoch: 5}, stored, ErrFencedStateEpoch},
 		{Op{Kind: OpWrite, StateEpoch: 4, LeaderEpoch: 6}, stored, nil},
-		{Op{Kind: OpInitialize, StateEpoch: 2}, stored, ErrStateEpoch},
-		{Op{Kind: OpDelete, StateEpoch: 2}, stored, ErrStateEpoch},
+		{Op{Kind: OpInitialize, StateEpoch: 2}, stored, ErrFencedStateEpoch},
+		{Op{Kind: OpDelete, StateEpoch: 2}, stored, ErrFencedStateEpoch},
 	} {
 		next, err := c.op.Apply(c.old, 0)
 		is(t, err, c.want)

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Assignor is the name of the only assignor.
-const Assignor = "sticky"
+// AssignorName is the name of the only assignor.
+const AssignorName = "sticky"
 
 // candidate is a member as the assignor sees it.
 type candidate struct {

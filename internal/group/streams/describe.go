@@ -20,27 +20,27 @@ type EndpointDirectory struct {
 	// Epoch is positive. It is a hash of Hosts and not a counter, so that it keeps its meaning at
 	// another coordinator.
 	Epoch int32
-	Hosts []Host
+	Hosts []EndpointPartitions
 }
 
-// Host lists the input partitions, by topic, of the tasks that run behind an endpoint.
-type Host struct {
+// EndpointPartitions lists the input partitions, by topic, of the tasks that run behind an endpoint.
+type EndpointPartitions struct {
 	Endpoint
-	Active, Standby membership.Set[string]
+	Active, Standby membership.PartitionSet[string]
 }
 
 func (g *Group) currentDirectory() *EndpointDirectory {
 	if g.directory != nil {
 		return g.directory
 	}
-	d, hosts := &EndpointDirectory{}, map[Endpoint]Host{}
+	d, hosts := &EndpointDirectory{}, map[Endpoint]EndpointPartitions{}
 	for _, m := range g.Members() {
 		if m.Data.Endpoint == nil {
 			continue
 		}
 		h, ok := hosts[*m.Data.Endpoint]
 		if !ok {
-			h = Host{*m.Data.Endpoint, membership.Set[string]{}, membership.Set[string]{}}
+			h = EndpointPartitions{*m.Data.Endpoint, membership.PartitionSet[string]{}, membership.PartitionSet[string]{}}
 			hosts[h.Endpoint], d.Hosts = h, append(d.Hosts, h)
 		}
 		a := assignmentOf(m.Assigned)
@@ -57,7 +57,7 @@ func (g *Group) currentDirectory() *EndpointDirectory {
 
 // addInputs adds the input partitions of tasks to a set. It skips the partitions that do not exist
 // in a subtopology's smaller input topics.
-func (g *Group) addInputs(to membership.Set[string], tasks Tasks) {
+func (g *Group) addInputs(to membership.PartitionSet[string], tasks Tasks) {
 	for id, partitions := range tasks {
 		for _, topic := range g.inputs[id] {
 			n, _ := slices.BinarySearch(partitions, g.layout.partitions[topic])
@@ -76,7 +76,7 @@ type Description struct {
 
 // MemberDescription is a member in a Description.
 type MemberDescription struct {
-	membership.Caller
+	membership.HeartbeatSender
 	ClientInfo
 	RackID, ClientID, ClientHost string
 	Assignment, Target           Assignment
@@ -103,9 +103,9 @@ func (g *Group) Describe() Description {
 	return d
 }
 
-// Inputs returns the partitions, by topic, that a member's active tasks read.
-func (g *Group) Inputs(m *member) membership.Set[string] {
-	inputs := membership.Set[string]{}
+// InputPartitions returns the partitions, by topic, that a member's active tasks read.
+func (g *Group) InputPartitions(m *member) membership.PartitionSet[string] {
+	inputs := membership.PartitionSet[string]{}
 	if g.layout != nil {
 		g.addInputs(inputs, assignmentOf(m.Assigned).Active)
 	}

@@ -17,16 +17,16 @@ type fixture struct {
 	t        testing.TB
 	settings config.StreamsGroup
 	topics   map[string]int32
-	now      group.Now
+	now      group.ClockReading
 	g        *group.Group
 	log      []group.Record
 	writes   []group.Decision
-	jobs     []*group.Job
+	jobs     []*group.BackgroundJob
 	calls    []func(group.Response, error) // by ticket, from 1
 }
 
 func newFixture(t testing.TB) *fixture {
-	r := &fixture{t: t, topics: map[string]int32{"lines": 2, "words": 2, "counts": 2}, now: group.Now{Wall: 1}}
+	r := &fixture{t: t, topics: map[string]int32{"lines": 2, "words": 2, "counts": 2}, now: group.ClockReading{Wall: 1}}
 	r.settings.Membership = config.Membership{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second, MaxSize: 100}
 	r.failover()
 	return r
@@ -39,14 +39,16 @@ func (r *fixture) failover() {
 	}
 	env := Env{func() *config.StreamsGroup { return new(r.settings) }, func(name string) int32 { return r.topics[name] }}
 	conf := group.DefaultConfig()
-	conf.Loaders = map[group.Type]group.Loader{
-		group.Streams: func(_ string, now group.Now, rs group.Records) group.Membership { return Load(env, now, rs) },
+	conf.Loaders = map[group.Type]group.MembershipLoader{
+		group.TypeStreams: func(_ string, now group.ClockReading, rs group.CompactedRecords) group.Membership {
+			return Load(env, now, rs)
+		},
 	}
 	r.g, r.writes, r.jobs = group.New("app", &conf), nil, nil
 	for _, record := range r.log {
 		r.g.Apply(record)
 	}
-	r.g.Resume(r.now)
+	r.g.ResumeAsCoordinator(r.now)
 }
 
 var errMoved = fmt.Errorf("the coordinator moved")
@@ -65,7 +67,7 @@ func (r *fixture) take(d group.Decision) {
 
 func (r *fixture) call(request group.Request, done func(group.Response, error)) {
 	r.calls = append(r.calls, done)
-	r.take(r.g.Decide(r.now, group.Ticket(len(r.calls)), request))
+	r.take(r.g.Decide(r.now, group.CallID(len(r.calls)), request))
 }
 
 // progress commits one write and finishes one job. It reports whether more are waiting.
@@ -76,7 +78,7 @@ func (r *fixture) progress() bool {
 		for _, record := range d.Records {
 			r.g.Apply(record)
 		}
-		r.take(r.g.WriteCommitted(r.now, d.Write))
+		r.take(r.g.OnWriteCommitted(r.now, d.Write))
 	}
 	if len(r.jobs) > 0 {
 		job := r.jobs[0]
@@ -93,29 +95,29 @@ func (r *fixture) drain() {
 }
 
 func (r *fixture) advance(d time.Duration) {
-	r.now = group.Now{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
+	r.now = group.ClockReading{Mono: r.now.Mono + d, Wall: r.now.Wall + d.Milliseconds()}
 	r.take(r.g.Tick(r.now))
 }
 
-func (r *fixture) start(h *Heartbeat, done func(*HeartbeatResponse, error)) {
+func (r *fixture) start(h *HeartbeatRequest, done func(*HeartbeatResponse, error)) {
 	if err := h.Check(); err != nil {
 		done(nil, err)
 		return
 	}
-	r.call(&group.MembershipRequest{Type: group.Streams, Create: h.Topology != nil, Body: h}, func(a group.Response, err error) {
+	r.call(&group.MembershipRequest{Type: group.TypeStreams, Create: h.Topology != nil, Body: h}, func(a group.Response, err error) {
 		resp, _ := a.(*HeartbeatResponse)
 		done(resp, err)
 	})
 }
 
-func (r *fixture) send(h *Heartbeat) (resp *HeartbeatResponse, err error) {
+func (r *fixture) send(h *HeartbeatRequest) (resp *HeartbeatResponse, err error) {
 	r.start(h, func(a *HeartbeatResponse, e error) { resp, err = a, e })
 	r.drain()
 	return resp, err
 }
 
 // expect checks the response's epoch, statuses and assignment.
-func (r *fixture) expect(h *Heartbeat, want string) *HeartbeatResponse {
+func (r *fixture) expect(h *HeartbeatRequest, want string) *HeartbeatResponse {
 	r.t.Helper()
 	a, err := r.send(h)
 	if err != nil {
@@ -135,7 +137,7 @@ func (r *fixture) expect(h *Heartbeat, want string) *HeartbeatResponse {
 }
 
 func (r *fixture) describe() Description {
-	m, err := r.g.MembershipAs(group.Streams)
+	m, err := r.g.MembershipAs(group.TypeStreams)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -159,13 +161,13 @@ func wordCount() *Topology {
 	}}
 }
 
-func join(id, process string) *Heartbeat {
-	return &Heartbeat{
+func join(id, process string) *HeartbeatRequest {
+	return &HeartbeatRequest{
 		MemberID: id, ProcessID: process, Endpoint: &Endpoint{process, 80},
 		RebalanceTimeout: time.Minute, Topology: wordCount(), Owned: &Assignment{},
 	}
 }
 
-func nextHeartbeat(id string, epoch int32, owned *Assignment) *Heartbeat {
-	return &Heartbeat{MemberID: id, Epoch: epoch, RebalanceTimeout: -1, Owned: owned}
+func nextHeartbeat(id string, epoch int32, owned *Assignment) *HeartbeatRequest {
+	return &HeartbeatRequest{MemberID: id, Epoch: epoch, RebalanceTimeout: -1, Owned: owned}
 }

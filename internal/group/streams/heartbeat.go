@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// Heartbeat is a StreamsGroupHeartbeat request. After the member has joined, fields that are nil or
+// HeartbeatRequest is a StreamsGroupHeartbeat request. After the member has joined, fields that are nil or
 // empty are unchanged.
-type Heartbeat struct {
-	membership.Caller
+type HeartbeatRequest struct {
+	membership.HeartbeatSender
 	ClientInfo
 	RackID, ClientID, ClientHost string
 	RebalanceTimeout             time.Duration // negative: unchanged
@@ -24,7 +24,7 @@ type Heartbeat struct {
 	Shutdown                     bool // asks all members to shut down
 }
 
-// HeartbeatResponse is the response to a Heartbeat. It shares memory with the group and must not be
+// HeartbeatResponse is the response to a HeartbeatRequest. It shares memory with the group and must not be
 // modified.
 type HeartbeatResponse struct {
 	Epoch          int32
@@ -46,12 +46,12 @@ type StatusCode int8
 
 // The statuses.
 const (
-	MissingSourceTopics StatusCode = iota + 1
-	IncorrectlyPartitioned
-	MissingInternalTopics
-	ShutdownApplication
-	AssignmentDelayed
-	MissingClientTags
+	StatusMissingSourceTopics StatusCode = iota + 1
+	StatusIncorrectlyPartitioned
+	StatusMissingInternalTopics
+	StatusShutdownApplication
+	StatusAssignmentDelayed
+	StatusMissingClientTags
 )
 
 func invalid(format string, args ...any) error {
@@ -60,7 +60,7 @@ func invalid(format string, args ...any) error {
 
 // Check validates the parts of a heartbeat that do not depend on the group. Call it before passing
 // the heartbeat to a Group.
-func (h *Heartbeat) Check() error {
+func (h *HeartbeatRequest) Check() error {
 	switch {
 	case h.MemberID == "":
 		return invalid("the member id is empty")
@@ -81,8 +81,8 @@ func (h *Heartbeat) Check() error {
 }
 
 // Decide handles a *Heartbeat.
-func (g *Group) Decide(s *group.Step, request any) error {
-	h := request.(*Heartbeat)
+func (g *Group) Decide(s *group.MembershipStep, request any) error {
+	h := request.(*HeartbeatRequest)
 	if h.Epoch < membership.JoinEpoch {
 		return g.leave(s, h)
 	}
@@ -90,7 +90,7 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	if err := g.checkTopology(h, owned); err != nil {
 		return err
 	}
-	m, added, err := g.Admit(s, h.Caller, owned, conf.MaxSize)
+	m, added, err := g.FindOrAddMember(s, h.HeartbeatSender, owned, conf.MaxSize)
 	if err != nil {
 		return err
 	}
@@ -102,12 +102,12 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	g.SaveMember(s, m)
 	if first || g.topology == nil {
 		g.setTopology(h.Topology)
-		s.Put(typeTopology, "", h.Topology.encode())
+		s.PutRecord(typeTopology, "", h.Topology.encode())
 	}
 	if g.refreshBasis(conf) || added || moved {
-		g.BumpEpoch(s)
+		g.BumpGroupEpoch(s)
 	}
-	respond := func(s *group.Step) error {
+	respond := func(s *group.MembershipStep) error {
 		s.Respond(g.reconcile(s, m, owned, conf))
 		return nil
 	}
@@ -118,11 +118,11 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	if !conf.AssignmentIntervalSet {
 		interval = g.HeartbeatInterval(s.Now, interval)
 	}
-	return g.UpdateTarget(s, m, interval, g.planAssignment(conf), respond)
+	return g.UpdateTargetAssignment(s, m, interval, g.planAssignment(conf), respond)
 }
 
-func (g *Group) leave(s *group.Step, h *Heartbeat) error {
-	if err := g.Leave(s, h.Caller); err != nil {
+func (g *Group) leave(s *group.MembershipStep, h *HeartbeatRequest) error {
+	if err := g.Leave(s, h.HeartbeatSender); err != nil {
 		return err
 	}
 	g.noteShutdown(h)
@@ -130,7 +130,7 @@ func (g *Group) leave(s *group.Step, h *Heartbeat) error {
 	return nil
 }
 
-func (g *Group) noteShutdown(h *Heartbeat) {
+func (g *Group) noteShutdown(h *HeartbeatRequest) {
 	if h.Shutdown && g.shutdownBy == "" {
 		g.shutdownBy = h.MemberID
 	}
@@ -138,7 +138,7 @@ func (g *Group) noteShutdown(h *Heartbeat) {
 
 // checkTopology checks a heartbeat's topology and tasks against the group's topology. The first
 // member of an empty group may bring any topology.
-func (g *Group) checkTopology(h *Heartbeat, owned taskRoles) error {
+func (g *Group) checkTopology(h *HeartbeatRequest, owned taskRoles) error {
 	if g.topology == nil || g.Len() == 0 {
 		if h.Topology == nil {
 			return group.ErrUnknownMember
@@ -149,7 +149,7 @@ func (g *Group) checkTopology(h *Heartbeat, owned taskRoles) error {
 		return invalid("the group is running a different topology; stop all its members and wait until it is empty, " +
 			"or use a new application.id")
 	}
-	if _, err := g.Find(h.MemberID, h.InstanceID); err != nil && h.Topology == nil {
+	if _, err := g.FindMember(h.MemberID, h.InstanceID); err != nil && h.Topology == nil {
 		return err // a member that was removed may still report tasks of an earlier topology
 	}
 	for k := range owned {
@@ -168,7 +168,7 @@ func (t *Topology) canonical() []byte {
 
 // updateMember copies the heartbeat's fields into the member. It reports whether the assignor's
 // input changed.
-func (g *Group) updateMember(m *member, h *Heartbeat) bool {
+func (g *Group) updateMember(m *member, h *HeartbeatRequest) bool {
 	c, before := &m.Data, m.Data
 	if h.Epoch == membership.JoinEpoch {
 		*c = ClientInfo{TopologyEpoch: h.Topology.Epoch}
@@ -207,7 +207,7 @@ func (g *Group) planAssignment(conf *config.StreamsGroup) membership.AssignmentP
 	}
 }
 
-func (g *Group) reconcile(s *group.Step, m *member, owned taskRoles, conf *config.StreamsGroup) *HeartbeatResponse {
+func (g *Group) reconcile(s *group.MembershipStep, m *member, owned taskRoles, conf *config.StreamsGroup) *HeartbeatResponse {
 	changed := g.Reconcile(s, m, owned, nil)
 	if changed && m.Data.Endpoint != nil {
 		g.directory = nil
@@ -220,7 +220,7 @@ func (g *Group) reconcile(s *group.Step, m *member, owned taskRoles, conf *confi
 	if changed || owned != nil && !owned.Equal(m.Assigned) {
 		a.Assignment = new(assignmentOf(m.Assigned))
 	}
-	if p := g.layout.problem; p != nil && p.Code == MissingSourceTopics {
+	if p := g.layout.problem; p != nil && p.Code == StatusMissingSourceTopics {
 		a.Interval = conf.HeartbeatInterval // Kafka Streams counts its wait for source topics in heartbeat intervals
 	} else if wait := g.delayUntil - s.Now.Mono; wait > a.Interval {
 		a.Interval = min(wait, conf.HeartbeatInterval)
@@ -228,21 +228,21 @@ func (g *Group) reconcile(s *group.Step, m *member, owned taskRoles, conf *confi
 	return a
 }
 
-func (g *Group) statuses(now group.Now, m *member, conf *config.StreamsGroup) (list []Status) {
+func (g *Group) statuses(now group.ClockReading, m *member, conf *config.StreamsGroup) (list []Status) {
 	if p := g.layout.problem; p != nil {
 		list = append(list, *p)
 	}
 	if g.shutdownBy != "" {
-		list = append(list, Status{ShutdownApplication, fmt.Sprintf("Member %.100s asked the whole application to shut down.", g.shutdownBy)})
+		list = append(list, Status{StatusShutdownApplication, fmt.Sprintf("Member %.100s asked the whole application to shut down.", g.shutdownBy)})
 	}
 	if now.Mono < g.delayUntil {
-		list = append(list, Status{AssignmentDelayed, "The initial assignment is delayed to wait for more members " +
+		list = append(list, Status{StatusAssignmentDelayed, "The initial assignment is delayed to wait for more members " +
 			"(streams.initial.rebalance.delay.ms)."})
 	} else if g.Epoch > g.TargetEpoch {
-		list = append(list, Status{AssignmentDelayed, "The next assignment is pending (streams.assignment.interval.ms)."})
+		list = append(list, Status{StatusAssignmentDelayed, "The next assignment is pending (streams.assignment.interval.ms)."})
 	}
 	if missing := slices.DeleteFunc(slices.Clone(conf.RackTags), func(key string) bool { return m.Data.tag(key) != "" }); len(missing) > 0 {
-		list = append(list, Status{MissingClientTags, "Rack-aware standby assignment requires these client tags: " +
+		list = append(list, Status{StatusMissingClientTags, "Rack-aware standby assignment requires these client tags: " +
 			summarize(missing)})
 	}
 	return list

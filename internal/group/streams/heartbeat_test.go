@@ -82,26 +82,28 @@ func TestTopologyChangesOnlyInAnEmptyGroup(t *testing.T) {
 
 func TestStaticMemberKeepsItsTasks(t *testing.T) {
 	r := newFixture(t)
-	static := func(h *Heartbeat) *Heartbeat { h.InstanceID = "one"; return h }
+	static := func(h *HeartbeatRequest) *HeartbeatRequest { h.InstanceID = "one"; return h }
 	r.expect(static(join("a", "A")), "2"+allTasks)
 	r.expect(static(nextHeartbeat("a", -2, nil)), "-2")
 	r.expect(static(join("b", "A")), "2"+allTasks)
 }
 
 func TestInvalidHeartbeatsDoNotChangeTheGroup(t *testing.T) {
-	for want, spoil := range map[string]func(*Heartbeat, []Subtopology){
-		"member id is empty":                func(h *Heartbeat, _ []Subtopology) { h.MemberID = "" },
-		"invalid member epoch -3":           func(h *Heartbeat, _ []Subtopology) { h.Epoch = -3 },
-		"only a static member":              func(h *Heartbeat, _ []Subtopology) { h.Epoch = -2 },
-		"and only then":                     func(h *Heartbeat, _ []Subtopology) { h.Epoch = 1 },
-		"rebalance timeout":                 func(h *Heartbeat, _ []Subtopology) { h.RebalanceTimeout = -1 },
-		"empty task lists":                  func(h *Heartbeat, _ []Subtopology) { h.Owned = nil },
-		"epoch is negative":                 func(h *Heartbeat, _ []Subtopology) { h.Topology.Epoch = -1 },
-		"appears twice":                     func(_ *Heartbeat, s []Subtopology) { s[1].ID = "0" },
-		"not derived from any source topic": func(_ *Heartbeat, s []Subtopology) { s[0].RepartitionSinks = nil },
-		"reads no topic":                    func(_ *Heartbeat, s []Subtopology) { s[1].RepartitionSources = nil },
-		"of the changelog topic counts":     func(_ *Heartbeat, s []Subtopology) { s[1].Changelogs[0].Partitions = 3 },
-		"copartitions":                      func(_ *Heartbeat, s []Subtopology) { s[0].Copartitions = []Copartition{{Sources: []int16{1}}} },
+	for want, spoil := range map[string]func(*HeartbeatRequest, []Subtopology){
+		"member id is empty":                func(h *HeartbeatRequest, _ []Subtopology) { h.MemberID = "" },
+		"invalid member epoch -3":           func(h *HeartbeatRequest, _ []Subtopology) { h.Epoch = -3 },
+		"only a static member":              func(h *HeartbeatRequest, _ []Subtopology) { h.Epoch = -2 },
+		"and only then":                     func(h *HeartbeatRequest, _ []Subtopology) { h.Epoch = 1 },
+		"rebalance timeout":                 func(h *HeartbeatRequest, _ []Subtopology) { h.RebalanceTimeout = -1 },
+		"empty task lists":                  func(h *HeartbeatRequest, _ []Subtopology) { h.Owned = nil },
+		"epoch is negative":                 func(h *HeartbeatRequest, _ []Subtopology) { h.Topology.Epoch = -1 },
+		"appears twice":                     func(_ *HeartbeatRequest, s []Subtopology) { s[1].ID = "0" },
+		"not derived from any source topic": func(_ *HeartbeatRequest, s []Subtopology) { s[0].RepartitionSinks = nil },
+		"reads no topic":                    func(_ *HeartbeatRequest, s []Subtopology) { s[1].RepartitionSources = nil },
+		"of the changelog topic counts":     func(_ *HeartbeatRequest, s []Subtopology) { s[1].Changelogs[0].Partitions = 3 },
+		"copartitions": func(_ *HeartbeatRequest, s []Subtopology) {
+			s[0].Copartitions = []CopartitionGroup{{Sources: []int16{1}}}
+		},
 	} {
 		r, h := newFixture(t), join("a", "A")
 		spoil(h, h.Topology.Subtopologies)
@@ -116,7 +118,7 @@ func TestPartitionCountsOfInternalTopics(t *testing.T) {
 	side := func(id, source, sink, repartitioned string) Subtopology {
 		return Subtopology{
 			ID: id, Sources: []string{source}, RepartitionSinks: []string{sink}, RepartitionSources: []InternalTopic{{Name: repartitioned}},
-			Changelogs: []InternalTopic{{Name: "log" + id}, {Name: source}}, Copartitions: []Copartition{{[]int16{0}, []int16{0}}},
+			Changelogs: []InternalTopic{{Name: "log" + id}, {Name: source}}, Copartitions: []CopartitionGroup{{[]int16{0}, []int16{0}}},
 		}
 	}
 	cycle := &Topology{Subtopologies: []Subtopology{side("0", "a", "to-b", "to-a"), side("1", "b", "to-a", "to-b")}}

@@ -27,17 +27,17 @@ func newLayout(t *Topology, count func(topic string) int32) *layout {
 		absent = append(absent, slices.DeleteFunc(slices.Clone(s.Sources), func(name string) bool { return count(name) > 0 })...)
 	}
 	if len(absent) > 0 {
-		return &layout{problem: &Status{MissingSourceTopics, "Source topics " + summarize(absent) + " are missing."}}
+		return &layout{problem: &Status{StatusMissingSourceTopics, "Source topics " + summarize(absent) + " are missing."}}
 	}
 	l := &layout{partitions: t.derivePartitions(count), tasks: map[string]int32{}}
 	if conflict := cmp.Or(l.copartition(t, count), l.countTasks(t), l.findMissing(t, count)); conflict != "" {
-		return &layout{problem: &Status{IncorrectlyPartitioned, conflict}}
+		return &layout{problem: &Status{StatusIncorrectlyPartitioned, conflict}}
 	}
 	for _, m := range l.missing {
 		absent = append(absent, m.Name)
 	}
 	if len(absent) > 0 {
-		l.problem = &Status{MissingInternalTopics, "Internal topics are missing: " + summarize(absent)}
+		l.problem = &Status{StatusMissingInternalTopics, "Internal topics are missing: " + summarize(absent)}
 	}
 	return l
 }

@@ -28,31 +28,31 @@ func encodeGroup(epoch int32, b assignmentBasis) []byte {
 	if b.validated != -1 {
 		validated = validated.Int32(b.validated)
 	}
-	return codec.NewValue().Int32(epoch).Int64(b.topicsHash).Tags(validated, appendPairs(nil, b.settings))
+	return codec.NewValueWriter().Int32(epoch).Int64(b.topicsHash).TaggedFields(validated, appendPairs(nil, b.settings))
 }
 
 func decodeGroup(r *codec.Reader) (epoch int32, b assignmentBasis) {
 	epoch, b = r.Int32(), assignmentBasis{topicsHash: r.Int64(), validated: -1}
-	r.Tags(func(tag uint64, data []byte) {
+	r.TaggedFields(func(tag uint64, data []byte) {
 		switch tag {
 		case 0:
-			b.validated = codec.ReadTag(data).Int32()
+			b.validated = codec.NewTaggedFieldReader(data).Int32()
 		case 1:
-			b.settings = readPairs(codec.ReadTag(data))
+			b.settings = readPairs(codec.NewTaggedFieldReader(data))
 		}
 	})
 	return epoch, b
 }
 
 func encodeMember(m *member) []byte {
-	w := codec.NewValue().NullableString(m.InstanceID).NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).Millis(m.RebalanceTimeout)
+	w := codec.NewValueWriter().NullableString(m.InstanceID).NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).Millis(m.RebalanceTimeout)
 	w = w.Int32(m.Data.TopologyEpoch).String(m.Data.ProcessID)
 	if e := m.Data.Endpoint; e != nil {
-		w = w.Int8(1).String(e.Host).Int16(int16(e.Port)).Tags()
+		w = w.Int8(1).String(e.Host).Int16(int16(e.Port)).TaggedFields()
 	} else {
 		w = w.Int8(-1)
 	}
-	return appendPairs(w, m.Data.Tags).Tags()
+	return appendPairs(w, m.Data.Tags).TaggedFields()
 }
 
 func decodeMember(m *member, r *codec.Reader) {
@@ -60,20 +60,22 @@ func decodeMember(m *member, r *codec.Reader) {
 	m.Data.TopologyEpoch, m.Data.ProcessID = r.Int32(), r.String()
 	if r.Int8() >= 0 {
 		m.Data.Endpoint = &Endpoint{Host: r.String(), Port: uint16(r.Int16())}
-		r.Tags(nil)
+		r.TaggedFields(nil)
 	}
 	m.Data.Tags = readPairs(r)
 }
 
-func encodeTarget(m *member) []byte { return appendTaskRoles(codec.NewValue(), m.Target, nil).Tags() }
+func encodeTarget(m *member) []byte {
+	return appendTaskRoles(codec.NewValueWriter(), m.Target, nil).TaggedFields()
+}
 
 func decodeTarget(m *member, r *codec.Reader) { m.Target = readTaskRoles(r, nil) }
 
 // encodeCurrentAssignment encodes a member's current assignment. It numbers the member's state from
 // 1, unlike the records of consumer groups.
 func encodeCurrentAssignment(m *member) []byte {
-	w := codec.NewValue().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State) + 1)
-	return appendTaskRoles(appendTaskRoles(w, m.Assigned, &m.AssignedEpochs), m.Revoking, &m.AssignedEpochs).Tags()
+	w := codec.NewValueWriter().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.State) + 1)
+	return appendTaskRoles(appendTaskRoles(w, m.Assigned, &m.AssignedEpochs), m.Revoking, &m.AssignedEpochs).TaggedFields()
 }
 
 func decodeCurrentAssignment(m *member, r *codec.Reader) {
@@ -85,14 +87,14 @@ func decodeCurrentAssignment(m *member, r *codec.Reader) {
 // encode returns the topology in its stored form. The lists of source topic patterns are empty,
 // because no broker accepts patterns yet.
 func (t *Topology) encode() []byte {
-	return appendList(codec.NewValue().Int32(t.Epoch), t.Subtopologies, func(w codec.Writer, s Subtopology) codec.Writer {
+	return appendList(codec.NewValueWriter().Int32(t.Epoch), t.Subtopologies, func(w codec.Writer, s Subtopology) codec.Writer {
 		w = appendTopics(w.String(s.ID).Strings(s.Sources).ArrayLen(0), s.Changelogs)
 		w = appendTopics(w.Strings(s.RepartitionSinks), s.RepartitionSources)
-		return appendList(w, s.Copartitions, func(w codec.Writer, c Copartition) codec.Writer {
+		return appendList(w, s.Copartitions, func(w codec.Writer, c CopartitionGroup) codec.Writer {
 			w = appendList(w, c.Sources, codec.Writer.Int16).ArrayLen(0)
-			return appendList(w, c.RepartitionSources, codec.Writer.Int16).Tags()
-		}).Tags()
-	}).Tags()
+			return appendList(w, c.RepartitionSources, codec.Writer.Int16).TaggedFields()
+		}).TaggedFields()
+	}).TaggedFields()
 }
 
 func decodeTopology(r *codec.Reader) *Topology {
@@ -105,13 +107,13 @@ func decodeTopology(r *codec.Reader) *Topology {
 	return &Topology{Epoch: r.Int32(), Subtopologies: readStructs(r, func(s *Subtopology) {
 		s.ID, s.Sources, _ = r.String(), r.Strings(), r.Strings()
 		s.Changelogs, s.RepartitionSinks, s.RepartitionSources = readTopics(r), r.Strings(), readTopics(r)
-		s.Copartitions = readStructs(r, func(c *Copartition) { c.Sources, _, c.RepartitionSources = indexes(), indexes(), indexes() })
+		s.Copartitions = readStructs(r, func(c *CopartitionGroup) { c.Sources, _, c.RepartitionSources = indexes(), indexes(), indexes() })
 	})}
 }
 
 func appendTopics(w codec.Writer, topics []InternalTopic) codec.Writer {
 	return appendList(w, topics, func(w codec.Writer, t InternalTopic) codec.Writer {
-		return appendPairs(w.String(t.Name).Int32(t.Partitions).Int16(t.ReplicationFactor), t.Configs).Tags()
+		return appendPairs(w.String(t.Name).Int32(t.Partitions).Int16(t.ReplicationFactor), t.Configs).TaggedFields()
 	})
 }
 
@@ -120,7 +122,7 @@ func readTopics(r *codec.Reader) []InternalTopic {
 }
 
 func appendPairs(w codec.Writer, pairs []KeyValue) codec.Writer {
-	return appendList(w, pairs, func(w codec.Writer, p KeyValue) codec.Writer { return w.String(p.Key).String(p.Value).Tags() })
+	return appendList(w, pairs, func(w codec.Writer, p KeyValue) codec.Writer { return w.String(p.Key).String(p.Value).TaggedFields() })
 }
 
 func readPairs(r *codec.Reader) []KeyValue {
@@ -140,7 +142,7 @@ func readStructs[T any](r *codec.Reader, fields func(*T)) (list []T) {
 	for n := r.ArrayLen(1); n > 0 && r.Err == nil; n-- {
 		var element T
 		fields(&element)
-		r.Tags(nil)
+		r.TaggedFields(nil)
 		list = append(list, element)
 	}
 	return list

@@ -40,7 +40,7 @@ func TestRecordEncodingMatchesKafka(t *testing.T) {
 			continue
 		}
 		var got []byte
-		reader, m := codec.ReadValue(r.Value), &member{}
+		reader, m := codec.NewValueReader(r.Value), &member{}
 		seen[r.Type] = true
 		switch r.Type {
 		case typeGroup:
@@ -76,7 +76,7 @@ func importedFixture(t testing.TB, records []*group.MembershipRecord) *fixture {
 		}
 		r.log = append(r.log, record)
 		if record.Type == typeTopology {
-			for _, name := range decodeTopology(codec.ReadValue(record.Value)).Topics() {
+			for _, name := range decodeTopology(codec.NewValueReader(record.Value)).Topics() {
 				r.topics[name] = 2
 			}
 		}
@@ -104,7 +104,7 @@ func FuzzLoad(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, i uint8, value []byte) {
 		r := importedFixture(t, records)
-		r.log = append(r.log, &group.MembershipRecord{Group: "app", Key: records[int(i)%len(records)].Key, Value: value})
+		r.log = append(r.log, &group.MembershipRecord{Group: "app", RecordKey: records[int(i)%len(records)].RecordKey, Value: value})
 		r.failover()
 		for _, m := range r.describe().Members {
 			if a, err := r.send(nextHeartbeat(m.MemberID, m.Epoch, nil)); a == nil && err == nil {

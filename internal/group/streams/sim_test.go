@@ -184,7 +184,7 @@ func (s *sim) accept(t *thread, a *HeartbeatResponse) {
 
 // member reports whether the group still counts a thread. One that it has removed is a zombie whose commits must fail.
 func (s *sim) member(t *thread) bool {
-	return !errors.Is(s.g.MayFetch(t.id, t.epoch), group.ErrUnknownMember)
+	return !errors.Is(s.g.CheckOffsetFetch(t.id, t.epoch), group.ErrUnknownMember)
 }
 
 func (s *sim) checkExclusive(t *thread) {
@@ -201,9 +201,9 @@ func (s *sim) commit(t *thread) {
 	for _, p := range t.owned[inputRole("1")] {
 		s.serial++
 		offset, member := s.serial, s.member(t)
-		s.call(&group.Commit{
+		s.call(&group.CommitRequest{
 			MemberID: t.id, Generation: t.epoch, SupportsMemberEpoch: true, Retention: -1,
-			Offsets: []group.CommitOffset{{Topic: "words", Partition: p, Offset: offset}},
+			Offsets: []group.OffsetToCommit{{Topic: "words", Partition: p, Offset: offset}},
 		}, func(_ group.Response, err error) {
 			if !errors.Is(err, errMoved) && member != (err == nil) {
 				s.fail("commit of %s (member: %v): %v", t.id, member, err)

@@ -79,22 +79,22 @@ type Group struct {
 
 // Load builds a group from its records. If the topology is unreadable, the members have to rejoin
 // and send it again.
-func Load(env Env, now group.Now, rs group.Records) *Group {
-	epoch, basis := decodeGroup(codec.ReadValue(rs[group.Key{Type: typeGroup}]))
+func Load(env Env, now group.ClockReading, rs group.CompactedRecords) *Group {
+	epoch, basis := decodeGroup(codec.NewValueReader(rs[group.RecordKey{Type: typeGroup}]))
 	g := &Group{env: env, basis: basis}
-	g.Tracker = membership.Load(membership.Schema[taskRole, ClientInfo]{
+	g.Tracker = membership.LoadTracker(membership.Schema[taskRole, ClientInfo]{
 		Member: membership.Codec[taskRole, ClientInfo]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
 		Target: membership.Codec[taskRole, ClientInfo]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
 		Current: membership.Codec[taskRole, ClientInfo]{
 			Type: typeCurrent, Encode: encodeCurrentAssignment, Decode: decodeCurrentAssignment,
 		},
 		TargetEpochType: typeTargetEpoch,
-		SaveGroup:       func(s *group.Step) { s.Put(typeGroup, "", encodeGroup(g.Epoch, g.basis)) },
+		SaveGroup:       func(s *group.MembershipStep) { s.PutRecord(typeGroup, "", encodeGroup(g.Epoch, g.basis)) },
 		Session:         func(*member) time.Duration { return env.Config().SessionTimeout },
 		Blocked:         g.mustWaitForTask,
-		Removed:         func(*group.Step, *member) { g.directory = nil },
+		Removed:         func(*group.MembershipStep, *member) { g.directory = nil },
 	}, now, epoch, rs)
-	r := codec.ReadValue(rs[group.Key{Type: typeTopology}])
+	r := codec.NewValueReader(rs[group.RecordKey{Type: typeTopology}])
 	if t := decodeTopology(r); r.Err == nil && t.check() == nil {
 		g.setTopology(t)
 	}
@@ -153,10 +153,10 @@ func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 // task's state and its input (see taskRole), so that a member gets both together.
 func (g *Group) mustWaitForTask(m *member, k taskRole, partition int32) bool {
 	input := inputRole(k.subtopology)
-	if m.Target.Has(input, partition) && len(g.Holders(input, partition)) > 0 {
+	if m.Target.Has(input, partition) && len(g.PartitionOwners(input, partition)) > 0 {
 		return true
 	}
-	return slices.ContainsFunc(g.Holders(stateRole(k.subtopology), partition), func(h *member) bool {
+	return slices.ContainsFunc(g.PartitionOwners(stateRole(k.subtopology), partition), func(h *member) bool {
 		return h != m && h.Data.ProcessID == m.Data.ProcessID
 	})
 }
@@ -184,8 +184,8 @@ func (g *Group) Subscribed(topic string) bool {
 	return ok && g.Len() > 0
 }
 
-// MayCommit checks an offset commit. It accepts an older member epoch only for the input partitions
+// CheckOffsetCommit checks an offset commit. It accepts an older member epoch only for the input partitions
 // of tasks that the member has run since that epoch.
-func (g *Group) MayCommit(c *group.Commit) error {
-	return g.CheckCommit(c, func(o *group.CommitOffset) taskRole { return inputRole(g.reader[o.Topic]) })
+func (g *Group) CheckOffsetCommit(c *group.CommitRequest) error {
+	return g.CheckCommit(c, func(o *group.OffsetToCommit) taskRole { return inputRole(g.reader[o.Topic]) })
 }

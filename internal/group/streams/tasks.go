@@ -15,7 +15,7 @@ type Task struct {
 }
 
 // Tasks holds partitions by subtopology.
-type Tasks = membership.Set[string]
+type Tasks = membership.PartitionSet[string]
 
 // Assignment holds the tasks of one member. Karst never assigns warm-up tasks, and treats those
 // that it reads as standby tasks.
@@ -30,7 +30,7 @@ type taskRole struct {
 	input       bool
 }
 
-type taskRoles = membership.Set[taskRole]
+type taskRoles = membership.PartitionSet[taskRole]
 
 func inputRole(subtopology string) taskRole { return taskRole{subtopology, true} }
 func stateRole(subtopology string) taskRole { return taskRole{subtopology, false} }
@@ -65,7 +65,7 @@ func assignmentOf(c taskRoles) Assignment {
 }
 
 // epochs are the member epochs at which a member was given its tasks.
-type epochs = *membership.Epochs[taskRole]
+type epochs = *membership.AssignmentEpochs[taskRole]
 
 // appendTaskRoles writes the lists of active, standby and warm-up tasks. Unless since is nil,
 // active tasks carry their epochs.
@@ -81,10 +81,10 @@ func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
 		if since != nil {
 			tag = tag.ArrayLen(len(tasks[id]))
 			for _, p := range tasks[id] {
-				tag = tag.Int32(since.Get(membership.Element[taskRole]{Key: inputRole(id), Partition: p}))
+				tag = tag.Int32(since.Get(membership.PartitionKey[taskRole]{Key: inputRole(id), Partition: p}))
 			}
 		}
-		w = w.String(id).Int32s(tasks[id]).Tags(tag)
+		w = w.String(id).Int32s(tasks[id]).TaggedFields(tag)
 	}
 	return w
 }
@@ -101,13 +101,13 @@ func readTasks(r *codec.Reader, into Tasks, since epochs) {
 	for range r.ArrayLen(3) {
 		id, partitions := r.String(), r.Int32s()
 		into.Add(id, partitions...)
-		r.Tags(func(tag uint64, data []byte) {
-			granted := codec.ReadTag(data).Int32s()
+		r.TaggedFields(func(tag uint64, data []byte) {
+			granted := codec.NewTaggedFieldReader(data).Int32s()
 			if tag != 0 || since == nil || len(granted) != len(partitions) {
 				return
 			}
 			for i, p := range partitions {
-				since.Set(membership.Element[taskRole]{Key: inputRole(id), Partition: p}, granted[i])
+				since.Set(membership.PartitionKey[taskRole]{Key: inputRole(id), Partition: p}, granted[i])
 			}
 		})
 	}

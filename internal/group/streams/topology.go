@@ -23,7 +23,7 @@ type Subtopology struct {
 	Changelogs         []InternalTopic // a subtopology with changelogs is stateful
 	RepartitionSinks   []string
 	RepartitionSources []InternalTopic
-	Copartitions       []Copartition
+	Copartitions       []CopartitionGroup
 }
 
 // InternalTopic is a changelog or repartition topic, which the broker creates.
@@ -37,9 +37,9 @@ type InternalTopic struct {
 // KeyValue is a setting or a client tag.
 type KeyValue struct{ Key, Value string }
 
-// Copartition lists, by their indexes in the subtopology, inputs that need the same number of
+// CopartitionGroup lists, by their indexes in the subtopology, inputs that need the same number of
 // partitions.
-type Copartition struct{ Sources, RepartitionSources []int16 }
+type CopartitionGroup struct{ Sources, RepartitionSources []int16 }
 
 func (s *Subtopology) inputs() []string {
 	names := slices.Clone(s.Sources)

@@ -28,7 +28,7 @@ func (s *Service) listWithOrigins(ctx context.Context, source *source, m *metada
 	if err != nil {
 		return l, err
 	}
-	origins, err := sourcecluster.Origins(ctx, source.client, mirror.OriginsRequest(s.o.Quorum.Image()))
+	origins, err := sourcecluster.ReadOrigins(ctx, source.client, mirror.OriginsRequest(s.o.Quorum.Image()))
 	if err != nil && source.origins != nil {
 		return l, nil
 	} else if err != nil {
@@ -80,14 +80,14 @@ func originsNotes(found sourceListing) (notes []kctlmsg.MirrorNote) {
 	return notes
 }
 
-// checkAdoptions carries out mirror.Target.CheckAdoptions, and reports whether it is needed again.
+// checkAdoptions carries out mirror.TopicSelection.MarkAdoptionsChecked, and reports whether it is needed again.
 func (p *poller) checkAdoptions(ctx context.Context, m *metadata.Mirror) bool {
 	if len(mirror.UncheckedAdoptions(m)) == 0 {
 		return false
 	}
 	gathered, _ := p.s.gatherBrokerReports(ctx, p.s.o.Quorum.Image(), m, false)
-	err := p.s.proposeChange(ctx, p.name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-		return t.CheckAdoptions(gathered.Progress), nil
+	err := p.s.proposeChange(ctx, p.name, nil, func(_ controller.View, t mirror.TopicSelection) (metadata.AlterMirror, error) {
+		return t.MarkAdoptionsChecked(gathered.Progress), nil
 	})
 	if err != nil && ctx.Err() == nil {
 		p.log.Debug("cannot store the check of adopted topics yet", "err", err)
@@ -98,7 +98,7 @@ func (p *poller) checkAdoptions(ctx context.Context, m *metadata.Mirror) bool {
 // replaceTopics deletes the local topics that were recreated at the source, and mirrors the new
 // ones. If it is interrupted in between, the poller creates them, as it does for every mirror topic
 // that was deleted locally.
-func (s *Service) replaceTopics(ctx context.Context, t mirror.Target, topics []*metadata.Topic) error {
+func (s *Service) replaceTopics(ctx context.Context, t mirror.TopicSelection, topics []*metadata.Topic) error {
 	var ids []uuid.UUID
 	chosen := map[string]mirror.LocalOverrides{}
 	for _, local := range topics {

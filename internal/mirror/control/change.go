@@ -20,36 +20,36 @@ const (
 )
 
 // decision determines how a request changes the topics that it specifies.
-type decision func(mirror.Target) (mirror.Action, error)
+type decision func(mirror.TopicSelection) (mirror.Action, error)
 
-// Change serves a request that changes a mirror.
-func (s *Service) Change(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
+// ChangeMirror serves a request that changes a mirror.
+func (s *Service) ChangeMirror(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
 	if q.Topics != nil && len(q.Topics) == 0 {
 		return kctlmsg.ChangeMirrorResponse{}, badRequest("the list of topics is empty; omit it to select all topics")
 	}
-	var whole mirror.Target
-	if err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+	var whole mirror.TopicSelection
+	if err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.TopicSelection) (metadata.AlterMirror, error) {
 		whole = t
 		return metadata.AlterMirror{}, nil
 	}); err != nil {
 		return kctlmsg.ChangeMirrorResponse{}, err
 	}
 	switch q.Action {
-	case kctlmsg.MirrorAlter:
+	case kctlmsg.MirrorActionAlter:
 		return s.alter(ctx, q, whole.Mirror)
-	case kctlmsg.MirrorPause:
-		return s.decideAndPropose(ctx, q, mirror.Target.Pause)
-	case kctlmsg.MirrorResume:
+	case kctlmsg.MirrorActionPause:
+		return s.decideAndPropose(ctx, q, mirror.TopicSelection.Pause)
+	case kctlmsg.MirrorActionResume:
 		return s.resume(ctx, q)
-	case kctlmsg.MirrorCutover:
+	case kctlmsg.MirrorActionCutover:
 		return s.cutover(ctx, q, whole.Mirror)
-	case kctlmsg.MirrorCancel:
-		return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) { return t.CancelCutover(), nil })
-	case kctlmsg.MirrorFailover:
+	case kctlmsg.MirrorActionCancel:
+		return s.decideAndPropose(ctx, q, func(t mirror.TopicSelection) (mirror.Action, error) { return t.CancelCutover(), nil })
+	case kctlmsg.MirrorActionFailover:
 		return s.failover(ctx, q, whole)
-	case kctlmsg.MirrorRecover:
+	case kctlmsg.MirrorActionRecover:
 		return s.recoverFailed(ctx, q, whole)
-	case kctlmsg.MirrorDelete:
+	case kctlmsg.MirrorActionDelete:
 		return s.delete(ctx, q, whole.Mirror)
 	}
 	return kctlmsg.ChangeMirrorResponse{}, badRequest("unknown mirror action %q", q.Action)
@@ -60,7 +60,7 @@ func (s *Service) Change(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kc
 func (s *Service) decideAndPropose(ctx context.Context, q kctlmsg.ChangeMirrorRequest, decide decision,
 ) (kctlmsg.ChangeMirrorResponse, error) {
 	var a mirror.Action
-	err := s.proposeChange(ctx, q.Name, q.Topics, func(_ controller.View, t mirror.Target,
+	err := s.proposeChange(ctx, q.Name, q.Topics, func(_ controller.View, t mirror.TopicSelection,
 	) (_ metadata.AlterMirror, err error) {
 		if a, err = decide(t); err != nil || q.DryRun {
 			return metadata.AlterMirror{}, err
@@ -85,7 +85,7 @@ func (s *Service) delete(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m *
 		lifted = mirror.TopicNames(source.unfrozenTopics(ctx, m))
 		source.client.Close()
 	}
-	return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) { return t.Delete(lifted...) })
+	return s.decideAndPropose(ctx, q, func(t mirror.TopicSelection) (mirror.Action, error) { return t.Delete(lifted...) })
 }
 
 // alter changes a mirror's settings. It rejects new connection settings with which the source
@@ -104,10 +104,10 @@ func (s *Service) alter(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m *m
 	if err == nil {
 		warnings = append(warnings, s.filterWarnings(ctx, source, &next, found, q.Settings)...)
 		source.client.Close()
-	} else if slices.ContainsFunc(slices.Collect(maps.Keys(q.Settings)), clientauth.IsSetting) {
+	} else if slices.ContainsFunc(slices.Collect(maps.Keys(q.Settings)), clientauth.IsConnectionSetting) {
 		return kctlmsg.ChangeMirrorResponse{}, err
 	}
-	resp, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+	resp, err := s.decideAndPropose(ctx, q, func(t mirror.TopicSelection) (mirror.Action, error) {
 		if !maps.Equal(t.Mirror.Settings, m.Settings) && !maps.Equal(t.Mirror.Settings, settings) {
 			return mirror.Action{}, rejected("the settings were changed by a concurrent request; try again")
 		}
@@ -133,7 +133,7 @@ func (s *Service) addTopics(ctx context.Context, name string, found sourceListin
 		text := "topic " + name + " already existed in this cluster, and is now a read-only mirror topic"
 		resp.Notes = append(resp.Notes, kctlmsg.MirrorNote{Topic: name, Text: text})
 	}
-	resp.Notes = append(resp.Notes, kctlmsg.MirrorMetadata{Skipped: d.Skipped}.SkippedOfKind(kctlmsg.NoteWarning)...)
+	resp.Notes = append(resp.Notes, kctlmsg.MirrorMetadata{Skipped: d.Skipped}.SkippedNotesOfKind(kctlmsg.MirrorNoteWarning)...)
 	slices.Sort(resp.Topics)
 	resp.Topics, resp.Notes = slices.Compact(resp.Topics), append(resp.Notes, rejectionNotes(d.Rejected)...)
 	return resp, err
@@ -142,7 +142,7 @@ func (s *Service) addTopics(ctx context.Context, name string, found sourceListin
 // resume resumes a mirror or some of its topics. It succeeds even if the source is unreachable; the
 // poller then adds the missing topics once the source responds.
 func (s *Service) resume(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
-	resp, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+	resp, err := s.decideAndPropose(ctx, q, func(t mirror.TopicSelection) (mirror.Action, error) {
 		a, err := t.Resume()
 		if p, polls := s.pollerOf(q.Name); polls && !q.DryRun && !a.Change.IsEmpty() {
 			p.makeOffsetsDue()
@@ -164,18 +164,18 @@ func (s *Service) resume(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kc
 
 // failover ends mirroring immediately. It first asks the local leaders for the lag and the open
 // transactions, because they discard what they know about the source when mirroring ends.
-func (s *Service) failover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, whole mirror.Target,
+func (s *Service) failover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, whole mirror.TopicSelection,
 ) (kctlmsg.ChangeMirrorResponse, error) {
 	gathered, _ := s.gatherBrokerReports(ctx, whole.Image, whole.Mirror, true)
-	return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+	return s.decideAndPropose(ctx, q, func(t mirror.TopicSelection) (mirror.Action, error) {
 		a := t.Failover(s.o.Wall(), gathered.Progress)
 		a.Response.Losses = t.FailoverLosses(gathered)
 		if t.WholeMirror && gathered.PollerReport != nil {
-			a.Response.Notes = append(a.Response.Notes, gathered.PollerReport.Extras.SkippedOfKind(kctlmsg.NoteNotMirrored)...)
+			a.Response.Notes = append(a.Response.Notes, gathered.PollerReport.Extras.SkippedNotesOfKind(kctlmsg.MirrorNoteTopicNotMirrored)...)
 		}
 		if q.DryRun && gathered.PollerReport != nil { // afterwards the status has them
 			extras := gathered.PollerReport.Extras
-			for _, n := range append(extras.SkippedOfKind(kctlmsg.NoteRepeatedJobs), extras.MissingPermissions...) {
+			for _, n := range append(extras.SkippedNotesOfKind(kctlmsg.MirrorNoteShareRedelivery), extras.MissingPermissions...) {
 				if n.Topic == "" || slices.Contains(a.Response.Topics, n.Topic) {
 					a.Response.Notes = append(a.Response.Notes, n)
 				}
@@ -185,7 +185,7 @@ func (s *Service) failover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, w
 	})
 }
 
-func (s *Service) recoverFailed(ctx context.Context, q kctlmsg.ChangeMirrorRequest, whole mirror.Target,
+func (s *Service) recoverFailed(ctx context.Context, q kctlmsg.ChangeMirrorRequest, whole mirror.TopicSelection,
 ) (kctlmsg.ChangeMirrorResponse, error) {
 	source, found, err := s.describeSource(ctx, whole.Mirror, false)
 	if err != nil { // recovery deletes records, which is pointless if nothing can be copied
@@ -194,13 +194,13 @@ func (s *Service) recoverFailed(ctx context.Context, q kctlmsg.ChangeMirrorReque
 	defer source.client.Close()
 	progress, unverified := s.verifiedProgress(ctx, q, nil)
 	source.loadStarts(ctx, whole.Image, found.topics)
-	r := mirror.Recovery{
-		Source: found.topics, Progress: progress, DiscardOlder: q.Deletions == kctlmsg.DeleteAll,
-		Truncated: map[mirror.Truncation]mirror.TruncationResult{},
+	r := mirror.RecoveryInput{
+		Source: found.topics, Progress: progress, DiscardOlder: q.Deletions == kctlmsg.PendingDeletionApply,
+		Truncated: map[mirror.ArchiveTruncation]mirror.ArchiveTruncationResult{},
 	}
-	var target mirror.Target
+	var target mirror.TopicSelection
 	var action mirror.Action
-	decide := func(t mirror.Target) (_ mirror.Action, err error) {
+	decide := func(t mirror.TopicSelection) (_ mirror.Action, err error) {
 		target = t
 		action, err = t.Recover(r)
 		return action, err
@@ -256,12 +256,12 @@ func (s *Service) verifiedProgress(ctx context.Context, q kctlmsg.ChangeMirrorRe
 	starts map[mirror.TopicPartition]int64,
 ) (mirror.ProgressMap, []kctlmsg.MirrorNote) {
 	for waitUntil := time.Now().Add(verifyTimeout); ; {
-		t, err := mirror.ResolveTarget(s.o.Quorum.Image(), q.Name, q.Topics)
+		t, err := mirror.SelectTopics(s.o.Quorum.Image(), q.Name, q.Topics)
 		if err != nil {
 			return nil, nil // deciding the request reports this error
 		}
 		gathered, _ := s.gatherBrokerReports(ctx, t.Image, t.Mirror, false)
-		unverified := t.UnverifiedNotes(gathered.Progress, starts)
+		unverified := t.UnverifiedPartitionNotes(gathered.Progress, starts)
 		if unverified == nil || time.Now().After(waitUntil) || !timeutil.Sleep(ctx.Done(), cutoverInterval) {
 			return gathered.Progress, unverified
 		}

@@ -47,9 +47,9 @@ type Options struct {
 	// Schemas reads this cluster's registry. If it is nil, no records are sampled.
 	Schemas func(context.Context) (SchemaUses, error)
 	// Truncate writes a shorter archive into the object store.
-	Truncate func(context.Context, *metadata.Image, mirror.Truncation) (metadata.ArchivePointer, error)
+	Truncate func(context.Context, *metadata.Image, mirror.ArchiveTruncation) (metadata.ArchivePointer, error)
 	Wall     func() time.Time
-	Cutoff   func(time.Duration) time.Time // see mirror.EffectiveDelay
+	Cutoff   func(time.Duration) time.Time // see mirror.EffectiveDeleteDelay
 	Logger   *slog.Logger
 	Failures *taskhealth.Tracker
 }
@@ -69,8 +69,8 @@ type Service struct {
 // New returns a Service that polls no source until Run is called.
 func New(o Options) *Service {
 	s := &Service{o: o}
-	s.truncations = truncations{write: o.Truncate, tasks: tasks.New(), slots: make(tasks.Semaphore, parallelTruncations)}
-	s.truncations.mu.jobs = map[mirror.Truncation]*truncation{}
+	s.truncations = truncations{write: o.Truncate, tasks: tasks.NewGroup(), slots: make(tasks.Semaphore, parallelTruncations)}
+	s.truncations.mu.jobs = map[mirror.ArchiveTruncation]*truncation{}
 	s.mu.pollers = map[string]*poller{}
 	return s
 }
@@ -146,14 +146,14 @@ func (s *Service) reconcilePollers(ctx context.Context, all *sync.WaitGroup) {
 // proposes the command that it returns, unless that is empty. After a conflict with another change,
 // decide is called again.
 func (s *Service) proposeChange(ctx context.Context, name string, topics []string,
-	decide func(controller.View, mirror.Target) (metadata.AlterMirror, error),
+	decide func(controller.View, mirror.TopicSelection) (metadata.AlterMirror, error),
 ) error {
-	return s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
-		t, err := mirror.ResolveTarget(v.Image, name, topics)
+	return s.o.Cluster.ProposeDecision(ctx, func(v controller.View) (metadata.Command, error) {
+		t, err := mirror.SelectTopics(v.Image, name, topics)
 		if err != nil {
 			return nil, err
 		}
-		t.Defaults = new(v.Layers())
+		t.Defaults = new(v.ConfigLayers())
 		c, err := decide(v, t)
 		if err != nil || c.IsEmpty() {
 			return nil, err
@@ -164,19 +164,19 @@ func (s *Service) proposeChange(ctx context.Context, name string, topics []strin
 
 // deleteDelay returns the delay on which the brokers agree.
 func (s *Service) deleteDelay() time.Duration {
-	return config.MirrorOf(s.o.Replicas.Layers(s.o.Quorum.Image(), "")).DeleteDelay
+	return config.ResolveMirror(s.o.Replicas.ConfigLayers(s.o.Quorum.Image(), "")).DeleteDelay
 }
 
 func (s *Service) delayAt(now time.Time) time.Duration {
-	return mirror.EffectiveDelay(now, s.deleteDelay(), s.o.Cutoff)
+	return mirror.EffectiveDeleteDelay(now, s.deleteDelay(), s.o.Cutoff)
 }
 
-// diffTopics compares a mirror's topics with the source's. adopt is mirror.Poll.Adopt.
+// diffTopics compares a mirror's topics with the source's. adopt is mirror.SourceSnapshot.Adopt.
 func (s *Service) diffTopics(v controller.View, m *metadata.Mirror, found sourceListing, adopt bool,
 ) mirror.TopicDiff {
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings were validated before they were stored
 	now := s.o.Wall()
-	return mirror.Poll{
+	return mirror.SourceSnapshot{
 		View: v, Mirror: m, Settings: settings, Source: found.topics, Now: now, Delay: s.delayAt(now),
 		RandomInputs: randomTopicInputs, Adopt: adopt, Origins: found.origins,
 		Replaced: found.replaced,
@@ -188,7 +188,7 @@ func (s *Service) diffTopics(v controller.View, m *metadata.Mirror, found source
 func (s *Service) syncTopics(ctx context.Context, name string, found sourceListing, adopt bool,
 ) (d mirror.TopicDiff, err error) {
 	for d.HasMore = true; d.HasMore && err == nil; {
-		err = s.proposeChange(ctx, name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		err = s.proposeChange(ctx, name, nil, func(v controller.View, t mirror.TopicSelection) (metadata.AlterMirror, error) {
 			d = s.diffTopics(v, t.Mirror, found, adopt)
 			return d.Change, nil
 		})
@@ -198,7 +198,7 @@ func (s *Service) syncTopics(ctx context.Context, name string, found sourceListi
 
 // randomTopicInputs returns the random inputs for creating a topic: its id, and where placement
 // starts.
-func randomTopicInputs() controller.RandomInputs {
+func randomTopicInputs() controller.TopicRandomness {
 	id, _ := uuid.New(rand.Reader) // crypto/rand never fails
-	return controller.RandomInputs{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
+	return controller.TopicRandomness{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }

@@ -61,7 +61,7 @@ func (r *fixture) start() {
 
 func (r *fixture) create(dryRun bool) (kctlmsg.MirrorPlan, error) {
 	return r.service.Create(r.t.Context(), kctlmsg.CreateMirrorRequest{
-		Name: mirrortest.Mirror, Settings: map[string]string{"bootstrap.servers": r.source.Address()}, DryRun: dryRun,
+		Name: mirrortest.MirrorName, Settings: map[string]string{"bootstrap.servers": r.source.Address()}, DryRun: dryRun,
 	})
 }
 
@@ -76,8 +76,8 @@ func (r *fixture) mirror() *fixture {
 }
 
 func (r *fixture) try(q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
-	q.Name = mirrortest.Mirror
-	return r.service.Change(r.t.Context(), q)
+	q.Name = mirrortest.MirrorName
+	return r.service.ChangeMirror(r.t.Context(), q)
 }
 
 func (r *fixture) change(q kctlmsg.ChangeMirrorRequest) kctlmsg.ChangeMirrorResponse {
@@ -90,7 +90,7 @@ func (r *fixture) change(q kctlmsg.ChangeMirrorRequest) kctlmsg.ChangeMirrorResp
 }
 
 func (r *fixture) status() kctlmsg.Mirror {
-	return r.service.Status(r.t.Context(), kctlmsg.MirrorsRequest{}).Mirrors[0]
+	return r.service.Status(r.t.Context(), kctlmsg.DescribeMirrorsRequest{}).Mirrors[0]
 }
 
 func (r *fixture) awaitState(want string) {
@@ -102,7 +102,7 @@ func (r *fixture) awaitWaiting(reason string) {
 	r.t.Helper()
 	testkit.Eventually(r.t, "the cut-over to wait with: "+reason, func() bool {
 		s := r.status()
-		if s.State == kctlmsg.StateStopped {
+		if s.State == kctlmsg.MirrorStateStopped {
 			r.t.Fatalf("the cut-over has ended, and should wait with: %s", reason)
 		}
 		return mentions(s.Waiting, reason)
@@ -138,7 +138,7 @@ func (r *fixture) wantNothingCreated() {
 
 func (r *fixture) setting(name string) string {
 	stored := r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "t"})
-	return config.ParseStored(stored[name]).Value
+	return config.ParseStoredValue(stored[name]).Value
 }
 
 func mentions(notes []kctlmsg.MirrorNote, text string) bool {
@@ -154,7 +154,7 @@ func TestDryRunCountsAndCreatesNothing(t *testing.T) {
 		st.Groups["g"] = &mirrortest.Group{Offsets: map[string]int64{"t": 2}}
 	})
 	plan, err := r.create(true)
-	want := []kctlmsg.PlannedTopic{{Name: "t", Partitions: 1, Records: 2, Bytes: int64(size)}}
+	want := []kctlmsg.MirrorPlanTopic{{Name: "t", Partitions: 1, Records: 2, Bytes: int64(size)}}
 	if err != nil || plan.SourceID != "source" || plan.Groups != 1 || !slices.Equal(plan.Topics, want) {
 		t.Fatalf("got the plan %+v, %v", plan, err)
 	}
@@ -198,7 +198,7 @@ func TestCreateRetriesSettingsOfTopicUnknownToBroker(t *testing.T) {
 	r := newFixture(t)
 	r.source.WithState(func(st *mirrortest.State) { st.Topics["t"].Settings["retention.ms"] = "123456789" })
 	first := true
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 		if first {
 			resp.Resources[0].ErrorCode, first = kerr.UnknownTopicOrPartition.Code, false
 		}
@@ -221,7 +221,7 @@ func TestPollsSyncTopicsPartitionsSettingsAndGroups(t *testing.T) {
 	r.AwaitCopied("new", 0, 1)
 	r.AwaitCopied("t", 1, 2)
 	testkit.Eventually(t, "the setting and the offset", func() bool {
-		return r.setting("max.message.bytes") == "5000" && r.Offset("g", "t") == 2
+		return r.setting("max.message.bytes") == "5000" && r.CommittedOffset("g", "t") == 2
 	})
 }
 
@@ -244,7 +244,7 @@ func TestSourceWithDifferentClusterIDIsRejected(t *testing.T) {
 	other := mirrortest.NewSource(t)
 	other.WithState(func(st *mirrortest.State) { st.ClusterID = "other" })
 	_, err := r.try(kctlmsg.ChangeMirrorRequest{
-		Action: kctlmsg.MirrorAlter, Settings: map[string]string{"bootstrap.servers": other.Address()},
+		Action: kctlmsg.MirrorActionAlter, Settings: map[string]string{"bootstrap.servers": other.Address()},
 	})
 	r.wantRejection(err, "belongs to cluster other")
 
@@ -260,11 +260,11 @@ func TestSourceWithDifferentClusterIDIsRejected(t *testing.T) {
 func TestFailoverNeedsNoSource(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.source.SetDown(true)
-	resp := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover})
+	resp := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionFailover})
 	if len(resp.Losses) != 1 || resp.Losses[0].LagRecords != 0 {
 		t.Errorf("got the losses %+v, want the last known lag of t-0", resp.Losses)
 	}
-	r.awaitState(kctlmsg.StateStopped)
+	r.awaitState(kctlmsg.MirrorStateStopped)
 }
 
 func TestRecoverDiscardsRecordsLostAtSource(t *testing.T) {
@@ -277,7 +277,7 @@ func TestRecoverDiscardsRecordsLostAtSource(t *testing.T) {
 		"unclean election": {from: 2, lose: func(st *mirrortest.State) {
 			p := st.Topics["t"].Partitions[0]
 			p.Truncate(2)
-			p.Elect(1)
+			p.ElectLeader(1)
 			p.Write("x", "y")
 		}},
 		"topic created again": {anew: true, lose: func(st *mirrortest.State) {
@@ -287,15 +287,15 @@ func TestRecoverDiscardsRecordsLostAtSource(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t).mirror()
 			r.source.WithState(c.lose)
-			r.awaitState(kctlmsg.StateFailed)
+			r.awaitState(kctlmsg.MirrorStateFailed)
 			testkit.Eventually(t, "retention to be suspended", func() bool {
 				local, _ := r.Quorum.Image().Topic("t")
 				return local.Partitions[0].Ingest.HoldRetention
 			})
-			_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
+			_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover})
 			r.wantRejection(err, "t-0 has failed")
 
-			recovery := kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorRecover}
+			recovery := kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionRecover}
 			r.source.SetDown(true)
 			_, err = r.try(recovery)
 			r.wantRejection(err, "cannot reach the source")
@@ -311,14 +311,14 @@ func TestRecoverDiscardsRecordsLostAtSource(t *testing.T) {
 
 func TestStatusWaitSeesNewlyCreatedSourceTopic(t *testing.T) {
 	r := newFixtureWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
-	testkit.Eventually(t, "the mirror to catch up", func() bool { return len(mirror.Obstacles(r.status(), 0)) == 0 })
+	testkit.Eventually(t, "the mirror to catch up", func() bool { return len(mirror.CatchUpBlockers(r.status(), 0)) == 0 })
 	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
 	began := time.Now()
 	var m kctlmsg.Mirror
 	testkit.Eventually(t, "it to catch up again", func() bool {
-		q := kctlmsg.MirrorsRequest{WithinMs: time.Since(began).Milliseconds()}
+		q := kctlmsg.DescribeMirrorsRequest{WithinMs: time.Since(began).Milliseconds()}
 		m = r.service.Status(t.Context(), q).Mirrors[0]
-		return q.WithinMs > 0 && len(mirror.Obstacles(m, 0)) == 0
+		return q.WithinMs > 0 && len(mirror.CatchUpBlockers(m, 0)) == 0
 	})
 	if m.Records != 4 {
 		t.Errorf("it has caught up with %+v", m.Topics)

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// These timeouts for calls to the source are well below kctlmsg.Timeout, which bounds the user's
+// These timeouts for calls to the source are well below kctlmsg.WorkerTimeout, which bounds the user's
 // whole request, so that time is left to write to the metadata log.
 const (
 	sourceTimeout  = 5 * time.Second
@@ -39,7 +39,7 @@ func rejected(format string, args ...any) error {
 // It creates nothing if any selected topic cannot be copied. With an error it also returns as much
 // of the plan as is known.
 func (s *Service) Create(ctx context.Context, q kctlmsg.CreateMirrorRequest) (kctlmsg.MirrorPlan, error) {
-	plan := kctlmsg.MirrorPlan{Topics: []kctlmsg.PlannedTopic{}}
+	plan := kctlmsg.MirrorPlan{Topics: []kctlmsg.MirrorPlanTopic{}}
 	m, err := s.newMirror(q)
 	if err != nil {
 		return plan, err
@@ -59,7 +59,7 @@ func (s *Service) Create(ctx context.Context, q kctlmsg.CreateMirrorRequest) (kc
 	plan.Skipped = append(plan.Skipped, leftOut...)
 	var d mirror.TopicDiff
 	proposed := false
-	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
+	err = s.o.Cluster.ProposeDecision(ctx, func(v controller.View) (metadata.Command, error) {
 		if other, exists := metadata.MirrorsOf(v.Image).Get(m.Name); exists {
 			if proposed && maps.Equal(other.Settings, m.Settings) { // our own earlier proposal was applied
 				return nil, nil
@@ -79,16 +79,16 @@ func (s *Service) Create(ctx context.Context, q kctlmsg.CreateMirrorRequest) (kc
 	return plan, err
 }
 
-// excludeBrokerTopics excludes the topics of mirror.BrokerTopicsToExclude from a new mirror, and
+// excludeBrokerTopics excludes the topics of mirror.VendorTopicsToExclude from a new mirror, and
 // returns a note about them.
 func (s *source) excludeBrokerTopics(m *metadata.Mirror, found *sourceListing) []kctlmsg.MirrorNote {
-	names := mirror.BrokerTopicsToExclude(topicNames(found.topics), m.Settings)
+	names := mirror.VendorTopicsToExclude(topicNames(found.topics), m.Settings)
 	if len(names) == 0 {
 		return nil
 	}
-	m.Settings[mirror.TopicsExclude] = mirror.WithExclusion(m.Settings, mirror.BrokerTopics)
+	m.Settings[mirror.TopicsExclude] = mirror.WithExclusion(m.Settings, mirror.VendorTopicsPattern)
 	s.settings, _ = mirror.ParseSettings(m.Settings) // they were valid without the pattern
-	found.topics = slices.DeleteFunc(found.topics, func(t mirror.SourceTopic) bool { return !s.settings.Selects(t.Name) })
+	found.topics = slices.DeleteFunc(found.topics, func(t mirror.SourceTopic) bool { return !s.settings.SelectsTopic(t.Name) })
 	return []kctlmsg.MirrorNote{{Text: "the mirror excludes topics written by the source's brokers: " +
 		strings.Join(names, ", ") + "; to copy them, override the exclusion list with --exclude-topics '__.*'"}}
 }
@@ -114,14 +114,14 @@ const maxSettingsBytes = 1 << 20
 // mergeAndEncryptSettings applies changes to a mirror's stored settings, encrypts the secrets and
 // validates the result.
 func (s *Service) mergeAndEncryptSettings(stored, changes map[string]string) (map[string]string, error) {
-	sealed, err := clientauth.Seal(s.o.Config.Key, stored, changes)
+	sealed, err := clientauth.EncryptSecrets(s.o.Config.Key, stored, changes)
 	if err == nil {
 		_, err = mirror.ParseSettings(sealed)
 	}
 	if err == nil {
 		err = mirror.CheckFilterChanges(stored, changes)
 	}
-	if err == nil && sealed[clientauth.TokenEndpoint] != stored[clientauth.TokenEndpoint] { // an existing mirror may keep its current URL
+	if err == nil && sealed[clientauth.SettingTokenEndpoint] != stored[clientauth.SettingTokenEndpoint] { // an existing mirror may keep its current URL
 		err = s.checkTokenURL(sealed)
 	}
 	if err != nil {
@@ -140,11 +140,11 @@ func (s *Service) mergeAndEncryptSettings(stored, changes map[string]string) (ma
 // checkTokenURL returns an error if a mirror's settings make the brokers fetch tokens from a URL
 // that the operator has not allowed. The source gets those tokens, and a user chooses the source.
 func (s *Service) checkTokenURL(settings map[string]string) error {
-	if url := settings[clientauth.TokenEndpoint]; url == "" || slices.Contains(s.o.Config.TokenURLs, url) {
+	if url := settings[clientauth.SettingTokenEndpoint]; url == "" || slices.Contains(s.o.Config.TokenURLs, url) {
 		return nil
 	}
 	return fmt.Errorf("the mirror's %s is not an allowed URL; add it to karst.sasl.oauthbearer.allowed.urls on all "+
-		"brokers, and restart them", clientauth.TokenEndpoint)
+		"brokers, and restart them", clientauth.SettingTokenEndpoint)
 }
 
 // describeSource connects to a mirror's source for one user request, and lists its topics. Unless
@@ -203,7 +203,7 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 	var checks sync.WaitGroup
 	checks.Go(func() { warnings = s.previewWarnings(ctx, source, m, found) })
 	checks.Go(func() { toFreeze, unfreezable = source.previewFreeze(ctx, m, found.topics) })
-	checks.Go(func() { plan.Missing = mirror.FindMissing(s.observe(ctx, source, m, found, nil)) })
+	checks.Go(func() { plan.Missing = mirror.FindMissingResources(s.observe(ctx, source, m, found, nil)) })
 	starts := source.offsets(ctx, found.topics, earliest, readUncommitted)
 	ends := source.offsets(ctx, found.topics, latest, readUncommitted)
 	var sizes map[mirror.TopicPartition]int64
@@ -214,7 +214,7 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 	unread := 0
 	var missing []kctlmsg.MirrorNote
 	for _, t := range found.topics {
-		planned := kctlmsg.PlannedTopic{Name: t.Name, Partitions: len(t.Epochs), Records: -1, Bytes: -1}
+		planned := kctlmsg.MirrorPlanTopic{Name: t.Name, Partitions: len(t.Epochs), Records: -1, Bytes: -1}
 		start, hasStart := sumOverPartitions(starts, t)
 		if end, hasEnd := sumOverPartitions(ends, t); hasStart && hasEnd {
 			planned.Records = end - start

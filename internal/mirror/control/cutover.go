@@ -57,9 +57,9 @@ type cutovers struct {
 	costlyCheckAt time.Time
 }
 
-func deadline(t mirror.Target) time.Time { return time.UnixMilli(t.Topics[0].DeadlineMillis) }
+func deadline(t mirror.TopicSelection) time.Time { return time.UnixMilli(t.Topics[0].DeadlineMillis) }
 
-func expired(t mirror.Target) bool { return time.Now().After(deadline(t)) }
+func expired(t mirror.TopicSelection) bool { return time.Now().After(deadline(t)) }
 
 // advance runs one round of each cutover, abandons those that have timed out, and lifts freezes
 // that are no longer wanted. It returns true if it should be called again soon.
@@ -91,7 +91,7 @@ func (c *cutovers) advance(ctx context.Context) bool {
 			notes = []kctlmsg.MirrorNote{{Text: err.Error()}}
 		}
 		if errors.As(err, new(freezeRejectedError)) {
-			notes[0].Kind = kctlmsg.NoteFreezeFailed
+			notes[0].Kind = kctlmsg.MirrorNoteFreezeFailed
 			c.setWaiting(notes)
 			c.abandonCutover(ctx, t, c.unfreeze(ctx, t.Topics))
 		}
@@ -108,7 +108,7 @@ func waitingNote(text string) []kctlmsg.MirrorNote { return []kctlmsg.MirrorNote
 
 // round goes through the steps of one cutover. It returns what the cutover has to wait for, or
 // nothing if mirroring has ended.
-func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]kctlmsg.MirrorNote, error) {
+func (c *cutovers) round(ctx context.Context, t mirror.TopicSelection) ([]kctlmsg.MirrorNote, error) {
 	readiness, source, err := c.checkReadiness(ctx, t)
 	if err != nil || len(readiness.Waiting) > 0 {
 		return readiness.Waiting, err
@@ -136,9 +136,9 @@ func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]kctlmsg.Mirror
 }
 
 // checkReadiness is step 1 of a cutover. It reads the source's end offsets before it polls the
-// topics, so that the duration of the poll counts towards mirror.QuietPeriod.
-func (c *cutovers) checkReadiness(ctx context.Context, t mirror.Target,
-) (v mirror.Readiness, source sourceListing, err error) {
+// topics, so that the duration of the poll counts towards mirror.CutoverQuietPeriod.
+func (c *cutovers) checkReadiness(ctx context.Context, t mirror.TopicSelection,
+) (v mirror.CutoverReadiness, source sourceListing, err error) {
 	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
 	if err != nil {
 		return v, source, err
@@ -166,13 +166,13 @@ const newAtSource = "the source has new topics or partitions that are not mirror
 
 // observeBothClusters reads the source's topics and end offsets, and then the progress of the local
 // leaders.
-func (s *Service) observeBothClusters(ctx context.Context, source *source, t mirror.Target,
+func (s *Service) observeBothClusters(ctx context.Context, source *source, t mirror.TopicSelection,
 ) (observed mirror.CutoverInput, l sourceListing, err error) {
 	if l, err = source.listTopics(ctx, t.Mirror, false); err != nil {
 		return observed, l, err
 	}
 	observed.Source, observed.RequestedAt = l.topics, time.Now()
-	observed.Ends = source.endOffsets(ctx, l.sourcesOf(slices.Concat(t.Topics, t.AlreadyStopped())))
+	observed.Ends = source.endOffsets(ctx, l.sourcesOf(slices.Concat(t.Topics, t.StoppedTopics())))
 	observed.RespondedAt = time.Now()
 	observed.BrokerReports, _ = s.gatherBrokerReports(ctx, t.Image, t.Mirror, false)
 	return observed, l, nil
@@ -180,10 +180,10 @@ func (s *Service) observeBothClusters(ctx context.Context, source *source, t mir
 
 // sourceHasMore reports whether the source has topics or partitions that belong to the cutover and
 // do not exist locally yet.
-func sourceHasMore(t mirror.Target, source sourceListing) bool {
+func sourceHasMore(t mirror.TopicSelection, source sourceListing) bool {
 	return slices.ContainsFunc(source.topics, func(s mirror.SourceTopic) bool {
 		mt, known := t.Mirror.Topic(s.Name)
-		if !known || mt.State != metadata.MirrorStopping {
+		if !known || mt.State != metadata.MirrorStateStopping {
 			return !known && t.WholeMirror
 		}
 		local, exists := t.Image.TopicByID(mt.ID)
@@ -192,7 +192,7 @@ func sourceHasMore(t mirror.Target, source sourceListing) bool {
 }
 
 // rejectedTopics returns the topics of a cutover that the last poll could not mirror.
-func (c *cutovers) rejectedTopics(t mirror.Target) []kctlmsg.MirrorNote {
+func (c *cutovers) rejectedTopics(t mirror.TopicSelection) []kctlmsg.MirrorNote {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	names := mirror.TopicNames(t.Topics)
@@ -203,9 +203,9 @@ func (c *cutovers) rejectedTopics(t mirror.Target) []kctlmsg.MirrorNote {
 
 // changeCutover calls decide with the current state of the cutover t in the metadata, and proposes
 // the result. It does nothing if t has been cancelled or replaced by another cutover.
-func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func(mirror.Target) metadata.AlterMirror,
+func (p *poller) changeCutover(ctx context.Context, t mirror.TopicSelection, decide func(mirror.TopicSelection) metadata.AlterMirror,
 ) error {
-	return p.s.proposeChange(ctx, p.name, nil, func(v controller.View, whole mirror.Target) (metadata.AlterMirror, error) {
+	return p.s.proposeChange(ctx, p.name, nil, func(v controller.View, whole mirror.TopicSelection) (metadata.AlterMirror, error) {
 		for _, now := range mirror.ActiveCutovers(v.Image, whole.Mirror) {
 			if deadline(now).Equal(deadline(t)) {
 				now.Defaults = whole.Defaults
@@ -218,8 +218,8 @@ func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func
 
 // applyDeletions is step 2 of a cutover: it instructs the leaders to apply the source's log start
 // offsets now.
-func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
-	return c.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
+func (c *cutovers) applyDeletions(ctx context.Context, t mirror.TopicSelection) error {
+	return c.changeCutover(ctx, t, func(t mirror.TopicSelection) metadata.AlterMirror {
 		topics := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.ApplyDeletions })
 		return mirror.EditTopics(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { mt.ApplyDeletions = true })
 	})
@@ -228,7 +228,7 @@ func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 // freeze is step 3 of a cutover. It reports whether the source has reported all topics as frozen
 // for at least mirror.FreezePropagationDelay. A topic's max.message.bytes is changed at the source
 // only after the old value is stored in the metadata, so that any later controller can restore it.
-func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceListing) (settled bool, err error) {
+func (c *cutovers) freeze(ctx context.Context, t mirror.TopicSelection, source sourceListing) (settled bool, err error) {
 	topics := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Freeze })
 	atSource, askedAt := source.sourcesOf(topics), time.Now()
 	if err := c.source.loadTopicSettings(ctx, atSource, mirror.MaxMessageBytes); err != nil {
@@ -241,12 +241,12 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceLis
 		mt, _ := t.Mirror.Topic(s.Name)
 		return !mt.Frozen
 	}) {
-		return false, c.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
-			return t.RecordFreeze(atSource)
+		return false, c.changeCutover(ctx, t, func(t mirror.TopicSelection) metadata.AlterMirror {
+			return t.MarkFrozen(atSource)
 		})
 	}
 	for _, s := range atSource {
-		if s.Settings[mirror.MaxMessageBytes].Value == mirror.FrozenBytes {
+		if s.Settings[mirror.MaxMessageBytes].Value == mirror.FrozenMaxMessageBytes {
 			delete(c.acceptedAt, s.Name)
 		} else {
 			delete(c.frozenAt, s.Name)
@@ -298,7 +298,7 @@ func (c *cutovers) requestFreeze(ctx context.Context, limits []sizeLimit, askedA
 
 // endMirroring is step 5 of a cutover. It checks the conditions once more on the same metadata
 // image that the command is built from, so the command fails if the mirror changes in between.
-func (c *cutovers) endMirroring(ctx context.Context, t mirror.Target) (waiting []kctlmsg.MirrorNote, err error) {
+func (c *cutovers) endMirroring(ctx context.Context, t mirror.TopicSelection) (waiting []kctlmsg.MirrorNote, err error) {
 	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
 	if err != nil {
 		return nil, err
@@ -307,7 +307,7 @@ func (c *cutovers) endMirroring(ctx context.Context, t mirror.Target) (waiting [
 		return waitingNote("mirroring is being stopped"), nil
 	}
 	stopped := false
-	err = c.changeCutover(ctx, t, func(now mirror.Target) metadata.AlterMirror {
+	err = c.changeCutover(ctx, t, func(now mirror.TopicSelection) metadata.AlterMirror {
 		waiting = c.checker.Check(now, observed).Waiting
 		if sourceHasMore(now, source) || !slices.Equal(mirror.TopicNames(now.Topics), mirror.TopicNames(t.Topics)) {
 			waiting = waitingNote(newAtSource)
@@ -325,14 +325,14 @@ func (c *cutovers) endMirroring(ctx context.Context, t mirror.Target) (waiting [
 
 // abandonCutover cancels a cutover that has reached its deadline or cannot freeze the source.
 // unfrozen lists the topics whose freeze the caller has already lifted.
-func (p *poller) abandonCutover(ctx context.Context, t mirror.Target, unfrozen []*metadata.MirrorTopic) {
+func (p *poller) abandonCutover(ctx context.Context, t mirror.TopicSelection, unfrozen []*metadata.MirrorTopic) {
 	p.mu.Lock()
 	if len(p.mu.waiting) == 0 {
 		p.mu.waiting = waitingNote("the source or a partition leader in this cluster did not respond in time")
 	}
 	first := p.mu.waiting[0].Text
 	p.mu.Unlock()
-	err := p.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
+	err := p.changeCutover(ctx, t, func(t mirror.TopicSelection) metadata.AlterMirror {
 		c, names := t.CancelCutover().Change, mirror.TopicNames(unfrozen)
 		for i := range c.Put {
 			if slices.Contains(names, c.Put[i].Name) {
@@ -372,7 +372,7 @@ func (s *Service) recordUnfreeze(ctx context.Context, name string, unfrozen []*m
 	if len(unfrozen) == 0 {
 		return
 	}
-	err := s.proposeChange(ctx, name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+	err := s.proposeChange(ctx, name, nil, func(v controller.View, t mirror.TopicSelection) (metadata.AlterMirror, error) {
 		topics := slices.DeleteFunc(slices.Collect(t.Mirror.Topics()), func(mt *metadata.MirrorTopic) bool {
 			return !slices.Contains(unfrozen, mt) // an entry that has changed since may be frozen again
 		})

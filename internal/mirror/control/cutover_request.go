@@ -22,13 +22,13 @@ func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m 
 		return kctlmsg.ChangeMirrorResponse{}, badRequest("the cutover timeout must be between 0 and 30 days")
 	}
 	var seen cutoverPrecheck
-	var observed mirror.Observed
+	var observed mirror.ObservedResources
 	var observing sync.WaitGroup
 	defer observing.Wait()
 	if m.State.IsFetching() {
 		observing.Go(func() { observed = s.observeMirror(ctx, m, q.Topics) })
 	}
-	if m.State != metadata.MirrorPaused {
+	if m.State != metadata.MirrorStatePaused {
 		var err error
 		if seen, err = s.prepareCutover(ctx, q, m); err != nil {
 			return kctlmsg.ChangeMirrorResponse{}, err
@@ -43,10 +43,10 @@ func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m 
 	}
 	observing.Wait()
 	deadline := time.Now().Add(cmp.Or(time.Duration(q.TimeoutMs)*time.Millisecond, defaultCutoverTimeout))
-	var target mirror.Target
+	var target mirror.TopicSelection
 	var deletions []kctlmsg.MirrorDeletion
-	resp, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
-		target, deletions = t, t.Deletions(progress, seen.polled)
+	resp, err := s.decideAndPropose(ctx, q, func(t mirror.TopicSelection) (mirror.Action, error) {
+		target, deletions = t, t.CutoverDeletions(progress, seen.polled)
 		stored, unconfirmed := t.CheckDeletions(q.Deletions, deletions)
 		stored, redelivers := s.checkRedeliveries(q, observed, stored)
 		a, err := t.StartCutover(deadline, q.Freeze, stored)
@@ -74,8 +74,8 @@ func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m 
 		}
 		return a, err
 	})
-	resp.Deletions, resp.KeepsRecords = deletions, q.Deletions == kctlmsg.DeleteNothing
-	resp.Missing = mirror.FindMissing(observed)
+	resp.Deletions, resp.KeepsRecords = deletions, q.Deletions == kctlmsg.PendingDeletionDiscard
+	resp.Missing = mirror.FindMissingResources(observed)
 	if err == nil && q.DryRun {
 		resp.Notes = append(resp.Notes, s.cutoverBlockers(ctx, target)...)
 	}
@@ -83,9 +83,9 @@ func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m 
 }
 
 // cutoverBlockers returns what a cutover would have to wait for now, for a dry run. It observes the
-// source twice, a little more than mirror.QuietPeriod apart, to see whether the source is still
+// source twice, a little more than mirror.CutoverQuietPeriod apart, to see whether the source is still
 // growing.
-func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []kctlmsg.MirrorNote {
+func (s *Service) cutoverBlockers(ctx context.Context, t mirror.TopicSelection) []kctlmsg.MirrorNote {
 	t.Topics = slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return !mt.State.IsFetching() })
 	source, err := s.connect(t.Mirror.MirrorHeader)
 	if err != nil {
@@ -93,8 +93,8 @@ func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []kctlms
 	}
 	defer source.client.Close()
 	var checker mirror.CutoverChecker
-	var readiness mirror.Readiness
-	for _, delay := range []time.Duration{0, mirror.QuietPeriod + cutoverInterval} {
+	var readiness mirror.CutoverReadiness
+	for _, delay := range []time.Duration{0, mirror.CutoverQuietPeriod + cutoverInterval} {
 		timeutil.Sleep(ctx.Done(), delay)
 		observed, _, err := s.observeBothClusters(ctx, source, t)
 		if err != nil {
@@ -106,7 +106,7 @@ func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []kctlms
 	if err != nil {
 		active = waitingNote(err.Error())
 	}
-	if err := sourcecluster.WithAllCoordinators(ctx, source.client, func() error { return nil }); err != nil {
+	if err := sourcecluster.WithStableCoordinators(ctx, source.client, func() error { return nil }); err != nil {
 		active = append(active, waitingNote(err.Error())...)
 	}
 	return append(active, readiness.Waiting...)
@@ -127,7 +127,7 @@ type cutoverPrecheck struct {
 func (s *Service) prepareCutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m *metadata.Mirror,
 ) (seen cutoverPrecheck, err error) {
 	source, found, err := s.describeSource(ctx, m, false)
-	if err != nil && q.DryRun && q.Freeze && !m.State.Ended() {
+	if err != nil && q.DryRun && q.Freeze && !m.State.MirroringEnded() {
 		return seen, rejected("cannot test whether the source can be frozen: %v", err)
 	} else if err != nil {
 		return seen, nil // the cutover itself waits for the source, and reports that it is unreachable
@@ -142,8 +142,8 @@ func (s *Service) prepareCutover(ctx context.Context, q kctlmsg.ChangeMirrorRequ
 	defer cancel()
 	seen.starts = source.offsets(reading, found.topics, earliest, readUncommitted)
 	_ = source.loadTopicSettings(reading, found.topics) // unread topics use the last poll's settings
-	v := s.o.Cluster.View()
-	now, err := mirror.ResolveTarget(v.Image, q.Name, nil) // a poll may have added a topic since m was read
+	v := s.o.Cluster.ControllerView()
+	now, err := mirror.SelectTopics(v.Image, q.Name, nil) // a poll may have added a topic since m was read
 	if err != nil {
 		return seen, err
 	}
@@ -157,13 +157,13 @@ func (s *Service) prepareCutover(ctx context.Context, q kctlmsg.ChangeMirrorRequ
 	if err := errorFromNotes(rejectionNotes(d.Rejected)); err != nil && len(q.Topics) == 0 {
 		return seen, err
 	}
-	t, err := mirror.ResolveTarget(s.o.Quorum.Image(), q.Name, q.Topics)
+	t, err := mirror.SelectTopics(s.o.Quorum.Image(), q.Name, q.Topics)
 	if err != nil {
 		return seen, err
 	}
 	reading, cancel = context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	outdated := t.OutdatedNotes(found.topics, source.endOffsets(reading, found.sourcesOf(t.AlreadyStopped())))
+	outdated := t.OutdatedTopicNotes(found.topics, source.endOffsets(reading, found.sourcesOf(t.StoppedTopics())))
 	if err := errorFromNotes(outdated); err != nil || !q.Freeze {
 		return seen, err
 	}

@@ -22,7 +22,7 @@ func TestCutoverWaitsForSourceAndSurvivesControllerChange(t *testing.T) {
 		st.Topics["t"].Partitions[0].Unstable = 1
 		st.Groups["g"] = &mirrortest.Group{Offsets: map[string]int64{"t": 1}, Subscription: []string{"t"}}
 	})
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover})
 	r.awaitWaiting("a transaction that started at offset 2 is still open on the source")
 	r.awaitWaiting("still has active members")
 
@@ -33,9 +33,9 @@ func TestCutoverWaitsForSourceAndSurvivesControllerChange(t *testing.T) {
 		st.Groups["g"] = &mirrortest.Group{Offsets: map[string]int64{"t": 4}}
 	})
 	r.start()
-	r.awaitState(kctlmsg.StateStopped)
-	if ends := r.status().Topics[0].Ends; len(ends) != 1 || ends[0] != 4 || r.Offset("g", "t") != 4 {
-		t.Fatalf("the copy ended at %v with the group at %d, want 4 and 4", ends, r.Offset("g", "t"))
+	r.awaitState(kctlmsg.MirrorStateStopped)
+	if ends := r.status().Topics[0].Ends; len(ends) != 1 || ends[0] != 4 || r.CommittedOffset("g", "t") != 4 {
+		t.Fatalf("the copy ended at %v with the group at %d, want 4 and 4", ends, r.CommittedOffset("g", "t"))
 	}
 
 	r.source.Write("t", 0, "late", "later")
@@ -44,18 +44,18 @@ func TestCutoverWaitsForSourceAndSurvivesControllerChange(t *testing.T) {
 
 func TestCutoverWaitsForRecordsAboveTheHighWatermark(t *testing.T) {
 	r := newFixture(t).mirror()
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.OffsetForLeaderEpochResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.OffsetForLeaderEpochResponse) {
 		resp.Topics[0].Partitions[0].EndOffset++
 	})
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover})
 	r.awaitWaiting("are not fully replicated yet")
 }
 
 func TestCutoverTimesOutWithoutTheSource(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.source.SetDown(true)
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, TimeoutMs: 200})
-	r.awaitState(kctlmsg.StateMirroring)
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover, TimeoutMs: 200})
+	r.awaitState(kctlmsg.MirrorStateMirroring)
 	r.source.Write("t", 0, "d")
 	r.source.SetDown(false)
 	r.AwaitCopied("t", 0, 4)
@@ -64,9 +64,9 @@ func TestCutoverTimesOutWithoutTheSource(t *testing.T) {
 func TestFreezeWithoutPermissionIsRejectedImmediately(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.deny(kmsg.ACLOperationAlterConfigs)
-	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true})
+	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover, Freeze: true})
 	r.wantRejection(err, "needs AlterConfigs on topic t")
-	if state := r.status().State; state != kctlmsg.StateMirroring {
+	if state := r.status().State; state != kctlmsg.MirrorStateMirroring {
 		t.Errorf("the mirror is %s", state)
 	}
 }
@@ -92,28 +92,28 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 				// freeze.
 				st.AddTopic(metadata.OffsetsTopic, 1).Partitions[0].Leader = -1
 			})
-			r.mirror().change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true})
+			r.mirror().change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover, Freeze: true})
 			r.awaitWaiting("has no leader, so the groups stored in it cannot be listed")
 			frozen := maps.Clone(c.settings)
-			frozen[mirror.MaxMessageBytes] = mirror.FrozenBytes
+			frozen[mirror.MaxMessageBytes] = mirror.FrozenMaxMessageBytes
 			r.awaitSourceSettings(frozen)
-			if r.setting(mirror.MaxMessageBytes) == mirror.FrozenBytes {
+			if r.setting(mirror.MaxMessageBytes) == mirror.FrozenMaxMessageBytes {
 				t.Error("the freeze was copied")
 			}
 
-			r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCancel})
+			r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCancel})
 			r.awaitSourceSettings(c.settings)
-			testkit.Eventually(t, "the thaw to be recorded", func() bool { return !r.Target().Topics[0].Frozen })
+			testkit.Eventually(t, "the thaw to be recorded", func() bool { return !r.TopicSelection().Topics[0].Frozen })
 		})
 	}
 }
 
 func TestCutoverIncludesTopicAddedByConcurrentPoll(t *testing.T) {
 	r := newFixture(t).mirror()
-	before, _ := metadata.MirrorsOf(r.Quorum.Image()).Get(mirrortest.Mirror)
+	before, _ := metadata.MirrorsOf(r.Quorum.Image()).Get(mirrortest.MirrorName)
 	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
 	r.AwaitCopied("new", 0, 1)
-	q := kctlmsg.ChangeMirrorRequest{Name: mirrortest.Mirror, Action: kctlmsg.MirrorCutover}
+	q := kctlmsg.ChangeMirrorRequest{Name: mirrortest.MirrorName, Action: kctlmsg.MirrorActionCutover}
 	if resp, err := control.Cutover(r.service, t.Context(), q, before); err != nil || len(resp.Topics) != 2 {
 		t.Errorf("the cut-over covers %v: %v", resp.Topics, err)
 	}
@@ -124,24 +124,24 @@ func TestHiddenTopicIsNotTreatedAsDeleted(t *testing.T) {
 	r.source.WithPartition("t", 0, func(p *mirrortest.Partition) { p.Truncate(1) })
 	r.AwaitFailed("t", 0)
 	r.deny(kmsg.ACLOperationDescribe)
-	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorRecover})
+	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionRecover})
 	r.wantRejection(err, "needs Describe")
-	if err := errors.Join(r.Cluster.DeleteTopics(t.Context(), []uuid.UUID{r.Target().Topics[0].ID})...); err != nil {
+	if err := errors.Join(r.Cluster.DeleteTopics(t.Context(), []uuid.UUID{r.TopicSelection().Topics[0].ID})...); err != nil {
 		t.Fatal(err)
 	}
-	notes := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorResume}).Notes
-	if !mentions(notes, "needs Describe") || len(r.Target().Topics) != 1 {
-		t.Errorf("the mirror has %d topics, and says %+v", len(r.Target().Topics), notes)
+	notes := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionResume}).Notes
+	if !mentions(notes, "needs Describe") || len(r.TopicSelection().Topics) != 1 {
+		t.Errorf("the mirror has %d topics, and says %+v", len(r.TopicSelection().Topics), notes)
 	}
 }
 
 func TestFreezeThatWasLiftedAtTheSourceIsNotReported(t *testing.T) {
 	r := newFixture(t).mirror()
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true})
-	r.awaitState(kctlmsg.StateStopped)
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover, Freeze: true})
+	r.awaitState(kctlmsg.MirrorStateStopped)
 	r.stop()
 	warns := func() bool {
-		planned := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorDelete, DryRun: true})
+		planned := r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionDelete, DryRun: true})
 		return mentions(planned.Notes, "frozen")
 	}
 	if !warns() {

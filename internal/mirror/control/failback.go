@@ -13,21 +13,21 @@ import (
 // changes the source first and the local metadata second, so that the step can be repeated after a
 // failure in between.
 func (s *Service) FailbackStep(ctx context.Context, q kctlmsg.FailbackRequest) (kctlmsg.FailbackState, error) {
-	if q.Step == kctlmsg.FailbackUnfreeze {
+	if q.Step == kctlmsg.FailbackStepUnfreeze {
 		if err := s.unfreezeForFailback(ctx, q); err != nil {
 			return kctlmsg.FailbackState{}, err
 		}
 	}
-	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.TopicSelection) (metadata.AlterMirror, error) {
 		return t.FailbackStep(q, s.o.Wall())
 	})
 	if err != nil {
 		return kctlmsg.FailbackState{}, err
 	}
-	if q.Step != kctlmsg.FailbackRead && q.Step != kctlmsg.FailbackSaveCheckpoint {
+	if q.Step != kctlmsg.FailbackStepRead && q.Step != kctlmsg.FailbackStepSaveCheckpoint {
 		s.o.Logger.Info("kctl mirror back took a step", "mirror", q.Name, "step", q.Step, "topics", len(q.Topics))
 	}
-	t, err := mirror.ResolveTarget(s.o.Quorum.Image(), q.Name, nil)
+	t, err := mirror.SelectTopics(s.o.Quorum.Image(), q.Name, nil)
 	if err != nil {
 		return kctlmsg.FailbackState{}, err
 	}
@@ -39,7 +39,7 @@ func (s *Service) FailbackStep(ctx context.Context, q kctlmsg.FailbackRequest) (
 func (s *Service) unfreezeForFailback(ctx context.Context, q kctlmsg.FailbackRequest) error {
 	var m *metadata.Mirror
 	var frozen []*metadata.MirrorTopic
-	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.TopicSelection) (metadata.AlterMirror, error) {
 		c, err := t.FailbackStep(q, s.o.Wall()) // the command has exactly the frozen topics
 		m, frozen = t.Mirror, nil
 		for _, changed := range c.Put {

@@ -51,9 +51,9 @@ func (s *source) previewFreeze(ctx context.Context, m *metadata.Mirror, topics [
 	const when = "for `kctl mirror cutover --freeze`, "
 	topics = slices.DeleteFunc(slices.Clone(topics), func(t mirror.SourceTopic) bool { return len(t.Epochs) == 0 })
 	switch r, err := s.validateFreeze(ctx, topics); {
-	case len(r) > 0 && r[r.First()] == mirror.NeedsAlterConfigs:
-		text := when + mirror.NeedsAlterConfigs + " on " + r.Topics() + " in the source cluster"
-		missing = append(missing, kctlmsg.MirrorNote{Topic: r.First(), Text: text})
+	case len(r) > 0 && r[r.FirstTopic()] == mirror.NeedsAlterConfigs:
+		text := when + mirror.NeedsAlterConfigs + " on " + r.DescribeTopics() + " in the source cluster"
+		missing = append(missing, kctlmsg.MirrorNote{Topic: r.FirstTopic(), Text: text})
 	case len(r) > 0:
 		warnings = append(warnings, warningf(when+"%s", r.Explain(m, topicNames(topics))))
 	case err != nil:
@@ -67,10 +67,10 @@ func (s *source) previewFreeze(ctx context.Context, m *metadata.Mirror, topics [
 // note.
 func (s *source) checkFreeze(ctx context.Context, m *metadata.Mirror, patterns []string, found sourceListing,
 ) ([]kctlmsg.MirrorNote, error) {
-	named, _ := mirror.NewFilter(patterns...) // mirror.ResolveTarget has validated them
+	named, _ := mirror.NewFilter(patterns...) // mirror.SelectTopics has validated them
 	topics := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool {
 		mt, known := m.Topic(t.Name)
-		return !named.Match(t.Name) || m.State.Ended() || known && (!mt.State.IsFetching() || t.Replaces(mt))
+		return !named.Match(t.Name) || m.State.MirroringEnded() || known && (!mt.State.IsFetching() || t.IsRecreationOf(mt))
 	})
 	switch r, err := s.validateFreeze(ctx, topics); {
 	case len(r) > 0:

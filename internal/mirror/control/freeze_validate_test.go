@@ -13,14 +13,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-var withFreeze = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Freeze: true}
+var withFreeze = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover, Freeze: true}
 
 // protect adds the topic u, whose settings never change. The source responds to each change with
 // *code.
 func (r *fixture) protect(code *int16) {
 	var u *mirrortest.Topic
 	r.source.WithState(func(st *mirrortest.State) { u = st.AddTopic("u", 1) })
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.IncrementalAlterConfigsResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.IncrementalAlterConfigsResponse) {
 		clear(u.Settings)
 		for i := range resp.Resources {
 			if resp.Resources[i].ResourceName == "u" {
@@ -53,7 +53,7 @@ func TestPreviewDryRunAndCutoverAllValidateFreeze(t *testing.T) {
 				_, err := r.try(q)
 				r.wantRejection(err, want)
 			}
-			for _, req := range mirrortest.Requests[*kmsg.IncrementalAlterConfigsRequest](r.source) {
+			for _, req := range mirrortest.ServedRequests[*kmsg.IncrementalAlterConfigsRequest](r.source) {
 				if !req.ValidateOnly {
 					t.Errorf("the trial has changed %+v", req.Resources)
 				}
@@ -72,18 +72,18 @@ func TestFreezeFailureOfOneTopicAbortsCutoverAndUnfreezes(t *testing.T) {
 			r.change(q)
 			r.source.WithState(func(*mirrortest.State) { code = later })
 			r.start()
-			r.awaitState(kctlmsg.StateMirroring)
+			r.awaitState(kctlmsg.MirrorStateMirroring)
 			r.wantNotes(r.status().Waiting, want, "--freeze --topics t`")
 			r.awaitSourceSettings(nil)
-			if topics := r.Target().Topics; topics[0].Frozen || topics[1].Frozen {
+			if topics := r.TopicSelection().Topics; topics[0].Frozen || topics[1].Frozen {
 				t.Errorf("the metadata has %+v and %+v", topics[0], topics[1])
 			}
 
 			q.Topics = []string{"t"}
 			r.change(q)
-			testkit.Eventually(t, "t to stop", func() bool { return r.status().Topics[0].State == kctlmsg.StateStopped })
-			r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
-			r.awaitState(kctlmsg.StateStopped)
+			testkit.Eventually(t, "t to stop", func() bool { return r.status().Topics[0].State == kctlmsg.MirrorStateStopped })
+			r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover})
+			r.awaitState(kctlmsg.MirrorStateStopped)
 			if topics := r.status().Topics; !topics[0].Frozen || topics[1].Frozen {
 				t.Errorf("after the advice, the status has %+v", topics)
 			}
@@ -94,11 +94,11 @@ func TestFreezeFailureOfOneTopicAbortsCutoverAndUnfreezes(t *testing.T) {
 func TestStatusReportsCurrentFreezeStateOfSource(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.change(withFreeze)
-	r.awaitState(kctlmsg.StateStopped)
+	r.awaitState(kctlmsg.MirrorStateStopped)
 	r.stop()
 	await := func(what string, frozen, unknown bool) {
 		testkit.Eventually(t, what, func() bool {
-			got := r.service.Status(t.Context(), kctlmsg.MirrorsRequest{Partitions: true}).Mirrors[0].Topics[0]
+			got := r.service.Status(t.Context(), kctlmsg.DescribeMirrorsRequest{Partitions: true}).Mirrors[0].Topics[0]
 			return got.Frozen == frozen && got.FreezeUnknown == unknown
 		})
 	}
@@ -116,13 +116,13 @@ func TestStatusReportsCurrentFreezeStateOfSource(t *testing.T) {
 
 func TestEndedMirrorRejectsFreezeAndWarnsOfFilterChange(t *testing.T) {
 	r, q := newFixture(t).mirror(), withFreeze
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
-	r.awaitState(kctlmsg.StateStopped)
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover})
+	r.awaitState(kctlmsg.MirrorStateStopped)
 	for _, q.DryRun = range []bool{true, false} {
 		_, err := r.try(q)
 		r.wantRejection(err, "t is not frozen")
 	}
-	q = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorAlter, Settings: map[string]string{mirror.GroupsInclude: "g"}}
+	q = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionAlter, Settings: map[string]string{mirror.GroupsInclude: "g"}}
 	r.wantNotes(r.change(q).Notes, "the new filters have no effect")
 }
 
@@ -133,18 +133,18 @@ func TestSizeLimitOverwrittenByEarlierFreezeIsReportedUntilRestored(t *testing.T
 	}
 	await := func(what string, want bool) {
 		testkit.Eventually(t, what, func() bool {
-			list, err := r.service.FindMissing(t.Context(), "m", nil)
-			isLimit := func(m kctlmsg.MissingItem) bool { return m.Kind == kctlmsg.MissingSettings }
+			list, err := r.service.FindMissingResources(t.Context(), "m", nil)
+			isLimit := func(m kctlmsg.UnmirroredItem) bool { return m.Kind == kctlmsg.UnmirroredSettings }
 			return err == nil && slices.ContainsFunc(list, isLimit) == want
 		})
 	}
-	setLimit(mirror.FrozenBytes)
+	setLimit(mirror.FrozenMaxMessageBytes)
 	r.mirror()
 	await("the entry", true)
 	setLimit("5000000")
 	await("its end", false)
 	r.change(withFreeze)
-	r.awaitState(kctlmsg.StateStopped)
+	r.awaitState(kctlmsg.MirrorStateStopped)
 	await("no entry for the mirror's own freeze", false)
-	r.wantNotes(r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorDelete}).Notes, "max.message.bytes=5000000")
+	r.wantNotes(r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionDelete}).Notes, "max.message.bytes=5000000")
 }

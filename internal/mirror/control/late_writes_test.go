@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-var wholeCutover = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover}
+var wholeCutover = kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover}
 
 // newStoppedFixture has a mirror that still copies the topic u, and has stopped mirroring t.
 func newStoppedFixture(t *testing.T, by kctlmsg.MirrorAction) *fixture {
 	r := newFixture(t)
 	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("u", 1).Partitions[0].Write("a") })
 	r.mirror().change(kctlmsg.ChangeMirrorRequest{Action: by, Topics: []string{"t"}})
-	testkit.Eventually(t, "the end of t's copy", func() bool { return r.status().Topics[0].State == kctlmsg.StateStopped })
+	testkit.Eventually(t, "the end of t's copy", func() bool { return r.status().Topics[0].State == kctlmsg.MirrorStateStopped })
 	return r
 }
 
@@ -28,12 +28,12 @@ func (r *fixture) writeLate() {
 
 func TestStoppedTopicWithLateRecordsIsNotCutOver(t *testing.T) {
 	t.Parallel()
-	for _, by := range []kctlmsg.MirrorAction{kctlmsg.MirrorFailover, kctlmsg.MirrorCutover} {
+	for _, by := range []kctlmsg.MirrorAction{kctlmsg.MirrorActionFailover, kctlmsg.MirrorActionCutover} {
 		t.Run(string(by), func(t *testing.T) {
 			r := newStoppedFixture(t, by)
 			r.writeLate()
 			for _, topics := range [][]string{nil, {"t"}} {
-				_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover, Topics: topics})
+				_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover, Topics: topics})
 				r.wantRejection(err, "end offsets have advanced by 2")
 			}
 			testkit.Eventually(t, "two late records", func() bool { return r.status().Topics[0].LateRecords == 2 })
@@ -41,15 +41,15 @@ func TestStoppedTopicWithLateRecordsIsNotCutOver(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.change(wholeCutover)
-			r.awaitState(kctlmsg.StateStopped)
+			r.awaitState(kctlmsg.MirrorStateStopped)
 		})
 	}
 }
 
 // The source now mirrors this cluster, and the broker that lists its topics is cut off.
 func TestReverseMirroredRecordsAreNotLateWritesDespiteStaleMetadata(t *testing.T) {
-	r := newStoppedFixture(t, kctlmsg.MirrorCutover)
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+	r := newStoppedFixture(t, kctlmsg.MirrorActionCutover)
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 		for _, topic := range resp.Topics {
 			for i := range topic.Partitions {
 				topic.Partitions[i].LeaderEpoch = 0
@@ -62,14 +62,14 @@ func TestReverseMirroredRecordsAreNotLateWritesDespiteStaleMetadata(t *testing.T
 		p.Write("d", "e")
 	})
 	r.change(wholeCutover)
-	r.awaitState(kctlmsg.StateStopped)
+	r.awaitState(kctlmsg.MirrorStateStopped)
 	if late := r.status().Topics[0].LateRecords; late != 0 {
 		t.Errorf("%d records are late", late)
 	}
 }
 
 func TestLateWritesToStoppedTopicBlockCutover(t *testing.T) {
-	r := newStoppedFixture(t, kctlmsg.MirrorFailover)
+	r := newStoppedFixture(t, kctlmsg.MirrorActionFailover)
 	r.source.WithState(func(st *mirrortest.State) { st.Topics["u"].Partitions[0].Unstable = 1 })
 	r.wantNotes(r.change(wholeCutover).Notes, "topic t was already failed over")
 	r.writeLate()
@@ -78,7 +78,7 @@ func TestLateWritesToStoppedTopicBlockCutover(t *testing.T) {
 }
 
 func TestStoppedTopicThatWasReplacedOrDeletedIsNotCutOver(t *testing.T) {
-	r := newStoppedFixture(t, kctlmsg.MirrorFailover)
+	r := newStoppedFixture(t, kctlmsg.MirrorActionFailover)
 	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("t", 1).Partitions[0].Write("x") })
 	_, err := r.try(wholeCutover)
 	r.wantRejection(err, "deleted and recreated")
@@ -86,7 +86,7 @@ func TestStoppedTopicThatWasReplacedOrDeletedIsNotCutOver(t *testing.T) {
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
 	_, err = r.try(wholeCutover)
 	r.wantRejection(err, "topic t is not mirrored")
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorResume})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionResume})
 	r.change(wholeCutover)
-	r.awaitState(kctlmsg.StateStopped)
+	r.awaitState(kctlmsg.MirrorStateStopped)
 }

@@ -50,7 +50,7 @@ type poller struct {
 	// writes at the source. Both end with the poller.
 	copying, unfreezing taskhealth.Owner
 	// offsetsDue and offsetsCapped are written only by the second goroutine.
-	offsetsDue    atomic.Pointer[mirror.OffsetsDue]
+	offsetsDue    atomic.Pointer[mirror.PendingOffsetSyncs]
 	offsetsCapped atomic.Bool
 
 	mu struct {
@@ -80,7 +80,7 @@ func newPoller(s *Service, m *metadata.Mirror, stop func()) *poller {
 
 func (p *poller) run(ctx context.Context) {
 	while := func(wanted func(*metadata.Mirror) bool) taskhealth.Owner {
-		return taskhealth.While(func() bool {
+		return taskhealth.OwnerWhile(func() bool {
 			m, exists := p.currentMirror()
 			return ctx.Err() == nil && exists && wanted(m)
 		})
@@ -163,11 +163,11 @@ func (p *poller) currentMirror() (*metadata.Mirror, bool) {
 func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror) {
 	var err error
 	if !mirror.SyncIngestState(p.s.o.Quorum.Image(), m).IsEmpty() {
-		err = p.s.proposeChange(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		err = p.s.proposeChange(ctx, p.name, nil, func(v controller.View, t mirror.TopicSelection) (metadata.AlterMirror, error) {
 			return mirror.SyncIngestState(v.Image, t.Mirror), nil
 		})
 	}
-	p.reportOutcome("updating the state of its partitions", taskhealth.Until(ctx), err)
+	p.reportOutcome("updating the state of its partitions", taskhealth.OwnerFromContext(ctx), err)
 	if err != nil && ctx.Err() == nil {
 		p.log.Warn("failed to suspend retention for failed mirror partitions; will retry", "err", err)
 	}
@@ -207,7 +207,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		delay := p.throttle.delayAfter(time.Since(began))
 		p.due, p.earliest = time.Now().Add(max(p.s.o.Config.Refresh, delay)), time.Now().Add(delay)
 		hidden, _ := p.source.aclWarnings(ctx, m, l) // the ACL sync reports why they cannot be read
-		leftOut := mirror.Observed{View: p.s.o.Cluster.View(), Others: l.others}.SchemaNotes()
+		leftOut := mirror.ObservedResources{View: p.s.o.Cluster.ControllerView(), Others: l.others}.SchemaNotes()
 		atSource := make(map[string]bool, len(l.topics))
 		for _, t := range l.topics {
 			atSource[t.Name] = true
@@ -238,7 +238,7 @@ func (p *poller) wantPoll(since time.Time) (stale bool, version uint64) {
 // rejectionNotes turns each reason why a topic cannot be copied into a sentence that names the topic.
 func rejectionNotes(rejected []kctlmsg.MirrorNote) (notes []kctlmsg.MirrorNote) {
 	for _, r := range rejected {
-		r.Kind, r.Text = kctlmsg.NoteNotMirrored, fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
+		r.Kind, r.Text = kctlmsg.MirrorNoteTopicNotMirrored, fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
 		notes = append(notes, r)
 	}
 	return notes
@@ -266,7 +266,7 @@ func (p *poller) recordPollResult(began time.Time, err error) {
 
 func (p *poller) reportOutcome(what string, owner taskhealth.Owner, err error) {
 	p.s.o.Failures.Report(taskhealth.Task{
-		Kind: taskhealth.Mirrors, Name: "mirror " + p.name + ", while " + what, Owner: owner, Grace: taskhealth.FailoverGrace,
+		Kind: taskhealth.KindMirrors, Name: "mirror " + p.name + ", while " + what, Owner: owner, Grace: taskhealth.FailoverGrace,
 	}, err)
 }
 
@@ -291,7 +291,7 @@ func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topic
 		return
 	}
 	for _, t := range topics {
-		late := mirror.LateRecords(p.s.o.Quorum.Image(), t, ends[t.Name])
+		late := mirror.CountLateWrites(p.s.o.Quorum.Image(), t, ends[t.Name])
 		p.mu.Lock()
 		before := p.mu.late[t.Name]
 		p.mu.late[t.Name] = max(before, late)
@@ -306,7 +306,7 @@ func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topic
 func (p *poller) pruneLateWritesLocked(m *metadata.Mirror) {
 	maps.DeleteFunc(p.mu.late, func(name string, _ int64) bool {
 		t, ok := m.Topic(name)
-		return !ok || t.State != metadata.MirrorStopped
+		return !ok || t.State != metadata.MirrorStateStopped
 	})
 }
 
@@ -317,7 +317,7 @@ func (p *poller) noteLateTopics(m *metadata.Mirror, l sourceListing) {
 	for _, t := range l.topics {
 		_, known := m.Topic(t.Name)
 		_, fromHere := p.s.o.Quorum.Image().TopicByID(t.ID)
-		if m.State.Ended() && !known && !fromHere {
+		if m.State.MirroringEnded() && !known && !fromHere {
 			late = append(late, t.Name)
 		}
 	}
@@ -342,7 +342,7 @@ func (p *poller) report(m *metadata.Mirror) *mirror.PollerReport {
 	if !p.mu.polledAt.IsZero() {
 		f.PolledMs = time.Since(p.mu.polledAt).Milliseconds()
 	}
-	notResumed := mirror.NotResumedNotes(p.s.o.Quorum.Image(), m, p.mu.atSource)
+	notResumed := mirror.DeletedAfterFailoverNotes(p.s.o.Quorum.Image(), m, p.mu.atSource)
 	f.Extras.Skipped = slices.Concat(p.mu.rejected, notResumed, p.mu.skipped, f.Extras.Skipped)
 	if m.State.IsFetching() {
 		f.SourceError, f.Waiting = p.mu.sourceError, p.mu.waiting
@@ -352,7 +352,7 @@ func (p *poller) report(m *metadata.Mirror) *mirror.PollerReport {
 	}
 	p.pruneLateWritesLocked(m)
 	f.LateWrites = maps.Clone(p.mu.late)
-	if m.State.Ended() {
+	if m.State.MirroringEnded() {
 		for _, name := range p.mu.lateTopics {
 			f.LateWrites[name] = 0
 		}

@@ -55,7 +55,7 @@ func (p *poller) syncGroupsAndAccess(ctx context.Context) {
 func (p *poller) capsOffsets(ctx context.Context, m *metadata.Mirror) bool {
 	im := p.s.o.Quorum.Image()
 	gathered, _ := p.s.gatherBrokerReports(ctx, im, m, false)
-	return mirror.CapsOffsets(im, m, gathered.Progress)
+	return mirror.WouldCapGroupOffsets(im, m, gathered.Progress)
 }
 
 // awaitNextRound waits for half of the refresh interval, or until a round would end the wait of all
@@ -80,7 +80,7 @@ func (p *poller) awaitNextRound(ctx context.Context, failures int) {
 // makeOffsetsDue must be called before mirroring is resumed. The pause may have been too short to
 // be observed, and may still have made the coordinators skip the topic in a round, including the
 // round in progress.
-func (p *poller) makeOffsetsDue() { p.offsetsDue.Store(&mirror.OffsetsDue{}) }
+func (p *poller) makeOffsetsDue() { p.offsetsDue.Store(&mirror.PendingOffsetSyncs{}) }
 
 // observeDueOffsets returns a function that records the success of a round that begins now. due
 // indicates that some partition is waiting for its group offsets now, and ready that none will be

@@ -17,11 +17,11 @@ func TestOffsetSyncInterruptedByPauseDoesNotCount(t *testing.T) {
 	copied := func() bool { return !r.status().OffsetsDue }
 	testkit.Eventually(t, "the first round", copied)
 	var rounds atomic.Int64
-	undo := mirrortest.Intercept(r.source, func(int32, *kmsg.ListGroupsResponse) {
+	undo := mirrortest.InterceptResponses(r.source, func(int32, *kmsg.ListGroupsResponse) {
 		if rounds.Add(1) > 1 && copied() {
 			t.Error("the offsets count as copied")
 		}
-		for _, action := range []kctlmsg.MirrorAction{kctlmsg.MirrorPause, kctlmsg.MirrorResume} {
+		for _, action := range []kctlmsg.MirrorAction{kctlmsg.MirrorActionPause, kctlmsg.MirrorActionResume} {
 			if _, err := r.try(kctlmsg.ChangeMirrorRequest{Action: action, Topics: []string{"t"}}); err != nil {
 				t.Error(err)
 			}

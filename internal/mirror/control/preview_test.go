@@ -19,7 +19,7 @@ import (
 func (r *fixture) createWith(dryRun bool, settings map[string]string) (kctlmsg.MirrorPlan, error) {
 	all := map[string]string{"bootstrap.servers": r.source.Address()}
 	maps.Copy(all, settings)
-	q := kctlmsg.CreateMirrorRequest{Name: mirrortest.Mirror, Settings: all, DryRun: dryRun}
+	q := kctlmsg.CreateMirrorRequest{Name: mirrortest.MirrorName, Settings: all, DryRun: dryRun}
 	return r.service.Create(r.t.Context(), q)
 }
 
@@ -47,7 +47,7 @@ func (r *fixture) addLocalTopic(name string) {
 }
 
 func (r *fixture) alterSetting(name, value string) (kctlmsg.ChangeMirrorResponse, error) {
-	return r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorAlter, Settings: map[string]string{name: value}})
+	return r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionAlter, Settings: map[string]string{name: value}})
 }
 
 func TestRequestsWithEmptyFilterAreRejected(t *testing.T) {
@@ -65,7 +65,7 @@ func TestRequestsWithEmptyFilterAreRejected(t *testing.T) {
 	}
 	wantEmpty(r.alterSetting("topics.include", ""))
 	wantEmpty(r.alterSetting("groups.exclude", ""))
-	wantEmpty(r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover, Topics: []string{}}))
+	wantEmpty(r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionFailover, Topics: []string{}}))
 }
 
 func TestExclusionsThatMatchNothingAreReported(t *testing.T) {
@@ -101,7 +101,7 @@ func TestPreviewRequestsSizesOnlyIfSourceSupportsDescribeLogDirs(t *testing.T) {
 	r := newFixture(t)
 	r.source.WithState(func(st *mirrortest.State) { delete(st.Versions, kmsg.DescribeLogDirs) })
 	plan := r.preview(nil)
-	if sent := mirrortest.Requests[*kmsg.DescribeLogDirsRequest](r.source); len(sent) > 0 || plan.Topics[0].Bytes != -1 {
+	if sent := mirrortest.ServedRequests[*kmsg.DescribeLogDirsRequest](r.source); len(sent) > 0 || plan.Topics[0].Bytes != -1 {
 		t.Errorf("%d requests, and the plan %+v", len(sent), plan)
 	}
 }
@@ -112,7 +112,7 @@ func TestPreviewComparesBrokerSettings(t *testing.T) {
 		0:                                    "offsets.retention.minutes=10080 in this cluster (43200",
 		kerr.ClusterAuthorizationFailed.Code: "were not compared with this cluster's: the mirror's user needs DescribeConfigs",
 	} {
-		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			if res := &resp.Resources[0]; res.ResourceType == kmsg.ConfigResourceTypeBroker {
 				res.ErrorCode = code
 				res.Configs = []kmsg.DescribeConfigsResponseResourceConfig{
@@ -131,11 +131,11 @@ func TestOnlyNewMirrorExcludesVendorBrokerTopics(t *testing.T) {
 	if plan := r.preview(map[string]string{mirror.TopicsExclude: "__.*"}); len(plan.Topics) != 2 {
 		t.Errorf("after the advice, the plan has %+v", plan.Topics)
 	}
-	m := r.mirror().Target()
+	m := r.mirror().TopicSelection()
 	now, _ := mirror.ParseSettings(m.Mirror.Settings)
 	earlier, _ := mirror.ParseSettings(nil)
-	if len(m.Topics) != 1 || now.Selects("_redpanda.audit_log") || !earlier.Selects("_confluent-metrics") ||
-		mirror.NarrowsAccess(m.Mirror.Settings) {
+	if len(m.Topics) != 1 || now.SelectsTopic("_redpanda.audit_log") || !earlier.SelectsTopic("_confluent-metrics") ||
+		mirror.CopiesOnlyExclusiveACLs(m.Mirror.Settings) {
 		t.Errorf("the mirror has %v, with %v", mirror.TopicNames(m.Topics), m.Mirror.Settings)
 	}
 }
@@ -178,7 +178,7 @@ func TestTopicsHiddenByACLAreReported(t *testing.T) {
 	r.wantNotes(r.preview(nil).Skipped, "a topic named pay,", "begin with hr-,", "!a topic named of-another-user")
 	listed := func(settings map[string]string) (notes []kctlmsg.MirrorNote) {
 		for _, m := range r.preview(settings).Missing {
-			notes = append(notes, m.Note(""))
+			notes = append(notes, m.ToMirrorNote(""))
 		}
 		return notes
 	}
@@ -194,13 +194,13 @@ func TestTopicsHiddenByACLAreReported(t *testing.T) {
 	r.mirror()
 	hide("later", kmsg.ACLResourcePatternTypeLiteral, "later")
 	testkit.Eventually(t, "the warning in the status", func() bool {
-		return mentions(r.status().SkippedOfKind(kctlmsg.NoteWarning), "a topic named later,")
+		return mentions(r.status().SkippedNotesOfKind(kctlmsg.MirrorNoteWarning), "a topic named later,")
 	})
 }
 
 func TestPreviewWarnsThatUnreadableACLsMayHideTopics(t *testing.T) {
 	r := newFixture(t)
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 	})
 	r.wantNotes(r.preview(nil).Skipped, "cannot determine whether an ACL hides")
@@ -211,39 +211,39 @@ func TestSelectedTopicThatCannotBeMirroredFailsMirror(t *testing.T) {
 	r := newFixture(t).mirror()
 	r.addLocalTopic("u")
 	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("u", 1) })
-	r.awaitState(kctlmsg.StateFailed)
-	if s := r.status(); s.LagRecords != -1 || len(s.NotMirrored()) != 1 || s.NotMirrored()[0].Topic != "u" {
+	r.awaitState(kctlmsg.MirrorStateFailed)
+	if s := r.status(); s.LagRecords != -1 || len(s.UnmirroredTopicNotes()) != 1 || s.UnmirroredTopicNotes()[0].Topic != "u" {
 		t.Errorf("got the status %+v", s)
 	}
-	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorCutover})
+	_, err := r.try(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionCutover})
 	r.wantRejection(err, "topic u cannot be copied")
-	r.wantNotes(r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover, DryRun: true}).Notes, "topic u")
+	r.wantNotes(r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionFailover, DryRun: true}).Notes, "topic u")
 	r.Propose(metadata.DeleteTopic{ID: uuid.UUID{0x77}})
-	r.awaitState(kctlmsg.StateMirroring)
+	r.awaitState(kctlmsg.MirrorStateMirroring)
 }
 
 func TestTopicNotResumedAfterFailoverDrillFailsMirror(t *testing.T) {
 	r := newFixtureWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
 	testkit.Eventually(t, "the only poll", func() bool { return r.status().PolledMs >= 0 })
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover, Topics: []string{"t"}})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionFailover, Topics: []string{"t"}})
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
-	if s := r.status(); s.State != kctlmsg.StateFailed || s.LagRecords != -1 {
+	if s := r.status(); s.State != kctlmsg.MirrorStateFailed || s.LagRecords != -1 {
 		t.Fatalf("the mirror is %s with a lag of %d", s.State, s.LagRecords)
 	}
-	r.wantNotes(r.status().NotMirrored(), "`kctl mirror resume m`")
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorResume})
-	r.awaitState(kctlmsg.StateMirroring)
+	r.wantNotes(r.status().UnmirroredTopicNotes(), "`kctl mirror resume m`")
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionResume})
+	r.awaitState(kctlmsg.MirrorStateMirroring)
 }
 
 func TestTopicDeletedInBothClustersIsNotReportedMissing(t *testing.T) {
 	r := newFixture(t).mirror()
-	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorFailover, Topics: []string{"t"}})
+	r.change(kctlmsg.ChangeMirrorRequest{Action: kctlmsg.MirrorActionFailover, Topics: []string{"t"}})
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
-	r.awaitState(kctlmsg.StateFailed)
+	r.awaitState(kctlmsg.MirrorStateFailed)
 	r.source.WithState(func(st *mirrortest.State) { delete(st.Topics, "t") })
-	r.awaitState(kctlmsg.StateMirroring)
+	r.awaitState(kctlmsg.MirrorStateMirroring)
 }
 
 func TestExcludedSchemasTopicIsReported(t *testing.T) {
@@ -264,14 +264,14 @@ func TestExcludedSchemasTopicIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "the note in the status", func() bool {
-		return len(r.status().SkippedOfKind(kctlmsg.NoteOtherSchemas)) == 1
+		return len(r.status().SkippedNotesOfKind(kctlmsg.MirrorNoteSchemasDiffer)) == 1
 	})
 }
 
 // A controller of 0.8.0 records origins only if the feature is in use.
 func TestMirrorOfApacheKafkaRecordsOrigins(t *testing.T) {
 	r := newFixture(t)
-	if _, err := r.create(false); err != nil || !r.Quorum.Image().Security().InUse(metadata.MirrorOriginsFeature) {
+	if _, err := r.create(false); err != nil || !r.Quorum.Image().Security().FeatureInUse(metadata.FeatureMirrorOrigins) {
 		t.Errorf("the feature is not recorded: %v", err)
 	}
 }
@@ -283,7 +283,7 @@ func TestExistingMirrorKeepsItsTokenURL(t *testing.T) {
 	if _, err := r.alterSetting("groups.include", "g"); err != nil {
 		t.Fatal(err)
 	}
-	r.wantNotes(r.status().SkippedOfKind(kctlmsg.NoteTokenURL), "allowed.urls")
+	r.wantNotes(r.status().SkippedNotesOfKind(kctlmsg.MirrorNoteTokenURLNotAllowed), "allowed.urls")
 	_, err := r.alterSetting(setting, "https://idp.invalid/new")
 	if err == nil || !strings.Contains(err.Error(), "allowed") {
 		t.Errorf("another URL: %v", err)

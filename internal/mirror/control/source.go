@@ -50,11 +50,11 @@ func (s *Service) connect(head metadata.MirrorHeader) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	plain, err := clientauth.Open(s.o.Config.Key, head.Settings)
+	plain, err := clientauth.DecryptSecrets(s.o.Config.Key, head.Settings)
 	if err != nil {
 		return nil, err
 	}
-	opts, err := plain.BrokerOptions(s.o.Config.AWSHosts)
+	opts, err := plain.OptionsInsideBroker(s.o.Config.AWSHosts)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (s *Service) connect(head metadata.MirrorHeader) (*source, error) {
 		kgo.ClientID(kctlmsg.MirrorClientID), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
 		kgo.SoftwareNameAndVersion("kctl", "mirror"), // a Karst source then offers kctlmsg.MirrorOrigins
 		kgo.MetadataMinAge(retryBackoff), kgo.RetryBackoffFn(func(int) time.Duration { return retryBackoff }),
-		clientauth.WarnTo(func(text string) { s.o.Logger.Warn(text, "source", plain[clientauth.Bootstrap]) }),
+		clientauth.WithAWSProfileWarnings(func(text string) { s.o.Logger.Warn(text, "source", plain[clientauth.SettingBootstrapServers]) }),
 	)...)
 	return &source{client: client, address: plain["bootstrap.servers"], id: head.SourceID, settings: settings}, err
 }
@@ -77,7 +77,7 @@ type sourceListing struct {
 	// are not listed; copiedFromHere counts them.
 	origins        mirror.Origins
 	copiedFromHere int
-	replaced       map[string]mirror.LocalOverrides // see mirror.Poll.Replaced
+	replaced       map[string]mirror.LocalOverrides // see mirror.SourceSnapshot.Replaced
 }
 
 func (l *sourceListing) topic(name string) (*mirror.SourceTopic, bool) {
@@ -95,7 +95,7 @@ func (s *source) listTopics(ctx context.Context, m *metadata.Mirror, checkPermis
 	}
 	l.clusterID, l.broker = listed.ClusterID, listed.Broker
 	for _, t := range listed.Topics {
-		if _, has := m.Topic(t.Name); !has && !s.settings.Selects(t.Name) {
+		if _, has := m.Topic(t.Name); !has && !s.settings.SelectsTopic(t.Name) {
 			l.others = append(l.others, t)
 		} else {
 			l.topics = append(l.topics, t)
@@ -178,7 +178,7 @@ func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, 
 // authenticate with its own AWS credentials. Each authentication checks that too, but only once the
 // mirror exists.
 func (s *Service) checkAdvertised(ctx context.Context, source *source, settings clientauth.Settings) error {
-	if !settings.UsesOwnAWSKeys() {
+	if !settings.UsesProcessAWSCredentials() {
 		return nil
 	}
 	req := kmsg.NewPtrMetadataRequest()

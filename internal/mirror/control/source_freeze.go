@@ -26,8 +26,8 @@ type sizeLimit struct {
 // source does not yet show as blocked.
 func freezeLimits(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	for _, t := range topics {
-		if t.Settings[mirror.MaxMessageBytes].Value != mirror.FrozenBytes {
-			limits = append(limits, sizeLimit{t, mirror.FrozenBytes})
+		if t.Settings[mirror.MaxMessageBytes].Value != mirror.FrozenMaxMessageBytes {
+			limits = append(limits, sizeLimit{t, mirror.FrozenMaxMessageBytes})
 		}
 	}
 	return limits
@@ -47,7 +47,7 @@ func (s *source) unfreeze(ctx context.Context, topics []*metadata.MirrorTopic) (
 	}
 	var limits []sizeLimit
 	for _, mt := range topics {
-		if t := read[mt.Name].Value(); read[mt.Name].IsPresent() && !t.Replaces(mt) {
+		if t := read[mt.Name].Value(); read[mt.Name].IsPresent() && !t.IsRecreationOf(mt) {
 			limits = append(limits, sizeLimit{t, mt.UnfreezeTo})
 		}
 	}
@@ -82,7 +82,7 @@ func (s *source) frozenTopics(ctx context.Context, topics []string) map[string]b
 	shown := map[string]bool{}
 	for name, settings := range read {
 		if settings.IsPresent() {
-			shown[name] = settings.Value()[mirror.MaxMessageBytes].Value == mirror.FrozenBytes
+			shown[name] = settings.Value()[mirror.MaxMessageBytes].Value == mirror.FrozenMaxMessageBytes
 		}
 	}
 	return shown
@@ -92,7 +92,7 @@ func (s *source) frozenTopics(ctx context.Context, topics []string) map[string]b
 // according to the source. A failback lifts a freeze, and so can an operator.
 func (s *source) unfrozenTopics(ctx context.Context, m *metadata.Mirror) []*metadata.MirrorTopic {
 	topics := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool {
-		return !mt.Frozen || mt.State != metadata.MirrorStopped
+		return !mt.Frozen || mt.State != metadata.MirrorStateStopped
 	})
 	shown := s.frozenTopics(ctx, mirror.TopicNames(topics))
 	return slices.DeleteFunc(topics, func(mt *metadata.MirrorTopic) bool {

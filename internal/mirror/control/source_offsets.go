@@ -19,7 +19,7 @@ const (
 // was deleted or recreated at the source.
 func (l *sourceListing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirror.SourceTopic) {
 	for _, mt := range topics {
-		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
+		if t, ok := l.topic(mt.Name); ok && !t.IsRecreationOf(mt) {
 			found = append(found, *t)
 		}
 	}
@@ -103,12 +103,12 @@ func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[m
 // endOffsets returns each partition's log start offset, last stable offset, high watermark and log
 // end offset. It reads them in this order, lowest first, so that a write between two requests makes
 // them differ and the cutover waits.
-func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourceEnd {
+func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourcePartitionOffsets {
 	starts := s.offsets(ctx, topics, earliest, readUncommitted)
 	stable := s.offsets(ctx, topics, latest, readCommitted)
 	high := s.listOffsets(ctx, topics, latest, readUncommitted)
 	written := s.logEnds(ctx, topics)
-	ends := make(map[string][]mirror.SourceEnd, len(topics))
+	ends := make(map[string][]mirror.SourcePartitionOffsets, len(topics))
 	for _, t := range topics {
 		for i, epoch := range t.Epochs {
 			at := mirror.TopicPartition{Topic: t.Name, Partition: int32(i)}
@@ -117,7 +117,7 @@ func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) ma
 			if hasHigh { // a broker that is cut off lists old epochs, which do not belong to the leader's offsets
 				epoch = max(epoch, high[at].LeaderEpoch)
 			}
-			ends[t.Name] = append(ends[t.Name], mirror.SourceEnd{
+			ends[t.Name] = append(ends[t.Name], mirror.SourcePartitionOffsets{
 				Known: hasStable && hasHigh, Stable: stable[at], HighWatermark: high[at].Offset, End: written[at],
 				Epoch: epoch, Start: starts[at],
 			})

@@ -40,19 +40,19 @@ func (s *source) unlistedTopics(ctx context.Context, m *metadata.Mirror, l sourc
 ) (topics []mirror.SourceTopic, _ error) {
 	var asked []string
 	for _, p := range mirror.SplitPatterns(m.Settings[mirror.TopicsInclude]) {
-		name := mirror.Unescape(p)
+		name := mirror.UnescapePattern(p)
 		if _, listed := l.topic(name); !listed && metadata.CheckTopicName(name) == nil &&
 			len(mirror.UnmatchedPatterns([]string{p}, topicNames(l.topics))) > 0 { // a dot may mean any character
 			asked = append(asked, name)
 		}
 	}
 	for mt := range m.Topics() {
-		if _, listed := l.topic(mt.Name); !listed && !mt.State.Ended() {
+		if _, listed := l.topic(mt.Name); !listed && !mt.State.MirroringEnded() {
 			asked = append(asked, mt.Name)
 		}
 	}
 	slices.Sort(asked)
-	asked = slices.DeleteFunc(slices.Compact(asked), func(name string) bool { return !s.settings.Selects(name) })
+	asked = slices.DeleteFunc(slices.Compact(asked), func(name string) bool { return !s.settings.SelectsTopic(name) })
 	read, err := sourcecluster.Topics(ctx, s.client, asked)
 	for _, name := range asked {
 		switch t := read[name]; {
@@ -89,7 +89,7 @@ func (s *source) hiddenTopicWarnings(ctx context.Context, include string) (notes
 
 // fixedPrefix returns the text with which a pattern begins. isPattern is false for a plain name.
 func fixedPrefix(p string) (prefix string, isPattern bool) {
-	prefix = mirror.Unescape(p)
+	prefix = mirror.UnescapePattern(p)
 	end := strings.IndexAny(prefix, `\*+?|([{^$`)
 	if end < 0 {
 		return prefix, false
@@ -108,7 +108,7 @@ func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceLi
 ) (notes []kctlmsg.MirrorNote, _ error) {
 	hidden, err := s.hiddenTopics(ctx, m, l)
 	for _, h := range hidden {
-		notes = append(notes, h.MissingEntry().Note(kctlmsg.NoteWarning))
+		notes = append(notes, h.MissingEntry().ToMirrorNote(kctlmsg.MirrorNoteWarning))
 	}
 	return notes, err
 }
@@ -142,7 +142,7 @@ func (s *source) hiddenTopics(ctx context.Context, m *metadata.Mirror, l sourceL
 			for _, prefix := range s.selectedPrefixes(patterns, b.Name) {
 				suspects[prefix+probeSuffix] = mirror.HiddenTopic{Name: prefix, Prefixed: true}
 			}
-		case !listed && s.settings.Selects(b.Name):
+		case !listed && s.settings.SelectsTopic(b.Name):
 			suspects[b.Name] = mirror.HiddenTopic{Name: b.Name}
 		}
 	}

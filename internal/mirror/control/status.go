@@ -20,10 +20,10 @@ const reportTimeout = 3 * time.Second
 
 // Status returns the status of the mirror that q names, or of all mirrors, with Address left empty.
 // It works without a controller. For an unknown name it returns an empty list.
-func (s *Service) Status(ctx context.Context, q kctlmsg.MirrorsRequest) kctlmsg.Mirrors {
+func (s *Service) Status(ctx context.Context, q kctlmsg.DescribeMirrorsRequest) kctlmsg.DescribeMirrorsResponse {
 	im := s.o.Quorum.Image()
 	options := mirror.StatusOptions{Delay: s.deleteDelay(), Partitions: q.Partitions}
-	resp := kctlmsg.Mirrors{Mirrors: []kctlmsg.Mirror{}}
+	resp := kctlmsg.DescribeMirrorsResponse{Mirrors: []kctlmsg.Mirror{}}
 	for m := range metadata.MirrorsOf(im).All() {
 		if q.Name != "" && q.Name != m.Name {
 			continue
@@ -36,7 +36,7 @@ func (s *Service) Status(ctx context.Context, q kctlmsg.MirrorsRequest) kctlmsg.
 		}
 		status.Settings = clientauth.Settings(m.Settings).Redacted()
 		if err := s.checkTokenURL(m.Settings); err != nil {
-			status.Skipped = append(status.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.NoteTokenURL, Text: err.Error()})
+			status.Skipped = append(status.Skipped, kctlmsg.MirrorNote{Kind: kctlmsg.MirrorNoteTokenURLNotAllowed, Text: err.Error()})
 		}
 		resp.Mirrors, resp.Unreachable = append(resp.Mirrors, status), append(resp.Unreachable, unreached...)
 	}
@@ -86,7 +86,7 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 		if b.ID == s.o.Self {
 			responses[i] = s.localReport(q)
 		} else if !b.Fenced {
-			calls.Go(func() { responses[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // nil if there is no response
+			calls.Go(func() { responses[i], _ = wire.MirrorStatusRPC.Call(ctx, s.o.Peers, b.ID, q) }) // nil if there is no response
 		}
 	}
 	calls.Wait()
@@ -115,8 +115,8 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 // API returns the handler with which this broker responds to gatherBrokerReports on the cluster
 // port.
 func (s *Service) API() protocol.API {
-	return wire.MirrorReport.Route(func(c *protocol.Call, q *wire.PbMirrorQuery) {
-		wire.MirrorReport.Reply(c, s.localReport(q))
+	return wire.MirrorStatusRPC.Handler(func(c *protocol.Call, q *wire.PbMirrorQuery) {
+		wire.MirrorStatusRPC.Reply(c, s.localReport(q))
 	})
 }
 
@@ -140,7 +140,7 @@ func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 			SourceStart: p.SourceStart, Lacking: p.MissingOldest, Expired: max(0, p.PendingStart-p.Start) - p.Unexpired,
 			Unassessed: p.Unassessed, KeysUnchecked: p.KeysUnchecked,
 		}
-		if t, ok := m.Topic(p.Topic); ok && (q.GetOpenTxns() || t.State == metadata.MirrorStopping) {
+		if t, ok := m.Topic(p.Topic); ok && (q.GetOpenTxns() || t.State == metadata.MirrorStateStopping) {
 			s.addDetails(part, t, q.GetOpenTxns())
 		}
 		a.Partitions = append(a.Partitions, part)
@@ -175,7 +175,7 @@ func (s *Service) addDetails(to *wire.PbMirrorProgress, t *metadata.MirrorTopic,
 }
 
 func openTxnsOf(p *replica.Partition) (open []*wire.PbMirrorTxn) {
-	if ends, err := p.Ends(-1); err != nil || ends.Stable >= ends.HighWatermark {
+	if ends, err := p.OffsetBounds(-1); err != nil || ends.Stable >= ends.HighWatermark {
 		return nil // no transaction is open; p.Producers would load the log for nothing
 	}
 	producers, _ := p.Producers() // an error means that the leadership has just moved

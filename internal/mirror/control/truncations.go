@@ -17,23 +17,23 @@ const parallelTruncations = 8
 // request is allowed to, so it runs in the background, and a retried request finds the results.
 // Nothing changes until a recovery commits them.
 type truncations struct {
-	write func(context.Context, *metadata.Image, mirror.Truncation) (metadata.ArchivePointer, error)
+	write func(context.Context, *metadata.Image, mirror.ArchiveTruncation) (metadata.ArchivePointer, error)
 	tasks *tasks.Group
 	slots tasks.Semaphore
 	mu    struct {
 		sync.Mutex
-		jobs map[mirror.Truncation]*truncation
+		jobs map[mirror.ArchiveTruncation]*truncation
 	}
 }
 
 type truncation struct {
 	done   chan struct{}
-	result mirror.TruncationResult // valid once done is closed
+	result mirror.ArchiveTruncationResult // valid once done is closed
 }
 
 // await adds the results of the wanted truncations to results. It fails only if ctx ends first.
-func (ts *truncations) await(ctx context.Context, im *metadata.Image, wanted []mirror.Truncation,
-	results map[mirror.Truncation]mirror.TruncationResult,
+func (ts *truncations) await(ctx context.Context, im *metadata.Image, wanted []mirror.ArchiveTruncation,
+	results map[mirror.ArchiveTruncation]mirror.ArchiveTruncationResult,
 ) error {
 	for i, j := range ts.start(im, wanted) {
 		select {
@@ -46,15 +46,15 @@ func (ts *truncations) await(ctx context.Context, im *metadata.Image, wanted []m
 	}
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	maps.DeleteFunc(ts.mu.jobs, func(t mirror.Truncation, _ *truncation) bool { return results[t].Err != nil })
+	maps.DeleteFunc(ts.mu.jobs, func(t mirror.ArchiveTruncation, _ *truncation) bool { return results[t].Err != nil })
 	return nil
 }
 
 // start returns a job for each truncation. It forgets the jobs whose archive has changed.
-func (ts *truncations) start(im *metadata.Image, wanted []mirror.Truncation) (jobs []*truncation) {
+func (ts *truncations) start(im *metadata.Image, wanted []mirror.ArchiveTruncation) (jobs []*truncation) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	maps.DeleteFunc(ts.mu.jobs, func(t mirror.Truncation, _ *truncation) bool {
+	maps.DeleteFunc(ts.mu.jobs, func(t mirror.ArchiveTruncation, _ *truncation) bool {
 		return t.Archive != metadata.ArchivesOf(im).Pointer(t.Topic, t.Partition)
 	})
 	for _, t := range wanted {

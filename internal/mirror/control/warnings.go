@@ -25,7 +25,7 @@ import (
 // passed all checks.
 
 func warningf(format string, args ...any) kctlmsg.MirrorNote {
-	return kctlmsg.MirrorNote{Kind: kctlmsg.NoteWarning, Text: fmt.Sprintf(format, args...)}
+	return kctlmsg.MirrorNote{Kind: kctlmsg.MirrorNoteWarning, Text: fmt.Sprintf(format, args...)}
 }
 
 // previewWarnings returns the warnings about a new mirror.
@@ -44,7 +44,7 @@ func (s *Service) previewWarnings(ctx context.Context, source *source, m *metada
 		return append(notes, warningf("the source's broker settings, such as offsets.retention.minutes, were not "+
 			"compared with this cluster's: %v", err))
 	}
-	return append(notes, mirror.RiskyBrokerSettings(settings, s.o.Cluster.View().Layers())...)
+	return append(notes, mirror.RiskyBrokerSettings(settings, s.o.Cluster.ControllerView().ConfigLayers())...)
 }
 
 // filterWarnings warns if the mirror leaves out the source's schemas, and of each pattern among the
@@ -55,7 +55,7 @@ func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadat
 ) []kctlmsg.MirrorNote {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	notes := mirror.Observed{View: s.o.Cluster.View(), Others: found.others}.SchemaNotes()
+	notes := mirror.ObservedResources{View: s.o.Cluster.ControllerView(), Others: found.others}.SchemaNotes()
 	for _, kind := range []struct {
 		setting, what string
 		names         func(context.Context) ([]string, error)

@@ -18,8 +18,8 @@ import (
 // be delayed by two intervals, which is 20 seconds by default.
 func (s *source) releaseCompaction(ctx context.Context) {
 	work := taskhealth.Task{
-		Kind: taskhealth.Mirrors, Name: "mirror " + s.name + ", while reading the source's compaction settings",
-		Owner: taskhealth.Until(ctx), Grace: taskhealth.FailoverGrace,
+		Kind: taskhealth.KindMirrors, Name: "mirror " + s.name + ", while reading the source's compaction settings",
+		Owner: taskhealth.OwnerFromContext(ctx), Grace: taskhealth.FailoverGrace,
 	}
 	for held := s.heldCompactions(); timeutil.Sleep(ctx.Done(), s.settings.Refresh); held = s.heldCompactions() {
 		cleanup, err := readCleanup(ctx, s.endsClient, slices.Collect(maps.Keys(held)))
@@ -35,15 +35,15 @@ func (s *source) releaseCompaction(ctx context.Context) {
 }
 
 // heldCompactions returns, by topic, the replicas with records that they may not compact yet.
-func (s *source) heldCompactions() map[string][]replica.HeldCompaction {
+func (s *source) heldCompactions() map[string][]replica.CompactionHold {
 	s.mu.Lock()
 	topics := slices.Collect(maps.Values(s.mu.topics))
 	s.mu.Unlock()
-	held := map[string][]replica.HeldCompaction{}
+	held := map[string][]replica.CompactionHold{}
 	for _, t := range topics {
 		v := t.view.Load()
 		for _, p := range s.set.compactedReplicas(v.local) {
-			if h, ok := replica.AsIngester(p).HeldCompaction(); ok && v.fetches {
+			if h, ok := replica.AsIngester(p).CompactionHold(); ok && v.fetches {
 				held[v.local.Name] = append(held[v.local.Name], h)
 			}
 		}

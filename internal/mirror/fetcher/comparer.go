@@ -79,7 +79,7 @@ func (c *comparer) advance(ctx context.Context, p *partition) {
 		done, err := c.step(ctx, comparison, log, source)
 		p.noteComparisonError(err)
 		if err != nil {
-			if !errors.Is(err, mirror.ErrNothingYet) {
+			if !errors.Is(err, mirror.ErrNotReadableYet) {
 				c.client.ForceMetadataRefresh() // the broker may have another address now
 			}
 			c.begun[p] = struct{}{}
@@ -106,7 +106,7 @@ func (c *comparer) due(ctx context.Context, p *partition, log *localLog) (check,
 		return nil, nil
 	}
 	var next check
-	cutover := p.topic.view.Load().mirrored.State == metadata.MirrorStopping
+	cutover := p.topic.view.Load().mirrored.State == metadata.MirrorStateStopping
 	if holes := p.mu.follower.HoleCheck(log.state); holes != nil {
 		next = holes
 	} else if p.mu.follower.InComparisonBackoff(time.Now(), cutover) {
@@ -123,7 +123,7 @@ func (c *comparer) due(ctx context.Context, p *partition, log *localLog) (check,
 
 func (c *comparer) step(ctx context.Context, comparison check, log *localLog, source *sourceLog,
 ) (done bool, err error) {
-	reserved, err := c.source.set.o.Memory.Wait(ctx, int(source.maxBytes))
+	reserved, err := c.source.set.o.Memory.Reserve(ctx, int(source.maxBytes))
 	if err != nil {
 		return false, err
 	}
@@ -136,7 +136,7 @@ func (c *comparer) finish(ctx context.Context, p *partition, done check, log *lo
 	switch done := done.(type) {
 	case *mirror.KeyComparison:
 		p.assessDeletion(ctx, time.Now(), log.state)
-		p.withFollower(func(f *mirror.Follower) { failure = f.FinishComparison(done, p.assessedPolicyLocked(), log.state) })
+		p.withFollower(func(f *mirror.Follower) { failure = f.FinishKeyComparison(done, p.assessedPolicyLocked(), log.state) })
 	case *mirror.HoleCheck:
 		if done.NoHoles {
 			_ = log.ingester.MarkRepaired() // without the mark, the next leader only searches again
@@ -145,7 +145,7 @@ func (c *comparer) finish(ctx context.Context, p *partition, done check, log *lo
 		failure = done.Failure
 	}
 	if failure != nil {
-		failure.NoteSourceHole(log, source)
+		failure.AddSourceHoleWarning(log, source)
 		p.fail(failure)
 	}
 	c.source.recorder.notify(p)
@@ -156,7 +156,7 @@ func (c *comparer) finish(ctx context.Context, p *partition, done check, log *lo
 func (p *partition) awaitsComparison(log mirror.LogState) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.failure == nil && (p.mu.follower.KeysUnchecked() || p.mu.follower.HolesUnverified(log))
+	return p.mu.failure == nil && (p.mu.follower.NeedsKeyComparison() || p.mu.follower.NeedsHoleCheck(log))
 }
 
 // noteComparisonError counts the consecutive failed steps, so that the status shows a persistent
@@ -164,7 +164,7 @@ func (p *partition) awaitsComparison(log mirror.LogState) bool {
 func (p *partition) noteComparisonError(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err == nil || errors.Is(err, mirror.ErrNothingYet) {
+	if err == nil || errors.Is(err, mirror.ErrNotReadableYet) {
 		p.mu.failedSteps = 0
 		return
 	}

@@ -23,7 +23,7 @@ func compact(p *mirrortest.Partition, offsets ...int64) {
 // stallComparison gives t-0 a stale key risk, and makes its key comparison fail until undo is
 // called.
 func (r fixture) stallComparison() (undo func()) {
-	undo = mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	undo = mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		if resp.SessionID == 0 { // only the comparison fetches without a session
 			resp.Topics[0].Partitions[0].ErrorCode = kerr.KafkaStorageError.Code
 		}
@@ -45,8 +45,8 @@ func TestKeyComparisonFindsBrokerAtNewAddress(t *testing.T) {
 func TestStaleKeyRiskSurvivesPauseAndIsClearedByComparison(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	undo := r.stallComparison()
-	for _, change := range []func(mirror.Target) (mirror.Action, error){mirror.Target.Pause, mirror.Target.Resume} {
-		a, err := change(r.Target())
+	for _, change := range []func(mirror.TopicSelection) (mirror.Action, error){mirror.TopicSelection.Pause, mirror.TopicSelection.Resume} {
+		a, err := change(r.TopicSelection())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func TestTrimPastUncopiedRecordsOfATopicThatOnlyTheSourceCompacts(t *testing.T) 
 func TestRecordsHeldBackBySourceAreNotTreatedAsGap(t *testing.T) {
 	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
 	probes := 0
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		if resp.SessionID == 0 {
 			probes++
 		}
@@ -97,16 +97,16 @@ func TestRecordsHeldBackBySourceAreNotTreatedAsGap(t *testing.T) {
 
 func TestSlowTieredReadAtSourceIsNotTreatedAsGap(t *testing.T) {
 	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		for _, topic := range resp.Topics {
 			topic.Partitions[0].RecordBatches = nil
 		}
 	})
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) {
 		resp.Topics[0].Partitions[0].Offset = 4 // the first offset on the source's disk
 	})
 	asked := func() (n int) { // a report on the progress may ask for other offsets
-		for _, req := range mirrortest.Requests[*kmsg.ListOffsetsRequest](r.source) {
+		for _, req := range mirrortest.ServedRequests[*kmsg.ListOffsetsRequest](r.source) {
 			if req.Topics[0].Partitions[0].Timestamp == -4 {
 				n++
 			}
@@ -121,7 +121,7 @@ func TestSlowTieredReadAtSourceIsNotTreatedAsGap(t *testing.T) {
 
 func TestEmptyResponsesOfOverloadedSourceAreNotTreatedAsGap(t *testing.T) {
 	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
-	undo := mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	undo := mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		for _, topic := range resp.Topics {
 			topic.Partitions[0].RecordBatches = nil
 		}
@@ -147,5 +147,5 @@ func TestRecordThatAppearsAtAFilledOffsetFailsThePartition(t *testing.T) {
 	})
 	r.AwaitCopied("t", 0, 4)
 	r.edit(func(p *mirrortest.Partition) { p.Batches = all })
-	testkit.Eventually(t, "the failure", func() bool { return r.StoredPartition("t", 0).Cause == metadata.MirrorDiverged })
+	testkit.Eventually(t, "the failure", func() bool { return r.StoredPartition("t", 0).Cause == metadata.MirrorFailureDiverged })
 }

@@ -91,7 +91,7 @@ func TestBatchesArriveUnchangedFromEachLeader(t *testing.T) {
 		var want []byte
 		r.source.WithPartition("wide", index, func(p *mirrortest.Partition) {
 			p.Write("x")
-			p.Elect(p.Leader)
+			p.ElectLeader(p.Leader)
 			p.Write(strings.Repeat("y", 1+index))
 			want = p.Batches[1]
 		})
@@ -129,16 +129,16 @@ func TestEvictedFetchSessionIsReplaced(t *testing.T) {
 
 func TestSourceWithoutTopicIDsIsFetchedByName(t *testing.T) {
 	r := newFixture(t, nil, func(st *mirrortest.State) { st.Topics["t"].ID = uuid.UUID{} })
-	if first := mirrortest.Requests[*kmsg.FetchRequest](r.source)[0]; first.Topics[0].Topic != "t" {
+	if first := mirrortest.ServedRequests[*kmsg.FetchRequest](r.source)[0]; first.Topics[0].Topic != "t" {
 		t.Errorf("the first fetch was %+v", first)
 	}
 }
 
 func TestFetcherFollowsLeaderElectionsAtSource(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	r.edit(func(p *mirrortest.Partition) { p.Elect(-1) })
+	r.edit(func(p *mirrortest.Partition) { p.ElectLeader(-1) })
 	r.awaitProblem("no leader")
-	r.edit(func(p *mirrortest.Partition) { p.Elect(1); p.Write("d") })
+	r.edit(func(p *mirrortest.Partition) { p.ElectLeader(1); p.Write("d") })
 	r.AwaitCopied("t", 0, 4)
 	r.edit(func(p *mirrortest.Partition) { p.Epoch = 5000; p.Write("e") }) // above the local epoch
 	r.AwaitCopied("t", 0, 5)
@@ -149,12 +149,12 @@ func TestFetcherFollowsLeaderElectionsAtSource(t *testing.T) {
 
 func TestFetcherLeavesDeposedLeaderThatStillResponds(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	mirrortest.Intercept(r.source, func(broker int32, resp *kmsg.FetchResponse) {
+	mirrortest.InterceptResponses(r.source, func(broker int32, resp *kmsg.FetchResponse) {
 		if broker == 0 {
 			resp.Topics = nil
 		}
 	})
-	r.edit(func(p *mirrortest.Partition) { p.Elect(1); p.Write("d") })
+	r.edit(func(p *mirrortest.Partition) { p.ElectLeader(1); p.Write("d") })
 	r.AwaitCopied("t", 0, 4)
 }
 
@@ -180,14 +180,14 @@ func TestCorruptBatchIsFetchedAgain(t *testing.T) {
 
 func TestUncleanElectionFailsThePartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	r.edit(func(p *mirrortest.Partition) { p.Truncate(2); p.Elect(1); p.Write("x", "y") })
-	r.wantFailure(metadata.MirrorDiverged, 2, false)
+	r.edit(func(p *mirrortest.Partition) { p.Truncate(2); p.ElectLeader(1); p.Write("x", "y") })
+	r.wantFailure(metadata.MirrorFailureDiverged, 2, false)
 }
 
 func TestSourceLogShorterThanLocalLogFailsPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.edit(func(p *mirrortest.Partition) { p.Truncate(1) })
-	r.wantFailure(metadata.MirrorDiverged, 1, false)
+	r.wantFailure(metadata.MirrorFailureDiverged, 1, false)
 }
 
 func TestRecordsReplacedDuringAnOutageFailThePartition(t *testing.T) {
@@ -195,7 +195,7 @@ func TestRecordsReplacedDuringAnOutageFailThePartition(t *testing.T) {
 	r.beginOutage()
 	r.edit(func(p *mirrortest.Partition) { p.Truncate(2); p.Write("x", "y") }) // in the same epoch
 	r.source.SetDown(false)
-	r.wantFailure(metadata.MirrorDiverged, 0, true)
+	r.wantFailure(metadata.MirrorFailureDiverged, 0, true)
 }
 
 func TestMirroringResumesAfterSourceOutage(t *testing.T) {
@@ -237,8 +237,8 @@ func TestCompactedTailOfSourceIsCoveredByFiller(t *testing.T) {
 
 func TestThrottledResponsesDoNotResetTimeLag(t *testing.T) {
 	r := newFixture(t, nil, nil)
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) { resp.Topics = nil }) // nor do these
-	undo := mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) { resp.Topics = nil }) // nor do these
+	undo := mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		resp.ThrottleMillis, resp.Topics = 1, nil
 	})
 	r.source.Write("t", 0, "d")
@@ -254,7 +254,7 @@ func TestThrottledResponsesDoNotResetTimeLag(t *testing.T) {
 
 func TestRateLimitBoundsTheSizeOfFetches(t *testing.T) {
 	r := newFixture(t, map[string]string{"mirror.replication.throttled.rate": "40000"}, nil)
-	for _, req := range mirrortest.Requests[*kmsg.FetchRequest](r.source) {
+	for _, req := range mirrortest.ServedRequests[*kmsg.FetchRequest](r.source) {
 		if req.MaxBytes != 10000 {
 			t.Fatalf("a fetch asks for %d bytes, want a quarter of the rate", req.MaxBytes)
 		}
@@ -288,13 +288,13 @@ func TestNothingIsCopiedFromAnotherCluster(t *testing.T) {
 func TestRecreatedSourceTopicFailsPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	r.source.WithState(func(st *mirrortest.State) { st.AddTopic("t", 1).Partitions[0].Write("w", "x", "y", "z") })
-	r.wantFailure(metadata.MirrorTopicGone, 0, true)
+	r.wantFailure(metadata.MirrorFailureTopicGone, 0, true)
 }
 
 func TestStaleMetadataWithoutTopicDoesNotFailPartition(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	stale := 2 // the first takes the partition from its session, the second begins the grace period
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 		if len(resp.Topics) == 1 && stale > 0 {
 			stale--
 			resp.Topics[0].ErrorCode, resp.Topics[0].Partitions = kerr.UnknownTopicOrPartition.Code, nil
@@ -308,7 +308,7 @@ func TestStaleMetadataWithoutTopicDoesNotFailPartition(t *testing.T) {
 func TestPausedTopicLeavesTheFetchSession(t *testing.T) {
 	r := newFixture(t, nil, secondTopic)
 	r.AwaitCopied("u", 0, 0)
-	target := r.Target()
+	target := r.TopicSelection()
 	target.Topics, target.WholeMirror = target.Topics[:1], false
 	pause, err := target.Pause()
 	if err != nil {
@@ -316,7 +316,7 @@ func TestPausedTopicLeavesTheFetchSession(t *testing.T) {
 	}
 	r.Propose(pause.Change)
 	testkit.Eventually(t, "a fetch that drops t", func() bool {
-		return slices.ContainsFunc(mirrortest.Requests[*kmsg.FetchRequest](r.source), func(req *kmsg.FetchRequest) bool {
+		return slices.ContainsFunc(mirrortest.ServedRequests[*kmsg.FetchRequest](r.source), func(req *kmsg.FetchRequest) bool {
 			return len(req.ForgottenTopics) > 0 && req.ForgottenTopics[0].TopicID == target.Topics[0].SourceID
 		})
 	})
@@ -324,7 +324,7 @@ func TestPausedTopicLeavesTheFetchSession(t *testing.T) {
 	r.source.Write("u", 0, "x")
 	r.AwaitCopied("u", 0, 1)
 	r.wantEnd(3)
-	resume, err := r.Target().Resume()
+	resume, err := r.TopicSelection().Resume()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -363,7 +363,7 @@ func TestLagStaysAccurateUnderRateLimit(t *testing.T) {
 func TestLagStaysAccurateUnderSourceQuota(t *testing.T) {
 	r := newFixture(t, nil, nil)
 	var throttled atomic.Bool
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		resp.ThrottleMillis, resp.Topics = 600_000, nil
 		throttled.Store(true)
 	})
@@ -372,7 +372,7 @@ func TestLagStaysAccurateUnderSourceQuota(t *testing.T) {
 	// While that response is in transit, the fetcher expects it to report new records, and does
 	// not ask for the end offsets. One ListOffsets request may have begun before the fetch, but a
 	// second one shows that the response has arrived.
-	listings := func() int { return len(mirrortest.Requests[*kmsg.ListOffsetsRequest](r.source)) }
+	listings := func() int { return len(mirrortest.ServedRequests[*kmsg.ListOffsetsRequest](r.source)) }
 	before := listings()
 	testkit.Eventually(t, "the fetcher to notice the quota", func() bool {
 		r.Progress("t", 0)

@@ -34,7 +34,7 @@ func (p *partition) log() (*localLog, error) {
 	if s.Epoch != p.epoch {
 		return nil, errDeposed
 	}
-	ends, err := p.local.Ends(p.epoch)
+	ends, err := p.local.OffsetBounds(p.epoch)
 	if err != nil {
 		return nil, err
 	}
@@ -52,18 +52,18 @@ func (p *partition) log() (*localLog, error) {
 		Start: s.Start, End: s.End, HighWatermark: s.HighWatermark, LastEpoch: int32(s.LastEpoch),
 		Compacted: c.Compact, DeleteRetention: c.DeleteRetention, Retention: retention, Bytes: s.Bytes,
 		Stable: ends.Stable, StaleKeyRisk: mirror.StaleKeyRiskOf(p.storedState()), Fork: fork,
-		CompactedTo: mirror.CompactedTo(s.CompactedTo, adopted), Holes: ingester.Holes(), Corrupt: ingester.IsCorrupt(),
+		CompactedTo: mirror.CompactedTo(s.CompactedTo, adopted), Holes: ingester.DiscardedRange(), Corrupt: ingester.IsCorrupt(),
 	}}, nil
 }
 
 func (l *localLog) State() mirror.LogState     { return l.state }
 func (l *localLog) Last() (batch.Batch, error) { return l.ingester.LastBatch() }
-func (l *localLog) LastAppend() time.Time      { return l.ingester.LastAppend() }
+func (l *localLog) LastAppend() time.Time      { return l.ingester.LastAppendTime() }
 
 func (l *localLog) BatchAt(offset int64) (batch.Batch, error) { return l.ingester.BatchAt(offset) }
 
 func (l *localLog) EndOf(epoch int32) (found int32, end int64, err error) {
-	e, err := l.ingester.EndOf(metadata.LeaderEpoch(epoch))
+	e, err := l.ingester.EndOffsetForEpoch(metadata.LeaderEpoch(epoch))
 	return e.Epoch, e.End, err
 }
 
@@ -77,18 +77,18 @@ func (l *localLog) OpenTxns() (open []mirror.OpenTxn, err error) {
 	return open, err
 }
 
-// pageBytes is how much one read of a mirror.Page asks for.
+// pageBytes is how much one read of a mirror.LogPage asks for.
 const pageBytes = 1 << 20
 
-func (l *localLog) Read(from int64, committed bool) (mirror.Page, error) {
+func (l *localLog) Read(from int64, committed bool) (mirror.LogPage, error) {
 	res, err := l.local.Read(replica.ReadRequest{
 		From: from, MaxBytes: pageBytes, WholeFirst: true, ReadCommitted: committed, CurrentEpoch: -1, FetchedEpoch: -1,
 	})
 	if err != nil {
-		return mirror.Page{}, err
+		return mirror.LogPage{}, err
 	}
 	defer res.Slice.Release()
-	page := mirror.Page{Start: res.LogStart, HighWatermark: res.HighWatermark}
+	page := mirror.LogPage{Start: res.LogStart, HighWatermark: res.HighWatermark}
 	for _, t := range res.Aborted {
 		page.Aborted.Add(t.ProducerID, t.First)
 	}

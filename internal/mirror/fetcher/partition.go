@@ -121,7 +121,7 @@ func (p *partition) sourceID() uuid.UUID {
 	return p.mu.sourceID
 }
 
-func (p *partition) nextRequest(log *localLog) mirror.Request {
+func (p *partition) nextRequest(log *localLog) mirror.FollowerRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.follower.NextRequest(log.state)
@@ -140,22 +140,22 @@ func (p *partition) withFollower(f func(*mirror.Follower)) {
 // partition's session. This is done on demand and not after each response, so that a response costs
 // nothing for the idle partitions that it omits.
 func (p *partition) syncResponseTimeLocked() {
-	if s := p.session.Load(); s != nil && p.mu.follower.Verified() {
+	if s := p.session.Load(); s != nil && p.mu.follower.IsLogVerified() {
 		if at := s.respondedAt.Load(); at != nil {
-			p.mu.follower.NoteUnchanged(*at)
+			p.mu.follower.RecordEmptyFetch(*at)
 		}
 	}
 }
 
 // append writes the batches of a step to the local log, and counts them.
-func (p *partition) append(step mirror.Step, log *localLog) error {
-	if err := log.ingester.AppendIngested(p.epoch, step.Batches); err != nil {
+func (p *partition) append(step mirror.FollowerStep, log *localLog) error {
+	if err := log.ingester.Append(p.epoch, step.Batches); err != nil {
 		return err
 	}
 	var offsets int64
 	for rest := step.Batches; len(rest) > 0; {
 		var b batch.Batch
-		if b, rest, _ = batch.Next(rest); b.RecordCount() > 0 { // a step has only complete batches
+		if b, rest, _ = batch.SplitFirst(rest); b.RecordCount() > 0 { // a step has only complete batches
 			offsets += b.NextOffset() - b.BaseOffset()
 		}
 	}
@@ -176,7 +176,7 @@ func (p *partition) append(step mirror.Step, log *localLog) error {
 func (p *partition) backOff(now time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.follower.Recheck()
+	p.mu.follower.ScheduleDivergenceCheck()
 	p.mu.retryAt = now.Add(timeutil.Backoff{First: minBackoff, Max: maxBackoff}.Delay(p.mu.attempts))
 	p.mu.attempts, p.mu.problem = p.mu.attempts+1, err
 	p.reportOutcome(err)
@@ -184,13 +184,13 @@ func (p *partition) backOff(now time.Time, err error) {
 
 func (p *partition) reportOutcome(err error) {
 	p.source.set.o.Failures.Report(taskhealth.Task{
-		Kind: taskhealth.Mirrors, Topic: p.key.topic, Partition: p.key.index, Owner: p, Grace: taskhealth.FailoverGrace,
+		Kind: taskhealth.KindMirrors, Topic: p.key.topic, Partition: p.key.index, Owner: p, Grace: taskhealth.FailoverGrace,
 	}, err)
 }
 
-// Ended implements taskhealth.Owner. It reports whether this partition object is no longer in use, so
+// MirroringEnded implements taskhealth.Owner. It reports whether this partition object is no longer in use, so
 // that its last error no longer matters.
-func (p *partition) Ended() bool { return p.ended.Load() || p.source.stopped.Load() }
+func (p *partition) MirroringEnded() bool { return p.ended.Load() || p.source.stopped.Load() }
 
 // persistentError returns the last error if attemptsBeforeReport attempts in a row have failed, and
 // else nil.
@@ -213,7 +213,7 @@ func (p *partition) retryAt() time.Time {
 func (p *partition) resetBackoff() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.mu.follower.Verified() {
+	if p.mu.follower.IsLogVerified() {
 		p.mu.attempts, p.mu.problem = 0, nil
 		p.reportOutcome(nil)
 	}
@@ -223,7 +223,7 @@ func (p *partition) resetBackoff() {
 // calls it must drop the partition; otherwise fetching continues until the failure is stored.
 func (p *partition) fail(f *mirror.Failure) {
 	p.mu.Lock()
-	p.mu.follower.Recheck()
+	p.mu.follower.ScheduleDivergenceCheck()
 	p.mu.failure = f
 	p.mu.Unlock()
 	p.reportOutcome(nil) // the partition is no longer retried; its state shows the failure
@@ -237,7 +237,7 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 	defer p.mu.Unlock()
 	p.syncResponseTimeLocked()
 	out := p.mu.follower.Progress(now, log)
-	if p.mu.follower.OldestUnchecked(log) { // there is no other notification of a deletion by retention
+	if p.mu.follower.NeedsOldestRecordsCheck(log) { // there is no other notification of a deletion by retention
 		p.source.recorder.notify(p)
 	}
 	p.mu.meter.FillRates(now, &out)
@@ -253,7 +253,7 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 	case p.mu.attempts >= attemptsBeforeReport:
 		out.Problem = p.mu.problem.Error()
 	case out.MissingOldest > 0:
-		out.Problem = mirror.ExplainMissingOldest(out, p.source.name)
+		out.Problem = mirror.ExplainMissingOldestRecords(out, p.source.name)
 	case p.onlyEmptyFetches.Load():
 		out.Problem = "the source returns empty fetch responses; either it is overloaded, or compaction has removed " +
 			"all of the partition's records. In the latter case, write a tombstone to the source partition so that " +

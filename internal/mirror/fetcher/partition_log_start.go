@@ -40,7 +40,7 @@ type deletion struct {
 func (p *partition) assessDeletion(ctx context.Context, now time.Time, log mirror.LogState) {
 	source, differs := mirror.SourceRetention(p.topic.view.Load().mirrored, log.Retention)
 	p.mu.Lock()
-	old, sourceStart := p.mu.assessed, max(p.mu.follower.SourceStart(), p.storedState().PendingStart)
+	old, sourceStart := p.mu.assessed, max(p.mu.follower.SourceLogStart(), p.storedState().PendingStart)
 	applies := p.logStartPolicy().AppliesTo(log)
 	p.mu.Unlock()
 	a := trimAssessment{of: deletion{log.Start, sourceStart, log.Retention, source}, at: now}
@@ -59,8 +59,8 @@ func (p *partition) assessDeletion(ctx context.Context, now time.Time, log mirro
 		}
 		return at.Offset
 	}
-	a.unexpired = log.Retention.Unexpired(now, log, sourceStart, firstSince)
-	a.ignored = differs && source.Unexpired(now, log, sourceStart, firstSince) == 0
+	a.unexpired = log.Retention.CountUnexpired(now, log, sourceStart, firstSince)
+	a.ignored = differs && source.CountUnexpired(now, log, sourceStart, firstSince) == 0
 	p.mu.Lock()
 	p.mu.assessed = a
 	p.mu.Unlock()
@@ -71,7 +71,7 @@ func (p *partition) assessDeletion(ctx context.Context, now time.Time, log mirro
 func (p *partition) deleteDelay() (now time.Time, delay time.Duration) {
 	o := &p.source.set.o
 	if !p.topic.view.Load().mirrored.ApplyDeletions {
-		delay = config.MirrorOf(o.Replicas.Layers(o.Replicas.Image(), "")).DeleteDelay
+		delay = config.ResolveMirror(o.Replicas.ConfigLayers(o.Replicas.Image(), "")).DeleteDelay
 	}
 	return o.Wall(), delay
 }
@@ -93,7 +93,7 @@ func (p *partition) logStartPolicy() mirror.LogStartPolicy {
 func (p *partition) assessedPolicyLocked() mirror.LogStartPolicy {
 	rules, a := p.logStartPolicy(), p.mu.assessed
 	if len(p.topic.view.Load().mirrored.Adopted.Declined) > 0 {
-		rules.Follows = rules.Follows && !a.ignored && a.of.sourceStart >= p.mu.follower.SourceStart()
+		rules.Follows = rules.Follows && !a.ignored && a.of.sourceStart >= p.mu.follower.SourceLogStart()
 	}
 	return rules
 }

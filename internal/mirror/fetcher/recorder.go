@@ -44,7 +44,7 @@ func (r *recorder) run(ctx context.Context) {
 	var recheckAt time.Time
 	for ctx.Err() == nil {
 		now, parts := time.Now(), r.inbox.take()
-		var reports []metadata.MirrorReport
+		var reports []metadata.MirrorPartitionReport
 		if !now.Before(recheckAt) {
 			for p := range parts {
 				r.unsettled[p] = struct{}{}
@@ -72,7 +72,7 @@ func (r *recorder) run(ctx context.Context) {
 // reconcile moves a partition's log start if that is due. It returns the state that the metadata
 // should have for the partition, and whether the stored state differs from it.
 func (r *recorder) reconcile(ctx context.Context, now time.Time, p *partition,
-) (report metadata.MirrorReport, differs bool) {
+) (report metadata.MirrorPartitionReport, differs bool) {
 	if p.ended.Load() || !p.fetches {
 		delete(r.unsettled, p)
 		return report, false
@@ -86,25 +86,25 @@ func (r *recorder) reconcile(ctx context.Context, now time.Time, p *partition,
 	p.assessDeletion(ctx, now, log)
 	p.mu.Lock()
 	rules := p.assessedPolicyLocked()
-	if p.mu.follower.OldestUnchecked(log) {
+	if p.mu.follower.NeedsOldestRecordsCheck(log) {
 		p.moved.Store(true) // the router hands it back to a session, which begins with a check
 		p.notifySession()
 	}
-	pending := mirror.PendingStart{Offset: has.PendingStart, Since: time.UnixMilli(has.PendingSinceMillis)}
+	pending := mirror.PendingLogStart{Offset: has.PendingStart, Since: time.UnixMilli(has.PendingSinceMillis)}
 	now, rules.Delay = p.deleteDelay()
-	rules.Delay = mirror.EffectiveDelay(now, rules.Delay, p.source.set.o.Cutoff)
+	rules.Delay = mirror.EffectiveDeleteDelay(now, rules.Delay, p.source.set.o.Cutoff)
 	to, pending := p.mu.follower.NextLogStart(now, rules, pending, log)
 	want := stateToStore(p.key.index, pending, p.mu.missed, p.mu.failure)
 	risk := p.mu.follower.StaleKeyRisk(rules, log)
 	want = risk.StoreIn(want)
 	waits := p.mu.follower.HasPendingTrim(rules, log)
-	unverified := p.mu.follower.HolesUnverified(log)
+	unverified := p.mu.follower.NeedsHoleCheck(log)
 	p.mu.Unlock()
 	if risk.Unchecked || unverified {
 		r.source.comparer.inbox.put(p)
 	}
 	if to > log.Start {
-		if err := local.ingester.AdvanceStart(to); err != nil {
+		if err := local.ingester.AdvanceLogStart(to); err != nil {
 			r.source.logger.Debug("log start not moved", "topic", p.key.topic, "partition", p.key.index, "err", err)
 		}
 	}
@@ -113,11 +113,11 @@ func (r *recorder) reconcile(ctx context.Context, now time.Time, p *partition,
 	} else {
 		delete(r.unsettled, p)
 	}
-	return metadata.MirrorReport{TopicID: p.local.TopicID(), LeaderEpoch: p.epoch, MirrorPartition: want}, want != has
+	return metadata.MirrorPartitionReport{TopicID: p.local.TopicID(), LeaderEpoch: p.epoch, MirrorPartition: want}, want != has
 }
 
 // stateToStore builds the state of a partition in the form that the metadata stores.
-func stateToStore(index int32, pending mirror.PendingStart, missed int64, f *mirror.Failure) metadata.MirrorPartition {
+func stateToStore(index int32, pending mirror.PendingLogStart, missed int64, f *mirror.Failure) metadata.MirrorPartition {
 	record := metadata.MirrorPartition{Partition: index, Missed: missed}
 	if pending.Offset > 0 {
 		record.PendingStart, record.PendingSinceMillis = pending.Offset, pending.Since.UnixMilli()
@@ -125,10 +125,10 @@ func stateToStore(index int32, pending mirror.PendingStart, missed int64, f *mir
 	return f.StoreIn(record)
 }
 
-func (r *recorder) propose(ctx context.Context, reports []metadata.MirrorReport) {
+func (r *recorder) propose(ctx context.Context, reports []metadata.MirrorPartitionReport) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	slices.SortFunc(reports, func(a, b metadata.MirrorReport) int { return int(a.Partition - b.Partition) })
+	slices.SortFunc(reports, func(a, b metadata.MirrorPartitionReport) int { return int(a.Partition - b.Partition) })
 	for some := range slices.Chunk(reports, maxReports) {
 		if err := r.source.set.o.Propose(ctx, metadata.ReportMirror{Name: r.source.name, Reports: some}); err != nil {
 			r.source.logger.Debug("failed to save the mirroring state of partitions in the cluster metadata", "err", err)

@@ -142,7 +142,7 @@ func (r *router) retryOrFail(now time.Time, p *partition, err error) {
 		r.waiting[p] = now
 	case now.Sub(since) >= r.source.staleMetadataGrace():
 		delete(r.waiting, p)
-		p.fail(&mirror.Failure{Reason: mirror.SourceDeleted, FromScratch: true, Text: err.Error()})
+		p.fail(&mirror.Failure{Reason: mirror.FailureSourceDeleted, FromScratch: true, Text: err.Error()})
 		return
 	}
 	p.backOff(now, err)

@@ -66,8 +66,8 @@ type session struct {
 type entry struct {
 	*partition
 	id           uuid.UUID
-	request      mirror.Request // the last request that was sent for the partition
-	listed       bool           // the source's fetch session has the partition, with this request
+	request      mirror.FollowerRequest // the last request that was sent for the partition
+	listed       bool                   // the source's fetch session has the partition, with this request
 	blockedSince time.Time
 	cleanupAt    time.Time // when the source was last asked for the topic's cleanup settings
 	seenStart    int64     // the source's log start when the recorder was last notified
@@ -216,7 +216,7 @@ func (s *session) planNextFetch(now time.Time) (changed []*entry) {
 
 // applyStep does what the follower has decided: it appends the batches, and fails the partition or
 // hands it back if need be. It returns false if the partition has left the session.
-func (s *session) applyStep(ctx context.Context, e *entry, step mirror.Step, log *localLog) bool {
+func (s *session) applyStep(ctx context.Context, e *entry, step mirror.FollowerStep, log *localLog) bool {
 	s.todo[e] = struct{}{}
 	var err error
 	if step.OpenTxns != nil {
@@ -228,7 +228,7 @@ func (s *session) applyStep(ctx context.Context, e *entry, step mirror.Step, log
 	switch {
 	case step.Failure != nil:
 		s.remove(e)
-		step.Failure.NoteSourceHole(log, s.sourceLog(ctx, e))
+		step.Failure.AddSourceHoleWarning(log, s.sourceLog(ctx, e))
 		e.fail(step.Failure)
 	case err != nil:
 		s.returnToRouter(e, err)

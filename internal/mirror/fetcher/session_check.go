@@ -21,7 +21,7 @@ const earliest, latest = -2, -1
 // checkResult collects the responses to one partition's check: the end of its leader epoch, the log
 // start and the high watermark.
 type checkResult struct {
-	mirror.CheckResponse
+	mirror.DivergenceCheckResponse
 	missing int // how many responses have not arrived
 	err     error
 }
@@ -84,8 +84,8 @@ func (s *session) applyCheckResult(ctx context.Context, e *entry, a *checkResult
 	if !ok {
 		return
 	}
-	var step mirror.Step
-	e.withFollower(func(f *mirror.Follower) { step = f.HandleCheck(time.Now(), a.CheckResponse, log) })
+	var step mirror.FollowerStep
+	e.withFollower(func(f *mirror.Follower) { step = f.HandleDivergenceCheck(time.Now(), a.DivergenceCheckResponse, log) })
 	if s.applyStep(ctx, e, step, log) {
 		s.source.recorder.notify(e.partition)
 	}

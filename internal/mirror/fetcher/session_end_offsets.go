@@ -66,7 +66,7 @@ func (s *session) listEndOffsets(ctx context.Context) {
 	for _, e := range due {
 		a := as[e.key]
 		if log, err := e.log(); err == nil && a.err == nil && a.missing == 0 {
-			e.withFollower(func(f *mirror.Follower) { f.NoteEndOffset(sentAt, a.End, log.state) })
+			e.withFollower(func(f *mirror.Follower) { f.RecordSourceEndOffset(sentAt, a.End, log.state) })
 		}
 	}
 }

@@ -77,7 +77,7 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 	defer reserved.Release()
 	if req.MaxBytes > smallFetchBytes {
 		var err error
-		if reserved, err = set.o.Memory.Wait(ctx, int(req.MaxBytes)); err != nil {
+		if reserved, err = set.o.Memory.Reserve(ctx, int(req.MaxBytes)); err != nil {
 			return err
 		}
 	} else if req.SessionEpoch > 0 || req.SessionID == 0 && len(changed) == 0 {
@@ -92,7 +92,7 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 	}
 	if req.MaxBytes <= smallFetchBytes || size > int(req.MaxBytes) {
 		reserved.Release()
-		reserved = set.o.Memory.Force(size)
+		reserved = set.o.Memory.ForceReserve(size)
 	}
 	s.remote.advance(resp.SessionID)
 	s.remote.behind, s.remote.throttled = size >= smallFetchBytes/2, resp.ThrottleMillis > 0
@@ -168,7 +168,7 @@ func fetchRequest(entries []*entry, maxBytes int32) *kmsg.FetchRequest {
 func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponse, int, error) {
 	var sent kmsg.Request = req
 	if s.sessionKey.byName {
-		sent = sourcecluster.FetchByName{FetchRequest: req}
+		sent = sourcecluster.FetchWithTopicNames{FetchRequest: req}
 	}
 	raw, err := s.broker().Request(ctx, sent)
 	resp, _ := raw.(*kmsg.FetchResponse)
@@ -211,13 +211,13 @@ func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchRespo
 // eachFetched calls do for the partitions of a response that the session still has.
 func (s *session) eachFetched(resp *kmsg.FetchResponse, do func(*entry, *kmsg.FetchResponseTopicPartition)) {
 	for _, t := range resp.Topics {
-		if resp.Version > sourcecluster.LastNamedFetch {
+		if resp.Version > sourcecluster.MaxFetchVersionWithTopicNames {
 			t.Topic = s.names[t.TopicID]
 		}
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			e := s.entries[key{t.Topic, p.Partition}]
-			if e != nil && e.listed && (resp.Version <= sourcecluster.LastNamedFetch || e.id == t.TopicID) {
+			if e != nil && e.listed && (resp.Version <= sourcecluster.MaxFetchVersionWithTopicNames || e.id == t.TopicID) {
 				do(e, p)
 			}
 		}
@@ -245,7 +245,7 @@ func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.
 		return
 	}
 	now := time.Now()
-	var step mirror.Step
+	var step mirror.FollowerStep
 	var behind bool
 	e.withFollower(func(f *mirror.Follower) { step, behind = f.HandleFetch(now, r, log), f.Behind(log.state) })
 	if r.OutOfRange { // back off, in case the source keeps rejecting the offset
@@ -295,7 +295,7 @@ func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		reserved := s.source.set.o.Memory.Force(size)
+		reserved := s.source.set.o.Memory.ForceReserve(size)
 		err = s.handleFetchResponse(ctx, resp, conclusive)
 		reserved.Release()
 		if err != nil {

@@ -43,7 +43,7 @@ type Options struct {
 	Subscribe func() replica.Subscription
 	Propose   func(context.Context, metadata.Command) error
 	Wall      func() time.Time
-	Cutoff    func(time.Duration) time.Time // see mirror.EffectiveDelay
+	Cutoff    func(time.Duration) time.Time // see mirror.EffectiveDeleteDelay
 	Memory    *memory.Pool
 	Logger    *slog.Logger
 	Failures  *taskhealth.Tracker
@@ -98,7 +98,7 @@ func (s *Set) Run(ctx context.Context) error {
 // applyImage keeps one running source for each mirror that has servedTopics on this broker. It
 // restarts the source of a mirror whose settings have changed.
 func (s *Set) applyImage(ctx context.Context, im *metadata.Image) {
-	s.settings = config.MirrorOf(s.o.Replicas.Layers(im, ""))
+	s.settings = config.ResolveMirror(s.o.Replicas.ConfigLayers(im, ""))
 	s.throttle.SetRate(float64(s.settings.ThrottledRate))
 	s.rate.Store(s.settings.ThrottledRate)
 	mirrors := metadata.MirrorsOf(im)
@@ -137,8 +137,8 @@ func (s *Set) stop(name string) {
 func (s *Set) servedTopics(im *metadata.Image, m *metadata.Mirror) (topics []topicView) {
 	for mt := range m.Topics() {
 		t, ok := im.TopicByID(mt.ID)
-		if ok && !mt.State.Ended() && (slices.ContainsFunc(t.Partitions, s.leadsIngest) || s.compactedReplicas(t) != nil) {
-			fetches := m.State != metadata.MirrorPaused && mt.State.IsFetching()
+		if ok && !mt.State.MirroringEnded() && (slices.ContainsFunc(t.Partitions, s.leadsIngest) || s.compactedReplicas(t) != nil) {
+			fetches := m.State != metadata.MirrorStatePaused && mt.State.IsFetching()
 			topics = append(topics, topicView{local: t, mirrored: mt, fetches: fetches})
 		}
 	}

@@ -94,17 +94,17 @@ func (s *source) connect() error {
 		return err
 	}
 	s.filters, s.followsStart = filters, filters.FollowsLogStart()
-	plain, err := clientauth.Open(s.settings.Key, s.rawSettings)
+	plain, err := clientauth.DecryptSecrets(s.settings.Key, s.rawSettings)
 	if err != nil {
 		return err
 	}
-	opts, err := plain.BrokerOptions(s.settings.AWSHosts)
+	opts, err := plain.OptionsInsideBroker(s.settings.AWSHosts)
 	if err != nil {
 		return err
 	}
 	opts = append(opts, kgo.ClientID(kctlmsg.MirrorClientID), kgo.DisableClientMetrics(), kgo.RequestRetries(2),
 		kgo.RequestTimeoutOverhead(requestTimeout), kgo.BrokerMaxReadBytes(maxResponseBytes),
-		clientauth.WarnTo(func(text string) { s.logger.Warn(text) }))
+		clientauth.WithAWSProfileWarnings(func(text string) { s.logger.Warn(text) }))
 	for range s.settings.Fetchers {
 		c, err := kgo.NewClient(opts...)
 		if err != nil {
@@ -122,7 +122,7 @@ func (s *source) connect() error {
 func (s *source) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
 	s.set.o.Failures.Report(taskhealth.Task{
-		Kind: taskhealth.Mirrors, Name: "mirror " + s.name, Owner: taskhealth.Until(ctx),
+		Kind: taskhealth.KindMirrors, Name: "mirror " + s.name, Owner: taskhealth.OwnerFromContext(ctx),
 	}, s.connectErr)
 	if s.connectErr == nil {
 		s.running.Go(func() { s.router.run(ctx) })

@@ -26,10 +26,10 @@ func (s *session) sourceLog(ctx context.Context, e *entry) *sourceLog {
 	return &sourceLog{ctx: ctx, session: s, entry: *e, maxBytes: s.source.set.fetchBytes(false)}
 }
 
-func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
+func (l *sourceLog) Read(from int64, committed bool) (mirror.LogPage, error) {
 	s, e := l.session, &l.entry
 	if err := s.source.set.throttle.Wait(l.ctx, 0); err != nil {
-		return mirror.Page{}, err
+		return mirror.LogPage{}, err
 	}
 	e.request.From = from
 	req := fetchRequest([]*entry{e}, l.maxBytes)
@@ -38,18 +38,18 @@ func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
 	}
 	resp, size, conclusive, err := s.fetchSingle(l.ctx, e, req)
 	if err != nil {
-		return mirror.Page{}, err
+		return mirror.LogPage{}, err
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 { // as in a throttled response
-		return mirror.Page{}, mirror.ErrNothingYet
+		return mirror.LogPage{}, mirror.ErrNotReadableYet
 	}
 	p := &resp.Topics[0].Partitions[0]
 	if err = kerr.ErrorForCode(p.ErrorCode); errors.Is(err, kerr.OffsetOutOfRange) {
 		return l.trimmedPage()
 	} else if err != nil {
-		return mirror.Page{}, fmt.Errorf("failed to read offset %d from source broker %d: %w", from, s.sessionKey.broker, err)
+		return mirror.LogPage{}, fmt.Errorf("failed to read offset %d from source broker %d: %w", from, s.sessionKey.broker, err)
 	}
-	page := mirror.Page{Start: p.LogStartOffset, HighWatermark: p.HighWatermark, Records: p.RecordBatches}
+	page := mirror.LogPage{Start: p.LogStartOffset, HighWatermark: p.HighWatermark, Records: p.RecordBatches}
 	for _, t := range p.AbortedTransactions {
 		page.Aborted.Add(t.ProducerID, t.FirstOffset)
 	}
@@ -61,11 +61,11 @@ func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
 
 // trimmedPage returns a page that has only the source's log start offset, which an
 // OFFSET_OUT_OF_RANGE response does not include.
-func (l *sourceLog) trimmedPage() (mirror.Page, error) {
+func (l *sourceLog) trimmedPage() (mirror.LogPage, error) {
 	result := &checkResult{}
 	err := listOffsets(l.ctx, l.session.broker(), []*entry{&l.entry}, checkResults{l.entry.key: result},
 		func(key) int64 { return earliest }, func(a *checkResult, n int64) { a.Start = n })
-	return mirror.Page{Start: result.Start}, errors.Join(err, result.err)
+	return mirror.LogPage{Start: result.Start}, errors.Join(err, result.err)
 }
 
 func (l *sourceLog) OpenTxns() (open []mirror.OpenTxn) {
@@ -103,15 +103,15 @@ func (s *session) refreshCleanup(ctx context.Context, due []*entry) error {
 	return nil
 }
 
-func readCleanup(ctx context.Context, from kmsg.Requestor, topics []string) (map[string]mirror.SourceCleanup, error) {
-	read, err := sourcecluster.Settings(ctx, from, kmsg.ConfigResourceTypeTopic, topics, mirror.CleanupSettings()...)
-	cleanup := make(map[string]mirror.SourceCleanup, len(read))
+func readCleanup(ctx context.Context, from kmsg.Requestor, topics []string) (map[string]mirror.SourceCleanupConfig, error) {
+	read, err := sourcecluster.Settings(ctx, from, kmsg.ConfigResourceTypeTopic, topics, mirror.CleanupSettingNames()...)
+	cleanup := make(map[string]mirror.SourceCleanupConfig, len(read))
 	for topic, settings := range read {
 		values := map[string]string{}
 		for name, setting := range settings.Value() {
 			values[name] = setting.Value
 		}
-		cleanup[topic] = mirror.CleanupOf(values)
+		cleanup[topic] = mirror.ParseCleanupConfig(values)
 	}
 	return cleanup, err
 }

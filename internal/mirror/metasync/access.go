@@ -42,7 +42,7 @@ func (c *Syncer) SyncAccess(ctx context.Context, source *kgo.Client) error {
 	}
 	r := c.readSourceSecurity(ctx, source, m.Settings)
 	isForGroups := func(b acl.Binding) bool { return b.Type == acl.Group }
-	if mirror.NarrowsAccess(m.Settings) && slices.ContainsFunc(mirror.FilterACLs(r.ACLs.Value()), isForGroups) {
+	if mirror.CopiesOnlyExclusiveACLs(m.Settings) && slices.ContainsFunc(mirror.FilterACLs(r.ACLs.Value()), isForGroups) {
 		topics := setOf(mirror.TopicNames(slices.Collect(m.Topics())))
 		groups := sourcecluster.NewGroupQuery(m.Settings, settings, topics).Read(ctx, source)
 		r.groups, r.err = groups.IDsWithOffsets(), cmp.Or(r.err, groups.Err)
@@ -117,7 +117,7 @@ func (s *Service) previewAccess(ctx context.Context, source *kgo.Client, values 
 func (c *Syncer) logToAudit(change metadata.AlterSecurity, err error) {
 	for i, r := range slices.Concat(change.Delete, change.Put) {
 		deleted := i < len(change.Delete)
-		e := audit.Event{Kind: audit.Change, Allowed: true, Principal: "Mirror:" + c.name, Outcome: audit.Done}
+		e := audit.Event{Kind: audit.KindChange, Allowed: true, Principal: "Mirror:" + c.name, Outcome: audit.OutcomeDone}
 		switch r := r.(type) {
 		case metadata.ACL:
 			e.Request, e.ResourceType, e.Resource = "CreateAcls", r.Type.String(), r.Name
@@ -126,8 +126,8 @@ func (c *Syncer) logToAudit(change metadata.AlterSecurity, err error) {
 				e.Request = "DeleteAcls"
 			}
 		case metadata.Quota:
-			e.Request, e.ResourceType, e.Resource = "AlterClientQuotas", acl.Cluster.String(), acl.ClusterName
-			who := quota.Describe(quota.Parts(r.Entity))
+			e.Request, e.ResourceType, e.Resource = "AlterClientQuotas", acl.Cluster.String(), acl.ClusterResourceName
+			who := quota.FormatEntity(quota.EntityParts(r.Entity))
 			e.Detail = fmt.Sprintf("%s: set %s=%.15g", who, r.Key, r.Value)
 			if deleted {
 				e.Detail = who + ": remove " + r.Key
@@ -135,7 +135,7 @@ func (c *Syncer) logToAudit(change metadata.AlterSecurity, err error) {
 		}
 		if err != nil {
 			e.Detail += "; error: " + err.Error()
-			e.Outcome, e.Error = audit.Unknown, err.Error()
+			e.Outcome, e.Error = audit.OutcomeUnknown, err.Error()
 		}
 		c.o.Audit.Log(e)
 	}
@@ -147,7 +147,7 @@ func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) kc
 		MissingPermissions: r.missing,
 	}
 	if plan.ACLs > 0 && !s.o.Authorization.Enabled {
-		e.Skipped = append(e.Skipped, mirror.UnenforcedACLsEntry().Note(""))
+		e.Skipped = append(e.Skipped, mirror.UnenforcedACLsEntry().ToMirrorNote(""))
 	}
 	for _, text := range slices.Concat(r.skipped, plan.Skipped) {
 		e.Skipped = append(e.Skipped, notef("%s", text))
@@ -171,7 +171,7 @@ type sourceSecurity struct {
 func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[string]string,
 ) (r sourceSecurity) {
 	origins, err := mirror.ReadRulesWithOrigins(func() (mirror.Origins, error) {
-		origins, err := sourcecluster.Origins(ctx, source, mirror.OriginsRequest(s.o.Image()))
+		origins, err := sourcecluster.ReadOrigins(ctx, source, mirror.OriginsRequest(s.o.Image()))
 		return origins, err
 	}, func() { r = readRules(ctx, source, settings) })
 	if err != nil {
@@ -190,7 +190,7 @@ func readRules(ctx context.Context, source *kgo.Client, settings map[string]stri
 	if errors.Is(r.Quotas.Err(), kerr.UnsupportedVersion) {
 		r.skipped = append(r.skipped, "Quotas are not copied, because the source does not support listing them.")
 	}
-	r.noteError("ACLs", r.ACLs.Err(), mirror.UnreadableACLsEntry().Note(""))
+	r.noteError("ACLs", r.ACLs.Err(), mirror.UnreadableACLsEntry().ToMirrorNote(""))
 	r.noteError("quotas", r.Quotas.Err(), notef("Quotas are not copied, because they cannot be read from the source. "+
 		"Grant DescribeConfigs on the source cluster."))
 	return r

@@ -43,7 +43,7 @@ func (c *Syncer) ListUsers(ctx context.Context, source *kgo.Client) {
 func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted bool) (e kctlmsg.MirrorMetadata) {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
-	read := sourcecluster.Users(ctx, source)
+	read := sourcecluster.SCRAMUsers(ctx, source)
 	users, err := read.Value(), read.Err()
 	switch {
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
@@ -60,7 +60,7 @@ func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted b
 				n := notef("User %.200q exists only in this cluster, and can still authenticate; if the user was "+
 					"deleted from the source, run %s against this cluster.",
 					name, humanize.Command("`kctl user delete %s`", name))
-				n.Kind = kctlmsg.NoteWarning
+				n.Kind = kctlmsg.MirrorNoteWarning
 				e.Skipped = append(e.Skipped, n)
 			}
 		}

@@ -12,14 +12,14 @@ import (
 )
 
 func (r fixture) requestsForUsers() []*kmsg.DescribeUserSCRAMCredentialsRequest {
-	return mirrortest.Requests[*kmsg.DescribeUserSCRAMCredentialsRequest](r.source)
+	return mirrortest.ServedRequests[*kmsg.DescribeUserSCRAMCredentialsRequest](r.source)
 }
 
 func TestUsersAreListedOnlyWithPermissionAndNeverWithNullList(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.ACLsExclude: ".*"})
 	r.source.WithState(func(st *mirrortest.State) { st.Users = []string{"carol"} })
 	reject := func(why *kerr.Error) {
-		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = why.Code })
+		mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = why.Code })
 	}
 	reject(kerr.ClusterAuthorizationFailed)
 	r.syncer.ListUsers(t.Context(), r.client)
@@ -43,8 +43,8 @@ func TestUsersAreListedOnlyWithPermissionAndNeverWithNullList(t *testing.T) {
 func TestCutoverNeedsNoPermissionOnTheCluster(t *testing.T) {
 	r := newFixture(t, nil)
 	rejected := kerr.ClusterAuthorizationFailed.Code
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = rejected })
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeClientQuotasResponse) { resp.ErrorCode = rejected })
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = rejected })
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeClientQuotasResponse) { resp.ErrorCode = rejected })
 	r.wantFinish()
 	r.wantNotes(r.syncer.Report().MissingPermissions, "ACLs are not copied", "Quotas are not copied")
 	if asked := r.requestsForUsers(); len(asked) > 0 {

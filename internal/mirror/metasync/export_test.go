@@ -1,4 +1,4 @@
 package metasync
 
-// CommitCopiedOffsets handles a MirrorOffsets request as the group coordinator does.
+// CommitCopiedOffsets handles a MirrorGroupOffsetsRPC request as the group coordinator does.
 var CommitCopiedOffsets = (*Service).commitCopiedOffsets

@@ -50,7 +50,7 @@ func (c *Syncer) FinalSync(ctx context.Context, source *kgo.Client, topics []str
 		return nil, c.SyncAccess(ctx, source)
 	}
 	var waiting []kctlmsg.MirrorNote
-	err := sourcecluster.WithAllCoordinators(ctx, source, func() (err error) {
+	err := sourcecluster.WithStableCoordinators(ctx, source, func() (err error) {
 		// The offsets are read after the members have gone, so that they include the last commits.
 		if waiting, err = c.CutoverBlockers(ctx, source, topics); len(waiting) == 0 && err == nil {
 			waiting, err = c.syncGroups(ctx, source, topics)
@@ -134,7 +134,7 @@ type groupsRound struct {
 	query  sourcecluster.GroupQuery
 
 	local        localGroups
-	read         sourcecluster.Groups
+	read         sourcecluster.GroupQueryResult
 	origins      mirror.Origins // the source's, once loadOrigins has been called
 	askedOrigins bool
 
@@ -150,7 +150,7 @@ func (r *groupsRound) wait(n kctlmsg.MirrorNote) {
 
 func (r *groupsRound) loadOrigins(ctx context.Context) (err error) {
 	if !r.askedOrigins {
-		r.origins, err = sourcecluster.Origins(ctx, r.source, mirror.OriginsRequest(r.o.Image()))
+		r.origins, err = sourcecluster.ReadOrigins(ctx, r.source, mirror.OriginsRequest(r.o.Image()))
 		r.askedOrigins = true
 	}
 	return err
@@ -240,7 +240,7 @@ func (r *groupsRound) send(ctx context.Context, groups []*wire.PbSourceGroup) (d
 		}
 		done = append(done, r.read.Group(string(groups[i].Id)))
 		if kctlmsg.Cause(result.Cause).Is(kctlmsg.CauseGroupSkipsRecords, result.Reason) {
-			note.Kind = kctlmsg.NoteWarning
+			note.Kind = kctlmsg.MirrorNoteWarning
 			r.wait(note)
 		} else if result.Reason != "" {
 			r.report.Skipped = append(r.report.Skipped, note)
@@ -262,7 +262,7 @@ func (c *Syncer) rememberOffsets(g *sourcecluster.Group, topics map[string]bool)
 		old, ok := kept.Offsets[tp]
 		moved = moved || !ok || old.Position != o.Position
 		if ok {
-			g.Offsets[tp] = old.Next(o.Position)
+			g.Offsets[tp] = old.WithPosition(o.Position)
 		}
 	}
 	all := maps.Clone(g.Offsets)
@@ -359,7 +359,7 @@ func (c *Syncer) callCoordinator(ctx context.Context, to metadata.BrokerID, q *w
 	case to == metadata.NoBroker || c.o.Link == nil:
 		return nil, errors.New("a partition of " + metadata.OffsetsTopic + " has no leader in the destination cluster")
 	}
-	a, err := wire.MirrorOffsets.Call(ctx, c.o.Link, to, q)
+	a, err := wire.MirrorGroupOffsetsRPC.Call(ctx, c.o.Link, to, q)
 	if err != nil {
 		return nil, fmt.Errorf("broker %d: %w", to, err)
 	}

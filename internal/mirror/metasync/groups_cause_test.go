@@ -46,9 +46,9 @@ func TestGroupThatIsAheadIsRecognizedByCauseOrByText(t *testing.T) {
 			r.wantOffset("g", 2)
 			r.commitLocally("g", 5, -1, time.Now())
 			r.syncer = metasync.New(metasync.Options{
-				ID: mirrortest.BrokerID + 1, Image: r.Quorum.Image, View: r.Cluster.View,
+				ID: mirrortest.BrokerID + 1, Image: r.Quorum.Image, View: r.Cluster.ControllerView,
 				Link: editedCoordinator{r.MetaSync, edit},
-			}).NewSyncer(mirrortest.Mirror)
+			}).NewSyncer(mirrortest.MirrorName)
 			r.must(r.syncer.SyncGroups(t.Context(), r.client))
 			r.wantFinish(reason)
 		})

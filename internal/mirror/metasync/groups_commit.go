@@ -39,8 +39,8 @@ const (
 // API returns the handler with which a coordinator receives offsets from the controller on the
 // cluster port.
 func (s *Service) API() protocol.API {
-	return wire.MirrorOffsets.Route(func(c *protocol.Call, q *wire.PbCopyOffsets) {
-		wire.MirrorOffsets.Reply(c, s.commitCopiedOffsets(c.Ctx(), q))
+	return wire.MirrorGroupOffsetsRPC.Handler(func(c *protocol.Call, q *wire.PbCopyOffsets) {
+		wire.MirrorGroupOffsetsRPC.Reply(c, s.commitCopiedOffsets(c.Ctx(), q))
 	})
 }
 
@@ -59,8 +59,8 @@ type groupSync struct {
 
 type offsetUpdate struct {
 	group.TopicPartition
-	source mirror.SourceOffset
-	local  mirror.LocalOffset
+	source mirror.SourceGroupOffset
+	local  mirror.LocalGroupOffset
 }
 
 // errInUse indicates that the group's consumers have already migrated to this cluster. It does not
@@ -84,7 +84,7 @@ var (
 
 // blockedByMembers records that the group's members prevent its offset o in t from being corrected.
 // atCutover is the error to report if a cutover of t is in progress.
-func (g *groupSync) blockedByMembers(im *metadata.Image, name string, t *metadata.Topic, o mirror.LocalOffset,
+func (g *groupSync) blockedByMembers(im *metadata.Image, name string, t *metadata.Topic, o mirror.LocalGroupOffset,
 	atCutover error,
 ) {
 	if isStopping(im, t) {
@@ -111,7 +111,7 @@ func (s *Service) commitCopiedOffsets(ctx context.Context, q *wire.PbCopyOffsets
 		groupSyncs[i] = s.findOffsetsToWrite(ctx, q.Mirror, g)
 	}
 	logs := s.offsetRanges(ctx, groupSyncs)
-	tasks.Each(maxCommits, len(groupSyncs), func(i int) {
+	tasks.RunParallel(maxCommits, len(groupSyncs), func(i int) {
 		if g := groupSyncs[i]; g.err == nil && len(g.due) > 0 {
 			g.err = s.commitGroupOffsets(ctx, q.Mirror, g, logs)
 		} else if g.err == nil {
@@ -159,7 +159,7 @@ func (s *Service) syncOffsets(ctx context.Context, partition int32) error {
 	if err != nil {
 		return err
 	}
-	ends, err := part.ConfirmedEnds(-1)
+	ends, err := part.ConfirmedOffsetBounds(-1)
 	if err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *meta
 // isStopping reports whether a cutover of the topic is in progress.
 func isStopping(im *metadata.Image, t *metadata.Topic) bool {
 	_, mt, mirrored := metadata.MirrorsOf(im).ForTopic(t)
-	return mirrored && mt.State == metadata.MirrorStopping
+	return mirrored && mt.State == metadata.MirrorStateStopping
 }
 
 // findOffsetsToWrite finds the offsets of one group that may have to be written, or why none can
@@ -201,11 +201,11 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 		g.err = errInUse
 	}
 	g.planLocalOnly(im, name, source.Lacking)
-	supplied, topics := map[group.TopicPartition]mirror.SourceOffset{}, map[string]bool{}
+	supplied, topics := map[group.TopicPartition]mirror.SourceGroupOffset{}, map[string]bool{}
 	for _, o := range source.Offsets {
 		c := offsetUpdate{Topic: o.Topic, Partition: o.Partition}
 		c.source.Position = group.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
-		c.source.Changed, c.local = o.Changed, g.local.offsets[c.TopicPartition].LocalOffset
+		c.source.Changed, c.local = o.Changed, g.local.offsets[c.TopicPartition].LocalGroupOffset
 		t := targetTopic(im, name, c.TopicPartition)
 		c.local.Rewound = t != nil && wasRewound(im, name, t, c.Partition)
 		switch {
@@ -214,7 +214,7 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 			if mirror.WouldLosePosition(c.source, c.local) {
 				g.blockedByMembers(im, name, t, c.local, errPositionLost)
 			}
-		case mirror.MayWrite(c.source, c.local):
+		case mirror.MayCommitOffset(c.source, c.local):
 			g.due = append(g.due, c)
 		}
 		supplied[c.TopicPartition], topics[c.Topic] = c.source, true
@@ -226,12 +226,12 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 	}
 	for _, tp := range sortedPartitions(g.local.offsets) {
 		local := g.local.offsets[tp]
-		if topics[tp.Topic] && targetTopic(im, name, tp) != nil && mirror.WouldSkipRecords(supplied[tp], local.LocalOffset) {
+		if topics[tp.Topic] && targetTopic(im, name, tp) != nil && mirror.WouldSkipRecords(supplied[tp], local.LocalGroupOffset) {
 			g.cause = kctlmsg.CauseGroupSkipsRecords
 			g.note = fmt.Sprintf("has committed here and stays at offset %d of %s-%d, which is ahead of its offset "+
 				"%d on the source", local.Offset, tp.Topic, tp.Partition, supplied[tp].Offset)
 			if name != noMirror {
-				g.note += "; " + mirror.SkipAdvice(g.id, tp.Topic, g.share)
+				g.note += "; " + mirror.SkippedRecordsAdvice(g.id, tp.Topic, g.share)
 			}
 			break
 		}
@@ -277,7 +277,7 @@ func (s *Service) offsetRanges(ctx context.Context, groupSyncs []*groupSync) ran
 // group's partitions is missing from logs, it commits the others and then returns an error.
 func (s *Service) commitGroupOffsets(ctx context.Context, name string, g *groupSync, logs ranges) (missing error) {
 	im := s.o.Image()
-	var offsets []group.CommitOffset
+	var offsets []group.OffsetToCommit
 	for _, c := range g.due {
 		t := targetTopic(im, name, c.TopicPartition)
 		if t == nil {
@@ -289,8 +289,8 @@ func (s *Service) commitGroupOffsets(ctx context.Context, name string, g *groupS
 			continue
 		}
 		log.LeaderEpoch = int32(t.Partitions[c.Partition].LeaderEpoch)
-		if p, write := mirror.DecideOffset(c.source, c.local, log); write {
-			offsets = append(offsets, group.CommitOffset{
+		if p, write := mirror.ChooseOffsetToCommit(c.source, c.local, log); write {
+			offsets = append(offsets, group.OffsetToCommit{
 				Topic: c.Topic, TopicID: t.ID, Partition: c.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch,
 				Metadata: p.Metadata, Mirrored: true,
 			})
@@ -305,14 +305,14 @@ func noLeaderError(tp group.TopicPartition) error {
 
 // writeOffsets commits offsets without being a member of the group, as an admin tool does. The
 // group rejects such a commit once it has a member.
-func (s *Service) writeOffsets(ctx context.Context, g *groupSync, offsets []group.CommitOffset) error {
+func (s *Service) writeOffsets(ctx context.Context, g *groupSync, offsets []group.OffsetToCommit) error {
 	switch {
 	case len(offsets) == 0:
 		return nil
 	case g.share:
 		return s.resetShare(ctx, g.id, offsets)
 	}
-	return s.callGroup(ctx, g.id, &group.Commit{Generation: -1, Retention: -1, Offsets: offsets})
+	return s.callGroup(ctx, g.id, &group.CommitRequest{Generation: -1, Retention: -1, Offsets: offsets})
 }
 
 func (s *Service) callGroup(ctx context.Context, id string, request group.Request) error {
@@ -331,13 +331,13 @@ func (s *Service) callGroup(ctx context.Context, id string, request group.Reques
 	}
 }
 
-func (s *Service) resetShare(ctx context.Context, id string, offsets []group.CommitOffset) error {
+func (s *Service) resetShare(ctx context.Context, id string, offsets []group.OffsetToCommit) error {
 	var positions []share.PartitionOffset
 	for _, o := range offsets {
 		at := share.TopicPartition{Topic: o.TopicID, Partition: o.Partition}
 		positions = append(positions, share.PartitionOffset{Name: o.Topic, TopicPartition: at, Offset: o.Offset})
 	}
-	return s.o.Share.Reset(ctx, id, positions)
+	return s.o.Share.ResetStartOffsets(ctx, id, positions)
 }
 
 // result returns the group's outcome for the controller. Its Reason is the end of a sentence that

@@ -43,13 +43,13 @@ func (g *groupSync) planLocalOnly(im *metadata.Image, name string, localOnly []*
 			continue
 		}
 		if (mirror.LocalOnlyOffset{Confirmed: l.Confirmed, CopiedFromHere: l.CopiedFromHere}).
-			ShouldRemove(o.LocalOffset, movedHere[tp.Topic]) {
+			ShouldRemove(o.LocalGroupOffset, movedHere[tp.Topic]) {
 			// Members that consume the topic from a copied offset have chosen to continue from
 			// there.
 			if !g.local.inUse {
 				g.gone = append(g.gone, group.CommittedOffset{TopicPartition: tp, Offset: o.stored})
 			} else if !o.Copied || !g.local.subscribed[tp.Topic] {
-				g.blockedByMembers(im, name, t, o.LocalOffset, errPositionLost)
+				g.blockedByMembers(im, name, t, o.LocalGroupOffset, errPositionLost)
 			}
 			continue
 		}
@@ -60,7 +60,7 @@ func (g *groupSync) planLocalOnly(im *metadata.Image, name string, localOnly []*
 				g.rewind = append(g.rewind, truncatedOffset{tp, o, cut})
 			}
 		} else if ok && o.Stale && at > cut {
-			g.blockedByMembers(im, name, t, o.LocalOffset, errPastTruncation)
+			g.blockedByMembers(im, name, t, o.LocalGroupOffset, errPastTruncation)
 		}
 		if o.Stale || o.Unread && !o.Copied && l.Confirmed {
 			g.note = cmp.Or(g.note, retainedOffsetNote(tp, o, at))
@@ -82,7 +82,7 @@ func retainedOffsetNote(tp group.TopicPartition, o localOffset, at int64) string
 // applyLocalOnly carries out what planLocalOnly has decided.
 func (s *Service) applyLocalOnly(ctx context.Context, name string, g *groupSync, logs ranges) (missing error) {
 	im := s.o.Image()
-	var moved []group.CommitOffset
+	var moved []group.OffsetToCommit
 	for _, c := range g.rewind {
 		t := targetTopic(im, name, c.TopicPartition)
 		log, known := logs[c.TopicPartition]
@@ -92,7 +92,7 @@ func (s *Service) applyLocalOnly(ctx context.Context, name string, g *groupSync,
 		} else if t != nil && (at != c.stored.Offset || c.acknowledged) {
 			// The commit keeps its time, so the offset still counts as one from before the
 			// adoption.
-			moved = append(moved, group.CommitOffset{
+			moved = append(moved, group.OffsetToCommit{
 				Topic: c.Topic, TopicID: t.ID, Partition: c.Partition, Offset: at, LeaderEpoch: -1,
 				Metadata: c.Metadata, CommitTime: c.stored.CommitTime,
 			})
@@ -110,7 +110,7 @@ func (s *Service) applyLocalOnly(ctx context.Context, name string, g *groupSync,
 	case g.share:
 		return cmp.Or(s.dropShareStates(ctx, g.local, gone), missing)
 	}
-	return cmp.Or(s.callGroup(ctx, g.id, &group.DropOffsets{Offsets: gone}), missing)
+	return cmp.Or(s.callGroup(ctx, g.id, &group.DropOffsetsRequest{Offsets: gone}), missing)
 }
 
 // dropShareStates removes start offsets of a share group, and the group together with its last one.
@@ -142,5 +142,5 @@ func (s *Service) dropShareStates(ctx context.Context, l *localGroup, gone []gro
 	if _, err := s.o.Share.DeleteOffsets(ctx, l.id, topics); err != nil || len(unset) == 0 {
 		return err
 	}
-	return s.o.Share.Reset(ctx, l.id, unset)
+	return s.o.Share.ResetStartOffsets(ctx, l.id, unset)
 }

@@ -52,12 +52,12 @@ func (c *Syncer) CutoverBlockers(ctx context.Context, source *kgo.Client, topics
 
 // unconfirmedRedeliveries returns notes about the already processed records that a cutover would
 // redeliver to share groups, if the user has not confirmed that.
-func unconfirmedRedeliveries(m *metadata.Mirror, r sourcecluster.Groups) (notes []kctlmsg.MirrorNote) {
+func unconfirmedRedeliveries(m *metadata.Mirror, r sourcecluster.GroupQueryResult) (notes []kctlmsg.MirrorNote) {
 	for _, g := range r.All {
-		for _, entry := range mirror.Redeliveries(g.ID, g.Finished) {
+		for _, entry := range mirror.RedeliveryEntries(g.ID, g.Finished) {
 			mt, ok := m.Topic(entry.Topics[0])
-			if ok && entry.BlocksCutover && mt.State == metadata.MirrorStopping && mt.Deletions == metadata.DeleteUnlessEmpty {
-				notes = append(notes, noteOf(entry, kctlmsg.NoteRepeatedJobs))
+			if ok && entry.BlocksCutover && mt.State == metadata.MirrorStateStopping && mt.Deletions == metadata.CutoverDeleteUnlessEmpty {
+				notes = append(notes, noteOf(entry, kctlmsg.MirrorNoteShareRedelivery))
 			}
 		}
 	}

@@ -34,7 +34,7 @@ type localGroup struct {
 }
 
 type localOffset struct {
-	mirror.LocalOffset
+	mirror.LocalGroupOffset
 	stored group.Offset // for a share group, only Offset and CommitTime are set
 	// acknowledged indicates that a share group has already processed some records above its start
 	// offset.
@@ -45,7 +45,7 @@ type localOffset struct {
 // under the coordinator's lock.
 func viewGroup(g *group.Group) *localGroup {
 	l := &localGroup{
-		id: g.ID(), exists: g.State() != group.Dead, share: g.Type() == group.Share, inUse: g.MemberCount() > 0,
+		id: g.ID(), exists: g.State() != group.Dead, share: g.Type() == group.TypeShare, inUse: g.MemberCount() > 0,
 		subscribed: map[string]bool{}, committed: g.Offsets(), states: coordinator.SharePartitions(g),
 	}
 	for _, o := range l.committed {
@@ -62,9 +62,9 @@ var errOtherType = errors.New("a share group and a group of another type have th
 // localGroupOf returns the local group with the name of one of the source's.
 func (s *Service) localGroupOf(ctx context.Context, im *metadata.Image, name string, source *wire.PbSourceGroup,
 ) (l *localGroup, _ error) {
-	if err := s.o.Groups.View(string(source.Id), func(g *group.Group) {
+	if err := s.o.Groups.WithGroup(string(source.Id), func(g *group.Group) {
 		l = viewGroup(g)
-		l.pending = g.PendingOffsets()
+		l.pending = g.PendingTxnOffsets()
 	}); err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 	l.offsets = map[group.TopicPartition]localOffset{}
 	term, _ := s.o.Groups.RetentionPolicy()
 	for _, o := range l.committed {
-		if t, _ := im.Topic(o.Topic); t == nil || !coordinator.OffsetBelongsTo(t, &o.Offset) {
+		if t, _ := im.Topic(o.Topic); t == nil || !coordinator.OffsetBelongsToTopic(t, &o.Offset) {
 			continue
 		}
 		at := group.Position{Offset: s.o.Groups.ResumeOffset(o.Partition, &o.Offset), LeaderEpoch: o.LeaderEpoch}
@@ -92,12 +92,12 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 			CopiedBefore: copied[o.Topic], PastLostRecords: s.pointsPastLostRecords(im, name, o),
 		}.Classify(at)
 		local.NeedsRenewal = !term.KeepLongLived && s.o.Wall().UnixMilli()-o.CommitTime > s.o.Retention.Milliseconds()/2
-		l.offsets[o.TopicPartition] = localOffset{LocalOffset: local, stored: o.Offset}
+		l.offsets[o.TopicPartition] = localOffset{LocalGroupOffset: local, stored: o.Offset}
 	}
 	if len(l.states) == 0 {
 		return nil
 	}
-	starts, err := s.o.Groups.ShareLags(ctx, l.id, l.states)
+	starts, err := s.o.Groups.ShareStartOffsets(ctx, l.id, l.states)
 	for _, start := range starts {
 		// A reset stores no leader epoch, and the first read stores the partition's epoch, which is
 		// above 0 in a mirror topic.
@@ -106,7 +106,7 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 			Unread: start.LeaderEpoch <= 0, CopiedBefore: copied[start.Topic],
 		}.Classify(group.Position{Offset: start.Offset, LeaderEpoch: -1})
 		l.offsets[group.TopicPartition{Topic: start.Topic, Partition: start.Partition}] = localOffset{
-			LocalOffset: local, acknowledged: start.Complete > 0,
+			LocalGroupOffset: local, acknowledged: start.Complete > 0,
 			stored: group.Offset{Offset: start.Offset, CommitTime: start.Committed.UnixMilli()},
 		}
 	}
@@ -156,7 +156,7 @@ func (s *Service) listLocalGroups(ctx context.Context, name string, partitions [
 	}
 	var groups []*localGroup
 	for _, p := range partitions {
-		if err := s.o.Groups.EachGroupIn(p, func(g *group.Group) { groups = append(groups, viewGroup(g)) }); err != nil {
+		if err := s.o.Groups.EachGroupInPartition(p, func(g *group.Group) { groups = append(groups, viewGroup(g)) }); err != nil {
 			return failed(err)
 		}
 	}
@@ -209,5 +209,5 @@ func isMirroring(im *metadata.Image, name, topic string) bool {
 		return false
 	}
 	m, mt, ok := metadata.MirrorsOf(im).ForTopic(t)
-	return ok && m.Name == name && !mt.State.Ended()
+	return ok && m.Name == name && !mt.State.MirroringEnded()
 }

@@ -98,7 +98,7 @@ func (r *groupsRound) syncRemovals(ctx context.Context) bool {
 				Topic: tp.Topic, Partition: tp.Partition, Confirmed: offset.IsAbsent(),
 				CopiedFromHere: r.copiedFromHere(g.ID, tp.Topic),
 			})
-			if failure == nil && !offset.IsAbsent() && r.query.CanConfirmAbsent(r.read, g.Group) {
+			if failure == nil && !offset.IsAbsent() && r.query.CanConfirmAbsentOffsets(r.read, g.Group) {
 				failure = cmp.Or(offset.Err(),
 					fmt.Errorf("group %.200q committed offsets on the source during the check", g.ID))
 			}
@@ -117,7 +117,7 @@ func (r *groupsRound) confirm(ctx context.Context, groups []localOnlyGroup) erro
 	var asked []*sourcecluster.Group
 	topics := map[string]uuid.UUID{}
 	for _, g := range groups {
-		if !r.query.CanConfirmAbsent(r.read, g.Group) {
+		if !r.query.CanConfirmAbsentOffsets(r.read, g.Group) {
 			continue
 		}
 		asked = append(asked, g.Group)
@@ -127,5 +127,5 @@ func (r *groupsRound) confirm(ctx context.Context, groups []localOnlyGroup) erro
 			}
 		}
 	}
-	return r.query.ConfirmAbsent(ctx, r.source, asked, topics)
+	return r.query.ConfirmAbsentOffsets(ctx, r.source, asked, topics)
 }

@@ -23,19 +23,19 @@ func (r fixture) deleteGroup(id string) {
 // commitLocally commits an offset of t as a client did at a time.
 func (r fixture) commitLocally(id string, offset int64, leaderEpoch int32, when time.Time) {
 	r.t.Helper()
-	o := group.CommitOffset{
-		Topic: "t", TopicID: r.Target().Topics[0].ID, Offset: offset, LeaderEpoch: leaderEpoch,
+	o := group.OffsetToCommit{
+		Topic: "t", TopicID: r.TopicSelection().Topics[0].ID, Offset: offset, LeaderEpoch: leaderEpoch,
 		CommitTime: when.UnixMilli(),
 	}
 	done := make(chan error, 1)
-	r.Groups.Call(id, &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{o}},
+	r.Groups.Call(id, &group.CommitRequest{Generation: -1, Retention: -1, Offsets: []group.OffsetToCommit{o}},
 		func(_ group.Response, err error) { done <- err })
 	r.must(<-done)
 }
 
 // adopt marks t as adopted now, and returns an earlier time.
 func (r fixture) adopt() (before time.Time) {
-	t, now := r.Target(), time.Now()
+	t, now := r.TopicSelection(), time.Now()
 	r.Propose(mirror.EditTopics(t.Image, t.Mirror, t.Topics, func(mt *metadata.MirrorTopic) {
 		mt.Adopted.Millis = now.UnixMilli()
 	}))
@@ -47,13 +47,13 @@ func (r fixture) loseAndRecover(values ...string) {
 	r.t.Helper()
 	r.source.WithPartition("t", 0, func(p *mirrortest.Partition) {
 		p.Truncate(3)
-		p.Elect(0)
+		p.ElectLeader(0)
 		p.Write(values...)
 	})
 	r.AwaitFailed("t", 0)
-	t := r.Target()
+	t := r.TopicSelection()
 	source := []mirror.SourceTopic{{Name: "t", ID: t.Topics[0].SourceID, Epochs: []int32{1}}}
-	a, err := t.Recover(mirror.Recovery{Source: source, Progress: mirror.ProgressMap{{Topic: "t"}: {End: 5}}})
+	a, err := t.Recover(mirror.RecoveryInput{Source: source, Progress: mirror.ProgressMap{{Topic: "t"}: {End: 5}}})
 	r.must(err)
 	r.Propose(a.Change)
 	r.AwaitCopied("t", 0, int64(3+len(values)))
@@ -61,7 +61,7 @@ func (r fixture) loseAndRecover(values ...string) {
 
 func (r fixture) beginCutover() {
 	r.t.Helper()
-	cutover, err := r.Target().StartCutover(time.Now().Add(time.Hour), false, metadata.DeleteAll)
+	cutover, err := r.TopicSelection().StartCutover(time.Now().Add(time.Hour), false, metadata.CutoverDeleteAll)
 	r.must(err)
 	r.Propose(cutover.Change)
 }
@@ -75,7 +75,7 @@ func TestOffsetsDeletedAtSourceAreRemovedAfterControllerChange(t *testing.T) {
 	r.commitLocally("local", 1, -1, time.Now())
 	r.deleteGroup("deleted")
 	r.setGroup("expired", mirrortest.Group{})
-	r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
+	r.syncer = r.MetaSync.NewSyncer(mirrortest.MirrorName)
 	r.wantOffset("deleted", -1)
 	r.wantOffset("expired", -1)
 	r.deleteGroup("last")
@@ -92,12 +92,12 @@ func TestOffsetsDeletedAtSourceAreRemovedAfterControllerChange(t *testing.T) {
 // Older releases stored mirrors without KeepOrigins, as the fixture does.
 func TestMirrorOfAnOlderReleaseStartsToRecordItsGroups(t *testing.T) {
 	r := newFixture(t, nil)
-	if r.Quorum.Image().Security().InUse(metadata.MirrorOriginsFeature) {
+	if r.Quorum.Image().Security().FeatureInUse(metadata.FeatureMirrorOrigins) {
 		t.Fatal("the cluster already records origins")
 	}
 	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	if topic, _ := r.Target().Mirror.Topic("t"); !slices.Equal(topic.Groups, []string{"g"}) {
+	if topic, _ := r.TopicSelection().Mirror.Topic("t"); !slices.Equal(topic.Groups, []string{"g"}) {
 		t.Errorf("the recorded groups are %q", topic.Groups)
 	}
 }
@@ -105,7 +105,7 @@ func TestMirrorOfAnOlderReleaseStartsToRecordItsGroups(t *testing.T) {
 func TestOffsetStaysUnlessTheSourceConfirmsItsRemoval(t *testing.T) {
 	topic := func(edit func(*kmsg.MetadataResponseTopic)) func(fixture) {
 		return func(r fixture) {
-			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+			mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
 				for i := range resp.Topics {
 					if *resp.Topics[i].Topic == "t" {
 						edit(&resp.Topics[i])
@@ -120,10 +120,10 @@ func TestOffsetStaysUnlessTheSourceConfirmsItsRemoval(t *testing.T) {
 		"a replaced topic": topic(func(t *kmsg.MetadataResponseTopic) { t.TopicID = uuid.UUID{9} }),
 		"a hidden group": func(r fixture) {
 			r.setGroup("g", mirrortest.Group{Err: kerr.GroupAuthorizationFailed})
-			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+			mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
 		},
 		"a partial list": func(r fixture) {
-			mirrortest.Intercept(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
+			mirrortest.InterceptResponses(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
 				resp.ErrorCode = int16(broker) * kerr.CoordinatorLoadInProgress.Code
 			})
 		},
@@ -135,10 +135,10 @@ func TestOffsetStaysUnlessTheSourceConfirmsItsRemoval(t *testing.T) {
 			r.wantOffset("g", 2)
 			r.deleteGroup("g")
 			obstacle(r)
-			r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
+			r.syncer = r.MetaSync.NewSyncer(mirrortest.MirrorName)
 			_ = r.syncer.SyncGroups(t.Context(), r.client) // only the partial list is an error
 			waiting, err := r.syncer.FinalSync(t.Context(), r.client, []string{"t"})
-			if got := r.Offset("g", "t"); got != 2 {
+			if got := r.CommittedOffset("g", "t"); got != 2 {
 				t.Errorf("the group is at %d, want 2", got)
 			}
 			if len(waiting) == 0 && err == nil && name != "a member here" {
@@ -206,7 +206,7 @@ func TestSyncNeedsRetryWhilePreAdoptionTransactionIsOpen(t *testing.T) {
 	for id, when := range map[string]time.Time{"old": before, "new": time.Now()} {
 		r.setGroup(id, mirrortest.Group{Offsets: at(4)})
 		r.commitLocally(id, 1, 0, before)
-		r.must(r.Groups.View(id, func(g *group.Group) {
+		r.must(r.Groups.WithGroup(id, func(g *group.Group) {
 			g.ApplyTxn(7, &group.OffsetRecord{Topic: "t", Offset: &group.Offset{Offset: 2, CommitTime: when.UnixMilli()}})
 		}))
 	}
@@ -215,7 +215,7 @@ func TestSyncNeedsRetryWhilePreAdoptionTransactionIsOpen(t *testing.T) {
 	if !r.syncer.NeedsRetry() {
 		t.Error("the round counts as complete")
 	}
-	r.must(r.Groups.View("old", func(g *group.Group) { g.EndTxn(7, false) }))
+	r.must(r.Groups.WithGroup("old", func(g *group.Group) { g.EndTxn(7, false) }))
 	r.wantOffset("old", 4)
 }
 
@@ -239,8 +239,8 @@ func TestSyncThatRacesWithCutoverKeepsCutoverNotes(t *testing.T) {
 	r.beginCutover()
 	r.wantFinish()
 	var stop sync.Once
-	mirrortest.Intercept(r.source, func(int32, *kmsg.ListGroupsResponse) {
-		stop.Do(func() { r.Propose(r.Target().CompleteCutover(time.Now(), nil)) })
+	mirrortest.InterceptResponses(r.source, func(int32, *kmsg.ListGroupsResponse) {
+		stop.Do(func() { r.Propose(r.TopicSelection().CompleteCutover(time.Now(), nil)) })
 	})
 	r.must(r.syncer.SyncGroups(t.Context(), r.client))
 	r.wantNotes(r.syncer.Report().Skipped, `"only here" has no offset for t-0`)
@@ -251,7 +251,7 @@ func TestCopiedGroupsAreRecordedOnlyWhenTheyChange(t *testing.T) {
 	r.commitLocally("only here", 1, 0, r.adopt())
 	wantRecord := func(want ...string) {
 		t.Helper()
-		got := r.Target().Topics[0].Groups
+		got := r.TopicSelection().Topics[0].Groups
 		if !slices.Equal(got, want) {
 			t.Fatalf("the groups %q are recorded, want %q", got, want)
 		}
@@ -259,10 +259,10 @@ func TestCopiedGroupsAreRecordedOnlyWhenTheyChange(t *testing.T) {
 	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
 	wantRecord("g")
-	version := r.Target().Mirror.Version
+	version := r.TopicSelection().Mirror.Version
 	r.setGroup("g", mirrortest.Group{Offsets: at(3)})
 	r.wantOffset("g", 3)
-	if r.Target().Mirror.Version != version {
+	if r.TopicSelection().Mirror.Version != version {
 		t.Error("a round without a new group has changed the mirror")
 	}
 	r.deleteGroup("g")
@@ -275,7 +275,7 @@ func TestNamedGroupIsRequestedAndUnmatchedPatternIsReported(t *testing.T) {
 	r := newFixture(t, filters)
 	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.setGroup("billing", mirrortest.Group{Err: kerr.GroupAuthorizationFailed})
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
 	preview, err := r.MetaSync.Preview(t.Context(), r.client, filters, []string{"t"})
 	r.must(err)
 	r.wantNotes(preview.MissingPermissions, `"billing" is not copied, because the mirror's user is not authorized to describe it; grant`)

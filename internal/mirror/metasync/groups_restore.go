@@ -17,15 +17,15 @@ import (
 // noMirror, in place of a mirror's name, indicates that the offsets come from a restore.
 const noMirror = ""
 
-// CommitRestored commits the offsets of a backup, capped at the ends of the logs. It skips groups
+// CommitRestoredOffsets commits the offsets of a backup, capped at the ends of the logs. It skips groups
 // that have members, and returns one result for each group. version is the restore's version in the
 // metadata, which each coordinator must have seen.
-func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []group.Restored) []*wire.PbGroupCopied {
+func (s *Service) CommitRestoredOffsets(ctx context.Context, version uint64, groups []group.RestoredOffsets) []*wire.PbGroupCopied {
 	all := make([]*wire.PbSourceGroup, len(groups))
 	for i, restored := range groups {
 		g := sourcecluster.NewGroup(restored.ID, restored.Share)
 		for at, p := range restored.Offsets {
-			g.Offsets[at] = mirror.SourceOffset{Position: p}
+			g.Offsets[at] = mirror.SourceGroupOffset{Position: p}
 		}
 		all[i] = toProto(g)
 	}
@@ -47,7 +47,7 @@ func mirrorOrRestoreVersion(im *metadata.Image, name string) uint64 {
 // topicIfRestoring returns t if a restore is still copying into that topic, and else nil.
 func topicIfRestoring(im *metadata.Image, t *metadata.Topic) *metadata.Topic {
 	r := metadata.RestoreOf(im)
-	if !r.InProgress() || r.Phase != metadata.RestoreIngesting ||
+	if !r.InProgress() || r.Phase != metadata.RestorePhaseIngesting ||
 		!slices.ContainsFunc(r.Topics, func(restored metadata.RestoredTopic) bool { return restored.ID == t.ID }) {
 		return nil
 	}

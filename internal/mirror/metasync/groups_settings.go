@@ -26,7 +26,7 @@ import (
 
 // readGroupSettings returns the settings that the source shows, by group, and notes on the
 // permissions that keep it from showing others.
-func readGroupSettings(ctx context.Context, source *kgo.Client, q sourcecluster.GroupQuery, groups sourcecluster.Groups,
+func readGroupSettings(ctx context.Context, source *kgo.Client, q sourcecluster.GroupQuery, groups sourcecluster.GroupQueryResult,
 	local []string,
 ) (shown []mirror.GroupSettings, missing []kctlmsg.MirrorNote, _ error) {
 	read, err := q.ReadSettings(ctx, source, groups, local)
@@ -66,7 +66,7 @@ func groupsWithSettings(im *metadata.Image) (ids []string) {
 // previewGroups reads the groups that a new mirror of the given topics would copy, with a note for
 // each group setting that it could not copy.
 func (s *Service) previewGroups(ctx context.Context, source *kgo.Client, q sourcecluster.GroupQuery,
-) (groups sourcecluster.Groups, report kctlmsg.MirrorMetadata) {
+) (groups sourcecluster.GroupQueryResult, report kctlmsg.MirrorMetadata) {
 	var shown []mirror.GroupSettings
 	var missing []kctlmsg.MirrorNote
 	if groups = q.Read(ctx, source); groups.Err == nil {
@@ -75,7 +75,7 @@ func (s *Service) previewGroups(ctx context.Context, source *kgo.Client, q sourc
 	report = groupsReport(groups)
 	report.MissingPermissions = append(missing, report.MissingPermissions...)
 	for _, settings := range shown {
-		_, skipped := settings.Change(s.o.View())
+		_, skipped := settings.SyncCommand(s.o.View())
 		report.Skipped = append(report.Skipped, groupNotes(settings.Group, skipped)...)
 	}
 	return groups, report
@@ -104,14 +104,14 @@ func (r *groupsRound) syncSettings(ctx context.Context) error {
 	var skipped []kctlmsg.MirrorNote
 	var configured []string
 	err = r.alterMirror(ctx, func(v controller.View, m *metadata.Mirror) metadata.AlterMirror {
-		change := m.Alter()
+		change := m.NewAlterCommand()
 		skipped, configured = nil, withConfigured(sortedUnion(m.ConfiguredGroups, r.memory.configured), due)
 		if m.State.IsFetching() && !slices.Equal(configured, m.ConfiguredGroups) {
 			head := m.MirrorHeader
 			head.ConfiguredGroups, change.Header = configured, &head
 		}
 		for _, s := range due {
-			set, reasons := s.Change(v)
+			set, reasons := s.SyncCommand(v)
 			if len(set.Set)+len(set.Delete) > 0 && m.State.IsFetching() {
 				change.With = append(change.With, set)
 			}

@@ -27,14 +27,14 @@ func TestLostPermissionKeepsGroupSettingsAndBlocksNothing(t *testing.T) {
 	r := newFixture(t, nil)
 	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	for _, req := range mirrortest.Requests[*kmsg.DescribeConfigsRequest](r.source) {
+	for _, req := range mirrortest.ServedRequests[*kmsg.DescribeConfigsRequest](r.source) {
 		if req.Resources[0].ResourceType == kmsg.ConfigResourceTypeGroupConfig {
 			t.Fatal("a source without settings of groups got a request for them")
 		}
 	}
 	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
 	respond := func(code int16, settings map[string]string) {
-		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			resp.Resources[0].ErrorCode = code
 			for name, value := range settings {
 				resp.Resources[0].Configs = append(resp.Resources[0].Configs,
@@ -61,7 +61,7 @@ func TestLostPermissionKeepsGroupSettingsAndBlocksNothing(t *testing.T) {
 	r.wantNotes(preview.MissingPermissions, "Grant DescribeConfigs on those groups")
 
 	respond(0, nil)
-	r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
+	r.syncer = r.MetaSync.NewSyncer(mirrortest.MirrorName)
 	r.wantOffset("g", 2)
 	wantLevel("")
 }
@@ -70,7 +70,7 @@ func TestUnusedGroupSettingsAreRemovedAfterControllerChange(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.GroupsInclude: "unused"})
 	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
 	for _, level := range []string{"read_committed", ""} {
-		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+		mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
 			resp.Resources[0].ErrorCode = 0
 			if level != "" {
 				resp.Resources[0].Configs = []kmsg.DescribeConfigsResponseResourceConfig{
@@ -78,14 +78,14 @@ func TestUnusedGroupSettingsAreRemovedAfterControllerChange(t *testing.T) {
 				}
 			}
 		})
-		r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
+		r.syncer = r.MetaSync.NewSyncer(mirrortest.MirrorName)
 		r.wantFinish()
 		got := r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: "unused"})
 		if got["share.isolation.level"] != level {
 			t.Fatalf("the group has the settings %v here, want the isolation level %q", got, level)
 		}
 	}
-	if left := r.Target().Mirror.ConfiguredGroups; len(left) > 0 {
+	if left := r.TopicSelection().Mirror.ConfiguredGroups; len(left) > 0 {
 		t.Errorf("the mirror still records %q", left)
 	}
 }
@@ -94,7 +94,7 @@ func TestShareGroupWithoutLagResumesAtLogEnd(t *testing.T) {
 	r := newFixture(t, nil)
 	r.offer(kmsg.DescribeShareGroupOffsets, 1)
 	for lag, want := range map[int64]int64{0: 5, 1: 2, -1: 2} {
-		mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeShareGroupOffsetsResponse) {
+		mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeShareGroupOffsetsResponse) {
 			resp.Groups = []kmsg.DescribeShareGroupOffsetsResponseGroup{{
 				GroupID: "queue", Topics: []kmsg.DescribeShareGroupOffsetsResponseGroupTopic{{
 					Topic:      "t",

@@ -44,7 +44,7 @@ func newFixture(t *testing.T, filters map[string]string) fixture {
 	r.client, err = kgo.NewClient(kgo.SeedBrokers(r.source.Address()), kgo.RequestRetries(0))
 	r.must(err)
 	t.Cleanup(r.client.Close)
-	r.syncer = r.MetaSync.NewSyncer(mirrortest.Mirror)
+	r.syncer = r.MetaSync.NewSyncer(mirrortest.MirrorName)
 	return r
 }
 
@@ -65,7 +65,7 @@ func at(offset int64) map[string]int64 { return map[string]int64{"t": offset} }
 func (r fixture) wantOffset(id string, want int64) {
 	r.t.Helper()
 	r.must(r.syncer.SyncGroups(r.t.Context(), r.client))
-	if got := r.Offset(id, "t"); got != want {
+	if got := r.CommittedOffset(id, "t"); got != want {
 		r.t.Fatalf("group %s is at %d here, want %d; %+v", id, got, want, r.syncer.Report())
 	}
 }
@@ -91,7 +91,7 @@ func (r fixture) wantFinish(texts ...string) {
 func (r fixture) join(id string) {
 	r.t.Helper()
 	joined := make(chan error, 1)
-	r.Groups.Call(id, &group.Join{
+	r.Groups.Call(id, &group.JoinRequest{
 		ProtocolType: "consumer", Protocols: []group.Protocol{{Name: "range"}}, SessionTimeout: 5 * time.Minute, MemberIDSuffix: "m",
 	}, func(_ group.Response, err error) { joined <- err })
 	r.must(<-joined)
@@ -128,7 +128,7 @@ func TestGroupWithLocalMembersIsNotModified(t *testing.T) {
 	r.wantOffset("g", 2)
 	r.wantNotes(r.syncer.Report().Skipped, "has active members in this cluster")
 
-	cutover, err := r.Target().StartCutover(time.Now().Add(time.Hour), false, metadata.DeleteAll)
+	cutover, err := r.TopicSelection().StartCutover(time.Now().Add(time.Hour), false, metadata.CutoverDeleteAll)
 	r.must(err)
 	r.Propose(cutover.Change)
 	r.wantFinish("would not resume from its position on the source")
@@ -144,7 +144,7 @@ func TestNoOffsetIsCopiedIntoAFailedPartition(t *testing.T) {
 
 func TestNothingIsCopiedAfterAFailover(t *testing.T) {
 	r := newFixture(t, nil)
-	r.Propose(r.Target().Failover(time.Now(), nil).Change)
+	r.Propose(r.TopicSelection().Failover(time.Now(), nil).Change)
 	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.allow("bob")
 	r.wantOffset("g", -1)
@@ -178,7 +178,7 @@ func TestCutoverWaitsIfUserCannotDescribeAnyGroup(t *testing.T) {
 	for name, settings := range map[string]map[string]string{"all": nil, "prefix": {mirror.GroupsInclude: "shop-.*"}} {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, settings)
-			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+			mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
 				resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
 			})
 			r.wantFinish("not authorized to describe are not copied")
@@ -199,10 +199,10 @@ func TestCutoverWaitsIfUserCanDescribeOnlySomeGroups(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newFixture(t, map[string]string{mirror.GroupsInclude: c.include})
 			r.setGroup("g", mirrortest.Group{Offsets: at(2)})
-			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+			mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
 				resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
 			})
-			mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = c.onCluster })
+			mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = c.onCluster })
 			r.wantOffset("g", 2)
 			r.wantFinish(c.waits...)
 		})
@@ -213,7 +213,7 @@ func TestKnownGroupIsCopiedWhileNoBrokerListsIt(t *testing.T) {
 	r := newFixture(t, nil)
 	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+	mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
 	r.setGroup("g", mirrortest.Group{Offsets: at(3)})
 	r.wantOffset("g", 3)
 }
@@ -226,17 +226,17 @@ func TestFinalSyncWaitsForMembersAndThenForCommitsToStop(t *testing.T) {
 	r.setGroup("g", mirrortest.Group{Offsets: at(5)})
 	r.wantFinish(`"g" has just committed`)
 	r.wantFinish()
-	if got := r.Offset("g", "t"); got != 5 {
+	if got := r.CommittedOffset("g", "t"); got != 5 {
 		t.Errorf("the group is at %d, want 5", got)
 	}
-	if fetches := mirrortest.Requests[*kmsg.OffsetFetchRequest](r.source); !fetches[len(fetches)-1].RequireStable {
+	if fetches := mirrortest.ServedRequests[*kmsg.OffsetFetchRequest](r.source); !fetches[len(fetches)-1].RequireStable {
 		t.Error("the last copy accepts offsets that an open transaction is about to replace")
 	}
 }
 
 func TestFinalSyncFailsWhileGroupsMayBeMissing(t *testing.T) {
 	r := newFixture(t, nil)
-	undo := mirrortest.Intercept(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
+	undo := mirrortest.InterceptResponses(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
 		if broker == 1 {
 			resp.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 		}
@@ -315,7 +315,7 @@ func TestACLsStayWhileTheSourceDoesNotListThem(t *testing.T) {
 	r.allow("bob")
 	r.must(r.syncAccess())
 
-	undo := mirrortest.Intercept(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
+	undo := mirrortest.InterceptResponses(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) {
 		resp.ErrorCode, resp.Resources = kerr.ClusterAuthorizationFailed.Code, nil
 	})
 	r.must(r.syncAccess())
@@ -338,7 +338,7 @@ func TestACLsStayWhileTheSourceDoesNotListThem(t *testing.T) {
 func TestExcludedACLsAreNotRequested(t *testing.T) {
 	r := newFixture(t, map[string]string{mirror.ACLsExclude: ".*"})
 	r.must(r.syncAccess())
-	if n := len(mirrortest.Requests[*kmsg.DescribeACLsRequest](r.source)); n > 0 {
+	if n := len(mirrortest.ServedRequests[*kmsg.DescribeACLsRequest](r.source)); n > 0 {
 		t.Errorf("the source got %d requests for its ACLs", n)
 	}
 }
@@ -349,8 +349,8 @@ func TestPreviewCountsAndWritesNothing(t *testing.T) {
 	r.setGroup("elsewhere", mirrortest.Group{Offsets: map[string]int64{"other": 1}})
 	r.allow("bob")
 	got, err := r.MetaSync.Preview(t.Context(), r.client, nil, []string{"t"})
-	if err != nil || got.Groups != 1 || got.ACLs != 1 || r.Offset("g", "t") != -1 {
-		t.Errorf("got %+v, %v, and the group is at %d here", got, err, r.Offset("g", "t"))
+	if err != nil || got.Groups != 1 || got.ACLs != 1 || r.CommittedOffset("g", "t") != -1 {
+		t.Errorf("got %+v, %v, and the group is at %d here", got, err, r.CommittedOffset("g", "t"))
 	}
 	r.wantAllowed("bob", false)
 }

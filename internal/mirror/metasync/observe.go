@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/internal/mirror/sourcecluster"
 )
 
-// Observe fills in the groups and the permissions of o, for mirror.FindMissing. broker is one of
+// ObserveGroupsAndAccess fills in the groups and the permissions of o, for mirror.FindMissingResources. broker is one of
 // the source's brokers. It writes nothing.
-func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32, o *mirror.Observed) {
+func (s *Service) ObserveGroupsAndAccess(ctx context.Context, source *kgo.Client, broker int32, o *mirror.ObservedResources) {
 	m, im := o.Mirror, o.View.Image
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings have been validated
 	q := sourcecluster.NewGroupQuery(m.Settings, settings, setOf(o.Topics))
@@ -33,8 +33,8 @@ func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32,
 		}
 	}
 	groups := q.Read(ctx, source)
-	if !m.State.Ended() {
-		o.Groups = q.Observed(groups)
+	if !m.State.MirroringEnded() {
+		o.Groups = q.ToObservedGroups(groups)
 		o.Groups.Err = cmp.Or(o.Groups.Err, listErr)
 	}
 	r := s.readSourceSecurity(ctx, source, m.Settings)
@@ -49,12 +49,12 @@ func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32,
 		Result: aclListResult(m, r.ACLs.Err()), Source: mirror.FilterACLs(r.ACLs.Value()), Config: s.o.Authorization,
 		Local: im.Security().ACLs, Copied: mirror.FilterACLs(m.Managed), NoCredentials: slices.DeleteFunc(plan.Users, s.o.HasUser),
 	}
-	if !m.State.Ended() {
+	if !m.State.MirroringEnded() {
 		a.Local = a.Local.Without(mirror.FilterACLs(plan.Change.Delete)...).With(mirror.FilterACLs(plan.Change.Put)...)
 		a.Copied = mirror.FilterACLs(plan.Managed)
 	}
 	if a.Result == mirror.ACLsListed {
-		a.Settings, a.Err = sourcecluster.Authorization(ctx, source, broker)
+		a.Settings, a.Err = sourcecluster.ReadAuthorizerSettings(ctx, source, broker)
 	}
 	if a.Config.Enabled {
 		a.TransactionalIDs, a.TransactionsErr = sourcecluster.TransactionalIDs(ctx, source)

@@ -88,10 +88,10 @@ type gauge func(d *prometheus.Desc, value float64, labels ...string)
 
 func (g gauge) mirror(m kctlmsg.Mirror) {
 	g(state, 1, m.State)
-	g(unknown, count(m.Topics, func(t kctlmsg.MirrorTopic) bool { return !t.Ended() && t.LagRecords < 0 }))
-	if len(mirror.Obstacles(m, 0)) > 0 {
+	g(unknown, count(m.Topics, func(t kctlmsg.MirrorTopic) bool { return !t.MirroringEnded() && t.LagRecords < 0 }))
+	if len(mirror.CatchUpBlockers(m, 0)) > 0 {
 		g(caughtUp, 0)
-	} else if !mirror.HasEnded(m.State) {
+	} else if !mirror.IsEndedState(m.State) {
 		g(caughtUp, 1)
 	}
 	if !m.IsMirroring() {
@@ -101,7 +101,7 @@ func (g gauge) mirror(m kctlmsg.Mirror) {
 	g(left, float64(m.LeftMs)/1000)
 	g(permissions, float64(len(m.MissingPermissions)))
 	if m.PolledMs >= 0 {
-		g(uncopied, float64(len(m.NotMirrored())))
+		g(uncopied, float64(len(m.UnmirroredTopicNotes())))
 	}
 	switch {
 	case m.SourceError != "":
@@ -112,14 +112,14 @@ func (g gauge) mirror(m kctlmsg.Mirror) {
 }
 
 func (g gauge) topic(t kctlmsg.MirrorTopic) {
-	if t.Ended() {
+	if t.MirroringEnded() {
 		g(late, float64(t.LateRecords), t.Name)
 		return
 	}
 	g(lag, float64(t.LagRecords), t.Name)
 	g(timeLag, float64(t.LagMs)/1000, t.Name)
-	g(missed, float64(t.Missed()), t.Name)
-	g(failed, count(t.Partitions, func(p kctlmsg.MirrorPartition) bool { return p.State == kctlmsg.StateFailed }), t.Name)
+	g(missed, float64(t.MissedOffsets()), t.Name)
+	g(failed, count(t.Partitions, func(p kctlmsg.MirrorPartition) bool { return p.State == kctlmsg.MirrorStateFailed }), t.Name)
 	g(pending, count(t.Pending, func(p kctlmsg.MirrorPendingDeletion) bool { return p.Setting != "" }), t.Name)
 	var unexpired int64
 	for _, p := range mirror.PendingTrims(t) {

@@ -18,24 +18,24 @@ var unknownLag = kctlmsg.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
 
 var mirrors = []kctlmsg.Mirror{
 	{
-		Name: "down", State: kctlmsg.StateFailed, SourceError: "refused", MirrorLag: unknownLag,
-		Skipped: []kctlmsg.MirrorNote{{Kind: kctlmsg.NoteNotMirrored}, {}},
+		Name: "down", State: kctlmsg.MirrorStateFailed, SourceError: "refused", MirrorLag: unknownLag,
+		Skipped: []kctlmsg.MirrorNote{{Kind: kctlmsg.MirrorNoteTopicNotMirrored}, {}},
 		Topics: []kctlmsg.MirrorTopic{{
-			Name: "a", State: kctlmsg.StateFailed, MirrorLag: unknownLag,
-			Partitions: []kctlmsg.MirrorPartition{{State: kctlmsg.StateFailed}, {State: kctlmsg.StateMirroring, Missed: 4}},
+			Name: "a", State: kctlmsg.MirrorStateFailed, MirrorLag: unknownLag,
+			Partitions: []kctlmsg.MirrorPartition{{State: kctlmsg.MirrorStateFailed}, {State: kctlmsg.MirrorStateMirroring, Missed: 4}},
 			Pending:    []kctlmsg.MirrorPendingDeletion{{Setting: "retention.ms"}, {Start: 7, Unexpired: 6}, {Start: 9}},
 		}},
 	},
 	{
-		Name: "live", State: kctlmsg.StateMirroring,
+		Name: "live", State: kctlmsg.MirrorStateMirroring,
 		LagRecords: 9, BytesPerSecond: 100, LeftMs: 500,
 		MissingPermissions: make([]kctlmsg.MirrorNote, 2),
 		Topics: []kctlmsg.MirrorTopic{
-			{Name: "b", State: kctlmsg.StateMirroring, LagRecords: 9, LagMs: 1500},
+			{Name: "b", State: kctlmsg.MirrorStateMirroring, LagRecords: 9, LagMs: 1500},
 		},
 	},
-	{Name: "moved", State: kctlmsg.StateStopped, SourceError: "switched off", Topics: []kctlmsg.MirrorTopic{
-		{Name: "c", State: kctlmsg.StateStopped, LateRecords: 3},
+	{Name: "moved", State: kctlmsg.MirrorStateStopped, SourceError: "switched off", Topics: []kctlmsg.MirrorTopic{
+		{Name: "c", State: kctlmsg.MirrorStateStopped, LateRecords: 3},
 	}},
 }
 

@@ -19,14 +19,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Rules are all ACLs or all quotas of the source. A source that cannot list them, or that has no
+// SecurityRules are all ACLs or all quotas of the source. A source that cannot list them, or that has no
 // authorizer, gives the reason kerr.UnsupportedVersion or kerr.SecurityDisabled.
-type Rules = mirror.Fact[[]metadata.SecurityRecord]
+type SecurityRules = mirror.Fact[[]metadata.SecurityRecord]
 
 // ACLs reads the source's ACLs.
-func ACLs(ctx context.Context, source *kgo.Client) Rules { return aclsNamed(ctx, source, nil) }
+func ACLs(ctx context.Context, source *kgo.Client) SecurityRules { return aclsNamed(ctx, source, nil) }
 
-func aclsNamed(ctx context.Context, source *kgo.Client, name *string) Rules {
+func aclsNamed(ctx context.Context, source *kgo.Client, name *string) SecurityRules {
 	resp, err := requestIfSupported[*kmsg.DescribeACLsResponse](ctx, source, &kmsg.DescribeACLsRequest{
 		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
 		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny, ResourceName: name,
@@ -47,9 +47,9 @@ func aclsNamed(ctx context.Context, source *kgo.Client, name *string) Rules {
 	return factOf(acls, resp.ErrorCode)
 }
 
-// Authorization reads mirror.ObservedAccess.Settings from one of the source's brokers. It returns
+// ReadAuthorizerSettings reads mirror.ObservedAccess.Settings from one of the source's brokers. It returns
 // no settings if the source denies the request.
-func Authorization(ctx context.Context, source *kgo.Client, broker int32) (map[string]string, error) {
+func ReadAuthorizerSettings(ctx context.Context, source *kgo.Client, broker int32) (map[string]string, error) {
 	resp, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: strconv.Itoa(int(broker)),
 		ConfigNames: []string{mirror.AuthorizerSetting, mirror.AllowIfNoACLSetting},
@@ -89,7 +89,7 @@ func TransactionalIDs(ctx context.Context, source *kgo.Client) (ids []string, fa
 }
 
 // Quotas reads the source's quotas. skipped has a sentence for each entity that Karst cannot have.
-func Quotas(ctx context.Context, source *kgo.Client) (_ Rules, skipped []string) {
+func Quotas(ctx context.Context, source *kgo.Client) (_ SecurityRules, skipped []string) {
 	resp, err := requestIfSupported[*kmsg.DescribeClientQuotasResponse](ctx, source, &kmsg.DescribeClientQuotasRequest{})
 	if err != nil {
 		return mirror.Unknown[[]metadata.SecurityRecord](err), nil
@@ -103,7 +103,7 @@ func Quotas(ctx context.Context, source *kgo.Client) (_ Rules, skipped []string)
 		entity, err := quota.NewEntity(parts)
 		if err != nil {
 			skipped = append(skipped,
-				fmt.Sprintf("The quotas of %.200s are not copied: %s.", quota.Describe(parts), err))
+				fmt.Sprintf("The quotas of %.200s are not copied: %s.", quota.FormatEntity(parts), err))
 			continue
 		}
 		for _, v := range e.Values {
@@ -113,12 +113,12 @@ func Quotas(ctx context.Context, source *kgo.Client) (_ Rules, skipped []string)
 	return factOf(quotas, resp.ErrorCode), skipped
 }
 
-// Users lists the source's SCRAM users. If Kafka denies a request that has a null list of users, it
+// SCRAMUsers lists the source's SCRAM users. If Kafka denies a request that has a null list of users, it
 // never responds, and the connection hangs. The request therefore has an empty list, which also
 // means all users, and is sent only after another request has confirmed the Describe permission on
 // the cluster.
-func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
-	err := aclsNamed(ctx, source, new(acl.ClusterName)).Err()
+func SCRAMUsers(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
+	err := aclsNamed(ctx, source, new(acl.ClusterResourceName)).Err()
 	if err != nil && !errors.Is(err, kerr.SecurityDisabled) {
 		return mirror.Unknown[[]string](err)
 	}
@@ -134,10 +134,10 @@ func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 	return factOf(users, resp.ErrorCode)
 }
 
-// Origins asks the source what it has copied from this cluster. If the source does not support the
+// ReadOrigins asks the source what it has copied from this cluster. If the source does not support the
 // request or denies it, the result is not Known, and there is no error. An error means that another
 // attempt may succeed. Karst advertises the request only to a client whose software name is kctl.
-func Origins(ctx context.Context, source *kgo.Client, q kctlmsg.OriginsRequest) (mirror.Origins, error) {
+func ReadOrigins(ctx context.Context, source *kgo.Client, q kctlmsg.MirrorOriginsRequest) (mirror.Origins, error) {
 	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(kctlmsg.MirrorOriginsKey) {
 		return mirror.Origins{}, err
 	}

@@ -27,23 +27,23 @@ const probeGroup = "karst-mirror-probe"
 // Group is one group at the source.
 type Group struct {
 	ID       string
-	Broker   int32                                        // the broker that listed the group
-	Offsets  map[group.TopicPartition]mirror.SourceOffset // in the topics that were asked for
-	Topics   map[string]bool                              // all topics in which the group has offsets
-	Err      error                                        // why the offsets could not be read
-	Finished map[string]int64                             // see mirror.ObservedGroup
+	Broker   int32                                             // the broker that listed the group
+	Offsets  map[group.TopicPartition]mirror.SourceGroupOffset // in the topics that were asked for
+	Topics   map[string]bool                                   // all topics in which the group has offsets
+	Err      error                                             // why the offsets could not be read
+	Finished map[string]int64                                  // see mirror.ObservedGroup
 
 	kind   string // "classic", "consumer", "share" or "streams"
 	state  string // "" if the source did not report a state
 	listed bool   // false if the group was only requested by name
 	// absence records, by topic, whether an offset that is not in Offsets is confirmed absent or
-	// unknown. ConfirmAbsent fills it.
+	// unknown. ConfirmAbsentOffsets fills it.
 	absence map[string]mirror.Fact[group.Position]
 }
 
 // NewGroup returns a group that is to be asked for by name.
 func NewGroup(id string, share bool) *Group {
-	g := &Group{ID: id, kind: "classic", Offsets: map[group.TopicPartition]mirror.SourceOffset{}}
+	g := &Group{ID: id, kind: "classic", Offsets: map[group.TopicPartition]mirror.SourceGroupOffset{}}
 	if share {
 		g.kind = "share"
 	}
@@ -106,9 +106,9 @@ func (q GroupQuery) ListsAllByName() bool {
 	return q.include != "" && !strings.ContainsAny(q.include, "*+{")
 }
 
-// Groups is the result of a GroupQuery. An error of one group is in that group, and does not affect
+// GroupQueryResult is the result of a GroupQuery. An error of one group is in that group, and does not affect
 // the others.
-type Groups struct {
+type GroupQueryResult struct {
 	All       []*Group // sorted by id
 	Hidden    bool     // the user may not describe all groups, so some may be unlisted
 	Unmatched []string // the patterns of groups.include that select no group
@@ -119,7 +119,7 @@ type Groups struct {
 }
 
 // Group returns the group with an id. If it was not read, its offsets are unknown.
-func (r Groups) Group(id string) *Group {
+func (r GroupQueryResult) Group(id string) *Group {
 	i, ok := slices.BinarySearchFunc(r.All, id, func(g *Group, id string) int { return cmp.Compare(g.ID, id) })
 	if !ok {
 		return &Group{ID: id}
@@ -127,12 +127,12 @@ func (r Groups) Group(id string) *Group {
 	return r.All[i]
 }
 
-// Observed converts the result of a query to the form that mirror.FindMissing needs.
+// ToObservedGroups converts the result of a query to the form that mirror.FindMissingResources needs.
 //
 // Some services list only the groups that have members. A listed group without members rules that
 // out, and an unlisted group with offsets confirms it. Without either kind of evidence, a source is
 // trusted if it supports DescribeAcls, as every Apache Kafka does.
-func (q GroupQuery) Observed(r Groups) mirror.ObservedGroups {
+func (q GroupQuery) ToObservedGroups(r GroupQueryResult) mirror.ObservedGroups {
 	o, suspected := mirror.ObservedGroups{Err: r.Err, Hidden: r.Hidden}, !r.versions.Supports(kmsg.DescribeACLs)
 	for _, g := range r.All {
 		if !g.Denied() {
@@ -149,17 +149,17 @@ func (q GroupQuery) Observed(r Groups) mirror.ObservedGroups {
 }
 
 // IDsWithOffsets returns the ids of the groups that have offsets in the query's topics.
-func (r Groups) IDsWithOffsets() []string {
+func (r GroupQueryResult) IDsWithOffsets() []string {
 	return idsOf(slices.DeleteFunc(slices.Clone(r.All), func(g *Group) bool { return len(g.Offsets) == 0 }))
 }
 
 // supportsTypeOf reports whether the source supports groups of the type of g.
-func (r Groups) supportsTypeOf(g *Group) bool {
+func (r GroupQueryResult) supportsTypeOf(g *Group) bool {
 	return !g.IsShare() || r.versions.Supports(kmsg.DescribeShareGroupOffsets)
 }
 
 // Read reads the selected groups with their offsets.
-func (q GroupQuery) Read(ctx context.Context, source *kgo.Client) (r Groups) {
+func (q GroupQuery) Read(ctx context.Context, source *kgo.Client) (r GroupQueryResult) {
 	if r.versions, r.Err = ReadAPIVersions(ctx, source); r.Err != nil {
 		return r
 	}
@@ -191,7 +191,7 @@ func (q GroupQuery) Read(ctx context.Context, source *kgo.Client) (r Groups) {
 	}
 	if r.Hidden && slices.ContainsFunc(r.All, func(g *Group) bool { return g.listed }) {
 		// Describe on the cluster, which a list of ACLs needs, makes Kafka list all groups.
-		r.Hidden = !aclsNamed(ctx, source, new(acl.ClusterName)).IsPresent()
+		r.Hidden = !aclsNamed(ctx, source, new(acl.ClusterResourceName)).IsPresent()
 	}
 	return r
 }
@@ -262,10 +262,10 @@ func idsOf(groups []*Group) (ids []string) {
 	return ids
 }
 
-// WithAllCoordinators runs list, and returns a retriable error unless every group coordinator was
+// WithStableCoordinators runs list, and returns a retriable error unless every group coordinator was
 // available and unchanged while it ran. A group list silently omits the groups of a
 // __consumer_offsets partition that has no leader.
-func WithAllCoordinators(ctx context.Context, c *kgo.Client, list func() error) error {
+func WithStableCoordinators(ctx context.Context, c *kgo.Client, list func() error) error {
 	before, err := coordinatorEpochs(ctx, c)
 	if err != nil {
 		return err

@@ -21,12 +21,12 @@ import (
 
 // An offset that is missing from the source's response may still exist. The source also silently
 // omits the offsets in a topic that the user may not describe, and those in a topic that was
-// deleted by mistake, which is exactly the case that the mirror must protect against. ConfirmAbsent
+// deleted by mistake, which is exactly the case that the mirror must protect against. ConfirmAbsentOffsets
 // therefore reads the group once more, between two responses from its coordinator that both show
 // the topic with its known id.
 
 // Offset returns the group's position in a partition. The result can be absent only after
-// ConfirmAbsent.
+// ConfirmAbsentOffsets.
 func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[group.Position] {
 	switch o, ok := g.Offsets[tp]; {
 	case g.Err != nil:
@@ -37,16 +37,16 @@ func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[group.Position] {
 	return g.absence[tp.Topic]
 }
 
-// CanConfirmAbsent reports whether an earlier read was successful enough to call ConfirmAbsent for
+// CanConfirmAbsentOffsets reports whether an earlier read was successful enough to call ConfirmAbsentOffsets for
 // a group.
-func (q GroupQuery) CanConfirmAbsent(read Groups, g *Group) bool {
+func (q GroupQuery) CanConfirmAbsentOffsets(read GroupQueryResult, g *Group) bool {
 	return read.Err == nil && q.filter.Match(g.ID) && read.Group(g.ID).Err == nil && read.supportsTypeOf(g)
 }
 
-// ConfirmAbsent reads groups again, to determine which offsets in some topics definitely do not
+// ConfirmAbsentOffsets reads groups again, to determine which offsets in some topics definitely do not
 // exist. topics has the id that each topic had when it was mirrored, which is zero if the source
 // has no topic ids.
-func (q GroupQuery) ConfirmAbsent(ctx context.Context, source *kgo.Client, groups []*Group, topics map[string]uuid.UUID,
+func (q GroupQuery) ConfirmAbsentOffsets(ctx context.Context, source *kgo.Client, groups []*Group, topics map[string]uuid.UUID,
 ) error {
 	if len(groups) == 0 {
 		return nil
@@ -93,7 +93,7 @@ func invisibleTopics(ctx context.Context, source *kgo.Client, brokers map[int32]
 			return nil, err
 		}
 		for name, id := range topics {
-			if t := shown[name].Value(); !shown[name].IsPresent() || t.Replaces(&metadata.MirrorTopic{SourceID: id}) {
+			if t := shown[name].Value(); !shown[name].IsPresent() || t.IsRecreationOf(&metadata.MirrorTopic{SourceID: id}) {
 				invisible[name] = true
 			}
 		}
@@ -105,7 +105,7 @@ func invisibleTopics(ctx context.Context, source *kgo.Client, brokers map[int32]
 func (q GroupQuery) fetch(ctx context.Context, source *kgo.Client, groups []*Group) {
 	var shared, others []*Group
 	for _, g := range groups {
-		g.Offsets, g.Topics = map[group.TopicPartition]mirror.SourceOffset{}, map[string]bool{}
+		g.Offsets, g.Topics = map[group.TopicPartition]mirror.SourceGroupOffset{}, map[string]bool{}
 		if g.IsShare() {
 			shared = append(shared, g)
 		} else {
@@ -206,7 +206,7 @@ func (q GroupQuery) addOffset(g *Group, topic string, partition int32, p group.P
 	case err != nil:
 		g.fail(err)
 	case p.Offset >= 0:
-		g.Offsets[group.TopicPartition{Topic: topic, Partition: partition}] = mirror.SourceOffset{Position: p}
+		g.Offsets[group.TopicPartition{Topic: topic, Partition: partition}] = mirror.SourceGroupOffset{Position: p}
 	}
 }
 

@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	// SampleRecords is the most records that a sample has.
-	SampleRecords = 32
+	// MaxSampleRecords is the most records that a sample has.
+	MaxSampleRecords = 32
 	// A source sends a larger batch than sampleBytes only for the first partition of a response, so
 	// the others are asked for again.
 	sampleBytes, sampleResponseBytes = 64 << 10, 4 << 20
 	maxSampledBatchBytes             = 64 << 20 // after decompression
 )
 
-// Sample reads a few records of each partition, starting at the given offset, and passes them to
+// ReadRecordSamples reads a few records of each partition, starting at the given offset, and passes them to
 // the function each. The error explains why some partitions were omitted.
-func Sample(ctx context.Context, source *kgo.Client, from map[mirror.TopicPartition]int64,
+func ReadRecordSamples(ctx context.Context, source *kgo.Client, from map[mirror.TopicPartition]int64,
 	each func(topic string, records []batch.Record),
 ) error {
 	var names []string
@@ -70,7 +70,7 @@ func sampleAt(ctx context.Context, leader kmsg.Requestor, left map[mirror.TopicP
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				at := mirror.TopicPartition{Topic: t.Topic, Partition: p.Partition}
-				if _, _, err := batch.Next(p.RecordBatches); !errors.Is(err, batch.ErrShort) {
+				if _, _, err := batch.SplitFirst(p.RecordBatches); !errors.Is(err, batch.ErrTruncated) {
 					each(t.Topic, recordsFrom(p.RecordBatches, left[at]))
 					delete(left, at)
 				}
@@ -81,17 +81,17 @@ func sampleAt(ctx context.Context, leader kmsg.Requestor, left map[mirror.TopicP
 	return failure
 }
 
-// LastNamedFetch is the last version of Fetch that has topic names instead of ids (KIP-516).
-const LastNamedFetch = 12
+// MaxFetchVersionWithTopicNames is the last version of Fetch that has topic names instead of ids (KIP-516).
+const MaxFetchVersionWithTopicNames = 12
 
-// FetchByName caps the version of a fetch so that it names topics and does not use their ids.
+// FetchWithTopicNames caps the version of a fetch so that it names topics and does not use their ids.
 // A source's brokers can support topic ids while its topics have none.
-type FetchByName struct{ *kmsg.FetchRequest }
+type FetchWithTopicNames struct{ *kmsg.FetchRequest }
 
 // MaxVersion implements kmsg.Request.
-func (FetchByName) MaxVersion() int16 { return LastNamedFetch }
+func (FetchWithTopicNames) MaxVersion() int16 { return MaxFetchVersionWithTopicNames }
 
-func sampleRequest(from map[mirror.TopicPartition]int64) FetchByName {
+func sampleRequest(from map[mirror.TopicPartition]int64) FetchWithTopicNames {
 	req := kmsg.NewPtrFetchRequest()
 	req.ReplicaID, req.SessionEpoch, req.MinBytes, req.MaxBytes, req.MaxWaitMillis = -1, -1, 1, sampleResponseBytes, 200
 	for at, offset := range from {
@@ -100,18 +100,18 @@ func sampleRequest(from map[mirror.TopicPartition]int64) FetchByName {
 		req.Topics = append(req.Topics,
 			kmsg.FetchRequestTopic{Topic: at.Topic, Partitions: []kmsg.FetchRequestTopicPartition{p}})
 	}
-	return FetchByName{req}
+	return FetchWithTopicNames{req}
 }
 
 // recordsFrom returns copies of the first records from an offset on, as far as they can be read.
 func recordsFrom(batches []byte, offset int64) (records []batch.Record) {
 	reader := batch.NewReader(maxSampledBatchBytes)
 	defer reader.Close()
-	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(batches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		if b.Control() || reader.Reset(b) != nil {
 			continue
 		}
-		for reader.NextWithin(batch.WholeRecordBytes) {
+		for reader.NextWithSizeLimit(batch.MaxUnchunkedRecordBytes) {
 			r := reader.Record()
 			if r.Offset < offset {
 				continue
@@ -120,7 +120,7 @@ func recordsFrom(batches []byte, offset int64) (records []batch.Record) {
 			for _, h := range r.Headers {
 				kept.Headers = append(kept.Headers, batch.Header{Key: bytes.Clone(h.Key), Value: bytes.Clone(h.Value)})
 			}
-			if records = append(records, kept); len(records) == SampleRecords {
+			if records = append(records, kept); len(records) == MaxSampleRecords {
 				return records
 			}
 		}

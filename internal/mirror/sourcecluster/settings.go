@@ -81,7 +81,7 @@ type GroupSettings struct {
 // ReadSettings reads the settings of the selected groups that have offsets in the query's topics,
 // and of those without any offsets, because a group is configured before it first reads. local are
 // the groups that have settings in this cluster.
-func (q GroupQuery) ReadSettings(ctx context.Context, source *kgo.Client, groups Groups, local []string,
+func (q GroupQuery) ReadSettings(ctx context.Context, source *kgo.Client, groups GroupQueryResult, local []string,
 ) (r GroupSettings, _ error) {
 	// Settings of groups came with Kafka 4.0, as did this version of the heartbeat. Earlier brokers
 	// log a request for them as an error.
@@ -91,7 +91,7 @@ func (q GroupQuery) ReadSettings(ctx context.Context, source *kgo.Client, groups
 	}
 	ids := idsOf(groups.All)
 	if canList && !q.ListsAllByName() {
-		switch listed := ConfiguredGroups(ctx, source); {
+		switch listed := ListGroupsWithSettings(ctx, source); {
 		case listed.IsPresent():
 			ids = listed.Value()
 		case errors.Is(listed.Err(), kerr.ClusterAuthorizationFailed):
@@ -133,8 +133,8 @@ func ownValues(values SettingValues) map[string]string {
 	return own
 }
 
-// ConfiguredGroups lists a cluster's groups that have settings.
-func ConfiguredGroups(ctx context.Context, cluster *kgo.Client) mirror.Fact[[]string] {
+// ListGroupsWithSettings lists a cluster's groups that have settings.
+func ListGroupsWithSettings(ctx context.Context, cluster *kgo.Client) mirror.Fact[[]string] {
 	resp, err := requestIfSupported[*kmsg.ListConfigResourcesResponse](ctx, cluster,
 		&kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{int8(kmsg.ConfigResourceTypeGroupConfig)}})
 	if err != nil || resp.Version < 1 { // version 0 lists only client metrics

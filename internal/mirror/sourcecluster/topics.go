@@ -13,15 +13,15 @@ import (
 	"github.com/karstlog/karst/internal/mirror"
 )
 
-// Listing has the topics that the user may describe. A topic that is not listed may still exist.
-type Listing struct {
+// TopicListing has the topics that the user may describe. A topic that is not listed may still exist.
+type TopicListing struct {
 	ClusterID string               // "" before Kafka 0.10.1
 	Broker    int32                // one of the source's brokers
 	Topics    []mirror.SourceTopic // sorted by name
 }
 
 // ListTopics lists the source's topics. Kafka reports permissions from 2.3 on.
-func ListTopics(ctx context.Context, source *kgo.Client, withPermissions bool) (Listing, error) {
+func ListTopics(ctx context.Context, source *kgo.Client, withPermissions bool) (TopicListing, error) {
 	return list(ctx, source, &kmsg.MetadataRequest{IncludeTopicAuthorizedOperations: withPermissions})
 }
 
@@ -31,7 +31,7 @@ func ClusterID(ctx context.Context, source *kgo.Client) (string, error) {
 	return l.ClusterID, err
 }
 
-func list(ctx context.Context, source *kgo.Client, req *kmsg.MetadataRequest) (l Listing, _ error) {
+func list(ctx context.Context, source *kgo.Client, req *kmsg.MetadataRequest) (l TopicListing, _ error) {
 	resp, err := req.RequestWith(ctx, source)
 	if err != nil || resp.ClusterID == nil {
 		return l, err

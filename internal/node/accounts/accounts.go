@@ -33,7 +33,7 @@ const (
 type Manager struct {
 	Config       *config.Broker
 	InMemory     bool // there is no data directory
-	Store        cluster.Security
+	Store        cluster.SecurityAdmin
 	IsController func() bool
 	Now          func() time.Time // the clock for token expiry
 	Logger       *slog.Logger
@@ -58,22 +58,22 @@ func (k *Manager) Start(ctx context.Context) error {
 }
 
 func firstUsersWork() taskhealth.Task {
-	return taskhealth.Task{Kind: taskhealth.InitialSetup, Name: "the initial users"}
+	return taskhealth.Task{Kind: taskhealth.KindInitialSetup, Name: "the initial users"}
 }
 
 // Run finishes the work of Start, and removes expired tokens until ctx ends.
 func (k *Manager) Run(ctx context.Context) error {
 	_ = k.createPending(ctx, ctx.Done()) // fails only when ctx ends
 	k.Failures.Report(firstUsersWork(), nil)
-	removal := taskhealth.Task{Kind: taskhealth.Controller, Name: "the removal of expired delegation tokens"}
+	removal := taskhealth.Task{Kind: taskhealth.KindController, Name: "the removal of expired delegation tokens"}
 	for timeutil.Sleep(ctx.Done(), k.Config.DelegationTokens.CheckInterval) {
 		now := k.Now().UnixMilli()
-		if !k.IsController() || len(delegation.Expired(k.Store.State().AllTokens(), now)) == 0 {
+		if !k.IsController() || len(delegation.ExpiredTokenIDs(k.Store.State().AllTokens(), now)) == 0 {
 			k.Failures.Report(removal, nil)
 			continue
 		}
 		err := k.Store.Alter(ctx, func(s *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
-			for _, id := range delegation.Expired(s.AllTokens(), now) {
+			for _, id := range delegation.ExpiredTokenIDs(s.AllTokens(), now) {
 				cmd.Delete = append(cmd.Delete, metadata.DelegationToken{ID: id})
 			}
 			return cmd, nil
@@ -139,12 +139,12 @@ var errExists, errDeleted = errors.New("the user exists"), errors.New("the user 
 // wasDeletedSinceRequest reports, and logs, whether a pending user has been deleted since its creation
 // was requested.
 func (k *Manager) wasDeletedSinceRequest(u firstusers.User) bool {
-	if k.Store.Revocations().DeletedAt("User:"+u.Name) <= u.RequestedMillis {
+	if k.Store.Revocations().UserDeletedAt("User:"+u.Name) <= u.RequestedMillis {
 		return false
 	}
 	k.Logger.Warn("an initial user was deleted and will not be recreated; remove the user from the configuration, or "+
 		"recreate it with kctl user create --data", "user", u.Name)
-	k.Audit.Log(audit.Event{Kind: audit.Change, Request: firstusers.FileName, Detail: "user " + u.Name + " stays deleted"})
+	k.Audit.Log(audit.Event{Kind: audit.KindChange, Request: firstusers.FileName, Detail: "user " + u.Name + " stays deleted"})
 	return true
 }
 
@@ -173,7 +173,7 @@ func (k *Manager) create(ctx context.Context, u firstusers.User) error {
 	}
 	k.Logger.Info("initial user created", "user", u.Name, "admin", u.Admin)
 	k.Audit.Log(audit.Event{
-		Kind: audit.Change, Allowed: true, Request: firstusers.FileName, Detail: detail, Outcome: audit.Done,
+		Kind: audit.KindChange, Allowed: true, Request: firstusers.FileName, Detail: detail, Outcome: audit.OutcomeDone,
 	})
 	return nil
 }
@@ -203,7 +203,7 @@ func createUserCommand(u firstusers.User) (cmd metadata.AlterSecurity) {
 			Principal: "User:" + u.Name, Host: acl.Wildcard, Operation: acl.All, Permission: acl.Allow,
 		}
 		if t == acl.Cluster {
-			a.Name = acl.ClusterName
+			a.Name = acl.ClusterResourceName
 		}
 		cmd.Put = append(cmd.Put, a)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestConfigProvidersResolveOnlyStaticSettings(t *testing.T) {
-	file := certstest.File(t, "password=canary\npartitions=7\n")
+	file := certstest.WriteTempFile(t, "password=canary\npartitions=7\n")
 	secret := "${file:" + file + ":password}"
 	b := start(t, "config.providers=file",
 		"config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider",

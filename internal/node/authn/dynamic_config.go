@@ -22,7 +22,7 @@ func securitySettings(dynamic map[string]string) map[string]string {
 	selected := map[string]string{}
 	for name, value := range dynamic {
 		o, known := config.Lookup(config.ScopeBroker, name)
-		if known && o.Update == config.PerBroker && (strings.Contains(o.Name, "ssl.") || strings.Contains(o.Name, "sasl.")) {
+		if known && o.Update == config.UpdatePerBroker && (strings.Contains(o.Name, "ssl.") || strings.Contains(o.Name, "sasl.")) {
 			selected[name] = value
 		}
 	}
@@ -40,9 +40,9 @@ func EffectiveConfig(static, dynamic map[string]string) (*config.Broker, error) 
 	return b, err
 }
 
-// CheckChange returns an error if a change of the dynamic settings could not be applied. Once
+// ValidateConfigChange returns an error if a change of the dynamic settings could not be applied. Once
 // stored, such a change would make the next startup fail.
-func (ls *Listeners) CheckChange(static, before, after map[string]string) error {
+func (ls *Listeners) ValidateConfigChange(static, before, after map[string]string) error {
 	if after = securitySettings(after); len(ls.byName) == 0 || maps.Equal(securitySettings(before), after) {
 		return nil
 	}
@@ -57,7 +57,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 	}
 	for name, value := range after {
 		if old, was := before[name]; strings.TrimSpace(value) == "" && (!was || old != value) {
-			if problem, found := b.CheckEmpty(name, "the request"); found {
+			if problem, found := b.CheckEmptySetting(name, "the request"); found {
 				return problem
 			}
 		}
@@ -76,7 +76,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 		if err := b.CheckTrustStore(name); err != nil && (current.TLS == nil || !current.TLS.AcceptsAnyCA()) {
 			return err
 		}
-		if err := trial.configure(&listener{name: name, source: ls.o.Certs.Clone(l.source)}, b.Security[name]); err != nil {
+		if err := trial.configure(&listener{name: name, source: ls.o.Certs.CloneUnwatched(l.source)}, b.Security[name]); err != nil {
 			return err
 		}
 	}

@@ -29,7 +29,7 @@ func TestInvalidDynamicChangesAreRejected(t *testing.T) {
 		{"sasl.enabled.mechanisms", "GSSAPI", "Kerberos"},
 		{"ssl.truststore.location", t.TempDir() + "/missing", "no such file"},
 		{"ssl.keystore.location", "../../security/certs/testdata/store.p12", "password"},
-		{"ssl.keystore.location", certstest.File(t, other.KeyPEM+other.CertPEM), "the subject would change"},
+		{"ssl.keystore.location", certstest.WriteTempFile(t, other.KeyPEM+other.CertPEM), "the subject would change"},
 	} {
 		err := b.set("listener.name.sasl_ssl."+c.name, c.value)
 		b.expect(c.name, err, kerr.InvalidConfig)

@@ -51,7 +51,7 @@ type broker struct {
 	log, auditor string // paths
 }
 
-func load(sets ...string) (*configload.Loaded, error) {
+func load(sets ...string) (*configload.LoadedConfig, error) {
 	return configload.Load(configload.Options{Sets: append([]string{
 		"listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0", "karst.http.addr=",
 		"ssl.keystore.key=" + server.KeyPEM, "ssl.keystore.certificate.chain=" + server.CertPEM,
@@ -63,7 +63,7 @@ func load(sets ...string) (*configload.Loaded, error) {
 func start(t *testing.T, sets ...string) *broker {
 	t.Helper()
 	t.Parallel()
-	b := &broker{t: t, log: certstest.File(t, ""), auditor: certstest.File(t, "")}
+	b := &broker{t: t, log: certstest.WriteTempFile(t, ""), auditor: certstest.WriteTempFile(t, "")}
 	loaded, err := load(append(sets, "karst.audit.log="+b.auditor, "karst.data="+t.TempDir())...)
 	if err != nil {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func (b *broker) dial(listener string, edits ...func(*tls.Config)) *peer {
 }
 
 // presenting sends the certificate even if the server does not name its CA.
-func presenting(p *certstest.Pair) func(*tls.Config) {
+func presenting(p *certstest.KeyPair) func(*tls.Config) {
 	return func(c *tls.Config) {
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &tls.Certificate{Certificate: [][]byte{p.Cert.Raw}, PrivateKey: p.Key}, nil

@@ -56,7 +56,7 @@ func (p *HTTPSPort) Listen(plain net.Listener) net.Listener {
 func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Identity, err error) {
 	noWait, cancel := context.WithCancel(ctx)
 	cancel()
-	var bearers []*sasl.Bearer
+	var bearers []*sasl.BearerValidator
 	for _, name := range slices.Sorted(maps.Keys(ls.byName)) {
 		if bearer := ls.byName[name].current.Load().bearer; bearer != nil {
 			bearers = append(bearers, bearer)
@@ -64,7 +64,7 @@ func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Ide
 	}
 	for _, ctx := range []context.Context{noWait, ctx} {
 		for _, bearer := range bearers {
-			claimed, rejection := bearer.AccessToken(ctx, token)
+			claimed, rejection := bearer.ValidateAccessToken(ctx, token)
 			if rejection == nil {
 				return claimed, nil
 			}
@@ -95,7 +95,7 @@ func (ls *Listeners) CheckCertificate(state *tls.ConnectionState) (string, error
 	if _, err := leaf.Verify(o); err != nil {
 		return "", err
 	}
-	if err := l.source.Check(*state); err != nil {
+	if err := l.source.CheckRevocation(*state); err != nil {
 		return "", err
 	}
 	return s.Principal(leaf)

@@ -34,7 +34,7 @@ var (
 // through functions. It must not be asked to authenticate before the broker is ready.
 type HTTPAuthenticator struct {
 	Listeners func() *Listeners
-	// WatchSession is protocol.Server.WatchSession.
+	// WatchSession is protocol.Server.WatchForRevocation.
 	WatchSession func(check protocol.RevocationCheck, end func(cause error)) (stop func())
 	ErrorStats   *errorstats.Counters
 	NoPasswords  bool // karst.http.passwords is false
@@ -79,12 +79,12 @@ func (h *HTTPAuthenticator) AuthenticatePassword(r *http.Request, user, password
 func (h *HTTPAuthenticator) AcceptsPasswords() bool { return !h.NoPasswords }
 
 // StartSignOn begins single sign-on, and returns the URL of the identity provider's login page.
-func (h *HTTPAuthenticator) StartSignOn(r *http.Request, a sso.Attempt) (string, error) {
+func (h *HTTPAuthenticator) StartSignOn(r *http.Request, a sso.LoginAttempt) (string, error) {
 	return h.Listeners().StartSignOn(r.Context(), a)
 }
 
 // FinishSignOn completes single sign-on with the identity provider's authorization code.
-func (h *HTTPAuthenticator) FinishSignOn(r *http.Request, a sso.Attempt, code string) (console.AuthInfo, error) {
+func (h *HTTPAuthenticator) FinishSignOn(r *http.Request, a sso.LoginAttempt, code string) (console.AuthInfo, error) {
 	who, err := h.Listeners().FinishSignOn(r.Context(), a, code)
 	return h.finishAuth(r, authAttempt{Identity: who, mechanism: "OIDC", session: true}, err)
 }
@@ -104,10 +104,10 @@ func (h *HTTPAuthenticator) authByPassword(r *http.Request, user, password strin
 	}
 	// The watch begins before the check, because the user may be deleted while the check waits. A
 	// session checks its password again for each request.
-	changed := h.Listeners().WatchPassword(user)
+	changed := h.Listeners().PasswordRevocationCheck(user)
 	a.inFlightCheck = func(*http.Request) protocol.RevocationCheck {
 		if session {
-			return h.Listeners().WatchPassword(user)
+			return h.Listeners().PasswordRevocationCheck(user)
 		}
 		return changed
 	}
@@ -130,7 +130,7 @@ func (h *HTTPAuthenticator) authByToken(r *http.Request, token string) (console.
 func (h *HTTPAuthenticator) authByCertificate(r *http.Request) (console.AuthInfo, error) {
 	principal, err := h.Listeners().CheckCertificate(r.TLS)
 	a := authAttempt{Principal: principal, mechanism: "SSL"}
-	a.inFlightCheck = func(r *http.Request) protocol.RevocationCheck { return h.Listeners().WatchCertificate(r.TLS) }
+	a.inFlightCheck = func(r *http.Request) protocol.RevocationCheck { return h.Listeners().CertificateRevocationCheck(r.TLS) }
 	result, err := h.finishAuth(r, a, err)
 	result.SentByBrowser = true
 	return result, err
@@ -146,13 +146,13 @@ func (h *HTTPAuthenticator) finishAuth(r *http.Request, a authAttempt, failure e
 		})
 	}
 	event := audit.Event{
-		Kind: audit.Authentication, Allowed: failure == nil, Principal: a.Principal, Host: RemoteHost(r).String(),
+		Kind: audit.KindAuthentication, Allowed: failure == nil, Principal: a.Principal, Host: RemoteHost(r).String(),
 		Listener: config.HTTPListener, Mechanism: a.mechanism, Request: r.URL.Path, Detail: strings.Join(a.Groups, ", "),
 	}
 	if failure != nil {
 		event.Detail = failure.Error()
 		h.Listeners().o.Audit.Log(event)
-		h.ErrorStats.AddRejectedConn(errorstats.Caller{Principal: a.Principal, Host: RemoteHost(r)}, errorstats.AuthFailed,
+		h.ErrorStats.AddRejectedConn(errorstats.Caller{Principal: a.Principal, Host: RemoteHost(r)}, errorstats.NameAuthFailed,
 			"HTTP: "+failure.Error())
 		h.Listeners().CountHTTPFailure(a.mechanism)
 		timeutil.Sleep(r.Context().Done(), failedAuthDelay)
@@ -161,7 +161,7 @@ func (h *HTTPAuthenticator) finishAuth(r *http.Request, a authAttempt, failure e
 	if a.session {
 		h.Listeners().o.Audit.Log(event)
 	} else { // a metrics scraper authenticates with every request
-		h.Listeners().o.Audit.LogRecurring(event)
+		h.Listeners().o.Audit.LogUnlessRecent(event)
 	}
 	return console.AuthInfo{
 		Principal: a.Principal, Groups: a.Groups, Revoked: ended, Watch: h.watch(a, ended, event),
@@ -172,7 +172,7 @@ func (h *HTTPAuthenticator) finishAuth(r *http.Request, a authAttempt, failure e
 
 // watch returns the function that ends a running request when its credentials become invalid.
 // authEvent is the audit event of the authentication.
-func (h *HTTPAuthenticator) watch(a authAttempt, revoked protocol.RevocationCheck, authEvent audit.Event) console.WatchFunc {
+func (h *HTTPAuthenticator) watch(a authAttempt, revoked protocol.RevocationCheck, authEvent audit.Event) console.RevocationWatchFunc {
 	return func(r *http.Request, end func(error)) (stop func(error)) {
 		outdated := func() error { return nil }
 		if a.inFlightCheck != nil {

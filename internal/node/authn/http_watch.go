@@ -17,8 +17,8 @@ import (
 
 var errPasswordChanged = errors.New("the password was changed")
 
-// WatchPassword returns a check that fails once a user's password has changed.
-func (ls *Listeners) WatchPassword(user string) protocol.RevocationCheck {
+// PasswordRevocationCheck returns a check that fails once a user's password has changed.
+func (ls *Listeners) PasswordRevocationCheck(user string) protocol.RevocationCheck {
 	before := ls.passwordsOf(user)
 	return func() error {
 		if !maps.Equal(before, ls.passwordsOf(user)) {
@@ -45,14 +45,14 @@ func (ls *Listeners) passwordsOf(user string) map[string]string {
 	return all
 }
 
-// WatchCertificate returns a check that fails once CheckCertificate does.
-func (ls *Listeners) WatchCertificate(state *tls.ConnectionState) protocol.RevocationCheck {
+// CertificateRevocationCheck returns a check that fails once CheckCertificate does.
+func (ls *Listeners) CertificateRevocationCheck(state *tls.ConnectionState) protocol.RevocationCheck {
 	l := ls.byName[config.HTTPListener]
 	settings, trusted := l.current.Load(), l.source.Current()
 	return func() error {
 		if l.current.Load() == settings && l.source.Current() == trusted &&
 			time.Now().Before(state.PeerCertificates[0].NotAfter) {
-			return trusted.Check(*state)
+			return trusted.CheckRevocation(*state)
 		}
 		_, err := ls.CheckCertificate(state)
 		return err

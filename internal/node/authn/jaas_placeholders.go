@@ -13,7 +13,7 @@ import (
 // JAASPlaceholders lists the ${name} references in the JAAS options that the listeners take from a
 // file. Java replaces them with system properties. Karst does not, so their literal text would be
 // used as a password. An unreadable file is left for Open to report.
-func JAASPlaceholders(b *config.Broker, readFile func(string) ([]byte, error)) (found []config.Outdated) {
+func JAASPlaceholders(b *config.Broker, readFile func(string) ([]byte, error)) (found []config.ProblematicSetting) {
 	for _, listener := range slices.Sorted(maps.Keys(b.Security)) {
 		settings := b.Security[listener].SASL
 		if settings == nil {
@@ -21,7 +21,7 @@ func JAASPlaceholders(b *config.Broker, readFile func(string) ([]byte, error)) (
 		}
 		modules, _ := readJAASFile(readFile, settings.JAASFile, listener)
 		for _, option := range placeholderOptions(settings.Mechanisms, modules) {
-			o := config.Outdated{
+			o := config.ProblematicSetting{
 				Name: "karst.sasl.jaas.file",
 				Reason: fmt.Sprintf("%s, line %d: the ${...} in %s is treated as literal text, whereas Kafka "+
 					"replaces it with the value of a Java system property",
@@ -41,14 +41,14 @@ type jaasOption struct {
 	line int
 }
 
-func placeholderOptions(mechanisms []config.Mechanism, modules []sasl.Module) (found []jaasOption) {
+func placeholderOptions(mechanisms []config.Mechanism, modules []sasl.JAASModule) (found []jaasOption) {
 	for _, m := range mechanisms {
 		for _, module := range modules {
 			if m.JAAS != "" || kafkaClass(module.Class) != loginModules[m.Name] {
 				continue
 			}
 			for _, name := range slices.Sorted(maps.Keys(module.Options)) {
-				if isServerOption(name) && sasl.HasPlaceholder(module.Options[name]) {
+				if isServerOption(name) && sasl.HasJAASPlaceholder(module.Options[name]) {
 					found = append(found, jaasOption{name, module.Lines[name]})
 				}
 			}

@@ -33,7 +33,7 @@ import (
 
 // Options is what Listeners needs from the node.
 type Options struct {
-	Store     sasl.Store
+	Store     sasl.CredentialStore
 	ClusterID string
 	Certs     *certs.Watcher
 	HTTPSPort *HTTPSPort // nil: none was opened before
@@ -79,8 +79,8 @@ type listener struct {
 type listenerSecurity struct {
 	protocol.Security
 	settings config.ListenerSecurity
-	users    map[string]string // passwords from JAAS
-	bearer   *sasl.Bearer      // verifies signed tokens; nil: none are accepted
+	users    map[string]string     // passwords from JAAS
+	bearer   *sasl.BearerValidator // verifies signed tokens; nil: none are accepted
 }
 
 // ValidateConfig returns the errors in the TLS and SASL settings, each as a *config.ConflictError.
@@ -178,8 +178,8 @@ func (ls *Listeners) Close() error {
 	return nil
 }
 
-// Apply applies changed dynamic settings. Open connections are not affected.
-func (ls *Listeners) Apply(b *config.Broker) {
+// ApplyConfig applies changed dynamic settings. Open connections are not affected.
+func (ls *Listeners) ApplyConfig(b *config.Broker) {
 	ls.applying.Lock()
 	defer ls.applying.Unlock()
 	for name, l := range ls.byName {
@@ -252,7 +252,7 @@ func (ls *Listeners) CheckPassword(ctx context.Context, user, password string) b
 
 func (ls *Listeners) reportAttempt(who protocol.Identity, clientID string, failure error) {
 	event := audit.Event{
-		Kind: audit.Authentication, Allowed: failure == nil, Principal: who.Principal, Host: who.Host.String(),
+		Kind: audit.KindAuthentication, Allowed: failure == nil, Principal: who.Principal, Host: who.Host.String(),
 		Listener: who.Listener, Mechanism: who.Mechanism, ClientID: clientID,
 	}
 	result := "ok"

@@ -16,7 +16,7 @@ import (
 func startWithIssuer(t *testing.T, sets ...string) *broker {
 	return start(t, append([]string{
 		"sasl.enabled.mechanisms=PLAIN,OAUTHBEARER", "sasl.oauthbearer.expected.issuer=idp",
-		"sasl.oauthbearer.jwks.endpoint.url=file://" + certstest.File(t, keySet(ca, "k1")),
+		"sasl.oauthbearer.jwks.endpoint.url=file://" + certstest.WriteTempFile(t, keySet(ca, "k1")),
 		"sasl.oauthbearer.expected.audience=karst",
 	}, sets...)...)
 }

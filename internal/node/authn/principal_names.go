@@ -23,10 +23,10 @@ import (
 // distinguishedName matches the principal of a certificate that no rule has mapped.
 var distinguishedName = lazyregexp.New(`^User:(CN|OU|O|L|ST|C|DC|UID|STREET|[0-9]+(\.[0-9]+)+)=`)
 
-// nameCheck returns the sasl.Bearer.CheckName of a listener.
+// nameCheck returns the sasl.BearerValidator.CheckName of a listener.
 func (ls *Listeners) nameCheck(o config.OAuth) func(principal string) error {
 	return func(principal string) error {
-		if slices.Contains(o.SharedUsers, principal) || slices.Contains(o.SharedUsers, acl.Everyone) {
+		if slices.Contains(o.SharedUsers, principal) || slices.Contains(o.SharedUsers, acl.WildcardPrincipal) {
 			return nil
 		}
 		owner := ls.ownerOf(principal)
@@ -34,7 +34,7 @@ func (ls *Listeners) nameCheck(o config.OAuth) func(principal string) error {
 			return nil
 		}
 		const setting = "karst.sasl.oauthbearer.shared.users"
-		if ls.signOn || o.SubjectClaim != "sub" || principal == protocol.Anonymous {
+		if ls.signOn || o.SubjectClaim != "sub" || principal == protocol.AnonymousPrincipal {
 			return fmt.Errorf("the token's principal name is already used by %s; if both are the same user, add the "+
 				"name to %s", owner, setting)
 		}
@@ -54,7 +54,7 @@ func (ls *Listeners) nameCheck(o config.OAuth) func(principal string) error {
 // super user without a password can only be meant for a token.
 func (ls *Listeners) ownerOf(principal string) string {
 	switch {
-	case principal == protocol.Anonymous:
+	case principal == protocol.AnonymousPrincipal:
 		return "unauthenticated clients"
 	case ls.HasPassword(principal):
 		return "a user with a password"

@@ -78,7 +78,7 @@ func checkRevocation(p Credential, before Revocations, current func() Revocation
 func (ls *Listeners) watchSessions(s *protocol.Security) {
 	s.ReportRevoked = func(who protocol.Identity, cause error) {
 		ls.o.Audit.Log(audit.Event{
-			Kind: audit.Authentication, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
+			Kind: audit.KindAuthentication, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
 			Mechanism: who.Mechanism, Detail: "connection ended: " + cause.Error(),
 		})
 	}

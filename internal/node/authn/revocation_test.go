@@ -45,7 +45,7 @@ func (b *broker) newToken(p *peer) (*kmsg.CreateDelegationTokenResponse, sasl.Me
 	}.AsSha512Mechanism()
 }
 
-func (b *broker) revoke(q kctlmsg.RevokeRequest, opts ...kgo.Opt) error {
+func (b *broker) revoke(q kctlmsg.RevokePrincipalRequest, opts ...kgo.Opt) error {
 	listener := "PLAINTEXT"
 	if len(opts) > 0 {
 		listener = "SASL_PLAINTEXT"
@@ -59,10 +59,12 @@ func (b *broker) revoke(q kctlmsg.RevokeRequest, opts ...kgo.Opt) error {
 // tokens stay rejected.
 func TestRevocationEndsSessionsOfEveryMechanism(t *testing.T) {
 	for name, end := range map[string]func(*broker) error{
-		"revoke": func(b *broker) error { return b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice"}) },
-		"delete": func(b *broker) error { return b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice", Delete: true}) },
+		"revoke": func(b *broker) error { return b.revoke(kctlmsg.RevokePrincipalRequest{Principal: "User:alice"}) },
+		"delete": func(b *broker) error {
+			return b.revoke(kctlmsg.RevokePrincipalRequest{Principal: "User:alice", Delete: true})
+		},
 		"delete oneself": func(b *broker) error {
-			return b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice", Delete: true}, kgo.SASL(alice))
+			return b.revoke(kctlmsg.RevokePrincipalRequest{Principal: "User:alice", Delete: true}, kgo.SASL(alice))
 		},
 		"Kafka's request": func(b *broker) (err error) {
 			adm := kadm.NewClient(b.client("SASL_PLAINTEXT", kgo.SASL(alice)))
@@ -109,7 +111,7 @@ func TestRevocationEndsSessionsOfEveryMechanism(t *testing.T) {
 			if len(left) != 1 || left[0].Owner.Name != "bob" {
 				t.Errorf("tokens left: %v", left)
 			}
-			b.expect("undo", b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice", Undo: true}), nil)
+			b.expect("undo", b.revoke(kctlmsg.RevokePrincipalRequest{Principal: "User:alice", Undo: true}), nil)
 			b.expect("the old bearer token after --undo", tryAuth(bearer), nil)
 		})
 	}
@@ -124,7 +126,7 @@ func TestRevocationEndsWaitingFetch(t *testing.T) {
 		{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: 1 << 20}}},
 	}
 	certstest.Must(p.Write(kmsg.NewRequestFormatter().AppendRequest(nil, fetch, 1)))
-	b.expect("revoke", b.revoke(kctlmsg.RevokeRequest{Principal: "User:alice"}), nil)
+	b.expect("revoke", b.revoke(kctlmsg.RevokePrincipalRequest{Principal: "User:alice"}), nil)
 	if _, err := io.Copy(io.Discard, p); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("the connection stays open")
 	}
@@ -154,7 +156,7 @@ func TestAdminCanExpireAnyTokenButNotCreateOneForDeletedUser(t *testing.T) {
 	b.expect("the token's connection", p.metadata(), errClosed)
 	b.logged(`"allowed":true,"principal":"User:root".*"resource":"` + created.TokenID + `","detail":"expire"`)
 
-	gone := kctlmsg.RevokeRequest{Principal: "User:alice", Delete: true}
+	gone := kctlmsg.RevokePrincipalRequest{Principal: "User:alice", Delete: true}
 	if err := b.revoke(gone, kgo.SASL(password("bob", "canary"))); !errors.As(err, new(*kctlmsg.DeniedError)) {
 		t.Errorf("a stranger deletes a user: %v", err)
 	}
@@ -167,7 +169,7 @@ func TestAdminCanExpireAnyTokenButNotCreateOneForDeletedUser(t *testing.T) {
 func TestRevokingCertificateClosesItsConnections(t *testing.T) {
 	testkit.Slow(t)
 	ann, bob, old := ca.Issue("ann"), ca.Issue("bob"), ca.Issue("old")
-	file := certstest.File(t, ca.CRL(time.Now(), old))
+	file := certstest.WriteTempFile(t, ca.CRL(time.Now(), old))
 	b := start(t, users, "karst.ssl.crl.location="+file, "ssl.client.auth=required",
 		"listener.name.sasl_ssl.ssl.client.auth=required")
 	b.expect("revoked before the start", b.dial("SSL", presenting(old)).metadata(), errClosed)
@@ -175,7 +177,7 @@ func TestRevokingCertificateClosesItsConnections(t *testing.T) {
 	other := b.dial("SSL", presenting(bob))
 	b.expect("before", errors.Join(byCertificate.metadata(), byPassword.saslAuth(alice), other.metadata()), nil)
 
-	certstest.Swap(t, file, ca.CRL(time.Now(), old, ann))
+	certstest.ReplaceViaSymlink(t, file, ca.CRL(time.Now(), old, ann))
 	b.until("the connections end", func() bool { return byCertificate.metadata() != nil && byPassword.metadata() != nil })
 	b.expect("a new connection", b.dial("SSL", presenting(ann)).metadata(), errClosed)
 	b.expect("another certificate", other.metadata(), nil)

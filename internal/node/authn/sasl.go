@@ -94,13 +94,13 @@ func keySetOptions(o config.OAuth) (sasl.KeySetOptions, error) {
 }
 
 // jaasOptions returns the options of the mechanism's module, from its setting or else from the modules of a file.
-func jaasOptions(m config.Mechanism, modules []sasl.Module) (map[string]string, error) {
+func jaasOptions(m config.Mechanism, modules []sasl.JAASModule) (map[string]string, error) {
 	if m.JAAS != "" {
 		module, err := sasl.ParseJAAS(m.JAAS)
 		if err != nil {
 			return nil, err
 		}
-		modules = []sasl.Module{module}
+		modules = []sasl.JAASModule{module}
 	}
 	options := map[string]string{}
 	for _, module := range slices.Backward(modules) { // the first module wins
@@ -114,7 +114,7 @@ func jaasOptions(m config.Mechanism, modules []sasl.Module) (map[string]string, 
 	return options, nil
 }
 
-func readJAASFile(readFile func(string) ([]byte, error), path, listener string) ([]sasl.Module, error) {
+func readJAASFile(readFile func(string) ([]byte, error), path, listener string) ([]sasl.JAASModule, error) {
 	if path == "" {
 		return nil, nil
 	}
@@ -156,10 +156,10 @@ func (ls *Listeners) configureSASL(l *listener, s *listenerSecurity) error {
 		mechanism := protocol.SASLMechanism{MaxLifetime: m.MaxReauth}
 		switch hash, isSCRAM := scram.ParseMechanism(m.Name); {
 		case isSCRAM:
-			mechanism.Start = func() protocol.SASLExchange { return ls.accounts.SCRAM(hash) }
+			mechanism.Start = func() protocol.SASLExchange { return ls.accounts.StartSCRAM(hash) }
 		case m.Name == "PLAIN":
 			s.users = plainUsers(options)
-			mechanism.Start = func() protocol.SASLExchange { return ls.accounts.Plain(s.users) }
+			mechanism.Start = func() protocol.SASLExchange { return ls.accounts.StartPlain(s.users) }
 		default:
 			bearer, err := ls.newBearer(l, m, settings.OAuth, options)
 			if err != nil {
@@ -185,7 +185,7 @@ func plainUsers(options map[string]string) map[string]string {
 	return users
 }
 
-func (ls *Listeners) newBearer(l *listener, m config.Mechanism, o config.OAuth, jaas map[string]string) (*sasl.Bearer, error) {
+func (ls *Listeners) newBearer(l *listener, m config.Mechanism, o config.OAuth, jaas map[string]string) (*sasl.BearerValidator, error) {
 	if allowsUnsignedTokens(m, o) {
 		ls.o.Logger.Warn("listener accepts unsigned OAUTHBEARER tokens, so anyone can authenticate as any user",
 			"listener", l.name)
@@ -193,8 +193,8 @@ func (ls *Listeners) newBearer(l *listener, m config.Mechanism, o config.OAuth, 
 		if err != nil {
 			return nil, fmt.Errorf("unsecuredValidatorAllowableClockSkewMs: %w", err)
 		}
-		return &sasl.Bearer{
-			Verify: sasl.Unsecured, Now: time.Now, ClockSkew: time.Duration(skew) * time.Millisecond,
+		return &sasl.BearerValidator{
+			Verify: sasl.UnsecuredTokenPayload, Now: time.Now, ClockSkew: time.Duration(skew) * time.Millisecond,
 			SubjectClaim: cmp.Or(jaas["unsecuredValidatorPrincipalClaimName"], "sub"),
 			ScopeClaim:   cmp.Or(jaas["unsecuredValidatorScopeClaimName"], "scope"),
 			Scopes:       strings.Fields(jaas["unsecuredValidatorRequiredScope"]),
@@ -209,7 +209,7 @@ func (ls *Listeners) newBearer(l *listener, m config.Mechanism, o config.OAuth, 
 		l.keys = keys
 		ls.refreshes.Go(func() { keys.Run(ls.ctx) })
 	}
-	return &sasl.Bearer{
+	return &sasl.BearerValidator{
 		Verify: l.keys.Verify, Now: time.Now, ClockSkew: o.ClockSkew, SubjectClaim: o.SubjectClaim,
 		Issuer: o.Issuer, Audiences: o.Audiences, MaxLifetime: o.MaxLifetime,
 		GroupsClaim: o.GroupsClaim, UnverifiedAddress: o.UnverifiedAddress, CheckName: ls.nameCheck(o),

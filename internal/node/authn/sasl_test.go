@@ -132,7 +132,7 @@ func TestListenerSettingsAreDescribedWithoutSecrets(t *testing.T) {
 }
 
 func TestJAASFile(t *testing.T) {
-	b := start(t, "karst.sasl.jaas.file="+certstest.File(t, "\ufeff// users\r\nKafkaServer {\r\n"+plainModule+`user_alice="canary";
+	b := start(t, "karst.sasl.jaas.file="+certstest.WriteTempFile(t, "\ufeff// users\r\nKafkaServer {\r\n"+plainModule+`user_alice="canary";
 		org.apache.kafka.common.security.scram.ScramLoginModule required user_carol="canary"; };
 		sasl_ssl.KafkaServer { `+plainModule+`user_carol="canary"; }; Client { org.apache.zookeeper.Module required; };`))
 	b.expect("general section", b.dial("SASL_PLAINTEXT").saslAuth(alice), nil)
@@ -211,13 +211,13 @@ func signed(algorithm jose.SignatureAlgorithm, key any, id string, c claims) sas
 	return oauth.Auth{Token: certstest.Must(certstest.Must(signer.Sign(c.json())).CompactSerialize())}.AsMechanism()
 }
 
-func keySet(p *certstest.Pair, id string) string {
+func keySet(p *certstest.KeyPair, id string) string {
 	return fmt.Sprintf(`{"keys":[{"kty":"future"},%s]}`, certstest.Must(jose.JSONWebKey{Key: p.Key.Public(), KeyID: id}.MarshalJSON()))
 }
 
 // A token needs an asymmetric signature, the issuer and the audience.
 func TestSignedOAuthTokenValidation(t *testing.T) {
-	file := certstest.File(t, keySet(ca, "k1"))
+	file := certstest.WriteTempFile(t, keySet(ca, "k1"))
 	b := start(t, "sasl.enabled.mechanisms=OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url=file://"+file,
 		"sasl.oauthbearer.expected.issuer=idp", "sasl.oauthbearer.expected.audience=kafka,karst", "sasl.oauthbearer.sub.claim.name=name",
 		"sasl.oauthbearer.clock.skew.seconds=300", "karst.sasl.oauthbearer.unsecured=true")
@@ -247,7 +247,7 @@ func TestSignedOAuthTokenValidation(t *testing.T) {
 	b.expect("HS256", tryAuth(signed(jose.HS256, ca.Cert.RawSubjectPublicKeyInfo, "k1", nil)), errAuthFailed)
 	b.expect("unsigned", tryAuth(unsigned(nil)), errAuthFailed)
 
-	certstest.Swap(t, file, keySet(server, "k2"))
+	certstest.ReplaceViaSymlink(t, file, keySet(server, "k2"))
 	b.until("the new key", func() bool { return tryAuth(signed(jose.ES256, server.Key, "k2", nil)) == nil })
 	b.expect("removed key", tryAuth(signed(jose.ES256, ca.Key, "k1", nil)), errAuthFailed)
 }
@@ -264,7 +264,7 @@ func TestKeySetOverHTTPS(t *testing.T) {
 		}
 	}))
 	t.Cleanup(issuer.Close)
-	trust := certstest.File(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issuer.Certificate().Raw})))
+	trust := certstest.WriteTempFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issuer.Certificate().Raw})))
 	b := start(t, "listeners=SASL_SSL://127.0.0.1:0", "sasl.enabled.mechanisms=OAUTHBEARER",
 		"sasl.oauthbearer.jwks.endpoint.url="+issuer.URL+"/keys", "karst.sasl.oauthbearer.allowed.urls="+issuer.URL+"/keys",
 		"sasl.oauthbearer.allow.unverified.issuer=true", "sasl.oauthbearer.allow.unverified.audience=true",

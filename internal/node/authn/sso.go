@@ -15,7 +15,7 @@ import (
 type singleSignOn struct {
 	*sso.Provider
 	clientID string
-	bearer   *sasl.Bearer
+	bearer   *sasl.BearerValidator
 }
 
 // listenersWithIssuer returns the listeners from which single sign-on can take its OAuth issuer.
@@ -75,7 +75,7 @@ func (ls *Listeners) openSingleSignOn(static *config.Broker) error {
 		if bearer := l.current.Load().bearer; bearer != nil {
 			ls.sso = &singleSignOn{clientID: c.ClientID, bearer: bearer, Provider: sso.New(sso.Options{
 				Issuer: bearer.Issuer, ClientID: c.ClientID, ClientSecret: c.ClientSecret, Scopes: c.Scopes,
-				Client: l.keys.Client(),
+				Client: l.keys.HTTPClient(),
 			})}
 			return nil
 		}
@@ -87,24 +87,24 @@ func (ls *Listeners) openSingleSignOn(static *config.Broker) error {
 var errNoSingleSignOn = errors.New("OAUTHBEARER was disabled by a dynamic configuration change")
 
 // StartSignOn returns the URL of the identity provider's login page.
-func (ls *Listeners) StartSignOn(ctx context.Context, a sso.Attempt) (string, error) {
+func (ls *Listeners) StartSignOn(ctx context.Context, a sso.LoginAttempt) (string, error) {
 	if ls.sso == nil {
 		return "", errNoSingleSignOn
 	}
 	address, err := ls.sso.LoginURL(ctx, a)
-	return address, sasl.ExplainUntrusted(err)
+	return address, sasl.AddTrustStoreHint(err)
 }
 
 // FinishSignOn returns the user who has authenticated at the identity provider.
-func (ls *Listeners) FinishSignOn(ctx context.Context, a sso.Attempt, code string) (sasl.Identity, error) {
+func (ls *Listeners) FinishSignOn(ctx context.Context, a sso.LoginAttempt, code string) (sasl.Identity, error) {
 	if ls.sso == nil {
 		return sasl.Identity{}, errNoSingleSignOn
 	}
-	tokens, err := ls.sso.Exchange(ctx, a, code)
+	tokens, err := ls.sso.ExchangeCode(ctx, a, code)
 	if err != nil {
 		return sasl.Identity{}, err
 	}
-	return ls.sso.bearer.IDToken(ctx, sasl.OIDCResult{
+	return ls.sso.bearer.ValidateIDToken(ctx, sasl.OIDCResult{
 		IDToken: tokens.ID, ClientID: ls.sso.clientID, Nonce: a.Nonce,
 		UserInfo: func() ([]byte, error) { return ls.sso.UserInfo(ctx, tokens) },
 	})

@@ -34,7 +34,7 @@ func (p *settingErrors) checkTLS(t *config.TLS) {
 			p.add(store[0], "%s is not supported; convert the store to PEM, PKCS12 or JKS", store[1])
 		}
 	}
-	if _, err := certs.ParseRules(t.PrincipalRules); err != nil {
+	if _, err := certs.ParsePrincipalMappingRules(t.PrincipalRules); err != nil {
 		p.add("ssl.principal.mapping.rules", "%v", err)
 	}
 	if len(tlsVersions(t)) == 0 {
@@ -103,7 +103,7 @@ func CertConfig(t *config.TLS) certs.Config {
 
 func (ls *Listeners) configureTLS(l *listener, s *listenerSecurity) error {
 	t := s.settings.TLS
-	rules, err := certs.ParseRules(t.PrincipalRules)
+	rules, err := certs.ParsePrincipalMappingRules(t.PrincipalRules)
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (ls *Listeners) configureTLS(l *listener, s *listenerSecurity) error {
 		s.CheckCertificate = l.source.CheckOpenConnection
 	}
 	s.Principal = func(cert *x509.Certificate) (string, error) {
-		user, err := rules.User(cert.RawSubject)
+		user, err := rules.MapToUser(cert.RawSubject)
 		if err != nil {
 			return "", err
 		}

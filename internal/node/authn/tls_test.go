@@ -21,7 +21,7 @@ import (
 
 func (p *peer) state() tls.ConnectionState { return p.Conn.(*tls.Conn).ConnectionState() }
 
-func (b *broker) serves(listener string, want *certstest.Pair, edits ...func(*tls.Config)) func() bool {
+func (b *broker) serves(listener string, want *certstest.KeyPair, edits ...func(*tls.Config)) func() bool {
 	return func() bool {
 		p := b.dial(listener, edits...)
 		defer p.Close()
@@ -115,7 +115,7 @@ func TestSlowHandshakesDoNotDelayOtherClients(t *testing.T) {
 
 func TestCertificateRotationKeepsConnections(t *testing.T) {
 	testkit.Slow(t)
-	store, trust := certstest.File(t, server.KeyPEM+server.CertPEM), certstest.File(t, ca.CertPEM)
+	store, trust := certstest.WriteTempFile(t, server.KeyPEM+server.CertPEM), certstest.WriteTempFile(t, ca.CertPEM)
 	b := start(t, "listener.name.ssl.ssl.keystore.location="+store, "listener.name.ssl.ssl.truststore.location="+trust,
 		"ssl.client.auth=required", "ssl.allow.dn.changes=true", "ssl.allow.san.changes=true")
 	sessions, app := tls.NewLRUClientSessionCache(1), presenting(ca.Issue("app"))
@@ -127,8 +127,8 @@ func TestCertificateRotationKeepsConnections(t *testing.T) {
 	}
 
 	renewed := ca.Issue("other", func(c *x509.Certificate) { c.IPAddresses, c.DNSNames = nil, []string{"other"} })
-	certstest.Swap(t, trust, certstest.NewCA("next").CertPEM)
-	certstest.Swap(t, store, renewed.CertPEM+renewed.KeyPEM)
+	certstest.ReplaceViaSymlink(t, trust, certstest.NewCA("next").CertPEM)
+	certstest.ReplaceViaSymlink(t, store, renewed.CertPEM+renewed.KeyPEM)
 	b.until("the renewed certificate", b.serves("SSL", renewed, func(c *tls.Config) { c.ServerName = "other" }))
 	b.expect("open connection", old.metadata(), nil)
 	b.expect("session of a removed CA", b.dial("SSL", app, resuming).metadata(), errClosed)
@@ -149,12 +149,12 @@ func TestListenerSecurityChangesAtRunTime(t *testing.T) {
 
 	store := certstest.Must(pkcs12.Modern.Encode(next.Key, next.Cert, nil, "canary1"))
 	trust := certstest.Must(pkcs12.Modern.EncodeTrustStore([]*x509.Certificate{clients.Cert}, "canary2"))
-	b.alter("sasl_ssl", "ssl.keystore.location="+certstest.File(t, string(store)), "ssl.keystore.type=PKCS12",
-		"ssl.truststore.location="+certstest.File(t, string(trust)), "ssl.truststore.type=PKCS12",
+	b.alter("sasl_ssl", "ssl.keystore.location="+certstest.WriteTempFile(t, string(store)), "ssl.keystore.type=PKCS12",
+		"ssl.truststore.location="+certstest.WriteTempFile(t, string(trust)), "ssl.truststore.type=PKCS12",
 		"ssl.keystore.password=canary1", "ssl.key.password=canary1", "ssl.truststore.password=canary2")
 	b.until("the PKCS12 store", b.serves("SASL_SSL", next))
-	b.alter("sasl_ssl", "ssl.keystore.location="+certstest.File(t, server.CertPEM),
-		"karst.ssl.key.location="+certstest.File(t, server.KeyPEM))
+	b.alter("sasl_ssl", "ssl.keystore.location="+certstest.WriteTempFile(t, server.CertPEM),
+		"karst.ssl.key.location="+certstest.WriteTempFile(t, server.KeyPEM))
 	b.until("the separate key", b.serves("SASL_SSL", server))
 
 	b.alter("sasl_ssl", "sasl.enabled.mechanisms=PLAIN", "plain.sasl.jaas.config="+plainModule+`user_carol="canary";`)
@@ -185,7 +185,7 @@ func TestUnauthenticatedPublicListenerLogsWarning(t *testing.T) {
 func TestPKCS12TrustStoreDoesNotTrustIssuerOfItsKey(t *testing.T) {
 	own, other := ca.Issue("own"), ca.Issue("other")
 	store := certstest.Must(pkcs12.Modern.Encode(own.Key, own.Cert, []*x509.Certificate{ca.Cert}, "canary"))
-	b := start(t, "ssl.truststore.certificates=", "ssl.truststore.location="+certstest.File(t, string(store)),
+	b := start(t, "ssl.truststore.certificates=", "ssl.truststore.location="+certstest.WriteTempFile(t, string(store)),
 		"ssl.truststore.password=canary", "ssl.client.auth=required")
 	b.expect("the key's certificate", b.dial("SSL", presenting(own)).metadata(), nil)
 	if b.dial("SSL", presenting(other)).metadata() == nil {

@@ -39,7 +39,7 @@ func (ls *Listeners) AuthMethodsFor(principal string) []string {
 	for kind, possible := range map[string]bool{
 		kctlmsg.AuthByPassword:    ls.o.Revocations().HasUser(principal),
 		kctlmsg.AuthByJAAS:        ls.HasUser(strings.TrimPrefix(principal, "User:")),
-		kctlmsg.AuthNone:          principal == protocol.Anonymous,
+		kctlmsg.AuthNone:          principal == protocol.AnonymousPrincipal,
 		kctlmsg.AuthByCertificate: certificate,
 		kctlmsg.AuthByOAuth:       token,
 	} {

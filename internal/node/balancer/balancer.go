@@ -59,9 +59,9 @@ func (b *Balancer) Step(ctx context.Context, first bool) {
 		b.auto = autobalance.Balancer{}
 	}
 	before := b.auto.Status
-	d := b.auto.Step(autobalance.Input{
-		Now: time.Now(), View: b.o.Cluster.View(), DeadFor: b.o.Cluster.FencedFor,
-		Usage:          func(fresh bool) (controller.Usage, string) { return b.measure(ctx, fresh) },
+	d := b.auto.Step(autobalance.StepInput{
+		Now: time.Now(), View: b.o.Cluster.ControllerView(), DeadFor: b.o.Cluster.FencedFor,
+		Usage:          func(fresh bool) (controller.StorageUsage, string) { return b.measure(ctx, fresh) },
 		StoreAvailable: func() bool { return b.o.StoreReachable(ctx) },
 	})
 	now := b.auto.Status
@@ -80,15 +80,15 @@ func (b *Balancer) Step(ctx context.Context, first bool) {
 	for _, c := range d.Commands {
 		// While the brokers were measured, this broker may have ceased to be the controller, or
 		// balancing may have been switched off.
-		if ctx.Err() != nil || !autobalance.Enabled(b.o.Cluster.View().Layers()) {
+		if ctx.Err() != nil || !autobalance.Enabled(b.o.Cluster.ControllerView().ConfigLayers()) {
 			return
 		}
-		applied, err := b.o.Cluster.ProposeOptional(ctx, c)
+		applied, err := b.o.Cluster.ProposeBalancingChange(ctx, c)
 		if !applied && err == nil {
 			return
 		}
 		b.o.Failures.Report(taskhealth.Task{
-			Kind: taskhealth.ReplicaMoves, Name: "balancing", Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
+			Kind: taskhealth.KindReplicaMoves, Name: "balancing", Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
 		}, err)
 		if err != nil {
 			b.o.Logger.Warn("automatic balancing failed to apply a metadata change", "err", err)
@@ -97,8 +97,8 @@ func (b *Balancer) Step(ctx context.Context, first bool) {
 	}
 }
 
-// measure implements autobalance.Input.Usage.
-func (b *Balancer) measure(ctx context.Context, fresh bool) (m controller.Usage, problem string) {
+// measure implements autobalance.StepInput.Usage.
+func (b *Balancer) measure(ctx context.Context, fresh bool) (m controller.StorageUsage, problem string) {
 	if fresh {
 		return measureCluster(ctx, b.o.Model.FreshView)
 	}
@@ -106,14 +106,14 @@ func (b *Balancer) measure(ctx context.Context, fresh bool) (m controller.Usage,
 }
 
 func measureCluster(ctx context.Context, read func(context.Context) (*clusterview.View, error),
-) (m controller.Usage, problem string) {
+) (m controller.StorageUsage, problem string) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
 	v, err := read(ctx)
 	if err != nil {
 		return m, "the brokers did not report their disk usage in time"
 	}
-	m.Disks = map[metadata.BrokerID]controller.Disk{}
+	m.Disks = map[metadata.BrokerID]controller.DiskUsage{}
 	for _, broker := range v.Brokers {
 		switch {
 		case broker.State == "fenced":
@@ -122,7 +122,7 @@ func measureCluster(ctx context.Context, read func(context.Context) (*clustervie
 		default:
 			m.Disks[metadata.BrokerID(broker.ID)] = diskOf(broker.Node.Dirs)
 			// A full disk is no reason to stop balancing, since reassignments free up space on it.
-			if slices.ContainsFunc(broker.Node.DirProblems, func(d kctlmsg.DirProblem) bool { return d.Kind != kctlmsg.DirFull }) {
+			if slices.ContainsFunc(broker.Node.DirProblems, func(d kctlmsg.DirProblem) bool { return d.Kind != kctlmsg.DirProblemFull }) {
 				problem = fmt.Sprintf("a log directory of broker %d is offline or stalled", broker.ID)
 			}
 		}
@@ -131,7 +131,7 @@ func measureCluster(ctx context.Context, read func(context.Context) (*clustervie
 	return m, problem
 }
 
-func diskOf(dirs []kctlmsg.LogDir) (disk controller.Disk) {
+func diskOf(dirs []kctlmsg.LogDir) (disk controller.DiskUsage) {
 	disk.Capacity, disk.Used = placement.EffectiveDiskUsage(dirs)
 	for _, d := range dirs {
 		disk.Strays += d.StrayBytes

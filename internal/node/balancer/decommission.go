@@ -15,10 +15,10 @@ import (
 // as long as partitions still list it as a replica.
 func (b *Balancer) decommission(ctx context.Context, q kctlmsg.DecommissionRequest) (a kctlmsg.DecommissionProgress) {
 	id := metadata.BrokerID(q.Broker)
-	v := b.o.Cluster.View()
+	v := b.o.Cluster.ControllerView()
 	_, known := v.Image.Broker(id)
 	if replicas, _ := v.ReplicaCounts(id); !known && replicas == 0 {
-		return kctlmsg.DecommissionProgress{Failure: broker.KctlFailure(&metadata.UnknownBrokerError{Broker: id})}
+		return kctlmsg.DecommissionProgress{Failure: broker.ToKctlFailure(&metadata.UnknownBrokerError{Broker: id})}
 	}
 	if q.Throttle != 0 {
 		a.Failure = b.checkThrottle(q.Throttle)
@@ -26,7 +26,7 @@ func (b *Balancer) decommission(ctx context.Context, q kctlmsg.DecommissionReque
 			return a
 		}
 	}
-	e := cluster.Evacuation{Broker: id, Throttle: q.Throttle, Since: q.Since, Measure: func() controller.Usage {
+	e := cluster.DecommissionRequest{Broker: id, Throttle: q.Throttle, Since: q.Since, Measure: func() controller.StorageUsage {
 		m, _ := b.measure(ctx, true)
 		return m
 	}}
@@ -44,10 +44,10 @@ func (b *Balancer) decommission(ctx context.Context, q kctlmsg.DecommissionReque
 	default:
 		_, err = b.o.Cluster.Decommission(ctx, e)
 	}
-	v = b.o.Cluster.View()
+	v = b.o.Cluster.ControllerView()
 	now := v.DecommissionProgress(id)
 	now.Plan, now.Stranded = a.Plan, a.Stranded
-	now.Failure, now.Stuck = broker.KctlFailure(err), len(v.StrandedReplicas(id))
+	now.Failure, now.Stuck = broker.ToKctlFailure(err), len(v.StrandedReplicas(id))
 	return now
 }
 
@@ -76,7 +76,7 @@ func (b *Balancer) describeStranded(ctx context.Context, v controller.View, id m
 					out.AlsoDown = append(out.AlsoDown, int32(other))
 				}
 			}
-			if best := controller.BestLog(ends[s.TopicPartition]); best != nil {
+			if best := controller.BestElectionCandidate(ends[s.TopicPartition]); best != nil {
 				out.LiveEnd = best.End
 			}
 			out.ArchiveEnd = v.ArchivedEnd(t, out.Partition)

@@ -33,7 +33,7 @@ type planCache struct {
 }
 
 // plan summarizes the plan for a request in which no broker leaves. The result is shared.
-func (a *planCache) plan(r placement.Request, now time.Time) *placement.Summary {
+func (a *planCache) plan(r placement.PlanRequest, now time.Time) *placement.Summary {
 	inputs := inputsOf(r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -44,7 +44,7 @@ func (a *planCache) plan(r placement.Request, now time.Time) *placement.Summary 
 	return a.summary
 }
 
-// planInputs condenses a placement.Request.
+// planInputs condenses a placement.PlanRequest.
 type planInputs struct {
 	brokers   []placement.Broker
 	placement uint64          // a hash of the replica lists, and of which sizes are unknown
@@ -53,7 +53,7 @@ type planInputs struct {
 
 var placementSeed = maphash.MakeSeed()
 
-func inputsOf(r placement.Request) planInputs {
+func inputsOf(r placement.PlanRequest) planInputs {
 	in := planInputs{brokers: r.Brokers, bytes: map[int32]int64{}}
 	var h maphash.Hash
 	h.SetSeed(placementSeed)

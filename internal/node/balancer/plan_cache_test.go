@@ -9,11 +9,11 @@ import (
 )
 
 // layout describes brokers in three racks, with topics of ten partitions of different sizes.
-func layout(brokers, partitions int) placement.Request {
-	r := placement.Request{Goal: placement.GoalEvenLoad}
+func layout(brokers, partitions int) placement.PlanRequest {
+	r := placement.PlanRequest{Goal: placement.GoalEvenLoad}
 	for id := range int32(brokers) {
 		r.Brokers = append(r.Brokers, placement.Broker{
-			ID: id, Rack: fmt.Sprint("rack-", id%3), Role: placement.RoleOpen, Capacity: 1 << 40, Used: 1 << 38,
+			ID: id, Rack: fmt.Sprint("rack-", id%3), Role: placement.RoleAcceptsReplicas, Capacity: 1 << 40, Used: 1 << 38,
 		})
 	}
 	for i := range partitions {
@@ -27,8 +27,8 @@ func layout(brokers, partitions int) placement.Request {
 }
 
 func TestPlanOfLargeClusterIsCachedUntilInputsChange(t *testing.T) {
-	grow := func(percent int64) func(*placement.Request) {
-		return func(r *placement.Request) {
+	grow := func(percent int64) func(*placement.PlanRequest) {
+		return func(r *placement.PlanRequest) {
 			for i := range r.Partitions {
 				r.Partitions[i].Bytes += r.Partitions[i].Bytes * percent / 100
 			}
@@ -39,21 +39,21 @@ func TestPlanOfLargeClusterIsCachedUntilInputsChange(t *testing.T) {
 	last := a.plan(r, now)
 	for _, step := range []struct {
 		name    string
-		change  func(*placement.Request)
+		change  func(*placement.PlanRequest)
 		replans bool
 	}{
 		{"no change", grow(0), false},
 		{"1% more data", grow(1), false},
-		{"a slightly fuller disk", func(r *placement.Request) { r.Brokers[0].Used += 1 << 30 }, false},
+		{"a slightly fuller disk", func(r *placement.PlanRequest) { r.Brokers[0].Used += 1 << 30 }, false},
 		{"growth that adds up to 3%", grow(2), true},
-		{"a much fuller disk", func(r *placement.Request) { r.Brokers[0].Used += 1 << 37 }, true},
-		{"a larger disk", func(r *placement.Request) { r.Brokers[0].Capacity *= 2 }, true},
-		{"another rack", func(r *placement.Request) { r.Brokers[0].Rack = "other" }, true},
-		{"another preferred leader", func(r *placement.Request) { r.Partitions[0].Replicas = []int32{1, 0, 2} }, true},
-		{"an unknown size", func(r *placement.Request) { r.Partitions[0].Bytes = placement.UnknownSize }, true},
-		{"a new broker", func(r *placement.Request) { r.Brokers = append(r.Brokers, placement.Broker{ID: 3}) }, true},
-		{"an old plan", func(*placement.Request) { now = now.Add(maxPlanAge) }, true},
-		{"a small cluster", func(r *placement.Request) { r.Partitions = r.Partitions[:10] }, true},
+		{"a much fuller disk", func(r *placement.PlanRequest) { r.Brokers[0].Used += 1 << 37 }, true},
+		{"a larger disk", func(r *placement.PlanRequest) { r.Brokers[0].Capacity *= 2 }, true},
+		{"another rack", func(r *placement.PlanRequest) { r.Brokers[0].Rack = "other" }, true},
+		{"another preferred leader", func(r *placement.PlanRequest) { r.Partitions[0].Replicas = []int32{1, 0, 2} }, true},
+		{"an unknown size", func(r *placement.PlanRequest) { r.Partitions[0].Bytes = placement.UnknownSize }, true},
+		{"a new broker", func(r *placement.PlanRequest) { r.Brokers = append(r.Brokers, placement.Broker{ID: 3}) }, true},
+		{"an old plan", func(*placement.PlanRequest) { now = now.Add(maxPlanAge) }, true},
+		{"a small cluster", func(r *placement.PlanRequest) { r.Partitions = r.Partitions[:10] }, true},
 		{"no change in a small cluster", grow(0), true},
 	} {
 		r.Brokers = append([]placement.Broker(nil), r.Brokers...) // every request has its own list

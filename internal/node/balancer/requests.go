@@ -19,8 +19,8 @@ import (
 
 // APIs returns the routes for the client listeners.
 func (b *Balancer) APIs(w *kctlmsg.Workers, guard *broker.Authorizer) []protocol.API {
-	busy := broker.KctlFailure(kctlmsg.ErrBusy)
-	describe := func(ctx context.Context, c *protocol.Call, q kctlmsg.BalanceRequest) kctlmsg.BalanceStatus {
+	busy := broker.ToKctlFailure(kctlmsg.ErrBusy)
+	describe := func(ctx context.Context, c *protocol.Call, q kctlmsg.DescribeBalanceRequest) kctlmsg.BalanceStatus {
 		if !q.Inputs {
 			return b.describe(ctx)
 		}
@@ -28,17 +28,17 @@ func (b *Balancer) APIs(w *kctlmsg.Workers, guard *broker.Authorizer) []protocol
 		return b.measuredInputs(ctx, func(topic string) bool { return who.MayDescribe(acl.Topic, topic) })
 	}
 	return []protocol.API{
-		kctlmsg.StartReassignments.Queue(w, kctlmsg.ReassignResponse{Failure: busy}, b.startReassignments),
-		kctlmsg.DescribeBalance.QueueCall(w, kctlmsg.BalanceStatus{Failure: busy}, describe),
-		kctlmsg.Decommission.Queue(w, kctlmsg.DecommissionProgress{Failure: busy}, b.decommission),
+		kctlmsg.StartReassignments.QueuedAPI(w, kctlmsg.ReassignResponse{Failure: busy}, b.startReassignments),
+		kctlmsg.DescribeBalance.QueuedAPIWithCall(w, kctlmsg.BalanceStatus{Failure: busy}, describe),
+		kctlmsg.Decommission.QueuedAPI(w, kctlmsg.DecommissionProgress{Failure: busy}, b.decommission),
 	}
 }
 
 func (b *Balancer) checkThrottle(rate int64) kctlmsg.Failure {
-	if rate < kctlmsg.MinThrottle {
+	if rate < kctlmsg.MinReassignmentThrottle {
 		return kctlmsg.Failure{
 			Code:   kerr.InvalidRequest.Code,
-			Reason: fmt.Sprintf("the throttle must be at least %d bytes per second", kctlmsg.MinThrottle),
+			Reason: fmt.Sprintf("the throttle must be at least %d bytes per second", kctlmsg.MinReassignmentThrottle),
 		}
 	}
 	return kctlmsg.Failure{}
@@ -54,14 +54,14 @@ func (b *Balancer) startReassignments(ctx context.Context, q kctlmsg.ReassignReq
 		reassignments[i] = controller.NewReassignment(m.Topic, m.Partition, m.To)
 	}
 	for _, err := range b.o.Cluster.ReassignThrottled(ctx, reassignments, q.Throttle) {
-		a.Reassignments = append(a.Reassignments, broker.KctlFailure(err))
+		a.Reassignments = append(a.Reassignments, broker.ToKctlFailure(err))
 	}
 	return a
 }
 
 func (b *Balancer) describe(ctx context.Context) (a kctlmsg.BalanceStatus) {
-	v := b.o.Cluster.View()
-	a.Auto = autobalance.Enabled(v.Layers())
+	v := b.o.Cluster.ControllerView()
+	a.Auto = autobalance.Enabled(v.ConfigLayers())
 	if s := b.status.Load(); s != nil && a.Auto && b.o.Quorum.IsLeader() {
 		a.Cause, a.Paused, a.Running, a.Waiting = s.Cause, s.Paused, s.Running, s.Waiting
 	}

@@ -55,9 +55,9 @@ func (a *admittedAddresses) put(id metadata.BrokerID, addr string) {
 
 // serveBootstrap handles another broker's request to form a new cluster together with this one.
 func (m *Member) serveBootstrap(c *protocol.Call, q *wire.PbForm) {
-	p := bootstrap.Promise{ClusterID: toID(q.ClusterId), Initiator: toID(q.From)}
+	p := bootstrap.FormationPromise{ClusterID: toID(q.ClusterId), Initiator: toID(q.From)}
 	for _, m := range q.Members {
-		p.Members = append(p.Members, bootstrap.Candidate{Directory: toID(m.Directory), Node: metadata.BrokerID(m.Node), Addr: m.Addr})
+		p.Members = append(p.Members, bootstrap.FoundingBroker{Directory: toID(m.Directory), Node: metadata.BrokerID(m.Node), Addr: m.Addr})
 	}
 	a := &wire.PbFormed{Rack: m.o.Config.Rack}
 	err := m.bootstrapper.HandlePromiseRequest(p)
@@ -67,13 +67,13 @@ func (m *Member) serveBootstrap(c *protocol.Call, q *wire.PbForm) {
 	if err != nil {
 		a.Refused = err.Error()
 	}
-	wire.FormCluster.Reply(c, a)
+	wire.FormClusterRPC.Reply(c, a)
 }
 
 // serveJoin responds immediately if it can, and queues requests that need the metadata log.
 func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	if q.Probe || m.cluster.Load() == nil {
-		wire.JoinCluster.Reply(c, m.publicJoinResponse())
+		wire.JoinClusterRPC.Reply(c, m.publicJoinResponse())
 		return
 	}
 	select {
@@ -81,14 +81,14 @@ func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	default:
 		a := m.publicJoinResponse()
 		a.Wait = "too many brokers are joining at the same time"
-		wire.JoinCluster.Reply(c, a)
+		wire.JoinClusterRPC.Reply(c, a)
 	}
 }
 
 // publicJoinResponse returns the part of a join response that even a broker outside the cluster may
 // see.
 func (m *Member) publicJoinResponse() *wire.PbJoined {
-	a := m.bootstrapper.OwnJoinResponse()
+	a := m.bootstrapper.BaseJoinResponse()
 	return &wire.PbJoined{
 		Directory: fromID(a.Directory), ClusterId: fromID(a.ClusterID), Promise: fromID(a.Promise),
 		Node: int32(metadata.NoBroker), Wait: a.Wait, Gossip: m.gossip.Addr(),
@@ -104,7 +104,7 @@ func (m *Member) runJoinQueue(ctx context.Context) error {
 			limited, cancel := context.WithTimeout(ctx, admissionTimeout)
 			m.decideJoin(limited, a.q, resp)
 			cancel()
-			wire.JoinCluster.Reply(a.call, resp)
+			wire.JoinClusterRPC.Reply(a.call, resp)
 		case <-ctx.Done():
 			return nil
 		}
@@ -215,7 +215,7 @@ func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server str
 		case s.ID == server:
 			return nil
 		case s.Broker == id:
-			if err := m.quorum.Load().Remove(ctx, s.ID, index); err != nil {
+			if err := m.quorum.Load().RemoveServer(ctx, s.ID, index); err != nil {
 				return err
 			}
 			_, index = m.quorum.Load().Servers()
@@ -227,13 +227,13 @@ func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server str
 // peers calls other brokers for package bootstrap.
 type peers struct{ m *Member }
 
-// RequestPromise implements bootstrap.Peers.
-func (p peers) RequestPromise(ctx context.Context, addr string, promise bootstrap.Promise) (string, error) {
+// RequestPromise implements bootstrap.PeerCaller.
+func (p peers) RequestPromise(ctx context.Context, addr string, promise bootstrap.FormationPromise) (string, error) {
 	q := &wire.PbForm{ClusterId: fromID(promise.ClusterID), From: fromID(promise.Initiator)}
 	for _, c := range promise.Members {
 		q.Members = append(q.Members, &wire.PbCandidate{Directory: fromID(c.Directory), Node: int32(c.Node), Addr: c.Addr})
 	}
-	a, err := wire.FormCluster.CallAddr(ctx, p.m.transport, addr, q)
+	a, err := wire.FormClusterRPC.CallAddr(ctx, p.m.transport, addr, q)
 	switch {
 	case err != nil:
 		return "", err
@@ -245,9 +245,9 @@ func (p peers) RequestPromise(ctx context.Context, addr string, promise bootstra
 	return a.Rack, nil
 }
 
-// Join implements bootstrap.Peers.
+// Join implements bootstrap.PeerCaller.
 func (p peers) Join(ctx context.Context, addr string, q bootstrap.JoinRequest) (bootstrap.JoinResponse, error) {
-	a, err := wire.JoinCluster.CallAddr(ctx, p.m.transport, addr, &wire.PbJoin{Directory: fromID(q.Directory), Node: int32(q.Node), Addr: q.Addr, Admit: q.Admit})
+	a, err := wire.JoinClusterRPC.CallAddr(ctx, p.m.transport, addr, &wire.PbJoin{Directory: fromID(q.Directory), Node: int32(q.Node), Addr: q.Addr, Admit: q.Admit})
 	if err != nil {
 		return bootstrap.JoinResponse{}, err
 	}

@@ -25,9 +25,9 @@ func (m *Member) listenCluster() (net.Listener, error) {
 	c := m.o.Config
 	extraHosts := c.ExtraHosts[c.Cluster.ClusterAddr]
 	if !c.Cluster.FromVoters {
-		return vnet.ListenAll(m.o.Net, c.Cluster.ClusterAddr, extraHosts)
+		return vnet.ListenOnHosts(m.o.Net, c.Cluster.ClusterAddr, extraHosts)
 	}
-	record, err := bootstrap.Open(m.o.FS, c.Data)
+	record, err := bootstrap.OpenMembership(m.o.FS, c.Data)
 	if err != nil {
 		return nil, err
 	}
@@ -39,16 +39,16 @@ func (m *Member) listenCluster() (net.Listener, error) {
 	if c.Cluster.AnyClusterPort && record.ClusterPort != 0 && !forClients {
 		port = strconv.Itoa(record.ClusterPort)
 	}
-	l, err := vnet.ListenAll(m.o.Net, net.JoinHostPort(host, port), extraHosts)
+	l, err := vnet.ListenOnHosts(m.o.Net, net.JoinHostPort(host, port), extraHosts)
 	if c.Cluster.AnyClusterPort && errors.Is(err, syscall.EADDRINUSE) {
-		l, err = vnet.ListenAll(m.o.Net, net.JoinHostPort(host, "0"), extraHosts)
+		l, err = vnet.ListenOnHosts(m.o.Net, net.JoinHostPort(host, "0"), extraHosts)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if bound := l.Addr().(*net.TCPAddr).Port; bound != record.ClusterPort {
 		record.FromVoters, record.ClusterPort = true, bound
-		if err := bootstrap.Save(m.o.FS, c.Data, record); err != nil {
+		if err := bootstrap.SaveMembership(m.o.FS, c.Data, record); err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
 	}
@@ -63,7 +63,7 @@ func (m *Member) openTransport() error {
 		return fmt.Errorf("cluster port: %w", err)
 	}
 	err = func() (err error) {
-		if m.addr, err = configload.LocalHost().AdvertisedCluster(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
+		if m.addr, err = configload.LocalHost().AdvertisedClusterAddr(t, m.listener.Addr().(*net.TCPAddr)); err != nil {
 			return err
 		}
 		secure, err := m.openTLS()
@@ -72,12 +72,12 @@ func (m *Member) openTransport() error {
 		}
 		m.transport = transport.New(transport.Options{
 			Net:      m.o.Net,
-			Listener: m.listener, TLS: secure, AllowPlain: t.TLS == config.TLSAllow, Logger: m.o.Logger, Registry: m.o.Registry,
-			Identity: func() transport.Identity { return m.hello() }, Check: func(peer transport.Identity, _ byte) error { return m.checkPeer(peer) },
+			Listener: m.listener, TLS: secure, AllowPlain: t.TLS == config.ClusterTLSAllow, Logger: m.o.Logger, Registry: m.o.Registry,
+			Identity: func() transport.BrokerIdentity { return m.hello() }, Check: func(peer transport.BrokerIdentity, _ byte) error { return m.checkPeer(peer) },
 			Addr: func(id metadata.BrokerID) (string, bool) { return m.addrOf(id) }, Locate: m.gossipIPOf, Preauth: m.o.Preauth,
 		})
 		m.joinServer, err = protocol.NewServer(protocol.ServerOptions{
-			APIs:      []protocol.API{wire.FormCluster.Route(m.serveBootstrap), wire.JoinCluster.Route(m.serveJoin)},
+			APIs:      []protocol.API{wire.FormClusterRPC.Handler(m.serveBootstrap), wire.JoinClusterRPC.Handler(m.serveJoin)},
 			Listeners: []protocol.ListenerOptions{{Name: "JOIN", Listener: m.transport.Listener(transport.JoinStream), Unlimited: true}},
 			Internal:  true, MaxFrameBytes: 1 << 20, MemoryBudget: 8 << 20, ClusterID: func() string { return "" }, Logger: m.o.Logger,
 		})
@@ -90,24 +90,24 @@ func (m *Member) openTransport() error {
 }
 
 // hello returns this process's current identity.
-func (m *Member) hello() transport.Identity {
+func (m *Member) hello() transport.BrokerIdentity {
 	h := *m.self.Load()
 	if q := m.quorum.Load(); q != nil {
-		h.Generation = q.Generation()
+		h.Generation = q.RecoveryGeneration()
 	}
 	return h
 }
 
 // checkPeer rejects peers that the transport's own checks would accept: another process with this
 // broker's id, and members of an older generation of the cluster.
-func (m *Member) checkPeer(peer transport.Identity) error {
+func (m *Member) checkPeer(peer transport.BrokerIdentity) error {
 	self := m.hello()
 	if peer.Broker == self.Broker && !peer.Incarnation.IsZero() && !self.Incarnation.IsZero() && peer.Incarnation != self.Incarnation {
 		return fmt.Errorf("broker %d at %s is alive; start this process with a different --id, or omit --id and use "+
 			"a separate data directory", self.Broker, m.addr)
 	}
 	if q := m.quorum.Load(); q != nil {
-		return q.CheckGeneration(peer.Generation)
+		return q.CheckRecoveryGeneration(peer.Generation)
 	}
 	return nil
 }
@@ -115,12 +115,12 @@ func (m *Member) checkPeer(peer transport.Identity) error {
 // addrOf returns a broker's cluster address, normally the registered one. If gossip reports another incarnation, its address is
 // used instead, since the broker may have no other way to register again. The handshake verifies the identity.
 func (m *Member) addrOf(id metadata.BrokerID) (string, bool) {
-	heard, alive := m.gossip.Find(int32(id))
+	heard, alive := m.gossip.FindBroker(int32(id))
 	alive = alive && heard.ClusterAddr != ""
 	if q := m.quorum.Load(); q != nil {
 		b, registered := q.Image().Broker(id)
 		restarted := alive && !heard.Incarnation.IsZero() && (!registered || heard.Incarnation != b.Incarnation)
-		if addrs := q.Addresses()[id]; len(addrs) > 0 && !restarted {
+		if addrs := q.BrokerAddresses()[id]; len(addrs) > 0 && !restarted {
 			return addrs[0], true
 		}
 	}

@@ -43,7 +43,7 @@ func (m *Member) searchMissing(ctx context.Context) error {
 func (m *Member) dialGossip(ctx context.Context, clusterAddr string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
-	a, err := wire.JoinCluster.CallAddr(ctx, m.transport, clusterAddr, &wire.PbJoin{Probe: true})
+	a, err := wire.JoinClusterRPC.CallAddr(ctx, m.transport, clusterAddr, &wire.PbJoin{Probe: true})
 	if err == nil && a.Gossip != "" {
 		_ = m.gossip.Redial(ctx, a.Gossip)
 	}
@@ -55,8 +55,8 @@ func (m *Member) missingAddrs() (missing []string) {
 	if q == nil {
 		return nil
 	}
-	for id, addrs := range q.Addresses() {
-		if _, alive := m.gossip.Find(int32(id)); !alive && id != m.self.Load().Broker {
+	for id, addrs := range q.BrokerAddresses() {
+		if _, alive := m.gossip.FindBroker(int32(id)); !alive && id != m.self.Load().Broker {
 			missing = append(missing, addrs...)
 		}
 	}

@@ -55,7 +55,7 @@ func (m *Member) watchDuplicates(ctx context.Context) error {
 
 // checkDuplicate fails if another process runs with this data directory's id.
 func (m *Member) checkDuplicate(ctx context.Context) error {
-	r := m.Record()
+	r := m.StoredMembership()
 	if addr := m.findRunning(ctx, func(g gossip.Member) bool { return g.Directory == r.Directory }); addr != "" {
 		return fmt.Errorf("broker %d at %s is alive, and this data directory is a copy of its data directory; start "+
 			"the copy on a network from which the original broker is unreachable, or use a different --data "+
@@ -73,7 +73,7 @@ func (m *Member) findRunning(ctx context.Context, match func(gossip.Member) bool
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
-		a, err := wire.JoinCluster.CallAddr(limited, m.transport, g.ClusterAddr, &wire.PbJoin{Probe: true})
+		a, err := wire.JoinClusterRPC.CallAddr(limited, m.transport, g.ClusterAddr, &wire.PbJoin{Probe: true})
 		cancel()
 		if err == nil && toID(a.Directory) == g.Directory && a.Gossip != m.gossip.Addr() {
 			return g.ClusterAddr

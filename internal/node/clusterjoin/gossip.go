@@ -27,12 +27,12 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r, err := bootstrap.Open(m.o.FS, c.Data)
+	r, err := bootstrap.OpenMembership(m.o.FS, c.Data)
 	if err != nil {
 		return err
 	}
 	host := configload.LocalHost()
-	if err := host.CheckReachable(t, m.addr); err != nil {
+	if err := host.CheckAdvertisedAddr(t, m.addr); err != nil {
 		if t.BootstrapExpect > 1 && r.ClusterID.IsZero() && r.Promise == nil {
 			return err
 		}
@@ -51,7 +51,7 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 		return addr == t.GossipAddr || addr == t.GossipAdvertise
 	})
 	m.gossip, err = gossip.New(gossip.Options{
-		BindAddr: t.GossipAddr, ExtraHosts: c.ExtraHosts[t.GossipAddr], Advertise: host.AdvertisedGossip(t, m.addr),
+		BindAddr: t.GossipAddr, ExtraHosts: c.ExtraHosts[t.GossipAddr], Advertise: host.AdvertisedGossipAddr(t, m.addr),
 		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.seedsIfMissing,
 		Preauth: m.o.Preauth, Net: m.o.Net,
 		Registered: func() bool {
@@ -62,7 +62,7 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 			_, ok := q.Image().Broker(m.self.Load().Broker)
 			return ok
 		},
-		Meta: gossip.Meta{ClusterID: r.ClusterID, Broker: int32(gossipID(r, join)), Directory: r.Directory, ClusterAddr: m.addr, Expect: join.Expect},
+		Meta: gossip.MemberMeta{ClusterID: r.ClusterID, Broker: int32(gossipID(r, join)), Directory: r.Directory, ClusterAddr: m.addr, Expect: join.Expect},
 	})
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 	m.gossip.OnChange(m.observeGossip)
 	m.o.Start("gossip", m.gossip.Run)
 	select {
-	case <-m.gossip.Opened():
+	case <-m.gossip.PortOpened():
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -97,17 +97,17 @@ func gossipID(r bootstrap.Membership, w bootstrap.JoinOptions) metadata.BrokerID
 }
 
 // logOwner returns the owner of the first log directory that has one, or nil.
-func (m *Member) logOwner() *bootstrap.LogOwner {
+func (m *Member) logOwner() *bootstrap.LogDirOwner {
 	dir, meta, ok := files.FirstDirWithNodeID(m.o.FS, m.o.Config.LogDirs)
 	if !ok {
 		return nil
 	}
 	cluster, _ := uuid.Parse(meta.ClusterID) // old versions of Kafka wrote none
-	return &bootstrap.LogOwner{Dir: dir, ClusterID: cluster, Node: metadata.BrokerID(meta.NodeID)}
+	return &bootstrap.LogDirOwner{Dir: dir, ClusterID: cluster, Node: metadata.BrokerID(meta.NodeID)}
 }
 
 // wantedClusterID is the id for a new cluster: that of formatted or imported log directories, else karst.cluster.id, else zero.
-func (m *Member) wantedClusterID(logs *bootstrap.LogOwner) (uuid.UUID, error) {
+func (m *Member) wantedClusterID(logs *bootstrap.LogDirOwner) (uuid.UUID, error) {
 	if logs != nil && !logs.ClusterID.IsZero() {
 		return logs.ClusterID, nil
 	}
@@ -118,9 +118,9 @@ func (m *Member) wantedClusterID(logs *bootstrap.LogOwner) (uuid.UUID, error) {
 }
 
 // observeGossip handles what gossip reports about another broker's process.
-func (m *Member) observeGossip(g gossip.Member, s gossip.State) {
+func (m *Member) observeGossip(g gossip.Member, s gossip.MemberState) {
 	if c := m.cluster.Load(); c != nil && g.Broker != gossip.NoBroker {
-		c.ObserveGossip(metadata.BrokerID(g.Broker), g.Incarnation, s == gossip.Alive)
+		c.ObserveGossip(metadata.BrokerID(g.Broker), g.Incarnation, s == gossip.MemberAlive)
 	}
 	m.o.Logger.Debug("gossip", "broker", g.Broker, "addr", g.ClusterAddr, "state", s.String())
 }

@@ -42,7 +42,7 @@ func (m *Member) watchKeyFiles(ctx context.Context) error {
 	for timeutil.Sleep(ctx.Done(), keysInterval) {
 		m.recheckPeers()
 		err := m.reloadGossipKeys()
-		m.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KeyReload, Name: "karst.gossip.key.file"}, err)
+		m.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindKeyReload, Name: "karst.gossip.key.file"}, err)
 		if err == nil {
 			rejected = ""
 		} else if err.Error() != rejected {
@@ -83,8 +83,8 @@ func (m *Member) reloadGossipKeys() error {
 	return nil
 }
 
-// Keys describes the CAs and gossip keys that are in effect.
-func (m *Member) Keys() *kctlmsg.ClusterKeys {
+// ClusterKeys describes the CAs and gossip keys that are in effect.
+func (m *Member) ClusterKeys() *kctlmsg.ClusterKeys {
 	m.keys.mu.Lock()
 	defer m.keys.mu.Unlock()
 	out := &kctlmsg.ClusterKeys{}
@@ -106,7 +106,7 @@ func gossipKeys(name string) ([][]byte, error) {
 	}
 	b, err := os.ReadFile(name)
 	if err == nil {
-		b, err = textfile.Decode(b)
+		b, err = textfile.DecodeText(b)
 	}
 	if err != nil {
 		return nil, err

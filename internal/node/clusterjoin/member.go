@@ -50,9 +50,9 @@ type Options struct {
 	OnWaiting func(reason string)
 }
 
-// Member is a broker's connection to its cluster. Startup calls Open, FindCluster, Announce,
+// Member is a broker's connection to its cluster. Startup calls Open, FindCluster, AnnounceIdentity,
 // JoinQuorum, ConfirmIdentity and Serve in that order. A broker that was standalone until now knows
-// its cluster, and skips FindCluster and Announce.
+// its cluster, and skips FindCluster and AnnounceIdentity.
 type Member struct {
 	o            Options
 	listener     net.Listener // of the cluster port
@@ -61,12 +61,12 @@ type Member struct {
 	bootstrapper *bootstrap.Bootstrapper
 	joinServer   *protocol.Server // serves brokers that form a cluster or want to join one
 	addr         string
-	self         atomic.Pointer[transport.Identity]
+	self         atomic.Pointer[transport.BrokerIdentity]
 	quorum       atomic.Pointer[quorum.Quorum]   // nil before JoinQuorum
 	cluster      atomic.Pointer[cluster.Cluster] // nil before Serve
 	cause        atomic.Pointer[string]          // why no leader contacts this broker, if known
 	seeds        []string                        // --join without this process
-	found        bootstrap.Outcome
+	found        bootstrap.DiscoveryResult
 	keys         keys
 	admitted     admittedAddresses
 	admissions   chan queuedJoin
@@ -78,7 +78,7 @@ type Member struct {
 // Open binds the cluster port and starts gossip.
 func Open(ctx context.Context, o Options) (*Member, error) {
 	m := &Member{o: o, admissions: make(chan queuedJoin, maxAdmissions)}
-	m.self.Store(&transport.Identity{Broker: metadata.NoBroker})
+	m.self.Store(&transport.BrokerIdentity{Broker: metadata.NoBroker})
 	if err := m.openTransport(); err != nil {
 		return nil, err
 	}
@@ -102,18 +102,18 @@ func (m *Member) Transport() *transport.Transport { return m.transport }
 // Gossip tracks which processes are alive.
 func (m *Member) Gossip() *gossip.Gossip { return m.gossip }
 
-// Record is what the data directory stores about the cluster.
-func (m *Member) Record() bootstrap.Membership { return m.bootstrapper.Membership() }
+// StoredMembership is what the data directory stores about the cluster.
+func (m *Member) StoredMembership() bootstrap.Membership { return m.bootstrapper.Membership() }
 
-// FindCluster joins or forms a cluster, and returns the ids of the cluster and of this broker.
-func (m *Member) FindCluster(ctx context.Context) (_ uuid.UUID, _ metadata.BrokerID, err error) {
+// JoinOrFormCluster joins or forms a cluster, and returns the ids of the cluster and of this broker.
+func (m *Member) JoinOrFormCluster(ctx context.Context) (_ uuid.UUID, _ metadata.BrokerID, err error) {
 	m.found, err = m.bootstrapper.FindCluster(ctx)
 	return m.found.ClusterID, m.found.Node, err
 }
 
-// Announce publishes the ids that FindCluster returned, unless a running broker has a copy of this
+// AnnounceIdentity publishes the ids that FindCluster returned, unless a running broker has a copy of this
 // data directory.
-func (m *Member) Announce(ctx context.Context) error {
+func (m *Member) AnnounceIdentity(ctx context.Context) error {
 	if err := m.rejectDuplicate(ctx); err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (m *Member) ConfigureQuorum(o *quorum.Options) {
 		Dial: func(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
 			return m.transport.Dial(ctx, to, transport.RaftStream)
 		},
-		Forward: wire.Forward(m.transport, transport.NotSent),
+		Forward: wire.ProposalForwarder(m.transport, transport.IsNotSent),
 	}
 }
 
@@ -158,7 +158,7 @@ func (m *Member) ConfirmIdentity(clusterID uuid.UUID, id metadata.BrokerID) erro
 func (m *Member) Serve(c *cluster.Cluster) error {
 	m.cluster.Store(c)
 	for _, g := range m.gossip.Members() {
-		m.observeGossip(g, gossip.Alive)
+		m.observeGossip(g, gossip.MemberAlive)
 	}
 	m.o.Start("join requests", m.runJoinQueue)
 	m.warnIfAlone()
@@ -168,7 +168,7 @@ func (m *Member) Serve(c *cluster.Cluster) error {
 
 // publishIdentity sets this process's identity on the cluster port and in gossip.
 func (m *Member) publishIdentity(clusterID uuid.UUID, id metadata.BrokerID) error {
-	m.self.Store(&transport.Identity{ClusterID: clusterID, Broker: id, Incarnation: m.o.Incarnation})
+	m.self.Store(&transport.BrokerIdentity{ClusterID: clusterID, Broker: id, Incarnation: m.o.Incarnation})
 	meta := m.gossip.Meta()
 	meta.ClusterID, meta.Broker, meta.Incarnation, meta.Expect = clusterID, int32(id), m.o.Incarnation, 0
 	return m.gossip.SetMeta(meta)
@@ -176,7 +176,7 @@ func (m *Member) publishIdentity(clusterID uuid.UUID, id metadata.BrokerID) erro
 
 // firstServers returns the initial Raft configuration of the metadata log, if this node is the one
 // that writes it.
-func firstServers(out bootstrap.Outcome) []quorum.Server {
+func firstServers(out bootstrap.DiscoveryResult) []quorum.Server {
 	var servers []quorum.Server
 	for _, c := range out.Bootstrap {
 		s := quorum.Server{ID: quorum.ServerID(c.Node, c.Directory), Broker: c.Node, Suffrage: quorum.Voter}

@@ -53,21 +53,21 @@ const (
 // hadOutdatedLog reports whether this server started from an outdated log: the cluster knows of
 // later activity of the server than its disk did. Call it once the server has caught up.
 func (m *Member) hadOutdatedLog(ctx context.Context, q *quorum.Quorum) bool {
-	me, registered := q.Image().Broker(m.Record().Node)
+	me, registered := q.Image().Broker(m.StoredMembership().Node)
 	if !registered || me.RaftServer != q.ServerID() {
 		return false
 	}
 	// The other voters may commit a registration just as its broker is killed. But the log
 	// directories record each run before it registers.
 	if !slices.Contains(q.StateAtOpen().Incarnations, me.Incarnation) &&
-		!rollbackcheck.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
+		!rollbackcheck.IsLastIncarnation(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
 		return true
 	}
 	// Only a leader to which the last run reported its progress can detect a copy that was taken
 	// during that run.
 	id, _ := q.Leader()
 	leader, known := q.Image().Broker(id)
-	if g, heard := m.gossip.Find(int32(id)); !known || id == me.ID || heard && g.Incarnation != leader.Incarnation {
+	if g, heard := m.gossip.FindBroker(int32(id)); !known || id == me.ID || heard && g.Incarnation != leader.Incarnation {
 		return false // the leader is starting too
 	}
 	applied := raftServers(m.describeQuorum(ctx, id).GetServers()).of(me.ID).GetLogEnd()
@@ -87,14 +87,14 @@ func (m *Member) RunQuorum(ctx context.Context, q *quorum.Quorum) error {
 // directory id. It changes nothing on disk. It returns ErrVoterNeeded, a *quorum.RemovedError if
 // the broker is no longer a member, or another error that fails startup.
 func (m *Member) ReplaceRaftServer(ctx context.Context, why StaleLogError, directory uuid.UUID) error {
-	r, began := m.Record(), time.Now()
+	r, began := m.StoredMembership(), time.Now()
 	request := bootstrap.JoinRequest{Directory: directory, Node: r.Node, Addr: m.addr, Admit: true}
 	for delay := time.Duration(0); timeutil.Sleep(ctx.Done(), delay); delay = rejoinInterval {
 		leader, servers := m.findLeader(ctx, 0)
 		late := time.Since(began) > rejoinTimeout
 		wait := "no leader of the metadata log responded; a majority of the voters must be running"
 		switch {
-		case why == ErrLogOutdated && !quorum.IsExcluded(m.quorum.Load()) && !m.hasMajorityWithoutSelf(servers):
+		case why == ErrLogOutdated && !quorum.IsRemovedFromQuorum(m.quorum.Load()) && !m.hasMajorityWithoutSelf(servers):
 			wait = ErrVoterNeeded.Error()
 			if late {
 				m.replacing.Store(false)
@@ -149,7 +149,7 @@ func errAlive(id metadata.BrokerID) error {
 func (m *Member) hasMajorityWithoutSelf(servers raftServers) bool {
 	voters, running := 0, 0
 	for _, s := range servers {
-		if s.GetVoter() && s.GetBroker() != int32(m.Record().Node) {
+		if s.GetVoter() && s.GetBroker() != int32(m.StoredMembership().Node) {
 			voters++
 			if m.quorum.Load().IsResponding(s.GetId()) {
 				running++

@@ -17,12 +17,12 @@ import (
 // the cluster.
 const removalCheckInterval = time.Second
 
-// Barrier waits for the metadata log, as quorum.Quorum.Barrier does. It returns
+// MetadataBarrier waits for the metadata log, as quorum.Quorum.Barrier does. It returns
 // *quorum.RemovedError if this broker has been removed from its cluster, because then no leader
 // would ever contact it. It returns a StaleLogError if the broker must rejoin.
-func (m *Member) Barrier(ctx context.Context) error {
+func (m *Member) MetadataBarrier(ctx context.Context) error {
 	q := m.quorum.Load()
-	if !m.Record().HasSeenLog { // the broker is still joining, and is not a Raft server yet
+	if !m.StoredMembership().HasSeenLog { // the broker is still joining, and is not a Raft server yet
 		return q.Barrier(ctx)
 	}
 	waiting, cancel := context.WithCancel(ctx)
@@ -54,11 +54,11 @@ func (m *Member) watchRemoval(ctx context.Context, starting bool) error {
 		m.cause.Store(m.causeOfWait(q, leader))
 		// This broker's own log may end with a removal that was never committed, so give a leader
 		// time to overwrite that entry.
-		switch own := servers.of(m.Record().Node); {
+		switch own := servers.of(m.StoredMembership().Node); {
 		case servers.has(q.ServerID()):
 		case own != nil && starting:
 			return ErrServerReplaced
-		case leader != metadata.NoBroker || leaderless > 3 && quorum.IsExcluded(q):
+		case leader != metadata.NoBroker || leaderless > 3 && quorum.IsRemovedFromQuorum(q):
 			return &quorum.RemovedError{Server: q.ServerID()}
 		}
 	}
@@ -68,7 +68,7 @@ func (m *Member) watchRemoval(ctx context.Context, starting bool) error {
 // causeOfWait explains why no leader contacts this broker. It returns nil if the only known cause
 // is a lost majority.
 func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string {
-	if quorum.IsExcluded(q) {
+	if quorum.IsRemovedFromQuorum(q) {
 		return new("the last entry in this broker's metadata log removes the broker from the cluster")
 	}
 	if leader == metadata.NoBroker {
@@ -99,7 +99,7 @@ func (all raftServers) of(id metadata.BrokerID) *wire.PbServer {
 // partition, and is ignored.
 func (m *Member) findLeader(ctx context.Context, index uint64) (metadata.BrokerID, raftServers) {
 	for _, g := range m.gossip.Members() {
-		if g.Broker == int32(m.Record().Node) || g.ClusterID != m.Record().ClusterID {
+		if g.Broker == int32(m.StoredMembership().Node) || g.ClusterID != m.StoredMembership().ClusterID {
 			continue
 		}
 		id := metadata.BrokerID(g.Broker)
@@ -115,7 +115,7 @@ func (m *Member) findLeader(ctx context.Context, index uint64) (metadata.BrokerI
 func (m *Member) describeQuorum(ctx context.Context, id metadata.BrokerID) *wire.PbQuorum {
 	ctx, cancel := context.WithTimeout(ctx, 3*removalCheckInterval)
 	defer cancel()
-	a, err := wire.DescribeQuorum.Call(ctx, m.transport, id, &wire.PbDescribeQuorum{})
+	a, err := wire.DescribeQuorumRPC.Call(ctx, m.transport, id, &wire.PbDescribeQuorum{})
 	if err != nil {
 		return nil
 	}

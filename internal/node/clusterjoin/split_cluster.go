@@ -40,10 +40,10 @@ func (m *Member) warnIfAlone() {
 
 // ForeignBrokers lists the brokers of other clusters that gossip has met. Those at an address that
 // this broker dials come first.
-func (m *Member) ForeignBrokers() (all []kctlmsg.ForeignBroker) {
+func (m *Member) ForeignBrokers() (all []kctlmsg.OtherClusterBroker) {
 	add := func(clusters map[string]uuid.UUID, visitor bool) {
 		for _, addr := range slices.Sorted(maps.Keys(clusters)) {
-			all = append(all, kctlmsg.ForeignBroker{Addr: addr, ClusterID: clusters[addr].String(), Visitor: visitor})
+			all = append(all, kctlmsg.OtherClusterBroker{Addr: addr, ClusterID: clusters[addr].String(), Visitor: visitor})
 		}
 	}
 	add(m.gossip.ForeignClusters(), false)

@@ -21,14 +21,14 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	c := m.o.Config.Cluster
 	switch {
 	case !configload.ClusterPortExposed(m.o.Config):
-	case c.TLS != config.TLSRequire:
+	case c.TLS != config.ClusterTLSRequire:
 		m.o.Logger.Error("client authentication is enabled, but the cluster port gives anyone access to all records "+
 			"and metadata; run kctl cluster certs and set karst.cluster.tls=require", "addr", c.ClusterAddr)
 	case c.GossipKeyFile == "":
 		m.o.Logger.Warn("gossip is not authenticated, so anyone who can reach its port can disrupt the cluster; set "+
 			"karst.gossip.key.file", "addr", c.GossipAddr)
 	}
-	if c.TLSCert == "" || c.TLS == config.TLSOff {
+	if c.TLSCert == "" || c.TLS == config.ClusterTLSOff {
 		return nil, nil
 	}
 	source, err := m.o.Certs.Open(kctlmsg.ClusterListener, configload.ClusterCertConfig(m.o.Config))
@@ -39,7 +39,7 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	// certificate that peers reject would disconnect all brokers in the first step of securing a
 	// running cluster.
 	host, _, _ := net.SplitHostPort(m.addr)
-	if leaf := source.Current().Certificate.Leaf; c.TLS == config.TLSAllow && leaf.VerifyHostname(host) != nil {
+	if leaf := source.Current().Certificate.Leaf; c.TLS == config.ClusterTLSAllow && leaf.VerifyHostname(host) != nil {
 		m.o.Logger.Error("the cluster port remains unencrypted until the broker is restarted: " +
 			configload.DescribeHostMismatch(leaf, host))
 		return nil, nil
@@ -53,7 +53,7 @@ func mutualTLS(m *certs.Material) *tls.Config {
 		Certificates: []tls.Certificate{*m.Certificate}, RootCAs: m.Pool, ClientCAs: m.Pool, ClientAuth: tls.RequireAndVerifyClientCert,
 		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
-			return cmp.Or(certs.CheckUsage(s.PeerCertificates[0], certs.ClusterPort), m.Check(s))
+			return cmp.Or(certs.CheckKeyUsage(s.PeerCertificates[0], certs.RoleClusterPort), m.CheckRevocation(s))
 		},
 	}
 }

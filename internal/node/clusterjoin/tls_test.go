@@ -20,7 +20,7 @@ import (
 
 func TestClusterPortRejectsClientCertificate(t *testing.T) {
 	ca := certstest.NewCA("company")
-	secure := func(p *certstest.Pair) *tls.Config {
+	secure := func(p *certstest.KeyPair) *tls.Config {
 		c := mutualTLS(certstest.Must(certs.Config{KeyPEM: p.KeyPEM + p.CertPEM, TrustPEM: ca.CertPEM}.Load()))
 		c.ServerName = "127.0.0.1"
 		return c
@@ -28,7 +28,7 @@ func TestClusterPortRejectsClientCertificate(t *testing.T) {
 	for name, edit := range map[string]func(*x509.Certificate){
 		"broker":      func(*x509.Certificate) {},
 		"client only": func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} },
-		"server only": certstest.OnlyUsage(x509.ExtKeyUsageServerAuth),
+		"server only": certstest.WithOnlyKeyUsage(x509.ExtKeyUsageServerAuth),
 		"no host":     func(c *x509.Certificate) { c.IPAddresses = nil },
 	} {
 		l := certstest.Must(tls.Listen("tcp", "127.0.0.1:0", secure(ca.Issue("first"))))
@@ -45,11 +45,11 @@ func TestClusterPortRejectsClientCertificate(t *testing.T) {
 }
 
 // securedMember runs only a cluster port. Its stores are those that its settings name.
-func securedMember(t *testing.T, ca, own *certstest.Pair, lists string) (*Member, certs.Config) {
+func securedMember(t *testing.T, ca, own *certstest.KeyPair, lists string) (*Member, certs.Config) {
 	files := certs.Config{
-		KeyStore: certstest.File(t, own.CertPEM), KeyFile: certstest.File(t, own.KeyPEM),
-		TrustStore: certstest.File(t, ca.CertPEM), CRL: certstest.File(t, lists), AllowDNChanges: true,
-		Role: certs.ClusterPort,
+		KeyStore: certstest.WriteTempFile(t, own.CertPEM), KeyFile: certstest.WriteTempFile(t, own.KeyPEM),
+		TrustStore: certstest.WriteTempFile(t, ca.CertPEM), CRL: certstest.WriteTempFile(t, lists), AllowDNChanges: true,
+		Role: certs.RoleClusterPort,
 	}
 	b, _, err := config.ParseBroker(map[string]string{
 		"karst.cluster.tls.cert": files.KeyStore, "karst.cluster.tls.key": files.KeyFile,
@@ -62,7 +62,7 @@ func securedMember(t *testing.T, ca, own *certstest.Pair, lists string) (*Member
 	m := &Member{o: Options{Config: b, Logger: log, Certs: certs.NewWatcher(log, nil)}, addr: l.Addr().String()}
 	m.transport = transport.New(transport.Options{
 		Listener: l, TLS: certstest.Must(m.openTLS()),
-		Identity: func() transport.Identity { return transport.Identity{Broker: metadata.NoBroker} },
+		Identity: func() transport.BrokerIdentity { return transport.BrokerIdentity{Broker: metadata.NoBroker} },
 	})
 	var running sync.WaitGroup
 	running.Go(func() { _ = m.transport.Run(t.Context()) }) // it ends with the test
@@ -85,7 +85,7 @@ func TestRevokedBrokerIsRejectedAndDisconnected(t *testing.T) {
 	early, late := ca.Issue("early"), ca.Issue("late")
 	m, files := securedMember(t, ca, ca.Issue("own"), ca.CRL(now, early))
 	peers := map[string]*Member{}
-	for name, pair := range map[string]*certstest.Pair{"early": early, "late": late, "good": ca.Issue("good")} {
+	for name, pair := range map[string]*certstest.KeyPair{"early": early, "late": late, "good": ca.Issue("good")} {
 		peers[name], _ = securedMember(t, ca, pair, ca.CRL(now))
 	}
 	open := map[string][]net.Conn{} // m's ends, in each direction
@@ -96,7 +96,7 @@ func TestRevokedBrokerIsRejectedAndDisconnected(t *testing.T) {
 		if (outErr == nil) != admitted || (inErr == nil) != admitted {
 			t.Fatalf("%s: dialling it: %v; being dialled: %v", name, outErr, inErr)
 		}
-		named := m.transport.TLSFailures()[peers[name].addr]
+		named := m.transport.TLSDialFailures()[peers[name].addr]
 		if strings.Contains(named, "revoked") == admitted {
 			t.Errorf("%s: the refusal is %q", name, named)
 		}
@@ -108,7 +108,7 @@ func TestRevokedBrokerIsRejectedAndDisconnected(t *testing.T) {
 	try("late", true)
 	try("good", true)
 
-	files.CRL = certstest.File(t, ca.CRL(now, early, late))
+	files.CRL = certstest.WriteTempFile(t, ca.CRL(now, early, late))
 	if err := m.o.Certs.Reconfigure(m.keys.source, files); err != nil { // as a reload, without its timer
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ const explainInterval = 500 * time.Millisecond
 // withUnreachablePeers extends the reason for a wait with each peer that cannot be reached, and the
 // error for that peer.
 func (m *Member) withUnreachablePeers(reason string) string {
-	lines := slices.Concat(m.gossip.Failures(m.seeds), m.transport.Failures())
+	lines := slices.Concat(m.gossip.JoinFailures(m.seeds), m.transport.DialFailures())
 	return strings.Join(append([]string{reason}, lines...), "; ")
 }
 
@@ -46,7 +46,7 @@ func (m *Member) gossipIPOf(clusterAddr string) string {
 		if g.ClusterAddr != clusterAddr {
 			continue
 		}
-		if newest, ok := m.gossip.Find(g.Broker); ok && newest.ClusterAddr == clusterAddr {
+		if newest, ok := m.gossip.FindBroker(g.Broker); ok && newest.ClusterAddr == clusterAddr {
 			g = newest
 		}
 		ip, _, _ := net.SplitHostPort(g.Addr)

@@ -34,7 +34,7 @@ type addressChooser struct {
 // chooseAddresses chooses the addresses to bind, and the host that is advertised for the cluster
 // port.
 func (l *loader) chooseAddresses(b *config.Broker) {
-	record, member, _ := bootstrap.Load(l.host.files, b.Data) // startup reports a corrupt record
+	record, member, _ := bootstrap.LoadMembership(l.host.files, b.Data) // startup reports a corrupt record
 	p := &addressChooser{l: l, b: b, upgrade: member && l.existing && !record.AdvertisesHostName}
 	c := &b.Cluster
 	given := hostOf(c.ClusterAddr)
@@ -86,7 +86,7 @@ func (p *addressChooser) bindAll(clustered bool) {
 		b.Listeners[i].Host = hostOf(p.bind(portSpec{l.Addr(), "listeners", b.Advertised[i].Host, authenticated}, all))
 	}
 	bindHTTP := func(given *string, option string) {
-		if addr := p.bind(portSpec{*given, option, "", b.Authenticates()}, all); addr != *given {
+		if addr := p.bind(portSpec{*given, option, "", b.AuthenticatesClients()}, all); addr != *given {
 			b.HTTPHosts, *given = append(b.HTTPHosts, hostOf(*given)), addr
 		}
 	}
@@ -94,7 +94,7 @@ func (p *addressChooser) bindAll(clustered bool) {
 	bindHTTP(&b.RESTPort.Addr, "karst.rest.addr")
 	bindHTTP(&b.RegistryPort.Addr, "karst.registry.addr")
 	if clustered {
-		mutualTLS, keyed := c.TLSCert != "" && c.TLS == config.TLSRequire, c.GossipKeyFile != ""
+		mutualTLS, keyed := c.TLSCert != "" && c.TLS == config.ClusterTLSRequire, c.GossipKeyFile != ""
 		addr := p.bind(portSpec{c.ClusterAddr, "karst.cluster.addr", hostOf(c.ClusterAdvertise), mutualTLS}, all)
 		p.widened = addr != c.ClusterAddr && (hostOf(addr) == "" || b.ExtraHosts[addr] != nil)
 		c.ClusterAddr = addr
@@ -167,7 +167,7 @@ func (p *addressChooser) bindTo(hosts []string, port string) string {
 }
 
 // advertiseGossip drops an advertised loopback host, which would make other brokers connect to
-// their own machines. AdvertisedGossip then chooses a host.
+// their own machines. AdvertisedGossipAddr then chooses a host.
 func (p *addressChooser) advertiseGossip() {
 	c := &p.b.Cluster
 	name := hostOf(c.GossipAdvertise)
@@ -242,7 +242,7 @@ func (p *addressChooser) ownHosts() (hosts []string) {
 // for files that startup will reject.
 func (p *addressChooser) clusterCertificate() *x509.Certificate {
 	c := p.b.Cluster
-	if c.TLSCert == "" || c.TLS == config.TLSOff {
+	if c.TLSCert == "" || c.TLS == config.ClusterTLSOff {
 		return nil
 	}
 	m, err := certs.Config{KeyStore: c.TLSCert, KeyFile: c.TLSKey}.Load()
@@ -268,7 +268,7 @@ func (p *addressChooser) firstCertifiedHost(hosts []string) string {
 	switch {
 	case p.l.existing || p.l.o.Embedded:
 		p.l.warn(text, option)
-	case c.TLS == config.TLSRequire || c.Bootstrap || len(c.Join) == 0:
+	case c.TLS == config.ClusterTLSRequire || c.Bootstrap || len(c.Join) == 0:
 		p.l.rejectWith(text, option)
 	default:
 		p.l.warn(text, option)

@@ -40,7 +40,7 @@ func keyStore(t *testing.T, hosts string) string {
 			}
 		}
 	})
-	return certstest.File(t, p.CertPEM+p.KeyPEM)
+	return certstest.WriteTempFile(t, p.CertPEM+p.KeyPEM)
 }
 
 func (c addressCase) options(t *testing.T) Options {
@@ -63,7 +63,7 @@ func (c addressCase) options(t *testing.T) Options {
 	}
 	if c.data != "" {
 		record := bootstrap.Membership{Directory: uuid.UUID{1}, HasSeenLog: true, AdvertisesHostName: c.data == "own"}
-		if err := bootstrap.Save(o.host.files, "/d", record); err != nil {
+		if err := bootstrap.SaveMembership(o.host.files, "/d", record); err != nil {
 			t.Fatal(err)
 		}
 		if err := o.host.files.MkdirAll("/d/raft", 0o700); err != nil {
@@ -98,7 +98,7 @@ func (c addressCase) check(t *testing.T) {
 		t.Errorf("also listens on %q, want %q", extra, c.extra)
 	}
 	cluster := b.Cluster.ClusterAdvertise
-	advertised := strings.TrimSpace(hostOf(cluster) + " " + hostOf(o.host.AdvertisedGossip(b.Cluster, cluster)))
+	advertised := strings.TrimSpace(hostOf(cluster) + " " + hostOf(o.host.AdvertisedGossipAddr(b.Cluster, cluster)))
 	if b.Cluster.Enabled && advertised != c.advertised {
 		t.Errorf("advertises %q, want %q", advertised, c.advertised)
 	}
@@ -178,7 +178,7 @@ func TestLoopbackCannotJoinOtherMachines(t *testing.T) {
 		{"localhost:9093", "k1:7946 unknown:7946", true},
 		{"k1:9093", "k2:7946", true},
 	} {
-		if err := testHost().CheckReachable(config.Cluster{Join: strings.Fields(c.join)}, c.addr); (err == nil) != c.ok {
+		if err := testHost().CheckAdvertisedAddr(config.Cluster{Join: strings.Fields(c.join)}, c.addr); (err == nil) != c.ok {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

@@ -20,14 +20,14 @@ import (
 func ClusterCertConfig(b *config.Broker) certs.Config {
 	c := b.Cluster
 	return certs.Config{
-		KeyStore: c.TLSCert, KeyFile: c.TLSKey, TrustStore: c.TLSCA, CRL: c.TLSCRL, Role: certs.ClusterPort,
+		KeyStore: c.TLSCert, KeyFile: c.TLSKey, TrustStore: c.TLSCA, CRL: c.TLSCRL, Role: certs.RoleClusterPort,
 		AllowDNChanges: true,
 	}
 }
 
 // verifyCertificates verifies the certificate of each port as its peers will.
 func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
-	if clustered && b.Cluster.TLSCert != "" && b.Cluster.TLS != config.TLSOff {
+	if clustered && b.Cluster.TLSCert != "" && b.Cluster.TLS != config.ClusterTLSOff {
 		l.verifyCertificate(ClusterCertConfig(b), "other brokers",
 			storeOptions{"karst.cluster.tls.cert", "karst.cluster.tls.ca", "karst.cluster.tls.crl"})
 	}

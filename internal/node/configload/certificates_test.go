@@ -10,7 +10,7 @@ import (
 
 func TestKeyStoreErrorNamesItsSetting(t *testing.T) {
 	pair := certstest.NewCA("ca").Issue("broker")
-	good, bad := certstest.File(t, pair.KeyPEM+pair.CertPEM), certstest.File(t, "text")
+	good, bad := certstest.WriteTempFile(t, pair.KeyPEM+pair.CertPEM), certstest.WriteTempFile(t, "text")
 	const withKey = "../../security/certs/testdata/java/chain.p12"
 	for _, c := range [][3]string{ // a setting, its value, and the problem
 		{"ssl.keystore.location", bad, "not a PEM"},

@@ -76,7 +76,7 @@ func (l *loader) checkLocations() {
 // validation of such a setting may accept a comment, quotes or a placeholder as part of the value.
 func (l *loader) isFreeForm(name string) bool {
 	o, known := config.Lookup(config.ScopeBroker, name)
-	if !known || o.Treatment != config.Honour || o.Type != config.TypeString && o.Type != config.TypeList ||
+	if !known || o.Treatment != config.SupportFull || o.Type != config.TypeString && o.Type != config.TypeList ||
 		o.IsSecretValue(l.value(name)) || l.raw[name].secret || !l.given(name) {
 		return false
 	}

@@ -28,7 +28,7 @@ func (l *loader) guardClusterPort(b *config.Broker) {
 	mapped := config.SplitList(strings.ToUpper(strings.ReplaceAll(l.value(protocolMapOption), " ", "")))
 	switch {
 	case l.given(protocolMapOption) && slices.Contains(mapped, l.controllerName()+":PLAINTEXT"):
-		c.TLS = config.TLSOff
+		c.TLS = config.ClusterTLSOff
 	case c.FromVoters && len(c.Join) == 0 && !l.given("karst.gossip.addr"):
 		c.Enabled = false // a sole voter opens the port only as a convenience
 	case c.Enabled:
@@ -40,7 +40,7 @@ func (l *loader) guardClusterPort(b *config.Broker) {
 // cluster port.
 func ClusterPortExposed(b *config.Broker) bool {
 	host, _, _ := net.SplitHostPort(b.Cluster.ClusterAddr)
-	return b.Authenticates() && !IsLoopback(host)
+	return b.AuthenticatesClients() && !IsLoopback(host)
 }
 
 // CheckClusterPort returns an error if the cluster port would bypass authentication and no setting

@@ -15,7 +15,7 @@ func (l *misreadChecker) checkEmptyProtections(b *config.Broker) {
 		return
 	}
 	if l.o.EmptyFileName {
-		l.reportMisreadValue(config.Outdated{
+		l.reportMisreadValue(config.ProblematicSetting{
 			Name: "--config", Reason: "the value is empty, so no configuration file is read",
 			Fix: "specify a file, or remove the flag",
 		})
@@ -33,7 +33,7 @@ func (l *misreadChecker) checkEmptyProtections(b *config.Broker) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(sources)) {
-		if problem, found := b.CheckEmpty(name, sources[name]); found {
+		if problem, found := b.CheckEmptySetting(name, sources[name]); found {
 			l.reportMisreadValue(problem)
 		}
 	}

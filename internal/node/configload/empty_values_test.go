@@ -115,7 +115,7 @@ func TestSyntaxMistakesInSettingsAreReported(t *testing.T) {
 }
 
 func TestSecretFileIsReadInCommonTextEncodings(t *testing.T) {
-	from := func(variable, content string) (*Loaded, error) {
+	from := func(variable, content string) (*LoadedConfig, error) {
 		return Load(Options{
 			Environ: []string{variable + "=/f"}, ReadFile: files(map[string]string{"/f": content}), Embedded: true,
 			host: testHost(),

@@ -41,10 +41,10 @@ func readInterpretation(fsys vfs.FS, data string) (string, error) {
 	return name, nil
 }
 
-// RecordInterpretation marks the data directory as needing no migration, unless only KARST_
+// MarkEnvMigrated marks the data directory as needing no migration, unless only KARST_
 // variables keep its values the same. Removing those, as the rollback of a deployment does, would
 // then change the values silently.
-func (l *Loaded) RecordInterpretation(fsys vfs.FS) error {
+func (l *LoadedConfig) MarkEnvMigrated(fsys vfs.FS) error {
 	data := l.Broker.Data
 	name, err := readInterpretation(fsys, data) // a corrupt file is replaced
 	if name == kafkaInterpretation || err == nil && l.ambiguous {
@@ -89,7 +89,7 @@ func (l *loader) changesFrom(name string, unreadable error) (old *loader, change
 	old, pins := l.interpretAs(name)
 	for _, e := range old.Entries {
 		was, now := old.effective(e.Name), l.effective(e.Name)
-		hasEffect := was.name == e.Name && (e.Class == Honoured || l.used[e.Name])
+		hasEffect := was.name == e.Name && (e.Class == ClassHonoured || l.used[e.Name])
 		if pins[e.Source] && hasEffect && was.normalized() != now.normalized() {
 			changes = append(changes, describeChange(was, now, unreadable))
 		}
@@ -147,7 +147,7 @@ func (l *loader) unusedPin(name string, old *loader, pins map[string]bool) strin
 	// value.
 	for _, s := range l.settings {
 		if s.ignorable && pins[s.source] &&
-			!slices.ContainsFunc(old.Broker.Outdated, func(o config.Outdated) bool { return o.Name == s.name }) {
+			!slices.ContainsFunc(old.Broker.Outdated, func(o config.ProblematicSetting) bool { return o.Name == s.name }) {
 			return s.source
 		}
 	}

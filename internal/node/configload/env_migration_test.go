@@ -98,7 +98,7 @@ func TestNewBrokersInterpretTheSameInputAlike(t *testing.T) {
 				if got != strings.Fields(c.want)[0] || l.FirstStartup != (start == 0) || l.Broker.BootstrapError != nil {
 					t.Errorf("%v %s, start %d: %s, %v", c, join, start, got, l.Broker.BootstrapError)
 				}
-				if err := l.RecordInterpretation(o.host.files); err != nil {
+				if err := l.MarkEnvMigrated(o.host.files); err != nil {
 					t.Fatal(err)
 				}
 				createData(t, o.host.files, "/d", "")
@@ -131,7 +131,7 @@ func TestMigrationChangesNoValue(t *testing.T) {
 				if got := inEffect(l, c.name); got != want[i] {
 					t.Errorf("%v under %q, start %d: %s", c, interpretation, start, got)
 				}
-				if err := l.RecordInterpretation(o.host.files); err != nil {
+				if err := l.MarkEnvMigrated(o.host.files); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -140,7 +140,7 @@ func TestMigrationChangesNoValue(t *testing.T) {
 			}
 			if err != nil { // the migration ends when the ambiguous input is gone
 				o.Environ, o.Sets = []string{"KARST_DATA=/d"}, nil
-				if err := orFail(Load(o))(t).RecordInterpretation(o.host.files); err != nil {
+				if err := orFail(Load(o))(t).MarkEnvMigrated(o.host.files); err != nil {
 					t.Fatal(err)
 				}
 			}

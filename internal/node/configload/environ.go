@@ -50,7 +50,7 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 		}
 		s, known, err := variable(name, value, readFile)
 		s.ignorable = mayBeForAnotherProgram(name, s.name)
-		if s.ignorable && (s.name == config.NotifyURL || s.name == config.HeartbeatURL) {
+		if s.ignorable && (s.name == config.NotifyURLKey || s.name == config.HeartbeatURLKey) {
 			err = fmt.Errorf("this URL may be intended for another program; to use it for Karst, set %s",
 				ownVariableOf(s.name))
 		} else if s.ignorable && config.IsTopicPolicy(s.name) {
@@ -90,10 +90,10 @@ var imageVariables = lazyregexp.New(`^KAFKA_((\w+_)?OPTS|JMX_\w+|TOOLS_LOG4J_\w+
 	`(NODE_ID|BROKER_ID|BROKER_RACK|CONTROLLER_QUORUM_VOTERS)_COMMAND)$`)
 
 // unknownVariable returns the warning for an unknown KAFKA_ variable, like that for the line that
-// an image would write for it. The variable gets no Entry, because it may be meant for another
+// an image would write for it. The variable gets no ClassifiedSetting, because it may be meant for another
 // program, and so must not fail startup even with --strict-config.
 func unknownVariable(name, option string) Warning {
-	near := config.Suggest(config.ScopeBroker, option)
+	near := config.SuggestOptionName(config.ScopeBroker, option)
 	if near != "" {
 		near = variableOf(near)
 	}

@@ -121,9 +121,9 @@ func (h *Host) isLoopbackAlias(name string) bool {
 	return isName(name) && !IsLoopback(name) && slices.ContainsFunc(h.resolve(name), netip.Addr.IsLoopback)
 }
 
-// CheckReachable returns an error if a broker advertises a loopback address although --join lists
+// CheckAdvertisedAddr returns an error if a broker advertises a loopback address although --join lists
 // another machine and no loopback address.
-func (h *Host) CheckReachable(t config.Cluster, clusterAddr string) error {
+func (h *Host) CheckAdvertisedAddr(t config.Cluster, clusterAddr string) error {
 	if !IsLoopback(hostOf(clusterAddr)) {
 		return nil
 	}
@@ -269,9 +269,9 @@ func runShell(command string) (string, error) {
 	return out, err
 }
 
-// AdvertisedCluster is the cluster port's address for other brokers: the given one, with the bound port for port 0. For a
+// AdvertisedClusterAddr is the cluster port's address for other brokers: the given one, with the bound port for port 0. For a
 // wildcard without a given address it is this host's first global address.
-func (h *Host) AdvertisedCluster(t config.Cluster, bound *net.TCPAddr) (string, error) {
+func (h *Host) AdvertisedClusterAddr(t config.Cluster, bound *net.TCPAddr) (string, error) {
 	port := strconv.Itoa(bound.Port)
 	if name, given, err := net.SplitHostPort(t.ClusterAdvertise); err == nil && given == "0" {
 		return net.JoinHostPort(name, port), nil
@@ -290,10 +290,10 @@ func (h *Host) AdvertisedCluster(t config.Cluster, bound *net.TCPAddr) (string, 
 	return net.JoinHostPort(addr, port), nil
 }
 
-// AdvertisedGossip returns the gossip address to advertise, which is on the network of the
+// AdvertisedGossipAddr returns the gossip address to advertise, which is on the network of the
 // advertised cluster port. By default, memberlist picks any private address and fails on a host
 // that has none. The address of a proxy is not used, because it may not forward gossip.
-func (h *Host) AdvertisedGossip(t config.Cluster, clusterAddr string) string {
+func (h *Host) AdvertisedGossipAddr(t config.Cluster, clusterAddr string) string {
 	bind, port := hostOf(t.GossipAddr), cmp.Or(portOf(t.GossipAdvertise), "0")
 	if hostOf(t.GossipAdvertise) != "" || t.GossipAdvertise == "" && !isWildcard(bind) {
 		return t.GossipAdvertise

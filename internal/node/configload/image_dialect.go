@@ -65,7 +65,7 @@ func (s setting) valueViaImage() (value string, whole bool) {
 func (l *loader) warnOfDifferences() {
 	for _, given := range l.settings {
 		o, _ := config.Lookup(config.ScopeBroker, given.name)
-		if o.Treatment != config.Honour || isOwnOption(o.Name) || l.raw[given.name].source != given.source {
+		if o.Treatment != config.SupportFull || isOwnOption(o.Name) || l.raw[given.name].source != given.source {
 			continue
 		}
 		if _, whole := given.valueViaImage(); !whole {
@@ -97,7 +97,7 @@ func (l *loader) warnOfDifferences() {
 	for _, name := range slices.Sorted(maps.Keys(l.env.empty)) {
 		o, _ := config.Lookup(config.ScopeBroker, name)
 		variable := l.env.empty[name]
-		if strings.HasPrefix(variable, "KAFKA_") && !isOwnOption(name) && o.Treatment == config.Honour &&
+		if strings.HasPrefix(variable, "KAFKA_") && !isOwnOption(name) && o.Treatment == config.SupportFull &&
 			o.Check("") == nil && l.raw[name].layer == inFile && (l.has(name) || o.Default != "") {
 			l.warn(variable+" is empty, so Karst treats it as unset, whereas the Apache Kafka image sets an empty value",
 				name)

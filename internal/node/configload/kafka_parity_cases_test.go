@@ -110,7 +110,7 @@ func generate(seed int) configuration {
 		g.Env["KAFKA_CFG_NUM_PARTITIONS"] = "7"
 	}
 	options := slices.DeleteFunc(slices.Clone(config.Options(config.ScopeBroker)), func(o config.Option) bool {
-		return o.Treatment != config.Honour || isOwnOption(o.Name) || o.Default == "" ||
+		return o.Treatment != config.SupportFull || isOwnOption(o.Name) || o.Default == "" ||
 			len(namesOf(o.Name)) > 1 || o.Name == "listeners" || o.Name == protocolMapOption ||
 			isThrottleRate(o.Name) || o.Name == "allow.everyone.if.no.acl.found" // which KafkaConfig does not have
 	})

@@ -54,7 +54,7 @@ func (l *loader) translateQuorum() {
 	if !ok {
 		return
 	}
-	record, _, _ := bootstrap.Load(l.host.files, l.dataDir()) // startup reports a corrupt record
+	record, _, _ := bootstrap.LoadMembership(l.host.files, l.dataDir()) // startup reports a corrupt record
 	soleVoter := len(q.voters) == 1 && q.self != nil
 	l.markUsed(q.option, "process.roles")
 	switch {
@@ -178,7 +178,7 @@ func (l *loader) othersCanJoin(q kafkaQuorum) bool {
 }
 
 func (l *loader) holdsKafkaData() bool {
-	_, logDirs := config.Directories(l.values())
+	_, logDirs := config.DataAndLogDirs(l.values())
 	return l.isTrue("karst.import") || slices.ContainsFunc(logDirs, func(dir string) bool {
 		return l.host.exists(filepath.Join(dir, metadata.QuorumTopic+"-0"))
 	})

@@ -101,7 +101,7 @@ func runCases(t *testing.T, cases []loadCase) {
 	}
 }
 
-func printed(t *testing.T, l *Loaded) string {
+func printed(t *testing.T, l *LoadedConfig) string {
 	var b strings.Builder
 	if err := l.Print(&b); err != nil {
 		t.Fatal(err)
@@ -139,7 +139,7 @@ func TestGossipAdvertisesTheNetworkOfTheClusterPort(t *testing.T) {
 		{":7946", "nat:1", "k1:9093", "nat:1"},
 		{"198.51.100.1:7946", "", "k1:9093", ""},
 	} {
-		if got := testHost().AdvertisedGossip(config.Cluster{GossipAddr: c.bind, GossipAdvertise: c.given}, c.cluster); got != c.want {
+		if got := testHost().AdvertisedGossipAddr(config.Cluster{GossipAddr: c.bind, GossipAdvertise: c.given}, c.cluster); got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}
@@ -243,7 +243,7 @@ func TestKafkaQuorumVotersBecomeJoinList(t *testing.T) {
 	})
 	restart := loadCase{file: three, dirs: "/d/raft", want: formed}
 	o := restart.options(t)
-	if err := bootstrap.Save(o.host.files, "/d", bootstrap.Membership{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
+	if err := bootstrap.SaveMembership(o.host.files, "/d", bootstrap.Membership{Directory: uuid.UUID{1}, FromVoters: true}); err != nil {
 		t.Fatal(err)
 	}
 	restart.check(t, o)

@@ -57,15 +57,15 @@ type Options struct {
 	host *Host // nil: this machine
 }
 
-// Loaded is the outcome of Load.
-type Loaded struct {
+// LoadedConfig is the outcome of Load.
+type LoadedConfig struct {
 	// Static holds the settings in canonical form, by name, for config.Layers.Static. Unknown names
 	// are left out. Hidden options are included, although package config does not show them.
 	Static   map[string]string
 	Broker   *config.Broker
 	Warnings []Warning
-	Sources  map[string]string // the origin of each Static setting: "flag", "--set", a variable, or a file and line
-	Entries  []Entry           // every setting that was found, by name
+	Sources  map[string]string   // the origin of each Static setting: "flag", "--set", a variable, or a file and line
+	Entries  []ClassifiedSetting // every setting that was found, by name
 	// IgnoredVariables counts the KAFKA_* variables that name no setting.
 	IgnoredVariables int
 	// CompatImage indicates that the process runs in the container image that is a drop-in
@@ -75,7 +75,7 @@ type Loaded struct {
 	FirstStartup bool
 
 	redact    func(string) string // hides the secrets of secrets.go in a text
-	ambiguous bool                // see RecordInterpretation
+	ambiguous bool                // see MarkEnvMigrated
 }
 
 // Warning is a problem that the operator should see but that does not prevent startup.
@@ -89,41 +89,41 @@ type Warning struct {
 func (w Warning) String() string { return strings.Join(w.Names, ", ") + ": " + w.Text }
 
 // LogWarnings logs one line for each warning.
-func (l *Loaded) LogWarnings(log *slog.Logger) {
+func (l *LoadedConfig) LogWarnings(log *slog.Logger) {
 	for _, w := range l.Warnings {
 		log.Warn(w.Text, "options", strings.Join(w.Names, ","))
 	}
 }
 
-// Class is how a setting is treated: honoured, ignored or rejected.
-type Class int8
+// SettingClass is how a setting is treated: honoured, ignored or rejected.
+type SettingClass int8
 
 // The classes.
 const (
-	Honoured       Class = iota + 1 // it takes effect
-	NotImplemented                  // stored, but its feature is not supported yet
-	NoEffect                        // accepted and ignored
-	UnknownName                     // not an option; a warning, or an error with --strict-config
-	RejectedName                    // fails startup
+	ClassHonoured       SettingClass = iota + 1 // it takes effect
+	ClassNotImplemented                         // stored, but its feature is not supported yet
+	ClassNoEffect                               // accepted and ignored
+	ClassUnknown                                // not an option; a warning, or an error with --strict-config
+	ClassRejected                               // fails startup
 )
 
 // String returns the word that `kctl config validate` prints.
-func (c Class) String() string {
+func (c SettingClass) String() string {
 	return [...]string{"", "honoured", "not yet", "no effect", "unknown", "rejected"}[c]
 }
 
-// Entry is one setting with its class.
-type Entry struct {
+// ClassifiedSetting is one setting with its class.
+type ClassifiedSetting struct {
 	Name, Value string // a secret's value is "[hidden]"
 	Source      string
-	Class       Class
+	Class       SettingClass
 	Reason      string // why the setting has no effect, or what is wrong
 	Suggest     string // for an unknown name the nearest known one, if any
 }
 
 // Load reads and checks the settings; the precedence is flag, --set, KARST_*, KAFKA_*, file, default. If any are invalid, it
 // returns their errors joined, together with a result whose Broker is nil.
-func Load(o Options) (*Loaded, error) {
+func Load(o Options) (*LoadedConfig, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = os.ReadFile
 	}
@@ -142,7 +142,7 @@ func Load(o Options) (*Loaded, error) {
 	if !o.Embedded {
 		l = l.checkMigration()
 	}
-	return l.Loaded, secrets{l}.hideSecrets()
+	return l.LoadedConfig, secrets{l}.hideSecrets()
 }
 
 // interpretLeniently interprets the input. Whenever an ignorable source is rejected, at which Kafka
@@ -162,7 +162,7 @@ func (in *input) interpretLeniently() *loader {
 // interpret validates the input. skipped holds the ignorable sources to leave out.
 func (in *input) interpret(skipped map[string]bool) *loader {
 	l := &loader{
-		Loaded: &Loaded{
+		LoadedConfig: &LoadedConfig{
 			Static: map[string]string{}, Sources: map[string]string{}, Warnings: slices.Clone(in.warnings),
 			IgnoredVariables: in.env.ignored, CompatImage: in.image == imageCompat,
 		},
@@ -247,7 +247,7 @@ func (o Options) readProperties() ([]setting, error) {
 		return nil, fmt.Errorf("cannot read the configuration: %w", err)
 	}
 	marked := hasByteOrderMark(string(b))
-	if b, err = textfile.Decode(b); err != nil {
+	if b, err = textfile.DecodeText(b); err != nil {
 		return nil, fmt.Errorf("cannot read the configuration file %s: %w", o.File, err)
 	}
 	props, err := properties.Parse(string(b))
@@ -255,7 +255,7 @@ func (o Options) readProperties() ([]setting, error) {
 		return nil, fmt.Errorf("cannot read the configuration file %s: %w", o.File, err)
 	}
 	var out []setting
-	for _, p := range properties.Mask(props, isSettingName) {
+	for _, p := range properties.MaskPossibleSecrets(props, isSettingName) {
 		source := fmt.Sprintf("%s:%d", filepath.Base(o.File), p.Line)
 		out = append(out, setting{
 			name: p.Name, value: p.Value, rawText: p.Raw, source: source, masked: p.Masked,
@@ -284,7 +284,7 @@ func (l *loader) classifyAll() {
 	for _, name := range l.names() {
 		s := l.raw[name]
 		e, err := l.classify(s)
-		if l.o.Strict && e.Class == UnknownName {
+		if l.o.Strict && e.Class == ClassUnknown {
 			err = fmt.Errorf("%s: %s%s", name, cmp.Or(e.Reason, "no such option"), didYouMean(e.Suggest))
 		}
 		if err != nil {
@@ -297,20 +297,20 @@ func (l *loader) classifyAll() {
 }
 
 // classify puts one setting into Static and classifies it.
-func (l *loader) classify(s setting) (Entry, error) {
-	e := Entry{Name: s.name, Value: s.value, Source: s.source}
+func (l *loader) classify(s setting) (ClassifiedSetting, error) {
+	e := ClassifiedSetting{Name: s.name, Value: s.value, Source: s.source}
 	o, known := config.Lookup(config.ScopeBroker, s.name)
 	if !known {
 		e.Value = hidden // it may be a secret under a mistyped name
 		if s.masked {
-			e.Class, e.Reason = UnknownName, properties.MaskedAdvice
+			e.Class, e.Reason = ClassUnknown, properties.MaskedPropertyHint
 			return e, nil
 		}
 		if reason, ok := retiredReason(s.name); ok {
-			e.Class, e.Reason = NoEffect, reason
+			e.Class, e.Reason = ClassNoEffect, reason
 			return e, nil
 		}
-		e.Class, e.Suggest = UnknownName, config.Suggest(config.ScopeBroker, s.name)
+		e.Class, e.Suggest = ClassUnknown, config.SuggestOptionName(config.ScopeBroker, s.name)
 		return e, nil
 	}
 	empty := strings.TrimSpace(s.value) == ""
@@ -318,7 +318,7 @@ func (l *loader) classify(s setting) (Entry, error) {
 		e.Value = hidden
 	}
 	e.Class, e.Reason = classOf(o.Treatment), o.Reason
-	if o.Treatment == config.Hidden {
+	if o.Treatment == config.SupportHidden {
 		l.Static[s.name], l.Sources[s.name] = s.value, s.source
 		return e, nil
 	}
@@ -328,19 +328,19 @@ func (l *loader) classify(s setting) (Entry, error) {
 	}
 	l.Static[s.name], l.Sources[s.name] = v, s.source
 	if s.secret && !empty {
-		config.MarkProvided(l.Static, s.name)
+		config.MarkSecret(l.Static, s.name)
 	}
 	return e, nil
 }
 
-func classOf(t config.Treatment) Class {
+func classOf(t config.SupportLevel) SettingClass {
 	switch t {
-	case config.Honour:
-		return Honoured
-	case config.NotImplemented:
-		return NotImplemented
+	case config.SupportFull:
+		return ClassHonoured
+	case config.SupportNotImplemented:
+		return ClassNotImplemented
 	}
-	return NoEffect
+	return ClassNoEffect
 }
 
 // finishEntries gives each entry its final class. It gives one warning for each reason why settings
@@ -350,18 +350,18 @@ func (l *loader) finishEntries() {
 	for i := range l.Entries {
 		e := &l.Entries[i]
 		if reason := l.rejected[e.Name]; reason != "" {
-			e.Class, e.Reason, e.Suggest = RejectedName, reason, ""
+			e.Class, e.Reason, e.Suggest = ClassRejected, reason, ""
 		} else if l.used[e.Name] {
-			e.Class, e.Reason = Honoured, ""
+			e.Class, e.Reason = ClassHonoured, ""
 		}
 		switch e.Class {
-		case UnknownName:
+		case ClassUnknown:
 			text := cmp.Or(e.Reason, unknownOption) + didYouMean(e.Suggest)
 			l.Warnings = append(l.Warnings, Warning{Names: []string{e.Name}, Text: text, InEntries: true})
-		case NoEffect:
+		case ClassNoEffect:
 			text := "accepted but ignored: " + e.Reason
 			names[text] = append(names[text], e.Name)
-		case NotImplemented:
+		case ClassNotImplemented:
 			text := "requires a feature that is not supported yet: " + e.Reason
 			names[text] = append(names[text], e.Name)
 		}

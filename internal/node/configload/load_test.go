@@ -23,7 +23,7 @@ func files(m map[string]string) func(string) ([]byte, error) {
 	}
 }
 
-func load(t *testing.T, o Options) *Loaded {
+func load(t *testing.T, o Options) *LoadedConfig {
 	t.Helper()
 	o.host = testHost()
 	l, err := Load(o)
@@ -286,7 +286,7 @@ func TestEveryLineIsClassified(t *testing.T) {
 
 	text = "authorizer.class.name=com.acme.Rules\n"
 	l, err = Load(Options{File: "s.properties", ReadFile: files(map[string]string{"s.properties": text})})
-	if err == nil || l.Entries[0].Class != RejectedName {
+	if err == nil || l.Entries[0].Class != ClassRejected {
 		t.Errorf("a foreign authorizer: %v %v", err, l.Entries)
 	}
 }
@@ -368,7 +368,7 @@ func TestKafkaDefaultServerPropertiesLoads(t *testing.T) {
 		t.Error(got)
 	}
 	for _, e := range l.Entries {
-		if e.Class == UnknownName {
+		if e.Class == ClassUnknown {
 			t.Errorf("%s is not known", e.Name)
 		}
 	}

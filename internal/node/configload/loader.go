@@ -29,12 +29,12 @@ type input struct {
 // loader holds the state of one interpretation of the input. It collects all problems, so that the
 // operator can correct them in one go.
 type loader struct {
-	*Loaded
+	*LoadedConfig
 	*input
 	raw map[string]setting // all sources merged, and the settings derived from them
 
-	skipped          map[string]bool   // the ignorable sources that an earlier attempt has rejected
-	kafkaDifferences []config.Outdated // where Kafka's value is not used, because it may be less safe
+	skipped          map[string]bool             // the ignorable sources that an earlier attempt has rejected
+	kafkaDifferences []config.ProblematicSetting // where Kafka's value is not used, because it may be less safe
 
 	existing   bool     // the data directory holds a broker already
 	fromVoters bool     // see config.Cluster.FromVoters
@@ -82,7 +82,7 @@ func (l *loader) translateKafkaSettings() {
 // translateMetadataDir puts the data directory into metadata.log.dir, unless the metadata is somewhere else already.
 func (l *loader) translateMetadataDir() {
 	const option = "metadata.log.dir"
-	data, logDirs := config.Directories(l.values())
+	data, logDirs := config.DataAndLogDirs(l.values())
 	if !l.has(option) || l.given("karst.data") || l.holdsBrokerData(data) {
 		return
 	}
@@ -95,7 +95,7 @@ func (l *loader) translateMetadataDir() {
 }
 
 func (l *loader) dataDir() string {
-	data, _ := config.Directories(l.values())
+	data, _ := config.DataAndLogDirs(l.values())
 	return data
 }
 

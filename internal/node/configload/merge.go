@@ -66,7 +66,7 @@ func (l *loader) choose(candidates []setting) []setting {
 	if l.skipped[literal.source] || !mayWeakenProtection(kafka, literal) {
 		return kafkas
 	}
-	o := config.Outdated{
+	o := config.ProblematicSetting{
 		Name: literal.name, Source: config.SourceStatic,
 		Reason: fmt.Sprintf("Karst uses %s, whereas Kafka would use %s", literal.origin(), kafka.origin()),
 		Fix:    "the two values conflict, so remove the unwanted one on every broker",
@@ -191,7 +191,7 @@ func isSafer(a, b setting) bool {
 // It is silent in the expected cases: a variable overrides the same name in a file, or Karst's own
 // sources override Kafka's.
 func (l *loader) warnOverridden(winner setting, candidates []setting) {
-	if slices.ContainsFunc(l.kafkaDifferences, func(o config.Outdated) bool { return o.Name == winner.name }) {
+	if slices.ContainsFunc(l.kafkaDifferences, func(o config.ProblematicSetting) bool { return o.Name == winner.name }) {
 		return
 	}
 	for _, s := range candidates {
@@ -225,7 +225,7 @@ func (s setting) normalized() string {
 		return value
 	}
 	n, _ := strconv.ParseInt(value, 10, 64) // it is canonical
-	millis := map[config.Unit]int64{config.Milliseconds: 1, config.Minutes: 60_000, config.Hours: 3_600_000}
+	millis := map[config.Unit]int64{config.UnitMilliseconds: 1, config.UnitMinutes: 60_000, config.UnitHours: 3_600_000}
 	return strconv.FormatInt(max(-1, n*millis[o.Unit]), 10)
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // inEffect returns the value of a broker's option, or with "topic " before it, of a topic's.
-func inEffect(l *Loaded, name string) string {
+func inEffect(l *LoadedConfig, name string) string {
 	layers := config.Layers{Static: l.Static}
 	if ofTopic, ok := strings.CutPrefix(name, "topic "); ok {
 		v, _ := layers.TopicValue(ofTopic)

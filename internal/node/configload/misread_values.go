@@ -22,11 +22,11 @@ import (
 // misreadChecker collects, during one run of Load, the values that earlier releases misread.
 type misreadChecker struct {
 	*loader
-	kept []config.Outdated
+	kept []config.ProblematicSetting
 }
 
 // reportMisreadValue rejects or warns about one value that an earlier release misread.
-func (l *misreadChecker) reportMisreadValue(o config.Outdated) {
+func (l *misreadChecker) reportMisreadValue(o config.ProblematicSetting) {
 	founds := l.isFirstStartup() && !l.mayJoin()
 	if l.isIgnorable(o.Name) || founds {
 		l.reject(o, o.Name)
@@ -60,11 +60,11 @@ func (l *misreadChecker) checkAmbiguousUnits() {
 	for _, name := range l.names() {
 		value := l.value(name)
 		o, _ := config.Lookup(config.ScopeBroker, name)
-		if o.Treatment == config.Hidden || !o.IsAmbiguous(value) || o.Check(strings.ToLower(value)) != nil {
+		if o.Treatment == config.SupportHidden || !o.IsAmbiguousDuration(value) || o.Check(strings.ToLower(value)) != nil {
 			continue
 		}
 		l.rewrite(name, strings.ToLower(value))
-		l.reportMisreadValue(config.Outdated{
+		l.reportMisreadValue(config.ProblematicSetting{
 			Name: name, Reason: value + " is ambiguous: M is read as minutes, not as months", Fix: config.AmbiguousUnitHint(value),
 		})
 	}
@@ -77,11 +77,11 @@ func (l *misreadChecker) checkKafkaDifferences(b *config.Broker) {
 		return
 	}
 	layers := config.Layers{Static: l.Static}
-	for _, o := range append(layers.Outdated(), authn.JAASPlaceholders(b, l.o.ReadFile)...) {
+	for _, o := range append(layers.LegacyZeroSettings(), authn.JAASPlaceholders(b, l.o.ReadFile)...) {
 		l.reportMisreadValue(o)
 	}
 	for _, name := range l.names() {
-		if o, _ := config.Lookup(config.ScopeBroker, name); o.Sensitive && o.Treatment == config.Honour {
+		if o, _ := config.Lookup(config.ScopeBroker, name); o.Sensitive && o.Treatment == config.SupportFull {
 			l.checkSecret(l.raw[name])
 		}
 	}
@@ -99,24 +99,24 @@ func (l *misreadChecker) checkSecret(s setting) {
 	const escape = `write each non-ASCII character as \uXXXX`
 	switch {
 	case !s.secret && configprovider.HasReference(s.value):
-		l.reportMisreadValue(config.Outdated{
+		l.reportMisreadValue(config.ProblematicSetting{
 			Name: s.name, Reason: "the ${...} in the value is treated as literal text, because config.providers is not set",
 			Fix: "add the provider to config.providers",
 		})
 	case !s.secret && !strings.HasSuffix(s.source, "_FILE") && unfilledTemplate().MatchString(s.value):
-		l.reportMisreadValue(config.Outdated{
+		l.reportMisreadValue(config.ProblematicSetting{
 			Name: s.name, Reason: "the value contains a placeholder that was not substituted, so the placeholder " +
 				"text is used as the secret",
 			Fix: "replace the placeholder with the secret; if this text really is the secret, put it in a file " +
 				"and specify that file with an environment variable that ends in _FILE",
 		})
 	case isKeyOfStoredData(s.name) && hasByteOrderMark(s.value):
-		l.reportMisreadValue(config.Outdated{
+		l.reportMisreadValue(config.ProblematicSetting{
 			Name: s.name, Reason: "the key file begins with a byte order mark, which is read as part of the key",
 			Fix: "save the file as UTF-8 without a byte order mark on all brokers; note that this changes the key",
 		})
 	case !utf8.ValidString(s.rawText):
-		l.reportMisreadValue(config.Outdated{
+		l.reportMisreadValue(config.ProblematicSetting{
 			Name: s.name, Reason: "the secret is not valid UTF-8 and is read as raw bytes, whereas Kafka reads it as " +
 				"ISO 8859-1", Fix: escape,
 		})
@@ -132,7 +132,7 @@ func (l *misreadChecker) checkSecret(s setting) {
 // those of a managed service do. Otherwise the problem would only show when the first topic is
 // created.
 func (l *loader) checkReplication(b *config.Broker) {
-	_, member, _ := bootstrap.Load(l.host.files, b.Data) // startup reports a corrupt record
+	_, member, _ := bootstrap.LoadMembership(l.host.files, b.Data) // startup reports a corrupt record
 	if member || l.has("karst.join") && b.Cluster.BootstrapExpect == 0 || l.existing && b.Cluster.Enabled {
 		return // the number of brokers is not known here
 	}

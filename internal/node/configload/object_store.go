@@ -49,7 +49,7 @@ func (l *misreadChecker) translateStore() (marker string) {
 		if name := pluginPrefix + o.plugin; l.has(name) && !l.has(o.own) {
 			l.derive(o.own, l.value(name), "from "+name)
 			l.markUsed(name)
-			if l.has(configprovider.Setting) {
+			if l.has(configprovider.ProvidersSetting) {
 				secrets{l.loader}.resolve(secrets{l.loader}.resolver(), l.raw[o.own])
 			}
 		}
@@ -79,10 +79,10 @@ func (l *misreadChecker) ignoreTiering() {
 		}
 		o, known := config.Lookup(config.ScopeBroker, name)
 		switch {
-		case !known || o.Treatment != config.Honour:
+		case !known || o.Treatment != config.SupportFull:
 			continue
 		case (name == tieringOption || name == "karst.backup") && l.isTrue(name):
-			l.reportMisreadValue(config.Outdated{
+			l.reportMisreadValue(config.ProblematicSetting{
 				Name: name, Reason: "no object store is configured, so all records stay on the local disks",
 				Fix: "set karst.store (--store), or set " + name + "=false",
 			})

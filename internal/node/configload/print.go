@@ -13,7 +13,7 @@ import (
 // Print writes the effective configuration as a properties file. Given and derived settings come
 // first, each with its source. The defaults follow as comments, since setting some of them would
 // change their meaning. Secrets are masked.
-func (l *Loaded) Print(w io.Writer) error {
+func (l *LoadedConfig) Print(w io.Writer) error {
 	var set, defaults strings.Builder
 	resolved := l.resolvedLocations()
 	layers := config.Layers{Static: l.Static}
@@ -31,7 +31,7 @@ func (l *Loaded) Print(w io.Writer) error {
 		switch {
 		case isResolved || v.Source == config.SourceStatic:
 			fmt.Fprintf(&set, "# %s\n%s=%s\n", cmp.Or(l.Sources[name], "default"), name, escapeValue(value))
-		case !v.Null && v.Option.Treatment == config.Honour &&
+		case !v.Null && v.Option.Treatment == config.SupportFull &&
 			!slices.ContainsFunc(namesOf(name), func(other string) bool { return l.Sources[other] != "" }):
 			fmt.Fprintf(&defaults, "#%s=%s\n", name, cmp.Or(adaptiveDefaults[name], escapeValue(value)))
 		}
@@ -49,13 +49,13 @@ var adaptiveDefaults = map[string]string{
 }
 
 // resolvedLocations returns the addresses and directories that the broker will use, by option.
-func (l *Loaded) resolvedLocations() map[string]string {
+func (l *LoadedConfig) resolvedLocations() map[string]string {
 	b := l.Broker
 	out := map[string]string{
 		"listeners": joinListeners(b.Listeners), "advertised.listeners": joinListeners(b.Advertised),
 		"karst.http.addr": b.HTTPAddr, "karst.data": b.Data, "log.dirs": strings.Join(b.LogDirs, ","),
 	}
-	if b.HTTPS() {
+	if b.UsesHTTPS() {
 		out["karst.http.addr"] = "https://" + b.HTTPAddr
 	}
 	if b.Cluster.Enabled {
@@ -67,7 +67,7 @@ func (l *Loaded) resolvedLocations() map[string]string {
 	return out
 }
 
-func (l *Loaded) maskSecrets(value string) string {
+func (l *LoadedConfig) maskSecrets(value string) string {
 	if l.redact == nil {
 		return value
 	}

@@ -31,15 +31,15 @@ type secrets struct{ *loader }
 // the listeners which of them a variable overrides.
 func (l secrets) readSecrets(ofListeners bool) {
 	r := l.resolver()
-	if l.has(configprovider.Setting) {
-		l.markUsed(append(r.UsedSettings(), configprovider.Setting)...)
+	if l.has(configprovider.ProvidersSetting) {
+		l.markUsed(append(r.UsedSettings(), configprovider.ProvidersSetting)...)
 	}
 	for _, name := range l.names() {
 		o, known := config.Lookup(config.ScopeBroker, name)
 		if _, _, prefixed := config.CutListenerPrefix(name); !known || prefixed != ofListeners {
 			continue
 		}
-		if l.has(configprovider.Setting) {
+		if l.has(configprovider.ProvidersSetting) {
 			l.resolve(r, l.raw[name])
 		}
 		if !o.Sensitive && properties.ContainsSecret(l.raw[name].value) {
@@ -63,7 +63,7 @@ func (l secrets) resolve(r configprovider.Resolver, s setting) {
 		variable := ownVariableOf(s.name) + "_FILE"
 		l.reject(fmt.Errorf("%s: %w; fix this problem, or set %s to a file that contains the whole value",
 			s.name, err, variable), s.name)
-		l.Entries = append(l.Entries, Entry{Name: s.name, Value: hidden, Source: s.source})
+		l.Entries = append(l.Entries, ClassifiedSetting{Name: s.name, Value: hidden, Source: s.source})
 		delete(l.raw, s.name) // or its text would cause further errors
 	} else if len(result.Secrets) > 0 {
 		s.value, s.secret = result.Value, true
@@ -150,7 +150,7 @@ func hasByteOrderMark(text string) bool { return textfile.HasByteOrderMark([]byt
 // valueOfFile returns the value in a file that holds nothing else, in any common text encoding and
 // without trailing line breaks. A file that is not text is not decoded.
 func valueOfFile(option string, content []byte) string {
-	if text, err := textfile.Decode(content); err == nil && !isKeyOfStoredData(option) {
+	if text, err := textfile.DecodeText(content); err == nil && !isKeyOfStoredData(option) {
 		content = text
 	}
 	return strings.TrimRight(string(content), "\r\n")

@@ -16,7 +16,7 @@ config.providers.env.param.allowlist.pattern=MY_.*
 `
 
 // loadAndPrint returns everything that startup, --dry-run and config validate print for a file.
-func loadAndPrint(t *testing.T, text string, o Options) (*Loaded, string, error) {
+func loadAndPrint(t *testing.T, text string, o Options) (*LoadedConfig, string, error) {
 	o.File, o.Environ = "s.properties", []string{"MY_RACK=Canary-rack", "MY_NUMBER=7", "OTHER=Canary"}
 	o.ReadFile = files(map[string]string{"s.properties": text, "/run/all": "key=Canary one\n", "/run/pw": "Canary two\n"})
 	l, err := Load(o)

@@ -42,7 +42,7 @@ func (l *Log) Run(ctx context.Context) error {
 	var syncDue <-chan time.Time
 	l.expire()
 	for err := l.write(); ctx.Err() == nil; {
-		l.o.Failures.Report(taskhealth.Task{Kind: taskhealth.History, Name: l.path()}, err)
+		l.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindEventHistory, Name: l.path()}, err)
 		if err != nil {
 			timeutil.Sleep(ctx.Done(), retryInterval)
 			timeutil.Wake(l.wake)

@@ -32,8 +32,8 @@ type state struct {
 
 // gaps lists the parts of the history after since that are missing.
 func (s state) gaps(broker int32, since time.Time) (gaps []kctlmsg.EventGap) {
-	for reason, until := range map[kctlmsg.GapReason]time.Time{
-		kctlmsg.GapBeginsLater: s.Begins, kctlmsg.GapSizeLimit: s.EvictedUntil, kctlmsg.GapCorrupt: s.CorruptUntil,
+	for reason, until := range map[kctlmsg.EventGapReason]time.Time{
+		kctlmsg.EventGapBeginsLater: s.Begins, kctlmsg.EventGapSizeLimit: s.EvictedUntil, kctlmsg.EventGapCorrupt: s.CorruptUntil,
 	} {
 		if !until.IsZero() && !until.Before(since) {
 			gaps = append(gaps, kctlmsg.EventGap{Broker: broker, Reason: reason, Until: until})

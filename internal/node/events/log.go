@@ -92,16 +92,16 @@ func (l *Log) Append(e kctlmsg.Event) {
 	timeutil.Wake(l.wake)
 }
 
-// IsMissingRun reports whether the log has startup or shutdown events of the broker, but none of
+// IsMissingIncarnation reports whether the log has startup or shutdown events of the broker, but none of
 // the incarnation id. The IDs of such events begin with their incarnation.
-func (l *Log) IsMissingRun(id string) (missing bool) {
+func (l *Log) IsMissingIncarnation(id string) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.mu.entries {
 		if strings.HasPrefix(e.Event.ID, id) {
 			return false
 		}
-		missing = missing || e.Event.Kind == kctlmsg.EventBroker
+		missing = missing || e.Event.Kind == kctlmsg.EventKindBroker
 	}
 	return missing
 }
@@ -141,16 +141,16 @@ func truncate(s string, limit int) string {
 }
 
 // page returns this broker's page of results for a query.
-func (l *Log) page(q kctlmsg.EventQuery) (page kctlmsg.Events) {
+func (l *Log) page(q kctlmsg.EventQuery) (page kctlmsg.EventPage) {
 	l.mu.Lock()
 	entries, state, loaded := slices.Clone(l.mu.entries), l.mu.state, l.mu.loaded
 	l.mu.Unlock()
 	page.Gaps = state.gaps(l.o.Broker, q.Since)
 	if l.o.NoFindings {
-		page.Gaps = append(page.Gaps, kctlmsg.EventGap{Broker: l.o.Broker, Reason: kctlmsg.GapNoFindings})
+		page.Gaps = append(page.Gaps, kctlmsg.EventGap{Broker: l.o.Broker, Reason: kctlmsg.EventGapNoHealthChecks})
 	}
 	if !loaded {
-		page.Gaps = append(page.Gaps, kctlmsg.EventGap{Broker: l.o.Broker, Reason: kctlmsg.GapUnreadable})
+		page.Gaps = append(page.Gaps, kctlmsg.EventGap{Broker: l.o.Broker, Reason: kctlmsg.EventGapUnreadable})
 	}
 	entries = slices.DeleteFunc(entries, func(e *entry) bool {
 		return e.Event.Time.Before(q.Since) || q.Before != nil && e.Event.Cursor().Compare(*q.Before) >= 0

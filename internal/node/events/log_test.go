@@ -54,7 +54,7 @@ func (r *logFixture) restart() {
 
 func (r *logFixture) add(texts ...string) {
 	for _, text := range texts {
-		r.log.Append(kctlmsg.Event{Kind: kctlmsg.EventChange, Text: text})
+		r.log.Append(kctlmsg.Event{Kind: kctlmsg.EventKindUserChange, Text: text})
 		time.Sleep(time.Millisecond)
 	}
 	synctest.Wait()
@@ -78,7 +78,7 @@ func (r *logFixture) setFile(b []byte) {
 
 // expect checks the events that a restart would find after a kill, and the gaps other than the one
 // at the start of the history.
-func (r *logFixture) expect(texts string, gaps ...kctlmsg.GapReason) {
+func (r *logFixture) expect(texts string, gaps ...kctlmsg.EventGapReason) {
 	r.Helper()
 	synctest.Wait()
 	page := Open(Options{FS: r.mem, Dir: "/", Wall: time.Now}).page(kctlmsg.EventQuery{})
@@ -87,7 +87,7 @@ func (r *logFixture) expect(texts string, gaps ...kctlmsg.GapReason) {
 	}
 }
 
-func textsOf(page kctlmsg.Events) string {
+func textsOf(page kctlmsg.EventPage) string {
 	var texts []string
 	for _, e := range slices.Backward(page.Events) {
 		texts = append(texts, e.Text)
@@ -95,9 +95,9 @@ func textsOf(page kctlmsg.Events) string {
 	return strings.Join(texts, " ")
 }
 
-func reasonsOf(page kctlmsg.Events) (reasons []kctlmsg.GapReason) {
+func reasonsOf(page kctlmsg.EventPage) (reasons []kctlmsg.EventGapReason) {
 	for _, g := range page.Gaps {
-		if g.Reason != kctlmsg.GapBeginsLater {
+		if g.Reason != kctlmsg.EventGapBeginsLater {
 			reasons = append(reasons, g.Reason)
 		}
 	}
@@ -109,7 +109,7 @@ func TestEventsSurviveKillAndPowerLoss(t *testing.T) {
 		r.add("a", "b\nc")
 		r.expect("a b\nc")
 		time.Sleep(2 * syncDelay)
-		r.mem.LoseUnsynced()
+		r.mem.LoseUnsyncedData()
 		r.restart()
 		r.add("d")
 		r.expect("a b\nc d")
@@ -127,7 +127,7 @@ func TestTornTailIsDroppedAndCorruptionIsReported(t *testing.T) {
 		}
 		r.setFile(bytes.Replace(whole, []byte("second"), []byte("sekond"), 1))
 		r.add("next")
-		r.expect("first third next", kctlmsg.GapCorrupt)
+		r.expect("first third next", kctlmsg.EventGapCorrupt)
 	})
 }
 
@@ -148,7 +148,7 @@ func TestFailingDiskIsReportedAndLosesNothing(t *testing.T) {
 				}
 				r.disk.SetHook(nil)
 				time.Sleep(time.Minute)
-				r.mem.LoseUnsynced()
+				r.mem.LoseUnsyncedData()
 				r.expect("a b c")
 				if len(failures()) > 0 {
 					r.Fatal(failures())
@@ -163,14 +163,14 @@ func TestUnreadableFileIsNotOverwritten(t *testing.T) {
 		r.add("a")
 		r.stop()
 		r.disk.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Read {
+			if op.Kind == vfs.OpRead {
 				return &vfs.Fault{Err: syscall.EIO}
 			}
 			return nil
 		})
 		r.restart()
 		r.add("b")
-		if page := r.log.page(kctlmsg.EventQuery{}); !slices.Contains(reasonsOf(page), kctlmsg.GapUnreadable) {
+		if page := r.log.page(kctlmsg.EventQuery{}); !slices.Contains(reasonsOf(page), kctlmsg.EventGapUnreadable) {
 			r.Fatal(page)
 		}
 		r.disk.SetHook(nil)
@@ -212,10 +212,10 @@ func TestWrongClockDoesNotExpireEvents(t *testing.T) {
 
 func TestEventFloodEvictsOnlyEventsOfSameSource(t *testing.T) {
 	change := func(user, name, subject string) kctlmsg.Event {
-		return kctlmsg.Event{Kind: kctlmsg.EventChange, User: user, Name: name, Subject: subject}
+		return kctlmsg.Event{Kind: kctlmsg.EventKindUserChange, User: user, Name: name, Subject: subject}
 	}
 	finding := func(name, subject string) kctlmsg.Event {
-		return kctlmsg.Event{Kind: kctlmsg.EventFindingBegan, Name: name, Subject: subject}
+		return kctlmsg.Event{Kind: kctlmsg.EventKindFindingBegan, Name: name, Subject: subject}
 	}
 	for name, flood := range map[string]func(n string) kctlmsg.Event{
 		"one user":      func(n string) kctlmsg.Event { return change("bob", "topic-deleted", n) },
@@ -240,7 +240,7 @@ func TestEventFloodEvictsOnlyEventsOfSameSource(t *testing.T) {
 				b, gaps := r.file(), reasonsOf(r.log.page(kctlmsg.EventQuery{}))
 				rare, newest := bytes.Count(b, []byte(`"rare"`)), bytes.Contains(b, fmt.Append(nil, "number ", n))
 				if len(b) > maxBytes+200 || len(b) < maxBytes/2 || rare != 2 || !newest ||
-					!slices.Contains(gaps, kctlmsg.GapSizeLimit) {
+					!slices.Contains(gaps, kctlmsg.EventGapSizeLimit) {
 					r.Errorf("%d bytes, %d rare events, the newest: %t, gaps %v", len(b), rare, newest, gaps)
 				}
 			})

@@ -34,13 +34,13 @@ func (s *recentTimeouts) has(id metadata.BrokerID) bool {
 }
 
 // queryPeer returns another broker's response to a query, or a gap if there is none.
-func (r *Reader) queryPeer(ctx context.Context, b *metadata.Broker, q kctlmsg.EventQuery) kctlmsg.Events {
+func (r *Reader) queryPeer(ctx context.Context, b *metadata.Broker, q kctlmsg.EventQuery) kctlmsg.EventPage {
 	id, timeout := b.ID, peerTimeout
 	if b.Fenced {
 		timeout = fencedTimeout
 	}
 	if r.timedOut.has(id) {
-		return gap(id, kctlmsg.GapUnreachable)
+		return gap(id, kctlmsg.EventGapUnreachable)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -50,33 +50,33 @@ func (r *Reader) queryPeer(ctx context.Context, b *metadata.Broker, q kctlmsg.Ev
 		}
 	}(time.Now())
 	request := &wire.PbReadEvents{Since: q.Since.UnixMicro(), Before: cursorToWire(q.Before)}
-	a, err := wire.ReadEvents.Call(ctx, r.Peers, id, request)
+	a, err := wire.ReadEventsRPC.Call(ctx, r.Peers, id, request)
 	if err != nil && ctx.Err() == nil { // an idle connection may date from before the broker's restart
-		a, err = wire.ReadEvents.Call(ctx, r.Peers, id, request)
+		a, err = wire.ReadEventsRPC.Call(ctx, r.Peers, id, request)
 	}
 	if err != nil {
-		return gap(id, kctlmsg.GapUnreachable)
+		return gap(id, kctlmsg.EventGapUnreachable)
 	}
 	return pageFromWire(id, a, r.Log.o.Wall())
 }
 
-func gap(id metadata.BrokerID, reason kctlmsg.GapReason) kctlmsg.Events {
-	return kctlmsg.Events{Gaps: []kctlmsg.EventGap{{Broker: int32(id), Reason: reason}}}
+func gap(id metadata.BrokerID, reason kctlmsg.EventGapReason) kctlmsg.EventPage {
+	return kctlmsg.EventPage{Gaps: []kctlmsg.EventGap{{Broker: int32(id), Reason: reason}}}
 }
 
-func pageFromWire(id metadata.BrokerID, a *wire.PbEvents, now time.Time) kctlmsg.Events {
-	page := kctlmsg.Events{Events: make([]kctlmsg.Event, len(a.Events)), Next: cursorFromWire(a.Next)}
+func pageFromWire(id metadata.BrokerID, a *wire.PbEvents, now time.Time) kctlmsg.EventPage {
+	page := kctlmsg.EventPage{Events: make([]kctlmsg.Event, len(a.Events)), Next: cursorFromWire(a.Next)}
 	for i, b := range a.Events {
 		if json.Unmarshal(b, &page.Events[i]) != nil {
-			return gap(id, kctlmsg.GapUnreadable)
+			return gap(id, kctlmsg.EventGapUnreadable)
 		}
 	}
 	if now.Sub(time.UnixMicro(a.Now)).Abs() > maxSkew {
-		page.Gaps = gap(id, kctlmsg.GapClock).Gaps
+		page.Gaps = gap(id, kctlmsg.EventGapClockSkew).Gaps
 	}
 	for _, g := range a.Gaps {
 		page.Gaps = append(page.Gaps, kctlmsg.EventGap{
-			Broker: int32(id), Reason: kctlmsg.GapReason(g.Reason), Until: time.UnixMicro(g.Until).UTC(),
+			Broker: int32(id), Reason: kctlmsg.EventGapReason(g.Reason), Until: time.UnixMicro(g.Until).UTC(),
 		})
 	}
 	return page
@@ -84,7 +84,7 @@ func pageFromWire(id metadata.BrokerID, a *wire.PbEvents, now time.Time) kctlmsg
 
 // PeerAPI serves the log to the Readers of other brokers.
 func (l *Log) PeerAPI() protocol.API {
-	return wire.ReadEvents.Route(func(c *protocol.Call, q *wire.PbReadEvents) { wire.ReadEvents.Reply(c, l.respond(q)) })
+	return wire.ReadEventsRPC.Handler(func(c *protocol.Call, q *wire.PbReadEvents) { wire.ReadEventsRPC.Reply(c, l.respond(q)) })
 }
 
 func (l *Log) respond(q *wire.PbReadEvents) *wire.PbEvents {

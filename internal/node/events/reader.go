@@ -22,12 +22,12 @@ type Reader struct {
 }
 
 // Read returns the events that match a query, redacted to what reader may see.
-func (r *Reader) Read(ctx context.Context, q kctlmsg.EventQuery, reader health.AuthorizeFunc) kctlmsg.Events {
+func (r *Reader) Read(ctx context.Context, q kctlmsg.EventQuery, reader health.AuthorizeFunc) kctlmsg.EventPage {
 	others := slices.DeleteFunc(slices.Clone(r.Brokers()), func(b *metadata.Broker) bool {
 		return int32(b.ID) == r.Log.o.Broker
 	})
-	parts := make([]kctlmsg.Events, len(others))
-	tasks.Each(len(others), len(others), func(i int) { parts[i] = r.queryPeer(ctx, others[i], q) })
+	parts := make([]kctlmsg.EventPage, len(others))
+	tasks.RunParallel(len(others), len(others), func(i int) { parts[i] = r.queryPeer(ctx, others[i], q) })
 	parts = append(parts, r.Log.page(q))
 	page := kctlmsg.MergeEvents(parts...)
 	for _, p := range parts { // past the end of a broker's page, its events would be missing

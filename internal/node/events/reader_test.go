@@ -13,12 +13,12 @@ func TestMergeDeduplicatesEventsAndReportsClockSkew(t *testing.T) {
 	withLog(t, func(r *logFixture) {
 		r.shift = time.Hour
 		r.restart()
-		r.log.Append(kctlmsg.Event{ID: "x", Kind: kctlmsg.EventFindingBegan, Text: "again"})
-		r.log.Append(kctlmsg.Event{ID: "x", Kind: kctlmsg.EventFindingEnded, Text: "ended"})
-		own := kctlmsg.Event{ID: "x", Kind: kctlmsg.EventFindingBegan, Time: time.Now(), Text: "began"}
+		r.log.Append(kctlmsg.Event{ID: "x", Kind: kctlmsg.EventKindFindingBegan, Text: "again"})
+		r.log.Append(kctlmsg.Event{ID: "x", Kind: kctlmsg.EventKindFindingEnded, Text: "ended"})
+		own := kctlmsg.Event{ID: "x", Kind: kctlmsg.EventKindFindingBegan, Time: time.Now(), Text: "began"}
 		all := kctlmsg.MergeEvents(pageFromWire(1, r.log.respond(&wire.PbReadEvents{}), time.Now()),
-			kctlmsg.Events{Events: []kctlmsg.Event{own}})
-		if textsOf(all) != "began ended" || !slices.Equal(reasonsOf(all), []kctlmsg.GapReason{kctlmsg.GapClock}) {
+			kctlmsg.EventPage{Events: []kctlmsg.Event{own}})
+		if textsOf(all) != "began ended" || !slices.Equal(reasonsOf(all), []kctlmsg.EventGapReason{kctlmsg.EventGapClockSkew}) {
 			r.Errorf("%+v", all)
 		}
 	})

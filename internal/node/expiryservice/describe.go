@@ -12,20 +12,20 @@ func (s *Service) Describe() *kctlmsg.ExpiryStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.read()
-	leap, atStart := s.state.UnconfirmedJump(now)
-	skews, sure := s.state.Skews()
+	leap, atStart := s.state.UnconfirmedClockJump(now)
+	skews, sure := s.state.ClockSkews()
 	a := &kctlmsg.ExpiryStatus{
-		AwaitingPeers: !s.state.Ready(), ClockJumpMs: leap.Milliseconds(), JumpAtStartup: atStart,
+		AwaitingPeers: !s.state.ReadyToExpire(), ClockJumpMs: leap.Milliseconds(), JumpAtStartup: atStart,
 		SkewMs: map[int32]int64{}, NoMajority: !sure,
 	}
 	for id, skew := range skews {
-		if skew.Abs() > expiry.MaxSkew {
+		if skew.Abs() > expiry.MaxClockSkew {
 			a.SkewMs[int32(id)] = skew.Milliseconds()
 		}
 	}
-	for _, d := range s.state.Differences(s.o.Image(), now) {
-		out := kctlmsg.DefaultMismatch{
-			Names: d.BrokerNames(), AffectsDeletion: d.ControlsDeletion, Effective: d.Effective, ForMs: d.UnchangedFor.Milliseconds(),
+	for _, d := range s.state.DefaultMismatches(s.o.Image(), now) {
+		out := kctlmsg.DefaultSettingMismatch{
+			Names: d.BrokerOptionNames(), AffectsDeletion: d.ControlsDeletion, Effective: d.Effective, ForMs: d.UnchangedFor.Milliseconds(),
 			Values: map[int32]string{},
 		}
 		for id, value := range d.Values {

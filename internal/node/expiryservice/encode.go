@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 )
 
-func encode(m expiry.Message) *wire.PbAgree {
+func encode(m expiry.PeerMessage) *wire.PbAgree {
 	p := &wire.PbAgree{
 		Reports: map[int32]*wire.PbAgree_Report{}, ReportsHash: uint64(m.Hash),
 		Wall: m.Wall.UnixMilli(), Steady: m.Steady.UnixMilli(), Ran: m.Ran.UnixMilli(),
@@ -22,9 +22,9 @@ func encode(m expiry.Message) *wire.PbAgree {
 	return p
 }
 
-func decode(p *wire.PbAgree) expiry.Message {
-	m := expiry.Message{
-		Reports: map[metadata.BrokerID]expiry.SettingsReport{}, Hash: expiry.Hash(p.GetReportsHash()),
+func decode(p *wire.PbAgree) expiry.PeerMessage {
+	m := expiry.PeerMessage{
+		Reports: map[metadata.BrokerID]expiry.SettingsReport{}, Hash: expiry.ReportsHash(p.GetReportsHash()),
 		Wall: time.UnixMilli(p.GetWall()), Steady: time.UnixMilli(p.GetSteady()), Ran: time.UnixMilli(p.GetRan()),
 	}
 	for id, r := range p.GetReports() {

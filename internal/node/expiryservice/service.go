@@ -36,11 +36,11 @@ type Options struct {
 	LogDirs      []string
 	Wall, Uptime func() time.Time
 	Image        func() *metadata.Image
-	Cluster      func() expiry.Cluster
+	Cluster      func() expiry.ClusterMembers
 	// Link must not send a call to a broker that does not support it.
 	Link wire.Caller
-	// Changed is called from Run after the settings in Defaults have changed. Reported is called after
-	// any change of Defaults, which includes a broker's restart with the same settings.
+	// Changed is called from Run after the settings in PeerDefaults have changed. Reported is called after
+	// any change of PeerDefaults, which includes a broker's restart with the same settings.
 	Changed, Reported func()
 	Failures          *taskhealth.Tracker
 	Logger            *slog.Logger
@@ -52,7 +52,7 @@ type Service struct {
 	o             Options
 	call, publish chan struct{} // capacity 1
 	ready         chan struct{} // closed once the state is ready and its defaults are in effect
-	defaults      atomic.Pointer[expiry.Defaults]
+	defaults      atomic.Pointer[expiry.PeerDefaults]
 	skewed        atomic.Pointer[map[metadata.BrokerID]time.Duration]
 	checked       atomic.Pointer[checkedWall]
 
@@ -74,7 +74,7 @@ func Open(o Options) *Service {
 	s := &Service{o: o, call: make(chan struct{}, 1), publish: make(chan struct{}, 1), ready: make(chan struct{})}
 	s.state = expiry.New(o.Self, o.Static, s.load(), s.read())
 	s.endRound()
-	s.defaults.Store(new(s.state.Defaults()))
+	s.defaults.Store(new(s.state.PeerDefaults()))
 	return s
 }
 
@@ -84,12 +84,12 @@ func (s *Service) read() expiry.ClockReading {
 	return expiry.ClockReading{Wall: s.o.Wall().Round(0), Uptime: s.o.Uptime()}
 }
 
-// Now returns the time on which time-based deletion is based; see expiry.State.Now.
-func (s *Service) Now() time.Time { return s.readClock((*expiry.State).Now) }
+// Now returns the time on which time-based deletion is based; see expiry.State.TrustedNow.
+func (s *Service) Now() time.Time { return s.readClock((*expiry.State).TrustedNow) }
 
-// Cutoff returns the time before which a timestamp is older than term, not counting the cluster's
+// ExpiryCutoff returns the time before which a timestamp is older than term, not counting the cluster's
 // downtime; see expiry.State.Cutoff.
-func (s *Service) Cutoff(term time.Duration) time.Time {
+func (s *Service) ExpiryCutoff(term time.Duration) time.Time {
 	return s.readClock(func(state *expiry.State, now expiry.ClockReading) time.Time { return state.Cutoff(term, now) })
 }
 
@@ -103,7 +103,7 @@ func (s *Service) Timestamp() time.Time {
 }
 
 func (c *checkedWall) hasStepped(wall time.Time) bool {
-	return (wall.Sub(c.wall) - time.Since(c.mono)).Abs() > expiry.MaxSkew
+	return (wall.Sub(c.wall) - time.Since(c.mono)).Abs() > expiry.MaxClockSkew
 }
 
 // readClock reads one of the state's clocks. After a jump of the wall clock, it immediately starts
@@ -118,8 +118,8 @@ func (s *Service) readClock(clock func(*expiry.State, expiry.ClockReading) time.
 	return clock(s.state, now)
 }
 
-// Defaults returns the other brokers' defaults. It takes no lock.
-func (s *Service) Defaults() expiry.Defaults { return *s.defaults.Load() }
+// PeerDefaults returns the other brokers' defaults. It takes no lock.
+func (s *Service) PeerDefaults() expiry.PeerDefaults { return *s.defaults.Load() }
 
 // WrongClocks returns the result of expiry.State.WrongClocks as of the last round of calls.
 func (s *Service) WrongClocks() map[metadata.BrokerID]time.Duration { return *s.skewed.Load() }
@@ -143,7 +143,7 @@ func (s *Service) Run(ctx context.Context) error {
 	for {
 		s.round(ctx)
 		interval := roundInterval
-		if s.Defaults().Incomplete {
+		if s.PeerDefaults().Incomplete {
 			interval = startupInterval
 		}
 		select {
@@ -156,7 +156,7 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 func (s *Service) round(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, expiry.CallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, expiry.MaxClockRoundTrip)
 	defer cancel()
 	s.mu.Lock()
 	peers := s.track().Peers
@@ -164,10 +164,10 @@ func (s *Service) round(ctx context.Context) {
 	var calls sync.WaitGroup
 	for id := range peers {
 		calls.Go(func() {
-			var q expiry.Message
+			var q expiry.PeerMessage
 			var sent expiry.ClockReading
 			s.update(func(now expiry.ClockReading) { q, sent = s.state.RequestFor(id, now), now })
-			if a, err := wire.ExchangeExpiry.Call(ctx, s.o.Link, id, encode(q)); err == nil {
+			if a, err := wire.ExchangeExpiryStateRPC.Call(ctx, s.o.Link, id, encode(q)); err == nil {
 				s.update(func(now expiry.ClockReading) { s.state.HandleResponse(id, decode(a), sent, now) })
 			}
 		})
@@ -180,8 +180,8 @@ func (s *Service) endRound() {
 	s.mu.Lock()
 	s.track()
 	now := s.read()
-	s.state.EndRound(now)
-	correct := s.state.Ready() && s.state.Timestamp(now).Equal(now.Wall)
+	s.state.EndExchangeRound(now)
+	correct := s.state.ReadyToExpire() && s.state.Timestamp(now).Equal(now.Wall)
 	s.checked.Store(&checkedWall{wall: now.Wall, mono: time.Now(), correct: correct})
 	s.skewed.Store(new(s.state.WrongClocks(s.o.Image())))
 	s.mu.Unlock()
@@ -195,7 +195,7 @@ func (s *Service) endRound() {
 }
 
 // track brings the state up to date with the cluster, and returns the cluster. The caller holds mu.
-func (s *Service) track() expiry.Cluster {
+func (s *Service) track() expiry.ClusterMembers {
 	s.brokers = s.o.Image().Brokers() // read first, so that a concurrent change is tracked again
 	c := s.o.Cluster()
 	s.state.UpdateMembers(c)
@@ -209,12 +209,12 @@ func (s *Service) track() expiry.Cluster {
 func (s *Service) update(f func(expiry.ClockReading)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.state.Ready() || !slices.Equal(s.brokers, s.o.Image().Brokers()) {
+	if !s.state.ReadyToExpire() || !slices.Equal(s.brokers, s.o.Image().Brokers()) {
 		s.track()
 	}
-	hash, settled := s.state.Hash(), s.state.Ready()
+	hash, settled := s.state.ReportsHash(), s.state.ReadyToExpire()
 	f(s.read())
-	if s.state.Hash() != hash || s.state.Ready() != settled {
+	if s.state.ReportsHash() != hash || s.state.ReadyToExpire() != settled {
 		timeutil.Wake(s.publish)
 	}
 }
@@ -230,9 +230,9 @@ func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
 		case <-s.publish:
 		}
 		s.mu.Lock()
-		d := s.state.Defaults()
+		d := s.state.PeerDefaults()
 		s.mu.Unlock()
-		if before := s.Defaults(); !d.Equal(before) || !maps.Equal(d.Incarnations, before.Incarnations) {
+		if before := s.PeerDefaults(); !d.Equal(before) || !maps.Equal(d.Incarnations, before.Incarnations) {
 			s.defaults.Store(&d)
 			s.o.Reported()
 			if !d.Equal(before) {
@@ -248,11 +248,11 @@ func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
 
 // PeerAPI returns the route that serves the other brokers' calls.
 func (s *Service) PeerAPI() protocol.API {
-	return wire.ExchangeExpiry.Route(func(c *protocol.Call, q *wire.PbAgree) { wire.ExchangeExpiry.Reply(c, s.respond(q)) })
+	return wire.ExchangeExpiryStateRPC.Handler(func(c *protocol.Call, q *wire.PbAgree) { wire.ExchangeExpiryStateRPC.Reply(c, s.respond(q)) })
 }
 
 func (s *Service) respond(q *wire.PbAgree) *wire.PbAgree {
-	var a expiry.Message
+	var a expiry.PeerMessage
 	s.update(func(now expiry.ClockReading) { a = s.state.HandleRequest(decode(q), now) })
 	return encode(a)
 }

@@ -29,7 +29,7 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T, n metadata.BrokerID, static map[string]string) *cluster {
-	c := &cluster{t: t, image: metadata.Empty(), services: map[metadata.BrokerID]*Service{}}
+	c := &cluster{t: t, image: metadata.EmptyImage(), services: map[metadata.BrokerID]*Service{}}
 	for id := range n {
 		c.start(id+1, static)
 	}
@@ -52,19 +52,19 @@ func (c *cluster) start(id metadata.BrokerID, static map[string]string) {
 	c.services[id] = Open(Options{
 		Self: self, Static: static, FS: vfs.NewMem(1), Wall: now, Uptime: now, Link: c,
 		Image:   func() *metadata.Image { return c.image },
-		Cluster: func() expiry.Cluster { return c.seenBy(id) },
+		Cluster: func() expiry.ClusterMembers { return c.seenBy(id) },
 		Changed: func() {}, Reported: func() {}, Logger: slog.New(slog.DiscardHandler),
 	})
 }
 
-func (c *cluster) seenBy(self metadata.BrokerID) expiry.Cluster {
+func (c *cluster) seenBy(self metadata.BrokerID) expiry.ClusterMembers {
 	c.lookups.Add(1)
 	peers := map[metadata.BrokerID]expiry.Peer{}
 	for _, b := range c.image.Brokers() {
 		peers[b.ID] = expiry.Peer{Incarnation: b.Incarnation, Voter: true}
 	}
 	delete(peers, self)
-	return expiry.Cluster{Peers: peers, IsVoter: true, HasController: true}
+	return expiry.ClusterMembers{Peers: peers, IsVoter: true, HasController: true}
 }
 
 // Call implements wire.Caller.
@@ -115,6 +115,6 @@ func TestReportedDefaultsApplyBeforeReceiversNextRound(t *testing.T) {
 	c.start(3, map[string]string{"log.retention.hours": "8760"})
 	c.services[3].round(t.Context())
 	testkit.Eventually(t, "the new report is in effect", func() bool {
-		return receiver.Defaults().Static[3]["log.retention.hours"] == "8760"
+		return receiver.PeerDefaults().Static[3]["log.retention.hours"] == "8760"
 	})
 }

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// fileName holds the broker's last expiry.Message.
+	// fileName holds the broker's last expiry.PeerMessage.
 	fileName = "agreement.json"
 	// saveInterval is how often the file is written if only the time has changed.
 	saveInterval = time.Minute
@@ -21,8 +21,8 @@ const (
 
 // load returns the state that the last run stored. Kafka and earlier releases store none, but their
 // checkpoint files show approximately when they stopped.
-func (s *Service) load() expiry.Message {
-	var stored, guessed expiry.Message
+func (s *Service) load() expiry.PeerMessage {
+	var stored, guessed expiry.PeerMessage
 	b, found, err := vfs.ReadFile(s.o.FS, filepath.Join(s.o.Dir, fileName))
 	if found && err == nil {
 		err = json.Unmarshal(b, &stored)
@@ -31,7 +31,7 @@ func (s *Service) load() expiry.Message {
 	case err != nil:
 		s.o.Logger.Warn("cannot read the time at which this broker last ran; assuming a long downtime, which "+
 			"briefly delays the deletion of expired data", "file", fileName, "err", err)
-		return expiry.Message{Steady: time.Unix(0, 0), Ran: time.Unix(0, 0)}
+		return expiry.PeerMessage{Steady: time.Unix(0, 0), Ran: time.Unix(0, 0)}
 	case found:
 		return stored
 	}
@@ -45,7 +45,7 @@ func (s *Service) load() expiry.Message {
 
 // runSaves writes the file on each wake-up at which it is out of date, and once more when ctx ends.
 func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
-	var saved expiry.Message
+	var saved expiry.PeerMessage
 	for ended := false; !ended; {
 		select {
 		case <-ctx.Done():
@@ -53,7 +53,7 @@ func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
 		case <-wake:
 		}
 		s.mu.Lock()
-		m := s.state.StoredMessage(s.read())
+		m := s.state.MessageToPersist(s.read())
 		s.mu.Unlock()
 		if !ended && m.Steady.Sub(saved.Steady).Abs() < saveInterval && m.Ran.Sub(saved.Ran).Abs() < saveInterval &&
 			m.Hash == saved.Hash {
@@ -68,6 +68,6 @@ func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
 		}
 		// A full disk has its own finding, and an outdated file only makes the next startup more
 		// cautious.
-		s.o.Failures.Report(taskhealth.Task{Kind: taskhealth.Checkpoints, Name: fileName}, files.IgnoreDiskFull(err))
+		s.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindCheckpoints, Name: fileName}, files.IgnoreDiskFull(err))
 	}
 }

@@ -110,7 +110,7 @@ func TestTimedOutHealthCheckReportsNoFindings(t *testing.T) {
 			return Result{}
 		}})
 		go func() { _ = e.Run(t.Context()) }()
-		if r := e.Await(t.Context()); r.Err == nil || r.WasChecked(health.Finding{ID: "broker-down"}) {
+		if r := e.AwaitResult(t.Context()); r.Err == nil || r.WasChecked(health.Finding{ID: "broker-down"}) {
 			t.Errorf("%+v", r)
 		}
 	})

@@ -50,7 +50,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
-	r := c.Last()
+	r := c.LastResult()
 	if !r.Succeeded() {
 		gauge(knownDesc, 0)
 		return

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-func (k *kafka) load(data string, sets []string) *configload.Loaded {
+func (k *kafka) load(data string, sets []string) *configload.LoadedConfig {
 	l, err := configload.Load(configload.Options{Sets: append([]string{
 		"karst.import=true", "karst.data=" + data, "log.dirs=" + k.dir, "listeners=PLAINTEXT://127.0.0.1:0", "karst.http.addr=",
 		"log.retention.check.interval.ms=50", "offsets.topic.num.partitions=1",
@@ -36,7 +36,7 @@ func (k *kafka) options(data string, sets ...string) kafkaimport.Options {
 
 // dryRunOutput returns everything that a dry run reports.
 func (k *kafka) dryRunOutput(sets ...string) string {
-	p, err := k.options(k.t.TempDir(), sets...).Plan()
+	p, err := k.options(k.t.TempDir(), sets...).PlanImport()
 	if err != nil {
 		return "impossible: " + err.Error()
 	}
@@ -146,7 +146,7 @@ func (b *broker) set(topic, name, value string) {
 
 // unknown returns the topics that the broker reports to kctl doctor.
 func (b *broker) unknown() string {
-	logs, err := kctlmsg.DescribeLogs.Call(b.within(), b.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test")).Broker(1), kctlmsg.Empty{})
+	logs, err := kctlmsg.DescribeLogs.Call(b.within(), b.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test")).Broker(1), kctlmsg.EmptyRequest{})
 	b.must(err)
 	return fmt.Sprint(logs.UnknownPolicy)
 }

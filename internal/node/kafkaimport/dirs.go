@@ -28,7 +28,7 @@ const (
 func readHistory(fsys vfs.FS, dirs []string) (usageHistory, error) {
 	h := kafkaOnly
 	for _, dir := range dirs {
-		start, err := fsys.Stat(filepath.Join(dir, dirstate.StartFile))
+		start, err := fsys.Stat(filepath.Join(dir, dirstate.StartupRecordFile))
 		if err != nil { // opening the directories reports a broken disk
 			continue
 		}
@@ -51,7 +51,7 @@ func kafkaRanSince(fsys vfs.FS, dir string, start fs.FileInfo) (bool, error) {
 		return false, nil
 	}
 	b, err := files.ReadIfExists(fsys, path)
-	if err != nil || bytes.Contains(b, []byte(files.ChecksumName)) {
+	if err != nil || bytes.Contains(b, []byte(files.CheckpointChecksumKey)) {
 		return false, nil
 	}
 	if offsets, err := files.ReadCheckpoint(fsys, path); err != nil || len(offsets) == 0 {
@@ -62,7 +62,7 @@ func kafkaRanSince(fsys vfs.FS, dir string, start fs.FileInfo) (bool, error) {
 	}
 	// A copy of the directory may have lost the modification times. A shutdown marker that Karst
 	// did not write is evidence too.
-	if _, err := fsys.Stat(filepath.Join(dir, dirstate.KafkaShutdownFile)); err != nil {
+	if _, err := fsys.Stat(filepath.Join(dir, dirstate.KafkaCleanShutdownFile)); err != nil {
 		return false, nil
 	}
 	last, err := dirstate.Read(fsys, dir)
@@ -96,7 +96,7 @@ func (o Options) strays() (paths []string) {
 	for _, dir := range o.Config.LogDirs {
 		entries, _ := o.FS.ReadDir(dir) // the scan has reported errors
 		for _, e := range entries {
-			if _, kind := files.ParseDirName(e.Name()); kind == files.SuffixStray && e.IsDir() {
+			if _, kind := files.ParseDirName(e.Name()); kind == files.DirSuffixStray && e.IsDir() {
 				paths = append(paths, filepath.Join(dir, e.Name()))
 			}
 		}
@@ -120,8 +120,8 @@ func (p *Plan) planDirs() error {
 // copyingFile marks a log directory into which `kctl storage import` has not finished copying.
 const copyingFile = "karst.copying"
 
-// BeginCopy marks a log directory as incomplete, so that no broker imports half a copy. done removes the mark.
-func BeginCopy(fsys vfs.FS, dir string) (done func() error, err error) {
+// MarkCopyInProgress marks a log directory as incomplete, so that no broker imports half a copy. done removes the mark.
+func MarkCopyInProgress(fsys vfs.FS, dir string) (done func() error, err error) {
 	path := filepath.Join(dir, copyingFile)
 	return func() error {
 		if err := fsys.SyncDir(dir); err != nil {
@@ -131,8 +131,8 @@ func BeginCopy(fsys vfs.FS, dir string) (done func() error, err error) {
 	}, vfs.WriteAtomic(fsys, path, nil)
 }
 
-// Includes reports whether a copy of the directories needs the log of a partition.
-func (p *Plan) Includes(tp files.TopicPartition) bool {
+// IncludesPartition reports whether a copy of the directories needs the log of a partition.
+func (p *Plan) IncludesPartition(tp files.TopicPartition) bool {
 	_, planned := slices.BinarySearchFunc(p.logs, tp, func(l partitionLog, tp files.TopicPartition) int { return l.Compare(tp) })
 	return planned && (tp.Topic != txnTopic || p.history != karstLast)
 }
@@ -142,5 +142,5 @@ func (p *Plan) PrepareLog(dir string) error {
 	if p.history != kafkaAfterKarst {
 		return nil
 	}
-	return inspect.LowerLeaderEpochs(p.o.FS, dir)
+	return inspect.RestoreLeaderEpochOrder(p.o.FS, dir)
 }

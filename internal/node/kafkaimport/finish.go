@@ -29,20 +29,20 @@ type LastRun struct {
 	NextProducerID int64
 }
 
-// Finish advances the producer id counter far above every id in the local logs. A new producer with
+// FinishImport advances the producer id counter far above every id in the local logs. A new producer with
 // such an id would have its batches mistaken for retries, which are acknowledged without being
 // written. Finish runs at every startup, because an earlier release may have done the import, or
 // the metadata may be older than the logs. The broker must be registered and its logs recovered.
 //
 // The result reports whether ReleaseTxns has work to do.
-func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.Dirs, last LastRun) (bool, error) {
+func (o Options) FinishImport(ctx context.Context, c *cluster.Cluster, dirs *storage.Dirs, last LastRun) (bool, error) {
 	before := o.loadState()
 	s, counter := before, last.NextProducerID
 	s.Unfinished = ""
 	if !s.found || !last.SameDisks || !last.Clean { // otherwise the logs hold no new ids, and stay unloaded
 		known := counter
 		if !s.found && last.SameDisks {
-			known = o.inspectEarlierImport(&s, c.View(), dirs.FoundLogs(), counter)
+			known = o.inspectEarlierImport(&s, c.ControllerView(), dirs.LogsFoundAtStartup(), counter)
 		}
 		if known = raiseAboveLoggedIDs(known, dirs); known > counter {
 			s.NextProducerID = max(s.NextProducerID, known+cluster.ProducerIDGap)
@@ -66,7 +66,7 @@ func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.D
 // raiseAboveLoggedIDs returns next, raised above the producer ids in the open logs.
 func raiseAboveLoggedIDs(next int64, dirs *storage.Dirs) int64 {
 	var ids []int64
-	for _, f := range dirs.FoundLogs() {
+	for _, f := range dirs.LogsFoundAtStartup() {
 		if l, ok := dirs.Get(f.TopicPartition); ok {
 			for _, info := range l.Producers() {
 				if info.ID >= next {
@@ -83,7 +83,7 @@ func raiseAboveLoggedIDs(next int64, dirs *storage.Dirs) int64 {
 // those that were imported without their cleanup and retention settings. It changes no setting.
 // next is the cluster's producer id counter. If the earlier release left that counter close to
 // Kafka's, the result is a value above both. Otherwise the result is next.
-func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []storage.FoundLog, next int64) int64 {
+func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []storage.StartupLog, next int64) int64 {
 	var kafka *kraft.State
 	if dir, found := findInDirs(o.FS, o.dirs(), kraft.DirName); found && len(logs) > 0 {
 		kafka, _ = kraft.Read(o.FS, dir) // without it, no policy is known
@@ -99,7 +99,7 @@ func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []
 			continue
 		}
 		imported = true
-		has := v.Layers()
+		has := v.ConfigLayers()
 		has.Topic = v.Image.Configs(topicResource(t.Name))
 		if listed {
 			if had := kafkaLayers(kafka, o, t.Name); policyKnown(had, false) && samePolicy(had, has) {
@@ -129,18 +129,18 @@ func beganAtLaterEpoch(t *metadata.Topic) bool {
 	})
 }
 
-// UnknownPolicyTopics lists the topics that were imported without their cleanup and retention settings,
+// TopicsWithUnknownRetention lists the topics that were imported without their cleanup and retention settings,
 // and for which nobody has set them since.
-func (o Options) UnknownPolicyTopics(v controller.View) (topics []kctlmsg.UnknownPolicy) {
+func (o Options) TopicsWithUnknownRetention(v controller.View) (topics []kctlmsg.UnknownCleanupPolicy) {
 	earlier := map[string]bool{}
 	for _, id := range o.loadState().UnknownPolicy {
 		earlier[id] = true
 	}
-	l := v.Layers()
+	l := v.ConfigLayers()
 	for t := range v.Image.Topics() {
 		l.Topic = v.Image.Configs(topicResource(t.Name))
-		if kept := controller.HasUnknownPolicy(l.Topic); kept || earlier[t.ID.String()] && !hasExplicitRetention(l) {
-			topics = append(topics, kctlmsg.UnknownPolicy{Topic: t.Name, KeepsAll: kept})
+		if kept := controller.HasUnknownCleanupPolicy(l.Topic); kept || earlier[t.ID.String()] && !hasExplicitRetention(l) {
+			topics = append(topics, kctlmsg.UnknownCleanupPolicy{Topic: t.Name, KeepsAll: kept})
 		}
 	}
 	return topics
@@ -156,7 +156,7 @@ func hasExplicitRetention(l config.Layers) bool {
 }
 
 // hasKafkaSnapshot reports whether a partition's directory has a producer snapshot that Kafka wrote.
-func (o Options) hasKafkaSnapshot(l storage.FoundLog) bool {
+func (o Options) hasKafkaSnapshot(l storage.StartupLog) bool {
 	dir := filepath.Join(l.Dir, l.TopicPartition.String())
 	offsets, _ := inspect.ListBaseOffsets(o.FS, dir, files.SuffixSnapshot) // recovery reports a broken directory
 	if len(offsets) == 0 {

@@ -70,7 +70,7 @@ func (k *kafka) appendBatch(log string, b batch.Batch) {
 	b.SetBaseOffset(slices.Max(append(bases, 0)))
 	segment := files.SegmentPath(k.path(log), b.BaseOffset(), files.SuffixLog)
 	all, _ := os.ReadFile(segment)
-	for old, rest, err := batch.Next(all); err == nil; old, rest, err = batch.Next(rest) {
+	for old, rest, err := batch.SplitFirst(all); err == nil; old, rest, err = batch.SplitFirst(rest) {
 		b.SetBaseOffset(old.NextOffset())
 	}
 	k.ends[log] = b.NextOffset()
@@ -84,7 +84,7 @@ func (k *kafka) produce(log string, o batch.BuilderOptions, values ...string) {
 		records = append(records, batch.Record{Key: []byte("k"), Value: []byte(v), Timestamp: time.Now().AddDate(-1, 0, 0).UnixMilli()})
 	}
 	k.append(log, o, records...)
-	k.must(backdate.EndGracePeriod(vfs.OS(), k.path(log)))
+	k.must(backdate.SegmentsPastGracePeriod(vfs.OS(), k.path(log)))
 }
 
 func from(producer int64) batch.BuilderOptions {

@@ -6,7 +6,7 @@
 // a fact cannot be known, the plan keeps the data and adds a note. Where something would be lost,
 // the import fails unless the operator accepts the loss.
 //
-// Options.Run writes the plan to a new metadata log, and Options.Finish completes the import once
+// Options.Run writes the plan to a new metadata log, and Options.FinishImport completes the import once
 // the broker has registered. docs/migration.md lists each kind of state.
 package kafkaimport
 
@@ -38,7 +38,7 @@ type Options struct {
 
 // Plan is what an import would do.
 type Plan struct {
-	Found inspect.ImportSource
+	Found inspect.KafkaImportSource
 	// MetadataDir is the directory of the metadata log that is imported, or empty.
 	MetadataDir string
 	// Notes describe what is not imported unchanged, and what to do about it.
@@ -62,8 +62,8 @@ type Plan struct {
 	nextProducerID int64
 }
 
-// Plan reads the directories and changes nothing. An error means that no import is possible.
-func (o Options) Plan() (*Plan, error) {
+// PlanImport reads the directories and changes nothing. An error means that no import is possible.
+func (o Options) PlanImport() (*Plan, error) {
 	if err := checkKafkaStopped(o.FS, o.dirs()); err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func (o Options) Plan() (*Plan, error) {
 	if err := inspect.CheckJournalReplayed(o.FS, o.Config.LogDirs); err != nil {
 		return nil, err
 	}
-	found, err := inspect.ScanForImport(o.FS, o.Config.LogDirs)
+	found, err := inspect.ScanKafkaLogDirs(o.FS, o.Config.LogDirs)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (o Options) Plan() (*Plan, error) {
 		return nil, fmt.Errorf("the log directories belong to node %d, but this is node %d; start with --id %[1]d",
 			found.NodeID, o.Self)
 	}
-	p := &Plan{Found: found, o: o, view: controller.View{Image: metadata.Empty(), Self: o.Self, StaticConfig: o.Static}}
+	p := &Plan{Found: found, o: o, view: controller.View{Image: metadata.EmptyImage(), Self: o.Self, StaticConfig: o.Static}}
 	if p.history, err = readHistory(o.FS, o.Config.LogDirs); err != nil {
 		return nil, err
 	}

@@ -70,7 +70,7 @@ func (p *Plan) checkMetadataCurrent(dir string, s *kraft.State) error {
 		}
 		// A broker's epoch is the offset at which it registered.
 		var stop struct{ BrokerEpoch int64 }
-		b, _ := files.Read(p.o.FS, filepath.Join(logDir, dirstate.KafkaShutdownFile), files.MaxMetaBytes)
+		b, _ := files.Read(p.o.FS, filepath.Join(logDir, dirstate.KafkaCleanShutdownFile), files.MaxIdentityFileBytes)
 		if json.Unmarshal(b, &stop) == nil && stop.BrokerEpoch >= s.End {
 			return fmt.Errorf("%s is outdated: it ends at offset %d, but the Kafka broker last registered at "+
 				"metadata offset %d",
@@ -106,7 +106,7 @@ func (p *Plan) planSecurity() error {
 		case metadata.ACL:
 			name, err, hasACL = acl.Binding(r).String(), acl.Binding(r).Check(), true
 		case metadata.Quota:
-			name, err = quota.Describe(quota.Parts(r.Entity)), quota.Check(quota.Rule(r))
+			name, err = quota.FormatEntity(quota.EntityParts(r.Entity)), quota.ValidateRule(quota.Rule(r))
 		}
 		rule, _ := r.(metadata.ACL)
 		switch {

@@ -42,9 +42,9 @@ func (p *Plan) planDefaults() error {
 	var skipped []string
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		o, ok := config.Lookup(config.ScopeBroker, name)
-		if !ok || o.Update != config.ClusterWide || o.Treatment != config.Honour || o.Sensitive ||
+		if !ok || o.Update != config.UpdateClusterWide || o.Treatment != config.SupportFull || o.Sensitive ||
 			strings.HasPrefix(name, "listener.") || strings.HasPrefix(name, "karst.") ||
-			!config.CarryPolicyOf(config.ScopeBroker, name).Restored(true) {
+			!config.CopyPolicyOf(config.ScopeBroker, name).AppliesToRestore(true) {
 			skipped = append(skipped, name) // only the name: the value may be a secret
 			delete(values, name)
 		}
@@ -95,8 +95,8 @@ func (p *Plan) validSettings(view controller.View, r metadata.Resource, values m
 	}
 	var all, valid []controller.ConfigOp
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if config.CarryPolicyOf(scope, name).Restored(true) {
-			all = append(all, controller.ConfigOp{Name: name, Op: controller.OpSet, Value: new(values[name])})
+		if config.CopyPolicyOf(scope, name).AppliesToRestore(true) {
+			all = append(all, controller.ConfigOp{Name: name, Op: controller.ConfigOpSet, Value: new(values[name])})
 		}
 	}
 	if whole, err := view.AlterConfigs(controller.ConfigChange{Resource: r, Ops: all}); err == nil {
@@ -133,7 +133,7 @@ func policyKnown(l config.Layers, compacts bool) bool {
 func samePolicy(a, b config.Layers) bool {
 	return !slices.ContainsFunc(config.Options(config.ScopeTopic), func(o config.Option) bool {
 		had, _ := a.TopicValue(o.Name)
-		return config.CarryPolicyOf(o.Scope, o.Name) == config.CarryRetention && !b.TopicValueEquals(o.Name, had.Value)
+		return config.CopyPolicyOf(o.Scope, o.Name) == config.CopyRetentionSetting && !b.TopicValueEquals(o.Name, had.Value)
 	})
 }
 

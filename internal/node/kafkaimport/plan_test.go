@@ -83,7 +83,7 @@ func TestPlanReportsLossesAndOmissions(t *testing.T) {
 		"an unknown record": {kafka: func(k *kafka) { k.meta(record(99)) }, want: []string{fine, "unknown types [99]"}},
 		"another node":      {kafka: func(*kafka) {}, static: []string{"node.id=2"}, want: []string{"impossible", "--id 1"}},
 		"an unfinished copy": {kafka: func(k *kafka) {
-			_, err := kafkaimport.BeginCopy(vfs.OS(), k.dir)
+			_, err := kafkaimport.MarkCopyInProgress(vfs.OS(), k.dir)
 			k.must(err)
 		}, want: []string{"impossible", "incomplete copy"}},
 	} {

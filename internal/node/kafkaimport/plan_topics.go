@@ -48,7 +48,7 @@ func (p *Plan) planTopics() error {
 		// The id of a topic from before Kafka 2.8 is derived, so that a repeated import plans the same.
 		sum := sha256.Sum256([]byte(p.Found.ClusterID + "/" + t.Name))
 		c, err := p.view.ImportTopic(controller.ImportTopic{Name: t.Name, ID: t.ID, Partitions: count, LeaderEpoch: epoch},
-			controller.RandomInputs{ID: uuid.UUID(sum[:])})
+			controller.TopicRandomness{ID: uuid.UUID(sum[:])})
 		if err == nil && !metadata.IsKarstInternal(t.Name) {
 			c.Configs, err = p.topicSettings(t, c, compacts)
 		}
@@ -58,7 +58,7 @@ func (p *Plan) planTopics() error {
 		if err != nil {
 			return fmt.Errorf("cannot import topic %s: %w", t.Name, err)
 		}
-		if controller.HasUnknownPolicy(c.Configs) {
+		if controller.HasUnknownCleanupPolicy(c.Configs) {
 			unknown = append(unknown, t.Name)
 		}
 	}
@@ -159,7 +159,7 @@ func (p *Plan) offsetsPartitions(t topic, found int32) int32 {
 // the topic.
 func (p *Plan) topicSettings(t topic, create metadata.CreateTopic, compacts bool) (map[string]string, error) {
 	if !t.listed {
-		return controller.WithUnknownPolicy(nil), nil
+		return controller.WithUnknownCleanupPolicy(nil), nil
 	}
 	view := p.view
 	var err error
@@ -173,13 +173,13 @@ func (p *Plan) topicSettings(t topic, create metadata.CreateTopic, compacts bool
 		had.Topic = maps.Clone(had.Topic)
 		delete(had.Topic, "remote.storage.enable") // the topic's remaining records stay on the local disks
 	}
-	gets := view.Layers()
+	gets := view.ConfigLayers()
 	gets.Topic = p.validSettings(view, topicResource(t.Name), had.Topic)
 	if !policyKnown(had, compacts) || !samePolicy(had, gets) {
-		return controller.WithUnknownPolicy(gets.Topic), nil
+		return controller.WithUnknownCleanupPolicy(gets.Topic), nil
 	}
 	if contradicted, err := p.contradictsRetention(t, had); contradicted || err != nil {
-		return controller.WithUnknownPolicy(gets.Topic), err
+		return controller.WithUnknownCleanupPolicy(gets.Topic), err
 	}
 	return gets.Topic, nil
 }

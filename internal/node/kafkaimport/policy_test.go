@@ -153,7 +153,7 @@ func TestImportKeepsRecordsThatKafkaRetained(t *testing.T) {
 		k.topic("t")
 		k.produce("t-0", batch.BuilderOptions{}, "a", "b")
 		k.write("t-0/00000000000000000000.timeindex",
-			string(files.EncodeTimes(nil, []files.TimeEntry{{Timestamp: written.UnixMilli(), Rel: 1}})))
+			string(files.EncodeTimeIndex(nil, []files.TimeIndexEntry{{Timestamp: written.UnixMilli(), Rel: 1}})))
 		k.write("t-0/00000000000000000002.log", "")
 		k.produce("t-0", batch.BuilderOptions{}, "c")
 		k.topic("short")

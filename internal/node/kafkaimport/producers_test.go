@@ -92,7 +92,7 @@ func TestTransactionsEndAsKafkaWouldEndThem(t *testing.T) {
 	} {
 		k.topic(c.id)
 		// Kafka's coordinator epoch is far above Karst's.
-		k.appendBatch(c.id+"-0", batch.EndTxnMarker(batch.Marker{ProducerID: int64(i), CoordinatorEpoch: 40}))
+		k.appendBatch(c.id+"-0", batch.EndTxnMarker(batch.TxnMarker{ProducerID: int64(i), CoordinatorEpoch: 40}))
 		k.produce(c.id+"-0", inTxn(int64(i)), "txn")
 		k.epoch = 0
 		if c.state.Prepared() {
@@ -143,7 +143,7 @@ func (k *kafka) liveTxnIDs() string {
 	k.must(err)
 	live, records := map[string]bool{}, batch.NewReader(0)
 	defer records.Close()
-	for b, rest, err := batch.Next(all); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(all); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		for k.must(records.Reset(b)); records.Next(); {
 			id := string(records.Record().Key[4:])
 			live[id] = true

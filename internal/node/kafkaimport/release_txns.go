@@ -10,14 +10,14 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// ReleaseTxns removes each imported transactional id from Kafka's __transaction_state, once its
+// RemoveImportedTxnIDs removes each imported transactional id from Kafka's __transaction_state, once its
 // imported transaction has ended. It returns when none is left or ctx ends.
 //
 // Karst continues to use Kafka's producer ids and raises their epochs. If Kafka started on the
 // directory again, it would assign the old epochs, which the partitions reject. Without the
 // transactional ids, it gives each producer a new producer id. Until a transaction has ended, Kafka
 // needs its record to end it.
-func (o Options) ReleaseTxns(ctx context.Context, q *quorum.Quorum) {
+func (o Options) RemoveImportedTxnIDs(ctx context.Context, q *quorum.Quorum) {
 	if err := o.releaseTxns(ctx, q); err != nil {
 		o.Logger.Warn("cannot remove the imported transactional ids from "+txnTopic+"; will retry at the next startup",
 			"err", err)

@@ -17,11 +17,11 @@ import (
 
 const recordsPerCommand = 100
 
-// Run imports Kafka's directories into a cluster that has no id yet. No log is opened before the
+// RunImport imports Kafka's directories into a cluster that has no id yet. No log is opened before the
 // cluster has its id, so no record is deleted while only some of the settings are imported. After a
 // crash, Run continues if the plan is still the same.
-func (o Options) Run(ctx context.Context, q *quorum.Quorum) error {
-	p, err := o.Plan()
+func (o Options) RunImport(ctx context.Context, q *quorum.Quorum) error {
+	p, err := o.PlanImport()
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (p *Plan) prepareDirs() error {
 		}
 	}
 	for _, stray := range p.o.strays() {
-		if err := vfs.WriteAtomic(p.o.FS, filepath.Join(stray, dirstate.KeepFile), nil); err != nil {
+		if err := vfs.WriteAtomic(p.o.FS, filepath.Join(stray, dirstate.KeepStrayLogFile), nil); err != nil {
 			return err
 		}
 	}
@@ -99,10 +99,10 @@ func (p *Plan) store(ctx context.Context, q *quorum.Quorum) error {
 	}
 }
 
-// CheckNotOutdated fails the startup of a broker whose cluster already exists, if Kafka is using
+// CheckDirsUnusedByKafka fails the startup of a broker whose cluster already exists, if Kafka is using
 // the broker's log directories or has used them since Karst did. Karst would remove Kafka's new
 // topics and apply outdated retention limits.
-func (o Options) CheckNotOutdated() error {
+func (o Options) CheckDirsUnusedByKafka() error {
 	if err := checkKafkaStopped(o.FS, o.Config.LogDirs); err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (o Options) CheckNotOutdated() error {
 		return err
 	}
 	if unfinished := o.loadState().Unfinished; unfinished != "" { // the import ended, but no log was opened
-		p, err := o.Plan()
+		p, err := o.PlanImport()
 		if err == nil && p.digest() != unfinished {
 			return o.changedError()
 		}

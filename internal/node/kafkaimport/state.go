@@ -52,9 +52,9 @@ func (o Options) saveState(s importState) error {
 	return vfs.WriteAtomic(o.FS, o.statePath(), b)
 }
 
-// Done reports whether a broker has completed startup with this data directory, so that no import
+// IsImportDone reports whether a broker has completed startup with this data directory, so that no import
 // is pending.
-func (o Options) Done() bool {
+func (o Options) IsImportDone() bool {
 	s := o.loadState()
 	return s.found && s.Unfinished == ""
 }

@@ -56,7 +56,7 @@ func readTxnLog(fsys vfs.FS, dir string, clean bool) (*txnLog, error) {
 	defer records.Close()
 	for i, base := range bases {
 		l.segment, l.pos, l.offset = files.SegmentPath(dir, base, files.SuffixLog), 0, base
-		err := commitlog.WalkFile(fsys, l.segment, base, func(pos int64, b batch.Batch, bad error) error {
+		err := commitlog.WalkSegmentFile(fsys, l.segment, base, func(pos int64, b batch.Batch, bad error) error {
 			switch {
 			case b == nil && !clean && i == len(bases)-1:
 				return nil
@@ -109,7 +109,7 @@ func decodeTxn(value []byte) (kafkaTxn, error) {
 	version := r.Int16()
 	length, text, tags := r.ArrayLen, r.String, func(*kbin.Reader) map[uint32]*kbin.Reader { return nil }
 	if version == 1 {
-		length, text, tags = r.CompactArrayLen, r.CompactString, kraft.ReadTags
+		length, text, tags = r.CompactArrayLen, r.CompactString, kraft.ReadTaggedFields
 	}
 	t := kafkaTxn{
 		ProducerID: r.Int64(), Epoch: r.Int16(), TimeoutMillis: r.Int32(), State: metadata.TxnState(r.Int8()),

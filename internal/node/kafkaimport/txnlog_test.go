@@ -14,7 +14,7 @@ func TestTxnImportReachesEveryStateAfterInterruption(t *testing.T) {
 		want := kafkaTxn{
 			ID: "a", ProducerID: 7, Epoch: 3, LastEpoch: 2, NextProducerID: -1, TimeoutMillis: 1000, State: state, recordEpoch: 3,
 		}
-		im := metadata.Empty()
+		im := metadata.EmptyImage()
 		for c := want.nextCommand(im, 0); c != nil; c = want.nextCommand(im, 0) {
 			var err error
 			if im, _, err = im.Apply(im.Index()+1, c); err != nil || im.Index() > 4 {
@@ -41,7 +41,7 @@ func FuzzTxnRecord(f *testing.F) {
 		if err != nil || txn.State == txnDead {
 			return
 		}
-		if _, _, err := metadata.Empty().Apply(1, txn.nextCommand(metadata.Empty(), 0)); err != nil {
+		if _, _, err := metadata.EmptyImage().Apply(1, txn.nextCommand(metadata.EmptyImage(), 0)); err != nil {
 			t.Errorf("%+v cannot be stored: %v", txn, err)
 		}
 	})

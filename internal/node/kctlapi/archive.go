@@ -17,13 +17,13 @@ import (
 
 // Archive holds the components of a broker that has an object store. The handlers check permissions
 // and whether this broker is the controller, and they fill in each response's Failure, Broker and
-// Store. Every context ends after kctlmsg.Timeout.
+// Store. Every context ends after kctlmsg.WorkerTimeout.
 type Archive struct {
 	Store string // the object store's URL, without secrets
 	// Keys has the ids of the keys in karst.store.key.
 	Keys []string
 	// Uploads returns a status with the fields Halted and Topics set. It does not wait.
-	Uploads func(kctlmsg.ArchiveRequest) kctlmsg.ArchiveStatus
+	Uploads func(kctlmsg.DescribeArchiveRequest) kctlmsg.ArchiveStatus
 	Check   func(context.Context) []kctlmsg.StoreStep
 	Backups Backups
 }
@@ -51,30 +51,30 @@ type Restores interface {
 // have their own workers, so that an unresponsive store delays no status request. A broker without
 // an object store does not start those workers.
 func (h *Handlers) archiveAPIs() []protocol.API {
-	w, busy := h.MirrorWorkers, broker.KctlFailure(kctlmsg.ErrBusy)
+	w, busy := h.MirrorWorkers, broker.ToKctlFailure(kctlmsg.ErrBusy)
 	if h.StoreWorkers != nil {
 		w = h.StoreWorkers
 	}
 	return []protocol.API{
-		kctlmsg.DescribeArchive.QueueCall(h.Workers, kctlmsg.ArchiveStatus{Failure: busy}, h.describeArchive),
-		kctlmsg.CheckStore.Queue(w, kctlmsg.StoreCheck{Failure: busy}, h.checkStore),
-		kctlmsg.ClaimStore.Queue(w, kctlmsg.ClaimStoreResponse{Failure: busy}, h.claimStore),
-		kctlmsg.ListBackups.QueueCall(w, kctlmsg.BackupList{Failure: busy}, h.listBackups),
-		kctlmsg.CreateBackup.Queue(w, kctlmsg.CreatedBackup{Failure: busy}, h.createBackup),
-		kctlmsg.VerifyBackup.Queue(w, kctlmsg.VerifyBackupResponse{Failure: busy}, h.verifyBackup),
-		kctlmsg.DeleteBackup.Queue(w, kctlmsg.DeletedBackup{Failure: busy}, h.deleteBackup),
-		kctlmsg.StartRestore.Queue(w, kctlmsg.RestorePlan{Failure: busy}, h.startRestore),
-		kctlmsg.CancelRestore.Queue(w, kctlmsg.CancelledRestore{Failure: busy}, h.cancelRestore),
+		kctlmsg.DescribeArchive.QueuedAPIWithCall(h.Workers, kctlmsg.ArchiveStatus{Failure: busy}, h.describeArchive),
+		kctlmsg.CheckObjectStore.QueuedAPI(w, kctlmsg.ObjectStoreCheck{Failure: busy}, h.checkStore),
+		kctlmsg.ClaimStore.QueuedAPI(w, kctlmsg.ClaimStoreResponse{Failure: busy}, h.claimStore),
+		kctlmsg.ListBackups.QueuedAPIWithCall(w, kctlmsg.BackupList{Failure: busy}, h.listBackups),
+		kctlmsg.CreateBackup.QueuedAPI(w, kctlmsg.CreatedBackup{Failure: busy}, h.createBackup),
+		kctlmsg.VerifyBackup.QueuedAPI(w, kctlmsg.VerifyBackupResponse{Failure: busy}, h.verifyBackup),
+		kctlmsg.DeleteBackup.QueuedAPI(w, kctlmsg.DeletedBackup{Failure: busy}, h.deleteBackup),
+		kctlmsg.StartRestore.QueuedAPI(w, kctlmsg.RestorePlan{Failure: busy}, h.startRestore),
+		kctlmsg.CancelRestore.QueuedAPI(w, kctlmsg.CancelledRestore{Failure: busy}, h.cancelRestore),
 	}
 }
 
 // DescribeArchive returns this broker's part of the status of tiering and backups, without applying
 // ACLs.
-func (h *Handlers) DescribeArchive(q kctlmsg.ArchiveRequest) (a kctlmsg.ArchiveStatus) {
+func (h *Handlers) DescribeArchive(q kctlmsg.DescribeArchiveRequest) (a kctlmsg.ArchiveStatus) {
 	if o := h.o.Archive; o != nil {
 		a = o.Uploads(q)
 		a.Encrypts, a.Keys = new(len(o.Keys) > 0), o.Keys
-		defaults := h.o.Set.Layers(h.o.Quorum.Image(), "")
+		defaults := h.o.Set.ConfigLayers(h.o.Quorum.Image(), "")
 		backup, _ := defaults.TopicValue("karst.backup")
 		a.Store, a.BackupDefault = o.Store, backup.Value == "true"
 		if h.o.Quorum.IsLeader() {
@@ -87,7 +87,7 @@ func (h *Handlers) DescribeArchive(q kctlmsg.ArchiveRequest) (a kctlmsg.ArchiveS
 	return a
 }
 
-func (h *Handlers) describeArchive(_ context.Context, c *protocol.Call, q kctlmsg.ArchiveRequest) kctlmsg.ArchiveStatus {
+func (h *Handlers) describeArchive(_ context.Context, c *protocol.Call, q kctlmsg.DescribeArchiveRequest) kctlmsg.ArchiveStatus {
 	who := h.o.Authorizer.Caller(c)
 	a := h.DescribeArchive(q)
 	if q.Topic != "" && !who.MayDescribe(acl.Topic, q.Topic) {
@@ -97,8 +97,8 @@ func (h *Handlers) describeArchive(_ context.Context, c *protocol.Call, q kctlms
 	return a
 }
 
-func (h *Handlers) checkStore(ctx context.Context, _ kctlmsg.Empty) kctlmsg.StoreCheck {
-	a := kctlmsg.StoreCheck{Broker: int32(h.o.ID)}
+func (h *Handlers) checkStore(ctx context.Context, _ kctlmsg.EmptyRequest) kctlmsg.ObjectStoreCheck {
+	a := kctlmsg.ObjectStoreCheck{Broker: int32(h.o.ID)}
 	a.Failure = h.withStore(func(o *Archive) error {
 		a.Store, a.Steps = o.Store, o.Check(ctx)
 		return nil
@@ -168,7 +168,7 @@ func (h *Handlers) startRestore(ctx context.Context, q kctlmsg.RestoreRequest) (
 		a, err = h.o.Restores.Start(ctx, q)
 	}
 	if err == nil && q.As != "" {
-		a.NewReaders = h.o.Authorizer.NewReaders(q.Topic, q.As)
+		a.NewReaders = h.o.Authorizer.PrincipalsGainingRead(q.Topic, q.As)
 	}
 	a.Failure = storeFailure(err)
 	return a
@@ -212,12 +212,12 @@ func (h *Handlers) checkController() error {
 
 func storeFailure(err error) kctlmsg.Failure {
 	throttled := errors.Is(err, objstore.ErrThrottled)
-	if errors.Is(err, context.DeadlineExceeded) { // KctlFailure would blame the metadata log
+	if errors.Is(err, context.DeadlineExceeded) { // ToKctlFailure would blame the metadata log
 		err = &archive.TimeoutError{Reason: err.Error()}
 	}
-	f := broker.KctlFailure(err)
+	f := broker.ToKctlFailure(err)
 	if throttled {
-		f.Cause = kctlmsg.CauseStoreThrottles
+		f.Cause = kctlmsg.CauseStoreThrottled
 	}
 	return f
 }

@@ -13,7 +13,7 @@ import (
 // permissions. It adds details only for the work for which visible returns true. If who is nil, the
 // details name no topic other than the work's own.
 func failingParts(failures *taskhealth.Tracker, visible func(taskhealth.Task) bool, who caller) (out []kctlmsg.FailingTask) {
-	for _, s := range failures.Summaries() {
+	for _, s := range failures.FailureSummaries() {
 		p := kctlmsg.FailingTask{Part: string(s.Kind), Count: s.Count, ForMs: s.For.Milliseconds()}
 		if visible(s.Task) {
 			p.Subject, p.Reason = s.Subject(), s.Err.Error()
@@ -48,10 +48,10 @@ func maySeeFailure(who caller, w taskhealth.Task) bool {
 		return true
 	case w.Group != "" && !who.MayDescribe(acl.Group, w.Group):
 		return false
-	case w.Kind == taskhealth.TxnIDs && !who.MayDescribe(acl.TransactionalID, w.Name):
+	case w.Kind == taskhealth.KindTxnIDEviction && !who.MayDescribe(acl.TransactionalID, w.Name):
 		return false
 	case w.Topic != "":
 		return who.MayDescribe(acl.Topic, w.Topic)
 	}
-	return who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+	return who.HasPermission(acl.DescribeConfigs, acl.Cluster, acl.ClusterResourceName)
 }

@@ -14,15 +14,15 @@ import (
 func TestBackgroundFailureDetailsRequirePermission(t *testing.T) {
 	failures := taskhealth.NewTracker()
 	for cause, w := range map[string]taskhealth.Task{
-		"anybody's":      {Kind: taskhealth.GroupCoordinator, Topic: metadata.OffsetsTopic},
-		"visible":        {Kind: taskhealth.Retention, Topic: "public"},
-		"secret topic":   {Kind: taskhealth.Compaction, Topic: "salaries"},
-		"secret group":   {Kind: taskhealth.DeadLetters, Topic: "public", Group: "salaries"},
-		"secret setting": {Kind: taskhealth.KeyReload, Name: "salaries"},
+		"anybody's":      {Kind: taskhealth.KindGroupCoordinator, Topic: metadata.OffsetsTopic},
+		"visible":        {Kind: taskhealth.KindRetention, Topic: "public"},
+		"secret topic":   {Kind: taskhealth.KindCompaction, Topic: "salaries"},
+		"secret group":   {Kind: taskhealth.KindDeadLetters, Topic: "public", Group: "salaries"},
+		"secret setting": {Kind: taskhealth.KindKeyReload, Name: "salaries"},
 	} {
 		failures.Report(w, errors.New(cause))
 	}
-	who := denyListCaller{"salaries": acl.All, acl.ClusterName: acl.DescribeConfigs}
+	who := denyListCaller{"salaries": acl.All, acl.ClusterResourceName: acl.DescribeConfigs}
 	for _, c := range []struct {
 		sees  func(taskhealth.Task) bool
 		shown int

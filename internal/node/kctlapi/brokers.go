@@ -27,34 +27,34 @@ func (h *Handlers) drainBroker(ctx context.Context, q kctlmsg.DrainRequest) (a k
 	_, known := h.o.Quorum.Image().Broker(id)
 	switch {
 	case !known:
-		a.Failure = broker.KctlFailure(&metadata.UnknownBrokerError{Broker: id})
+		a.Failure = broker.ToKctlFailure(&metadata.UnknownBrokerError{Broker: id})
 	case q.ContinueOnly && !q.DryRun:
 		draining, err := h.o.Cluster.ContinueDrain(ctx, id)
-		a.Cancelled, a.Failure = !draining && err == nil, broker.KctlFailure(err)
+		a.Cancelled, a.Failure = !draining && err == nil, broker.ToKctlFailure(err)
 	case !q.DryRun:
 		_, err := h.o.Cluster.Drain(ctx, id, !q.Undo)
-		a.Failure = broker.KctlFailure(err)
+		a.Failure = broker.ToKctlFailure(err)
 	}
 	a.Leaders, a.Replicas = h.countReplicas(id)
 	return a
 }
 
-func (h *Handlers) removeBroker(ctx context.Context, q kctlmsg.RemoveRequest) (a kctlmsg.ChangeResponse) {
+func (h *Handlers) removeBroker(ctx context.Context, q kctlmsg.RemoveBrokerRequest) (a kctlmsg.ChangeResponse) {
 	id := metadata.BrokerID(q.Broker)
 	if q.Since != nil {
 		if cancelled, err := h.o.Cluster.DecommissionCancelled(ctx, id, *q.Since); err != nil || cancelled {
-			return kctlmsg.ChangeResponse{Cancelled: cancelled, Failure: broker.KctlFailure(err)}
+			return kctlmsg.ChangeResponse{Cancelled: cancelled, Failure: broker.ToKctlFailure(err)}
 		}
 	}
 	_, known := h.o.Quorum.Image().Broker(id)
 	a.Leaders, a.Replicas = h.countReplicas(id)
 	switch {
 	case !known:
-		a.Failure = broker.KctlFailure(&metadata.UnknownBrokerError{Broker: id})
+		a.Failure = broker.ToKctlFailure(&metadata.UnknownBrokerError{Broker: id})
 	case a.Replicas > 0 && !q.Force:
-		a.Failure = broker.KctlFailure(&cluster.BrokerNotEmptyError{})
+		a.Failure = broker.ToKctlFailure(&cluster.BrokerNotEmptyError{})
 		a.Reason = fmt.Sprintf("broker %d still has %s: ", id, humanize.Count(a.Replicas, "replica"))
-		if n := len(h.o.Cluster.View().StrandedReplicas(id)); n > 0 {
+		if n := len(h.o.Cluster.ControllerView().StrandedReplicas(id)); n > 0 {
 			a.Reason += fmt.Sprintf("the broker is unavailable, and %s cannot be moved. The safe choice is to "+
 				"restart the broker, or to wait for it to return. If it is permanently lost, run "+
 				"`kctl cluster decommission %d --give-up` to reassign the replicas that can be moved, abandon the "+
@@ -64,15 +64,15 @@ func (h *Handlers) removeBroker(ctx context.Context, q kctlmsg.RemoveRequest) (a
 			a.Reason += fmt.Sprintf("run `kctl cluster decommission %d` to reassign its replicas and remove the broker", id)
 		}
 	case q.DryRun:
-		a.Failure = broker.KctlFailure(h.o.Cluster.CheckRemove(id))
+		a.Failure = broker.ToKctlFailure(h.o.Cluster.CheckBrokerRemoval(id))
 	default:
-		a.Failure = broker.KctlFailure(h.o.Cluster.RemoveBroker(ctx, id))
+		a.Failure = broker.ToKctlFailure(h.o.Cluster.RemoveBroker(ctx, id))
 	}
 	return a
 }
 
 // transferRaft makes another voter the controller. The request must go to the controller.
-func (h *Handlers) transferRaft(ctx context.Context, _ kctlmsg.Empty) (a kctlmsg.ChangeResponse) {
-	a.Failure = broker.KctlFailure(quorum.TransferLeadershipWithRetry(ctx, h.o.Quorum))
+func (h *Handlers) transferRaft(ctx context.Context, _ kctlmsg.EmptyRequest) (a kctlmsg.ChangeResponse) {
+	a.Failure = broker.ToKctlFailure(quorum.TransferLeadershipWithRetry(ctx, h.o.Quorum))
 	return a
 }

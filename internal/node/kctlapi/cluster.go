@@ -27,7 +27,7 @@ const (
 )
 
 // describeCluster returns this broker's view of the cluster, even without a controller.
-func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ kctlmsg.Empty) kctlmsg.Cluster {
+func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ kctlmsg.EmptyRequest) kctlmsg.Cluster {
 	im, stats := h.o.Quorum.Image(), h.o.Quorum.Stats()
 	leader, known := h.o.Quorum.Leader()
 	if !known {
@@ -44,7 +44,7 @@ func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ k
 		described, load := h.describeBroker(b, call.Conn().Listener, c.Servers), loads[b.ID]
 		described.Leaders, described.Replicas, described.OutOfSync = load.leaders, load.replicas, load.outOfSync
 		if b.Fenced && loads[metadata.NoBroker].leaders > 0 { // only leaderless partitions wait for a broker
-			described.LeaderlessPartitions, described.LeaderlessTopics = controller.View{Image: im}.PartitionsAwaiting(b.ID)
+			described.LeaderlessPartitions, described.LeaderlessTopics = controller.View{Image: im}.PartitionsAwaitingBroker(b.ID)
 		}
 		c.Brokers = append(c.Brokers, described)
 	}
@@ -104,7 +104,7 @@ func (h *Handlers) describeBroker(b *metadata.Broker, listener string, servers [
 	if b.ID == h.o.ID {
 		out.Gossip = "alive"
 	} else if h.o.Member != nil {
-		if _, ok := h.o.Member.Gossip().Find(int32(b.ID)); ok {
+		if _, ok := h.o.Member.Gossip().FindBroker(int32(b.ID)); ok {
 			out.Gossip = "alive"
 		}
 	}
@@ -153,7 +153,7 @@ func (h *Handlers) countPartitions(im *metadata.Image) kctlmsg.PartitionCounts {
 	for t := range im.Topics() {
 		need := 1 // parsing is slow, so only for a topic with an under-replicated partition
 		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.ISR) < len(p.Replicas) }) {
-			if c, err := config.ParseTopic(h.o.Set.Layers(im, t.Name)); err == nil {
+			if c, err := config.ParseTopic(h.o.Set.ConfigLayers(im, t.Name)); err == nil {
 				need = int(c.Replication.MinInsyncReplicas)
 			}
 		}
@@ -168,12 +168,12 @@ func (h *Handlers) countPartitions(im *metadata.Image) kctlmsg.PartitionCounts {
 }
 
 // describeNode adds to DescribeNode what depends on the caller's listener and permissions.
-func (h *Handlers) describeNode(c *protocol.Call, _ kctlmsg.Empty) {
+func (h *Handlers) describeNode(c *protocol.Call, _ kctlmsg.EmptyRequest) {
 	node := h.DescribeNode()
-	node.Refusals.Lasting = describeRejections(h.o.ErrorStats.Persistent(), h.o.Authorizer.Caller(c))
-	node.Refusals.Denied = describeDenials(h.o.Authorizer.Denials(), h.o.Authorizer.Caller(c))
+	node.Refusals.Lasting = describeRejections(h.o.ErrorStats.PersistentStreaks(), h.o.Authorizer.Caller(c))
+	node.Refusals.Denied = describeDenials(h.o.Authorizer.UnresolvedDenials(), h.o.Authorizer.Caller(c))
 	if c.Identity().Principal == protocol.HealthCheckPrincipal {
-		node.Refusals.Begun = describeRejections(h.o.ErrorStats.Pending(), h.o.Authorizer.Caller(c))
+		node.Refusals.Begun = describeRejections(h.o.ErrorStats.PendingStreaks(), h.o.Authorizer.Caller(c))
 	}
 	if bound := h.o.BoundAddr(c.Conn().Listener); bound != nil {
 		node.Bound = bound.String()
@@ -190,34 +190,34 @@ func (h *Handlers) DescribeNode() kctlmsg.Node {
 		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(h.o.Quorum.Image().Level()),
 		Archive: h.o.Archive != nil || h.o.Restores.Status() != nil || replica.IsMissingObjectStore(h.o.Set),
 	}
-	if err := h.o.Quorum.WriteProblem(); err != nil {
+	if err := h.o.Quorum.LogWriteError(); err != nil {
 		out.MetadataError = err.Error()
 	}
 	out.Background = &kctlmsg.BackgroundStatus{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
-	if result, fresh := h.o.Cluster.Impairments(); fresh {
-		out.Impairments = clusterview.DescribeImpairments(result, h.o.Quorum.Image(), time.Now())
+	if result, fresh := h.o.Cluster.ImpairmentStatus(); fresh {
+		out.Impairments = clusterview.ImpairmentsToMessage(result, h.o.Quorum.Image(), time.Now())
 	}
 	out.Refusals = &kctlmsg.ClientErrors{}
 	out.Losses = len(h.o.Dirs.LossReports())
 	out.LapsedLeaders = h.o.Set.ExpiredLeaderships()
-	out.OfflineReplicas, _ = h.o.Set.Offline()
+	out.OfflineReplicas, _ = h.o.Set.OfflineCount()
 	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.PartitionsAwaitingArchive(h.o.Set), h.o.Quorum.Image())
 	out.HasMemoryLimit = new(h.o.Config.Process.MemoryLimit > 0 || memory.RuntimeLimit() > 0)
 	out.Notify = &kctlmsg.NotifyConfig{Webhook: h.o.Config.Notify.URL != "", Heartbeat: h.o.Config.Notify.HeartbeatURL != ""}
 	out.Notify.NoMetrics = h.o.Config.HTTPAddr == ""
-	layers := h.o.Cluster.View().Layers()
-	accepted, _ := layers.BrokerValue(config.AcceptedFindings) // the option exists
-	out.Accepted, out.CrashesAgoMs = health.AcceptDigests(config.SplitList(accepted.Text)), h.o.RecentCrashes()
+	layers := h.o.Cluster.ControllerView().ConfigLayers()
+	accepted, _ := layers.BrokerValue(config.AcceptedFindingsKey) // the option exists
+	out.Accepted, out.CrashesAgoMs = health.AcceptedEntryDigests(config.SplitList(accepted.Text)), h.o.RecentCrashes()
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {
 		out.DirProblems = append(out.DirProblems, kctlmsg.DirProblem{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})
 	}
 	if h.o.Member != nil {
-		out.Keys, out.Strangers, out.AloneOf = h.o.Member.Keys(), h.o.Member.ForeignBrokers(), h.o.Member.UnmetBootstrapExpect()
+		out.Keys, out.Strangers, out.AloneOf = h.o.Member.ClusterKeys(), h.o.Member.ForeignBrokers(), h.o.Member.UnmetBootstrapExpect()
 		out.GossipAddr = h.o.Member.Gossip().Addr()
-		out.RefusedHandshakes = h.o.Member.Transport().TLSFailures()
+		out.RefusedHandshakes = h.o.Member.Transport().TLSDialFailures()
 	}
-	for _, c := range h.o.Certs.Clients() {
+	for _, c := range h.o.Certs.ClientCertsAtRisk() {
 		out.ClientCertificates = append(out.ClientCertificates, kctlmsg.ClientCertificate(c))
 	}
 	for _, c := range h.o.Certs.Status() {
@@ -253,7 +253,7 @@ func countUnserved(self metadata.BrokerID, waiting []metadata.PartitionID, im *m
 ) (waitingLeaders, unrestored int) {
 	unopened := map[metadata.PartitionID]bool{}
 	if r := metadata.RestoreOf(im); r.InProgress() {
-		for at, p := range plan.UnopenedPartitions(r, im) {
+		for at, p := range plan.PartitionsNotYetWritable(r, im) {
 			unopened[metadata.PartitionID{Topic: r.Topics[at.Topic].ID, Partition: at.Partition}] = true
 			if r.WholeCluster && !r.IsRunning() && p.Leader == self {
 				unrestored++
@@ -271,7 +271,7 @@ func countUnserved(self metadata.BrokerID, waiting []metadata.PartitionID, im *m
 // closedGossipPorts lists the live brokers whose gossip port this broker cannot reach. It skips the
 // brokers that it cannot reach on the cluster port either.
 func (h *Handlers) closedGossipPorts(ctx context.Context) (ids []int32) {
-	result, fresh := h.o.Cluster.Impairments()
+	result, fresh := h.o.Cluster.ImpairmentStatus()
 	if h.o.Member == nil || !fresh {
 		return nil
 	}

@@ -10,20 +10,20 @@ import (
 )
 
 func TestUnservedCountExcludesPartitionsBeingRestored(t *testing.T) {
-	topic, failure, closed := uuid.UUID{4}, metadata.RestoreNote{Text: "gone"}, new(plan.IngestState(metadata.IngestRunning))
+	topic, failure, closed := uuid.UUID{4}, metadata.RestoreNote{Text: "gone"}, new(plan.IngestState(metadata.IngestPhaseRunning))
 	for name, c := range map[string]struct {
 		restore             metadata.Restore
 		copy                *metadata.Ingest
 		waiting, unrestored int
 	}{
-		"no restore":              {metadata.Restore{Phase: metadata.RestoreDone}, nil, 1, 0},
+		"no restore":              {metadata.Restore{Phase: metadata.RestorePhaseDone}, nil, 1, 0},
 		"a running restore":       {metadata.Restore{WholeCluster: true}, closed, 0, 0},
 		"a failed restore":        {metadata.Restore{WholeCluster: true, Failure: failure}, closed, 0, 2},
 		"failed, but opened":      {metadata.Restore{WholeCluster: true, Failure: failure}, nil, 1, 0},
 		"failed, of only a topic": {metadata.Restore{Failure: failure}, closed, 0, 0},
 	} {
 		c.restore.ID, c.restore.Topics = "r", []metadata.RestoredTopic{{Name: "t", ID: topic}}
-		im, _, err := metadata.Empty().Apply(1, metadata.AlterRestore{Restore: c.restore, With: []metadata.Command{
+		im, _, err := metadata.EmptyImage().Apply(1, metadata.AlterRestore{Restore: c.restore, With: []metadata.Command{
 			metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}},
 			metadata.CreateTopic{ID: topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}, {1}}, Ingest: c.copy},
 		}})
@@ -41,7 +41,7 @@ func TestUnservedCountExcludesPartitionsBeingRestored(t *testing.T) {
 // with 99 brokers and 200,000 partitions.
 func BenchmarkScaleBrokerLoads(b *testing.B) {
 	const brokers, topics = 99, 2000
-	im := metadata.Empty()
+	im := metadata.EmptyImage()
 	apply := func(c metadata.Command) {
 		var err error
 		if im, _, err = im.Apply(im.Index()+1, c); err != nil {

@@ -22,7 +22,7 @@ func (h *Handlers) losses() (all []kctlmsg.LostRecords) {
 		return nil
 	}
 	strays := map[string]storage.StrayLog{}
-	for _, s := range h.o.Dirs.Strays() {
+	for _, s := range h.o.Dirs.StrayLogs() {
 		s.Path = absolute(s.Path)
 		strays[filepath.Base(s.Path)] = s
 	}
@@ -47,7 +47,7 @@ func absolute(path string) string {
 
 func (h *Handlers) dismissLosses(_ context.Context, q kctlmsg.DismissLossesRequest) (a kctlmsg.LossList) {
 	if err := h.o.Dirs.DismissLosses(q.IDs); err != nil {
-		a.Failure = broker.KctlFailure(err)
+		a.Failure = broker.ToKctlFailure(err)
 	}
 	a.Losses = h.losses()
 	return a
@@ -77,7 +77,7 @@ func (h *Handlers) fillOtherCopies(a *kctlmsg.DescribeLogsResponse) {
 	a.Standbys = slices.Sorted(maps.Keys(hosts))[:min(len(hosts), maxStandbys)]
 }
 
-func (h *Handlers) copiesOf(topic string, partition int32) (c kctlmsg.OtherCopies) {
+func (h *Handlers) copiesOf(topic string, partition int32) (c kctlmsg.NonReplicaCopies) {
 	im := h.o.Set.Image()
 	t, ok := im.Topic(topic)
 	if !ok {
@@ -89,7 +89,7 @@ func (h *Handlers) copiesOf(topic string, partition int32) (c kctlmsg.OtherCopie
 		c.Backup = p.Settings().Topic.Archive.Backup
 	}
 	if m, copied, ok := metadata.MirrorsOf(im).ForTopic(t); ok {
-		c.Mirror, c.MirrorEnded = m.Name, copied.State.Ended()
+		c.Mirror, c.MirrorEnded = m.Name, copied.State.MirroringEnded()
 	}
 	return c
 }

@@ -21,25 +21,25 @@ import (
 // deletedAPIs returns the routes for deleted topics. They wait for other brokers, so they do not use
 // the workers of status requests. Their handlers check the permissions on the topics.
 func (h *Handlers) deletedAPIs() []protocol.API {
-	w, busy := h.MirrorWorkers, broker.KctlFailure(kctlmsg.ErrBusy)
+	w, busy := h.MirrorWorkers, broker.ToKctlFailure(kctlmsg.ErrBusy)
 	return []protocol.API{
-		kctlmsg.ListDeleted.QueueCall(w, kctlmsg.DeletedTopics{Failure: busy}, h.listDeleted),
-		kctlmsg.Undelete.QueueCall(w, kctlmsg.UndeleteResponse{Failure: busy}, h.undelete),
-		kctlmsg.Purge.QueueCall(w, kctlmsg.PurgeResponse{Failure: busy}, h.purge),
+		kctlmsg.ListDeletedTopics.QueuedAPIWithCall(w, kctlmsg.DeletedTopics{Failure: busy}, h.listDeleted),
+		kctlmsg.UndeleteTopic.QueuedAPIWithCall(w, kctlmsg.UndeleteResponse{Failure: busy}, h.undelete),
+		kctlmsg.PurgeDeletedTopics.QueuedAPIWithCall(w, kctlmsg.PurgeResponse{Failure: busy}, h.purge),
 	}
 }
 
-func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q kctlmsg.ListDeletedRequest,
+func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q kctlmsg.ListDeletedTopicsRequest,
 ) kctlmsg.DeletedTopics {
 	var a kctlmsg.DeletedTopics
-	if len(h.o.Cluster.SupportedLevels().Below(metadata.UndeleteLevel)) == 0 { // the grace period is not guaranteed during an upgrade
-		a.GraceMs = h.o.Retained.Grace().Milliseconds()
+	if len(h.o.Cluster.SupportedLevels().BrokersBelow(metadata.UndeleteLevel)) == 0 { // the grace period is not guaranteed during an upgrade
+		a.GraceMs = h.o.Retained.GracePeriod().Milliseconds()
 	}
 	if q.GraceOnly {
 		return a
 	}
 	if err := h.o.Quorum.Barrier(ctx); err != nil { // the topic may just have been deleted through another broker
-		return kctlmsg.DeletedTopics{Failure: broker.KctlFailure(err)}
+		return kctlmsg.DeletedTopics{Failure: broker.ToKctlFailure(err)}
 	}
 	topics, silent := h.o.Retained.List(ctx, q.Topics)
 	a.Unresponsive = reasonsOf(silent)
@@ -48,7 +48,7 @@ func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q kctlmsg.
 		if who.MayDescribe(acl.Topic, t.Name) {
 			a.Topics = append(a.Topics, kctlmsg.DeletedTopic{
 				Name: t.Name, ID: t.ID.String(), Partitions: len(t.Logs), Replicas: t.ReplicationFactor,
-				Bytes: t.Bytes(), DeletedMs: t.Deleted.UnixMilli(), ExpiresMs: now.Add(t.TimeLeft()).UnixMilli(),
+				Bytes: t.Bytes(), DeletedMs: t.Deleted.UnixMilli(), ExpiresMs: now.Add(t.TimeUntilExpiry()).UnixMilli(),
 				Incomplete: t.IncompletePartitions(),
 			})
 		}
@@ -65,7 +65,7 @@ func reasonsOf(silent retained.BrokerErrors) (reasons []string) {
 
 func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q kctlmsg.UndeleteRequest) (a kctlmsg.UndeleteResponse) {
 	who, name := h.o.Authorizer.Caller(c), cmp.Or(q.As, q.Topic.Name)
-	err := who.RequireUndelete(q)
+	err := who.AuthorizeUndelete(q)
 	if err == nil {
 		err = h.checkController()
 	}
@@ -88,8 +88,8 @@ func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q kctlmsg.Und
 		if stale, ok := errors.AsType[restore.StaleGroupsError](err); ok {
 			err = restore.StaleGroupsError{Topic: stale.Topic, Groups: visible(stale.Groups)}
 		}
-		if err == nil && q.As != "" && who.MayDescribe(acl.Cluster, acl.ClusterName) { // DescribeAcls needs the same permission
-			a.NewReaders = h.o.Authorizer.NewReaders(q.Topic.Name, q.As)
+		if err == nil && q.As != "" && who.MayDescribe(acl.Cluster, acl.ClusterResourceName) { // DescribeAcls needs the same permission
+			a.NewReaders = h.o.Authorizer.PrincipalsGainingRead(q.Topic.Name, q.As)
 		}
 	}
 	a.Failure = storeFailure(err)
@@ -98,17 +98,17 @@ func (h *Handlers) undelete(ctx context.Context, c *protocol.Call, q kctlmsg.Und
 
 func (h *Handlers) purge(ctx context.Context, c *protocol.Call, q kctlmsg.PurgeRequest) kctlmsg.PurgeResponse {
 	if err := h.o.Quorum.Barrier(ctx); err != nil {
-		return kctlmsg.PurgeResponse{Failure: broker.KctlFailure(err)}
+		return kctlmsg.PurgeResponse{Failure: broker.ToKctlFailure(err)}
 	}
-	topics, protects := map[uuid.UUID]string{}, controller.ProtectionOf(h.o.Cluster.View().Layers())
+	topics, protects := map[uuid.UUID]string{}, controller.TopicProtectionOf(h.o.Cluster.ControllerView().ConfigLayers())
 	for _, t := range q.Topics {
-		if err := cmp.Or(h.o.Authorizer.Caller(c).RequirePurge(t, q.DryRun), protects.CheckDeletion(t.Name)); err != nil {
-			return kctlmsg.PurgeResponse{Failure: broker.KctlFailure(err)}
+		if err := cmp.Or(h.o.Authorizer.Caller(c).AuthorizePurge(t, q.DryRun), protects.CheckDeletion(t.Name)); err != nil {
+			return kctlmsg.PurgeResponse{Failure: broker.ToKctlFailure(err)}
 		}
 		id, err := uuid.Parse(t.ID)
 		if err != nil || id.IsZero() {
 			invalid := &controller.RequestError{Reason: fmt.Sprintf("%q is not a topic id", t.ID)}
-			return kctlmsg.PurgeResponse{Failure: broker.KctlFailure(invalid)}
+			return kctlmsg.PurgeResponse{Failure: broker.ToKctlFailure(invalid)}
 		}
 		topics[id] = t.Name
 	}

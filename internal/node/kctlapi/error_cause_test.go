@@ -38,8 +38,8 @@ func TestResponsesIncludeCauseCode(t *testing.T) {
 		check(c.want, l.Cause, l.Reason)
 	}
 	for err, want := range map[error]kctlmsg.Cause{
-		fmt.Errorf("get: %w", objstore.ErrThrottled):                 kctlmsg.CauseStoreThrottles,
-		errors.Join(objstore.ErrThrottled, context.DeadlineExceeded): kctlmsg.CauseStoreThrottles,
+		fmt.Errorf("get: %w", objstore.ErrThrottled):                 kctlmsg.CauseStoreThrottled,
+		errors.Join(objstore.ErrThrottled, context.DeadlineExceeded): kctlmsg.CauseStoreThrottled,
 		other: "",
 	} {
 		f := storeFailure(err)

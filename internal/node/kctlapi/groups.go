@@ -16,8 +16,8 @@ import (
 )
 
 // describeGroups returns each group's lag, time lag and the last rebalances.
-func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q kctlmsg.GroupsRequest) kctlmsg.Groups {
-	a := kctlmsg.Groups{Groups: []kctlmsg.Group{}}
+func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q kctlmsg.DescribeGroupsRequest) kctlmsg.DescribeGroupsResponse {
+	a := kctlmsg.DescribeGroupsResponse{Groups: []kctlmsg.Group{}}
 	now, who := h.o.Wall(), h.o.Authorizer.Caller(c)
 	seen := map[string]bool{} // a repeated id would inflate the response
 	term, _ := h.o.Groups.RetentionPolicy()
@@ -26,27 +26,27 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q kctlm
 			continue
 		}
 		seen[id] = true
-		if err := who.Require(acl.Describe, acl.Group, id); err != nil {
-			a.Groups = append(a.Groups, kctlmsg.Group{Group: id, Failure: broker.KctlFailure(err)})
+		if err := who.Authorize(acl.Describe, acl.Group, id); err != nil {
+			a.Groups = append(a.Groups, kctlmsg.Group{Group: id, Failure: broker.ToKctlFailure(err)})
 			continue
 		}
 		g, copied := kctlmsg.Group{Group: id}, map[group.TopicPartition]bool{}
 		isShare := false
 		var former, topics []string
-		lags, err := h.o.Groups.Lag(ctx, id)
+		lags, err := h.o.Groups.MeasureGroupLag(ctx, id)
 		if err == nil {
-			err = h.o.Groups.View(id, func(v *group.Group) {
-				g.State, isShare = v.State().String(), v.Type() == group.Share
-				former, topics = v.FormerTopics(term), topicsOf(v)
+			err = h.o.Groups.WithGroup(id, func(v *group.Group) {
+				g.State, isShare = v.State().String(), v.Type() == group.TypeShare
+				former, topics = v.NoLongerConsumedTopics(term), topicsOf(v)
 				for _, o := range v.Offsets() {
 					copied[o.TopicPartition] = o.Mirrored
 				}
-				for _, r := range v.History() {
-					g.Rebalances = append(g.Rebalances, clusterview.DescribeRebalance(r))
+				for _, r := range v.RebalanceHistory() {
+					g.Rebalances = append(g.Rebalances, clusterview.RebalanceToMessage(r))
 				}
 			})
 		}
-		g.Failure = broker.KctlFailure(err)
+		g.Failure = broker.ToKctlFailure(err)
 		for _, l := range lags {
 			p := kctlmsg.GroupLag{
 				Topic: l.Topic, Partition: l.Partition, Committed: l.Offset, CommittedMs: l.Committed.UnixMilli(), End: -1, Lag: -1, TimeLagMs: -1,
@@ -68,11 +68,11 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q kctlm
 }
 
 func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q kctlmsg.DismissGroupLossesRequest) kctlmsg.ChangeResponse {
-	err := h.o.Authorizer.Caller(c).RequireForChange(acl.Read, acl.Group, q.Group, "dismiss its lost records")
+	err := h.o.Authorizer.Caller(c).AuthorizeChange(acl.Read, acl.Group, q.Group, "dismiss its lost records")
 	if err == nil {
-		_, err = h.o.Groups.CallAndWait(q.Group, &group.DismissLosses{ThroughMs: q.ThroughMs})
+		_, err = h.o.Groups.CallAndWait(q.Group, &group.DismissLossesRequest{ThroughMs: q.ThroughMs})
 	}
-	return kctlmsg.ChangeResponse{Failure: broker.KctlFailure(err)}
+	return kctlmsg.ChangeResponse{Failure: broker.ToKctlFailure(err)}
 }
 
 func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q kctlmsg.ResetGroupRequest) kctlmsg.ResetGroupResponse {
@@ -82,20 +82,20 @@ func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q kctlmsg.Res
 		resp, err = h.o.Groups.CallAndWait(q.Group, r)
 	}
 	if err != nil {
-		return kctlmsg.ResetGroupResponse{Failure: broker.KctlFailure(err)}
+		return kctlmsg.ResetGroupResponse{Failure: broker.ToKctlFailure(err)}
 	}
 	return kctlmsg.ResetGroupResponse{Previous: resp.(*group.CommitResponse).Replaced}
 }
 
 // checkReset rejects the whole request if any of its offsets may not be committed.
-func (h *Handlers) checkReset(c *protocol.Call, q kctlmsg.ResetGroupRequest) (*group.LiveReset, error) {
+func (h *Handlers) checkReset(c *protocol.Call, q kctlmsg.ResetGroupRequest) (*group.LiveResetRequest, error) {
 	who, im := h.o.Authorizer.Caller(c), h.o.Set.Image()
-	if err := who.RequireReset(q); err != nil {
+	if err := who.AuthorizeOffsetReset(q); err != nil {
 		return nil, err
 	}
-	r := &group.LiveReset{DryRun: q.DryRun, Expected: map[group.TopicPartition]int64{}}
+	r := &group.LiveResetRequest{DryRun: q.DryRun, Expected: map[group.TopicPartition]int64{}}
 	for _, o := range q.Offsets {
-		if err := who.Require(acl.Read, acl.Topic, o.Topic); err != nil {
+		if err := who.Authorize(acl.Read, acl.Topic, o.Topic); err != nil {
 			return nil, err
 		}
 		t, ok := im.Topic(o.Topic)
@@ -108,7 +108,7 @@ func (h *Handlers) checkReset(c *protocol.Call, q kctlmsg.ResetGroupRequest) (*g
 			r.Expected[group.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = *o.Expected
 		}
 		r.Offsets = append(r.Offsets,
-			group.CommitOffset{Topic: o.Topic, TopicID: t.ID, Partition: o.Partition, Offset: o.Offset, LeaderEpoch: -1})
+			group.OffsetToCommit{Topic: o.Topic, TopicID: t.ID, Partition: o.Partition, Offset: o.Offset, LeaderEpoch: -1})
 	}
 	return r, nil
 }
@@ -116,16 +116,16 @@ func (h *Handlers) checkReset(c *protocol.Call, q kctlmsg.ResetGroupRequest) (*g
 // GroupLagsAPI returns the route that serves the consumer lag that measure computes. It is separate
 // from APIs, because the cluster view is built from these handlers.
 func (h *Handlers) GroupLagsAPI(
-	measure func(ctx context.Context, q kctlmsg.LagsRequest, group, topic func(string) bool) kctlmsg.Lags,
+	measure func(ctx context.Context, q kctlmsg.GroupLagsRequest, group, topic func(string) bool) kctlmsg.GroupLagsResponse,
 ) protocol.API {
-	serve := func(ctx context.Context, c *protocol.Call, q kctlmsg.LagsRequest) kctlmsg.Lags {
+	serve := func(ctx context.Context, c *protocol.Call, q kctlmsg.GroupLagsRequest) kctlmsg.GroupLagsResponse {
 		who := h.o.Authorizer.Caller(c)
 		sees := func(kind acl.ResourceType) func(string) bool {
 			return func(name string) bool { return who.MayDescribe(kind, name) }
 		}
 		a := measure(ctx, q, sees(acl.Group), sees(acl.Topic))
 		for i, p := range a.Progress {
-			a.Progress[i] = health.RedactProgress(p, sees(acl.Topic), sees(acl.TransactionalID))
+			a.Progress[i] = health.RedactGroupProgress(p, sees(acl.Topic), sees(acl.TransactionalID))
 		}
 		if q.ProblemsOnly {
 			a.Groups, a.Progress = nil, slices.DeleteFunc(a.Progress, func(p kctlmsg.GroupProgress) bool {
@@ -134,5 +134,5 @@ func (h *Handlers) GroupLagsAPI(
 		}
 		return a
 	}
-	return kctlmsg.GroupLags.QueueCall(h.ReportWorkers, kctlmsg.Lags{Partial: true}, serve)
+	return kctlmsg.GroupLags.QueuedAPIWithCall(h.ReportWorkers, kctlmsg.GroupLagsResponse{Partial: true}, serve)
 }

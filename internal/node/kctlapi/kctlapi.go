@@ -60,8 +60,8 @@ type Options struct {
 	EachConn func(func(protocol.ConnUsage))
 	// UnknownPolicyTopics lists the imported topics whose cleanup and retention settings are unknown and
 	// have not been set since. It may be nil.
-	UnknownPolicyTopics func() []kctlmsg.UnknownPolicy
-	Security            func() *kctlmsg.SecurityFacts // nil: not reported
+	UnknownPolicyTopics func() []kctlmsg.UnknownCleanupPolicy
+	Security            func() *kctlmsg.SecuritySummary // nil: not reported
 
 	Config *config.Broker // the static settings
 }
@@ -92,23 +92,23 @@ func New(o Options) *Handlers {
 
 // APIs returns the routes for the client listeners.
 func (h *Handlers) APIs() []protocol.API {
-	w, reports, busy := h.Workers, h.ReportWorkers, broker.KctlFailure(kctlmsg.ErrBusy)
+	w, reports, busy := h.Workers, h.ReportWorkers, broker.ToKctlFailure(kctlmsg.ErrBusy)
 	noLogs := kctlmsg.DescribeLogsResponse{Failure: busy, Broker: int32(h.o.ID), Logs: []kctlmsg.LogProblem{}}
 	return append([]protocol.API{
-		kctlmsg.DescribeCluster.QueueCall(w, kctlmsg.Cluster{RespondingBroker: int32(h.o.ID), Controller: -1}, h.describeCluster),
-		kctlmsg.DescribeNode.Route(h.describeNode),
-		kctlmsg.Drain.Queue(w, kctlmsg.ChangeResponse{Failure: busy}, h.drainBroker),
-		kctlmsg.Remove.Queue(w, kctlmsg.ChangeResponse{Failure: busy}, h.removeBroker),
-		kctlmsg.DescribeGroups.QueueCall(reports, kctlmsg.Groups{Groups: []kctlmsg.Group{{Failure: busy}}}, h.describeGroups),
-		kctlmsg.DismissGroupLosses.QueueCall(w, kctlmsg.ChangeResponse{Failure: busy}, h.dismissGroupLosses),
-		kctlmsg.ResetGroup.QueueCall(w, kctlmsg.ResetGroupResponse{Failure: busy}, h.resetGroup),
-		kctlmsg.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
-		kctlmsg.DescribeTopics.QueueCall(reports, kctlmsg.Topics{Failure: busy}, h.describeTopics),
-		kctlmsg.DescribeProducerStats.QueueCall(reports, kctlmsg.ProducerStatsResponse{Failure: busy}, h.describeWriters),
-		kctlmsg.DescribeSegments.QueueCall(w, kctlmsg.Segments{Failure: busy}, h.describeSegments),
-		kctlmsg.TransferRaft.Queue(w, kctlmsg.ChangeResponse{Failure: busy}, h.transferRaft),
-		kctlmsg.Prune.Queue(w, kctlmsg.PruneResponse{Failure: busy}, h.pruneStrayLogs),
-		kctlmsg.DismissLosses.Queue(w, kctlmsg.LossList{Failure: busy}, h.dismissLosses),
-		kctlmsg.Revoke.Route(h.revoke),
+		kctlmsg.DescribeCluster.QueuedAPIWithCall(w, kctlmsg.Cluster{RespondingBroker: int32(h.o.ID), Controller: -1}, h.describeCluster),
+		kctlmsg.DescribeNode.API(h.describeNode),
+		kctlmsg.DrainBroker.QueuedAPI(w, kctlmsg.ChangeResponse{Failure: busy}, h.drainBroker),
+		kctlmsg.RemoveBroker.QueuedAPI(w, kctlmsg.ChangeResponse{Failure: busy}, h.removeBroker),
+		kctlmsg.DescribeGroups.QueuedAPIWithCall(reports, kctlmsg.DescribeGroupsResponse{Groups: []kctlmsg.Group{{Failure: busy}}}, h.describeGroups),
+		kctlmsg.DismissGroupLosses.QueuedAPIWithCall(w, kctlmsg.ChangeResponse{Failure: busy}, h.dismissGroupLosses),
+		kctlmsg.ResetGroup.QueuedAPIWithCall(w, kctlmsg.ResetGroupResponse{Failure: busy}, h.resetGroup),
+		kctlmsg.DescribeLogs.QueuedAPIWithCall(w, noLogs, h.describeLogs),
+		kctlmsg.DescribeTopics.QueuedAPIWithCall(reports, kctlmsg.DescribeTopicsResponse{Failure: busy}, h.describeTopics),
+		kctlmsg.DescribeProducerStats.QueuedAPIWithCall(reports, kctlmsg.ProducerStatsResponse{Failure: busy}, h.describeWriters),
+		kctlmsg.DescribeSegments.QueuedAPIWithCall(w, kctlmsg.DescribeSegmentsResponse{Failure: busy}, h.describeSegments),
+		kctlmsg.TransferRaftLeadership.QueuedAPI(w, kctlmsg.ChangeResponse{Failure: busy}, h.transferRaft),
+		kctlmsg.PruneStrayLogs.QueuedAPI(w, kctlmsg.PruneStrayLogsResponse{Failure: busy}, h.pruneStrayLogs),
+		kctlmsg.DismissLosses.QueuedAPI(w, kctlmsg.LossList{Failure: busy}, h.dismissLosses),
+		kctlmsg.RevokePrincipal.API(h.revoke),
 	}, slices.Concat(h.mirrorAPIs(), h.archiveAPIs(), h.deletedAPIs())...)
 }

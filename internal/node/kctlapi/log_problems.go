@@ -24,7 +24,7 @@ import (
 const maxProblems = 1000
 
 // describeLogs reports the problems of this broker's logs, the most severe first.
-func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ kctlmsg.Empty) kctlmsg.DescribeLogsResponse {
+func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ kctlmsg.EmptyRequest) kctlmsg.DescribeLogsResponse {
 	a := kctlmsg.DescribeLogsResponse{Broker: int32(h.o.ID), Logs: []kctlmsg.LogProblem{}, Expiry: h.o.DescribeExpiry()}
 	if !a.Expiry.JumpAtStartup {
 		a.ClockJumpMs = a.Expiry.ClockJumpMs
@@ -36,18 +36,18 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ kctlmsg
 	for _, t := range h.o.Set.Problems() {
 		a.Logs = append(a.Logs, describeProblem(t))
 	}
-	a.Raised = raisedLimits(h.o.Cluster.View().Image)
+	a.Raised = raisedLimits(h.o.Cluster.ControllerView().Image)
 	if h.o.UnknownPolicyTopics != nil {
 		a.UnknownPolicy = h.o.UnknownPolicyTopics()
 	}
-	a.UnknownPolicy = slices.Concat(a.UnknownPolicy, inheritedUnknownPolicy(h.o.Cluster.View().Image))
+	a.UnknownPolicy = slices.Concat(a.UnknownPolicy, inheritedUnknownPolicy(h.o.Cluster.ControllerView().Image))
 	if h.o.Security != nil {
 		a.Security = h.o.Security()
 	}
 	a.Hanging, a.TxnsSearched = h.hangingTransactions(ctx)
 	a.GossipUnreachable = h.closedGossipPorts(ctx)
 	kinds := []string{
-		kctlmsg.LogCorrupt, kctlmsg.LogAheadOfLeader, kctlmsg.LogAwaitsArchive, kctlmsg.LogOpenFailed, kctlmsg.LogDiffers, kctlmsg.LogCleanupBlocked,
+		kctlmsg.LogCorrupt, kctlmsg.LogAheadOfLeader, kctlmsg.LogMissingArchivedRecords, kctlmsg.LogOpenFailed, kctlmsg.LogDiffersFromLeader, kctlmsg.LogCleanupBlocked,
 	}
 	slices.SortFunc(a.Logs, func(x, y kctlmsg.LogProblem) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))
@@ -70,7 +70,7 @@ func (h *Handlers) fillDirectories(logs []kctlmsg.LogProblem) {
 		return
 	}
 	dirs := map[files.TopicPartition]string{}
-	for _, f := range h.o.Dirs.FoundLogs() {
+	for _, f := range h.o.Dirs.LogsFoundAtStartup() {
 		dirs[f.TopicPartition] = f.Dir
 	}
 	for i, l := range logs {
@@ -92,7 +92,7 @@ func describeProblem(t replica.Problem) kctlmsg.LogProblem {
 			out.Cause = kctlmsg.CauseMetadataOlderThanLog
 		}
 	case t.AwaitsArchive != nil:
-		out.Kind, out.Reason = kctlmsg.LogAwaitsArchive, t.AwaitsArchive.Error()
+		out.Kind, out.Reason = kctlmsg.LogMissingArchivedRecords, t.AwaitsArchive.Error()
 		out.From, out.To = t.AwaitsArchive.End, t.AwaitsArchive.ArchiveEnd
 		if errors.Is(t.AwaitsArchive, replica.ErrStoreUnclaimed) {
 			out.Cause = kctlmsg.CauseStoreUnclaimed
@@ -101,7 +101,7 @@ func describeProblem(t replica.Problem) kctlmsg.LogProblem {
 		out.Kind, out.From, out.To = kctlmsg.LogAheadOfLeader, t.AheadOfLeader.From, t.AheadOfLeader.To
 		out.Reason = fmt.Sprintf("the leader, broker %d, is missing these committed records", t.AheadOfLeader.Leader)
 	case t.Differs != nil:
-		out.Kind, out.From, out.To = kctlmsg.LogDiffers, t.Differs.From, t.Differs.To
+		out.Kind, out.From, out.To = kctlmsg.LogDiffersFromLeader, t.Differs.From, t.Differs.To
 		out.Reason = t.Differs.Reason
 		if out.Reason == "" {
 			out.Reason = fmt.Sprintf("the leader, broker %d, has different records at these offsets", t.Differs.Leader)
@@ -138,12 +138,12 @@ func describeBlockage(h *commitlog.CleanupBlocker) string {
 // inheritedUnknownPolicy lists up to maxProblems topics that were restored or mirrored from brokers
 // with different default cleanup policies. Either policy could delete records that those brokers
 // kept.
-func inheritedUnknownPolicy(im *metadata.Image) (topics []kctlmsg.UnknownPolicy) {
+func inheritedUnknownPolicy(im *metadata.Image) (topics []kctlmsg.UnknownCleanupPolicy) {
 	none := config.StoredValue{Origin: config.OriginInherited}.Text()
 	for t := range im.Topics() {
 		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 		if own["cleanup.policy"] == none && !metadata.IngestOf(t).SourceOwnsLog() && len(topics) < maxProblems {
-			topics = append(topics, kctlmsg.UnknownPolicy{Topic: t.Name, KeepsAll: true})
+			topics = append(topics, kctlmsg.UnknownCleanupPolicy{Topic: t.Name, KeepsAll: true})
 		}
 	}
 	return topics
@@ -151,12 +151,12 @@ func inheritedUnknownPolicy(im *metadata.Image) (topics []kctlmsg.UnknownPolicy)
 
 // raisedLimits lists the limits that a restore has raised in topic settings. It stops at about
 // maxProblems entries.
-func raisedLimits(im *metadata.Image) (raised []kctlmsg.RaisedLimit) {
+func raisedLimits(im *metadata.Image) (raised []kctlmsg.LimitRaisedByRestore) {
 	for t := range im.Topics() {
 		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 		for _, name := range slices.Sorted(maps.Keys(own)) {
-			if s := config.ParseStored(own[name]); s.Origin == config.OriginRaisedByRestore && !metadata.IngestOf(t).SourceOwnsLog() {
-				limit := kctlmsg.RaisedLimit{Topic: t.Name, Name: name, Value: s.Value, Before: s.Before}
+			if s := config.ParseStoredValue(own[name]); s.Origin == config.OriginRetentionRaisedByRestore && !metadata.IngestOf(t).SourceOwnsLog() {
+				limit := kctlmsg.LimitRaisedByRestore{Topic: t.Name, Name: name, Value: s.Value, Before: s.Before}
 				raised = append(raised, limit)
 			}
 		}
@@ -169,17 +169,17 @@ func raisedLimits(im *metadata.Image) (raised []kctlmsg.RaisedLimit) {
 
 // outdatedSettings lists the values that keep the meaning of an earlier release, for kctl doctor.
 // DescribeConfigs shows them like any others.
-func (h *Handlers) outdatedSettings() (all []kctlmsg.LegacySetting) {
-	add := func(resource string, o config.Outdated) {
-		all = append(all, kctlmsg.LegacySetting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix, Set: o.Set})
+func (h *Handlers) outdatedSettings() (all []kctlmsg.IncompatibleStoredSetting) {
+	add := func(resource string, o config.ProblematicSetting) {
+		all = append(all, kctlmsg.IncompatibleStoredSetting{Resource: resource, Name: o.Name, Reason: o.Reason, Fix: o.Fix, Set: o.Set})
 	}
 	for _, o := range h.o.Config.Outdated {
 		o.Set = "" // a command would hide the value in the broker's file, but not correct it
 		add(fmt.Sprint("broker ", h.o.ID), o)
 	}
-	v := h.o.Cluster.View()
-	for _, s := range append(controller.OutdatedJSON(v, h.o.Config), controller.OutdatedSettings(v)...) {
-		add(s.Resource, s.Outdated)
+	v := h.o.Cluster.ControllerView()
+	for _, s := range append(controller.OutdatedJSONSettings(v, h.o.Config), controller.OutdatedSettings(v)...) {
+		add(s.Resource, s.ProblematicSetting)
 	}
 	return all[:min(len(all), maxProblems)]
 }

@@ -23,18 +23,18 @@ const catchUpTimeout = time.Second
 // mirrorAPIs returns the routes for mirrors. Requests that change a mirror have their own workers,
 // because they wait for a source cluster that may not respond.
 func (h *Handlers) mirrorAPIs() []protocol.API {
-	busy := broker.KctlFailure(kctlmsg.ErrBusy)
+	busy := broker.ToKctlFailure(kctlmsg.ErrBusy)
 	return []protocol.API{
-		kctlmsg.DescribeMirrors.QueueCall(h.Workers, kctlmsg.Mirrors{Failure: busy}, h.describeMirrors),
-		kctlmsg.MirrorOrigins.QueueCall(h.Workers, kctlmsg.Origins{Failure: busy}, h.mirrorOrigins),
-		kctlmsg.CompareMirror.QueueCall(h.Workers, kctlmsg.CompareResponse{Failure: busy}, h.compareMirror),
-		kctlmsg.CreateMirror.Queue(h.MirrorWorkers, kctlmsg.MirrorPlan{Failure: busy}, h.createMirror),
-		kctlmsg.ChangeMirror.Queue(h.MirrorWorkers, kctlmsg.ChangeMirrorResponse{Failure: busy}, h.changeMirror),
-		kctlmsg.MirrorFailback.Queue(h.MirrorWorkers, kctlmsg.FailbackState{Failure: busy}, h.rollBackMirror),
+		kctlmsg.DescribeMirrors.QueuedAPIWithCall(h.Workers, kctlmsg.DescribeMirrorsResponse{Failure: busy}, h.describeMirrors),
+		kctlmsg.MirrorOrigins.QueuedAPIWithCall(h.Workers, kctlmsg.MirrorOriginsResponse{Failure: busy}, h.mirrorOrigins),
+		kctlmsg.CompareMirror.QueuedAPIWithCall(h.Workers, kctlmsg.CompareMirrorResponse{Failure: busy}, h.compareMirror),
+		kctlmsg.CreateMirror.QueuedAPI(h.MirrorWorkers, kctlmsg.MirrorPlan{Failure: busy}, h.createMirror),
+		kctlmsg.ChangeMirror.QueuedAPI(h.MirrorWorkers, kctlmsg.ChangeMirrorResponse{Failure: busy}, h.changeMirror),
+		kctlmsg.MirrorFailback.QueuedAPI(h.MirrorWorkers, kctlmsg.FailbackState{Failure: busy}, h.rollBackMirror),
 	}
 }
 
-func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q kctlmsg.MirrorsRequest) kctlmsg.Mirrors {
+func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q kctlmsg.DescribeMirrorsRequest) kctlmsg.DescribeMirrorsResponse {
 	if _, known := h.o.Quorum.Leader(); known && q.Name != "" {
 		limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		_ = h.o.Quorum.Barrier(limited) // an older status is better than none
@@ -42,7 +42,7 @@ func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q kctl
 	}
 	resp := h.o.Mirrors.Status(ctx, q)
 	if q.Name != "" && len(resp.Mirrors) == 0 {
-		resp.Failure = broker.KctlFailure(&mirror.NotFoundError{Name: q.Name})
+		resp.Failure = broker.ToKctlFailure(&mirror.NotFoundError{Name: q.Name})
 	}
 	for i := range resp.Mirrors {
 		resp.Mirrors[i].Address = bootstrapList(h.o.Quorum.Image(), c.Conn().Listener)
@@ -53,14 +53,14 @@ func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q kctl
 
 // mirrorOrigins fails unless it has the newest metadata, because the caller removes and withholds
 // permissions based on the response.
-func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q kctlmsg.OriginsRequest) kctlmsg.Origins {
+func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q kctlmsg.MirrorOriginsRequest) kctlmsg.MirrorOriginsResponse {
 	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	if err := h.o.Quorum.Barrier(limited); err != nil {
-		return kctlmsg.Origins{Failure: broker.KctlFailure(err)}
+		return kctlmsg.MirrorOriginsResponse{Failure: broker.ToKctlFailure(err)}
 	}
 	origins, who := mirror.OriginsForRequest(h.o.Quorum.Image(), q), h.o.Authorizer.Caller(c)
-	isHidden := func(t kctlmsg.OriginTopic) bool { return !who.MayDescribe(acl.Topic, t.Name) }
+	isHidden := func(t kctlmsg.MirrorOriginTopic) bool { return !who.MayDescribe(acl.Topic, t.Name) }
 	if slices.ContainsFunc(origins.Topics, isHidden) { // the filters may name such a topic
 		origins.Topics, origins.Filters = slices.DeleteFunc(origins.Topics, isHidden), nil
 	}
@@ -69,7 +69,7 @@ func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q kctlms
 			return !who.MayDescribe(acl.Group, group)
 		})
 	}
-	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
+	if !who.HasPermission(acl.DescribeConfigs, acl.Cluster, acl.ClusterResourceName) {
 		origins.Rules = slices.DeleteFunc(origins.Rules, func(r mirror.OriginRule) bool {
 			_, isQuota := r.SecurityRecord.(metadata.Quota)
 			return isQuota
@@ -95,19 +95,19 @@ func bootstrapList(im *metadata.Image, listener string) string {
 // with which a user can grant any permission anyway.
 func (h *Handlers) createMirror(ctx context.Context, q kctlmsg.CreateMirrorRequest) kctlmsg.MirrorPlan {
 	plan, err := h.o.Mirrors.Create(ctx, q)
-	plan.Failure = broker.KctlFailure(err)
+	plan.Failure = broker.ToKctlFailure(err)
 	return plan
 }
 
 func (h *Handlers) changeMirror(ctx context.Context, q kctlmsg.ChangeMirrorRequest) kctlmsg.ChangeMirrorResponse {
-	resp, err := h.o.Mirrors.Change(ctx, q)
-	resp.Failure = broker.KctlFailure(err)
+	resp, err := h.o.Mirrors.ChangeMirror(ctx, q)
+	resp.Failure = broker.ToKctlFailure(err)
 	return resp
 }
 
 func (h *Handlers) rollBackMirror(ctx context.Context, q kctlmsg.FailbackRequest) kctlmsg.FailbackState {
 	state, err := h.o.Mirrors.FailbackStep(ctx, q)
-	state.Failure = broker.KctlFailure(err)
+	state.Failure = broker.ToKctlFailure(err)
 	return state
 }
 
@@ -132,7 +132,7 @@ func hideMirror(m *kctlmsg.Mirror, who caller) {
 	for _, notes := range [][]kctlmsg.MirrorNote{m.Waiting, m.Skipped, m.MissingPermissions} {
 		for i, n := range notes {
 			if n.Topic != "" && !who.MayDescribe(acl.Topic, n.Topic) || n.Group != "" && !who.MayDescribe(acl.Group, n.Group) ||
-				hides && n.Kind == kctlmsg.NoteFreezeFailed { // its advice can name any topic
+				hides && n.Kind == kctlmsg.MirrorNoteFreezeFailed { // its advice can name any topic
 				notes[i] = kctlmsg.MirrorNote{Text: "details are hidden because you are not authorized to describe " +
 					"the topic or group"}
 				if n.Kind != "" {
@@ -145,39 +145,39 @@ func hideMirror(m *kctlmsg.Mirror, who caller) {
 
 // compareMirror shows values of settings and quotas, so it needs the permissions of the Kafka
 // requests that show them.
-func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q kctlmsg.CompareRequest) kctlmsg.CompareResponse {
+func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q kctlmsg.CompareMirrorRequest) kctlmsg.CompareMirrorResponse {
 	who := h.o.Authorizer.Caller(c)
 	var err error
 	if q.QuotasKnown {
-		err = who.Require(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+		err = who.Authorize(acl.DescribeConfigs, acl.Cluster, acl.ClusterResourceName)
 	}
 	for i := 0; err == nil && i < len(q.Topics); i++ {
-		err = who.Require(acl.DescribeConfigs, acl.Topic, q.Topics[i].Name)
+		err = who.Authorize(acl.DescribeConfigs, acl.Topic, q.Topics[i].Name)
 	}
 	for i := 0; err == nil && i < len(q.Groups); i++ {
-		err = who.Require(acl.DescribeConfigs, acl.Group, q.Groups[i].Name)
+		err = who.Authorize(acl.DescribeConfigs, acl.Group, q.Groups[i].Name)
 	}
 	var found []kctlmsg.MirrorFinding
 	if err == nil {
-		found, err = h.o.Mirrors.Compare(ctx, q)
+		found, err = h.o.Mirrors.CompareWithSource(ctx, q)
 	}
-	var missing []kctlmsg.MissingItem
+	var missing []kctlmsg.UnmirroredItem
 	if err == nil && q.Missing {
-		missing, err = h.o.Mirrors.FindMissing(ctx, q.Name, q.Patterns)
+		missing, err = h.o.Mirrors.FindMissingResources(ctx, q.Name, q.Patterns)
 		missing = hideMissing(missing, who)
 	}
-	return kctlmsg.CompareResponse{Failure: broker.KctlFailure(err), Findings: found, Missing: missing}
+	return kctlmsg.CompareMirrorResponse{Failure: broker.ToKctlFailure(err), Findings: found, Missing: missing}
 }
 
 // hideMissing empties the entries with names that the caller's ACLs hide. It never returns nil.
-func hideMissing(all []kctlmsg.MissingItem, who caller) []kctlmsg.MissingItem {
+func hideMissing(all []kctlmsg.UnmirroredItem, who caller) []kctlmsg.UnmirroredItem {
 	hides := func(t acl.ResourceType, names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return !who.MayDescribe(t, name) })
 	}
-	shown := []kctlmsg.MissingItem{}
+	shown := []kctlmsg.UnmirroredItem{}
 	for _, m := range all {
 		if hides(acl.Topic, m.Topics) || hides(acl.Group, m.Groups) || hides(acl.TransactionalID, m.TransactionalIDs) {
-			m = kctlmsg.MissingItem{
+			m = kctlmsg.UnmirroredItem{
 				Kind: m.Kind, Unknown: m.Unknown, BlocksCutover: m.BlocksCutover,
 				Text: "details are hidden because you are not authorized to describe the resource",
 				Advice: "run the command as a user " +

@@ -14,14 +14,14 @@ func TestMirrorStatusRedactsNamesButKeepsStates(t *testing.T) {
 		Settings: map[string]string{"topics.include": "public,salaries", "bootstrap.servers": "old:9092"},
 		Topics: []kctlmsg.MirrorTopic{
 			{Name: "public"},
-			{Name: "salaries", State: kctlmsg.StateFailed, Partitions: []kctlmsg.MirrorPartition{{Error: "salaries"}}},
+			{Name: "salaries", State: kctlmsg.MirrorStateFailed, Partitions: []kctlmsg.MirrorPartition{{Error: "salaries"}}},
 		},
 		Waiting: []kctlmsg.MirrorNote{{Topic: "salaries", Text: "salaries-0"}, {Group: "salaries", Text: "salaries"}},
 	}
 	hideMirror(&m, denyListCaller{"salaries": acl.Describe})
 	text, err := json.Marshal(m)
 	if err != nil || strings.Contains(string(text), "salaries") || m.Topics[0].Name != "public" ||
-		m.Topics[1].State != kctlmsg.StateFailed || len(m.Waiting) != 2 || m.Settings["bootstrap.servers"] != "old:9092" {
+		m.Topics[1].State != kctlmsg.MirrorStateFailed || len(m.Waiting) != 2 || m.Settings["bootstrap.servers"] != "old:9092" {
 		t.Errorf("%s, %v", text, err)
 	}
 }

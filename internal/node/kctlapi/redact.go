@@ -12,9 +12,9 @@ import (
 
 // caller is the part of broker.Caller that decides what a response may show.
 type caller interface {
-	May(acl.Operation, acl.ResourceType, string) bool
+	HasPermission(acl.Operation, acl.ResourceType, string) bool
 	MayDescribe(acl.ResourceType, string) bool
-	Denied(acl.Operation, acl.ResourceType, string) bool
+	IsExplicitlyDenied(acl.Operation, acl.ResourceType, string) bool
 }
 
 // visibleTopics returns the named topics that exist and that the caller may describe, by id.
@@ -47,8 +47,8 @@ func hideLogs(a *kctlmsg.DescribeLogsResponse, who caller) {
 			a.Losses[i] = kctlmsg.LostRecords{Topic: kctlmsg.HiddenName}
 		}
 	}
-	a.Raised = slices.DeleteFunc(a.Raised, func(r kctlmsg.RaisedLimit) bool {
-		return !who.May(acl.DescribeConfigs, acl.Topic, r.Topic) || !who.MayDescribe(acl.Topic, r.Topic)
+	a.Raised = slices.DeleteFunc(a.Raised, func(r kctlmsg.LimitRaisedByRestore) bool {
+		return !who.HasPermission(acl.DescribeConfigs, acl.Topic, r.Topic) || !who.MayDescribe(acl.Topic, r.Topic)
 	})
 	a.UnknownPolicy = slices.Clone(a.UnknownPolicy)
 	for i, p := range a.UnknownPolicy {
@@ -59,11 +59,11 @@ func hideLogs(a *kctlmsg.DescribeLogsResponse, who caller) {
 	// DescribeProducers needs Read. Monitoring should find a hanging transaction without the
 	// permission to read records, so here only an explicit Deny of Read hides one.
 	for i, t := range a.Hanging {
-		if !who.MayDescribe(acl.Topic, t.Topic) || who.Denied(acl.Read, acl.Topic, t.Topic) {
+		if !who.MayDescribe(acl.Topic, t.Topic) || who.IsExplicitlyDenied(acl.Read, acl.Topic, t.Topic) {
 			a.Hanging[i] = kctlmsg.OpenTxn{Topic: kctlmsg.HiddenName}
 		}
 	}
-	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
+	if !who.HasPermission(acl.DescribeConfigs, acl.Cluster, acl.ClusterResourceName) {
 		a.Security = nil
 		hideValues(a.Expiry)
 		if a.Ephemeral != "" {
@@ -71,12 +71,12 @@ func hideLogs(a *kctlmsg.DescribeLogsResponse, who caller) {
 		}
 	}
 	for i, s := range a.Settings {
-		kind, name := acl.Cluster, acl.ClusterName
+		kind, name := acl.Cluster, acl.ClusterResourceName
 		if topic, ok := strings.CutPrefix(s.Resource, "topic "); ok {
 			kind, name = acl.Topic, topic
 		}
-		if !who.May(acl.DescribeConfigs, kind, name) || !who.MayDescribe(kind, name) {
-			a.Settings[i] = kctlmsg.LegacySetting{
+		if !who.HasPermission(acl.DescribeConfigs, kind, name) || !who.MayDescribe(kind, name) {
+			a.Settings[i] = kctlmsg.IncompatibleStoredSetting{
 				Resource: "a setting", Name: kctlmsg.HiddenName, Reason: "in settings that you are not authorized to describe",
 				Fix: "ask a user who has the DescribeConfigs permission",
 			}
@@ -86,7 +86,7 @@ func hideLogs(a *kctlmsg.DescribeLogsResponse, who caller) {
 
 func hideValues(a *kctlmsg.ExpiryStatus) {
 	for i := 0; a != nil && i < len(a.Mismatches); i++ {
-		a.Mismatches[i] = kctlmsg.DefaultMismatch{Names: a.Mismatches[i].Names, ForMs: a.Mismatches[i].ForMs}
+		a.Mismatches[i] = kctlmsg.DefaultSettingMismatch{Names: a.Mismatches[i].Names, ForMs: a.Mismatches[i].ForMs}
 	}
 }
 

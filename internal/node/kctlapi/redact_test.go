@@ -12,16 +12,16 @@ import (
 // denyListCaller is allowed everything except the listed operation on each listed resource.
 type denyListCaller map[string]acl.Operation
 
-func (d denyListCaller) Denied(op acl.Operation, _ acl.ResourceType, name string) bool {
+func (d denyListCaller) IsExplicitlyDenied(op acl.Operation, _ acl.ResourceType, name string) bool {
 	return d[name] == op || d[name] == acl.All
 }
 
-func (d denyListCaller) May(op acl.Operation, t acl.ResourceType, name string) bool {
-	return !d.Denied(op, t, name)
+func (d denyListCaller) HasPermission(op acl.Operation, t acl.ResourceType, name string) bool {
+	return !d.IsExplicitlyDenied(op, t, name)
 }
 
 func (d denyListCaller) MayDescribe(t acl.ResourceType, name string) bool {
-	return d.May(acl.Describe, t, name)
+	return d.HasPermission(acl.Describe, t, name)
 }
 
 func TestResponsesAreRedactedByACLs(t *testing.T) {
@@ -33,18 +33,18 @@ func TestResponsesAreRedactedByACLs(t *testing.T) {
 	l := &responses.Logs
 	for _, topic := range []string{"public", "salaries"} {
 		l.Logs = append(l.Logs, kctlmsg.LogProblem{Topic: topic, Kind: kctlmsg.LogCorrupt, Reason: "/data/" + topic + "-0"})
-		l.UnknownPolicy = append(l.UnknownPolicy, kctlmsg.UnknownPolicy{Topic: topic})
+		l.UnknownPolicy = append(l.UnknownPolicy, kctlmsg.UnknownCleanupPolicy{Topic: topic})
 		l.Hanging = append(l.Hanging, kctlmsg.OpenTxn{Topic: topic})
-		l.Settings = append(l.Settings, kctlmsg.LegacySetting{Resource: "topic " + topic})
+		l.Settings = append(l.Settings, kctlmsg.IncompatibleStoredSetting{Resource: "topic " + topic})
 		responses.Group.Partitions = append(responses.Group.Partitions, kctlmsg.GroupLag{Topic: topic})
 	}
 	l.Hanging = append(l.Hanging, kctlmsg.OpenTxn{Topic: "unread-salaries"})
-	l.Settings = append(l.Settings, kctlmsg.LegacySetting{Resource: "broker 1", Reason: "salaries"})
-	l.Security = &kctlmsg.SecurityFacts{}
+	l.Settings = append(l.Settings, kctlmsg.IncompatibleStoredSetting{Resource: "broker 1", Reason: "salaries"})
+	l.Security = &kctlmsg.SecuritySummary{}
 	responses.Cluster.Brokers = []kctlmsg.Broker{{LeaderlessTopics: []string{"public", "salaries"}}}
-	responses.Group.Rebalances = []kctlmsg.Rebalance{{Reason: "subscribed to salaries"}}
+	responses.Group.Rebalances = []kctlmsg.GroupRebalance{{Reason: "subscribed to salaries"}}
 
-	who := denyListCaller{"salaries": acl.All, "unread-salaries": acl.Read, acl.ClusterName: acl.DescribeConfigs}
+	who := denyListCaller{"salaries": acl.All, "unread-salaries": acl.Read, acl.ClusterResourceName: acl.DescribeConfigs}
 	hideLogs(l, who)
 	hideWaitingTopics(&responses.Cluster, who)
 	hideTopicsOf(&responses.Group, nil, who)

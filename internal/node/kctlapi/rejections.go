@@ -17,7 +17,7 @@ import (
 func describeRejections(streaks []errorstats.Streak, who caller) (out []kctlmsg.ErrorStreak) {
 	for _, s := range streaks {
 		bare := kctlmsg.ErrorStreak{
-			Request: s.Request, Error: s.Error, ByCluster: s.Class.IsClusterFault(), BeforeLogin: s.Request == errorstats.Connect,
+			Request: s.Request, Error: s.Error, ByCluster: s.Class.IsClusterFault(), BeforeLogin: s.Request == errorstats.ConnectRequestName,
 			Various: s.Various, Current: s.Current, Count: s.Count, ForMs: s.For.Milliseconds(), AgoMs: s.Ago.Milliseconds(),
 			Handshake: s.Handshake, Fencing: s.IsFencing(),
 		}
@@ -40,7 +40,7 @@ func describeRejections(streaks []errorstats.Streak, who caller) (out []kctlmsg.
 }
 
 // describeDenials lists the denials whose names the caller may see.
-func describeDenials(denials []errorstats.Denial, who caller) (out []kctlmsg.ErrorStreak) {
+func describeDenials(denials []errorstats.ACLDenial, who caller) (out []kctlmsg.ErrorStreak) {
 	for _, d := range denials {
 		r := kctlmsg.ErrorStreak{
 			Request: d.Request, Count: d.Count, AgoMs: d.Ago.Milliseconds(), Clients: []kctlmsg.Client{describeClient(d.Caller)},
@@ -73,8 +73,8 @@ func addPermission(r *kctlmsg.ErrorStreak, p errorstats.Permission) {
 }
 
 func maySeeRejection(who caller, r kctlmsg.ErrorStreak) bool {
-	if r.NeedsSettings() {
-		return who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+	if r.RequiresDescribeConfigs() {
+		return who.HasPermission(acl.DescribeConfigs, acl.Cluster, acl.ClusterResourceName)
 	}
 	sees := func(t acl.ResourceType, name string) bool { return name == "" || who.MayDescribe(t, name) }
 	return sees(acl.Topic, r.Topic) && sees(acl.Group, r.Group) && sees(acl.TransactionalID, r.TxnID)
@@ -92,7 +92,7 @@ func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q kctlms
 	who := h.o.Authorizer.Caller(c)
 	names := visibleTopics(h.o.Set.Image(), q.Topics, who)
 	writers, partial := h.o.ErrorStats.Producers(func(id uuid.UUID) bool { return names[id] != "" })
-	out, now := kctlmsg.ProducerStatsResponse{Partial: partial, OwnOnly: !who.MayDescribe(acl.Cluster, acl.ClusterName)}, h.o.Wall()
+	out, now := kctlmsg.ProducerStatsResponse{Partial: partial, OwnOnly: !who.MayDescribe(acl.Cluster, acl.ClusterResourceName)}, h.o.Wall()
 	ago := func(t time.Time) int64 {
 		if t.IsZero() {
 			return -1
@@ -100,7 +100,7 @@ func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q kctlms
 		return max(0, now.Sub(t).Milliseconds())
 	}
 	for _, w := range writers {
-		if out.OwnOnly && cmp.Or(w.Principal, protocol.Anonymous) != c.Identity().Principal {
+		if out.OwnOnly && cmp.Or(w.Principal, protocol.AnonymousPrincipal) != c.Identity().Principal {
 			continue
 		}
 		var acks *int16

@@ -22,16 +22,16 @@ const revokeTimeout = 10 * time.Second
 // revoke revokes a principal's credentials and ends its sessions. It runs on the connection's
 // goroutine, so that busy workers cannot delay it. It continues if the client disconnects, so that
 // no revocation is left half done.
-func (h *Handlers) revoke(c *protocol.Call, q kctlmsg.RevokeRequest) {
+func (h *Handlers) revoke(c *protocol.Call, q kctlmsg.RevokePrincipalRequest) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout)
 	defer cancel()
 	if q.Principal == c.Identity().Principal && !q.Undo && checkRevoke(q) == nil {
 		c.CloseAfterResponse()
 	}
 	store := h.o.Cluster.Security()
-	resp := kctlmsg.RevokeResponse{Failure: broker.KctlFailure(storeRevocation(ctx, store, q, h.o.Wall()))}
+	resp := kctlmsg.RevokePrincipalResponse{Failure: broker.ToKctlFailure(storeRevocation(ctx, store, q, h.o.Wall()))}
 	if resp.Err() == nil {
-		c.CloseRevoked()
+		c.CloseRevokedConns()
 		states := store.ConfirmRevocations(ctx)
 		for _, id := range slices.Sorted(maps.Keys(states)) {
 			switch states[id] {
@@ -42,14 +42,14 @@ func (h *Handlers) revoke(c *protocol.Call, q kctlmsg.RevokeRequest) {
 			}
 		}
 	}
-	kctlmsg.Revoke.Reply(c, resp)
+	kctlmsg.RevokePrincipal.Reply(c, resp)
 }
 
-func checkRevoke(q kctlmsg.RevokeRequest) error {
+func checkRevoke(q kctlmsg.RevokePrincipalRequest) error {
 	switch name, isUser := strings.CutPrefix(q.Principal, "User:"); {
 	case !isUser || name == "" || len(name) > math.MaxInt16:
 		return &controller.RequestError{Reason: "The principal must have the form User:NAME, with a name of 1 to 32767 bytes."}
-	case q.Principal == protocol.Anonymous && !q.Delete:
+	case q.Principal == protocol.AnonymousPrincipal && !q.Delete:
 		return &controller.RequestError{Reason: "User:ANONYMOUS has no credentials to revoke; use a Deny ACL instead."}
 	case q.Delete && q.Undo:
 		return &controller.RequestError{Reason: "Deleting a user cannot be undone; create the user again."}
@@ -57,14 +57,14 @@ func checkRevoke(q kctlmsg.RevokeRequest) error {
 	return nil
 }
 
-func storeRevocation(ctx context.Context, store cluster.Security, q kctlmsg.RevokeRequest, now time.Time) error {
+func storeRevocation(ctx context.Context, store cluster.SecurityAdmin, q kctlmsg.RevokePrincipalRequest, now time.Time) error {
 	switch err := checkRevoke(q); {
 	case err != nil:
 		return err
 	case q.Undo:
 		return store.RemoveRevocation(ctx, q.Principal)
 	case !q.Delete:
-		return store.Revoke(ctx, q.Principal, now)
+		return store.RevokeSessions(ctx, q.Principal, now)
 	}
 	// Deleting a user who no longer exists succeeds, so that a retry completes an interrupted
 	// deletion.

@@ -20,7 +20,7 @@ const (
 	maxLargestTopics = 20
 )
 
-func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q kctlmsg.SegmentsRequest) kctlmsg.Segments {
+func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q kctlmsg.DescribeSegmentsRequest) kctlmsg.DescribeSegmentsResponse {
 	who := h.o.Authorizer.Caller(c)
 	var logs []*commitlog.Log
 	if len(q.Dirs) > 0 {
@@ -32,7 +32,7 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q kct
 			}
 		}
 	}
-	a, count := kctlmsg.Segments{Logs: []kctlmsg.LogSegments{}}, 0
+	a, count := kctlmsg.DescribeSegmentsResponse{Logs: []kctlmsg.LogSegments{}}, 0
 	for _, l := range logs {
 		ends, sizes, idle, err := l.StartState().SegmentStats()
 		count += len(ends)
@@ -70,7 +70,7 @@ func (h *Handlers) largestLogs(dirs []string, who caller) (largest []*commitlog.
 		t, ok := h.o.Quorum.Image().Topic(name)
 		c := logs[name][0].Config()
 		return !ok || !c.Delete || c.Compact || c.SuspendCleanup || c.Archive.Tiered || metadata.IngestOf(t).SourceOwnsLog() ||
-			!who.MayDescribe(acl.Topic, name) || !who.May(acl.DescribeConfigs, acl.Topic, name)
+			!who.MayDescribe(acl.Topic, name) || !who.HasPermission(acl.DescribeConfigs, acl.Topic, name)
 	})
 	slices.SortStableFunc(topics, func(a, b string) int { return cmp.Compare(sizes[b], sizes[a]) })
 	for _, name := range topics[:min(len(topics), maxLargestTopics)] {

@@ -12,15 +12,15 @@ import (
 )
 
 // sortedStrays returns the stray logs, ordered by topic, reason and partition.
-func (h *Handlers) sortedStrays() []replica.Stray {
-	return slices.SortedFunc(slices.Values(h.o.Set.Strays()), func(a, b replica.Stray) int {
+func (h *Handlers) sortedStrays() []replica.StrayLog {
+	return slices.SortedFunc(slices.Values(h.o.Set.StrayLogs()), func(a, b replica.StrayLog) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Partition, b.Partition))
 	})
 }
 
 // isProtected reports whether a stray log never expires. Pruning deletes such a log only with
 // --kept.
-func isProtected(s replica.Stray) bool { return s.HasKeepFile || s.RebuildIndex > 0 }
+func isProtected(s replica.StrayLog) bool { return s.HasKeepFile || s.RebuildIndex > 0 }
 
 func (h *Handlers) sumStrays() (sums []kctlmsg.StrayLogSummary) {
 	for _, s := range h.sortedStrays() {
@@ -40,7 +40,7 @@ func (h *Handlers) sumStrays() (sums []kctlmsg.StrayLogSummary) {
 
 // pruneStrayLogs deletes stray logs. It deletes only paths that it lists itself, so a request
 // cannot name any other path. A path that is no longer a stray log is not an error.
-func (h *Handlers) pruneStrayLogs(_ context.Context, q kctlmsg.PruneRequest) (a kctlmsg.PruneResponse) {
+func (h *Handlers) pruneStrayLogs(_ context.Context, q kctlmsg.PruneStrayLogsRequest) (a kctlmsg.PruneStrayLogsResponse) {
 	for _, s := range h.sortedStrays() {
 		var err error
 		switch {
@@ -50,10 +50,10 @@ func (h *Handlers) pruneStrayLogs(_ context.Context, q kctlmsg.PruneRequest) (a 
 		case isProtected(s) && !q.Kept:
 			err = fmt.Errorf("deleting %s requires --kept, because %s", s.Path, s.Reason)
 		default:
-			err = h.o.Dirs.DeleteStray(s.StrayLog, "kctl broker prune")
+			err = h.o.Dirs.DeleteStrayLog(s.StrayLog, "kctl broker prune")
 		}
 		if err != nil {
-			a.Failure = broker.KctlFailure(err)
+			a.Failure = broker.ToKctlFailure(err)
 			return a
 		}
 		a.Strays = append(a.Strays, kctlmsg.StrayLog{

@@ -23,7 +23,7 @@ const lastWriteBudget = 2 * time.Second
 // topicReports holds the entries of a DescribeTopics response by topic name.
 type topicReports map[string]*kctlmsg.Topic
 
-func (h *Handlers) describeTopics(ctx context.Context, c *protocol.Call, q kctlmsg.TopicsRequest) (a kctlmsg.Topics) {
+func (h *Handlers) describeTopics(ctx context.Context, c *protocol.Call, q kctlmsg.DescribeTopicsRequest) (a kctlmsg.DescribeTopicsResponse) {
 	ctx, cancel := context.WithTimeout(ctx, lastWriteBudget)
 	defer cancel()
 	who, im := h.o.Authorizer.Caller(c), h.o.Set.Image()
@@ -89,7 +89,7 @@ func (h *Handlers) addGroups(reports topicReports, offsets *metadata.Topic, who 
 		if offsets.Partitions[i].Leader != h.o.ID {
 			continue
 		}
-		err := h.o.Groups.EachGroupIn(int32(i), func(g *group.Group) {
+		err := h.o.Groups.EachGroupInPartition(int32(i), func(g *group.Group) {
 			if who.MayDescribe(acl.Group, g.ID()) {
 				reports.addGroup(g, named)
 			}

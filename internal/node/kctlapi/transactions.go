@@ -23,7 +23,7 @@ func (h *Handlers) hangingTransactions(ctx context.Context) (found []kctlmsg.Ope
 		return nil, false
 	}
 	found = filterHanging(h.o.Quorum.Image(), found)
-	return health.StillHanging(h.openTransactions(), found), true // without those that ended meanwhile
+	return health.StillHangingTxns(h.openTransactions(), found), true // without those that ended meanwhile
 }
 
 func (h *Handlers) openTransactions() (open []kctlmsg.OpenTxn) {
@@ -36,7 +36,7 @@ func (h *Handlers) openTransactions() (open []kctlmsg.OpenTxn) {
 			if err != nil {
 				continue // it is offline, which is reported as such
 			}
-			if ends, err := p.Ends(-1); err != nil || ends.Stable >= ends.HighWatermark {
+			if ends, err := p.OffsetBounds(-1); err != nil || ends.Stable >= ends.HighWatermark {
 				continue // nothing is held back; Producers would load the log and wait for its writer
 			}
 			producers, _ := p.Producers() // none if the leadership has just moved
@@ -55,5 +55,5 @@ func (h *Handlers) openTransactions() (open []kctlmsg.OpenTxn) {
 // filterHanging returns those of the open transactions that are hanging according to the metadata
 // image.
 func filterHanging(im *metadata.Image, open []kctlmsg.OpenTxn) []kctlmsg.OpenTxn {
-	return slices.DeleteFunc(health.WithCoordinatorState(im, open), func(t kctlmsg.OpenTxn) bool { return !health.IsHanging(t) })
+	return slices.DeleteFunc(health.WithCoordinatorState(im, open), func(t kctlmsg.OpenTxn) bool { return !health.IsHangingTxn(t) })
 }

@@ -49,10 +49,10 @@ type Options struct {
 	FS                 vfs.FS
 	Net                vnet.Net // nil: the real network
 	Dir                string   // the data directory
-	View               func() alertstate.View
-	Peers              func() []metadata.BrokerID // the other brokers that support wire.ExchangeAlerts
+	View               func() alertstate.ClusterView
+	Peers              func() []metadata.BrokerID // the other brokers that support wire.ExchangeAlertsRPC
 	Link               wire.Caller
-	Record             func(alertstate.Change) // must not block
+	Record             func(alertstate.FindingTransition) // must not block
 	Wall               func() time.Time
 	Failures           *taskhealth.Tracker
 	Logger             *slog.Logger
@@ -96,13 +96,13 @@ func locked[T any](s *Service, use func(*alertstate.Tracker) T) T {
 // last call of PeerAPI.
 func (s *Service) RunStateWriter(ctx context.Context) error { return s.file.run(ctx) }
 
-// Observe takes the result of a health check. It does not block.
-func (s *Service) Observe(r health.Result) {
+// ObserveHealthResult takes the result of a health check. It does not block.
+func (s *Service) ObserveHealthResult(r health.Result) {
 	if !s.isController() {
 		return
 	}
 	s.mu.Lock()
-	s.tracker.RecordResult(r)
+	s.tracker.RecordHealthResult(r)
 	s.mu.Unlock()
 	timeutil.Wake(s.wake)
 	if r.Err == nil && r.Controller == s.o.Broker {
@@ -122,8 +122,8 @@ func (s *Service) Run(ctx context.Context) error {
 		requests.Go(func() { s.sendHeartbeats(ctx) })
 	}
 	work := taskhealth.Task{
-		Kind: taskhealth.Notifications, Name: config.NotifyURL, Grace: taskhealth.FailoverGrace,
-		Owner: taskhealth.While(func() bool { return locked(s, (*alertstate.Tracker).HasPending) }),
+		Kind: taskhealth.KindNotifications, Name: config.NotifyURLKey, Grace: taskhealth.FailoverGrace,
+		Owner: taskhealth.OwnerWhile(func() bool { return locked(s, (*alertstate.Tracker).HasPendingMessage) }),
 	}
 	sending, abandon := context.WithCancel(context.WithoutCancel(ctx))
 	defer abandon()
@@ -137,7 +137,7 @@ func (s *Service) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			break
 		}
-		if d := locked(s, func(l *alertstate.Tracker) *alertstate.Delivery { return l.FinishExchange(s.o.Wall(), responses) }); d != nil {
+		if d := locked(s, func(l *alertstate.Tracker) *alertstate.Delivery { return l.FinishPeerExchange(s.o.Wall(), responses) }); d != nil {
 			requests.Go(func() { s.deliver(sending, work, *d) })
 		}
 	}
@@ -173,7 +173,7 @@ func (s *Service) deliver(ctx context.Context, work taskhealth.Task, d alertstat
 // since the last heartbeat.
 func (s *Service) sendHeartbeats(ctx context.Context) {
 	work := taskhealth.Task{
-		Kind: taskhealth.Notifications, Name: config.HeartbeatURL, Owner: taskhealth.While(s.isController),
+		Kind: taskhealth.KindNotifications, Name: config.HeartbeatURLKey, Owner: taskhealth.OwnerWhile(s.isController),
 		Grace: taskhealth.FailoverGrace, Expiry: 3 * heartbeatInterval,
 	}
 	for {
@@ -194,19 +194,19 @@ func (s *Service) sendHeartbeats(ctx context.Context) {
 	}
 }
 
-// API returns the route of `kctl notify test`. It waits on the caller's own connection, so that a
+// TestNotificationAPI returns the route of `kctl notify test`. It waits on the caller's own connection, so that a
 // slow webhook holds none of the workers that other requests need.
-func (s *Service) API() protocol.API {
-	return kctlmsg.NotifyTest.Route(func(c *protocol.Call, _ kctlmsg.Empty) {
-		ctx, cancel := context.WithTimeout(c.Ctx(), kctlmsg.NotifyTestTimeout)
+func (s *Service) TestNotificationAPI() protocol.API {
+	return kctlmsg.SendTestNotification.API(func(c *protocol.Call, _ kctlmsg.EmptyRequest) {
+		ctx, cancel := context.WithTimeout(c.Ctx(), kctlmsg.SendTestNotificationTimeout)
 		defer cancel()
-		kctlmsg.NotifyTest.Reply(c, s.test(ctx))
+		kctlmsg.SendTestNotification.Reply(c, s.test(ctx))
 	})
 }
 
-func (s *Service) test(ctx context.Context) (resp kctlmsg.NotifyTestResponse) {
+func (s *Service) test(ctx context.Context) (resp kctlmsg.SendTestNotificationResponse) {
 	if s.o.Config.URL == "" {
-		resp.Reason = config.NotifyURL + " is not set"
+		resp.Reason = config.NotifyURLKey + " is not set"
 		return resp
 	}
 	m := locked(s, func(l *alertstate.Tracker) alertstate.Message { return l.TestMessage(s.o.Wall()) })
@@ -214,9 +214,9 @@ func (s *Service) test(ctx context.Context) (resp kctlmsg.NotifyTestResponse) {
 	if err := s.send(ctx, s.o.Config.URL, m, true); err != nil {
 		resp.Reason = err.Error()
 	} else if address := s.o.Config.HeartbeatURL; address != "" {
-		m.Event = alertstate.Heartbeat
+		m.Event = alertstate.EventHeartbeat
 		if err := s.send(ctx, address, m, true); err != nil {
-			resp.Reason = config.HeartbeatURL + ": " + err.Error()
+			resp.Reason = config.HeartbeatURLKey + ": " + err.Error()
 		}
 	}
 	return resp

@@ -23,9 +23,9 @@ import (
 func newStandalone(fs vfs.FS, c config.Notify) *Service {
 	s := New(Options{
 		ClusterID: "id", Config: c, FS: fs, Dir: "/", Wall: time.Now, Logger: slog.New(slog.DiscardHandler),
-		Peers: func() []metadata.BrokerID { return nil }, Record: func(alertstate.Change) {},
-		View: func() alertstate.View {
-			return alertstate.View{Ready: true, IsController: true, HasController: true, Voters: []int32{0}}
+		Peers: func() []metadata.BrokerID { return nil }, Record: func(alertstate.FindingTransition) {},
+		View: func() alertstate.ClusterView {
+			return alertstate.ClusterView{Ready: true, IsController: true, HasController: true, Voters: []int32{0}}
 		},
 	})
 	s.client.Transport.(*http.Transport).Proxy = nil
@@ -76,7 +76,7 @@ func TestWebhookThatRejectsExtraFieldsGetsTextOnly(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 	testkit.Run(t, s.RunStateWriter, s.Run)
-	s.Observe(diskWarning)
+	s.ObserveHealthResult(diskWarning)
 	testkit.Eventually(t, "the finding", func() bool { return len(texts) > 0 })
 }
 
@@ -91,7 +91,7 @@ func TestShutdownAbandonsHangingWebhookAndKeepsMessage(t *testing.T) {
 		s := newStandalone(disk, c)
 		s.client.Timeout = 0
 		stopStore, stop := testkit.Run(t, s.RunStateWriter), testkit.Run(t, s.Run)
-		s.Observe(diskWarning)
+		s.ObserveHealthResult(diskWarning)
 		testkit.Eventually(t, "a request", func() bool { return len(ids) > run })
 		stop()
 		stopStore()
@@ -103,12 +103,12 @@ func TestShutdownAbandonsHangingWebhookAndKeepsMessage(t *testing.T) {
 
 func TestHeartbeatRequiresSuccessfulCheckOnController(t *testing.T) {
 	s := newStandalone(vfs.NewMem(1), config.Notify{})
-	s.Observe(health.Result{Err: errors.New("timed out")})
-	s.Observe(health.Result{Began: diskWarning.Began, Controller: -1})
+	s.ObserveHealthResult(health.Result{Err: errors.New("timed out")})
+	s.ObserveHealthResult(health.Result{Began: diskWarning.Began, Controller: -1})
 	if len(s.checked) > 0 {
 		t.Error("a heartbeat is ordered")
 	}
-	s.Observe(diskWarning)
+	s.ObserveHealthResult(diskWarning)
 	if len(s.checked) == 0 {
 		t.Error("no heartbeat is ordered")
 	}

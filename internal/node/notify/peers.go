@@ -28,19 +28,19 @@ func (s *Service) storedStatus() *wire.PbLedger {
 }
 
 // exchange sends the status to all other brokers, and returns the responses that arrived.
-func (s *Service) exchange(ctx context.Context) (responses []alertstate.Status) {
+func (s *Service) exchange(ctx context.Context) (responses []alertstate.PeerStatus) {
 	own, peers := s.storedStatus(), s.o.Peers()
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	replies := make([]*wire.PbLedger, len(peers))
-	tasks.Each(len(peers), len(peers), func(i int) {
+	tasks.RunParallel(len(peers), len(peers), func(i int) {
 		for try := 0; try < 2 && replies[i] == nil; try++ { // an idle connection may be from before a restart
-			replies[i], _ = wire.ExchangeAlerts.Call(ctx, s.o.Link, peers[i], own)
+			replies[i], _ = wire.ExchangeAlertsRPC.Call(ctx, s.o.Link, peers[i], own)
 		}
 	})
 	for i, a := range replies {
 		if a != nil {
-			responses = append(responses, alertstate.Status{
+			responses = append(responses, alertstate.PeerStatus{
 				Broker: int32(peers[i]), Ready: a.GetReady(), HasController: a.GetHasController(),
 				HasWebhook: a.GetHasAddress(), Sending: a.GetSending(), State: a.GetState(),
 			})
@@ -52,12 +52,12 @@ func (s *Service) exchange(ctx context.Context) (responses []alertstate.Status) 
 // PeerAPI returns the route for the cluster port. It waits for the disk, so Options.Link must give
 // each call a connection of its own.
 func (s *Service) PeerAPI() protocol.API {
-	return wire.ExchangeAlerts.Route(func(c *protocol.Call, q *wire.PbLedger) {
+	return wire.ExchangeAlertsRPC.Handler(func(c *protocol.Call, q *wire.PbLedger) {
 		if err := locked(s, func(l *alertstate.Tracker) error { return l.Merge(q.GetState()) }); err != nil {
-			c.Fail(err)
+			c.CloseWithError(err)
 			return
 		}
-		wire.ExchangeAlerts.Reply(c, s.storedStatus())
+		wire.ExchangeAlertsRPC.Reply(c, s.storedStatus())
 		timeutil.Wake(s.wake)
 	})
 }

@@ -59,7 +59,7 @@ func (f *stateFile) store(content []byte) <-chan struct{} {
 }
 
 func (f *stateFile) run(ctx context.Context) error {
-	work := taskhealth.Task{Kind: taskhealth.History, Name: fileName, Grace: taskhealth.FailoverGrace}
+	work := taskhealth.Task{Kind: taskhealth.KindEventHistory, Name: fileName, Grace: taskhealth.FailoverGrace}
 	var written []byte
 	for {
 		isLast := ctx.Err() != nil

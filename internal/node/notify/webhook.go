@@ -33,21 +33,21 @@ func (e statusError) Error() string {
 
 func outcomeOf(err error) alertstate.Outcome {
 	if err == nil {
-		return alertstate.Delivered
+		return alertstate.OutcomeDelivered
 	}
 	switch status, _ := errors.AsType[statusError](err); status {
 	case 0, http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusBadGateway,
 		http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return alertstate.Failed
+		return alertstate.OutcomeFailed
 	}
-	return alertstate.Rejected
+	return alertstate.OutcomeRejected
 }
 
 func newClient(n vnet.Net) *http.Client {
 	return &http.Client{
 		Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
-			DialContext: vnet.OrOS(n).DialContext,
+			DialContext: vnet.OrRealNetwork(n).DialContext,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Timeout:       postTimeout,

@@ -22,7 +22,7 @@ func (c Client) HandOver(ctx context.Context, leader metadata.BrokerID, handover
 			PartitionEpoch: int32(h.PartitionEpoch), Successor: int32(h.Successor),
 		})
 	}
-	a, err := wire.Handover.Call(ctx, c.Link, leader, q)
+	a, err := wire.LeaderHandoverRPC.Call(ctx, c.Link, leader, q)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (s *Server) serveHandover(c *protocol.Call, q *wire.PbHandover) {
 	var handovers []controller.Handover
 	for _, p := range q.GetPartitions() {
 		if len(p.GetTopicId()) != len(uuid.UUID{}) {
-			c.Fail(errors.New("a handover request has an invalid topic ID"))
+			c.CloseWithError(errors.New("a handover request has an invalid topic ID"))
 			return
 		}
 		handovers = append(handovers, controller.Handover{
@@ -66,5 +66,5 @@ func (s *Server) serveHandover(c *protocol.Call, q *wire.PbHandover) {
 	if len(a.Behind) > 0 {
 		a.Error = fmt.Sprintf("the new leaders of %d partitions have not caught up", len(a.Behind))
 	}
-	wire.Handover.Reply(c, a)
+	wire.LeaderHandoverRPC.Reply(c, a)
 }

@@ -14,7 +14,7 @@ func (c Client) MeasureLag(ctx context.Context, leader metadata.BrokerID, places
 	if c.Link == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, kctlmsg.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, kctlmsg.WorkerTimeout)
 	defer cancel()
 	q := kctlmsg.MeasureLagRequest{}
 	for _, p := range places {
@@ -35,7 +35,7 @@ func (c Client) MeasureLag(ctx context.Context, leader metadata.BrokerID, places
 func (s *Server) serveLag(c *protocol.Call, q kctlmsg.MeasureLagRequest) {
 	a := kctlmsg.MeasureLagResponse{Results: []kctlmsg.LagResult{}}
 	for _, p := range q.Queries {
-		a.Results = append(a.Results, kctlmsg.LagResult(s.groups.MeasureLag(coordinator.LagQuery(p))))
+		a.Results = append(a.Results, kctlmsg.LagResult(s.groups.MeasureLocalLag(coordinator.LagQuery(p))))
 	}
 	kctlmsg.MeasureLag.Reply(c, a)
 }

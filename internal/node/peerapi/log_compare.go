@@ -18,7 +18,7 @@ import (
 // compacted log, to compare it with the local log.
 func (c Client) CompactedChecksum(ctx context.Context, leader metadata.BrokerID, q replica.KeyChecksumRequest,
 ) (replica.KeyChecksumResponse, error) {
-	a, err := wire.LogChecksum.Call(ctx, c.Link, leader, &wire.PbTable{
+	a, err := wire.LogChecksumRPC.Call(ctx, c.Link, leader, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition, LeaderEpoch: int32(q.Epoch),
 		From: q.From, To: q.To, Part: q.Part, Parts: q.Parts,
 	})
@@ -31,7 +31,7 @@ func (c Client) CompactedChecksum(ctx context.Context, leader metadata.BrokerID,
 
 // CheckStrayCoverage asks a leader whether the replicas have the records of a stray log.
 func (c Client) CheckStrayCoverage(ctx context.Context, leader metadata.BrokerID, q replica.StrayCoverageRequest) (replica.StrayCoverage, error) {
-	a, err := wire.LogChecksum.Call(ctx, c.Link, leader, &wire.PbTable{
+	a, err := wire.LogChecksumRPC.Call(ctx, c.Link, leader, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition,
 		Stray: &wire.PbStrayEnd{LeaderEpoch: q.Last.Epoch, End: q.Last.End},
 	})
@@ -42,18 +42,18 @@ func (c Client) CheckStrayCoverage(ctx context.Context, leader metadata.BrokerID
 }
 
 // LogCompareAPI returns the route for the cluster port that serves CompactedChecksum,
-// CheckStrayCoverage and the calls of Replicas.
-func LogCompareAPI(set *replica.Set, tables *replica.CompactedComparer) protocol.API {
-	return wire.LogChecksum.Route(func(c *protocol.Call, q *wire.PbTable) {
+// CheckStrayCoverage and the calls of ReplicaClient.
+func LogCompareAPI(set *replica.Set, tables *replica.CompactedLogComparer) protocol.API {
+	return wire.LogChecksumRPC.Handler(func(c *protocol.Call, q *wire.PbTable) {
 		switch {
 		case len(q.GetTopic()) != len(uuid.UUID{}):
-			c.Fail(errors.New("malformed topic id"))
+			c.CloseWithError(errors.New("malformed topic id"))
 		case q.GetStray() != nil:
 			serveStrayCheck(set, c, q)
 		case q.GetSample():
-			wire.LogChecksum.Reply(c, serveSample(set, q))
+			wire.LogChecksumRPC.Reply(c, serveSample(set, q))
 		case q.GetWitness() != "":
-			wire.LogChecksum.Reply(c, serveFormerLogEnd(set, q))
+			wire.LogChecksumRPC.Reply(c, serveFormerLogEnd(set, q))
 		default:
 			serveCompactedChecksum(tables, c, q)
 		}
@@ -65,10 +65,10 @@ func serveStrayCheck(set *replica.Set, c *protocol.Call, q *wire.PbTable) {
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(),
 		Last: commitlog.EpochEnd{Epoch: q.GetStray().GetLeaderEpoch(), End: q.GetStray().GetEnd()},
 	})
-	wire.LogChecksum.Reply(c, &wire.PbTableSum{Holding: string(holding)})
+	wire.LogChecksumRPC.Reply(c, &wire.PbTableSum{Holding: string(holding)})
 }
 
-func serveCompactedChecksum(tables *replica.CompactedComparer, c *protocol.Call, q *wire.PbTable) {
+func serveCompactedChecksum(tables *replica.CompactedLogComparer, c *protocol.Call, q *wire.PbTable) {
 	a := tables.HandleRequest(replica.KeyChecksumRequest{
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(), Epoch: metadata.LeaderEpoch(q.GetLeaderEpoch()),
 		From: q.GetFrom(), To: q.GetTo(), Part: q.GetPart(), Parts: q.GetParts(),
@@ -76,7 +76,7 @@ func serveCompactedChecksum(tables *replica.CompactedComparer, c *protocol.Call,
 	if a.Sum.TooLarge { // sent as a negative number of keys
 		a.Sum.Keys = -1
 	}
-	wire.LogChecksum.Reply(c, &wire.PbTableSum{
+	wire.LogChecksumRPC.Reply(c, &wire.PbTableSum{
 		Outcome: int32(a.Outcome), From: a.From, Stable: a.Stable, HighWatermark: a.HighWatermark, Undecided: a.FirstUnstable,
 		Hash: a.Sum.Hash, Keys: a.Sum.Keys,
 	})
@@ -85,7 +85,7 @@ func serveCompactedChecksum(tables *replica.CompactedComparer, c *protocol.Call,
 // Checksum asks a partition's leader for the checksum of a range of offsets, to compare it with the
 // local log.
 func (c Client) Checksum(ctx context.Context, leader metadata.BrokerID, q replica.ChecksumRequest) (commitlog.RangeChecksum, error) {
-	a, err := kctlmsg.Checksum.Call(ctx, peer{c.Link, leader}, kctlmsg.ChecksumRequest{
+	a, err := kctlmsg.ChecksumLogRange.Call(ctx, peer{c.Link, leader}, kctlmsg.ChecksumRequest{
 		TopicID: q.TopicID.String(), Partition: q.Partition, Epoch: int32(q.Epoch), From: q.From, To: q.To,
 	})
 	if err == nil {
@@ -98,10 +98,10 @@ func (c Client) Checksum(ctx context.Context, leader metadata.BrokerID, q replic
 func (s *Server) serveChecksum(ctx context.Context, q kctlmsg.ChecksumRequest) kctlmsg.ChecksumResponse {
 	id, err := uuid.Parse(q.TopicID)
 	if err != nil {
-		return kctlmsg.ChecksumResponse{Failure: broker.KctlFailure(err)}
+		return kctlmsg.ChecksumResponse{Failure: broker.ToKctlFailure(err)}
 	}
 	sum, err := s.set.RangeChecksum(ctx, replica.ChecksumRequest{
 		TopicID: id, Partition: q.Partition, Epoch: metadata.LeaderEpoch(q.Epoch), From: q.From, To: q.To,
 	})
-	return kctlmsg.ChecksumResponse{From: sum.From, To: sum.To, CRC: sum.CRC, Whole: sum.Comparable, Failure: broker.KctlFailure(err)}
+	return kctlmsg.ChecksumResponse{From: sum.From, To: sum.To, CRC: sum.CRC, Whole: sum.Comparable, Failure: broker.ToKctlFailure(err)}
 }

@@ -12,17 +12,17 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// Replicas asks other brokers about their logs.
-type Replicas struct{ Pool *Pool }
+// ReplicaClient asks other brokers about their logs.
+type ReplicaClient struct{ Pool *ConnPool }
 
-// ask returns replica.ErrUndetermined if the response has no sample.
-func (r Replicas) ask(ctx context.Context, to metadata.BrokerID, q *wire.PbTable) (*wire.PbSample, error) {
-	a, err := wire.LogChecksum.Call(ctx, r.Pool, to, q)
+// ask returns replica.ErrLogInfoUnavailable if the response has no sample.
+func (r ReplicaClient) ask(ctx context.Context, to metadata.BrokerID, q *wire.PbTable) (*wire.PbSample, error) {
+	a, err := wire.LogChecksumRPC.Call(ctx, r.Pool, to, q)
 	switch {
 	case err != nil:
 		return nil, err
 	case a.GetSample() == nil:
-		return nil, replica.ErrUndetermined
+		return nil, replica.ErrLogInfoUnavailable
 	case a.GetSample().GetError() != "":
 		return nil, errors.New(a.GetSample().GetError())
 	}
@@ -30,7 +30,7 @@ func (r Replicas) ask(ctx context.Context, to metadata.BrokerID, q *wire.PbTable
 }
 
 func sampleResponse(s *wire.PbSample, err error) *wire.PbTableSum {
-	if errors.Is(err, replica.ErrUndetermined) {
+	if errors.Is(err, replica.ErrLogInfoUnavailable) {
 		s = nil
 	} else if err != nil {
 		s.Error = err.Error()
@@ -38,8 +38,8 @@ func sampleResponse(s *wire.PbSample, err error) *wire.PbTableSum {
 	return &wire.PbTableSum{Sample: s}
 }
 
-// Sample calls a leader's replica.Set.Sample.
-func (r Replicas) Sample(ctx context.Context, to metadata.BrokerID, q replica.SampleRequest) (replication.LogSample, error) {
+// Sample calls a leader's replica.Set.HandleLogSampleRequest.
+func (r ReplicaClient) Sample(ctx context.Context, to metadata.BrokerID, q replica.LogSampleRequest) (replication.LogSample, error) {
 	a, err := r.ask(ctx, to, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition, LeaderEpoch: int32(q.Epoch), From: q.Offset, Sample: true,
 	})
@@ -51,7 +51,7 @@ func (r Replicas) Sample(ctx context.Context, to metadata.BrokerID, q replica.Sa
 }
 
 func serveSample(set *replica.Set, q *wire.PbTable) *wire.PbTableSum {
-	s, err := set.Sample(replica.SampleRequest{
+	s, err := set.HandleLogSampleRequest(replica.LogSampleRequest{
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(),
 		Epoch: metadata.LeaderEpoch(q.GetLeaderEpoch()), Offset: q.GetFrom(),
 	})
@@ -61,8 +61,8 @@ func serveSample(set *replica.Set, q *wire.PbTable) *wire.PbTableSum {
 	}, err)
 }
 
-// FormerLogEnd calls a broker's replica.Set.FormerLogEnd.
-func (r Replicas) FormerLogEnd(ctx context.Context, to metadata.BrokerID, q replica.FormerEndRequest,
+// FormerLogEnd calls a broker's replica.Set.PreElectionLogEnd.
+func (r ReplicaClient) FormerLogEnd(ctx context.Context, to metadata.BrokerID, q replica.PreElectionLogEndRequest,
 ) (replication.EpochEnd, error) {
 	a, err := r.ask(ctx, to, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition, LeaderEpoch: int32(q.Elected), Witness: q.Incarnation,
@@ -71,7 +71,7 @@ func (r Replicas) FormerLogEnd(ctx context.Context, to metadata.BrokerID, q repl
 }
 
 func serveFormerLogEnd(set *replica.Set, q *wire.PbTable) *wire.PbTableSum {
-	last, err := set.FormerLogEnd(replica.FormerEndRequest{
+	last, err := set.PreElectionLogEnd(replica.PreElectionLogEndRequest{
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(),
 		Elected: metadata.LeaderEpoch(q.GetLeaderEpoch()), Incarnation: q.GetWitness(),
 	})

@@ -47,12 +47,12 @@ func NewServer(set *replica.Set, groups *coordinator.Coordinator, txns *txncoord
 
 // APIs returns the routes for the cluster port.
 func (s *Server) APIs() []protocol.API {
-	busy := kctlmsg.ChecksumResponse{Failure: broker.KctlFailure(kctlmsg.ErrBusy)}
+	busy := kctlmsg.ChecksumResponse{Failure: broker.ToKctlFailure(kctlmsg.ErrBusy)}
 	return []protocol.API{
-		wire.TxnMarkers.Route(s.serveTxnMarkers),
-		wire.BeginTxn.Route(s.serveBegin),
-		wire.Handover.Route(s.serveHandover),
-		kctlmsg.MeasureLag.Route(s.serveLag),
-		kctlmsg.Checksum.Queue(s.Workers, busy, s.serveChecksum),
+		wire.TxnMarkersRPC.Handler(s.serveTxnMarkers),
+		wire.BeginTxnRPC.Handler(s.serveBegin),
+		wire.LeaderHandoverRPC.Handler(s.serveHandover),
+		kctlmsg.MeasureLag.API(s.serveLag),
+		kctlmsg.ChecksumLogRange.QueuedAPI(s.Workers, busy, s.serveChecksum),
 	}
 }

@@ -15,10 +15,10 @@ import (
 // maxIdle is how many unused connections a Pool keeps to one broker.
 const maxIdle = 64
 
-// Pool gives each call to another broker a connection of its own. It is for calls that wait for
+// ConnPool gives each call to another broker a connection of its own. It is for calls that wait for
 // replication, which would delay the heartbeats on the shared connection. The connections are
 // closed together with the transport.
-type Pool struct {
+type ConnPool struct {
 	Link *transport.Transport // nil on a standalone broker
 
 	mu   sync.Mutex
@@ -26,7 +26,7 @@ type Pool struct {
 }
 
 // Call implements wire.Caller.
-func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+func (p *ConnPool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	c := p.takeIdleClient(to)
 	if c == nil {
 		if p.Link == nil {
@@ -51,7 +51,7 @@ func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request)
 	return resp, err
 }
 
-func (p *Pool) takeIdleClient(to metadata.BrokerID) (c *transport.Client) {
+func (p *ConnPool) takeIdleClient(to metadata.BrokerID) (c *transport.Client) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.idle == nil {
@@ -64,4 +64,4 @@ func (p *Pool) takeIdleClient(to metadata.BrokerID) (c *transport.Client) {
 }
 
 // Peer returns a sender of requests to one broker.
-func (p *Pool) Peer(id metadata.BrokerID) kctlmsg.Requester { return peer{p, id} }
+func (p *ConnPool) Peer(id metadata.BrokerID) kctlmsg.Requester { return peer{p, id} }

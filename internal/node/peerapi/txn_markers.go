@@ -21,18 +21,18 @@ const (
 	markerFenced  = 2 // there is a newer coordinator
 )
 
-// Txns implements txncoordinator.Peers.
-type Txns struct {
+// TxnClient implements txncoordinator.Peers.
+type TxnClient struct {
 	Link wire.Caller // for markers
-	Pool *Pool       // for syncs and searches
+	Pool *ConnPool   // for syncs and searches
 }
 
 // WriteMarkers asks a broker to write transaction markers.
-func (c Txns) WriteMarkers(ctx context.Context, broker metadata.BrokerID, m txncoordinator.MarkerRequest) ([]error, error) {
+func (c TxnClient) WriteMarkers(ctx context.Context, broker metadata.BrokerID, m txncoordinator.MarkerRequest) ([]error, error) {
 	q := &wire.PbMarks{
 		Id: m.ID, Revision: m.Revision, CoordinatorEpoch: m.CoordinatorEpoch, Partitions: encodePartitions(m.Partitions),
 	}
-	a, err := wire.TxnMarkers.Call(ctx, c.Link, broker, q)
+	a, err := wire.TxnMarkersRPC.Call(ctx, c.Link, broker, q)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (s *Server) serveTxnMarkers(c *protocol.Call, q *wire.PbMarks) {
 	}
 	partitions, err := decodePartitions(q.GetPartitions())
 	if err != nil {
-		c.Fail(err)
+		c.CloseWithError(err)
 		return
 	}
 	m := txncoordinator.MarkerRequest{
@@ -82,14 +82,14 @@ func (s *Server) serveTxnMarkers(c *protocol.Call, q *wire.PbMarks) {
 				a.Outcomes[i] = markerFailed
 			}
 		}
-		wire.TxnMarkers.Reply(c, a)
+		wire.TxnMarkersRPC.Reply(c, a)
 	})
 }
 
 // Sync asks a broker to sync partitions of a transaction.
-func (c Txns) Sync(ctx context.Context, broker metadata.BrokerID, s txncoordinator.SyncRequest) error {
+func (c TxnClient) Sync(ctx context.Context, broker metadata.BrokerID, s txncoordinator.SyncRequest) error {
 	q := &wire.PbMarks{Id: s.ID, Sync: &wire.PbTxnSync{Begun: s.BeginIndex, Partitions: encodePartitions(s.Partitions)}}
-	a, err := wire.TxnMarkers.Call(ctx, c.Pool, broker, q)
+	a, err := wire.TxnMarkersRPC.Call(ctx, c.Pool, broker, q)
 	if err != nil {
 		return err
 	}
@@ -106,23 +106,23 @@ func (c Txns) Sync(ctx context.Context, broker metadata.BrokerID, s txncoordinat
 func (s *Server) serveSync(c *protocol.Call, id string, q *wire.PbTxnSync) {
 	partitions, err := decodePartitions(q.GetPartitions())
 	if err != nil {
-		c.Fail(err)
+		c.CloseWithError(err)
 		return
 	}
 	a := &wire.PbMarked{Sync: wire.PbSyncOutcome_SYNC_RETRY}
-	switch err := s.txns.Sync(c.Ctx(), txncoordinator.SyncRequest{ID: id, BeginIndex: q.GetBegun(), Partitions: partitions}); {
+	switch err := s.txns.SyncPartitions(c.Ctx(), txncoordinator.SyncRequest{ID: id, BeginIndex: q.GetBegun(), Partitions: partitions}); {
 	case err == nil:
 		a.Sync = wire.PbSyncOutcome_SYNC_DONE
 	case errors.Is(err, txn.ErrRecordsLost):
 		a.Sync = wire.PbSyncOutcome_SYNC_RECORDS_LOST
 	}
-	wire.TxnMarkers.Reply(c, a)
+	wire.TxnMarkersRPC.Reply(c, a)
 }
 
 // Begin asks the coordinator to add partitions to a transaction. The response gives no reason for a
 // rejection, so the caller then determines the outcome locally.
-func (c Txns) Begin(ctx context.Context, broker metadata.BrokerID, b txncoordinator.BeginRequest) (uint64, error) {
-	a, err := wire.BeginTxn.Call(ctx, c.Pool, broker, &wire.PbTxnBegin{
+func (c TxnClient) Begin(ctx context.Context, broker metadata.BrokerID, b txncoordinator.FirstWriteRequest) (uint64, error) {
+	a, err := wire.BeginTxnRPC.Call(ctx, c.Pool, broker, &wire.PbTxnBegin{
 		Id: b.ID, ProducerId: b.Producer.ID, ProducerEpoch: int32(b.Producer.Epoch), Partitions: encodePartitions(b.Partitions),
 	})
 	if err == nil && a.GetIndex() == 0 {
@@ -134,15 +134,15 @@ func (c Txns) Begin(ctx context.Context, broker metadata.BrokerID, b txncoordina
 func (s *Server) serveBegin(c *protocol.Call, q *wire.PbTxnBegin) {
 	partitions, err := decodePartitions(q.GetPartitions())
 	if err != nil {
-		c.Fail(err)
+		c.CloseWithError(err)
 		return
 	}
 	producer := txn.Producer{ID: q.GetProducerId(), Epoch: int16(q.GetProducerEpoch())}
-	index, err := s.txns.ServeBegin(c.Ctx(), txncoordinator.BeginRequest{ID: q.GetId(), Producer: producer, Partitions: partitions})
+	index, err := s.txns.HandleFirstWrite(c.Ctx(), txncoordinator.FirstWriteRequest{ID: q.GetId(), Producer: producer, Partitions: partitions})
 	if err != nil {
 		index = 0
 	}
-	wire.BeginTxn.Reply(c, &wire.PbTxnBegun{Index: index})
+	wire.BeginTxnRPC.Reply(c, &wire.PbTxnBegun{Index: index})
 }
 
 func encodePartitions(partitions []metadata.TxnPartition) (out []*wire.PbMarkPartition) {

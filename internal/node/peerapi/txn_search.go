@@ -13,8 +13,8 @@ import (
 )
 
 // SearchMarkers asks a broker for the markers of transactions that were lost in a metadata rollback.
-func (c Txns) SearchMarkers(ctx context.Context, broker metadata.BrokerID, q txncoordinator.SearchRequest,
-) (txncoordinator.SearchResponse, error) {
+func (c TxnClient) SearchMarkers(ctx context.Context, broker metadata.BrokerID, q txncoordinator.MarkerSearchRequest,
+) (txncoordinator.MarkerSearchResponse, error) {
 	search := &wire.PbTxnSearch{Partitions: encodePartitions(q.Partitions), Recovered: q.Recovered}
 	for _, x := range q.Queries {
 		search.Questions = append(search.Questions, &wire.PbTxnQuestion{
@@ -22,15 +22,15 @@ func (c Txns) SearchMarkers(ctx context.Context, broker metadata.BrokerID, q txn
 			WrittenMs: x.WrittenMillis,
 		})
 	}
-	a, err := wire.TxnMarkers.Call(ctx, c.Pool, broker, &wire.PbMarks{Search: search})
+	a, err := wire.TxnMarkersRPC.Call(ctx, c.Pool, broker, &wire.PbMarks{Search: search})
 	if err != nil {
-		return txncoordinator.SearchResponse{}, err
+		return txncoordinator.MarkerSearchResponse{}, err
 	}
 	found := make([][]txn.MarkerEvidence, len(q.Queries))
 	for _, e := range a.GetEvidence() {
 		i := e.GetQuestion()
 		if i >= uint32(len(found)) || len(e.GetTopic()) != len(uuid.UUID{}) {
-			return txncoordinator.SearchResponse{}, fmt.Errorf("broker %d sent a malformed list of transaction markers", broker)
+			return txncoordinator.MarkerSearchResponse{}, fmt.Errorf("broker %d sent a malformed list of transaction markers", broker)
 		}
 		found[i] = append(found[i], txn.MarkerEvidence{
 			At:     metadata.TxnPartition{Topic: uuid.UUID(e.GetTopic()), Partition: e.GetPartition()},
@@ -38,16 +38,16 @@ func (c Txns) SearchMarkers(ctx context.Context, broker metadata.BrokerID, q txn
 			Next: txn.OutcomeSet(e.GetNext()),
 		})
 	}
-	return txncoordinator.SearchResponse{Found: found, Complete: a.GetSearched()}, nil
+	return txncoordinator.MarkerSearchResponse{Found: found, Complete: a.GetSearched()}, nil
 }
 
 func (s *Server) serveSearch(c *protocol.Call, search *wire.PbTxnSearch) {
 	partitions, err := decodePartitions(search.GetPartitions())
 	if err != nil {
-		c.Fail(err)
+		c.CloseWithError(err)
 		return
 	}
-	q := txncoordinator.SearchRequest{Partitions: partitions, Recovered: search.GetRecovered()}
+	q := txncoordinator.MarkerSearchRequest{Partitions: partitions, Recovered: search.GetRecovered()}
 	for _, x := range search.GetQuestions() {
 		q.Queries = append(q.Queries, txn.MarkerQuery{
 			Producer:      txn.Producer{ID: x.GetProducerId(), Epoch: int16(x.GetProducerEpoch())},
@@ -64,5 +64,5 @@ func (s *Server) serveSearch(c *protocol.Call, search *wire.PbTxnSearch) {
 			})
 		}
 	}
-	wire.TxnMarkers.Reply(c, a)
+	wire.TxnMarkersRPC.Reply(c, a)
 }

@@ -33,7 +33,7 @@ const (
 // a fixed size and is overwritten in place, so it needs no free space on a full disk.
 type Checkpoint struct {
 	Run uuid.UUID // the broker incarnation that wrote the checkpoint
-	quorum.Position
+	quorum.LogPosition
 	// Ahead is the largest amount by which a log's leader epoch exceeded that of its partition at
 	// startup.
 	Ahead metadata.LeaderEpoch
@@ -62,18 +62,18 @@ func (n Checkpoint) encode() []byte {
 // logs.
 func readNewest(fsys vfs.FS, data string, logDirs []string) (newest Checkpoint) {
 	for _, dir := range append([]string{data}, logDirs...) {
-		if n := ReadCheckpoint(fsys, dir); n.Compare(newest.Position) > 0 && IsLastRun(fsys, logDirs, n.Run) {
+		if n := ReadCheckpoint(fsys, dir); n.Compare(newest.LogPosition) > 0 && IsLastIncarnation(fsys, logDirs, n.Run) {
 			newest = n
 		}
 	}
 	return newest
 }
 
-// IsLastRun reports whether, according to one of the log directories, run is the last incarnation
+// IsLastIncarnation reports whether, according to one of the log directories, run is the last incarnation
 // that registered or one that started after it.
-func IsLastRun(fsys vfs.FS, logDirs []string, run uuid.UUID) bool {
+func IsLastIncarnation(fsys vfs.FS, logDirs []string, run uuid.UUID) bool {
 	return slices.ContainsFunc(logDirs, func(dir string) bool {
-		r, _ := dirstate.ReadStart(fsys, dir) // opening the directory reports an error
+		r, _ := dirstate.ReadStartupRecord(fsys, dir) // opening the directory reports an error
 		return r != nil && (r.Incarnation == run || slices.Contains(r.KnownRuns, run))
 	})
 }

@@ -39,12 +39,12 @@ func TestCorruptCheckpointIsIgnored(t *testing.T) {
 func TestReadNewestUsesOnlyCheckpointsOfLastRun(t *testing.T) {
 	disk, data, logs := vfs.OS(), t.TempDir(), []string{t.TempDir(), t.TempDir()}
 	for _, c := range []struct {
-		start dirstate.StartRecord
+		start dirstate.StartupRecord
 		want  Checkpoint
 	}{
-		{dirstate.StartRecord{Incarnation: uuid.UUID{1}}, checkpointAt(2, 5)},
-		{dirstate.StartRecord{Incarnation: uuid.UUID{2}, KnownRuns: []uuid.UUID{{1}}}, checkpointAt(2, 5)}, // a startup has failed
-		{dirstate.StartRecord{Incarnation: uuid.UUID{2}}, Checkpoint{}},                                    // a release without checkpoints has run
+		{dirstate.StartupRecord{Incarnation: uuid.UUID{1}}, checkpointAt(2, 5)},
+		{dirstate.StartupRecord{Incarnation: uuid.UUID{2}, KnownRuns: []uuid.UUID{{1}}}, checkpointAt(2, 5)}, // a startup has failed
+		{dirstate.StartupRecord{Incarnation: uuid.UUID{2}}, Checkpoint{}},                                    // a release without checkpoints has run
 	} {
 		c.start.Meta = files.MetaProperties{ClusterID: uuid.UUID{8}.String(), NodeID: 1, DirectoryID: uuid.UUID{9}}
 		err := errors.Join(c.start.Write(disk, logs[0]), checkpointAt(1, 90).Store(disk, data),

@@ -47,13 +47,13 @@ type Options struct {
 
 // Quorum is the part of *quorum.Quorum that a Detector reads.
 type Quorum interface {
-	Generation() uint64
-	Applied() quorum.Position
-	CheckApplied() error
+	RecoveryGeneration() uint64
+	AppliedPosition() quorum.LogPosition
+	CheckForRollback() error
 }
 
-// Detector checks one startup of a broker for a metadata rollback. The broker calls Watch before it
-// opens the metadata log, and then CheckMetadata, QuarantineRecreated, CheckLogs, FinishRecovery and
+// Detector checks one startup of a broker for a metadata rollback. The broker calls AttachToQuorum before it
+// opens the metadata log, and then CheckMetadata, QuarantineRecreatedPartitions, CheckLogs, FinishRecovery and
 // CheckpointWriters, in that order.
 type Detector struct {
 	o          Options
@@ -63,19 +63,19 @@ type Detector struct {
 	rejectedBy chan metadata.BrokerID   // see quorum.Options.OnRollback
 }
 
-// New returns a Detector that has no checkpoint until Watch is called.
+// New returns a Detector that has no checkpoint until AttachToQuorum is called.
 func New(o Options) *Detector {
 	return &Detector{o: o, changed: map[string]chan struct{}{}, rejectedBy: make(chan metadata.BrokerID, 1)}
 }
 
-// Watch reads the last run's checkpoint, and connects the Detector to the metadata log that will be
+// AttachToQuorum reads the last run's checkpoint, and connects the Detector to the metadata log that will be
 // opened with the given options.
-func (d *Detector) Watch(o *quorum.Options) {
+func (d *Detector) AttachToQuorum(o *quorum.Options) {
 	d.last = readNewest(d.o.FS, d.o.DataDir, d.o.LogDirs)
 	for _, dir := range append([]string{d.o.DataDir}, d.o.LogDirs...) {
 		d.changed[dir] = make(chan struct{}, 1)
 	}
-	o.Applied = d.last.Position
+	o.Applied = d.last.LogPosition
 	o.OnApplied = func() {
 		for _, c := range d.changed {
 			timeutil.Wake(c)
@@ -104,7 +104,7 @@ func (d *Detector) RemoveCheckpoints() (err error) {
 
 // mayBeRecoveredSince reports whether the cluster may have been recovered since the last run.
 func (d *Detector) mayBeRecoveredSince(q Quorum) bool {
-	return q.Generation() > max(1, d.last.Generation)
+	return q.RecoveryGeneration() > max(1, d.last.Generation)
 }
 
 // CheckMetadata returns an error if the metadata is older than what this broker has already
@@ -113,20 +113,20 @@ func (d *Detector) CheckMetadata(q Quorum) error {
 	if d.last.RollbackDetected && !d.mayBeRecoveredSince(q) {
 		return errUnknownEpoch("a partition log")
 	}
-	return q.CheckApplied()
+	return q.CheckForRollback()
 }
 
 func errUnknownEpoch(log string) error {
 	return &quorum.RollbackError{Evidence: log + " on this broker has a leader epoch that the cluster metadata never assigned"}
 }
 
-// QuarantineRecreated quarantines the logs of partitions that were lost in a recovery and have been
+// QuarantineRecreatedPartitions quarantines the logs of partitions that were lost in a recovery and have been
 // created again since. Call it before the logs are opened.
-func (d *Detector) QuarantineRecreated(q Quorum, im *metadata.Image, dirs *storage.Dirs) error {
+func (d *Detector) QuarantineRecreatedPartitions(q Quorum, im *metadata.Image, dirs *storage.Dirs) error {
 	if d.last.Generation == 0 || !d.mayBeRecoveredSince(q) {
 		return nil
 	}
-	return dirs.Quarantine(recreatedPartitions(im, dirs)...)
+	return dirs.QuarantineLogs(recreatedPartitions(im, dirs)...)
 }
 
 // CheckLogs returns an error if the leader epochs of the open logs show that the metadata was
@@ -143,7 +143,7 @@ func (d *Detector) CheckLogs(q Quorum, im *metadata.Image, dirs *storage.Dirs) e
 			}
 		}
 	}
-	if d.ahead == 0 || last.Ahead > 0 || last.Generation != q.Generation() {
+	if d.ahead == 0 || last.Ahead > 0 || last.Generation != q.RecoveryGeneration() {
 		return nil
 	}
 	last.Ahead, last.RollbackDetected = d.ahead, true
@@ -157,7 +157,7 @@ func isAheadOf(log *commitlog.Log, epoch int32) bool {
 	if log.LastEpoch() <= epoch {
 		return false
 	}
-	ahead, ok := errors.AsType[*commitlog.EpochAheadError](log.ReportEpochAhead(epoch))
+	ahead, ok := errors.AsType[*commitlog.EpochAheadError](log.ReportUnassignedEpoch(epoch))
 	return ok && ahead.Corruption == nil
 }
 
@@ -165,7 +165,7 @@ func isAheadOf(log *commitlog.Log, epoch int32) bool {
 // topics again after it. Such a partition has the same name, topic id and leader epochs as one that
 // was lost in the metadata rollback.
 func recreatedPartitions(im *metadata.Image, dirs *storage.Dirs) (logs []files.TopicPartition) {
-	for _, f := range dirs.FoundLogs() {
+	for _, f := range dirs.LogsFoundAtStartup() {
 		t, ok := im.TopicByID(f.TopicID)
 		if ok && int(f.Partition) < len(t.Partitions) && t.Partitions[0].LeaderEpoch >= metadata.MinRecoveryEpochJump &&
 			t.Partitions[f.Partition].LeaderEpoch < metadata.MinRecoveryEpochJump {
@@ -178,11 +178,11 @@ func recreatedPartitions(im *metadata.Image, dirs *storage.Dirs) (logs []files.T
 // CheckpointWriters returns one function for each online directory, which keeps the directory's
 // checkpoint up to date until its context ends. run identifies this run of the process.
 func (d *Detector) CheckpointWriters(q Quorum, dirs *storage.Dirs, run uuid.UUID) (writers []func(context.Context) error) {
-	current := func() Checkpoint { return Checkpoint{Run: run, Position: q.Applied(), Ahead: d.ahead} }
+	current := func() Checkpoint { return Checkpoint{Run: run, LogPosition: q.AppliedPosition(), Ahead: d.ahead} }
 	problems := dirs.Problems()
 	for dir, changed := range d.changed {
 		if !slices.ContainsFunc(problems, func(p storage.DirProblem) bool {
-			return p.Kind == storage.DirOffline && filepath.Clean(p.Path) == filepath.Clean(dir)
+			return p.Kind == storage.DirProblemOffline && filepath.Clean(p.Path) == filepath.Clean(dir)
 		}) {
 			w := checkpointWriter{FS: d.o.FS, Dir: dir, Current: current, Changed: changed, Logger: d.o.Logger}
 			writers = append(writers, w.Run)
@@ -198,17 +198,17 @@ func (d *Detector) FinishRecovery(q Quorum, dirs *storage.Dirs) (err error) {
 	if !d.mayBeRecoveredSince(q) {
 		return nil
 	}
-	for _, s := range dirs.Strays() {
+	for _, s := range dirs.StrayLogs() {
 		if !s.HasKeepFile {
-			err = errors.Join(err, dirs.ProtectStrays(s.TopicID, s.Partition))
+			err = errors.Join(err, dirs.ProtectStrayLogs(s.TopicID, s.Partition))
 		}
 	}
 	path := filepath.Join(d.o.RaftDir, recoveredFile)
 	report, _, unread := vfs.ReadFile(d.o.FS, path)
-	why, own := strings.CutPrefix(string(report), fmt.Sprintln(q.Generation()))
+	why, own := strings.CutPrefix(string(report), fmt.Sprintln(q.RecoveryGeneration()))
 	switch {
 	case own:
-		if err := errors.Join(err, dirs.ReportNamedLoss(metadata.QuorumTopic, why)); err != nil {
+		if err := errors.Join(err, dirs.ReportNonPartitionLoss(metadata.QuorumTopic, why)); err != nil {
 			return err
 		}
 		return d.o.FS.Remove(path)
@@ -222,7 +222,7 @@ func (d *Detector) FinishRecovery(q Quorum, dirs *storage.Dirs) (err error) {
 
 // StoreRecoveryReport stores the report of a recovery, which FinishRecovery reads at the next
 // startup.
-func StoreRecoveryReport(fsys vfs.FS, raftDir string, r quorum.Recovery) error {
+func StoreRecoveryReport(fsys vfs.FS, raftDir string, r quorum.RecoverResult) error {
 	changed := ""
 	if !r.LastChange.IsZero() {
 		changed = ", as of " + r.LastChange.UTC().Format(time.RFC3339)
@@ -246,7 +246,7 @@ func (d *Detector) ReportRollbacks(ctx context.Context, dirs *storage.Dirs) erro
 			why := fmt.Sprintf("its metadata has reverted to an earlier state, and broker %d refuses to start because "+
 				"it has applied later changes. New records may also be lost until the cluster is recovered", id)
 			d.o.Logger.Error("the cluster may have lost records", "cause", why, "steps", quorum.RollbackAdvice)
-			if err := dirs.ReportNamedLoss(metadata.QuorumTopic, why); err != nil {
+			if err := dirs.ReportNonPartitionLoss(metadata.QuorumTopic, why); err != nil {
 				d.o.Logger.Warn("cannot save the report of possible data loss, so `kctl doctor` may not show it", "err", err)
 			}
 			timeutil.Sleep(ctx.Done(), time.Minute) // that broker may be in a restart loop

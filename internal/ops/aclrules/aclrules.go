@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/security/acl"
 )
 
-// Operations are the operations that have a meaning for each resource type.
-var Operations = ops.Permissions{
+// OperationsByResourceType are the operations that have a meaning for each resource type.
+var OperationsByResourceType = ops.Permissions{
 	acl.Topic: {acl.Read, acl.Write, acl.Create, acl.Describe, acl.Delete, acl.Alter, acl.DescribeConfigs, acl.AlterConfigs, acl.All},
 	acl.Group: {acl.Read, acl.Describe, acl.Delete, acl.DescribeConfigs, acl.AlterConfigs, acl.All},
 	acl.Cluster: {
@@ -26,20 +26,20 @@ var Operations = ops.Permissions{
 	acl.User:            {acl.DescribeTokens, acl.CreateTokens, acl.All},
 }
 
-// Resource is the resource pattern of an ACL.
-type Resource struct {
+// ResourcePattern is the resource pattern of an ACL.
+type ResourcePattern struct {
 	Type    acl.ResourceType
 	Name    string
 	Pattern acl.PatternType
 }
 
-// Selects reports whether the resource pattern r, used as an ACL filter, matches the binding b.
-func (r Resource) Selects(b acl.Binding) bool {
+// MatchesBinding reports whether the resource pattern r, used as an ACL filter, matches the binding b.
+func (r ResourcePattern) MatchesBinding(b acl.Binding) bool {
 	return acl.Filter{Type: r.Type, Name: &r.Name, Pattern: r.Pattern, Operation: acl.AnyOperation, Permission: acl.AnyPermission}.Matches(b)
 }
 
-// Bind adds a binding on r for each combination of principal, host and operation. No hosts means every host.
-func (r Resource) Bind(to ops.ACLs, permission acl.Permission, principals, hosts []string, operations []acl.Operation) {
+// AddBindings adds a binding on r for each combination of principal, host and operation. No hosts means every host.
+func (r ResourcePattern) AddBindings(to ops.ACLs, permission acl.Permission, principals, hosts []string, operations []acl.Operation) {
 	if len(hosts) == 0 {
 		hosts = []string{acl.Wildcard}
 	}

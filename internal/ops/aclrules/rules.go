@@ -28,7 +28,7 @@ type Rules struct {
 	allow, deny, either []string // principals
 	hosts, roles        []string
 	operations          []acl.Operation
-	Resources           []Resource
+	Resources           []ResourcePattern
 	exact               bool
 }
 
@@ -75,33 +75,33 @@ func Parse(given func(flag string) []string, is BoolFlags) (r Rules, err error) 
 	}
 	if is.Cluster {
 		is.Prefix = is.Prefix && is.Exact
-		r.Resources = append(r.Resources, parseResource(acl.Cluster, acl.ClusterName, is))
+		r.Resources = append(r.Resources, parseResource(acl.Cluster, acl.ClusterResourceName, is))
 	}
 	r.operations, err = ParseOperations(list("op"))
 	return r, err
 }
 
-func parseResource(t acl.ResourceType, name string, is BoolFlags) Resource {
+func parseResource(t acl.ResourceType, name string, is BoolFlags) ResourcePattern {
 	switch {
 	case is.Exact && is.Prefix:
-		return Resource{Type: t, Name: name, Pattern: acl.Prefixed}
+		return ResourcePattern{Type: t, Name: name, Pattern: acl.Prefixed}
 	case is.Exact || name == acl.Wildcard:
-		return Resource{Type: t, Name: name, Pattern: acl.Literal}
+		return ResourcePattern{Type: t, Name: name, Pattern: acl.Literal}
 	case t == acl.User:
 		name = Principal(name)
 	}
 	if stem, starred := strings.CutSuffix(name, acl.Wildcard); starred || is.Prefix {
-		return Resource{Type: t, Name: stem, Pattern: acl.Prefixed}
+		return ResourcePattern{Type: t, Name: stem, Pattern: acl.Prefixed}
 	}
-	return Resource{Type: t, Name: name, Pattern: acl.Literal}
+	return ResourcePattern{Type: t, Name: name, Pattern: acl.Literal}
 }
 
 // allResourcesOf returns the pattern that covers every resource of a type.
-func allResourcesOf(t acl.ResourceType) Resource {
+func allResourcesOf(t acl.ResourceType) ResourcePattern {
 	if t == acl.Cluster {
-		return Resource{Type: t, Name: acl.ClusterName, Pattern: acl.Literal}
+		return ResourcePattern{Type: t, Name: acl.ClusterResourceName, Pattern: acl.Literal}
 	}
-	return Resource{Type: t, Name: acl.Wildcard, Pattern: acl.Literal}
+	return ResourcePattern{Type: t, Name: acl.Wildcard, Pattern: acl.Literal}
 }
 
 // operationsOn returns the operations of --op and --role for a resource type.
@@ -113,31 +113,31 @@ func (r Rules) operationsOn(t acl.ResourceType) []acl.Operation {
 	return operations
 }
 
-// NamesPrincipal reports whether any principal was given.
-func (r Rules) NamesPrincipal() bool { return len(r.allow)+len(r.deny)+len(r.either) > 0 }
+// HasPrincipal reports whether any principal was given.
+func (r Rules) HasPrincipal() bool { return len(r.allow)+len(r.deny)+len(r.either) > 0 }
 
-// Selects reports whether an ACL binding matches every filter flag that was given.
-func (r Rules) Selects(b acl.Binding) bool {
+// MatchesBinding reports whether an ACL binding matches every filter flag that was given.
+func (r Rules) MatchesBinding(b acl.Binding) bool {
 	named := r.allow
 	if b.Permission == acl.Deny {
 		named = r.deny
 	}
-	return (!r.NamesPrincipal() || slices.Contains(named, b.Principal) || slices.Contains(r.either, b.Principal)) &&
+	return (!r.HasPrincipal() || slices.Contains(named, b.Principal) || slices.Contains(r.either, b.Principal)) &&
 		(len(r.hosts) == 0 || slices.Contains(r.hosts, b.Host)) &&
 		(len(r.operations)+len(r.roles) == 0 || slices.Contains(r.operationsOn(b.Type), b.Operation)) &&
-		(len(r.Resources) == 0 || slices.ContainsFunc(r.Resources, func(x Resource) bool { return x.Selects(b) }))
+		(len(r.Resources) == 0 || slices.ContainsFunc(r.Resources, func(x ResourcePattern) bool { return x.MatchesBinding(b) }))
 }
 
 // Bindings returns the ACLs to create. Each operation is bound only to the resource types to which
 // it applies.
 func (r Rules) Bindings() ([]acl.Binding, error) {
 	if len(r.Resources) == 0 && slices.Equal(r.roles, []string{"admin"}) {
-		for t := range Operations {
+		for t := range OperationsByResourceType {
 			r.Resources = append(r.Resources, allResourcesOf(t))
 		}
 	}
 	switch {
-	case !r.NamesPrincipal():
+	case !r.HasPrincipal():
 		return nil, operr.Invalidf("missing --allow or --deny")
 	case len(r.operations)+len(r.roles) == 0:
 		return nil, operr.Invalidf("missing --op or --role")
@@ -147,14 +147,14 @@ func (r Rules) Bindings() ([]acl.Binding, error) {
 	set := ops.ACLs{}
 	for _, x := range r.Resources {
 		fitting := slices.DeleteFunc(r.operationsOn(x.Type), func(op acl.Operation) bool {
-			return !r.exact && !slices.Contains(Operations[x.Type], op)
+			return !r.exact && !slices.Contains(OperationsByResourceType[x.Type], op)
 		})
 		if len(fitting) == 0 {
 			return nil, operr.Invalidf("none of the specified operations applies to %s %s; valid operations are %v",
-				x.Type, x.Name, Operations[x.Type])
+				x.Type, x.Name, OperationsByResourceType[x.Type])
 		}
-		x.Bind(set, acl.Allow, slices.Concat(r.allow, r.either), r.hosts, fitting)
-		x.Bind(set, acl.Deny, r.deny, r.hosts, fitting)
+		x.AddBindings(set, acl.Allow, slices.Concat(r.allow, r.either), r.hosts, fitting)
+		x.AddBindings(set, acl.Deny, r.deny, r.hosts, fitting)
 	}
 	all := set.Sorted()
 	for _, op := range r.operations {
@@ -178,8 +178,8 @@ func (r Rules) checkEffective(b acl.Binding) error {
 		return fmt.Errorf("host %q is not an IP address or a network; brokers do not resolve host names in ACLs", b.Host)
 	case b.Type == acl.Topic && b.Name != acl.Wildcard && strings.Contains(b.Name, acl.Wildcard):
 		return fmt.Errorf("topic %q: * is only allowed at the end", b.Name)
-	case b.Principal == "User:" || b.Principal == acl.GroupPrefix,
-		b.Principal != acl.Everyone && b.Principal != acl.AnyGroup && strings.HasSuffix(b.Principal, acl.Wildcard):
+	case b.Principal == "User:" || b.Principal == acl.GroupPrincipalPrefix,
+		b.Principal != acl.WildcardPrincipal && b.Principal != acl.AnyGroupPrincipal && strings.HasSuffix(b.Principal, acl.Wildcard):
 		return fmt.Errorf("invalid principal %q: specify a complete user name, or * for all users", b.Principal)
 	case listOfPrincipals().MatchString(b.Principal):
 		return fmt.Errorf("principal %q looks like a list and would not match any user; specify each principal "+

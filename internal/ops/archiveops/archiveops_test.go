@@ -38,7 +38,7 @@ func (s fakeBackup) VerifyStep(_ context.Context, q kctlmsg.VerifyBackupRequest)
 func TestVerifyRunsAllStepsAndSumsTheirResults(t *testing.T) {
 	var percents []int64
 	backup := fakeBackup{problems: []string{"first", "", "", "last"}}
-	sum, err := Verify(t.Context(), backup, kctlmsg.VerifyBackupRequest{}, func(p Progress) {
+	sum, err := VerifyBackup(t.Context(), backup, kctlmsg.VerifyBackupRequest{}, func(p Progress) {
 		percents = append(percents, p.Percent())
 	})
 	if err != nil || sum.Objects != 4 || sum.Bytes != 400 || !slices.Equal(percents, []int64{25, 50, 75}) ||
@@ -46,13 +46,13 @@ func TestVerifyRunsAllStepsAndSumsTheirResults(t *testing.T) {
 		t.Errorf("%+v, %v, progress %v", sum, err, percents)
 	}
 	backup.errs = map[int]error{2: context.DeadlineExceeded}
-	if _, err := Verify(t.Context(), backup, kctlmsg.VerifyBackupRequest{}, func(Progress) {}); err == nil {
+	if _, err := VerifyBackup(t.Context(), backup, kctlmsg.VerifyBackupRequest{}, func(Progress) {}); err == nil {
 		t.Error("a check that broke off has passed")
 	}
 }
 
 func TestThrottledRequestIsRetried(t *testing.T) {
-	for cause, want := range map[kctlmsg.Cause]bool{kctlmsg.CauseStoreThrottles: true, "": false} {
+	for cause, want := range map[kctlmsg.Cause]bool{kctlmsg.CauseStoreThrottled: true, "": false} {
 		c := Client{Timeout: time.Hour}
 		err := rejectionError(kctlmsg.Failure{Code: -1, Reason: "why", Cause: cause})
 		if got := c.retriable(err); got != want || !errors.As(err, new(*operr.Error)) {

@@ -18,7 +18,7 @@ import (
 const pollInterval = 100 * time.Millisecond
 
 // BackupReader reads the backups in an object store. Client does so through a cluster, and
-// DirectReader without one.
+// DirectBackupReader without one.
 type BackupReader interface {
 	List(context.Context) ([]kctlmsg.Backup, error)
 	// VerifyStep verifies the next part of a backup.
@@ -46,8 +46,8 @@ func compareBackups(a, b kctlmsg.Backup) int {
 	if a.Error != "" || b.Error != "" {
 		return cmp.Compare(min(len(a.Error), 1), min(len(b.Error), 1))
 	}
-	first, _ := archive.ParseName(a.Name)
-	second, _ := archive.ParseName(b.Name)
+	first, _ := archive.ParseObjectName(a.Name)
+	second, _ := archive.ParseObjectName(b.Name)
 	return archive.CompareBackups(
 		archive.BackupHeader{Name: first, TimeMillis: a.TimeMs}, archive.BackupHeader{Name: second, TimeMillis: b.TimeMs})
 }
@@ -57,8 +57,8 @@ func (c *Client) VerifyStep(ctx context.Context, q kctlmsg.VerifyBackupRequest) 
 	return call(ctx, c, kctlmsg.VerifyBackup, q)
 }
 
-// Verify checks a whole backup step by step, and returns the summed results of the steps.
-func Verify(ctx context.Context, from BackupReader, q kctlmsg.VerifyBackupRequest, progress func(Progress),
+// VerifyBackup checks a whole backup step by step, and returns the summed results of the steps.
+func VerifyBackup(ctx context.Context, from BackupReader, q kctlmsg.VerifyBackupRequest, progress func(Progress),
 ) (sum kctlmsg.VerifyBackupResponse, _ error) {
 	for began := time.Now(); ; {
 		step, err := from.VerifyStep(ctx, q)
@@ -79,12 +79,12 @@ func Verify(ctx context.Context, from BackupReader, q kctlmsg.VerifyBackupReques
 // IsBackupGone reports whether Verify has failed because the backup is no longer in the object store.
 func IsBackupGone(err error) bool {
 	f, ok := errors.AsType[*operr.Error](err)
-	return ok && f.Kind == operr.NotFound
+	return ok && f.Kind == operr.KindNotFound
 }
 
-// Create makes a backup, and returns once the backup is in the object store. The backup may be
+// CreateBackup makes a backup, and returns once the backup is in the object store. The backup may be
 // partial.
-func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress)) (kctlmsg.CreatedBackup, error) {
+func (c *Client) CreateBackup(ctx context.Context, keep bool, progress func(Progress)) (kctlmsg.CreatedBackup, error) {
 	q := kctlmsg.CreateBackupRequest{Ticket: rand.Text(), Keep: keep}
 	var most int64 // the most bytes that were ever left to upload
 	for began := time.Now(); ; {
@@ -100,8 +100,8 @@ func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress))
 	}
 }
 
-// Delete removes a backup from the object store.
-func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (kctlmsg.Backup, error) {
+// DeleteBackup removes a backup from the object store.
+func (c *Client) DeleteBackup(ctx context.Context, name string, dryRun bool) (kctlmsg.Backup, error) {
 	a, err := call(ctx, c, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: name, DryRun: dryRun})
 	return a.Backup, err
 }
@@ -126,8 +126,8 @@ func BackupLabel(p kctlmsg.Backup) string {
 	return BackupState(p)
 }
 
-// ScheduleText describes when backups are created. b may be nil.
-func ScheduleText(b *kctlmsg.BackupStatus) string {
+// BackupScheduleText describes when backups are created. b may be nil.
+func BackupScheduleText(b *kctlmsg.BackupStatus) string {
 	switch {
 	case b == nil:
 		return "unknown"

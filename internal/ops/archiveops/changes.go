@@ -10,16 +10,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// BackupChange returns Create as a change, which stores the response in made. A partial backup is
+// BackupChange returns CreateBackup as a change, which stores the response in made. A partial backup is
 // an error.
 func (c *Client) BackupChange(keep bool, made *kctlmsg.CreatedBackup, progress func(Progress)) ops.Change {
 	return ops.Change{NoTimeout: true, Apply: func(ctx context.Context) (err error) {
-		if *made, err = c.Create(ctx, keep, progress); err != nil || !made.Backup.Partial {
+		if *made, err = c.CreateBackup(ctx, keep, progress); err != nil || !made.Backup.Partial {
 			return err
 		}
 		made.Notes = append(made.Notes, made.Backup.Lagging...)
 		return &operr.Error{
-			Kind: operr.Precondition, Text: "the backup is only partial",
+			Kind: operr.KindPrecondition, Text: "the backup is only partial",
 			Advice: "run `kctl doctor` to see why some partitions were not fully backed up",
 		}
 	}}
@@ -54,10 +54,10 @@ func (r *RestoreJob) Change(ctx context.Context, c *Client) (ops.Change, error) 
 			return err
 		},
 		Confirm: func(ctx context.Context) (err error) {
-			if r.LastStatus, err = c.FollowRestore(ctx, r.Plan.ID, r.Progress); err != nil {
+			if r.LastStatus, err = c.WaitForRestore(ctx, r.Plan.ID, r.Progress); err != nil {
 				return err
 			}
-			return c.WaitForRestored(ctx, r.Plan)
+			return c.WaitForRestoredTopics(ctx, r.Plan)
 		},
 		Running: ops.RunningUntilConfirmed, NoTimeout: true,
 	}

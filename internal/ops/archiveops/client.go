@@ -1,7 +1,7 @@
 // Package archiveops implements the client side of the operations on the object store, backups,
 // restores and deleted topics.
 //
-// The brokers do the work and hold all state. No request takes longer than kctlmsg.Timeout, so
+// The brokers do the work and hold all state. No request takes longer than kctlmsg.WorkerTimeout, so
 // long-running work is polled or done in steps, and an interrupted operation can be run again. The
 // client's Timeout bounds how long the brokers may fail to respond, not the whole operation.
 //
@@ -26,13 +26,13 @@ import (
 
 // ErrUnsupported means that the brokers are Apache Kafka.
 var ErrUnsupported error = &operr.Error{
-	Kind: operr.Precondition, Text: "this cluster does not support an object store or backups",
+	Kind: operr.KindPrecondition, Text: "this cluster does not support an object store or backups",
 	Advice: "these features require Karst brokers; check that -b does not specify an Apache Kafka cluster",
 }
 
-// responseTimeout is longer than kctlmsg.Timeout, so that a broker that reaches its own timeout can
+// responseTimeout is longer than kctlmsg.WorkerTimeout, so that a broker that reaches its own timeout can
 // still report what it was waiting for.
-const responseTimeout = kctlmsg.Timeout + ops.ResponseTimeout
+const responseTimeout = kctlmsg.WorkerTimeout + ops.ResponseTimeout
 
 // Client sends the operations to a cluster. It is not safe for concurrent use.
 type Client struct {
@@ -59,7 +59,7 @@ type response interface{ AsFailure() kctlmsg.Failure }
 
 // busyResponse can indicate that a broker is still working on the request. That is not an error:
 // the caller shows the progress and repeats the request, for as long as it takes.
-type busyResponse interface{ Busy() bool }
+type busyResponse interface{ InProgress() bool }
 
 // call sends a request to the controller, or to any broker while there is no controller. All
 // requests are idempotent, so it retries after the loss of a broker or a change of controller.
@@ -74,7 +74,7 @@ func call[Q any, A response](ctx context.Context, c *Client, m kctlmsg.Method[Q,
 		if err == nil {
 			a, err = m.Call(ctx, c.last, q)
 		}
-		if b, ok := any(a).(busyResponse); ok && err == nil && b.Busy() {
+		if b, ok := any(a).(busyResponse); ok && err == nil && b.InProgress() {
 			return nil
 		}
 		if err = cmp.Or(err, rejectionError(a.AsFailure())); err != nil {
@@ -110,7 +110,7 @@ func (c *Client) retriable(err error) bool {
 		return time.Since(c.throttled) < c.Timeout
 	}
 	if f, ok := errors.AsType[*operr.Error](err); ok {
-		return f.Kind == operr.Timeout
+		return f.Kind == operr.KindTimeout
 	}
 	return !operr.IsDenied(err)
 }
@@ -125,21 +125,21 @@ func rejectionError(f kctlmsg.Failure) error {
 	err := &operr.Error{Text: f.Reason}
 	switch code := kerr.ErrorForCode(f.Code); code {
 	case kerr.ResourceNotFound, kerr.UnknownTopicOrPartition:
-		err.Kind = operr.NotFound
+		err.Kind = operr.KindNotFound
 	case kerr.TopicAlreadyExists:
-		err.Kind = operr.Conflict
+		err.Kind = operr.KindConflict
 	case kerr.InvalidTopicException, kerr.InvalidConfig:
-		err.Kind = operr.Invalid
+		err.Kind = operr.KindInvalid
 	case kerr.NotController, kerr.RequestTimedOut, kerr.ThrottlingQuotaExceeded:
-		err.Kind = operr.Timeout
+		err.Kind = operr.KindTimeout
 	case kerr.PolicyViolation, kerr.InvalidRequest:
-		err.Kind = operr.Precondition
+		err.Kind = operr.KindPrecondition
 	case kerr.TopicAuthorizationFailed:
 		return operr.FromCode(f.Code, &f.Reason)
 	default:
 		err.Advice = "run `kctl store check` to test access to the object store from every broker"
 	}
-	if f.Cause.Is(kctlmsg.CauseStoreThrottles, f.Reason) {
+	if f.Cause.Is(kctlmsg.CauseStoreThrottled, f.Reason) {
 		return throttledError{err}
 	}
 	return err

@@ -17,7 +17,7 @@ import (
 
 // ErrUndeleteUnsupported means that the brokers are Apache Kafka, or of the previous release.
 var ErrUndeleteUnsupported error = &operr.Error{
-	Kind: operr.Precondition, Text: "these brokers do not retain deleted topics, which requires Karst 0.9.0 or later",
+	Kind: operr.KindPrecondition, Text: "these brokers do not retain deleted topics, which requires Karst 0.9.0 or later",
 	Advice: "if the topic was backed up, use `kctl backup restore --topic`",
 }
 
@@ -30,24 +30,24 @@ func askAnyBroker[Q any, A response](ctx context.Context, c *Client, m kctlmsg.M
 	return a, cmp.Or(err, rejectionError(a.AsFailure()))
 }
 
-// ListDeleted returns the deleted topics that have one of the given names or ids, or all of them.
-func (c *Client) ListDeleted(ctx context.Context, wanted ...string) (kctlmsg.DeletedTopics, error) {
+// ListDeletedTopics returns the deleted topics that have one of the given names or ids, or all of them.
+func (c *Client) ListDeletedTopics(ctx context.Context, wanted ...string) (kctlmsg.DeletedTopics, error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	return askAnyBroker(ctx, c, kctlmsg.ListDeleted, kctlmsg.ListDeletedRequest{Topics: wanted})
+	return askAnyBroker(ctx, c, kctlmsg.ListDeletedTopics, kctlmsg.ListDeletedTopicsRequest{Topics: wanted})
 }
 
-// DeleteGrace returns how long the brokers retain a deleted topic. It returns 0 after an error, and
+// DeletedTopicRetention returns how long the brokers retain a deleted topic. It returns 0 after an error, and
 // for brokers that retain nothing.
-func DeleteGrace(ctx context.Context, c ops.Client) time.Duration {
+func DeletedTopicRetention(ctx context.Context, c ops.Client) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	a, _ := askAnyBroker(ctx, &Client{Client: c}, kctlmsg.ListDeleted, kctlmsg.ListDeletedRequest{GraceOnly: true})
+	a, _ := askAnyBroker(ctx, &Client{Client: c}, kctlmsg.ListDeletedTopics, kctlmsg.ListDeletedTopicsRequest{GraceOnly: true})
 	return time.Duration(a.GraceMs) * time.Millisecond
 }
 
-// MatchDeleted returns the deleted topics with a name, or else the one with that id.
-func MatchDeleted(list kctlmsg.DeletedTopics, nameOrID string) []kctlmsg.DeletedTopic {
+// MatchDeletedTopics returns the deleted topics with a name, or else the one with that id.
+func MatchDeletedTopics(list kctlmsg.DeletedTopics, nameOrID string) []kctlmsg.DeletedTopic {
 	named := slices.DeleteFunc(slices.Clone(list.Topics), func(t kctlmsg.DeletedTopic) bool { return t.Name != nameOrID })
 	if len(named) > 0 {
 		return named
@@ -55,11 +55,11 @@ func MatchDeleted(list kctlmsg.DeletedTopics, nameOrID string) []kctlmsg.Deleted
 	return slices.DeleteFunc(slices.Clone(list.Topics), func(t kctlmsg.DeletedTopic) bool { return t.ID != nameOrID })
 }
 
-// FindDeleted returns the one deleted topic with a name or id. It does not guess among several: the
+// FindDeletedTopic returns the one deleted topic with a name or id. It does not guess among several: the
 // newest is often one that a producer created after the deletion by mistake.
-func (c *Client) FindDeleted(ctx context.Context, nameOrID string) (kctlmsg.DeletedTopic, error) {
-	list, err := c.ListDeleted(ctx, nameOrID)
-	found := MatchDeleted(list, nameOrID)
+func (c *Client) FindDeletedTopic(ctx context.Context, nameOrID string) (kctlmsg.DeletedTopic, error) {
+	list, err := c.ListDeletedTopics(ctx, nameOrID)
+	found := MatchDeletedTopics(list, nameOrID)
 	switch {
 	case err != nil:
 		return kctlmsg.DeletedTopic{}, err
@@ -74,13 +74,13 @@ func (c *Client) FindDeleted(ctx context.Context, nameOrID string) (kctlmsg.Dele
 			t.ID, humanize.Count(t.Partitions, "partition"), humanize.Size(t.Bytes), humanize.Timestamp(t.DeletedMs))
 	}
 	return kctlmsg.DeletedTopic{}, &operr.Error{
-		Kind: operr.Conflict, Text: text, Advice: "specify the id instead of the name",
+		Kind: operr.KindConflict, Text: text, Advice: "specify the id instead of the name",
 	}
 }
 
 func notRetained(name string, list kctlmsg.DeletedTopics) error {
 	err := &operr.Error{
-		Kind: operr.NotFound,
+		Kind: operr.KindNotFound,
 		Text: fmt.Sprintf("there is no deleted topic %s that you are authorized to describe; a deleted topic is not "+
 			"retained if it was empty, after it has been restored or purged, after karst.delete.grace, or if a disk "+
 			"was filling up", name),
@@ -93,14 +93,14 @@ func notRetained(name string, list kctlmsg.DeletedTopics) error {
 	return err
 }
 
-// Purge erases deleted topics, and fails unless every broker has done so.
-func (c *Client) Purge(ctx context.Context, topics []kctlmsg.TopicRef, dryRun bool) error {
-	a, err := askAnyBroker(ctx, c, kctlmsg.Purge, kctlmsg.PurgeRequest{Topics: topics, DryRun: dryRun})
+// PurgeDeletedTopics erases deleted topics, and fails unless every broker has done so.
+func (c *Client) PurgeDeletedTopics(ctx context.Context, topics []kctlmsg.TopicRef, dryRun bool) error {
+	a, err := askAnyBroker(ctx, c, kctlmsg.PurgeDeletedTopics, kctlmsg.PurgeRequest{Topics: topics, DryRun: dryRun})
 	if err != nil || len(a.Unresponsive) == 0 {
 		return err
 	}
 	return &operr.Error{
-		Kind: operr.Precondition,
+		Kind: operr.KindPrecondition,
 		Text: "the deleted records may still be on some brokers: " + strings.Join(a.Unresponsive, "; "),
 		Advice: "run `kctl topic delete --purge` again when those brokers are available; otherwise they erase the " +
 			"records when karst.delete.grace has elapsed",
@@ -122,9 +122,9 @@ func (u *UndeleteJob) Change(ctx context.Context, c *Client) (ops.Change, error)
 	q := kctlmsg.UndeleteRequest{ID: rand.Text(), Topic: u.Topic, As: u.As, Partial: u.Partial}
 	start := func(ctx context.Context, dryRun bool) error {
 		for q.DryRun = dryRun; ; {
-			a, err := call(ctx, c, kctlmsg.Undelete, q)
+			a, err := call(ctx, c, kctlmsg.UndeleteTopic, q)
 			u.Plan = a.RestorePlan
-			if err != nil || !a.Busy() {
+			if err != nil || !a.InProgress() {
 				return err
 			}
 			u.Progress(Progress{Step: a.Waiting, Left: -1})
@@ -132,7 +132,7 @@ func (u *UndeleteJob) Change(ctx context.Context, c *Client) (ops.Change, error)
 	}
 	status := func(ctx context.Context) (*kctlmsg.RestoreStatus, error) {
 		q := kctlmsg.UndeleteRequest{ID: u.Plan.ID, Topic: u.Topic, As: u.As, Status: true}
-		a, err := call(ctx, c, kctlmsg.Undelete, q)
+		a, err := call(ctx, c, kctlmsg.UndeleteTopic, q)
 		return a.Status, err
 	}
 	ch := ops.Change{
@@ -141,14 +141,14 @@ func (u *UndeleteJob) Change(ctx context.Context, c *Client) (ops.Change, error)
 			if _, err := c.follow(ctx, u.Plan.ID, status, u.Progress); err != nil {
 				return err
 			}
-			return c.WaitForRestored(ctx, u.Plan)
+			return c.WaitForRestoredTopics(ctx, u.Plan)
 		},
 		Running: ops.RunningUntilConfirmed, NoTimeout: true,
 	}
 	err := start(ctx, true)
 	if operr.IsUnsupported(err) {
 		return ch, &operr.Error{
-			Kind: operr.Precondition, Text: "the controller runs an older release, which cannot restore a deleted topic",
+			Kind: operr.KindPrecondition, Text: "the controller runs an older release, which cannot restore a deleted topic",
 			Advice: "upgrade all brokers, and then repeat the command",
 		}
 	}

@@ -16,39 +16,39 @@ import (
 
 const checkFrom = "check --from, and the karst.store.* settings in --config and --set"
 
-// DirectReader reads an object store without a cluster, using the same code as the brokers. It
+// DirectBackupReader reads an object store without a cluster, using the same code as the brokers. It
 // cannot write.
-type DirectReader struct{ store *objstore.Client }
+type DirectBackupReader struct{ store *objstore.Client }
 
-// OpenDirect returns a reader of an object store. It sends no request. The caller closes the
+// OpenDirectBackupReader returns a reader of an object store. It sends no request. The caller closes the
 // result.
-func OpenDirect(c config.Store, warn func(string)) (*DirectReader, error) {
+func OpenDirectBackupReader(c config.ObjectStore, warn func(string)) (*DirectBackupReader, error) {
 	store, err := provider.Open(c, objstore.Options{ReadOnly: true, Warn: warn})
 	if err != nil {
 		return nil, operr.Invalidf("%s", err)
 	}
-	return &DirectReader{store}, nil
+	return &DirectBackupReader{store}, nil
 }
 
 // Close ends the connections.
-func (d *DirectReader) Close() { d.store.Close() }
+func (d *DirectBackupReader) Close() { d.store.Close() }
 
 // List implements BackupReader. For a location that no cluster has ever written to, it returns an
 // error instead of an empty list, because the URL is probably wrong.
-func (d *DirectReader) List(ctx context.Context) ([]kctlmsg.Backup, error) {
+func (d *DirectBackupReader) List(ctx context.Context) ([]kctlmsg.Backup, error) {
 	list, err := backupstore.List(ctx, d.store)
 	if err != nil || len(list) > 0 {
 		return list, storeError(err)
 	}
 	owner, err := storereader.ReadOwner(ctx, d.store)
-	if err == nil && owner == (archive.Owner{}) {
-		return nil, &operr.Error{Kind: operr.NotFound, Text: "no cluster has used this object store", Advice: checkFrom}
+	if err == nil && owner == (archive.StoreOwner{}) {
+		return nil, &operr.Error{Kind: operr.KindNotFound, Text: "no cluster has used this object store", Advice: checkFrom}
 	}
 	return nil, storeError(err)
 }
 
 // VerifyStep implements BackupReader.
-func (d *DirectReader) VerifyStep(ctx context.Context, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
+func (d *DirectBackupReader) VerifyStep(ctx context.Context, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
 	step, err := backupstore.Verify(ctx, d.store, q)
 	return step, storeError(err)
 }
@@ -60,9 +60,9 @@ func storeError(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, new(*archive.NotFoundError)):
-		return &operr.Error{Kind: operr.NotFound, Err: err}
+		return &operr.Error{Kind: operr.KindNotFound, Err: err}
 	case errors.As(err, new(*archive.RejectedError)):
-		return &operr.Error{Kind: operr.Precondition, Err: err}
+		return &operr.Error{Kind: operr.KindPrecondition, Err: err}
 	}
 	return &operr.Error{Err: err, Advice: checkFrom}
 }

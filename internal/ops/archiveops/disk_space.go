@@ -49,15 +49,15 @@ func (c *Client) usableSpaceOf(ctx context.Context, id int32) (usableSpace, erro
 	if err != nil {
 		return r, fmt.Errorf("broker %d: %w", id, err)
 	}
-	dirs := c.Directories(ctx, id, a)
+	dirs := c.LogDirs(ctx, id, a)
 	for _, d := range dirs {
 		if d.Error == "" && (d.Total <= 0 || d.Usable < 0) {
 			return r, fmt.Errorf("broker %d does not report the free disk space of %s", id, d.Path)
 		}
 	}
 	reserve := c.diskReserveOf(ctx, id)
-	for _, d := range kctlmsg.Disks(dirs) {
-		r.bytes += max(0, d.Usable-reserve.Of(d.Total))
+	for _, d := range kctlmsg.GroupDirsByDisk(dirs) {
+		r.bytes += max(0, d.Usable-reserve.ReservedBytes(d.Total))
 	}
 	return r, nil
 }
@@ -99,7 +99,7 @@ func checkFit(topics []kctlmsg.RestoredTopic, spaces []usableSpace) error {
 
 func tooLarge(need, free int64, where string) error {
 	return &operr.Error{
-		Kind: operr.Precondition,
+		Kind: operr.KindPrecondition,
 		Text: fmt.Sprintf("the restore requires %s %s, but only %s is free after subtracting karst.disk.reserve",
 			humanize.Size(need), where, humanize.Size(free)),
 		Advice: "free up disk space first, because a full disk blocks producers. Add --force if you expect the " +

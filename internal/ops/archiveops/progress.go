@@ -37,8 +37,8 @@ func (p Progress) Percent() int64 {
 
 func (p Progress) done() int64 { return max(0, p.Bytes-p.Left) }
 
-// LeftMs is the time left at the average rate so far. -1 is "unknown".
-func (p Progress) LeftMs() int64 {
+// RemainingMs is the time left at the average rate so far. -1 is "unknown".
+func (p Progress) RemainingMs() int64 {
 	if p.Left <= 0 || p.done() == 0 || p.Elapsed <= 0 {
 		return -1
 	}
@@ -51,7 +51,7 @@ func (p Progress) String() string {
 		return p.Step
 	}
 	left := "unknown"
-	if ms := p.LeftMs(); ms >= 0 {
+	if ms := p.RemainingMs(); ms >= 0 {
 		left = humanize.Duration(time.Duration(ms) * time.Millisecond)
 	}
 	return fmt.Sprintf("%s: %d%% of %s, time left %s", p.Step, p.Percent(), humanize.Size(max(p.Bytes, p.Left)), left)

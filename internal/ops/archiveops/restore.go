@@ -21,7 +21,7 @@ func (c *Client) StartRestore(ctx context.Context, q kctlmsg.RestoreRequest, pro
 	q.ID = cmp.Or(q.ID, rand.Text())
 	for {
 		a, err := call(ctx, c, kctlmsg.StartRestore, q)
-		if err != nil || !a.Busy() {
+		if err != nil || !a.InProgress() {
 			return a, err
 		}
 		progress(Progress{Step: a.Waiting, Left: -1})
@@ -34,9 +34,9 @@ func (c *Client) CancelRestore(ctx context.Context, id string, dryRun bool) ([]s
 	return a.Topics, err
 }
 
-// FollowRestore waits until a restore has ended, and returns its last status. The error is nil only
+// WaitForRestore waits until a restore has ended, and returns its last status. The error is nil only
 // if the controller has reported the restore with this id as done.
-func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Progress),
+func (c *Client) WaitForRestore(ctx context.Context, id string, progress func(Progress),
 ) (kctlmsg.RestoreStatus, error) {
 	return c.follow(ctx, id, func(ctx context.Context) (*kctlmsg.RestoreStatus, error) {
 		a, err := call(ctx, c, kctlmsg.DescribeArchive, statusOnly)
@@ -44,7 +44,7 @@ func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Pro
 	}, progress)
 }
 
-// follow is FollowRestore with the function that returns the controller's last restore.
+// follow is WaitForRestore with the function that returns the controller's last restore.
 func (c *Client) follow(ctx context.Context, id string, status func(context.Context) (*kctlmsg.RestoreStatus, error),
 	progress func(Progress),
 ) (last kctlmsg.RestoreStatus, _ error) {
@@ -67,7 +67,7 @@ func (c *Client) follow(ctx context.Context, id string, status func(context.Cont
 			progress(RestoreProgress(last, c.Now()))
 		case time.Since(seen) > c.Timeout:
 			return last, &operr.Error{
-				Kind: operr.Timeout, Text: "the result of the restore is unknown, because no controller is reporting it",
+				Kind: operr.KindTimeout, Text: "the result of the restore is unknown, because no controller is reporting it",
 				Advice: "`kctl backup status` shows the last restore",
 			}
 		default:
@@ -89,7 +89,7 @@ func restoreOutcome(r kctlmsg.RestoreStatus) error {
 		}
 		return &operr.Error{Text: "the restore was cancelled"}
 	}
-	lines := []string{"the restore has failed, and " + health.RestoreEffect}
+	lines := []string{"the restore has failed, and " + health.RestoreClientImpact}
 	for _, n := range r.Errors {
 		lines = append(lines, n.Text)
 	}
@@ -109,18 +109,18 @@ func (c *Client) UnfinishedRestore(ctx context.Context) (string, error) {
 	return a.Restore.ID, err
 }
 
-// RestoreSubject describes in a few words what a restore restores.
-func RestoreSubject(r kctlmsg.RestoreStatus) string {
+// RestoreDescription describes in a few words what a restore restores.
+func RestoreDescription(r kctlmsg.RestoreStatus) string {
 	if r.Topic == "" {
 		return "the whole cluster"
 	}
 	return "topic " + r.Topic
 }
 
-// UncheckedNote returns a note on what the plan of a restore does not check. A restore starts
+// RestoreLimitationsNote returns a note on what the plan of a restore does not check. A restore starts
 // immediately, without reading the records first. from is the URL of another object store, or
 // empty.
-func UncheckedNote(backup, from string) kctlmsg.Note {
+func RestoreLimitationsNote(backup, from string) kctlmsg.Note {
 	verify := "kctl backup verify " + humanize.ShellQuote(backup) + " --deep"
 	if from != "" {
 		verify += " --from " + humanize.ShellQuote(from)
@@ -129,8 +129,8 @@ func UncheckedNote(backup, from string) kctlmsg.Note {
 		"check for them."}
 }
 
-// WaitForRestored waits until clients can use the topics of a finished restore on every broker.
-func (c *Client) WaitForRestored(ctx context.Context, plan kctlmsg.RestorePlan) error {
+// WaitForRestoredTopics waits until clients can use the topics of a finished restore on every broker.
+func (c *Client) WaitForRestoredTopics(ctx context.Context, plan kctlmsg.RestorePlan) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	var names []string

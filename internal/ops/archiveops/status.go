@@ -17,7 +17,7 @@ import (
 
 // ErrNoStore means that no broker has an object store.
 var ErrNoStore error = &operr.Error{
-	Kind: operr.Precondition, Text: "this cluster has no object store",
+	Kind: operr.KindPrecondition, Text: "this cluster has no object store",
 	Advice: "start every broker with the same --store, such as s3://BUCKET/PREFIX or file:///DIR",
 }
 
@@ -37,7 +37,7 @@ func (c *Client) Status(ctx context.Context) (health.ArchiveReports, error) {
 			return nil, err
 		}
 		asked := time.Since(began)
-		reports, gaps := c.QueryArchive(ctx, ids, kctlmsg.ArchiveRequest{})
+		reports, gaps := c.QueryArchive(ctx, ids, kctlmsg.DescribeArchiveRequest{})
 		if asked < gracePeriod(reports) && timeutil.Sleep(ctx.Done(), 2*timeutil.BaseInterval) {
 			continue
 		}
@@ -51,7 +51,7 @@ func (c *Client) Status(ctx context.Context) (health.ArchiveReports, error) {
 // gracePeriod returns how long Status retries before it reports a missing controller or a finding.
 // It is 0 if the responses show neither.
 func gracePeriod(a health.ArchiveReports) time.Duration {
-	if a.Store() != "" && a.Backups() == nil {
+	if a.StoreURL() != "" && a.Backups() == nil {
 		return electionWait
 	}
 	return (&health.Snapshot{Archive: a}).RecheckDelay(health.ArchiveChecks())
@@ -59,13 +59,13 @@ func gracePeriod(a health.ArchiveReports) time.Duration {
 
 // statusOnly requests the status without the details of any topic: it names a topic that cannot
 // exist, which keeps the response small.
-var statusOnly = kctlmsg.ArchiveRequest{Topic: kctlmsg.HiddenName}
+var statusOnly = kctlmsg.DescribeArchiveRequest{Topic: kctlmsg.HiddenName}
 
 // TopicStatus returns the archive status of one topic with its partitions. It is nil if the topic
 // is not archived, or if no broker reports it.
 func TopicStatus(ctx context.Context, c ops.Client, name string) *kctlmsg.ArchivedTopic {
 	ids, _ := c.Brokers(ctx) // after an error, no broker is asked
-	reports, _ := c.Optionally().QueryArchive(ctx, ids, kctlmsg.ArchiveRequest{Topic: name})
+	reports, _ := c.BestEffort().QueryArchive(ctx, ids, kctlmsg.DescribeArchiveRequest{Topic: name})
 	if topics := reports.Topics(); len(topics) > 0 {
 		return &topics[0]
 	}
@@ -84,9 +84,9 @@ func TieredBytes(ctx context.Context, c ops.Client) map[string]int64 {
 	return bytes
 }
 
-// KeptAfterDeletion returns a note for each of the topics whose records would remain in the object
+// RemainingArchiveNotes returns a note for each of the topics whose records would remain in the object
 // store if it were deleted now.
-func KeptAfterDeletion(ctx context.Context, c ops.Client, topics ...string) (notes []string) {
+func RemainingArchiveNotes(ctx context.Context, c ops.Client, topics ...string) (notes []string) {
 	for _, t := range archivedTopics(ctx, c) {
 		if t.ArchivedBytes > 0 && slices.Contains(topics, t.Name) {
 			notes = append(notes, fmt.Sprintf("the uploaded records of %s remain in the object store until the last "+
@@ -105,23 +105,23 @@ func archivedTopics(ctx context.Context, c ops.Client) []kctlmsg.ArchivedTopic {
 	if err != nil {
 		return nil
 	}
-	report, _ := kctlmsg.DescribeArchive.Call(ctx, ops.Optional(b), kctlmsg.ArchiveRequest{}) // empty after an error
+	report, _ := kctlmsg.DescribeArchive.Call(ctx, ops.BestEffortRequestor(b), kctlmsg.DescribeArchiveRequest{}) // empty after an error
 	return report.Topics
 }
 
 // CheckStore makes every registered broker test its access to the object store. The result for an
 // unreachable broker has a Failure, so that the check never passes because a broker was left out.
-func (c *Client) CheckStore(ctx context.Context) ([]kctlmsg.StoreCheck, error) {
+func (c *Client) CheckStore(ctx context.Context) ([]kctlmsg.ObjectStoreCheck, error) {
 	if _, err := call(ctx, c, kctlmsg.DescribeArchive, statusOnly); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	cluster, err := kctlmsg.DescribeCluster.Call(ctx, c.last, kctlmsg.Empty{})
+	cluster, err := kctlmsg.DescribeCluster.Call(ctx, c.last, kctlmsg.EmptyRequest{})
 	if err != nil {
 		return nil, err
 	}
-	checks, errs := make([]kctlmsg.StoreCheck, len(cluster.Brokers)), make([]error, len(cluster.Brokers))
+	checks, errs := make([]kctlmsg.ObjectStoreCheck, len(cluster.Brokers)), make([]error, len(cluster.Brokers))
 	var asking sync.WaitGroup
 	for i, b := range cluster.Brokers {
 		asking.Go(func() { checks[i], errs[i] = c.checkBroker(ctx, b) })
@@ -130,16 +130,16 @@ func (c *Client) CheckStore(ctx context.Context) ([]kctlmsg.StoreCheck, error) {
 	if i := slices.IndexFunc(errs, operr.IsDenied); i >= 0 {
 		return nil, errs[i]
 	}
-	if !slices.ContainsFunc(checks, func(k kctlmsg.StoreCheck) bool { return k.Store != "" || k.Code == 0 }) {
+	if !slices.ContainsFunc(checks, func(k kctlmsg.ObjectStoreCheck) bool { return k.Store != "" || k.Code == 0 }) {
 		return nil, ErrNoStore
 	}
 	return checks, nil
 }
 
-func (c *Client) checkBroker(ctx context.Context, b kctlmsg.Broker) (check kctlmsg.StoreCheck, err error) {
+func (c *Client) checkBroker(ctx context.Context, b kctlmsg.Broker) (check kctlmsg.ObjectStoreCheck, err error) {
 	if b.State == "fenced" {
 		check.Reason = "not checked: the broker is down"
-	} else if check, err = kctlmsg.CheckStore.Call(ctx, c.Kafka.Broker(int(b.ID)), kctlmsg.Empty{}); err != nil {
+	} else if check, err = kctlmsg.CheckObjectStore.Call(ctx, c.Kafka.Broker(int(b.ID)), kctlmsg.EmptyRequest{}); err != nil {
 		check.Reason = "not checked: " + err.Error()
 	}
 	check.Broker = b.ID

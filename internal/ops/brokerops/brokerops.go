@@ -20,14 +20,14 @@ func ResponseError(err error, f kctlmsg.Failure) error {
 	var kind operr.Kind
 	switch {
 	case f.Code == kerr.BrokerIDNotRegistered.Code:
-		kind = operr.NotFound
+		kind = operr.KindNotFound
 	case f.Code == kerr.NotController.Code, f.Code == kerr.InvalidRequest.Code:
-		kind = operr.Precondition
+		kind = operr.KindPrecondition
 	}
 	return &operr.Error{Kind: kind, Text: f.Reason}
 }
 
 func isMissing(err error) bool {
 	f, ok := errors.AsType[*operr.Error](err)
-	return ok && f.Kind == operr.NotFound
+	return ok && f.Kind == operr.KindNotFound
 }

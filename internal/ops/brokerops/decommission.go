@@ -39,7 +39,7 @@ type Decommission struct {
 }
 
 // Change returns the decommission as a change. afterRemoval is the last part of its confirmation.
-func (e *Decommission) Change(afterRemoval ops.Step) ops.Change {
+func (e *Decommission) Change(afterRemoval ops.ChangeStep) ops.Change {
 	return ops.Change{
 		Losses:       ops.KnownLosses(decommissionEffects(e.Broker, e.DecommissionProgress, e.Abandon)...),
 		ApprovalWord: fmt.Sprint(e.Broker),
@@ -117,10 +117,10 @@ func (e *Decommission) BytesLeft(ctx context.Context, c ops.Client, planned kctl
 	defer cancel()
 	moves, _ := partitionops.RunningReassignments(ctx, c, nil) // without them the caller counts partitions
 	moves = slices.DeleteFunc(moves, func(m partitionops.PartitionReassignment) bool {
-		return !slices.Contains(partitionops.Without(m.From, m.To), e.Broker)
+		return !slices.Contains(partitionops.ExcludeBrokers(m.From, m.To), e.Broker)
 	})
 	waiting := planned.Bytes / int64(max(planned.Partitions, 1)) * int64(max(0, e.Left-e.Reassigning-e.Stuck))
-	left, known = partitionops.BytesLeft(ctx, c, moves)
+	left, known = partitionops.ReassignmentBytesLeft(ctx, c, moves)
 	return waiting + left, known
 }
 
@@ -152,16 +152,16 @@ func (e *Decommission) advance(ctx context.Context, before kctlmsg.DecommissionP
 		p, err = e.step(ctx, kctlmsg.DecommissionRequest{Since: &before})
 	}
 	if err == nil && p.CancelledSince(before) {
-		err = CancelledError(e.Broker, p.Draining || p.Incarnation == "")
+		err = DecommissionCancelledError(e.Broker, p.Draining || p.Incarnation == "")
 	}
 	return p, err
 }
 
-// CancelledError returns the error for a cancelled decommission. With onlyReassignments, only
+// DecommissionCancelledError returns the error for a cancelled decommission. With onlyReassignments, only
 // reassignments were cancelled, and the broker may still be draining.
-func CancelledError(id int32, onlyReassignments bool) error {
+func DecommissionCancelledError(id int32, onlyReassignments bool) error {
 	err := &operr.Error{
-		Kind: operr.Conflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d remains in the cluster", id),
+		Kind: operr.KindConflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d remains in the cluster", id),
 	}
 	if onlyReassignments {
 		err.Text = fmt.Sprintf("a reassignment away from broker %d was cancelled or replaced; the broker remains in "+
@@ -186,7 +186,7 @@ func decommissionEffects(id int32, p kctlmsg.DecommissionProgress, abandoned []k
 
 func strandedError(id int32, prefix string, p kctlmsg.DecommissionProgress) error {
 	return &operr.Error{
-		Kind: operr.Precondition,
+		Kind: operr.KindPrecondition,
 		Text: fmt.Sprintf("%sbroker %d remains in the cluster with %s that cannot be moved",
 			prefix, id, humanize.Count(p.Stuck, "replica")),
 		Advice: fmt.Sprintf("if broker %[1]d is down, start it. If no other broker can host the replicas, add a "+
@@ -194,14 +194,14 @@ func strandedError(id int32, prefix string, p kctlmsg.DecommissionProgress) erro
 	}
 }
 
-// WarnOfStraysAndLosses warns of the items on a live broker that await an operator's decision, and
+// WarnOfStrayLogsAndDataLoss warns of the items on a live broker that await an operator's decision, and
 // that would leave the cluster with the broker: stray logs that it retains indefinitely, and data
 // loss reports that nobody has dismissed.
-func WarnOfStraysAndLosses(ctx context.Context, c ops.Client, cluster health.Cluster, id int32) {
+func WarnOfStrayLogsAndDataLoss(ctx context.Context, c ops.Client, cluster health.Cluster, id int32) {
 	if _, live := cluster.Nodes[id]; !live {
 		return
 	}
-	logs, err := kctlmsg.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.Empty{})
+	logs, err := kctlmsg.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), kctlmsg.EmptyRequest{})
 	if err := cmp.Or(err, logs.Err()); err != nil {
 		c.Warn("cannot determine whether broker %d has stray logs: %s", id, operr.Text(err))
 	}
@@ -214,7 +214,7 @@ func WarnOfStraysAndLosses(ctx context.Context, c ops.Client, cluster health.Clu
 	}
 	for _, l := range logs.Losses {
 		if l.Topic != kctlmsg.HiddenName {
-			c.Warn("this data loss report will be removed along with broker %d: %s", id, health.DescribeLoss(l))
+			c.Warn("this data loss report will be removed along with broker %d: %s", id, health.DescribeLostRecords(l))
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestDecommissionRetriesAfterLostResponses(t *testing.T) {
 			return ResponseError(nil, kctlmsg.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
 		var f *operr.Error
-		if err := runDecommission(t, e); !errors.As(err, &f) || f.Kind != operr.NotFound {
+		if err := runDecommission(t, e); !errors.As(err, &f) || f.Kind != operr.KindNotFound {
 			t.Errorf("a broker that is not there: %v", err)
 		}
 	})
@@ -86,7 +86,7 @@ func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
 			}
 			err := runDecommission(t, e)
 			f, failed := errors.AsType[*operr.Error](err)
-			stopped := failed && f.Kind == operr.Conflict
+			stopped := failed && f.Kind == operr.KindConflict
 			if stopped != c.stops || removed == c.stops || changes != c.changes {
 				t.Errorf("%s: %d changes, removed %t: %v", name, changes, removed, err)
 			}
@@ -96,6 +96,6 @@ func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
 
 func runDecommission(t *testing.T, e *Decommission) error {
 	e.Report, e.Retriable = func() {}, func(err error) bool { return errors.Is(err, context.DeadlineExceeded) }
-	_, err := ops.Runner{Approved: true}.Run(t.Context(), e.Change(func(context.Context) error { return nil }))
+	_, err := ops.ChangeRunner{Approved: true}.Run(t.Context(), e.Change(func(context.Context) error { return nil }))
 	return err
 }

@@ -26,11 +26,11 @@ type Drain struct {
 // Change returns the drain as a change that is sent to the broker b.
 func (d *Drain) Change(c ops.Client, b kmsg.Requestor) ops.Change {
 	running := func() bool { return d.Leaders > 0 && !d.Undo }
-	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) error {
-		a, err := kctlmsg.Drain.Call(ctx, b, kctlmsg.DrainRequest{Broker: d.Broker, Undo: d.Undo, DryRun: dry})
+	ch := ops.ChangeWithDryRun(func(ctx context.Context, dry bool) error {
+		a, err := kctlmsg.DrainBroker.Call(ctx, b, kctlmsg.DrainRequest{Broker: d.Broker, Undo: d.Undo, DryRun: dry})
 		d.Leaders = a.Leaders
 		if err = ResponseError(err, a.Failure); err == nil && running() {
-			for _, obstacle := range DrainObstacles(ctx, c, d.Broker) {
+			for _, obstacle := range DrainBlockers(ctx, c, d.Broker) {
 				c.Warn("%s", obstacle)
 			}
 		}
@@ -52,14 +52,14 @@ func (d *Drain) Change(c ops.Client, b kmsg.Requestor) ops.Change {
 	return ch
 }
 
-// DrainObstacles describes what a drain is waiting for: the partitions that the broker leads, and
+// DrainBlockers describes what a drain is waiting for: the partitions that the broker leads, and
 // that have no other in-sync replica to take over. It covers the topics that the user may describe.
-func DrainObstacles(ctx context.Context, c ops.Client, id int32) []string {
+func DrainBlockers(ctx context.Context, c ops.Client, id int32) []string {
 	topics, err := c.Topics(ctx, nil, true)
 	if err != nil {
 		return []string{"cannot determine what the drain is waiting for: " + operr.Text(err)}
 	}
-	return drainObstacles(partitionops.PartitionsIn(topics), id)
+	return drainObstacles(partitionops.RowsFromMetadata(topics), id)
 }
 
 func drainObstacles(rows []partitionops.PartitionRow, id int32) (lines []string) {
@@ -86,7 +86,7 @@ func drainObstacles(rows []partitionops.PartitionRow, id int32) (lines []string)
 }
 
 func exampleOf(rows []partitionops.PartitionRow) partitionops.PartitionRow {
-	return health.PickExample(rows, func(r partitionops.PartitionRow) string { return r.Topic })
+	return health.PickExampleForMessage(rows, func(r partitionops.PartitionRow) string { return r.Topic })
 }
 
 // partitionsText names one of some partitions, and counts the others.
@@ -99,7 +99,7 @@ func partitionsText(rows []partitionops.PartitionRow) string {
 
 func (d *Drain) stillLeadsError() error {
 	return &operr.Error{
-		Kind: operr.Timeout,
+		Kind: operr.KindTimeout,
 		Text: fmt.Sprintf("broker %d still leads %s that no other broker can lead", d.Broker,
 			humanize.Count(d.Leaders, "partition")),
 		Advice: fmt.Sprintf("`kctl partition list` shows the partitions; the broker remains in the draining state "+
@@ -110,10 +110,10 @@ func (d *Drain) stillLeadsError() error {
 
 // continueDrain continues a drain unless it has been undone.
 func continueDrain(ctx context.Context, b kmsg.Requestor, id int32) (a kctlmsg.ChangeResponse, err error) {
-	a, err = kctlmsg.Drain.Call(ctx, b, kctlmsg.DrainRequest{Broker: id, ContinueOnly: true})
+	a, err = kctlmsg.DrainBroker.Call(ctx, b, kctlmsg.DrainRequest{Broker: id, ContinueOnly: true})
 	if a.Cancelled {
 		return a, &operr.Error{
-			Kind: operr.Conflict,
+			Kind: operr.KindConflict,
 			Text: fmt.Sprintf("broker %d is no longer draining: the drain was undone, or the broker restarted", id),
 		}
 	}

@@ -26,30 +26,30 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Change returns the change that alters settings. The callback accepted receives the alterations
+// AlterConfigsChange returns the change that alters settings. The callback accepted receives the alterations
 // that the brokers have not rejected. created are the topics that the same command creates.
-func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alteration),
+func AlterConfigsChange(c ops.Client, changes []ops.ConfigAlteration, accepted func([]ops.ConfigAlteration),
 	created ...kmsg.CreateTopicsRequestTopic,
 ) ops.Change {
-	var sent []ops.Alteration
-	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
+	var sent []ops.ConfigAlteration
+	ch := ops.ChangeWithDryRun(func(ctx context.Context, dry bool) (err error) {
 		if err := rejectPartialChange(ctx, c, changes); err != nil {
 			return err
 		}
-		mirrorops.WarnOfOverwrites(ctx, c, changes)
-		WarnOfWeakening(ctx, c, changes)
-		groupops.WarnOfLateStart(ctx, c, changes)
+		mirrorops.WarnOfConfigOverwrites(ctx, c, changes)
+		WarnOfReducedSafety(ctx, c, changes)
+		groupops.WarnOfIgnoredAutoOffsetReset(ctx, c, changes)
 		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
 		accepted(sent)
-		WarnOfDeadLetters(ctx, c, sent, created...)
-		c.WarnOfIneffective(ctx, sent)
+		WarnOfUnusableDLQTopic(ctx, c, sent, created...)
+		c.WarnOfIneffectiveConfigs(ctx, sent)
 		return ops.PartialFailure(len(sent), err)
 	}, func(ctx context.Context) error {
-		WarnOfUnknown(c, sent)
+		WarnOfIneffectiveSettings(c, sent)
 		defer warnOfLongWaits(ctx, c, sent)
-		return c.WaitForAlterations(ctx, sent)
+		return c.WaitForConfigAlterations(ctx, sent)
 	})
-	ch.Losses = func(ctx context.Context) ([]string, error) { return Losses(ctx, c, changes), nil }
+	ch.Losses = func(ctx context.Context) ([]string, error) { return DescribeDataLoss(ctx, c, changes), nil }
 	ch.Precheck = func(ctx context.Context) error {
 		if taken, err := validate(ctx, c, changes); len(taken) == 0 {
 			return err
@@ -58,14 +58,14 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 	}
 	ch.ApprovalWord, ch.Explicit = "delete", true
 	first := changes[0].Resource
-	if isTopic(first) && !slices.ContainsFunc(changes, func(a ops.Alteration) bool { return a.Resource != first }) {
+	if isTopic(first) && !slices.ContainsFunc(changes, func(a ops.ConfigAlteration) bool { return a.Resource != first }) {
 		ch.ApprovalWord = first.Name
 	}
 	return ch
 }
 
 // validate returns the changes that the brokers would accept.
-func validate(ctx context.Context, c ops.Client, changes []ops.Alteration) ([]ops.Alteration, error) {
+func validate(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) ([]ops.ConfigAlteration, error) {
 	c.Warn = func(string, ...any) {} // the change itself warns
 	return ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: true})
 }
@@ -73,15 +73,15 @@ func validate(ctx context.Context, c ops.Client, changes []ops.Alteration) ([]op
 // rejectPartialChange returns an error if the brokers would accept a change to a default and reject
 // a change to a setting that overrides it, or the reverse. The losses and warnings assume that both
 // are applied.
-func rejectPartialChange(ctx context.Context, c ops.Client, changes []ops.Alteration) error {
-	ofOther := func(a ops.Alteration) bool { return a.Resource != changes[0].Resource }
+func rejectPartialChange(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) error {
+	ofOther := func(a ops.ConfigAlteration) bool { return a.Resource != changes[0].Resource }
 	if !slices.ContainsFunc(changes, isOfBrokers) || !slices.ContainsFunc(changes, ofOther) {
 		return nil
 	}
 	taken, err := validate(ctx, c, changes)
-	for _, key := range slices.Concat(topicKeys, config.TopicProtections()) {
+	for _, key := range slices.Concat(topicKeys, config.ProtectiveTopicSettings()) {
 		o, _ := config.Lookup(config.ScopeTopic, key) // they all exist
-		unrelated := func(a ops.Alteration) bool { return a.Key != key && !slices.Contains(o.Synonyms, a.Key) }
+		unrelated := func(a ops.ConfigAlteration) bool { return a.Key != key && !slices.Contains(o.Synonyms, a.Key) }
 		all, some := slices.DeleteFunc(slices.Clone(changes), unrelated), slices.DeleteFunc(slices.Clone(taken), unrelated)
 		if len(some) > 0 && len(some) < len(all) && slices.ContainsFunc(all, isOfBrokers) {
 			return operr.Wrap("no settings were changed, because only some of the changes to "+key+
@@ -91,23 +91,25 @@ func rejectPartialChange(ctx context.Context, c ops.Client, changes []ops.Altera
 	return nil
 }
 
-func isOfBrokers(a ops.Alteration) bool { return a.Resource.Kind == kmsg.ConfigResourceTypeBroker }
+func isOfBrokers(a ops.ConfigAlteration) bool {
+	return a.Resource.Kind == kmsg.ConfigResourceTypeBroker
+}
 
-// WarnOfUnknown warns of values that brokers store without effect: they do not know the setting, or
+// WarnOfIneffectiveSettings warns of values that brokers store without effect: they do not know the setting, or
 // accept it only for compatibility with Kafka's tools.
-func WarnOfUnknown(c ops.Client, changes []ops.Alteration) {
+func WarnOfIneffectiveSettings(c ops.Client, changes []ops.ConfigAlteration) {
 	for _, a := range changes {
 		switch o, known := config.Lookup(a.Resource.Scope(), a.Key); {
 		case a.Op == kmsg.IncrementalAlterConfigOpDelete:
 		case !known && isOfBrokers(a):
 			c.Warn("%s is not a Karst broker setting, and has no effect on Karst brokers", a.Key)
-		case known && o.Treatment != config.Honour:
+		case known && o.Treatment != config.SupportFull:
 			c.Warn("%s has no effect on Karst brokers (%s)", a.Key, o.Reason)
 		}
 	}
 }
 
-func isTopic(r ops.Resource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }
+func isTopic(r ops.ConfigResource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }
 
 const (
 	// planTimeout prevents an unhealthy cluster from delaying the change that is meant to free its
@@ -116,15 +118,15 @@ const (
 	maxLines    = 20
 )
 
-// Losses describes what the changes would delete now, with one line for each topic.
-func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) []string {
+// DescribeDataLoss describes what the changes would delete now, with one line for each topic.
+func DescribeDataLoss(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) []string {
 	return append(topicLosses(ctx, c, changes, nil), deadLetterLosses(ctx, c, changes)...)
 }
 
 // topicLosses describes the records that the changes would delete. It excludes those that accepted,
 // a subset of the changes, would delete alone.
-func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alteration) (lines []string) {
-	harmless := func(a ops.Alteration) bool { return !mayShorten(a) }
+func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.ConfigAlteration) (lines []string) {
+	harmless := func(a ops.ConfigAlteration) bool { return !mayShorten(a) }
 	changes = slices.DeleteFunc(slices.Clone(changes), harmless)
 	accepted = slices.DeleteFunc(slices.Clone(accepted), harmless)
 	if len(changes) == 0 {
@@ -163,9 +165,9 @@ func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alte
 // lossPlanner estimates the losses of some changes.
 type lossPlanner struct {
 	ops.Client
-	changes []ops.Alteration
+	changes []ops.ConfigAlteration
 	topics  []kmsg.MetadataResponseTopic // the visible topics that may be affected
-	usage   map[string]*ops.Usage        // usage by topic; nil until needed
+	usage   map[string]*ops.TopicUsage   // usage by topic; nil until needed
 }
 
 // tightenings returns how the changes shorten the retention of each topic. Where each broker uses
@@ -203,7 +205,7 @@ func (p *lossPlanner) tightenings(ctx context.Context) (tightenings map[string]t
 	var all peers
 	seesAll, needsDefaults := false, p.needsDefaults()
 	if needsDefaults {
-		if cluster, err := p.Optionally().Survey(ctx); err == nil {
+		if cluster, err := p.BestEffort().SurveyCluster(ctx); err == nil {
 			all, seesAll = p.peersOf(ctx, cluster, views), cluster.Partitions.Total <= partitions
 		}
 	}
@@ -236,7 +238,7 @@ func (p *lossPlanner) tightenings(ctx context.Context) (tightenings map[string]t
 
 // needsDefaults reports whether a default changes, or takes the place of a topic's own setting.
 func (p *lossPlanner) needsDefaults() bool {
-	return slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) || a.To == nil })
+	return slices.ContainsFunc(p.changes, func(a ops.ConfigAlteration) bool { return !isTopic(a.Resource) || a.To == nil })
 }
 
 // brokerView holds the settings as one broker describes them.
@@ -250,21 +252,21 @@ func (p *lossPlanner) describe(ctx context.Context, brokers []kmsg.MetadataRespo
 ) (map[int32]*brokerView, error) {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	changesBrokers := slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) })
+	changesBrokers := slices.ContainsFunc(p.changes, func(a ops.ConfigAlteration) bool { return !isTopic(a.Resource) })
 	needsDefaults := p.needsDefaults()
 	replies, errs := make([]*kmsg.DescribeConfigsResponse, len(brokers)), make([]error, len(brokers))
 	var asking sync.WaitGroup
 	for i, b := range brokers {
 		req := &kmsg.DescribeConfigsRequest{IncludeSynonyms: true}
 		if needsDefaults { // Apache Kafka leaves log.retention.hours out of a topic's synonyms
-			req.Resources = ops.BrokerResource(b.NodeID).Describe(brokerKeys()).Resources
+			req.Resources = ops.BrokerResource(b.NodeID).DescribeRequest(brokerKeys()).Resources
 		}
 		for _, name := range topics {
-			req.Resources = append(req.Resources, ops.TopicResource(name).Describe(topicKeys).Resources...)
+			req.Resources = append(req.Resources, ops.TopicResource(name).DescribeRequest(topicKeys).Resources...)
 		}
-		to := ops.Chunked(p.Kafka.Broker(int(b.NodeID)))
+		to := ops.ChunkingRequestor(p.Kafka.Broker(int(b.NodeID)))
 		if needsDefaults && !changesBrokers { // whoever may change settings may also read them
-			to = ops.Optional(to)
+			to = ops.BestEffortRequestor(to)
 		}
 		asking.Go(func() { replies[i], errs[i] = req.RequestWith(ctx, to) })
 	}
@@ -285,19 +287,19 @@ func (p *lossPlanner) describe(ctx context.Context, brokers []kmsg.MetadataRespo
 		views[b.NodeID] = v
 	}
 	if len(views) == 0 {
-		return nil, cmp.Or(append(errs, operr.ErrNoResult)...)
+		return nil, cmp.Or(append(errs, operr.ErrMissingFromResponse)...)
 	}
 	return views, nil
 }
 
-// ImpliedLosses is Losses without the records that the stated changes alone would delete. The other
+// DescribeIndirectDataLoss is Losses without the records that the stated changes alone would delete. The other
 // changes are those that the user has only implied, by omitting a setting from a manifest.
-func ImpliedLosses(ctx context.Context, c ops.Client, changes []ops.Alteration, stated func(ops.Alteration) bool,
+func DescribeIndirectDataLoss(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration, stated func(ops.ConfigAlteration) bool,
 ) (lines []string) {
 	c.Warn = func(string, ...any) {} // the change itself warns
 	implied := slices.DeleteFunc(slices.Clone(changes), stated)
 	if slices.ContainsFunc(implied, mayShorten) {
-		accepted := slices.DeleteFunc(slices.Clone(changes), func(a ops.Alteration) bool { return !stated(a) })
+		accepted := slices.DeleteFunc(slices.Clone(changes), func(a ops.ConfigAlteration) bool { return !stated(a) })
 		lines = topicLosses(ctx, c, changes, accepted)
 	}
 	return append(lines, deadLetterLosses(ctx, c, implied)...)

@@ -22,15 +22,15 @@ import (
 
 // deadLetterTopicOf returns the dead-letter topic that an alteration sets for a group, or "" if it
 // unsets it. ok is false for alterations of other settings.
-func deadLetterTopicOf(a ops.Alteration) (topic string, ok bool) {
-	ok = a.Resource.Scope() == config.ScopeGroup && a.Key == config.DeadLetterTopic
+func deadLetterTopicOf(a ops.ConfigAlteration) (topic string, ok bool) {
+	ok = a.Resource.Scope() == config.ScopeGroup && a.Key == config.DeadLetterTopicKey
 	return strings.TrimSpace(*cmp.Or(a.To, new(""))), ok
 }
 
-// WarnOfDeadLetters warns if the changes set a dead-letter topic that cannot be used. That is no
+// WarnOfUnusableDLQTopic warns if the changes set a dead-letter topic that cannot be used. That is no
 // reason to reject them, because the user may create or fix the topic next. created are the topics
 // that the same command creates.
-func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alteration,
+func WarnOfUnusableDLQTopic(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration,
 	created ...kmsg.CreateTopicsRequestTopic,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
@@ -40,7 +40,7 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 		if !ok || topic == "" {
 			continue
 		}
-		described, err := describe(ctx, c.Optionally(), ops.TopicResource(topic))
+		described, err := describe(ctx, c.BestEffort(), ops.TopicResource(topic))
 		layers, exists := layersOf(described, changes, topic, anyBroker), err == nil
 		for _, t := range created {
 			if t.Topic != topic {
@@ -71,10 +71,10 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 
 // deadLetterConfig returns the brokers' dead-letter settings as they are after the changes, or the
 // defaults if they are unknown.
-func deadLetterConfig(ctx context.Context, c ops.Client, changes []ops.Alteration) (_ config.DeadLetters, known bool) {
+func deadLetterConfig(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) (_ config.DeadLetters, known bool) {
 	var described settings
 	if ids, err := c.Brokers(ctx); err == nil && len(ids) > 0 {
-		described, _ = describe(ctx, c.Optionally(), ops.BrokerResource(ids[0]))
+		described, _ = describe(ctx, c.BestEffort(), ops.BrokerResource(ids[0]))
 	}
 	return config.ParseGroup(layersOf(described, changes, "", anyBroker)).Share.DeadLetters, len(described) > 0
 }
@@ -84,8 +84,8 @@ func deadLetterConfig(ctx context.Context, c ops.Client, changes []ops.Alteratio
 func topicsOf(ctx context.Context, c ops.Client, group string) (topics []kctlmsg.TopicProgress, whole bool) {
 	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
 	defer cancel()
-	q := kctlmsg.LagsRequest{Progress: true, Groups: []string{group}}
-	lags, err := kctlmsg.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
+	q := kctlmsg.GroupLagsRequest{Progress: true, Groups: []string{group}}
+	lags, err := kctlmsg.GroupLags.Call(ctx, ops.BestEffortRequestor(c.Kafka), q)
 	if len(lags.Progress) == 0 {
 		return nil, err == nil && !lags.Partial
 	}
@@ -94,14 +94,14 @@ func topicsOf(ctx context.Context, c ops.Client, group string) (topics []kctlmsg
 }
 
 // mayHaveDeadLetterTopic reports false if a group is known to have no dead-letter topic.
-func mayHaveDeadLetterTopic(ctx context.Context, c ops.Client, group ops.Resource) bool {
-	rows, err := c.Optionally().ConfigRows(ctx, group, []string{config.DeadLetterTopic})
+func mayHaveDeadLetterTopic(ctx context.Context, c ops.Client, group ops.ConfigResource) bool {
+	rows, err := c.BestEffort().ConfigRows(ctx, group, []string{config.DeadLetterTopicKey})
 	return err != nil || slices.ContainsFunc(rows, func(r ops.ConfigRow) bool { return r.Value != nil && *r.Value != "" })
 }
 
 // deadLetterLosses describes the failed records that are waiting for a dead-letter topic which the
 // changes unset.
-func deadLetterLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
+func deadLetterLosses(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) (lines []string) {
 	for _, a := range changes {
 		if topic, ok := deadLetterTopicOf(a); !ok || topic != "" || !mayHaveDeadLetterTopic(ctx, c, a.Resource) {
 			continue

@@ -13,13 +13,13 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// Deletion returns the change that deletes one or more topics. onOutcome receives the outcome of
+// DeleteTopicsChange returns the change that deletes one or more topics. onOutcome receives the outcome of
 // each, as in ops.TopicCreation.
-func Deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
+func DeleteTopicsChange(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
 	onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {
 	ch := deletion(ctx, c, topics, onOutcome)
-	if grace := archiveops.DeleteGrace(ctx, c); grace > 0 {
+	if grace := archiveops.DeletedTopicRetention(ctx, c); grace > 0 {
 		ch.Reversible = true
 		ch.Losses = withLosses(ch.Losses, "the console (Topics > Deleted) or `kctl topic undelete` can restore the "+
 			"records for "+humanize.Duration(grace)+", unless a disk fills up first")
@@ -36,8 +36,8 @@ func deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 		action := "will be deleted with all records in its " + humanize.Count(len(t.Partitions), "partition")
 		names, losses = append(names, *t.Topic), append(losses, &loss{topic: *t.Topic, action: action, whole: true})
 	}
-	undeletable := sync.OnceValues(func() ([]ops.TopicOutcome, error) { return ops.Undeletable(ctx, c, topics) })
-	if notes := archiveops.KeptAfterDeletion(ctx, c, names...); len(notes) > 0 {
+	undeletable := sync.OnceValues(func() ([]ops.TopicOutcome, error) { return ops.UndeletableTopics(ctx, c, topics) })
+	if notes := archiveops.RemainingArchiveNotes(ctx, c, names...); len(notes) > 0 {
 		if rejected, _ := undeletable(); len(rejected) < len(topics) { // otherwise the deletion fails
 			for _, note := range notes {
 				c.Warn("%s", note)

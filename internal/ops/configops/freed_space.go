@@ -33,15 +33,15 @@ func (l *loss) describeFreed(ctx context.Context, c ops.Client, firstRetained ma
 	if len(logs) < len(affected) {
 		return "; cannot determine how much disk space this frees"
 	}
-	period := grace.Period(time.Duration(min(l.ms.n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond)
+	period := grace.RetentionGracePeriod(time.Duration(min(l.ms.n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond)
 	var freed, delayed int64
 	for partition, segments := range logs {
 		start := firstRetained[affected[partition]]
-		all := segments.Freed(start, keep)
+		all := segments.BytesFreedByDeletion(start, keep)
 		if i := segments.FirstWrittenWithin(period.Milliseconds()); i >= 0 {
 			start = min(start, segments.Ends[i]-1)
 		}
-		now := segments.Freed(start, keep)
+		now := segments.BytesFreedByDeletion(start, keep)
 		freed, delayed = freed+now, delayed+all-now
 	}
 	text := "; only whole segments are deleted, so this initially frees " + humanize.Size(freed) + " per replica"
@@ -54,7 +54,7 @@ func (l *loss) describeFreed(ctx context.Context, c ops.Client, firstRetained ma
 
 // firstKept returns the offset after the segments that a retention.bytes of keep deletes, or 0.
 func firstKept(l kctlmsg.LogSegments, keep int64) (offset int64) {
-	for i, freed := 0, l.Freed(0, keep); freed > 0; i++ {
+	for i, freed := 0, l.BytesFreedByDeletion(0, keep); freed > 0; i++ {
 		offset, freed = l.Ends[i], freed-l.Sizes[i]
 	}
 	return offset

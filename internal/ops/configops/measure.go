@@ -33,7 +33,7 @@ type loss struct {
 	before map[ops.TopicPartition]int64
 
 	topic     string
-	ranges    []ops.PartitionLog // each End is the end of the affected offsets
+	ranges    []ops.LogRange // each End is the end of the affected offsets
 	records   int64
 	size      int64
 	unsized   bool
@@ -57,7 +57,7 @@ func (p *lossPlanner) measure(ctx context.Context, losses []*loss) []*loss {
 	}
 	sizes := ops.LeaderSizes(ctx, p.Client, p.topics)
 	archived := archiveops.TieredBytes(ctx, p.Client)
-	tasks.Each(maxConcurrentQueries, len(losses), func(i int) {
+	tasks.RunParallel(maxConcurrentQueries, len(losses), func(i int) {
 		losses[i].err = losses[i].count(ctx, p.Client, sizes, archived[losses[i].topic])
 	})
 	losses = slices.DeleteFunc(losses, func(l *loss) bool { return l.action == "" && l.err == nil && l.records == 0 })
@@ -73,8 +73,8 @@ func (p *lossPlanner) lines(losses ...*loss) func(context.Context) ([]string, er
 	return func(ctx context.Context) (lines []string, _ error) {
 		ctx, cancel := context.WithTimeout(ctx, min(planTimeout, p.Timeout/2))
 		defer cancel()
-		var writers ops.Writers
-		p.usage, writers = UsageAndWriters(ctx, p.Client, p.topics)
+		var writers ops.TopicProducers
+		p.usage, writers = TopicUsageAndProducers(ctx, p.Client, p.topics)
 		for _, l := range p.measure(ctx, losses) {
 			lines = append(append(lines, l.String()), usageLines(l.topic, p.usage[l.topic], writers, p.Now())...)
 		}
@@ -82,9 +82,9 @@ func (p *lossPlanner) lines(losses ...*loss) func(context.Context) ([]string, er
 	}
 }
 
-// WarnOfUnread is for Kafka's tools, which delete without a plan. It warns if groups have not read
+// WarnOfUnconsumedRecords is for Kafka's tools, which delete without a plan. It warns if groups have not read
 // the records of some topics: those before the given offsets, or all if before is nil.
-func WarnOfUnread(ctx context.Context, c ops.Client, topics []string, before map[ops.TopicPartition]int64) {
+func WarnOfUnconsumedRecords(ctx context.Context, c ops.Client, topics []string, before map[ops.TopicPartition]int64) {
 	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
 	defer cancel()
 	p := lossPlanner{Client: c}
@@ -102,17 +102,17 @@ func WarnOfUnread(ctx context.Context, c ops.Client, topics []string, before map
 
 // count finds the affected offsets. It assumes that the records of a partition are of equal size,
 // but counts at least those in the segments that would be deleted now.
-func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.Sizes, archived int64) error {
+func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.PartitionSizes, archived int64) error {
 	if l.unknown {
 		return errors.New("you are not authorized to describe the topic's settings")
 	}
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	logs, err := c.Logs(ctx, []string{l.topic}, kgo.ReadUncommitted())
+	logs, err := c.LogRanges(ctx, []string{l.topic}, kgo.ReadUncommitted())
 	firstRetained := l.before
 	if err == nil && l.ms.set {
 		at, _ := ops.ParsePosition(ops.TimePosition(time.UnixMilli(max(0, c.Now().UnixMilli()-l.ms.n)))) // valid
-		firstRetained, err = c.Resolve(ctx, at, logs)
+		firstRetained, err = c.ResolvePosition(ctx, at, logs)
 	}
 	if err != nil {
 		return err
@@ -174,7 +174,7 @@ func (p *lossPlanner) findUnread(ctx context.Context, losses []*loss) {
 	}
 	groups := slices.Sorted(maps.Keys(topicsOf))
 	offsets, errs := make([]map[ops.TopicPartition]int64, len(groups)), make([]error, len(groups))
-	tasks.Each(maxConcurrentQueries, len(groups), func(i int) {
+	tasks.RunParallel(maxConcurrentQueries, len(groups), func(i int) {
 		offsets[i], errs[i] = groupops.ResumeOffsets(ctx, p.Client, groups[i], topicsOf[groups[i]])
 	})
 	for i, committed := range offsets {

@@ -18,10 +18,10 @@ import (
 // defaults.
 type peers map[int32]settings
 
-func (all peers) after(changes []ops.Alteration) (out []config.Peer) {
+func (all peers) after(changes []ops.ConfigAlteration) (out []config.PeerSettings) {
 	for id, described := range all {
 		l := layersOf(described, changes, "", id)
-		out = append(out, config.Peer{Broker: l.Broker, Static: l.Static})
+		out = append(out, config.PeerSettings{Broker: l.Broker, Static: l.Static})
 	}
 	return out
 }
@@ -34,9 +34,9 @@ func (p *lossPlanner) peersOf(ctx context.Context, cluster health.Cluster, views
 	if views[live].broker == nil {
 		return nil
 	}
-	var differences []kctlmsg.DefaultMismatch
+	var differences []kctlmsg.DefaultSettingMismatch
 	if len(views) < len(cluster.Brokers) {
-		logs, err := kctlmsg.DescribeLogs.Call(ctx, ops.Optional(p.Kafka.Broker(int(live))), kctlmsg.Empty{})
+		logs, err := kctlmsg.DescribeLogs.Call(ctx, ops.BestEffortRequestor(p.Kafka.Broker(int(live))), kctlmsg.EmptyRequest{})
 		if err == nil && logs.Expiry != nil {
 			differences = logs.Expiry.Mismatches
 		}

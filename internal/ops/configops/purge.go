@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Purge deletes topics as Deletion does, and erases their logs and those of some topics that are
+// PurgeTopicsChange deletes topics as DeleteTopicsChange does, and erases their logs and those of some topics that are
 // already deleted.
-func Purge(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResponseTopic,
+func PurgeTopicsChange(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResponseTopic,
 	deleted []kctlmsg.DeletedTopic, onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {
 	var refs []kctlmsg.TopicRef
@@ -42,10 +42,10 @@ func Purge(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResp
 	} else if len(deleted) == 1 {
 		ch.ApprovalWord = deleted[0].Name
 	}
-	thenPurge := func(first ops.Step, dryRun bool) ops.Step {
+	thenPurge := func(first ops.ChangeStep, dryRun bool) ops.ChangeStep {
 		return func(ctx context.Context) error {
 			failed := first.Then(nil)(ctx) // the topics that were deleted are purged in any case
-			return cmp.Or(c.Purge(ctx, refs, dryRun), failed)
+			return cmp.Or(c.PurgeDeletedTopics(ctx, refs, dryRun), failed)
 		}
 	}
 	ch.Losses = withLosses(ch.Losses, lines...)

@@ -32,7 +32,7 @@ func brokerKeys() (keys []string) {
 	return keys
 }
 
-func mayShorten(a ops.Alteration) bool {
+func mayShorten(a ops.ConfigAlteration) bool {
 	if isTopic(a.Resource) {
 		return slices.Contains(topicKeys, a.Key)
 	}
@@ -71,7 +71,7 @@ type settings = []kmsg.DescribeConfigsResponseResourceConfig
 
 // layersOf returns the settings that one broker has for a topic after the changes.
 // name is that of the topic or group that was described.
-func layersOf(described settings, changes []ops.Alteration, name string, broker int32) config.Layers {
+func layersOf(described settings, changes []ops.ConfigAlteration, name string, broker int32) config.Layers {
 	type values = map[string]string
 	l := config.Layers{Topic: values{}, Group: values{}, Broker: values{}, ClusterDefault: values{}, Static: values{}}
 	bySource := map[kmsg.ConfigSource]values{
@@ -90,7 +90,7 @@ func layersOf(described settings, changes []ops.Alteration, name string, broker 
 			}
 		}
 	}
-	own := []ops.Resource{
+	own := []ops.ConfigResource{
 		ops.TopicResource(name),
 		{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: name},
 		ops.BrokerResource(broker), ops.BrokerDefaults(),
@@ -109,10 +109,10 @@ func layersOf(described settings, changes []ops.Alteration, name string, broker 
 }
 
 // tighteningOf compares a topic's retention on one broker before and after the changes.
-func tighteningOf(described settings, changes []ops.Alteration, topic string, broker int32, all peers) (c tightening) {
-	policyAfter := func(changes []ops.Alteration) policy {
+func tighteningOf(described settings, changes []ops.ConfigAlteration, topic string, broker int32, all peers) (c tightening) {
+	policyAfter := func(changes []ops.ConfigAlteration) policy {
 		l := layersOf(described, changes, topic, broker)
-		l.Peers = sync.OnceValue(func() []config.Peer { return all.after(changes) })
+		l.Peers = sync.OnceValue(func() []config.PeerSettings { return all.after(changes) })
 		return policyOf(l)
 	}
 	before, after := policyAfter(nil), policyAfter(changes)

@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// UsageAndWriters returns the usage of topics with the names of their groups, and their producers.
-func UsageAndWriters(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
-) (map[string]*ops.Usage, ops.Writers) {
+// TopicUsageAndProducers returns the usage of topics with the names of their groups, and their producers.
+func TopicUsageAndProducers(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
+) (map[string]*ops.TopicUsage, ops.TopicProducers) {
 	var brokers []int32
 	var names []string
 	for _, t := range topics {
@@ -25,9 +25,9 @@ func UsageAndWriters(ctx context.Context, c ops.Client, topics []kmsg.MetadataRe
 			brokers = append(brokers, p.Replicas...)
 		}
 	}
-	var writers ops.Writers
+	var writers ops.TopicProducers
 	var asking sync.WaitGroup
-	asking.Go(func() { writers = c.Writers(ctx, brokers, names...) })
+	asking.Go(func() { writers = c.TopicProducers(ctx, brokers, names...) })
 	usage := groupops.TopicUsage(ctx, c, topics, true)
 	asking.Wait()
 	return usage, writers
@@ -35,7 +35,7 @@ func UsageAndWriters(ctx context.Context, c ops.Client, topics []kmsg.MetadataRe
 
 // usageLines describes the producers and the groups of a topic. An unused topic gets a single line,
 // so that the used ones stand out in a long preview.
-func usageLines(topic string, u *ops.Usage, writers ops.Writers, now time.Time) []string {
+func usageLines(topic string, u *ops.TopicUsage, writers ops.TopicProducers, now time.Time) []string {
 	var producers, groups []string
 	for _, w := range writers.ByTopic[topic] {
 		producers = append(producers, producerText(w))
@@ -61,7 +61,7 @@ func producerText(w kctlmsg.ProducerStats) string {
 	if w.WroteAgoMs < 0 {
 		return ops.ClientText(w.Client) + " (all writes rejected)"
 	}
-	return ops.ClientText(w.Client) + " (" + ops.Ago(time.Duration(w.WroteAgoMs)*time.Millisecond) + ")"
+	return ops.ClientText(w.Client) + " (" + ops.FormatAge(time.Duration(w.WroteAgoMs)*time.Millisecond) + ")"
 }
 
 // listText joins the first items of a list. missing has the reasons why it may be incomplete, and

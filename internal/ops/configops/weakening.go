@@ -15,24 +15,24 @@ import (
 // anyBroker stands for the broker that happened to describe a topic.
 const anyBroker = -1
 
-// ValuesForOmitted is the client side of controller.ConfigsKeptOnReplace: it returns the settings that a topic
+// ConfigsKeptOnReplace is the client side of controller.ConfigsKeptOnReplace: it returns the settings that a topic
 // keeps when a full replacement omits them. It warns where such a value is less safe than the
 // topic's current one.
-func ValuesForOmitted(ctx context.Context, c ops.Client, topic string, named []string) (map[string]string, error) {
+func ConfigsKeptOnReplace(ctx context.Context, c ops.Client, topic string, named []string) (map[string]string, error) {
 	described, err := describe(ctx, c, ops.TopicResource(topic))
 	l := layersOf(described, nil, "", anyBroker)
 	chosen := controller.ConfigsKeptOnReplace(l.Topic, topic, named)
 	for _, key := range slices.Sorted(maps.Keys(chosen)) {
-		if harm := config.DescribeWeakening(config.ScopeTopic, key, l, config.Layers{Topic: chosen}); harm != "" {
+		if harm := config.DescribeRemovalRisk(config.ScopeTopic, key, l, config.Layers{Topic: chosen}); harm != "" {
 			c.Warn("topic %s: omitting %s %s", topic, key, harm)
 		}
 	}
 	return chosen, operr.Wrap("topic "+topic, err)
 }
 
-// WarnOfWeakening warns if unsetting a setting reduces data safety or security. Call it before the
+// WarnOfReducedSafety warns if unsetting a setting reduces data safety or security. Call it before the
 // change.
-func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration) {
+func WarnOfReducedSafety(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) {
 	// A broker that hangs must not use up the time of the change.
 	brief, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
 	defer cancel()
@@ -40,7 +40,7 @@ func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration
 		var harm string
 		var err error
 		switch {
-		case a.To != nil || !config.Protects(a.Resource.Scope(), a.Key):
+		case a.To != nil || !config.IsProtectiveSetting(a.Resource.Scope(), a.Key):
 		case isOfBrokers(a):
 			harm, err = weakeningOfBrokers(brief, c, a, changes)
 		default:
@@ -57,10 +57,10 @@ func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration
 
 // weakeningOfBrokers queries each affected broker, because each falls back to its own configuration
 // file.
-func weakeningOfBrokers(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Alteration) (string, error) {
+func weakeningOfBrokers(ctx context.Context, c ops.Client, a ops.ConfigAlteration, all []ops.ConfigAlteration) (string, error) {
 	ids, failure := c.Brokers(ctx)
 	for _, id := range ids {
-		own := ops.Alteration{Resource: ops.BrokerResource(id), Key: a.Key}
+		own := ops.ConfigAlteration{Resource: ops.BrokerResource(id), Key: a.Key}
 		if a.Resource != ops.BrokerDefaults() && a.Resource != own.Resource {
 			continue
 		}
@@ -73,9 +73,9 @@ func weakeningOfBrokers(ctx context.Context, c ops.Client, a ops.Alteration, all
 	return "", failure
 }
 
-// weakening is config.DescribeWeakening for the alteration a, which unsets a setting and is applied
+// weakening is config.DescribeRemovalRisk for the alteration a, which unsets a setting and is applied
 // together with all other changes.
-func weakening(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Alteration, broker int32) (string, error) {
+func weakening(ctx context.Context, c ops.Client, a ops.ConfigAlteration, all []ops.ConfigAlteration, broker int32) (string, error) {
 	described, err := describe(ctx, c, a.Resource)
 	if err != nil {
 		return "", err
@@ -85,15 +85,15 @@ func weakening(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Al
 		name = ""
 	}
 	was, is := layersOf(described, nil, name, broker), layersOf(described, all, name, broker)
-	return config.DescribeWeakening(a.Resource.Scope(), a.Key, was, is), nil
+	return config.DescribeRemovalRisk(a.Resource.Scope(), a.Key, was, is), nil
 }
 
-func describe(ctx context.Context, c ops.Client, of ops.Resource) (settings, error) {
-	req := of.Describe(nil)
+func describe(ctx context.Context, c ops.Client, of ops.ConfigResource) (settings, error) {
+	req := of.DescribeRequest(nil)
 	req.IncludeSynonyms = true
 	resp, err := req.RequestWith(ctx, c.RequestorFor(c.Kafka))
 	if err != nil || len(resp.Resources) == 0 {
-		return nil, cmp.Or(err, operr.ErrNoResult)
+		return nil, cmp.Or(err, operr.ErrMissingFromResponse)
 	}
 	r := resp.Resources[0]
 	return r.Configs, operr.FromCode(r.ErrorCode, r.ErrorMessage)

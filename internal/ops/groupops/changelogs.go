@@ -34,8 +34,8 @@ func markChangelogs(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 func (g *ConsumerGroup) changelogsIf(compacted func(topic string) bool) (topics []string) {
 	inTopic, inGroup := g.countOffsets()
 	for _, p := range g.Partitions {
-		use := lag.TopicUse{
-			Name: p.Topic, Compacted: compacted(p.Topic), Share: g.Kind == Share,
+		use := lag.TopicUsage{
+			Name: p.Topic, Compacted: compacted(p.Topic), Share: g.Kind == TypeShare,
 			OffsetsInTopic: inTopic[p.Topic], OffsetsInGroup: inGroup,
 		}
 		if p.exists && use.IsChangelog() {
@@ -49,9 +49,9 @@ func (g *ConsumerGroup) changelogsIf(compacted func(topic string) bool) (topics 
 func compactedTopics(ctx context.Context, c ops.Client, topics []string) map[string]bool {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, topic := range topics {
-		req.Resources = append(req.Resources, ops.TopicResource(topic).Describe([]string{"cleanup.policy"}).Resources...)
+		req.Resources = append(req.Resources, ops.TopicResource(topic).DescribeRequest([]string{"cleanup.policy"}).Resources...)
 	}
-	resp, err := req.RequestWith(ctx, ops.Optional(ops.Chunked(c.Kafka)))
+	resp, err := req.RequestWith(ctx, ops.BestEffortRequestor(ops.ChunkingRequestor(c.Kafka)))
 	if err != nil {
 		return nil
 	}
@@ -64,9 +64,9 @@ func compactedTopics(ctx context.Context, c ops.Client, topics []string) map[str
 	return compacted
 }
 
-// CountedPartitions returns the partitions that count towards the group's lag: all except those of its
+// PartitionsCountedInLag returns the partitions that count towards the group's lag: all except those of its
 // Changelogs and FormerTopics.
-func (g *ConsumerGroup) CountedPartitions() []GroupPartition {
+func (g *ConsumerGroup) PartitionsCountedInLag() []GroupPartition {
 	if len(g.Changelogs)+len(g.FormerTopics) == 0 {
 		return g.Partitions
 	}

@@ -27,7 +27,7 @@ func ChangesByGroup(changes []OffsetChange) map[string][]*OffsetChange {
 // RequireNoMembers returns an error if any of the groups has members. Callers use it before they
 // change the first group.
 func RequireNoMembers(ctx context.Context, c ops.Client, groups []string) error {
-	return operr.ForEach(groups, func(group string) error {
+	return operr.ForEachJoinErrors(groups, func(group string) error {
 		if n, _ := CountMembers(ctx, c, group); n > 0 { // the commit reports an unreachable group
 			return hasMembersError(group, nil)
 		}
@@ -37,7 +37,7 @@ func RequireNoMembers(ctx context.Context, c ops.Client, groups []string) error 
 
 func hasMembersError(group string, cause error) error {
 	return &operr.Error{
-		Kind: operr.Precondition, Text: "group " + group + " has members, so its offsets cannot be changed",
+		Kind: operr.KindPrecondition, Text: "group " + group + " has members, so its offsets cannot be changed",
 		Err: cause,
 		Advice: "stop the group's consumers first: " + humanize.Command("`kctl group members %s`", group) + " lists " +
 			"them, and " + humanize.Command("`kctl group wait %s --state Empty`", group) + " waits until they have " +
@@ -45,12 +45,12 @@ func hasMembersError(group string, cause error) error {
 	}
 }
 
-func CommitChanges(ctx context.Context, c ops.Client, changes []OffsetChange) error {
+func CommitOffsets(ctx context.Context, c ops.Client, changes []OffsetChange) error {
 	byGroup := ChangesByGroup(changes)
-	return operr.ForEach(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
+	return operr.ForEachJoinErrors(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
 		var first error // every change needs a status, so a failure does not end the loop
 		size := func(m *OffsetChange) int { return len(group) + len(m.Topic) + len(m.metadata) }
-		for _, some := range ops.Chunks(byGroup[group], size) {
+		for _, some := range ops.SplitIntoChunks(byGroup[group], size) {
 			first = cmp.Or(first, commitGroup(ctx, c, group, some))
 		}
 		return first
@@ -92,10 +92,10 @@ func commitGroup(ctx context.Context, c ops.Client, group string, changes []*Off
 	return operr.Wrap("group "+group, err)
 }
 
-// Commit returns the change that commits new offsets for groups, and sets the status of each
+// CommitOffsetsChange returns the change that commits new offsets for groups, and sets the status of each
 // OffsetChange. A dry run only warns of active members, since users plan a reset before they stop
 // their consumers.
-func Commit(c ops.Client, changes []OffsetChange) ops.Change {
+func CommitOffsetsChange(c ops.Client, changes []OffsetChange) ops.Change {
 	groups := slices.Sorted(maps.Keys(ChangesByGroup(changes)))
 	return ops.Change{
 		DryRun: func(ctx context.Context) error {
@@ -104,7 +104,7 @@ func Commit(c ops.Client, changes []OffsetChange) ops.Change {
 			}
 			warnOfUnseenConsumers(ctx, c, groups)
 			for i := range changes {
-				changes[i].MarkSucceeded(ops.Planned)
+				changes[i].MarkSucceeded(ops.ChangePlanned)
 			}
 			return nil
 		},
@@ -113,7 +113,7 @@ func Commit(c ops.Client, changes []OffsetChange) ops.Change {
 				return err
 			}
 			warnOfUnseenConsumers(ctx, c, groups)
-			return CommitChanges(ctx, c, changes)
+			return CommitOffsets(ctx, c, changes)
 		},
 	}
 }
@@ -126,7 +126,7 @@ func warnOfUnseenConsumers(ctx context.Context, c ops.Client, groups []string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
 	defer cancel()
-	p, err := storedProgress(ctx, c.Optionally(), groups[0])
+	p, err := storedProgress(ctx, c.BestEffort(), groups[0])
 	if a := p.Activity; err == nil && !a.Joined && a.RanMs > 0 && p.AtMs-a.LastMs < time.Minute.Milliseconds() {
 		c.Warn("a consumer with manual partition assignment committed offsets for group %s in the last minute; if it "+
 			"is still running, it will ignore and overwrite the new offsets", groups[0])

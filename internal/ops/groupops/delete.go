@@ -15,7 +15,7 @@ import (
 
 // Delete deletes groups with their offsets, and returns the outcome of each.
 func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error {
-	resp, err := ops.InChunks(ctx, c.Admin.DeleteGroups, names)
+	resp, err := ops.RequestInChunks(ctx, c.Admin.DeleteGroups, names)
 	out := map[string]error{}
 	for _, name := range names {
 		r, found := resp[name]
@@ -24,9 +24,9 @@ func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error
 	return out
 }
 
-// Deletion returns the change that deletes groups. The callback accepted receives each group whose
+// DeleteGroupsChange returns the change that deletes groups. The callback accepted receives each group whose
 // deletion is not rejected, and with ifExists also the groups that do not exist.
-func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name string, exists bool)) ops.Change {
+func DeleteGroupsChange(c ops.Client, names []string, ifExists bool, accepted func(name string, exists bool)) ops.Change {
 	var listed kadm.ListedGroups // once, because each DescribeGroups lists all groups
 	predict := func(ctx context.Context, name string) error {
 		if listed == nil && len(names) > 1 {
@@ -48,11 +48,11 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 	}
 	collect := func(outcome func(name string) error) error {
 		n := 0
-		err := operr.ForEach(names, func(name string) error {
+		err := operr.ForEachJoinErrors(names, func(name string) error {
 			err := outcome(name)
 			switch missing := errors.Is(err, kerr.GroupIDNotFound); {
 			case missing && !ifExists:
-				return MissingGroup(name)
+				return GroupNotFoundError(name)
 			case missing || err == nil:
 				n++
 				accepted(name, !missing)
@@ -76,16 +76,16 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 				}
 			}
 			if len(lines) == 0 {
-				return nil, operr.ForEach(names, MissingGroup)
+				return nil, operr.ForEachJoinErrors(names, GroupNotFoundError)
 			}
 			return lines, nil
 		},
 		Precheck: func(ctx context.Context) error {
 			var rejections []error
-			forbidden := ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Group, names...)
+			forbidden := ops.ForbiddenResources(ctx, c.Kafka, acl.Delete, acl.Group, names...)
 			for _, name := range names {
 				if forbidden[name] {
-					rejections = append(rejections, operr.Wrap("group "+name, ops.MissingPermission(acl.Delete, acl.Group)))
+					rejections = append(rejections, operr.Wrap("group "+name, ops.MissingPermissionError(acl.Delete, acl.Group)))
 				} else if err := predict(ctx, name); errors.Is(err, kerr.NonEmptyGroup) {
 					rejections = append(rejections, err)
 				}

@@ -12,10 +12,10 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Explain fills in the Diagnosis of groups whose lag has been measured: sentences on how each group
+// FillDiagnoses fills in the Diagnosis of groups whose lag has been measured: sentences on how each group
 // is progressing. It uses the coordinators' observations, which only Karst has. Without them it
 // uses only the lag and the members, sets DiagnosisMissing, and warns.
-func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
+func FillDiagnoses(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	var names []string
 	for _, g := range groups {
 		if g.Diagnosis == nil {
@@ -29,9 +29,9 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	missing, broker := "the group's coordinator is loading, busy or unreachable", groups[0].Coordinator
-	for _, some := range ops.Chunks(names, ops.NameSize) {
-		q := kctlmsg.LagsRequest{Progress: true, Groups: some}
-		lags, err := kctlmsg.GroupLags.Call(ctx, ops.Optional(c.Broker(broker)), q)
+	for _, some := range ops.SplitIntoChunks(names, ops.NameWireSize) {
+		q := kctlmsg.GroupLagsRequest{Progress: true, Groups: some}
+		lags, err := kctlmsg.GroupLags.Call(ctx, ops.BestEffortRequestor(c.Broker(broker)), q)
 		if err != nil {
 			missing = ops.UnavailableReason(broker, err)
 			break
@@ -53,7 +53,7 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	}
 }
 
-func explainFromLags(lags kctlmsg.Lags, groups []ConsumerGroup) {
+func explainFromLags(lags kctlmsg.GroupLagsResponse, groups []ConsumerGroup) {
 	observed := map[string]kctlmsg.GroupProgress{}
 	for _, p := range lags.Progress {
 		observed[p.Group] = p
@@ -69,17 +69,17 @@ func explainFromLags(lags kctlmsg.Lags, groups []ConsumerGroup) {
 // coordinator's observations.
 func (g *ConsumerGroup) progress(now time.Time) kctlmsg.GroupProgress {
 	out := kctlmsg.GroupProgress{Group: g.ID, AtMs: now.UnixMilli(), Members: len(g.Members)}
-	for _, p := range g.CountedPartitions() { // sorted
+	for _, p := range g.PartitionsCountedInLag() { // sorted
 		if n := len(out.Topics); n == 0 || out.Topics[n-1].Topic != p.Topic {
 			reads := slices.ContainsFunc(g.Members, func(m GroupMember) bool { return len(m.Topics[p.Topic]) > 0 })
 			// Assignments are incomplete during a rebalance, so every topic then counts as
-			// subscribed. A row without a topic comes from FillTotals, and stands for all topics.
+			// subscribed. A row without a topic comes from FillTotalLag, and stands for all topics.
 			reads = reads || len(g.Members) > 0 && (g.State != "Stable" || p.Topic == "")
 			out.Topics = append(out.Topics, kctlmsg.TopicProgress{Topic: p.Topic, Subscribed: reads, Unobserved: true})
 		}
 		t := &out.Topics[len(out.Topics)-1]
 		if p.at != nil {
-			p.at.AddTo(t, p.Partition, out.AtMs, false)
+			p.at.AddToProgress(t, p.Partition, out.AtMs, false)
 		} else if p.exists {
 			t.Unmeasured++
 		}
@@ -87,12 +87,12 @@ func (g *ConsumerGroup) progress(now time.Time) kctlmsg.GroupProgress {
 	return out
 }
 
-// LossText returns the part of the diagnosis that concerns records which the group has lost,
+// DescribeLostRecords returns the part of the diagnosis that concerns records which the group has lost,
 // discarded or cannot dead-letter, or "". A lag of 0 does not reveal them.
-func (g *ConsumerGroup) LossText() string {
+func (g *ConsumerGroup) DescribeLostRecords() string {
 	var texts []string
 	for _, s := range g.Diagnosis {
-		if s.Reason == health.ReasonLost || s.Reason == health.ReasonDiscarded || s.Reason == health.ReasonDLQUnusable {
+		if s.Reason == health.ReasonRecordsLost || s.Reason == health.ReasonRecordsDiscarded || s.Reason == health.ReasonDLQUnusable {
 			texts = append(texts, s.Text)
 		}
 	}

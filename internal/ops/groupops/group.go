@@ -2,11 +2,11 @@
 // changes their offsets.
 //
 // DescribeGroups returns the state and the members of groups. LagMeter adds their offsets and lag,
-// and Explain a diagnosis. Karst's coordinators supply most measurements; where they do not, as
+// and FillDiagnoses a diagnosis. Karst's coordinators supply most measurements; where they do not, as
 // with Apache Kafka, the client measures through Kafka's protocol.
 //
 // A reset or an import is first planned as a list of OffsetChange values. Commit applies them to a
-// group without members, and CommitLive to a group whose consumers are running.
+// group without members, and LiveResetChange to a group whose consumers are running.
 package groupops
 
 import (
@@ -59,11 +59,11 @@ type ConsumerGroup struct {
 	Topology     *Topology // of a streams group
 	Members      []GroupMember
 	Partitions   []GroupPartition
-	Rebalances   []kctlmsg.Rebalance
+	Rebalances   []kctlmsg.GroupRebalance
 	Topics       int                // topics with an offset or an assignment
-	Changelogs   []string           // topics that are excluded from the totals; see lag.TopicUse.IsChangelog
+	Changelogs   []string           // topics that are excluded from the totals; see lag.TopicUsage.IsChangelog
 	FormerTopics []string           // also excluded: the group has stopped consuming them
-	Diagnosis    []health.Diagnosis // the most urgent first; see Explain
+	Diagnosis    []health.Diagnosis // the most urgent first; see FillDiagnoses
 	// DiagnosisMissing explains why the coordinator's observations are not part of Diagnosis, and
 	// RebalancesMissing why Rebalances is unknown. They are empty if nothing is missing.
 	DiagnosisMissing, RebalancesMissing string
@@ -73,7 +73,7 @@ type ConsumerGroup struct {
 
 // mergeCoordinatorReport merges the coordinator's report into g.
 func (g *ConsumerGroup) mergeCoordinatorReport(d coordinatorReport, now time.Time) {
-	if g.Kind != Share { // a share group has no rebalances
+	if g.Kind != TypeShare { // a share group has no rebalances
 		g.Rebalances, g.RebalancesMissing = d.Rebalances, ""
 		if d.err != nil {
 			g.RebalancesMissing = ops.UnavailableReason(g.Coordinator, d.err)
@@ -89,7 +89,7 @@ func (g *ConsumerGroup) mergeCoordinatorReport(d coordinatorReport, now time.Tim
 		if r.NoLongerConsumed && !slices.Contains(g.FormerTopics, r.Topic) {
 			g.FormerTopics = append(g.FormerTopics, r.Topic)
 		}
-		if g.Kind != Share && r.End >= 0 {
+		if g.Kind != TypeShare && r.End >= 0 {
 			g.Partitions[i].CommittedAt = new(humanize.Timestamp(r.CommittedMs))
 		}
 	}
@@ -142,7 +142,7 @@ func (g *ConsumerGroup) fillStreams(ctx context.Context, c ops.Client,
 			}
 		}
 		g.addMember(GroupMember{
-			ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Protocol: Streams, Epoch: &m.MemberEpoch,
+			ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Protocol: TypeStreams, Epoch: &m.MemberEpoch,
 			Thread: &StreamsThread{m.ProcessID, m.TopologyEpoch, tasksOf(m.Assignment), tasksOf(m.TargetAssignment)},
 		}, assigned)
 	}
@@ -155,10 +155,10 @@ type GroupMember struct {
 	Instance *string              `json:"instance_id"`
 	Client   string               `json:"client_id"`
 	Host     string               `json:"host"`
-	Topics   Partitions           `json:"assignment"`
+	Topics   PartitionsByTopic    `json:"assignment"`
 	Protocol string               `json:"protocol"` // one of Types
 	Epoch    *int32               `json:"epoch"`
-	Target   Partitions           `json:"target_assignment"` // in a group of the consumer protocol
+	Target   PartitionsByTopic    `json:"target_assignment"` // in a group of the consumer protocol
 	Thread   *StreamsThread       `json:"streams"`
 	Assigned []ops.TopicPartition `json:"-"`
 	Group    string               `json:"-"`
@@ -170,24 +170,24 @@ func IsOneOf(word string, wanted []string) bool {
 
 // ListGroups asks every broker. It waits for a coordinator that is taking over, and for a lost broker to leave the metadata.
 func ListGroups(ctx context.Context, c ops.Client) (listed kadm.ListedGroups, err error) {
-	err = ops.UnlessQuorumLost(ctx, c, "the list of groups is", func(ctx context.Context) error {
+	err = ops.RunUnlessQuorumLost(ctx, c, "the list of groups is", func(ctx context.Context) error {
 		return retryCoordinator(ctx, func() error {
-			listed, err = ops.RetryLostBroker(ctx, c, func() (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx) })
+			listed, err = ops.RetryIfBrokerUnreachable(ctx, c, func() (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx) })
 			return err
 		})
 	})
 	return listed, err
 }
 
-func MissingGroup(name string) error {
+func GroupNotFoundError(name string) error {
 	return &operr.Error{
 		Text: "group " + name, Err: kerr.GroupIDNotFound,
 		Advice: "`kctl group list` shows the existing groups",
 	}
 }
 
-// PartitionsText formats partitions as "orders:0,1 payments:0".
-func PartitionsText(topics Partitions) string {
+// FormatPartitions formats partitions as "orders:0,1 payments:0".
+func FormatPartitions(topics PartitionsByTopic) string {
 	var parts []string
 	for _, t := range slices.Sorted(maps.Keys(topics)) {
 		var numbers []string

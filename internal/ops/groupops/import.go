@@ -71,8 +71,8 @@ func (f OffsetsFile) WarnOfOtherGroups(c ops.Client, groups []string) {
 	}
 }
 
-// PlanImport checks the groups' rows against the logs. It returns all rows, and an error for each that cannot be imported.
-func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []string) ([]OffsetChange, error) {
+// PlanOffsetImport checks the groups' rows against the logs. It returns all rows, and an error for each that cannot be imported.
+func PlanOffsetImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []string) ([]OffsetChange, error) {
 	topics := map[string]bool{}
 	for _, rows := range file {
 		for _, r := range rows {
@@ -106,7 +106,7 @@ func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []st
 				m.Note = "not checked: the leader did not respond"
 			} else {
 				m.Status, m.Note = "failed", "no such topic or partition"
-				errs = append(errs, operr.Wrap(fmt.Sprintf("line %d", rows[tp].Line), ops.MissingPartition(tp)))
+				errs = append(errs, operr.Wrap(fmt.Sprintf("line %d", rows[tp].Line), ops.MissingPartitionError(tp)))
 			}
 			changes = append(changes, m)
 		}

@@ -80,7 +80,7 @@ func (m *LagMeter) fillPartitions(ctx context.Context, c ops.Client,
 			if s := searches[p.offsetKey()]; s != nil {
 				p.setPosition(s.at, c.Now())
 			} else if log, ok := logs[p.topicPartition()]; ok {
-				p.setPosition(lag.At(p.offsetKey().committed, log.Start, log.End), c.Now())
+				p.setPosition(lag.NewPosition(p.offsetKey().committed, log.Start, log.End), c.Now())
 			}
 		}
 		g.mergeCoordinatorReport(reports[g.ID], c.Now())
@@ -111,7 +111,7 @@ func hasTimeLag(r kctlmsg.GroupLag) bool { return r.Next != nil && r.TimeLagMs >
 // never beyond the end.
 func fillRows(ctx context.Context, c ops.Client,
 	groups []ConsumerGroup,
-) (map[ops.TopicPartition]ops.PartitionLog, error) {
+) (map[ops.TopicPartition]ops.LogRange, error) {
 	if err := fillOffsets(ctx, c, groups); err != nil {
 		return nil, err
 	}
@@ -139,15 +139,15 @@ func fillRows(ctx context.Context, c ops.Client,
 func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err error) {
 	var names []string
 	for _, g := range groups {
-		if g.Kind != Share {
+		if g.Kind != TypeShare {
 			names = append(names, g.ID)
 		}
 	}
-	fetched := c.ManyOffsets(ctx, names)
+	fetched := c.FetchGroupOffsets(ctx, names)
 	for i := range groups {
 		g := &groups[i]
 		f := fetched[g.ID]
-		if g.Kind != Share {
+		if g.Kind != TypeShare {
 			g.Partitions, err = g.partitionsOf(f.Fetched), cmp.Or(f.Err, fetchError(f.Fetched))
 		} else {
 			g.Partitions, err = sharePartitions(ctx, c, g)
@@ -175,7 +175,7 @@ func (g *ConsumerGroup) partitionsOf(fetched kadm.OffsetResponses) []GroupPartit
 			if rows[tp] == nil {
 				rows[tp] = &GroupPartition{Topic: tp.Topic, Partition: tp.Partition, LeaderEpoch: -1}
 			}
-			if g.Kind != Share {
+			if g.Kind != TypeShare {
 				rows[tp].Member, rows[tp].Client, rows[tp].Host = &m.ID, &m.Client, &m.Host
 			}
 		}
@@ -207,7 +207,7 @@ func addMissingPartitions(out []GroupPartition, counts map[string]int32) []Group
 }
 
 // CaughtUp reports whether the group is known to have consumed all records of the partition.
-func (p GroupPartition) CaughtUp() bool { return p.at != nil && p.at.Behind() == 0 }
+func (p GroupPartition) CaughtUp() bool { return p.at != nil && p.at.UnreadOrMissedCount() == 0 }
 
 // offsetKey is a group's offset in a partition.
 type offsetKey struct {
@@ -228,8 +228,8 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 	p.at, p.Start, p.End = &at, &at.Start, &at.End
 	p.Lag, p.TimeLag = ifKnown(at.OffsetLag()), secondsIfKnown(at.TimeLagMs(now.UnixMilli()))
 	if at.Queue.Known {
-		discarded := at.Discarded(now.UnixMilli())
-		p.Waiting, p.Discarded, p.WindowFull = new(at.Waiting()), &discarded.Records, &at.Queue.Full
+		discarded := at.DiscardedRecords(now.UnixMilli())
+		p.Waiting, p.Discarded, p.WindowFull = new(at.DelayedCount()), &discarded.Records, &at.Queue.Full
 		p.upperBound = discarded.IsUpperBound()
 	}
 }
@@ -238,7 +238,7 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 // permission to read the topic, and uses the same clock as the console and the metrics. If the
 // coordinator has not found the next record, the result of this client's search is used.
 func (p *GroupPartition) applyReport(r kctlmsg.GroupLag, now time.Time) {
-	searched := p.at != nil && !p.at.Searching() && r.RewindTo == nil
+	searched := p.at != nil && !p.at.NeedsNextRecordSearch() && r.RewindTo == nil
 	queue := lag.NewShareQueue(r.Deferred)
 	queue.Discarded = r.Discarded
 	if r.End < 0 {
@@ -250,7 +250,7 @@ func (p *GroupPartition) applyReport(r kctlmsg.GroupLag, now time.Time) {
 		return
 	}
 	start := p.Start
-	at := lag.At(*cmp.Or(r.RewindTo, &r.Committed), orUnknown(start), r.End)
+	at := lag.NewPosition(*cmp.Or(r.RewindTo, &r.Committed), orUnknown(start), r.End)
 	at.Next.Offset, at.Queue = *cmp.Or(r.Next, &at.Next.Offset), queue
 	if r.TimeLagMs >= 0 {
 		at.Next.Timestamp = now.UnixMilli() - r.TimeLagMs - queue.DelayMs
@@ -279,19 +279,19 @@ func secondsIfKnown(ms int64) *float64 {
 // reachableLogs returns log offsets, skipping leaderless partitions and deleted topics. It also returns each topic's partition count.
 func reachableLogs(ctx context.Context, c ops.Client,
 	topics []string,
-) (map[ops.TopicPartition]ops.PartitionLog, map[string]int32, error) {
+) (map[ops.TopicPartition]ops.LogRange, map[string]int32, error) {
 	resp, err := c.Metadata(ctx, topics)
 	if err != nil {
 		return nil, nil, err
 	}
-	out, counts := map[ops.TopicPartition]ops.PartitionLog{}, map[string]int32{}
+	out, counts := map[ops.TopicPartition]ops.LogRange{}, map[string]int32{}
 	var names []string
 	for _, t := range resp.Topics {
 		if t.Topic == nil || t.ErrorCode != 0 {
 			continue
 		}
 		names, counts[*t.Topic] = append(names, *t.Topic), int32(len(t.Partitions))
-		for _, g := range logread.FromMetadata(t) {
+		for _, g := range logread.PartitionsFromMetadata(t) {
 			if g.Leader >= 0 {
 				out[g.TopicPartition] = g
 			}
@@ -301,10 +301,10 @@ func reachableLogs(ctx context.Context, c ops.Client,
 		return out, counts, nil
 	}
 	// Partitions of unresponsive brokers are left out.
-	starts, _ := ops.RetryLostBroker(ctx, c, func() (kadm.ListedOffsets, error) {
-		return ops.InChunks(ctx, c.Admin.ListStartOffsets, names)
+	starts, _ := ops.RetryIfBrokerUnreachable(ctx, c, func() (kadm.ListedOffsets, error) {
+		return ops.RequestInChunks(ctx, c.Admin.ListStartOffsets, names)
 	})
-	ends, _ := ops.InChunks(ctx, c.Admin.ListEndOffsets, names)
+	ends, _ := ops.RequestInChunks(ctx, c.Admin.ListEndOffsets, names)
 	for tp, g := range out {
 		start, ok := starts.Lookup(tp.Topic, tp.Partition)
 		end, ok2 := ends.Lookup(tp.Topic, tp.Partition)

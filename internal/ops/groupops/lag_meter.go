@@ -22,11 +22,11 @@ type LagMeter struct {
 
 // DescribeWithLag describes groups with the lag of all their partitions.
 func DescribeWithLag(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
-	return new(LagMeter).Groups(ctx, c, names)
+	return new(LagMeter).MeasureGroups(ctx, c, names)
 }
 
-// Groups describes groups with their lag.
-func (m *LagMeter) Groups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
+// MeasureGroups describes groups with their lag.
+func (m *LagMeter) MeasureGroups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
 	groups, err := DescribeGroups(ctx, c, names)
 	if err != nil {
 		return nil, err
@@ -64,15 +64,15 @@ func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) 
 	var wg sync.WaitGroup
 	for id, names := range byCoordinator {
 		wg.Go(func() { // so that a slow coordinator does not use up the time of the others
-			for _, some := range ops.Chunks(names, ops.NameSize) {
-				coordinator := ops.Optional(c.Broker(id))
-				a, err := kctlmsg.DescribeGroups.Call(ctx, coordinator, kctlmsg.GroupsRequest{Groups: some})
+			for _, some := range ops.SplitIntoChunks(names, ops.NameWireSize) {
+				coordinator := ops.BestEffortRequestor(c.Broker(id))
+				a, err := kctlmsg.DescribeGroups.Call(ctx, coordinator, kctlmsg.DescribeGroupsRequest{Groups: some})
 				if err == nil && len(a.Groups) == 1 { // a busy broker returns one failure for all groups
 					err = a.Groups[0].Err()
 				}
 				mu.Lock()
 				for _, name := range some {
-					reports[name] = coordinatorReport{err: cmp.Or(err, operr.ErrNoResult)}
+					reports[name] = coordinatorReport{err: cmp.Or(err, operr.ErrMissingFromResponse)}
 				}
 				for _, r := range a.Groups {
 					reports[r.Group] = coordinatorReport{r, r.Err()}

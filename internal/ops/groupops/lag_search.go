@@ -18,7 +18,7 @@ const fetchBytes = 512 << 10
 // search is the state of the client's search for a group's next record in one partition. The
 // timestamp of that record gives the time lag.
 type search struct {
-	log      ops.PartitionLog
+	log      ops.LogRange
 	at       lag.Position
 	read     int  // bytes
 	unstable bool // the search reached the last stable offset without a result
@@ -27,8 +27,8 @@ type search struct {
 
 // newSearch returns a search from a committed offset. If earlier, which may be nil, is a search from
 // the same offset whose result is still valid, the new search takes over that result.
-func newSearch(committed int64, log ops.PartitionLog, earlier *search) *search {
-	s := &search{log: log, at: lag.At(committed, log.Start, log.End)}
+func newSearch(committed int64, log ops.LogRange, earlier *search) *search {
+	s := &search{log: log, at: lag.NewPosition(committed, log.Start, log.End)}
 	if earlier != nil && earlier.isValidFor(log) {
 		s.at.Next, s.read, s.reread = earlier.at.Next, earlier.read, earlier.reread
 	}
@@ -36,12 +36,14 @@ func newSearch(committed int64, log ops.PartitionLog, earlier *search) *search {
 }
 
 // pending reports whether the search has neither a result nor reached its limit.
-func (s *search) pending() bool { return s.at.Searching() && s.read < lag.SearchBytes }
+func (s *search) pending() bool {
+	return s.at.NeedsNextRecordSearch() && s.read < lag.MaxNextRecordSearchBytes
+}
 
 // isValidFor reports whether the result is still valid for a log. New records matter only if the
 // search ended at the log end or in an open transaction. A client cannot detect compaction, which
 // can only make the cached lag too large.
-func (s *search) isValidFor(log ops.PartitionLog) bool {
+func (s *search) isValidFor(log ops.LogRange) bool {
 	next := s.at.Next
 	if s.pending() || log.ID != s.log.ID || log.Epoch != s.log.Epoch || log.Start > next.Offset {
 		return false
@@ -58,7 +60,7 @@ func findNextRecords(ctx context.Context, c ops.Client, all map[offsetKey]*searc
 			topics[p.Topic] = true
 		}
 	}
-	unreadable := ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Topic, slices.Collect(maps.Keys(topics))...)
+	unreadable := ops.ForbiddenResources(ctx, c.Kafka, acl.Read, acl.Topic, slices.Collect(maps.Keys(topics))...)
 	byLeader := map[int32][]*search{}
 	for p, s := range all {
 		if s.pending() && !unreadable[p.Topic] {
@@ -67,7 +69,7 @@ func findNextRecords(ctx context.Context, c ops.Client, all map[offsetKey]*searc
 	}
 	for _, searches := range byLeader {
 		// Only a read_committed fetch lists the aborted transactions, but it stops at an open one.
-		r := logread.Reader{Send: logread.Retrying(c.Kafka), MaxBytes: fetchBytes, Wait: 100 * time.Millisecond}
+		r := logread.Reader{Send: logread.TransportWithRetries(c.Kafka), MaxBytes: fetchBytes, Wait: 100 * time.Millisecond}
 		r.Committed = true
 		if runSearches(ctx, r, searches) {
 			r.Committed = false
@@ -94,9 +96,9 @@ func runSearches(ctx context.Context, r logread.Reader, all []*search) bool {
 	var again []*search
 	for _, round := range rounds {
 		for chunk := range slices.Chunk(round, 64) {
-			var positions []logread.Position
+			var positions []logread.FetchPosition
 			for _, s := range chunk {
-				positions = append(positions, logread.At(s.log, s.at.Next.Offset))
+				positions = append(positions, logread.PositionAt(s.log, s.at.Next.Offset))
 			}
 			responses, err := r.FetchAll(ctx, positions)
 			if err != nil {
@@ -114,9 +116,9 @@ func runSearches(ctx context.Context, r logread.Reader, all []*search) bool {
 
 // scan reports whether the search needs another fetch.
 func (s *search) scan(f *logread.FetchResult) bool {
-	filter := logread.AbortFilter(f)
-	further := s.at.Scan(f.RecordBatches, filter.Aborted)
+	filter := logread.AbortedTxnFilter(f)
+	further := s.at.ScanForNextRecord(f.RecordBatches, filter.Aborted)
 	s.read += len(f.RecordBatches)
-	s.unstable = s.at.Searching() && s.at.Next.Offset >= f.LastStableOffset
+	s.unstable = s.at.NeedsNextRecordSearch() && s.at.Next.Offset >= f.LastStableOffset
 	return further && s.pending()
 }

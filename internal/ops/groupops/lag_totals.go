@@ -17,14 +17,14 @@ import (
 // manyGroups is the number of groups above which one measurement of the whole cluster is cheaper than asking for each.
 const manyGroups = 100
 
-// FillTotals finds the total lag of groups. It takes the lag from the brokers' own measurements
+// FillTotalLag finds the total lag of groups. It takes the lag from the brokers' own measurements
 // where it can, and measures the other groups through Kafka's protocol. That is needed with Apache
 // Kafka, or if a leader does not respond.
-func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
-	var lags kctlmsg.Lags
+func FillTotalLag(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
+	var lags kctlmsg.GroupLagsResponse
 	if len(groups) > manyGroups {
-		coordinator := ops.Optional(c.Broker(groups[0].Coordinator))
-		lags, _ = kctlmsg.GroupLags.Call(ctx, coordinator, kctlmsg.LagsRequest{Progress: true})
+		coordinator := ops.BestEffortRequestor(c.Broker(groups[0].Coordinator))
+		lags, _ = kctlmsg.GroupLags.Call(ctx, coordinator, kctlmsg.GroupLagsRequest{Progress: true})
 		if lags.LeftOut > 0 {
 			addOmittedGroups(ctx, c, &lags, groups)
 		}
@@ -35,7 +35,7 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	for i := range groups {
 		g := &groups[i]
 		if total, ok := lags.Groups[g.ID]; ok { // one row stands for all partitions
-			sum, now := lag.At(0, 0, total.Lag), c.Now()
+			sum, now := lag.NewPosition(0, 0, total.Lag), c.Now()
 			sum.Next.Timestamp = now.UnixMilli() - total.TimeLagMs
 			g.Topics, g.Partitions = total.Topics, make([]GroupPartition, 1)
 			g.Partitions[0].setPosition(sum, now)
@@ -58,7 +58,7 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 
 // addOmittedGroups asks the coordinators by name for the groups that they omitted when their budget
 // was exhausted.
-func addOmittedGroups(ctx context.Context, c ops.Client, lags *kctlmsg.Lags, groups []ConsumerGroup) {
+func addOmittedGroups(ctx context.Context, c ops.Client, lags *kctlmsg.GroupLagsResponse, groups []ConsumerGroup) {
 	const perRequest = 500
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
@@ -68,7 +68,7 @@ func addOmittedGroups(ctx context.Context, c ops.Client, lags *kctlmsg.Lags, gro
 	}
 	for id, names := range byCoordinator {
 		for some := range slices.Chunk(names, perRequest) {
-			q := kctlmsg.LagsRequest{Progress: true, Groups: some}
+			q := kctlmsg.GroupLagsRequest{Progress: true, Groups: some}
 			more, err := kctlmsg.GroupLags.Call(ctx, c.Kafka.Broker(int(id)), q)
 			if err != nil {
 				break // the caller measures them through Kafka's protocol
@@ -79,10 +79,10 @@ func addOmittedGroups(ctx context.Context, c ops.Client, lags *kctlmsg.Lags, gro
 	}
 }
 
-// total combines a value of each of the CountedPartitions. It ignores the offsets of deleted
+// total combines a value of each of the PartitionsCountedInLag. It ignores the offsets of deleted
 // topics.
-func (g *ConsumerGroup) total(value func(GroupPartition) int64) (t lag.Total) {
-	for _, p := range g.CountedPartitions() {
+func (g *ConsumerGroup) total(value func(GroupPartition) int64) (t lag.Aggregate) {
+	for _, p := range g.PartitionsCountedInLag() {
 		if p.at != nil {
 			t.Add(value(p))
 		} else if p.exists {
@@ -92,7 +92,7 @@ func (g *ConsumerGroup) total(value func(GroupPartition) int64) (t lag.Total) {
 	return t
 }
 
-// Lag returns the sum of the partitions' lags in offsets, or nil if it is unknown; see lag.Total.
+// Lag returns the sum of the partitions' lags in offsets, or nil if it is unknown; see lag.Aggregate.
 func (g *ConsumerGroup) Lag() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.OffsetLag() }).Sum())
 }
@@ -100,23 +100,23 @@ func (g *ConsumerGroup) Lag() *int64 {
 // EffectiveLag is Lag without the offsets before each partition's next record, which hold nothing
 // that the group would consume. Lag checks are based on this value.
 func (g *ConsumerGroup) EffectiveLag() *int64 {
-	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() }).Sum())
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.UnreadOrMissedCount() }).Sum())
 }
 
-// DueLag is EffectiveLag without the records that a share group's settings delay on purpose. Alerts
+// LagExcludingDelayed is EffectiveLag without the records that a share group's settings delay on purpose. Alerts
 // are based on this value.
-func (g *ConsumerGroup) DueLag() *int64 {
-	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() - p.at.Waiting() }).Sum())
+func (g *ConsumerGroup) LagExcludingDelayed() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.UnreadOrMissedCount() - p.at.DelayedCount() }).Sum())
 }
 
-// Waiting counts a share group's records that are unfinished and not due, or is nil like Lag.
-func (g *ConsumerGroup) Waiting() *int64 {
+// DelayedRecordCount counts a share group's records that are unfinished and not due, or is nil like Lag.
+func (g *ConsumerGroup) DelayedRecordCount() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Waiting) }).Sum())
 }
 
-// Discarded counts the records that a share group has discarded without processing them, or is nil
+// DiscardedRecordCount counts the records that a share group has discarded without processing them, or is nil
 // like Lag.
-func (g *ConsumerGroup) Discarded() *int64 {
+func (g *ConsumerGroup) DiscardedRecordCount() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Discarded) }).Sum())
 }
 
@@ -129,7 +129,7 @@ func (g *ConsumerGroup) DiscardedIsUpperBound() bool {
 // lag.CountsInTimeLag excludes.
 func (g *ConsumerGroup) TimeLag() *float64 { return secondsIfKnown(g.ages().Max()) }
 
-func (g *ConsumerGroup) ages() lag.Total {
+func (g *ConsumerGroup) ages() lag.Aggregate {
 	counts := g.countsInTimeLag()
 	return g.total(func(p GroupPartition) int64 {
 		switch {
@@ -142,12 +142,12 @@ func (g *ConsumerGroup) ages() lag.Total {
 	})
 }
 
-// UntimedLag returns the part of EffectiveLag that is in the partitions which TimeLag omits.
-func (g *ConsumerGroup) UntimedLag() (records int64) {
+// LagWithUnknownAge returns the part of EffectiveLag that is in the partitions which TimeLag omits.
+func (g *ConsumerGroup) LagWithUnknownAge() (records int64) {
 	counts := g.countsInTimeLag()
-	for _, p := range g.CountedPartitions() {
+	for _, p := range g.PartitionsCountedInLag() {
 		if p.at != nil && !counts(p) {
-			records += max(0, p.at.Behind())
+			records += max(0, p.at.UnreadOrMissedCount())
 		}
 	}
 	return records
@@ -172,14 +172,14 @@ func (g *ConsumerGroup) countOffsets() (inTopic map[string]int, inGroup int) {
 	return inTopic, inGroup
 }
 
-// Unmeasured counts the partitions whose lag is unknown, and so is missing from the total.
-func (g *ConsumerGroup) Unmeasured() int {
+// CountUnknownLagPartitions counts the partitions whose lag is unknown, and so is missing from the total.
+func (g *ConsumerGroup) CountUnknownLagPartitions() int {
 	unresponsive, beyond := g.unmeasured()
 	return unresponsive + beyond
 }
 
 func (g *ConsumerGroup) unmeasured() (unresponsive, beyond int) {
-	for _, p := range g.CountedPartitions() {
+	for _, p := range g.PartitionsCountedInLag() {
 		if p.at == nil && p.exists {
 			unresponsive++
 		} else if p.at != nil && p.at.BeyondLogEnd() {
@@ -189,8 +189,8 @@ func (g *ConsumerGroup) unmeasured() (unresponsive, beyond int) {
 	return unresponsive, beyond
 }
 
-// UnmeasuredText describes the Unmeasured partitions in words.
-func (g *ConsumerGroup) UnmeasuredText() string {
+// DescribeUnknownLag describes the Unmeasured partitions in words.
+func (g *ConsumerGroup) DescribeUnknownLag() string {
 	var where []string
 	unresponsive, beyond := g.unmeasured()
 	if unresponsive > 0 {
@@ -202,15 +202,15 @@ func (g *ConsumerGroup) UnmeasuredText() string {
 	return strings.Join(where, " and ")
 }
 
-// Uncertainty explains why the group's lag may be larger than measured, as a phrase that follows
+// DescribeLagUncertainty explains why the group's lag may be larger than measured, as a phrase that follows
 // the group's name. It is empty if EffectiveLag is fully known and, with inTime, TimeLag is too.
-func (g *ConsumerGroup) Uncertainty(inTime bool) string {
+func (g *ConsumerGroup) DescribeLagUncertainty(inTime bool) string {
 	switch {
-	case g.Unmeasured() > 0:
-		return "has an unknown lag in " + g.UnmeasuredText()
+	case g.CountUnknownLagPartitions() > 0:
+		return "has an unknown lag in " + g.DescribeUnknownLag()
 	case g.EffectiveLag() == nil:
 		return "has no committed offsets"
-	case inTime && g.ages().Partial():
+	case inTime && g.ages().HasUnknownValues():
 		return "has an unknown time lag (its next record has no timestamp, or cannot be read)"
 	}
 	return ""

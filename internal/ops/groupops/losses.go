@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Loss describes the records of one topic that were deleted before a group consumed them, and that
+// MissedRecords describes the records of one topic that were deleted before a group consumed them, and that
 // the group has since passed.
-type Loss struct {
+type MissedRecords struct {
 	Group, Topic string
 	kctlmsg.MissedRecords
 }
@@ -29,7 +29,7 @@ func storedProgress(ctx context.Context, c ops.Client, group string) (none kctlm
 	if err != nil {
 		return none, err
 	}
-	q := kctlmsg.LagsRequest{Progress: true, Groups: []string{group}}
+	q := kctlmsg.GroupLagsRequest{Progress: true, Groups: []string{group}}
 	lags, err := kctlmsg.GroupLags.Call(ctx, c.RequestorFor(c.Broker(groups[0].Coordinator)), q)
 	if err != nil || len(lags.Progress) == 0 {
 		return none, operr.Wrap("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
@@ -37,8 +37,8 @@ func storedProgress(ctx context.Context, c ops.Client, group string) (none kctlm
 	return lags.Progress[0], nil
 }
 
-// Losses lists a group's losses that nobody has dismissed.
-func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ error) {
+// ListMissedRecords lists a group's losses that nobody has dismissed.
+func ListMissedRecords(ctx context.Context, c ops.Client, group string) (losses []MissedRecords, _ error) {
 	progress, err := storedProgress(ctx, c, group)
 	// A share group's loss can be dismissed only once its partition leader has given it a
 	// timestamp.
@@ -55,7 +55,7 @@ func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ e
 	}
 	for _, t := range progress.Topics {
 		if t.Missed.Records > 0 {
-			losses = append(losses, Loss{group, t.Topic, t.Missed})
+			losses = append(losses, MissedRecords{group, t.Topic, t.Missed})
 		}
 		if t.Lost > 0 {
 			c.Warn("the lag of group %s still includes %s of topic %s; this loss cannot be dismissed until the group "+
@@ -66,9 +66,9 @@ func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ e
 	return losses, nil
 }
 
-// Dismissal returns the change that stops the reporting of a group's losses. A loss that was
+// DismissMissedRecordsChange returns the change that stops the reporting of a group's losses. A loss that was
 // detected after the given ones is still reported.
-func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
+func DismissMissedRecordsChange(c ops.Client, group string, losses []MissedRecords) ops.Change {
 	var all kctlmsg.MissedRecords
 	for _, l := range losses {
 		all.Add(l.MissedRecords, 0)
@@ -85,8 +85,8 @@ func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
 	return ops.Change{
 		ApprovalWord: group, Losses: ops.KnownLosses(humanize.Count(all.Records, "lost record") + " will no longer be reported"),
 		DryRun: func(ctx context.Context) error {
-			if ops.Forbidden(ctx, c.Kafka, acl.Describe, acl.Cluster, acl.ClusterName)[acl.ClusterName] {
-				return ops.MissingPermission(acl.Describe, acl.Cluster)
+			if ops.ForbiddenResources(ctx, c.Kafka, acl.Describe, acl.Cluster, acl.ClusterResourceName)[acl.ClusterResourceName] {
+				return ops.MissingPermissionError(acl.Describe, acl.Cluster)
 			}
 			return nil
 		},

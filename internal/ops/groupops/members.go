@@ -19,21 +19,21 @@ import (
 
 // The types of groups.
 const (
-	Classic  = "classic"
-	Consumer = "consumer"
-	Share    = "share"
-	Streams  = "streams"
+	TypeClassic  = "classic"
+	TypeConsumer = "consumer"
+	TypeShare    = "share"
+	TypeStreams  = "streams"
 )
 
 // Types lists the types of groups.
-var Types = []string{Classic, Consumer, Share, Streams}
+var Types = []string{TypeClassic, TypeConsumer, TypeShare, TypeStreams}
 
 // TypeOf returns the type of a listed group. Brokers that do not report one have only classic groups.
-func TypeOf(g kadm.ListedGroup) string { return strings.ToLower(cmp.Or(g.GroupType, Classic)) }
+func TypeOf(g kadm.ListedGroup) string { return strings.ToLower(cmp.Or(g.GroupType, TypeClassic)) }
 
 // describers fill in the state and the members of groups of one type.
 var describers = map[string]func(context.Context, ops.Client, []*ConsumerGroup) error{
-	Classic: describeClassic, Consumer: describeConsumer, Share: describeShare, Streams: describeStreams,
+	TypeClassic: describeClassic, TypeConsumer: describeConsumer, TypeShare: describeShare, TypeStreams: describeStreams,
 }
 
 // DescribeGroups finds the named groups, or all, with their members, sorted. A name that no broker knows is an error.
@@ -111,7 +111,7 @@ func unlistedGroupError(ctx context.Context, c ops.Client, name string) error {
 	if err == nil && len(resp.Groups) == 1 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code {
 		return operr.Wrap("group "+name, kerr.GroupAuthorizationFailed)
 	}
-	return MissingGroup(name)
+	return GroupNotFoundError(name)
 }
 
 func describeListed(ctx context.Context, c ops.Client, listed []kadm.ListedGroup) ([]ConsumerGroup, error) {
@@ -141,10 +141,10 @@ func RequireType(ctx context.Context, c ops.Client, kind string, names []string)
 	if err != nil {
 		return err
 	}
-	return operr.ForEach(names, func(name string) error {
+	return operr.ForEachJoinErrors(names, func(name string) error {
 		if g, ok := listed[name]; ok && TypeOf(g) != kind {
 			return &operr.Error{
-				Kind: operr.Precondition, Text: "group " + name + " is a " + TypeOf(g) + " group, not a " + kind + " group",
+				Kind: operr.KindPrecondition, Text: "group " + name + " is a " + TypeOf(g) + " group, not a " + kind + " group",
 				Advice: "`kctl group` supports all group types",
 			}
 		}
@@ -176,7 +176,7 @@ func idsOf(groups []*ConsumerGroup) (ids []string) {
 }
 
 func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := ops.InChunks(ctx, c.Admin.DescribeGroups, idsOf(groups))
+	described, err := ops.RequestInChunks(ctx, c.Admin.DescribeGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
 		if err := operr.ItemError(ok, d.Err, err); err != nil {
@@ -193,14 +193,14 @@ func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup)
 					assigned.Add(t.Topic, t.Partitions...)
 				}
 			}
-			g.addMember(GroupMember{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Protocol: Classic}, assigned)
+			g.addMember(GroupMember{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost, Protocol: TypeClassic}, assigned)
 		}
 	}
 	return nil
 }
 
 func describeConsumer(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := ops.InChunks(ctx, c.Admin.DescribeConsumerGroups, idsOf(groups))
+	described, err := ops.RequestInChunks(ctx, c.Admin.DescribeConsumerGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
 		if err := operr.ItemError(ok, d.Err, err); err != nil {
@@ -211,10 +211,10 @@ func describeConsumer(ctx context.Context, c ops.Client, groups []*ConsumerGroup
 		for _, m := range d.Members {
 			member := GroupMember{
 				ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost,
-				Protocol: Consumer, Epoch: &m.MemberEpoch, Target: partitionsByName(m.TargetAssignment),
+				Protocol: TypeConsumer, Epoch: &m.MemberEpoch, Target: partitionsByName(m.TargetAssignment),
 			}
 			if m.MemberType == 0 { // KIP-1099
-				member.Protocol = Classic
+				member.Protocol = TypeClassic
 			}
 			g.addMember(member, m.Assignment)
 		}
@@ -222,11 +222,11 @@ func describeConsumer(ctx context.Context, c ops.Client, groups []*ConsumerGroup
 	return nil
 }
 
-// Partitions holds sorted partition numbers by topic, or tasks by subtopology.
-type Partitions = map[string][]int
+// PartitionsByTopic holds sorted partition numbers by topic, or tasks by subtopology.
+type PartitionsByTopic = map[string][]int
 
-func partitionsByName(set kadm.TopicsSet) Partitions {
-	out := Partitions{}
+func partitionsByName(set kadm.TopicsSet) PartitionsByTopic {
+	out := PartitionsByTopic{}
 	for _, t := range set.Sorted() {
 		for _, p := range t.Partitions {
 			out[t.Topic] = append(out[t.Topic], int(p))
@@ -235,10 +235,10 @@ func partitionsByName(set kadm.TopicsSet) Partitions {
 	return out
 }
 
-// DescribePermitted is DescribeGroups for all groups that the user may describe. It also returns
+// DescribeAuthorizedGroups is DescribeGroups for all groups that the user may describe. It also returns
 // the names of the other listed groups, since Describe on the cluster lists all groups. It is meant
 // for display; a check of all groups must fail if it cannot see one.
-func DescribePermitted(ctx context.Context, c ops.Client) (groups []ConsumerGroup, denied []string, err error) {
+func DescribeAuthorizedGroups(ctx context.Context, c ops.Client) (groups []ConsumerGroup, denied []string, err error) {
 	groups, err = describeChosen(ctx, c, func(listed kadm.ListedGroups) error {
 		denied = c.DropHiddenGroups(ctx, listed)
 		return nil
@@ -253,7 +253,7 @@ func DescribePermitted(ctx context.Context, c ops.Client) (groups []ConsumerGrou
 	}
 	req := kmsg.NewPtrDescribeGroupsRequest()
 	req.Groups = listed.Groups()
-	resp, err := req.RequestWith(ctx, ops.Chunked(c.Kafka.Broker(int(listed[req.Groups[0]].Coordinator))))
+	resp, err := req.RequestWith(ctx, ops.ChunkingRequestor(c.Kafka.Broker(int(listed[req.Groups[0]].Coordinator))))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -83,7 +83,7 @@ func ResumeOffsets(ctx context.Context, c ops.Client, group string,
 	if len(epochs) == 0 {
 		return out, nil
 	}
-	ends, err := ops.RetryLostBroker(ctx, c, func() (kadm.OffsetsForLeaderEpochs, error) {
+	ends, err := ops.RetryIfBrokerUnreachable(ctx, c, func() (kadm.OffsetsForLeaderEpochs, error) {
 		return c.Admin.OffsetForLeaderEpoch(ctx, epochs)
 	})
 	for tp, at := range out {

@@ -44,14 +44,14 @@ func (m OffsetChange) Delta() *int64 {
 	return &d
 }
 
-// Replayed returns how many records the group will consume again.
-func (m OffsetChange) Replayed() int64 { return max(0, *cmp.Or(m.From, &m.To)-m.To) }
+// ReplayedRecords returns how many records the group will consume again.
+func (m OffsetChange) ReplayedRecords() int64 { return max(0, *cmp.Or(m.From, &m.To)-m.To) }
 
-// Skipped returns how many records the group will not consume.
-func (m OffsetChange) Skipped() int64 { return max(0, m.To-*cmp.Or(m.From, &m.To)) }
+// SkippedRecords returns how many records the group will not consume.
+func (m OffsetChange) SkippedRecords() int64 { return max(0, m.To-*cmp.Or(m.From, &m.To)) }
 
 // clampedTo limits the new offset to the range of the log.
-func (m OffsetChange) clampedTo(g ops.PartitionLog) OffsetChange {
+func (m OffsetChange) clampedTo(g ops.LogRange) OffsetChange {
 	m.start, m.End = g.Start, g.End
 	switch {
 	case m.To < g.Start:
@@ -70,16 +70,16 @@ func (m *OffsetChange) MarkSucceeded(status string) {
 	}
 }
 
-// MarkShare marks the changes as those of share groups, which matters for groups that do not exist
+// MarkAsShareGroup marks the changes as those of share groups, which matters for groups that do not exist
 // yet.
-func MarkShare(changes []OffsetChange) {
+func MarkAsShareGroup(changes []OffsetChange) {
 	for i := range changes {
 		changes[i].share = true
 	}
 }
 
-// Reset is a request to reset a group's offsets.
-type Reset struct {
+// ResetRequest is a request to reset a group's offsets.
+type ResetRequest struct {
 	Group, Target string
 	Copied        map[ops.TopicPartition]int64 // from a file or another group; replaces Target
 	Only          map[string][]int32
@@ -88,7 +88,7 @@ type Reset struct {
 
 // selection returns the partitions to reset: r.Only, or else the partitions of r.Copied. An empty
 // result stands for all of the group's topics.
-func (r Reset) selection(c ops.Client, have map[ops.TopicPartition]int64) map[string][]int32 {
+func (r ResetRequest) selection(c ops.Client, have map[ops.TopicPartition]int64) map[string][]int32 {
 	if len(r.Only) > 0 {
 		return r.Only
 	}
@@ -107,7 +107,7 @@ func (r Reset) selection(c ops.Client, have map[ops.TopicPartition]int64) map[st
 }
 
 // PlanReset finds the offsets that a group would get.
-func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetChange, error) {
+func PlanReset(ctx context.Context, c ops.Client, r ResetRequest) ([]OffsetChange, error) {
 	have, err := CommittedOffsets(ctx, c, r.Group)
 	if err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetChange, erro
 			changes = append(changes, newOffsetChange(r.Group, g.TopicPartition, have, want).clampedTo(g))
 		} else if !explicit {
 			return nil, &operr.Error{
-				Kind: operr.Precondition, Text: fmt.Sprintf("the group has no committed offset for %s, so a relative "+
+				Kind: operr.KindPrecondition, Text: fmt.Sprintf("the group has no committed offset for %s, so a relative "+
 					"offset cannot be applied", g),
 			}
 		}
@@ -155,7 +155,7 @@ func newOffsetChange(group string, tp ops.TopicPartition, have map[ops.TopicPart
 // partitionsToReset returns the partitions that a reset covers.
 func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPartition]int64, only map[string][]int32,
 	allowNew bool,
-) ([]ops.PartitionLog, error) {
+) ([]ops.LogRange, error) {
 	topics := slices.Sorted(maps.Keys(only))
 	if len(only) == 0 {
 		known := map[string]bool{}
@@ -165,13 +165,13 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 		topics = slices.Sorted(maps.Keys(known))
 	}
 	if len(topics) == 0 {
-		return nil, noOffsetsError(operr.NotFound)
+		return nil, noOffsetsError(operr.KindNotFound)
 	}
-	logs, err := c.Logs(ctx, topics, kgo.ReadUncommitted())
+	logs, err := c.LogRanges(ctx, topics, kgo.ReadUncommitted())
 	if err != nil {
 		return nil, err
 	}
-	var out []ops.PartitionLog
+	var out []ops.LogRange
 	for _, g := range logs {
 		if wanted := only[g.Topic]; len(wanted) > 0 && !slices.Contains(wanted, g.Partition) {
 			continue
@@ -181,10 +181,10 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 				continue
 			}
 			if len(have) == 0 {
-				return nil, noOffsetsError(operr.Precondition)
+				return nil, noOffsetsError(operr.KindPrecondition)
 			}
 			return nil, &operr.Error{
-				Kind: operr.Precondition, Text: fmt.Sprintf("the group has no committed offset for %s", g),
+				Kind: operr.KindPrecondition, Text: fmt.Sprintf("the group has no committed offset for %s", g),
 				Advice: "add --allow-new-topics to set an offset for this partition anyway",
 			}
 		}
@@ -195,8 +195,8 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 	}
 	for topic, wanted := range only {
 		for _, p := range wanted {
-			if !slices.ContainsFunc(out, func(g ops.PartitionLog) bool { return g.Topic == topic && g.Partition == p }) {
-				return nil, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, p)}
+			if !slices.ContainsFunc(out, func(g ops.LogRange) bool { return g.Topic == topic && g.Partition == p }) {
+				return nil, &operr.Error{Kind: operr.KindNotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, p)}
 			}
 		}
 	}
@@ -213,17 +213,17 @@ func noOffsetsError(kind operr.Kind) error {
 // resetTargets turns a target into offsets. The result explicit is true if the target names
 // partitions; the other partitions then keep their offsets.
 func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops.TopicPartition]int64,
-	logs []ops.PartitionLog,
+	logs []ops.LogRange,
 ) (to map[ops.TopicPartition]int64, explicit bool, err error) {
 	switch {
 	case target == "current":
 		return have, true, nil
 	case target == "":
-		return nil, false, ErrTarget
-	case target[0] == '+' || target[0] == '-' && !ops.IsTime(target):
+		return nil, false, ErrInvalidResetTarget
+	case target[0] == '+' || target[0] == '-' && !ops.IsTimePosition(target):
 		by, err := strconv.ParseInt(target, 10, 64)
 		if err != nil {
-			return nil, false, ErrTarget
+			return nil, false, ErrInvalidResetTarget
 		}
 		to = map[ops.TopicPartition]int64{}
 		for tp, o := range have {
@@ -232,26 +232,26 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 		return to, false, nil
 	}
 	p, err := ops.ParsePosition(target)
-	if err != nil && ops.IsTime(target) {
+	if err != nil && ops.IsTimePosition(target) {
 		return nil, false, err // err explains what is wrong with the time
 	} else if err != nil {
-		return nil, false, ErrTarget
+		return nil, false, ErrInvalidResetTarget
 	}
-	if at, err := timeparse.Time(target, c.Now()); ops.IsTime(target) && err == nil && at.After(c.Now()) {
+	if at, err := timeparse.Time(target, c.Now()); ops.IsTimePosition(target) && err == nil && at.After(c.Now()) {
 		hint := ""
 		if timeparse.HasNoZone(target) {
 			hint = "; times without a time zone are interpreted as UTC"
 		}
 		c.Warn("%s is in the future, so the group will skip its backlog%s", target, hint)
 	}
-	to, err = c.Resolve(ctx, p, logs)
-	return to, p.Kind == ops.PerPartition, err
+	to, err = c.ResolvePosition(ctx, p, logs)
+	return to, p.Kind == ops.PositionPerPartition, err
 }
 
-// ErrTarget means that a target does not follow TargetGrammar.
-var ErrTarget = operr.Invalidf("expected %s", TargetGrammar)
+// ErrInvalidResetTarget means that a target does not follow ResetTargetSyntax.
+var ErrInvalidResetTarget = operr.Invalidf("expected %s", ResetTargetSyntax)
 
-// TargetGrammar lists the forms of Reset.Target. For the last two forms, the caller reads the
-// offsets itself and puts them into Reset.Copied.
-const TargetGrammar = "start, end, OFFSET, a time (-1h, 2026-01-31T14:00Z or @MILLISECONDS), " +
+// ResetTargetSyntax lists the forms of ResetRequest.Target. For the last two forms, the caller reads the
+// offsets itself and puts them into ResetRequest.Copied.
+const ResetTargetSyntax = "start, end, OFFSET, a time (-1h, 2026-01-31T14:00Z or @MILLISECONDS), " +
 	"+N or -N (relative to the current offset), current, P:OFFSET,P:OFFSET, group:OTHER, file:FILE"

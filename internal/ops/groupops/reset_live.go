@@ -20,15 +20,15 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// LiveEffect describes what a live reset does to an application. Every plan shows it.
-const LiveEffect = "The members are removed from the group, rejoin automatically, and resume at the committed " +
+// LiveResetWarning describes what a live reset does to an application. Every plan shows it.
+const LiveResetWarning = "The members are removed from the group, rejoin automatically, and resume at the committed " +
 	"offsets. An application that does not handle commit failures will exit instead of rejoining. In-flight records " +
 	"may be processed again in any of the group's partitions."
 
-// CommitLive is Commit for one group whose consumers are running: its coordinator removes the
+// LiveResetChange is CommitOffsetsChange for one group whose consumers are running: its coordinator removes the
 // members and stores the offsets in one step. All offset changes succeed or fail together.
-func CommitLive(c ops.Client, group string, changes []OffsetChange) ops.Change {
-	return ops.ValidatedChange(func(ctx context.Context, dry bool) error {
+func LiveResetChange(c ops.Client, group string, changes []OffsetChange) ops.Change {
+	return ops.ChangeWithDryRun(func(ctx context.Context, dry bool) error {
 		q := kctlmsg.ResetGroupRequest{Group: group, DryRun: dry}
 		for _, m := range changes {
 			q.Offsets = append(q.Offsets,
@@ -40,11 +40,11 @@ func CommitLive(c ops.Client, group string, changes []OffsetChange) ops.Change {
 			m := &changes[i]
 			switch {
 			case err != nil:
-				m.Status = ops.Failed
+				m.Status = ops.ChangeFailed
 			case dry:
-				m.Status = ops.Planned
+				m.Status = ops.ChangePlanned
 			default:
-				m.Status = ops.Done
+				m.Status = ops.ChangeDone
 				if i < len(a.Previous) && a.Previous[i] >= 0 { // the members have committed since the plan
 					m.From = &a.Previous[i]
 				}
@@ -63,7 +63,7 @@ const rejoinTimeout = 15 * time.Second
 func WithRejoinWait(ctx context.Context, c ops.Client, group string, ch ops.Change) ops.Change {
 	var members int
 	var unknown error
-	ch.Apply = ops.Step(func(ctx context.Context) error {
+	ch.Apply = ops.ChangeStep(func(ctx context.Context) error {
 		members, unknown = CountMembers(ctx, c, group)
 		return nil
 	}).Then(ch.Apply)
@@ -137,7 +137,7 @@ func keepUncommitted(ctx context.Context, c ops.Client, group string, changes []
 	return keep
 }
 
-func uncommittedLogs(ctx context.Context, c ops.Client, group string, changes []OffsetChange) ([]ops.PartitionLog, error) {
+func uncommittedLogs(ctx context.Context, c ops.Client, group string, changes []OffsetChange) ([]ops.LogRange, error) {
 	if n, err := CountMembers(ctx, c, group); err != nil || n == 0 {
 		return nil, err
 	}
@@ -163,8 +163,8 @@ func uncommittedLogs(ctx context.Context, c ops.Client, group string, changes []
 	if len(uncommitted) == 0 {
 		return nil, nil
 	}
-	logs, err := c.Logs(ctx, uncommitted.Topics(), kgo.ReadUncommitted())
-	return slices.DeleteFunc(logs, func(l ops.PartitionLog) bool { return !uncommitted.Lookup(l.Topic, l.Partition) }), err
+	logs, err := c.LogRanges(ctx, uncommitted.Topics(), kgo.ReadUncommitted())
+	return slices.DeleteFunc(logs, func(l ops.LogRange) bool { return !uncommitted.Lookup(l.Topic, l.Partition) }), err
 }
 
 // resetLive repeats the request while the coordinator changes or waits for transactions. If the
@@ -172,7 +172,7 @@ func uncommittedLogs(ctx context.Context, c ops.Client, group string, changes []
 func resetLive(ctx context.Context, c ops.Client, q kctlmsg.ResetGroupRequest) (a kctlmsg.ResetGroupResponse, _ error) {
 	waited, unsure := false, false
 	again := func(err error) bool {
-		return isCoordinatorUnavailable(err) || ops.IsBrokerLost(err) || errors.Is(err, kerr.UnstableOffsetCommit)
+		return isCoordinatorUnavailable(err) || ops.IsBrokerUnreachable(err) || errors.Is(err, kerr.UnstableOffsetCommit)
 	}
 	retry := ops.Retry{Retriable: again, Backoff: 50 * time.Millisecond}
 	if deadline, ok := ctx.Deadline(); ok { // so that the last attempt has time for its response
@@ -201,14 +201,14 @@ func resetLive(ctx context.Context, c ops.Client, q kctlmsg.ResetGroupRequest) (
 		}
 	case operr.IsUnsupported(err):
 		text := about + ": cannot reset a running group, because its coordinator is not a Karst broker"
-		return a, &operr.Error{Kind: operr.Precondition, Text: text, Advice: stop}
+		return a, &operr.Error{Kind: operr.KindPrecondition, Text: text, Advice: stop}
 	case errors.Is(err, kerr.NonEmptyGroup):
-		return a, &operr.Error{Kind: operr.Precondition, Text: about + ": " + a.Reason, Advice: stop}
+		return a, &operr.Error{Kind: operr.KindPrecondition, Text: about + ": " + a.Reason, Advice: stop}
 	case errors.Is(err, kerr.InvalidRequest):
-		return a, &operr.Error{Kind: operr.Conflict, Text: about + " was not reset: " + a.Reason}
+		return a, &operr.Error{Kind: operr.KindConflict, Text: about + " was not reset: " + a.Reason}
 	case waited:
 		return a, &operr.Error{
-			Kind: operr.Timeout, Text: about + " was not reset: " + a.Reason,
+			Kind: operr.KindTimeout, Text: about + " was not reset: " + a.Reason,
 			Advice: "`kctl txn list` shows the open transactions; increase --timeout to wait for them",
 		}
 	}

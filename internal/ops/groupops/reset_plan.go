@@ -12,20 +12,20 @@ import (
 
 // Plan is PlanReset with the additional checks of `kctl group reset` and the console, which Kafka's
 // tools do not make.
-func (r Reset) Plan(ctx context.Context, c ops.Client) ([]OffsetChange, error) {
+func (r ResetRequest) Plan(ctx context.Context, c ops.Client) ([]OffsetChange, error) {
 	changes, err := PlanReset(ctx, c, r)
 	if err != nil {
 		return nil, err
 	}
 	if len(changes) == 0 {
-		return nil, &operr.Error{Kind: operr.NotFound, Text: "none of the group's partitions match the selection"}
+		return nil, &operr.Error{Kind: operr.KindNotFound, Text: "none of the group's partitions match the selection"}
 	}
 	warnOfTimestamp(c, r.Target, changes)
-	if ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Group, r.Group)[r.Group] {
+	if ops.ForbiddenResources(ctx, c.Kafka, acl.Read, acl.Group, r.Group)[r.Group] {
 		c.Warn("the reset will fail, because it requires the Read permission on group %s", r.Group)
 	}
 	topics := TopicsOf(changes)
-	forbidden := ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Topic, topics...)
+	forbidden := ops.ForbiddenResources(ctx, c.Kafka, acl.Read, acl.Topic, topics...)
 	for _, topic := range topics {
 		if forbidden[topic] {
 			c.Warn("the reset will fail in topic %s, because it requires the Read permission on the topic", topic)
@@ -66,7 +66,7 @@ func WithReviewedOffsets(changes []OffsetChange, reviewed map[ops.TopicPartition
 	}
 	if len(same) < len(reviewed) {
 		return nil, &operr.Error{
-			Kind: operr.Conflict, Text: "nothing was changed, because some offsets of the preview no longer exist",
+			Kind: operr.KindConflict, Text: "nothing was changed, because some offsets of the preview no longer exist",
 		}
 	}
 	return same, nil

@@ -44,25 +44,25 @@ func cluster(t *testing.T) ops.Client {
 
 func commit(t *testing.T, c ops.Client, offset int64) error {
 	change := groupops.NewOffsetChange("g", ops.TopicPartition{Topic: "t"}, offset)
-	return groupops.CommitChanges(t.Context(), c, []groupops.OffsetChange{change})
+	return groupops.CommitOffsets(t.Context(), c, []groupops.OffsetChange{change})
 }
 
 func TestResetClampsOffsetsToTheLog(t *testing.T) {
 	c, whole := cluster(t), map[string][]int32{"t": nil}
 	for _, x := range []struct {
-		reset groupops.Reset
+		reset groupops.ResetRequest
 		want  string
 	}{
-		{groupops.Reset{Target: "end"}, "t-0@10 <nil>"},
-		{groupops.Reset{Target: "-3"}, "t-0@1 <nil>"},
-		{groupops.Reset{Target: "-5"}, "t-0@0 <nil>"},
-		{groupops.Reset{Target: "+9223372036854775807"}, "t-0@10 <nil>"},
-		{groupops.Reset{Target: "@2200-01-01"}, "t-0@10 <nil>"},
-		{groupops.Reset{Target: "7", AllowNew: true}, "t-0@7 t-1@7 <nil>"},
-		{groupops.Reset{Target: "1:2", AllowNew: true}, "t-1@2 <nil>"},
-		{groupops.Reset{Target: "start", Only: whole}, "the group has no committed offset for t-1"},
-		{groupops.Reset{Target: "+1", AllowNew: true}, "the group has no committed offset for t-1, so a relative offset cannot be applied"},
-		{groupops.Reset{Target: ""}, groupops.ErrTarget.Error()},
+		{groupops.ResetRequest{Target: "end"}, "t-0@10 <nil>"},
+		{groupops.ResetRequest{Target: "-3"}, "t-0@1 <nil>"},
+		{groupops.ResetRequest{Target: "-5"}, "t-0@0 <nil>"},
+		{groupops.ResetRequest{Target: "+9223372036854775807"}, "t-0@10 <nil>"},
+		{groupops.ResetRequest{Target: "@2200-01-01"}, "t-0@10 <nil>"},
+		{groupops.ResetRequest{Target: "7", AllowNew: true}, "t-0@7 t-1@7 <nil>"},
+		{groupops.ResetRequest{Target: "1:2", AllowNew: true}, "t-1@2 <nil>"},
+		{groupops.ResetRequest{Target: "start", Only: whole}, "the group has no committed offset for t-1"},
+		{groupops.ResetRequest{Target: "+1", AllowNew: true}, "the group has no committed offset for t-1, so a relative offset cannot be applied"},
+		{groupops.ResetRequest{Target: ""}, groupops.ErrInvalidResetTarget.Error()},
 	} {
 		x.reset.Group = "g"
 		changes, err := groupops.PlanReset(t.Context(), c, x.reset)
@@ -84,7 +84,7 @@ func TestResetIsRejectedForAGroupWithMembers(t *testing.T) {
 	}
 	defer member.Close()
 	member.PollRecords(t.Context(), 1) // returns when it has joined
-	if f, ok := errors.AsType[*operr.Error](commit(t, c, 0)); !ok || f.Kind != operr.Precondition {
+	if f, ok := errors.AsType[*operr.Error](commit(t, c, 0)); !ok || f.Kind != operr.KindPrecondition {
 		t.Errorf("%v", f)
 	}
 	have, err := groupops.CommittedOffsets(t.Context(), c, "g")

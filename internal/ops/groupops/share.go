@@ -13,7 +13,7 @@ import (
 )
 
 func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := ops.InChunks(ctx, c.Admin.DescribeShareGroups, idsOf(groups))
+	described, err := ops.RequestInChunks(ctx, c.Admin.DescribeShareGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
 		if err := operr.ItemError(ok, d.Err, err); err != nil {
@@ -22,7 +22,7 @@ func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) e
 		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.GroupState, d.Assignor, &d.GroupEpoch, &d.AssignmentEpoch
 		g.subscriptions = d.SubscribedTopics()
 		for _, m := range d.Members {
-			g.addMember(GroupMember{ID: m.MemberID, Client: m.ClientID, Host: m.ClientHost, Protocol: Share, Epoch: &m.MemberEpoch}, m.Assignment)
+			g.addMember(GroupMember{ID: m.MemberID, Client: m.ClientID, Host: m.ClientHost, Protocol: TypeShare, Epoch: &m.MemberEpoch}, m.Assignment)
 		}
 	}
 	return nil
@@ -108,9 +108,9 @@ func alterShareOffsets(ctx context.Context, c ops.Client, group string,
 	return resp, err
 }
 
-// CheckWholeTopics rejects the deletion of a share group's offsets in single partitions, which the
+// CheckShareOffsetDeletion rejects the deletion of a share group's offsets in single partitions, which the
 // protocol cannot express.
-func CheckWholeTopics(ctx context.Context, c ops.Client, group string, only map[string][]int32) error {
+func CheckShareOffsetDeletion(ctx context.Context, c ops.Client, group string, only map[string][]int32) error {
 	for topic, partitions := range only {
 		if len(partitions) == 0 {
 			continue
@@ -124,14 +124,14 @@ func CheckWholeTopics(ctx context.Context, c ops.Client, group string, only map[
 	return nil
 }
 
-// DeleteOffsets deletes offsets of any type of group. A share group loses whole topics: see CheckWholeTopics.
+// DeleteOffsets deletes offsets of any type of group. A share group loses whole topics: see CheckShareOffsetDeletion.
 func DeleteOffsets(ctx context.Context, c ops.Client, group string,
 	set kadm.TopicsSet,
 ) (kadm.DeleteOffsetsResponses, error) {
 	if share, err := isShare(ctx, c, group); err != nil {
 		return nil, err
 	} else if !share {
-		return ops.PartitionsInChunks(ctx, func(ctx context.Context, some kadm.TopicsSet) (kadm.DeleteOffsetsResponses, error) {
+		return ops.RequestPartitionsInChunks(ctx, func(ctx context.Context, some kadm.TopicsSet) (kadm.DeleteOffsetsResponses, error) {
 			return c.Admin.DeleteOffsets(ctx, group, some)
 		}, set)
 	}

@@ -20,9 +20,9 @@ import (
 // startSetting determines where a share group begins in a topic that it has not consumed yet.
 const startSetting = "share.auto.offset.reset"
 
-// NewGroupNotice describes the records that a share group skips if a member subscribes to topics
+// ShareGroupStartNotice describes the records that a share group skips if a member subscribes to topics
 // now, and how to get them. It is empty if there are none.
-func NewGroupNotice(ctx context.Context, c ops.Client, group string, topics []string) string {
+func ShareGroupStartNotice(ctx context.Context, c ops.Client, group string, topics []string) string {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	logs, unknown, err := logsWithoutStart(ctx, c, group, topics)
@@ -35,7 +35,7 @@ func NewGroupNotice(ctx context.Context, c ops.Client, group string, topics []st
 	case "earliest":
 		return ""
 	case "by_duration": // without a response, the whole log is the upper bound
-		young, _ := c.OffsetsAfter(ctx, max(0, c.Now().Add(-conf.ResetDuration).UnixMilli()), topics)
+		young, _ := c.OffsetsAfterTimestamp(ctx, max(0, c.Now().Add(-conf.ResetDuration).UnixMilli()), topics)
 		for i, l := range logs {
 			if o, ok := young.Lookup(l.Topic, l.Partition); ok && o.Err == nil && o.Offset >= 0 {
 				logs[i].End = o.Offset
@@ -79,14 +79,14 @@ func adviseReset(group, flags string) string {
 
 // startPolicy returns a group's startSetting, or its default if the user may not read it.
 func startPolicy(ctx context.Context, c ops.Client, group string) (policy string, known bool) {
-	policy = Setting(ctx, c, group, startSetting)
+	policy = GroupConfigValue(ctx, c, group, startSetting)
 	return cmp.Or(policy, "latest"), policy != ""
 }
 
-// Setting returns the value of a group's setting, or "" if the user may not read it.
-func Setting(ctx context.Context, c ops.Client, group, key string) string {
-	r := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: group}
-	rows, err := c.Optionally().ConfigRows(ctx, r, []string{key})
+// GroupConfigValue returns the value of a group's setting, or "" if the user may not read it.
+func GroupConfigValue(ctx context.Context, c ops.Client, group, key string) string {
+	r := ops.ConfigResource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: group}
+	rows, err := c.BestEffort().ConfigRows(ctx, r, []string{key})
 	if err != nil || len(rows) == 0 || rows[0].Value == nil {
 		return ""
 	}
@@ -96,7 +96,7 @@ func Setting(ctx context.Context, c ops.Client, group, key string) string {
 // logsWithoutStart returns the non-empty logs in which the group has no start offset yet, so that
 // startSetting applies. It separately returns the partitions whose leader does not respond.
 func logsWithoutStart(ctx context.Context, c ops.Client, group string, topics []string,
-) (logs []ops.PartitionLog, unknown []ops.TopicPartition, _ error) {
+) (logs []ops.LogRange, unknown []ops.TopicPartition, _ error) {
 	starts, _, err := shareOffsets(ctx, c, group)
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return nil, nil, err
@@ -119,9 +119,9 @@ func logsWithoutStart(ctx context.Context, c ops.Client, group string, topics []
 	return logs, unknown, err
 }
 
-// WarnOfLateStart warns if share.auto.offset.reset is set for a share group that already has start
+// WarnOfIgnoredAutoOffsetReset warns if share.auto.offset.reset is set for a share group that already has start
 // offsets.
-func WarnOfLateStart(ctx context.Context, c ops.Client, changes []ops.Alteration) {
+func WarnOfIgnoredAutoOffsetReset(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	for _, a := range changes {

@@ -13,44 +13,44 @@ import (
 // marker or an aborted record, or compaction may have emptied it. The consumers would then get the
 // same record again.
 
-// Isolation is the isolation.level of a group's consumers, which no broker knows. It is empty if
+// IsolationLevel is the isolation.level of a group's consumers, which no broker knows. It is empty if
 // the user has not specified it.
-type Isolation string
+type IsolationLevel string
 
 // The isolation levels.
 const (
-	ReadCommitted   Isolation = "read_committed"
-	ReadUncommitted Isolation = "read_uncommitted"
+	ReadCommitted   IsolationLevel = "read_committed"
+	ReadUncommitted IsolationLevel = "read_uncommitted"
 )
 
-// NextRecord returns the offset of the first record, from an offset on, that a consumer with this
-// isolation level gets now, or -1 if it gets none. The caller of PlanSkip reads the partition,
+// NextRecordFinder returns the offset of the first record, from an offset on, that a consumer with this
+// isolation level gets now, or -1 if it gets none. The caller of PlanRecordSkip reads the partition,
 // since it decides how much memory that may take.
-type NextRecord func(from int64, level Isolation) (int64, error)
+type NextRecordFinder func(from int64, level IsolationLevel) (int64, error)
 
-// Skip is the plan to skip one record.
-type Skip struct {
+// RecordSkip is the plan to skip one record.
+type RecordSkip struct {
 	Group string
 	ops.TopicPartition
 	Committed int64
 	Record    int64 // the offset of the skipped record; at least Committed
 }
 
-// To is the offset that the skip commits.
-func (s Skip) To() int64 { return s.Record + 1 }
+// TargetOffset is the offset that the skip commits.
+func (s RecordSkip) TargetOffset() int64 { return s.Record + 1 }
 
-// PlanSkip finds the record that a group reads next in a partition. It needs the isolation level
+// PlanRecordSkip finds the record that a group reads next in a partition. It needs the isolation level
 // only if the two levels get different records.
-func PlanSkip(ctx context.Context, c ops.Client, group string, tp ops.TopicPartition, level Isolation,
-	next NextRecord,
-) (s Skip, err error) {
+func PlanRecordSkip(ctx context.Context, c ops.Client, group string, tp ops.TopicPartition, level IsolationLevel,
+	next NextRecordFinder,
+) (s RecordSkip, err error) {
 	if share, err := isShare(ctx, c, group); err != nil {
 		return s, err
 	} else if share { // moving its start offset would deliver acknowledged records again
 		return s, cannotSkip("cannot skip a record for a share group; share groups skip a record automatically " +
 			"when it reaches the delivery limit")
 	}
-	s = Skip{Group: group, TopicPartition: tp}
+	s = RecordSkip{Group: group, TopicPartition: tp}
 	if s.Committed, err = s.committedNow(ctx, c); err != nil {
 		return s, err
 	}
@@ -58,7 +58,7 @@ func PlanSkip(ctx context.Context, c ops.Client, group string, tp ops.TopicParti
 	return s, err
 }
 
-func (s Skip) findRecord(level Isolation, next NextRecord) (int64, error) {
+func (s RecordSkip) findRecord(level IsolationLevel, next NextRecordFinder) (int64, error) {
 	switch level {
 	case ReadCommitted, ReadUncommitted:
 		record, err := next(s.Committed, level)
@@ -85,7 +85,7 @@ func (s Skip) findRecord(level Isolation, next NextRecord) (int64, error) {
 
 // Apply commits the offset after the record, and returns nil once the coordinator shows it. It
 // changes nothing if the group has members, or if its offset has moved since the plan.
-func (s Skip) Apply(ctx context.Context, c ops.Client) error {
+func (s RecordSkip) Apply(ctx context.Context, c ops.Client) error {
 	// Members may commit until they have left, so the offset is compared after this check.
 	if err := RequireNoMembers(ctx, c, []string{s.Group}); err != nil {
 		return err
@@ -93,33 +93,33 @@ func (s Skip) Apply(ctx context.Context, c ops.Client) error {
 	if err := s.expect(ctx, c, s.Committed); err != nil {
 		return operr.Wrap("nothing was skipped", err)
 	}
-	if err := CommitChanges(ctx, c, []OffsetChange{NewOffsetChange(s.Group, s.TopicPartition, s.To())}); err != nil {
+	if err := CommitOffsets(ctx, c, []OffsetChange{NewOffsetChange(s.Group, s.TopicPartition, s.TargetOffset())}); err != nil {
 		return err
 	}
-	return operr.Wrap("the new offset was committed, but could not be confirmed", s.expect(ctx, c, s.To()))
+	return operr.Wrap("the new offset was committed, but could not be confirmed", s.expect(ctx, c, s.TargetOffset()))
 }
 
 // Change returns the skip as a change. It uses Apply or, if live is set, a reset while the group's
 // consumers are running.
-func (s Skip) Change(c ops.Client, live bool) ops.Change {
+func (s RecordSkip) Change(c ops.Client, live bool) ops.Change {
 	if !live {
 		return ops.Change{Apply: func(ctx context.Context) error { return s.Apply(ctx, c) }}
 	}
-	change := NewOffsetChange(s.Group, s.TopicPartition, s.To())
+	change := NewOffsetChange(s.Group, s.TopicPartition, s.TargetOffset())
 	change.expected = &s.Committed
-	return CommitLive(c, s.Group, []OffsetChange{change})
+	return LiveResetChange(c, s.Group, []OffsetChange{change})
 }
 
-func (s Skip) expect(ctx context.Context, c ops.Client, want int64) error {
+func (s RecordSkip) expect(ctx context.Context, c ops.Client, want int64) error {
 	now, err := s.committedNow(ctx, c)
 	if err == nil && now != want {
 		text := fmt.Sprintf("the group's offset for %s has changed from %d to %d", s.TopicPartition, want, now)
-		return &operr.Error{Kind: operr.Conflict, Text: text}
+		return &operr.Error{Kind: operr.KindConflict, Text: text}
 	}
 	return err
 }
 
-func (s Skip) committedNow(ctx context.Context, c ops.Client) (int64, error) {
+func (s RecordSkip) committedNow(ctx context.Context, c ops.Client) (int64, error) {
 	all, err := CommittedOffsets(ctx, c, s.Group)
 	offset, ok := all[s.TopicPartition]
 	if err == nil && !ok {
@@ -129,5 +129,5 @@ func (s Skip) committedNow(ctx context.Context, c ops.Client) (int64, error) {
 }
 
 func cannotSkip(format string, args ...any) error {
-	return &operr.Error{Kind: operr.Precondition, Text: fmt.Sprintf(format, args...)}
+	return &operr.Error{Kind: operr.KindPrecondition, Text: fmt.Sprintf(format, args...)}
 }

@@ -21,35 +21,35 @@ type Topology struct {
 
 // StreamsThread holds the fields that only members of streams groups have.
 type StreamsThread struct {
-	Process       string `json:"process_id"`
-	TopologyEpoch int32  `json:"topology_epoch"`
-	Tasks         Tasks  `json:"tasks"`
-	Target        Tasks  `json:"target_tasks"`
+	Process       string       `json:"process_id"`
+	TopologyEpoch int32        `json:"topology_epoch"`
+	Tasks         StreamsTasks `json:"tasks"`
+	Target        StreamsTasks `json:"target_tasks"`
 }
 
-// Tasks holds partitions by role and subtopology.
-type Tasks struct {
-	Active  Partitions `json:"active"`
-	Standby Partitions `json:"standby"`
-	Warmup  Partitions `json:"warmup"`
+// StreamsTasks holds partitions by role and subtopology.
+type StreamsTasks struct {
+	Active  PartitionsByTopic `json:"active"`
+	Standby PartitionsByTopic `json:"standby"`
+	Warmup  PartitionsByTopic `json:"warmup"`
 }
 
-func tasksOf(a kmsg.StreamsAssignment) Tasks {
-	convert := func(list []kmsg.TaskIDs) Partitions {
+func tasksOf(a kmsg.StreamsAssignment) StreamsTasks {
+	convert := func(list []kmsg.TaskIDs) PartitionsByTopic {
 		set := kadm.TopicsSet{}
 		for _, t := range list {
 			set.Add(t.SubtopologyID, t.Partitions...)
 		}
 		return partitionsByName(set)
 	}
-	return Tasks{convert(a.ActiveTasks), convert(a.StandbyTasks), convert(a.WarmupTasks)}
+	return StreamsTasks{convert(a.ActiveTasks), convert(a.StandbyTasks), convert(a.WarmupTasks)}
 }
 
 // askCoordinator sends a request to a group's coordinator. franz-go does not route the requests of
 // streams groups automatically.
 func askCoordinator(ctx context.Context, c ops.Client, group string, ask func(kmsg.Requestor) error) error {
 	return retryCoordinator(ctx, func() error {
-		_, err := ops.RetryLostBroker(ctx, c, func() (struct{}, error) {
+		_, err := ops.RetryIfBrokerUnreachable(ctx, c, func() (struct{}, error) {
 			found := c.Admin.FindGroupCoordinators(ctx, group)[group]
 			if found.Err != nil {
 				return struct{}{}, found.Err
@@ -99,8 +99,8 @@ func topicsOf(t *kmsg.StreamsGroupDescribeResponseGroupTopology) (inputs map[str
 	return inputs, internal
 }
 
-// RemoveThreads makes the members of a streams group leave.
-func RemoveThreads(ctx context.Context, c ops.Client, g *ConsumerGroup) error {
+// RemoveStreamsMembers makes the members of a streams group leave.
+func RemoveStreamsMembers(ctx context.Context, c ops.Client, g *ConsumerGroup) error {
 	return askCoordinator(ctx, c, g.ID, func(coordinator kmsg.Requestor) error {
 		for _, m := range g.Members {
 			req := kmsg.NewPtrStreamsGroupHeartbeatRequest()

@@ -13,19 +13,19 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// TopicUsage returns the usage of each topic. named is ops.UsageQuery.GroupNames. If the brokers do
+// TopicUsage returns the usage of each topic. named is ops.TopicUsageQuery.GroupNames. If the brokers do
 // not report the groups of a topic, it describes all groups through Kafka's protocol.
 func TopicUsage(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic, named bool,
-) map[string]*ops.Usage {
+) map[string]*ops.TopicUsage {
 	if len(topics) == 0 {
 		return nil
 	}
-	q := ops.UsageQuery{Partitions: map[string]int{}, GroupNames: named}
+	q := ops.TopicUsageQuery{Partitions: map[string]int{}, GroupNames: named}
 	q.Brokers, _ = c.Brokers(ctx) // without them everything is unknown
 	for _, t := range topics {
 		q.Partitions[*t.Topic] = len(t.Partitions)
 	}
-	usage, supported := c.Usage(ctx, q)
+	usage, supported := c.TopicUsage(ctx, q)
 	if supported {
 		return usage
 	}
@@ -36,13 +36,13 @@ func TopicUsage(ctx context.Context, c ops.Client, topics []kmsg.MetadataRespons
 	return usage
 }
 
-// groupsByTopic returns the values of ops.Usage.Groups and ops.Usage.GroupsMissing.
+// groupsByTopic returns the values of ops.TopicUsage.Groups and ops.TopicUsage.GroupsMissing.
 func groupsByTopic(ctx context.Context, c ops.Client) (byTopic map[string][]kctlmsg.TopicGroup, missing []string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout/2)
 	defer cancel()
 	// Brokers list all groups only to a user who may describe the cluster.
-	unlisted := ops.Forbidden(ctx, c.Kafka, acl.Describe, acl.Cluster, acl.ClusterName)[acl.ClusterName]
-	groups, denied, err := DescribePermitted(ctx, c)
+	unlisted := ops.ForbiddenResources(ctx, c.Kafka, acl.Describe, acl.Cluster, acl.ClusterResourceName)[acl.ClusterResourceName]
+	groups, denied, err := DescribeAuthorizedGroups(ctx, c)
 	if err == nil {
 		err = fillOffsets(ctx, c, groups)
 	}
@@ -50,7 +50,7 @@ func groupsByTopic(ctx context.Context, c ops.Client) (byTopic map[string][]kctl
 		missing = append(missing, "the groups could not be described: "+operr.Text(err))
 	}
 	if unlisted || len(denied) > 0 {
-		missing = append(missing, ops.HiddenGroups)
+		missing = append(missing, ops.HiddenGroupsReason)
 	}
 	byTopic = map[string][]kctlmsg.TopicGroup{}
 	for _, g := range groups {
@@ -62,7 +62,7 @@ func groupsByTopic(ctx context.Context, c ops.Client) (byTopic map[string][]kctl
 			members[topic] = len(g.Members)
 		}
 		for topic, n := range members {
-			byTopic[topic] = append(byTopic[topic], kctlmsg.TopicGroup{Group: g.ID, Type: cmp.Or(g.Kind, Classic), Members: n})
+			byTopic[topic] = append(byTopic[topic], kctlmsg.TopicGroup{Group: g.ID, Type: cmp.Or(g.Kind, TypeClassic), Members: n})
 		}
 	}
 	return byTopic, missing

@@ -22,11 +22,11 @@ func sanitizeSubject(subject string) string {
 	}), " ")
 }
 
-// AcceptEntry returns the entry that accepts the findings with an id and a subject.
-func AcceptEntry(id, subject string) string { return id + ":" + sanitizeSubject(subject) }
+// AcceptedFindingEntry returns the entry that accepts the findings with an id and a subject.
+func AcceptedFindingEntry(id, subject string) string { return id + ":" + sanitizeSubject(subject) }
 
-// AcceptCommand returns the command that accepts the findings with an id and any of the subjects.
-func AcceptCommand(id string, subjects []string) string {
+// AcceptFindingsCommand returns the command that accepts the findings with an id and any of the subjects.
+func AcceptFindingsCommand(id string, subjects []string) string {
 	var words []string
 	for _, subject := range subjects {
 		words = append(words, humanize.ShellQuote(sanitizeSubject(subject)))
@@ -37,13 +37,13 @@ func AcceptCommand(id string, subjects []string) string {
 	return "`kctl notify accept " + id + " " + strings.Join(slices.Compact(words), " ") + "`"
 }
 
-// AcceptDigests returns the digests of the entries, as in kctlmsg.Node.Accepted. The result is
+// AcceptedEntryDigests returns the digests of the entries, as in kctlmsg.Node.Accepted. The result is
 // never nil.
-func AcceptDigests(entries []string) []string {
+func AcceptedEntryDigests(entries []string) []string {
 	out := make([]string, len(entries))
 	for i, entry := range entries {
 		if id, subject, ok := strings.Cut(entry, ":"); ok {
-			entry = AcceptEntry(id, subject)
+			entry = AcceptedFindingEntry(id, subject)
 		}
 		sum := sha256.Sum256([]byte(entry))
 		out[i] = hex.EncodeToString(sum[:8])
@@ -51,10 +51,10 @@ func AcceptDigests(entries []string) []string {
 	return out
 }
 
-// ExactSubject returns the subject followed by Kind, which for rejected requests is the error and
+// SubjectWithKind returns the subject followed by Kind, which for rejected requests is the error and
 // the user. An operator who accepts this subject is still notified when another application fails
 // in the same topic.
-func (f Finding) ExactSubject() string { return strings.TrimSpace(f.baseSubject() + " " + f.Kind) }
+func (f Finding) SubjectWithKind() string { return strings.TrimSpace(f.baseSubject() + " " + f.Kind) }
 
 // idsAcceptedTogether returns the ids that share their entries with id, including id itself.
 func idsAcceptedTogether(id string) []string {
@@ -64,28 +64,28 @@ func idsAcceptedTogether(id string) []string {
 	return []string{id}
 }
 
-// ChecksAcceptedAs returns the checks whose findings an entry with the given id can accept.
-func ChecksAcceptedAs(id string) []Check {
+// ChecksForAcceptedID returns the checks whose findings an entry with the given id can accept.
+func ChecksForAcceptedID(id string) []Check {
 	return slices.DeleteFunc(append(Checks(), ProductionChecks()...), func(c Check) bool {
 		return !slices.Contains(idsAcceptedTogether(id), c.ID)
 	})
 }
 
-// AcceptEntries lists the entries that accept the finding.
-func (f Finding) AcceptEntries() []string {
+// AcceptingEntries lists the entries that accept the finding.
+func (f Finding) AcceptingEntries() []string {
 	entries := []string{f.ID}
 	for _, id := range idsAcceptedTogether(f.ID) {
-		entries = append(entries, AcceptEntry(id, f.Subject), AcceptEntry(id, f.ExactSubject()))
+		entries = append(entries, AcceptedFindingEntry(id, f.Subject), AcceptedFindingEntry(id, f.SubjectWithKind()))
 		if f.Group != "" && len(f.errorStreaks) == 0 { // for client errors, a bare name means a topic
-			entries = append(entries, AcceptEntry(id, f.Group))
+			entries = append(entries, AcceptedFindingEntry(id, f.Group))
 		}
 	}
 	return entries
 }
 
-// MarkAccepted sets Accepted in the findings of one run of the checks. A critical finding cannot be
+// MarkAcceptedFindings sets Accepted in the findings of one run of the checks. A critical finding cannot be
 // accepted. Neither can the cause of one, because notifications report an effect through its cause.
-func (c Cluster) MarkAccepted(found []Finding) {
+func (c Cluster) MarkAcceptedFindings(found []Finding) {
 	listed := map[string]bool{}
 	for _, n := range c.Nodes {
 		for _, digest := range n.Accepted {
@@ -98,7 +98,7 @@ func (c Cluster) MarkAccepted(found []Finding) {
 	critical := slices.DeleteFunc(slices.Clone(found), func(f Finding) bool { return f.Severity != Critical })
 	for i, f := range found {
 		found[i].Accepted = f.Severity != Critical &&
-			slices.ContainsFunc(AcceptDigests(f.AcceptEntries()), func(digest string) bool { return listed[digest] }) &&
+			slices.ContainsFunc(AcceptedEntryDigests(f.AcceptingEntries()), func(digest string) bool { return listed[digest] }) &&
 			!slices.ContainsFunc(critical, func(effect Finding) bool { return effect.IsCausedBy(f) })
 	}
 }

@@ -26,7 +26,7 @@ const (
 // ArchiveChecks lists the checks of the store, backups and restores.
 func ArchiveChecks() []Check {
 	check := func(id, doc string, rule func(*Snapshot) []Finding) Check {
-		return Check{ID: id, Doc: doc, Needs: PartStore, run: rule}
+		return Check{ID: id, Doc: doc, Needs: SnapshotArchive, run: rule}
 	}
 	// These checks report only problems that a second snapshot also shows. A change of the store's
 	// owner takes a moment to reach the brokers, and one failed request is not significant.
@@ -68,11 +68,11 @@ func ArchiveChecks() []Check {
 
 // Findings runs ArchiveChecks on the brokers' reports.
 func (a ArchiveReports) Findings(now time.Time) []Finding {
-	return RunChecks(&Snapshot{Archive: a, Taken: now, Gathered: PartStore}, ArchiveChecks())
+	return RunChecks(&Snapshot{Archive: a, Taken: now, Gathered: SnapshotArchive}, ArchiveChecks())
 }
 
 func storeMissing(s *Snapshot) (out []Finding) {
-	store := s.Archive.Store()
+	store := s.Archive.StoreURL()
 	fix := "copy the other brokers' karst.store.* settings"
 	if slices.ContainsFunc(s.Archive, func(r kctlmsg.ArchiveStatus) bool { return len(r.Keys) > 0 }) {
 		fix += " (including karst.store.key)"
@@ -81,7 +81,7 @@ func storeMissing(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
 		if r.Store == "" && store != "" {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(r.Broker),
+				Severity: Critical, Subject: FindingSubjectForBroker(r.Broker),
 				Evidence: "the broker has no object store configured, so it cannot upload segments or read archived records",
 				Fix:      fix + "; then start the broker with --store " + humanize.ShellQuote(store),
 			})
@@ -98,7 +98,7 @@ func (s *Snapshot) isStarting() bool {
 	if b := s.Archive.Backups(); b != nil && (b.CheckError != "" || len(b.Failed) > 0) {
 		return false
 	}
-	return slices.ContainsFunc(s.Members(), func(m Member) bool {
+	return slices.ContainsFunc(s.RegisteredBrokers(), func(m RegisteredBroker) bool {
 		return m.Node.UptimeMs > 0 && m.Node.UptimeMs < startTime.Milliseconds()
 	})
 }
@@ -116,7 +116,7 @@ func backupsOverdue(s *Snapshot) []Finding {
 func storeHalted(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
 		// The check storeMissing reports the other cases.
-		if r.HaltReason != "" && (r.Store != "" || s.Archive.Store() == "") {
+		if r.HaltReason != "" && (r.Store != "" || s.Archive.StoreURL() == "") {
 			severity, fix := Critical, checkStoreAdvice
 			if r.Starting && s.isStarting() {
 				severity = Info
@@ -133,7 +133,7 @@ func storeHalted(s *Snapshot) (out []Finding) {
 					"mount the directory that karst.store refers to"
 			}
 			out = append(out, Finding{
-				Severity: severity, Subject: BrokerSubject(r.Broker), Fix: fix,
+				Severity: severity, Subject: FindingSubjectForBroker(r.Broker), Fix: fix,
 				Evidence: "uploads to the object store are suspended, so the broker keeps its local segments. " +
 					"Reason: " + r.HaltReason,
 			})
@@ -224,7 +224,7 @@ func backupDiffers(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
 		if r.Store != "" && !r.BackupDefault {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(r.Broker),
+				Severity: Critical, Subject: FindingSubjectForBroker(r.Broker),
 				Evidence: "karst.backup=true is not set on this broker, so backups may stop or omit topics while it " +
 					"is the controller",
 				Fix: "set karst.backup to the same value on all brokers: `kctl config set broker default " +
@@ -262,7 +262,7 @@ func (s *Snapshot) findingPerBroker(problem func(kctlmsg.ArchivedTopic) string, 
 		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t kctlmsg.ArchivedTopic) bool { return problem(t) == "" })
 		if len(topics) > 0 && r.HaltReason == "" {
 			out = append(out, Finding{
-				Severity: Warning, Subject: BrokerSubject(r.Broker), Topic: topics[0].Name,
+				Severity: Warning, Subject: FindingSubjectForBroker(r.Broker), Topic: topics[0].Name,
 				Evidence: problem(topics[0]) + andMore(len(topics), "topic"), Fix: fix,
 			})
 		}
@@ -353,16 +353,16 @@ func gcFailing(b *kctlmsg.BackupStatus, _ time.Time) Finding {
 	}
 }
 
-// RestoreEffect describes how a running or failed restore affects clients. A leader that is still
+// RestoreClientImpact describes how a running or failed restore affects clients. A leader that is still
 // missing records of an adopted archive does not serve consumers.
-const RestoreEffect = "topics that are not fully restored reject writes and may reject reads"
+const RestoreClientImpact = "topics that are not fully restored reject writes and may reject reads"
 
 // restoreUnfinished reports a running or failed restore. It makes the cluster unhealthy only if a
 // restore of the whole cluster has failed before opening its topics. A running restore opens them
 // automatically, and the restore of a single topic does not affect the clients of other topics.
 func restoreUnfinished(s *Snapshot) []Finding {
 	r := s.Archive.Restore()
-	unrestored := r == nil && slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Node.Unrestored > 0 })
+	unrestored := r == nil && slices.ContainsFunc(s.RegisteredBrokers(), func(m RegisteredBroker) bool { return m.Node.Unrestored > 0 })
 	if unrestored { // the controller's report is missing from the snapshot
 		r = &kctlmsg.RestoreStatus{State: kctlmsg.RestoreFailed}
 	}
@@ -370,11 +370,11 @@ func restoreUnfinished(s *Snapshot) []Finding {
 		return nil
 	}
 	f := Finding{
-		Severity: Warning, Subject: "restore", Evidence: "a restore is in progress; " + RestoreEffect,
+		Severity: Warning, Subject: "restore", Evidence: "a restore is in progress; " + RestoreClientImpact,
 		Fix: "run `kctl backup status --wait` to follow its progress", unhealthy: unrestored,
 	}
 	if r.State == kctlmsg.RestoreFailed {
-		f.Severity, f.Evidence = Critical, "the restore has failed; "+RestoreEffect
+		f.Severity, f.Evidence = Critical, "the restore has failed; "+RestoreClientImpact
 		f.Fix = "fix the cause and run `kctl backup restore --resume`, or cancel the restore and delete its topics " +
 			"with `kctl backup cancel --yes`"
 	}

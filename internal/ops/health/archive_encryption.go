@@ -45,8 +45,8 @@ func (a ArchiveReports) Encryption() *kctlmsg.EncryptionStatus {
 	return nil
 }
 
-// KeyLines describes which keys the existing objects need, and how much data is unencrypted.
-func (a ArchiveReports) KeyLines() []string {
+// DescribeEncryptionKeys describes which keys the existing objects need, and how much data is unencrypted.
+func (a ArchiveReports) DescribeEncryptionKeys() []string {
 	failure := ""
 	if b := a.Backups(); b != nil && b.Encryption != nil && b.Encryption.Error != "" {
 		failure = " (the latest refresh failed: " + b.Encryption.Error + ")"
@@ -91,7 +91,7 @@ func (a ArchiveReports) keyText(e *kctlmsg.EncryptionStatus, id string) string {
 		text = "may be needed"
 	}
 	for _, at := range slices.Sorted(maps.Keys(brokers)) {
-		who := BrokerList(slices.Sorted(slices.Values(brokers[at])))
+		who := FormatBrokerIDs(slices.Sorted(slices.Values(brokers[at])))
 		switch at {
 		case -1:
 			text += "; MISSING on " + who

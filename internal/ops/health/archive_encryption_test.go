@@ -29,7 +29,7 @@ func TestEncryptionKeyIsUnneededOnlyIfAllObjectsAreCounted(t *testing.T) {
 	}
 	expectText := func(want string) {
 		t.Helper()
-		if got := strings.Join(a.KeyLines(), "\n"); !strings.Contains(got, want) {
+		if got := strings.Join(a.DescribeEncryptionKeys(), "\n"); !strings.Contains(got, want) {
 			t.Errorf("want %q in\n%s", want, got)
 		}
 	}

@@ -17,11 +17,11 @@ type ArchiveReports []kctlmsg.ArchiveStatus
 
 // HasArchive reports whether any responding broker has an object store or reports a restore.
 func (c Cluster) HasArchive() bool {
-	return slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Node.Archive })
+	return slices.ContainsFunc(c.RegisteredBrokers(), func(m RegisteredBroker) bool { return m.Node.Archive })
 }
 
-// Store returns the URL of the object store, or "" if no broker has one.
-func (a ArchiveReports) Store() string {
+// StoreURL returns the URL of the object store, or "" if no broker has one.
+func (a ArchiveReports) StoreURL() string {
 	for _, r := range a {
 		if r.Store != "" {
 			return r.Store
@@ -128,17 +128,17 @@ func addUploads(a, b kctlmsg.UploadStatus) kctlmsg.UploadStatus {
 
 // Summary returns the status as one line, or "" if there is no object store.
 func (a ArchiveReports) Summary(now time.Time) string {
-	if a.Store() == "" {
+	if a.StoreURL() == "" {
 		return ""
 	}
 	archived, u := a.Total()
 	return fmt.Sprintf("object store %s: %s; last good backup: %s",
-		a.Store(), UploadText(archived, u), LastBackupText(a.Backups(), now))
+		a.StoreURL(), FormatUploadStatus(archived, u), LastBackupText(a.Backups(), now))
 }
 
-// UploadText summarizes how many bytes of some partitions are local, archived and waiting for
+// FormatUploadStatus summarizes how many bytes of some partitions are local, archived and waiting for
 // upload.
-func UploadText(archivedBytes int64, u kctlmsg.UploadStatus) string {
+func FormatUploadStatus(archivedBytes int64, u kctlmsg.UploadStatus) string {
 	size := func(n int64) string {
 		if n < 0 {
 			return "unknown"

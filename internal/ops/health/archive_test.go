@@ -42,7 +42,7 @@ var archiveFaults = []faultCase{
 		r.HaltReason, r.HaltCause = "why", kctlmsg.CauseTakeOverCancelled
 	})},
 	{"leader-behind-archive", "`kctl store claim --yes`", false, logFault(kctlmsg.LogProblem{
-		Topic: "t", Kind: kctlmsg.LogAwaitsArchive, Reason: "why", Cause: kctlmsg.CauseStoreUnclaimed,
+		Topic: "t", Kind: kctlmsg.LogMissingArchivedRecords, Reason: "why", Cause: kctlmsg.CauseStoreUnclaimed,
 	})},
 	{"upload-failing", "warning broker 2: topic t: 403 (and 1 more topic)", false, reported(func(r *kctlmsg.ArchiveStatus) {
 		r.Topics[0].Error = "403"
@@ -84,7 +84,7 @@ var archiveFaults = []faultCase{
 		func(r *kctlmsg.ArchiveStatus) { r.Restore = &kctlmsg.RestoreStatus{State: kctlmsg.RestoreRunning} })},
 	{"restore-unfinished", "critical restore: the restore has failed", true, onBroker2(
 		func(n *kctlmsg.Node) { n.Unrestored = 1 })},
-	{"restore-unfinished", "critical restore: the restore has failed; " + RestoreEffect + ". Error: gone", false, reported(
+	{"restore-unfinished", "critical restore: the restore has failed; " + RestoreClientImpact + ". Error: gone", false, reported(
 		func(r *kctlmsg.ArchiveStatus) {
 			r.Restore = &kctlmsg.RestoreStatus{State: kctlmsg.RestoreFailed, Errors: []kctlmsg.Note{{Text: "gone"}}}
 		})},

@@ -16,15 +16,15 @@ func partFails(part taskhealth.Kind, subject, reason string) fault {
 }
 
 var backgroundFaults = []faultCase{
-	{"background-failing", "critical broker 2 group-coordinator: consumers", true, partFails(taskhealth.GroupCoordinator, "o-1", "why")},
-	{"background-failing", "o-1: why (and 2 more failures)", false, partFails(taskhealth.Compaction, "o-1", "why")},
-	{"background-failing", "run `kctl doctor` to see the cause", true, partFails(taskhealth.TxnMarkers, "", "")},
+	{"background-failing", "critical broker 2 group-coordinator: consumers", true, partFails(taskhealth.KindGroupCoordinator, "o-1", "why")},
+	{"background-failing", "o-1: why (and 2 more failures)", false, partFails(taskhealth.KindCompaction, "o-1", "why")},
+	{"background-failing", "run `kctl doctor` to see the cause", true, partFails(taskhealth.KindTxnMarkers, "", "")},
 	{"background-failing", "warning broker 2 of-a-later-release", false, partFails("of-a-later-release", "", "why")},
-	{"readers-stuck", "archive-lost or log-damaged", true, partFails(taskhealth.LostRecords, "", "")},
-	{"memory-over-limit", "mostly groups", false, partFails(taskhealth.Memory, "", "mostly groups")},
-	{"dropped-early", "job-*", false, partFails(taskhealth.TxnIDs, "job-*", "most")},
-	{"dropped-early", "orders", false, partFails(taskhealth.Producers, "orders", "most")},
-	{"registry-full", "the largest", false, partFails(taskhealth.RegistrySpace, "", "the largest")},
+	{"readers-stuck", "archive-lost or log-damaged", true, partFails(taskhealth.KindLostRecords, "", "")},
+	{"memory-over-limit", "mostly groups", false, partFails(taskhealth.KindMemory, "", "mostly groups")},
+	{"dropped-early", "job-*", false, partFails(taskhealth.KindTxnIDEviction, "job-*", "most")},
+	{"dropped-early", "orders", false, partFails(taskhealth.KindProducerEviction, "orders", "most")},
+	{"registry-full", "the largest", false, partFails(taskhealth.KindRegistrySpace, "", "the largest")},
 }
 
 func TestEveryBackgroundTaskKindHasARule(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 
 const rebalanceFix = "run `kctl partition rebalance` to preview a rebalance"
 
-// BalanceNote describes what automatic balancing (karst.balance=auto) is doing, or that a rebalance
+// DescribeBalanceStatus describes what automatic balancing (karst.balance=auto) is doing, or that a rebalance
 // would help. It returns "" if neither applies.
-func BalanceNote(b kctlmsg.BalanceStatus) string {
+func DescribeBalanceStatus(b kctlmsg.BalanceStatus) string {
 	switch {
 	case b.Paused != "":
 		return pausedText(b)

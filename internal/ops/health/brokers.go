@@ -37,11 +37,11 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		return kafkaBrokersDown(s)
 	}
 	removal := s.decommissionFacts()
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if m.Responded && m.State != "fenced" {
 			continue
 		}
-		name, state := BrokerSubject(m.ID), m.State
+		name, state := FindingSubjectForBroker(m.ID), m.State
 		if s.isImpaired(m.ID) && state == "dead" {
 			state = "fenced"
 		}
@@ -52,7 +52,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 			state += " for at least " + humanize.Duration(time.Duration(m.FencedMs)*time.Millisecond)
 		}
 		f := Finding{
-			Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true, brokers: []int32{m.ID},
+			Severity: Critical, Subject: FindingSubjectForBroker(m.ID), unhealthy: true, brokers: []int32{m.ID},
 			Evidence: fmt.Sprintf("%s: %s; it hosts %s", name, state, humanize.Count(m.Replicas, "replica")),
 			Fix: "check that the broker process is running and is reachable from the other brokers and from " +
 				"this machine; see the broker's log for details",
@@ -60,7 +60,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		f.root, f.ownFix = !s.isImpaired(m.ID), true
 		switch causes := s.isolationCauses(m.ID); {
 		case len(causes) > 0 && s.Relayed && m.State == "no answer": // the controller still gets its heartbeats
-			f = DataGap{What: BrokerSubject(m.ID), Why: "the broker is running, but cannot be queried through its " +
+			f = MissingInput{What: FindingSubjectForBroker(m.ID), Why: "the broker is running, but cannot be queried through its " +
 				"cluster port"}.Finding()
 			f.brokers = causes
 		case len(causes) > 0:
@@ -71,7 +71,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 				"for details", m.Addr, m.ClusterAddr)
 		case m.State == "fenced" && m.Responded:
 			f.Fix = "the broker process is running, but is starting up, shutting down, or unable to reach the " +
-				"controller. If this persists, " + s.adviceForImpaired(m, impairment.Unreachable)
+				"controller. If this persists, " + s.adviceForImpaired(m, impairment.CauseUnreachable)
 		case m.State == "dead":
 			f.Fix = removal.adviceForDeadBroker(m.ID)
 			if successor, ok := s.successorAtAddress(m); ok {
@@ -93,7 +93,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 // between crashes, and for at least ten minutes.
 func brokersCrashing(s *Snapshot) (out []Finding) {
 	const minCrashes, minQuietTime = 3, 10 * time.Minute
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		ages := m.Node.CrashesAgoMs
 		if len(ages) < minCrashes {
 			continue
@@ -101,7 +101,7 @@ func brokersCrashing(s *Snapshot) (out []Finding) {
 		first, last := ages[0], ages[len(ages)-1]
 		if last < max(minQuietTime.Milliseconds(), 2*(first-last)/int64(len(ages)-1)) {
 			out = append(out, Finding{
-				Severity: Warning, Subject: BrokerSubject(m.ID), For: time.Duration(first) * time.Millisecond,
+				Severity: Warning, Subject: FindingSubjectForBroker(m.ID), For: time.Duration(first) * time.Millisecond,
 				Evidence: fmt.Sprintf("the broker has restarted %d times in %s without a clean shutdown, most recently %s ago",
 					len(ages), millisText(first), millisText(last)),
 				Fix: "check the broker's log just before each restart. If it shows no error, check whether the " +
@@ -135,7 +135,7 @@ func (r decommissionFacts) adviceForDeadBroker(id int32) string {
 }
 
 // successorAtAddress finds the live broker that now has the address of a dead broker.
-func (c Cluster) successorAtAddress(dead Member) (id int32, ok bool) {
+func (c Cluster) successorAtAddress(dead RegisteredBroker) (id int32, ok bool) {
 	for _, b := range c.Brokers {
 		if _, responded := c.Nodes[b.ID]; responded && b.Addr != "" && b.Addr == dead.Addr {
 			return b.ID, true
@@ -158,7 +158,7 @@ func kafkaBrokersDown(s *Snapshot) (out []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(assigned)) {
 		if !s.alive(id) {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(id), Evidence: "the broker is down, but has replicas " +
+				Severity: Critical, Subject: FindingSubjectForBroker(id), Evidence: "the broker is down, but has replicas " +
 					"assigned to it", Fix: "start the broker",
 				brokers: []int32{id}, root: true,
 			})
@@ -167,13 +167,13 @@ func kafkaBrokersDown(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// BrokerSilentID is the id of the findings about live brokers that did not report their logs.
-const BrokerSilentID = "broker-silent"
+// FindingIDBrokerSilent is the id of the findings about live brokers that did not report their logs.
+const FindingIDBrokerSilent = "broker-silent"
 
 func brokersSilent(s *Snapshot) (out []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(s.LogErrors)) {
 		out = append(out, Finding{
-			Severity: Warning, Subject: BrokerSubject(id), Evidence: "the broker did not report the state of its " +
+			Severity: Warning, Subject: FindingSubjectForBroker(id), Evidence: "the broker did not report the state of its " +
 				"partition logs: " + s.LogErrors[id],
 			Fix: "check the broker's log output and its disks", brokers: s.isolationCauses(id),
 		})
@@ -184,7 +184,7 @@ func brokersSilent(s *Snapshot) (out []Finding) {
 const drainingID = "broker-draining"
 
 func draining(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if m.State == "draining" {
 			effect := "leads no partitions"
 			if m.Leaders > 0 {
@@ -194,7 +194,7 @@ func draining(s *Snapshot) (out []Finding) {
 				effect += fmt.Sprintf("; %d of its replicas cannot rejoin the ISR", m.OutOfSync)
 			}
 			out = append(out, Finding{
-				Severity: Warning, Subject: BrokerSubject(m.ID), unhealthy: m.OutOfSync > 0,
+				Severity: Warning, Subject: FindingSubjectForBroker(m.ID), unhealthy: m.OutOfSync > 0,
 				Evidence: fmt.Sprintf("broker %d is draining, and %s", m.ID, effect),
 				Fix: fmt.Sprintf("to return the broker to service, run `kctl broker drain %d --undo`. To abandon a "+
 					"decommission, run `kctl cluster decommission %d --cancel` instead, which also cancels the "+
@@ -210,7 +210,7 @@ func electionWaits(s *Snapshot) (out []Finding) {
 	for _, b := range s.Brokers {
 		if b.LeaderlessPartitions > 0 {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID},
+				Severity: Critical, Subject: FindingSubjectForBroker(b.ID), unhealthy: true, brokers: []int32{b.ID},
 				ownFix: !s.isImpaired(b.ID),
 				Evidence: fmt.Sprintf("leader election for %s is waiting for broker %d, which may have records that "+
 					"no other replica has",
@@ -240,8 +240,8 @@ func (s *Snapshot) adviceToElectWithout(id int32, removal decommissionFacts) str
 func lagsInMetadata(n kctlmsg.Node, first *Snapshot) bool { return n.Applied < first.Applied }
 
 func metadataRecheckDelay(s *Snapshot) time.Duration {
-	lags := func(m Member) bool { return m.Responded && lagsInMetadata(m.Node, s) }
-	return recheckIf(slices.ContainsFunc(s.Members(), lags))
+	lags := func(m RegisteredBroker) bool { return m.Responded && lagsInMetadata(m.Node, s) }
+	return recheckIf(slices.ContainsFunc(s.RegisteredBrokers(), lags))
 }
 
 // metadataLag finds the brokers that, in the second snapshot, have still not applied the metadata
@@ -250,10 +250,10 @@ func metadataLag(s *Snapshot) (out []Finding) {
 	if s.Recheck == nil {
 		return nil
 	}
-	for _, m := range s.Recheck.Members() {
+	for _, m := range s.Recheck.RegisteredBrokers() {
 		if _, before := s.Nodes[m.ID]; before && m.Responded && lagsInMetadata(m.Node, s) {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(m.ID), brokers: []int32{m.ID},
+				Severity: Critical, Subject: FindingSubjectForBroker(m.ID), brokers: []int32{m.ID},
 				Evidence: fmt.Sprintf("the broker has applied the metadata log only up to entry %d of %d, so it "+
 					"returns stale topic and leader metadata to clients", m.Node.Applied, s.Applied),
 				Fix: "check the disk that holds the broker's data directory (--data), and the broker's connection " +
@@ -265,7 +265,7 @@ func metadataLag(s *Snapshot) (out []Finding) {
 }
 
 func levelHeldBack(s *Snapshot) []Finding {
-	text := s.LevelHeldBack()
+	text := s.DescribeUpgradeBlockers()
 	if text == "" {
 		return nil
 	}
@@ -290,7 +290,7 @@ func unusableListeners(s *Snapshot) (out []Finding) {
 	for _, l := range s.Live {
 		if !usableHost(l.Host) {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(l.Broker),
+				Severity: Critical, Subject: FindingSubjectForBroker(l.Broker),
 				Evidence: fmt.Sprintf("the broker advertises the host %q, which clients cannot connect to", l.Host),
 				Fix: fmt.Sprintf("restart the broker with --advertise HOST:%d (advertised.listeners), where HOST is "+
 					"a name or address that clients can reach", l.Port),

@@ -50,14 +50,14 @@ const (
 // eachCertificate returns a check function that applies a rule to each certificate of each broker.
 func eachCertificate(rule func(c kctlmsg.Certificate, now time.Time) (Finding, bool)) func(*Snapshot) []Finding {
 	return func(s *Snapshot) (out []Finding) {
-		for _, m := range s.Members() {
+		for _, m := range s.RegisteredBrokers() {
 			for _, c := range m.Node.Certificates {
 				now := s.Taken
 				if c.Expired && !now.After(c.Expires) { // the broker's clock counts too; UnhealthyFindings has no other
 					now = c.Expires.Add(time.Second)
 				}
 				if f, applies := rule(c, now); applies {
-					f.Subject, f.Evidence = BrokerSubject(m.ID), "the certificate of "+portName(c.Listener)+" "+f.Evidence
+					f.Subject, f.Evidence = FindingSubjectForBroker(m.ID), "the certificate of "+portName(c.Listener)+" "+f.Evidence
 					out = append(out, f)
 				}
 			}
@@ -147,7 +147,7 @@ func certificateWeak(c kctlmsg.Certificate, _ time.Time) (Finding, bool) {
 // clientsAtRisk lists the client certificates that are untrusted, or else those that expire soon.
 // Each subject appears once, with the certificate that expires first on any broker.
 func (c Cluster) clientsAtRisk(untrusted bool) (all []kctlmsg.ClientCertificate) {
-	for _, m := range c.Members() {
+	for _, m := range c.RegisteredBrokers() {
 		all = append(all, m.Node.ClientCertificates...)
 	}
 	all = slices.DeleteFunc(all, func(x kctlmsg.ClientCertificate) bool { return x.Untrusted != untrusted })
@@ -222,7 +222,7 @@ func handshakesRejected(s *Snapshot) []Finding {
 		evidence += "; the handshake also fails on " + humanize.Count(more, "other inter-broker connection")
 	}
 	return []Finding{{
-		Severity: Critical, Subject: "links of " + BrokerList(slices.Compact(ends)),
+		Severity: Critical, Subject: "links of " + FormatBrokerIDs(slices.Compact(ends)),
 		unhealthy: true, root: true, brokers: []int32{certificateCauseID},
 		Evidence: evidence, Fix: fixHandshakesAdvice,
 	}}

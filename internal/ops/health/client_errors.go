@@ -40,7 +40,7 @@ func connectionsRejected(s *Snapshot) []Finding { return s.clientErrorFindings(c
 // clientErrorFindings returns the findings with an id: one for each incident.
 func (s *Snapshot) clientErrorFindings(id string) (out []Finding) {
 	byKey := map[string][]mergedStreak{}
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		for _, r := range cmp.Or(m.Node.Refusals, &kctlmsg.ClientErrors{}).Lasting {
 			if f := findingForStreak(r); f.ID == id {
 				byKey[f.IncidentKey()] = mergeStreak(byKey[f.IncidentKey()], m.ID, r)
@@ -152,7 +152,7 @@ func clientErrorFinding(kinds []mergedStreak) Finding {
 }
 
 func (k mergedStreak) names() []Resource {
-	if k.NeedsSettings() && !k.Hidden {
+	if k.RequiresDescribeConfigs() && !k.Hidden {
 		return []Resource{clusterResource(true)}
 	}
 	return slices.DeleteFunc([]Resource{
@@ -171,7 +171,7 @@ func (k mergedStreak) evidenceText(of Finding) string {
 	if !k.Current {
 		period += ", the last one " + millisText(k.AgoMs) + " ago,"
 	}
-	text := fmt.Sprintf("%s rejected %s in %s with %s", BrokerList(k.brokers), humanize.Count(k.Count, what),
+	text := fmt.Sprintf("%s rejected %s in %s with %s", FormatBrokerIDs(k.brokers), humanize.Count(k.Count, what),
 		period, k.Error)
 	if k.Hidden {
 		return text
@@ -194,9 +194,9 @@ func (k mergedStreak) evidenceText(of Finding) string {
 	return text
 }
 
-// WithoutUsers removes the error details and the clients from a finding about rejected requests or
+// RedactClientDetails removes the error details and the clients from a finding about rejected requests or
 // connections.
-func WithoutUsers(f Finding) Finding {
+func RedactClientDetails(f Finding) Finding {
 	if f.ID == requestsFailingID || f.ID == clientsRejectedID || f.ID == connectionsRejectedID {
 		f.Evidence, _, _ = strings.Cut(f.Evidence, " (")
 		f.Kind, f.Fix = "", "run `kctl doctor` to see the affected clients and the fix"

@@ -75,7 +75,7 @@ func TestClientErrorsAreGroupedOnlyUnderMatchingCause(t *testing.T) {
 	full := func(id int32) fault {
 		return func(s *Snapshot) {
 			n := s.Nodes[id]
-			n.DirProblems = []kctlmsg.DirProblem{{Path: "/d", Kind: kctlmsg.DirFull}}
+			n.DirProblems = []kctlmsg.DirProblem{{Path: "/d", Kind: kctlmsg.DirProblemFull}}
 			s.Nodes[id] = n
 		}
 	}
@@ -109,12 +109,12 @@ func TestClientErrorsAreGroupedOnlyUnderMatchingCause(t *testing.T) {
 func TestClientErrorsThatMoveToAnotherBrokerAreNotResolved(t *testing.T) {
 	before, after := healthySnapshot(), healthySnapshot()
 	withClientErrors(failedWrites("ERROR_999"))(before)
-	f := ResultOf(before).Findings[0]
-	if !ResultOf(after).WasChecked(f) {
+	f := RunAllChecks(before).Findings[0]
+	if !RunAllChecks(after).WasChecked(f) {
 		t.Error("refusals that have stopped do not end")
 	}
 	after.Nodes[1].Refusals.Begun = []kctlmsg.ErrorStreak{failedWrites("ERROR_999")}
-	if r := ResultOf(after); len(r.Findings) > 0 || r.WasChecked(f) {
+	if r := RunAllChecks(after); len(r.Findings) > 0 || r.WasChecked(f) {
 		t.Errorf("findings: %v, checked: %t", r.Findings, r.WasChecked(f))
 	}
 }

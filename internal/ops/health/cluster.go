@@ -13,7 +13,7 @@ import (
 type Cluster struct {
 	kctlmsg.Cluster
 	Nodes map[int32]kctlmsg.Node // of the brokers that responded
-	Split SplitCluster           // nil unless brokers of other clusters responded too
+	Split ClusterIDMismatch      // nil unless brokers of other clusters responded too
 	// Source is the address at which the broker RespondingBroker was queried, if it is known.
 	Source string `json:"-"`
 	// Relayed indicates that a broker has queried the others through their cluster ports, not as a
@@ -21,8 +21,8 @@ type Cluster struct {
 	Relayed bool `json:"-"`
 }
 
-// Member is a registered broker.
-type Member struct {
+// RegisteredBroker is a registered broker.
+type RegisteredBroker struct {
 	kctlmsg.Broker
 	// State is the broker's state in the metadata. It is "no answer" if the broker does not
 	// respond, and "dead" if the broker is also fenced.
@@ -37,12 +37,12 @@ type Member struct {
 	Impaired *kctlmsg.ImpairedBroker
 }
 
-// Members lists the registered brokers.
-func (c Cluster) Members() (out []Member) {
+// RegisteredBrokers lists the registered brokers.
+func (c Cluster) RegisteredBrokers() (out []RegisteredBroker) {
 	level := c.Level()
 	impairments, known := c.Impairments()
 	for _, b := range c.Brokers {
-		m := Member{Broker: b, State: b.State, ClusterLevel: level, Stale: c.Controller < 0}
+		m := RegisteredBroker{Broker: b, State: b.State, ClusterLevel: level, Stale: c.Controller < 0}
 		if m.Node, m.Responded = c.Nodes[b.ID]; !m.Responded && b.State == "fenced" {
 			m.State = "dead"
 		} else if !m.Responded {
@@ -56,14 +56,14 @@ func (c Cluster) Members() (out []Member) {
 	return out
 }
 
-// CountInState returns the number of members whose State is state.
-func (c Cluster) CountInState(state string) int {
-	return len(slices.DeleteFunc(c.Members(), func(m Member) bool { return m.State != state }))
+// CountBrokersInState returns the number of members whose State is state.
+func (c Cluster) CountBrokersInState(state string) int {
+	return len(slices.DeleteFunc(c.RegisteredBrokers(), func(m RegisteredBroker) bool { return m.State != state }))
 }
 
 // stateOf returns the State of a member, or "" if the cluster has no such broker.
 func (c Cluster) stateOf(id int32) string {
-	for _, m := range c.Members() {
+	for _, m := range c.RegisteredBrokers() {
 		if m.ID == id {
 			return m.State
 		}
@@ -91,9 +91,9 @@ func (c Cluster) LiveVoters() (n int) {
 	return n
 }
 
-// NewestBroker returns the broker that supports the highest cluster level, and therefore runs the
+// BrokerWithNewestRelease returns the broker that supports the highest cluster level, and therefore runs the
 // newest release.
-func (c Cluster) NewestBroker() (best kctlmsg.Node) {
+func (c Cluster) BrokerWithNewestRelease() (best kctlmsg.Node) {
 	for _, n := range c.Nodes {
 		if n.SupportedLevel > best.SupportedLevel {
 			best = n
@@ -115,12 +115,12 @@ func (c Cluster) Level() int32 {
 	return slices.Min(levels)
 }
 
-// LevelHeldBack names the brokers that do not support the cluster level that other brokers support.
+// DescribeUpgradeBlockers names the brokers that do not support the cluster level that other brokers support.
 // It is empty if none is known.
-func (c Cluster) LevelHeldBack() string {
-	highest := c.NewestBroker().SupportedLevel
+func (c Cluster) DescribeUpgradeBlockers() string {
+	highest := c.BrokerWithNewestRelease().SupportedLevel
 	var names []string
-	for _, r := range c.Members() {
+	for _, r := range c.RegisteredBrokers() {
 		if r.Responded && r.Node.SupportedLevel < highest {
 			names = append(names, fmt.Sprintf("broker %d (older version)", r.ID))
 		}

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// NotCheckedID is the id of the findings about data that could not be gathered (see DataGap). These
+// FindingIDNotChecked is the id of the findings about data that could not be gathered (see MissingInput). These
 // findings are reported regardless of which checks are selected.
-const NotCheckedID = "not-checked"
+const FindingIDNotChecked = "not-checked"
 
-// HangingTxnsGap is the value of DataGap.What when the search for hanging transactions has failed.
-const HangingTxnsGap = "hanging transactions"
+// InputHangingTxns is the value of MissingInput.What when the search for hanging transactions has failed.
+const InputHangingTxns = "hanging transactions"
 
-// DataGap describes input of the checks that could not be gathered. The absence of a finding about
+// MissingInput describes input of the checks that could not be gathered. The absence of a finding about
 // that input therefore does not mean that it is healthy.
-type DataGap struct {
+type MissingInput struct {
 	What, Why string
 	// Excused indicates that nothing has failed: the user does not have a permission, or the broker
 	// does not support the request. That is the same in every run, so it causes no warning.
@@ -28,11 +28,11 @@ type DataGap struct {
 }
 
 // Finding returns the finding that reports the gap. It is a warning, unless the gap is Excused.
-func (g DataGap) Finding() Finding {
+func (g MissingInput) Finding() Finding {
 	f := Finding{
-		ID: NotCheckedID, Severity: Warning, Subject: g.What, Evidence: g.Why,
+		ID: FindingIDNotChecked, Severity: Warning, Subject: g.What, Evidence: g.Why,
 		Fix:   "run the check again; if the problem persists, fix the reported cause",
-		Names: g.Names, missingParts: cmp.Or(g.Of, AllParts),
+		Names: g.Names, missingParts: cmp.Or(g.Of, AllSnapshotParts),
 	}
 	if g.Excused {
 		f.Severity, f.Fix = Info, "this is not a failure. If a permission is missing, run the check again as a user "+
@@ -41,15 +41,15 @@ func (g DataGap) Finding() Finding {
 	return f
 }
 
-// LeavesUnchecked reports whether the finding is about a failure to gather any of the given parts.
-func (f Finding) LeavesUnchecked(parts SnapshotParts) bool {
+// IsAboutMissingInput reports whether the finding is about a failure to gather any of the given parts.
+func (f Finding) IsAboutMissingInput(parts SnapshotParts) bool {
 	return f.Severity != Info && f.missingParts&parts != 0
 }
 
 // ungatheredGaps returns a gap for the parts that the checks need but that were never requested
 // from the brokers, or nil if there are none.
-func (s *Snapshot) ungatheredGaps(checks []Check) []DataGap {
-	gap := DataGap{Why: "this information was not requested from the brokers"}
+func (s *Snapshot) ungatheredGaps(checks []Check) []MissingInput {
+	gap := MissingInput{Why: "this information was not requested from the brokers"}
 	for _, c := range checks {
 		gap.Of |= c.Needs &^ s.Gathered
 	}
@@ -68,25 +68,25 @@ func (s *Snapshot) ungatheredGaps(checks []Check) []DataGap {
 	case s.Controller < 0:
 		gap.Why = "the cluster has no controller"
 	}
-	return []DataGap{gap}
+	return []MissingInput{gap}
 }
 
 // hasIncompleteInput reports whether a failure has left a check's input incomplete, in either
 // snapshot.
-func (s *Snapshot) hasIncompleteInput(gaps []DataGap, c Check) bool {
-	hits := func(g DataGap) bool { return !g.Excused && (g.Of == 0 || g.Of&c.Needs != 0) }
+func (s *Snapshot) hasIncompleteInput(gaps []MissingInput, c Check) bool {
+	hits := func(g MissingInput) bool { return !g.Excused && (g.Of == 0 || g.Of&c.Needs != 0) }
 	return slices.ContainsFunc(gaps, hits) || c.recheckDelay != nil && slices.ContainsFunc(s.latest().Gaps, hits)
 }
 
 // gapFindings returns a finding for each gap. If the cluster has lost its quorum, they are marked
 // as effects of that loss.
-func (s *Snapshot) gapFindings(gaps []DataGap) (out []Finding) {
+func (s *Snapshot) gapFindings(gaps []MissingInput) (out []Finding) {
 	for _, g := range gaps {
 		f := g.Finding()
 		if !g.Excused {
 			f.brokers = s.quorumLossCauses()
 		}
-		if !g.Excused && g.Of == PartGroups { // a coordinator that cannot write does not respond
+		if !g.Excused && g.Of == SnapshotGroups { // a coordinator that cannot write does not respond
 			f.needsSpaceOn = []int32{unknownBroker}
 		}
 		out = append(out, f)
@@ -94,30 +94,30 @@ func (s *Snapshot) gapFindings(gaps []DataGap) (out []Finding) {
 	return out
 }
 
-// SelectionGaps returns the gaps that arise when only some checks are selected. An absent broker or
+// MissingInputsFor returns the gaps that arise when only some checks are selected. An absent broker or
 // controller deprives other checks of their input. If the check that reports the absence is not
 // selected, those checks would wrongly pass.
-func (s *Snapshot) SelectionGaps(checks []Check) (gaps []DataGap) {
+func (s *Snapshot) MissingInputsFor(checks []Check) (gaps []MissingInput) {
 	chosen := func(id string) bool { return slices.ContainsFunc(checks, func(c Check) bool { return c.ID == id }) }
-	readsMetadata := func(c Check) bool { return c.Needs&^(PartLogs|PartDisks) != 0 }
+	readsMetadata := func(c Check) bool { return c.Needs&^(SnapshotLogs|SnapshotDisks) != 0 }
 	readsBrokers := func(c Check) bool {
 		aboutMembers := []string{noControllerID, "voters-missing", drainingID, "election-waits", "cluster-level"}
-		return c.Needs&(PartLogs|PartDisks|PartStore) != 0 || c.Needs == 0 && !slices.Contains(aboutMembers, c.ID)
+		return c.Needs&(SnapshotLogs|SnapshotDisks|SnapshotArchive) != 0 || c.Needs == 0 && !slices.Contains(aboutMembers, c.ID)
 	}
 	if len(s.Nodes) > 0 && s.Controller < 0 && !chosen(noControllerID) && slices.ContainsFunc(checks, readsMetadata) {
-		gaps = append(gaps, DataGap{What: "the present state of the cluster", Why: s.StaleWarning()})
+		gaps = append(gaps, MissingInput{What: "the present state of the cluster", Why: s.StaleDataWarning()})
 	}
 	if !slices.ContainsFunc(checks, readsBrokers) {
 		return gaps
 	}
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if !m.Responded && !chosen(brokerDownID) {
-			gaps = append(gaps, DataGap{What: BrokerSubject(m.ID), Why: "the broker did not respond"})
+			gaps = append(gaps, MissingInput{What: FindingSubjectForBroker(m.ID), Why: "the broker did not respond"})
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.LogErrors)) {
-		if !chosen(BrokerSilentID) {
-			gaps = append(gaps, DataGap{What: "logs of " + BrokerSubject(id), Why: s.LogErrors[id]})
+		if !chosen(FindingIDBrokerSilent) {
+			gaps = append(gaps, MissingInput{What: "logs of " + FindingSubjectForBroker(id), Why: s.LogErrors[id]})
 		}
 	}
 	return gaps

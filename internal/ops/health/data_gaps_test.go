@@ -24,7 +24,7 @@ func TestSelectedCheckDoesNotPassIfBrokersDoNotRespond(t *testing.T) {
 		c.cause(s)
 		var got []string
 		chosen := slices.DeleteFunc(Checks(), func(k Check) bool { return !slices.Contains(c.only, k.ID) })
-		for _, g := range s.SelectionGaps(chosen) {
+		for _, g := range s.MissingInputsFor(chosen) {
 			got = append(got, g.What)
 		}
 		if fmt.Sprint(got) != c.want {
@@ -35,14 +35,14 @@ func TestSelectedCheckDoesNotPassIfBrokersDoNotRespond(t *testing.T) {
 
 func TestQuorumLossIsListedFirstAndExplainsDataGaps(t *testing.T) {
 	s := healthySnapshot()
-	s.Controller, s.Gaps = -1, []DataGap{{What: "running moves"}}
+	s.Controller, s.Gaps = -1, []MissingInput{{What: "running moves"}}
 	delete(s.Nodes, 2)
 	delete(s.Nodes, 3)
 	found := RunChecks(s, Checks())
-	if first := found[0]; first.ID != noControllerID || first.IsNested() || first.Cause != "brokers 2 and 3" {
+	if first := found[0]; first.ID != noControllerID || first.IsListedUnderCause() || first.Cause != "brokers 2 and 3" {
 		t.Errorf("first: %+v", first)
 	}
-	if last := found[len(found)-1]; last.ID != NotCheckedID || !last.IsNested() || CountRootCauses(found) != 2 {
+	if last := found[len(found)-1]; last.ID != FindingIDNotChecked || !last.IsListedUnderCause() || CountRootCauses(found) != 2 {
 		t.Errorf("%+v", found)
 	}
 }

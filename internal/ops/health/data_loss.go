@@ -33,10 +33,10 @@ func recordsLost(s *Snapshot) (out []Finding) {
 			out, rest = append(out, s.lossFinding(a.Broker, rest[:n])), rest[n:]
 		}
 	}
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if n := m.Node.Losses - listed[m.ID]; n > 0 {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(m.ID),
+				Severity: Critical, Subject: FindingSubjectForBroker(m.ID),
 				Evidence: fmt.Sprintf("broker %d has %s that no operator has dismissed",
 					m.ID, humanize.Count(n, "data loss report")),
 				Fix: "run `kctl partition dismiss-loss --all --dry-run` to list the reports",
@@ -50,7 +50,7 @@ func (s *Snapshot) lossFinding(broker int32, losses []kctlmsg.LostRecords) Findi
 	topic := losses[0].Topic
 	f := Finding{Severity: Critical, Subject: fmt.Sprintf("%s on broker %d", topic, broker), Topic: topic}
 	if topic == metadataLog {
-		f.Subject, f.Evidence = "cluster", DescribeLoss(losses[0])
+		f.Subject, f.Evidence = "cluster", DescribeLostRecords(losses[0])
 		f.Fix = "if a broker fails to start, first follow the steps in its error message. Check topics, settings, " +
 			"users and ACLs, and reapply any missing changes; `kctl events --since 30d` lists the changes that are " +
 			"still recorded on disk. Restart the clients, and produce the lost records again. Then run `kctl " +
@@ -67,7 +67,7 @@ func (s *Snapshot) lossFinding(broker int32, losses []kctlmsg.LostRecords) Findi
 	slices.SortStableFunc(losses, func(a, b kctlmsg.LostRecords) int { return min(len(b.Path), 1) - min(len(a.Path), 1) })
 	for i, l := range losses {
 		if i < maxNamedLosses {
-			texts = append(texts, DescribeLoss(l))
+			texts = append(texts, DescribeLostRecords(l))
 		}
 		if l.Path != "" {
 			addFix("the broker saved the records in a stray (unused) log; recover them as described in " +
@@ -96,9 +96,9 @@ func (s *Snapshot) lossFinding(broker int32, losses []kctlmsg.LostRecords) Findi
 	return f
 }
 
-// DescribeLoss describes in one clause what was lost, why and when, and where the records were
+// DescribeLostRecords describes in one clause what was lost, why and when, and where the records were
 // saved.
-func DescribeLoss(l kctlmsg.LostRecords) string {
+func DescribeLostRecords(l kctlmsg.LostRecords) string {
 	if l.Topic == metadataLog {
 		return fmt.Sprintf("the cluster may have lost records (detected %s): %s",
 			time.UnixMilli(l.AtMs).UTC().Format(time.RFC3339), l.Reason)

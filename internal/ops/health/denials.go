@@ -18,14 +18,14 @@ import (
 
 const requestsDeniedID = "requests-denied"
 
-// IsDenial reports whether the finding is about a recent authorization failure. Any user can cause
+// IsAuthorizationFailure reports whether the finding is about a recent authorization failure. Any user can cause
 // one with a single request, so alerts, the event history and support bundles omit these findings.
-func (f Finding) IsDenial() bool { return f.ID == requestsDeniedID }
+func (f Finding) IsAuthorizationFailure() bool { return f.ID == requestsDeniedID }
 
 // requestsDenied returns a finding for each user and missing permission, over all brokers.
 func requestsDenied(s *Snapshot) (out []Finding) {
 	byKey := map[string]mergedStreak{}
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		for _, r := range cmp.Or(m.Node.Refusals, &kctlmsg.ClientErrors{}).Denied {
 			k := mergedStreak{ErrorStreak: r}
 			op, on := k.missingPermission()
@@ -56,7 +56,7 @@ func denialFinding(k mergedStreak) Finding {
 		Severity: Info, Subject: displayName(streakUser(k.ErrorStreak)) + " on " + resource, Kind: op.String(),
 		Topic: k.Topic, Group: k.Group, Names: k.names(), Fix: k.grantAdvice(),
 		Evidence: fmt.Sprintf("%s denied the %s permission %s; the latest denied request was %s, %s ago, from %s",
-			BrokerList(k.brokers), op, humanize.Count(k.Count, "time"), k.Request, millisText(k.AgoMs),
+			FormatBrokerIDs(k.brokers), op, humanize.Count(k.Count, "time"), k.Request, millisText(k.AgoMs),
 			clientText(k.Clients[0])),
 	}
 	if k.Lacks.DenyACL != "" {

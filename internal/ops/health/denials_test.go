@@ -65,7 +65,7 @@ func TestACLDenialIsHiddenFromUsersWhoCannotDescribeItsResource(t *testing.T) {
 	for _, kind := range []acl.ResourceType{acl.Topic, acl.Group, acl.TransactionalID, acl.Cluster} {
 		f := denialsOf(denied("User:a", acl.Describe, kind, "secret"))[0]
 		for _, allowed := range []bool{true, false} {
-			_, shown := Redact(f, func(op acl.Operation, on acl.ResourceType, _ string) acl.Decision {
+			_, shown := RedactFinding(f, func(op acl.Operation, on acl.ResourceType, _ string) acl.Decision {
 				return acl.Decision{Allowed: allowed || on != kind || on == acl.Cluster && op == acl.Describe}
 			})
 			if shown != allowed {

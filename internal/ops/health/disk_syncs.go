@@ -24,13 +24,13 @@ const reduceDiskLoadAdvice = "increase the disk's throughput, add a broker, or t
 // syncsOverdue reports disks that are behind with their syncs. That does not make the cluster
 // unhealthy, because the page cache absorbs the records in the meantime, and clients continue.
 func syncsOverdue(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		for _, d := range m.Node.Dirs {
 			if d.Syncs == nil || cannotSync(m.Node, d.Path) {
 				continue
 			}
 			if f, notable := lateSyncs(*d.Syncs); notable {
-				f.Subject = BrokerSubject(m.ID) + " " + d.Path
+				f.Subject = FindingSubjectForBroker(m.ID) + " " + d.Path
 				out = append(out, f)
 			}
 		}
@@ -40,7 +40,7 @@ func syncsOverdue(s *Snapshot) (out []Finding) {
 
 // cannotSync reports whether a failure, which has its own finding, holds up a directory's syncs.
 func cannotSync(n kctlmsg.Node, path string) bool {
-	isSyncs := func(p kctlmsg.FailingTask) bool { return p.Part == string(taskhealth.Syncs) }
+	isSyncs := func(p kctlmsg.FailingTask) bool { return p.Part == string(taskhealth.KindSyncs) }
 	return slices.ContainsFunc(n.DirProblems, func(d kctlmsg.DirProblem) bool { return d.Path == path }) ||
 		n.Background != nil && slices.ContainsFunc(n.Background.Failing, isSyncs)
 }

@@ -15,7 +15,7 @@ func TestSyncDelayIsNotReportedIfSmallOrCausedByAFailure(t *testing.T) {
 	fail := onBroker2(func(n *kctlmsg.Node) { n.Background.Failing = []kctlmsg.FailingTask{{Part: "syncs"}} })
 	for name, causes := range map[string][]fault{
 		"slight":  {syncsLate(4, 60, false)},
-		"stalled": {syncsLate(600, 600, false), dirFault(kctlmsg.DirStalled)},
+		"stalled": {syncsLate(600, 600, false), dirFault(kctlmsg.DirProblemStalled)},
 		"failing": {syncsLate(600, 600, false), fail},
 	} {
 		s := healthySnapshot()

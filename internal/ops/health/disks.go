@@ -19,33 +19,33 @@ const (
 	diskCritical        = 0.95
 )
 
-// WriteFailures returns the findings about log directories, replicas and metadata logs that reject
+// WriteFailureFindings returns the findings about log directories, replicas and metadata logs that reject
 // writes. The evidence of each finding names its broker.
-func WriteFailures(c Cluster) []Finding {
+func WriteFailureFindings(c Cluster) []Finding {
 	s := &Snapshot{Cluster: c}
-	return slices.Concat(dirProblemCheck(kctlmsg.DirOffline)(s), dirProblemCheck(kctlmsg.DirStalled)(s),
-		dirProblemCheck(kctlmsg.DirFull)(s),
+	return slices.Concat(dirProblemCheck(kctlmsg.DirProblemOffline)(s), dirProblemCheck(kctlmsg.DirProblemStalled)(s),
+		dirProblemCheck(kctlmsg.DirProblemFull)(s),
 		replicasOffline(s), metadataStalled(s))
 }
 
 // dirProblemCheck makes the check for one kind of problem with log directories.
 func dirProblemCheck(kind string) func(*Snapshot) []Finding {
 	fix := map[string]string{
-		kctlmsg.DirOffline: "repair or replace the disk, then restart the broker. If the disk works but a file on " +
+		kctlmsg.DirProblemOffline: "repair or replace the disk, then restart the broker. If the disk works but a file on " +
 			"it remains unreadable, remount the file system before the restart",
-		kctlmsg.DirStalled: "check the disk; writes resume when it responds again",
+		kctlmsg.DirProblemStalled: "check the disk; writes resume when it responds again",
 	}[kind]
 	return func(s *Snapshot) (out []Finding) {
-		for _, m := range s.Members() {
+		for _, m := range s.RegisteredBrokers() {
 			for _, d := range m.Node.DirProblems {
 				if d.Kind != kind {
 					continue
 				}
 				f := Finding{
-					Severity: Critical, Subject: BrokerSubject(m.ID) + " " + d.Path, Fix: fix, unhealthy: true,
+					Severity: Critical, Subject: FindingSubjectForBroker(m.ID) + " " + d.Path, Fix: fix, unhealthy: true,
 					Evidence: fmt.Sprintf("broker %d: %s is %s: %s", m.ID, d.Path, d.Kind, dirCause(d)),
 				}
-				if kind == kctlmsg.DirFull {
+				if kind == kctlmsg.DirProblemFull {
 					f.needsSpaceOn = []int32{m.ID}
 					f = withSpaceAdvice(s, f, m.ID, d.Path)
 				}
@@ -64,10 +64,10 @@ func dirCause(d kctlmsg.DirProblem) string {
 }
 
 func replicasOffline(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if n := m.Node.OfflineReplicas; n > 0 {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+				Severity: Critical, Subject: FindingSubjectForBroker(m.ID), unhealthy: true,
 				Evidence: fmt.Sprintf("broker %d cannot serve %d of its replicas", m.ID, n),
 				Fix:      "fix the affected log directory or partition log, which `kctl doctor` reports separately",
 			})
@@ -77,10 +77,10 @@ func replicasOffline(s *Snapshot) (out []Finding) {
 }
 
 func metadataStalled(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if m.Node.MetadataError != "" {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+				Severity: Critical, Subject: FindingSubjectForBroker(m.ID), unhealthy: true,
 				Evidence: fmt.Sprintf("broker %d: %s", m.ID, m.Node.MetadataError), needsSpaceOn: []int32{m.ID},
 				Fix: "check the health and free space of the disk that holds the broker's data directory (--data); " +
 					"the broker exits if a write to the metadata log takes longer than karst.metadata.stall.ms",
@@ -93,7 +93,7 @@ func metadataStalled(s *Snapshot) (out []Finding) {
 // disks lists the log directories that are online.
 func (s *Snapshot) disks() []Disk {
 	out := slices.Clone(s.Disks)
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		for _, d := range m.Node.Dirs {
 			if d.Error == "" {
 				out = append(out, Disk{m.ID, d.Path, d.Total, d.Usable})
@@ -110,12 +110,12 @@ func (s *Snapshot) fileSystems() (out []Disk, others map[Disk][]string) {
 	for _, d := range s.Disks {
 		dirs[d.Broker] = append(dirs[d.Broker], kctlmsg.LogDir{Path: d.Path, Total: d.Total, Usable: d.Usable})
 	}
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		dirs[m.ID] = append(dirs[m.ID], m.Node.Dirs...)
 	}
 	others = map[Disk][]string{}
 	for _, id := range slices.Sorted(maps.Keys(dirs)) {
-		for _, d := range kctlmsg.Disks(dirs[id]) {
+		for _, d := range kctlmsg.GroupDirsByDisk(dirs[id]) {
 			disk := Disk{id, d.Paths[0], d.Total, d.Usable}
 			out, others[disk] = append(out, disk), d.Paths[1:]
 		}
@@ -127,7 +127,7 @@ func diskSizeUnknown(s *Snapshot) (out []Finding) {
 	for _, d := range s.disks() {
 		if d.Total <= 0 && len(s.Nodes) > 0 {
 			out = append(out, Finding{
-				Severity: Info, Subject: BrokerSubject(d.Broker) + " " + d.Path,
+				Severity: Info, Subject: FindingSubjectForBroker(d.Broker) + " " + d.Path,
 				Evidence: "the file system does not report its size, so karst.disk.reserve cannot stop writes before " +
 					"the disk is full",
 				Fix: "limit topic sizes with retention.bytes, and monitor the free space externally",
@@ -140,7 +140,7 @@ func diskSizeUnknown(s *Snapshot) (out []Finding) {
 func diskRecheckDelay(s *Snapshot) time.Duration {
 	unknown := func(d Disk) bool {
 		_, reported := s.growthReport(d)
-		return d.Used() > DiskGrowthThreshold && !reported
+		return d.UsedFraction() > DiskGrowthThreshold && !reported
 	}
 	if slices.ContainsFunc(s.disks(), unknown) {
 		return time.Second
@@ -154,8 +154,8 @@ func disksFilling(s *Snapshot) (out []Finding) {
 	disks, others := s.fileSystems()
 	for _, d := range disks {
 		f := Finding{
-			Severity: Warning, Subject: BrokerSubject(d.Broker) + " " + d.Path,
-			Evidence: fmt.Sprintf("%.0f%% of %s used", 100*d.Used(), humanize.Size(d.Total)),
+			Severity: Warning, Subject: FindingSubjectForBroker(d.Broker) + " " + d.Path,
+			Evidence: fmt.Sprintf("%.0f%% of %s used", 100*d.UsedFraction(), humanize.Size(d.Total)),
 		}
 		if s.isFull(d) {
 			f.needsSpaceOn = []int32{d.Broker}
@@ -167,10 +167,10 @@ func disksFilling(s *Snapshot) (out []Finding) {
 		if len(others[d]) > 0 {
 			f.Evidence += "; other log directories on the same file system: " + strings.Join(others[d], ", ")
 		}
-		if d.Used() > diskCritical {
+		if d.UsedFraction() > diskCritical {
 			f.Severity = Critical
 		}
-		if d.Used() > diskWarning || soon && d.Used() > DiskGrowthThreshold {
+		if d.UsedFraction() > diskWarning || soon && d.UsedFraction() > DiskGrowthThreshold {
 			out = append(out, withSpaceAdvice(s, f, d.Broker, d.Path))
 		}
 	}
@@ -209,7 +209,7 @@ func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 // isFull reports whether a disk is so full that produce requests are rejected.
 func (s *Snapshot) isFull(d Disk) bool {
 	return slices.ContainsFunc(s.Nodes[d.Broker].DirProblems, func(p kctlmsg.DirProblem) bool {
-		return p.Path == d.Path && p.Kind == kctlmsg.DirFull
+		return p.Path == d.Path && p.Kind == kctlmsg.DirProblemFull
 	})
 }
 

@@ -37,8 +37,8 @@ func LowSpaceDisks(s *Snapshot, checks []Check) (out []LowSpaceDisk) {
 	if !slices.ContainsFunc(checks, func(c Check) bool { return isAboutDiskSpace(c.ID) }) {
 		return nil
 	}
-	for _, m := range s.Members() {
-		for _, disk := range kctlmsg.Disks(m.Node.Dirs) {
+	for _, m := range s.RegisteredBrokers() {
+		for _, disk := range kctlmsg.GroupDirsByDisk(m.Node.Dirs) {
 			d := LowSpaceDisk{Broker: m.ID, Disk: disk}
 			for _, dir := range m.Node.Dirs {
 				if slices.Contains(d.Paths, dir.Path) {
@@ -96,7 +96,7 @@ func withSpaceAdvice(s *Snapshot, f Finding, broker int32, path string) Finding 
 // otherFilesFix returns the advice for a disk on which the broker's logs account for less than a
 // tenth of the used space, as on a laptop. It returns "" for other disks.
 func otherFilesFix(dirs []kctlmsg.LogDir, path string) string {
-	disks := kctlmsg.Disks(dirs)
+	disks := kctlmsg.GroupDirsByDisk(dirs)
 	i := slices.IndexFunc(disks, func(d kctlmsg.Disk) bool { return slices.Contains(d.Paths, path) })
 	if i < 0 {
 		return ""
@@ -124,7 +124,7 @@ func otherFilesFix(dirs []kctlmsg.LogDir, path string) string {
 // deletes them only after its leader has.
 func (d LowSpaceDisk) bytesDueForDeletion() (n int64) {
 	for _, l := range d.Largest {
-		n += l.Freed(-1, l.RetentionBytes)
+		n += l.BytesFreedByDeletion(-1, l.RetentionBytes)
 	}
 	return n
 }
@@ -134,7 +134,7 @@ func (d LowSpaceDisk) bytesDueForDeletion() (n int64) {
 func (d LowSpaceDisk) minUsefulMoveSize() int64 {
 	var sizes []int64
 	for _, l := range d.Largest {
-		sizes = append(sizes, l.Freed(math.MaxInt64, -1))
+		sizes = append(sizes, l.BytesFreedByDeletion(math.MaxInt64, -1))
 	}
 	var moved int64
 	for _, size := range slices.Sorted(slices.Values(sizes)) {
@@ -153,7 +153,7 @@ func hasSpaceElsewhere(s *Snapshot, broker int32, path string, logBytes int64) b
 		return d.Broker == broker && (d.Path == path || slices.Contains(others[d], path))
 	})
 	return at >= 0 && slices.ContainsFunc(disks, func(d Disk) bool {
-		if d.Used() > min(diskSpareUsage, disks[at].Used()-(diskTargetUsage-diskSpareUsage), diskTargetUsage-float64(logBytes)/float64(d.Total)) {
+		if d.UsedFraction() > min(diskSpareUsage, disks[at].UsedFraction()-(diskTargetUsage-diskSpareUsage), diskTargetUsage-float64(logBytes)/float64(d.Total)) {
 			return false
 		}
 		return d.Broker == broker || slices.ContainsFunc(s.Topics, func(t Topic) bool {
@@ -192,7 +192,7 @@ func (d LowSpaceDisk) deletionAdvice() (advice string, topics []string) {
 	var ends []string
 	for _, l := range d.Largest {
 		if l.Topic == d.Largest[0].Topic && len(l.Ends) > 0 && freed <= max(d.Shortfall, d.bytesAbove(diskTargetUsage)) {
-			freed += l.Freed(math.MaxInt64, -1)
+			freed += l.BytesFreedByDeletion(math.MaxInt64, -1)
 			ends = append(ends, fmt.Sprint(l.Partition, ":", l.Ends[len(l.Ends)-1]))
 		}
 	}
@@ -214,7 +214,7 @@ func (d LowSpaceDisk) retentionThatFrees(wanted int64) (keep, freed int64, topic
 	for keep = d.Total / unit * unit; keep > 0; keep = keep / unit * 7 / 8 * unit {
 		freed, topics = 0, nil
 		for _, l := range d.Largest {
-			if n := l.Freed(-1, keep); n > 0 && (l.RetentionBytes < 0 || l.RetentionBytes > keep) {
+			if n := l.BytesFreedByDeletion(-1, keep); n > 0 && (l.RetentionBytes < 0 || l.RetentionBytes > keep) {
 				freed, topics = freed+n, slices.Compact(append(topics, l.Topic))
 			}
 		}

@@ -45,7 +45,7 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 		if !strings.HasPrefix(f.Fix, c.want) {
 			t.Errorf("the fix does not begin with %q: %s", c.want, f.Fix)
 		}
-		f, _ = Redact(f, func(_ acl.Operation, of acl.ResourceType, _ string) acl.Decision {
+		f, _ = RedactFinding(f, func(_ acl.Operation, of acl.ResourceType, _ string) acl.Decision {
 			return acl.Decision{Allowed: of == acl.Cluster}
 		})
 		if f.Evidence != "full" || strings.Contains(f.Fix, " to free ") {

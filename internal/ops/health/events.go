@@ -34,15 +34,15 @@ func findingFromEvent(e kctlmsg.Event) Finding {
 	return f
 }
 
-// RedactEvents is like Redact, for the event history. It hides the kinds of events that only a
+// RedactEvents is like RedactFinding, for the event history. It hides the kinds of events that only a
 // later release knows, because it cannot determine which resources they name.
 func RedactEvents(events []kctlmsg.Event, viewer AuthorizeFunc) (visible []kctlmsg.Event) {
 	for _, e := range events {
 		f, shown := findingFromEvent(e), false
 		switch e.Kind {
-		case kctlmsg.EventFindingBegan, kctlmsg.EventFindingEnded:
-			f, shown = Redact(f, viewer)
-		case kctlmsg.EventChange, kctlmsg.EventBroker:
+		case kctlmsg.EventKindFindingBegan, kctlmsg.EventKindFindingEnded:
+			f, shown = RedactFinding(f, viewer)
+		case kctlmsg.EventKindUserChange, kctlmsg.EventKindBroker:
 			f, shown = redactChange(f, viewer)
 		}
 		if shown {
@@ -75,9 +75,9 @@ func redactChange(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 // EventText describes an event in one line.
 func EventText(e kctlmsg.Event) string {
 	switch {
-	case e.Kind == kctlmsg.EventFindingBegan:
+	case e.Kind == kctlmsg.EventKindFindingBegan:
 		return fmt.Sprintf("%s began (%s): %s", e.Name, e.Subject, e.Text)
-	case e.Kind != kctlmsg.EventFindingEnded:
+	case e.Kind != kctlmsg.EventKindFindingEnded:
 		return e.Text
 	case e.Since.IsZero() || e.Time.Before(e.Since):
 		return fmt.Sprintf("%s ended (%s)", e.Name, e.Subject)
@@ -160,7 +160,7 @@ func mergeBurst(burst []kctlmsg.Event) kctlmsg.Event {
 	joined := burst[0]
 	for _, e := range burst {
 		all = append(all, findingFromEvent(e))
-		if e.Kind == kctlmsg.EventFindingEnded {
+		if e.Kind == kctlmsg.EventKindFindingEnded {
 			joined.Time = e.Time
 		}
 		if e.Since.Before(joined.Since) {
@@ -179,7 +179,7 @@ func isOutage(id string) bool {
 // or nil.
 func causeOf(all []EventGroup, i int) (cause *EventGroup) {
 	effect, nearest := &all[i].Event, eventGroupSpan
-	if !findingFromEvent(*effect).IsNested() {
+	if !findingFromEvent(*effect).IsListedUnderCause() {
 		return nil
 	}
 	for _, step := range []int{1, -1} {
@@ -210,7 +210,7 @@ func isNamedBy(cause string, e kctlmsg.Event) bool {
 
 // HistoryGapNote describes a gap in the event history for display.
 type HistoryGapNote struct {
-	Reason kctlmsg.GapReason
+	Reason kctlmsg.EventGapReason
 	Text   string
 	// Expected indicates that the gap is not a failure. For example, every history begins at some
 	// time.
@@ -233,28 +233,28 @@ func HistoryGapNotes(gaps []kctlmsg.EventGap) (notes []HistoryGapNote) {
 			}
 			return true
 		})
-		notes = append(notes, historyGapNote(first.Reason, BrokerList(ids), until.UTC().Format(time.RFC3339)))
+		notes = append(notes, historyGapNote(first.Reason, FormatBrokerIDs(ids), until.UTC().Format(time.RFC3339)))
 	}
 	return notes
 }
 
-func historyGapNote(reason kctlmsg.GapReason, brokers, until string) HistoryGapNote {
+func historyGapNote(reason kctlmsg.EventGapReason, brokers, until string) HistoryGapNote {
 	n := HistoryGapNote{Reason: reason, Text: "the event history of " + brokers}
 	switch reason {
-	case kctlmsg.GapUnreachable:
+	case kctlmsg.EventGapUnreachable:
 		n.Text += " is unavailable: no response"
-	case kctlmsg.GapUnreadable:
+	case kctlmsg.EventGapUnreadable:
 		n.Text += " is unavailable: the history file cannot be read"
-	case kctlmsg.GapBeginsLater:
+	case kctlmsg.EventGapBeginsLater:
 		n.Text, n.Expected = n.Text+" begins at "+until, true
-	case kctlmsg.GapNoFindings:
+	case kctlmsg.EventGapNoHealthChecks:
 		n.Text, n.Expected = n.Text+" contains no findings, because karst.findings.interval.ms is not set", true
-	case kctlmsg.GapSizeLimit:
+	case kctlmsg.EventGapSizeLimit:
 		n.Text += " reached its size limit, so some events before " + until + " are missing; the most frequent " +
 			"kinds of events are dropped first"
-	case kctlmsg.GapCorrupt:
+	case kctlmsg.EventGapCorrupt:
 		n.Text += " was corrupt, so events from before " + until + " were lost"
-	case kctlmsg.GapClock:
+	case kctlmsg.EventGapClockSkew:
 		n.Text += " may have misleading timestamps, because of a clock skew of more than a minute relative to the " +
 			"broker that served this request"
 	default:

@@ -20,14 +20,14 @@ func TestMergeEventsGroupsEffectsUnderTheirCause(t *testing.T) {
 	late := func(topic string) Finding {
 		return Finding{ID: "under-replicated", Subject: topic, Topic: topic, Cause: "broker 12"}
 	}
-	add(0, kctlmsg.EventFindingBegan, Finding{ID: brokerDownID, Subject: "broker 12"})
-	add(1, kctlmsg.EventFindingBegan, Finding{ID: brokerDownID, Subject: "broker 1"})
-	add(2, kctlmsg.EventFindingBegan, Finding{ID: "disk-full", Subject: "broker 12"})
+	add(0, kctlmsg.EventKindFindingBegan, Finding{ID: brokerDownID, Subject: "broker 12"})
+	add(1, kctlmsg.EventKindFindingBegan, Finding{ID: brokerDownID, Subject: "broker 1"})
+	add(2, kctlmsg.EventKindFindingBegan, Finding{ID: "disk-full", Subject: "broker 12"})
 	for topic := range strings.FieldsSeq("a b c d e") {
-		add(3, kctlmsg.EventFindingBegan, late(topic))
+		add(3, kctlmsg.EventKindFindingBegan, late(topic))
 	}
-	add(9, kctlmsg.EventFindingEnded, late("a"))
-	add(900, kctlmsg.EventFindingBegan, late("f"))
+	add(9, kctlmsg.EventKindFindingEnded, late("a"))
+	add(900, kctlmsg.EventKindFindingBegan, late("f"))
 	var got []string
 	for _, in := range slices.Backward(MergeEvents(events)) {
 		got = append(got, in.Subject)
@@ -45,7 +45,7 @@ func TestRedactEventsHidesUnauthorizedResources(t *testing.T) {
 	viewer := func(op acl.Operation, _ acl.ResourceType, name string) acl.Decision {
 		return acl.Decision{Allowed: op == acl.Describe && name != "secret"}
 	}
-	const change, began = kctlmsg.EventChange, kctlmsg.EventFindingBegan
+	const change, began = kctlmsg.EventKindUserChange, kctlmsg.EventKindFindingBegan
 	names := []kctlmsg.EventResource{{Type: int8(acl.Topic), Name: "secret"}}
 	for i, c := range []struct {
 		shown bool

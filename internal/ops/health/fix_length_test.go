@@ -21,7 +21,7 @@ func TestLongestFixesFitInAnAlert(t *testing.T) {
 			Broker: 1, Standbys: []string{"10.0.2.11"}, Strays: []kctlmsg.StrayLogSummary{stray("orders"), stray("clicks"), stray("events")},
 			Logs: []kctlmsg.LogProblem{{
 				Kind: kctlmsg.LogCorrupt, Topic: "orders", Partition: 3, Dir: "/var/lib/karst/orders-3", From: 120000, To: 120500,
-				OtherCopies: kctlmsg.OtherCopies{Mirror: "old", Backup: true, ArchivedTo: 1250000},
+				OtherCopies: kctlmsg.NonReplicaCopies{Mirror: "old", Backup: true, ArchivedTo: 1250000},
 			}},
 		}},
 	}

@@ -27,15 +27,15 @@ func gossipRecheckDelay(s *Snapshot) time.Duration { return recheckIf(len(s.goss
 // more brokers fail to reach the reporter than fail to reach the other one.
 func gossipUnreachable(s *Snapshot) (out []Finding) {
 	first, second := s.gossipUnreached(), s.latest().gossipUnreached()
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		from := slices.DeleteFunc(slices.Clone(first[m.ID]), func(id int32) bool {
 			return !slices.Contains(second[m.ID], id) || len(first[id]) > len(first[m.ID])
 		})
 		if len(from) > 0 {
 			out = append(out, Finding{
-				Severity: Warning, Subject: BrokerSubject(m.ID), brokers: s.isolationCauses(m.ID),
+				Severity: Warning, Subject: FindingSubjectForBroker(m.ID), brokers: s.isolationCauses(m.ID),
 				Evidence: fmt.Sprintf("%s cannot connect to the gossip port of broker %d, so attempts to join the "+
-					"cluster through broker %d can fail", BrokerList(from), m.ID, m.ID),
+					"cluster through broker %d can fail", FormatBrokerIDs(from), m.ID, m.ID),
 				Fix: fmt.Sprintf("allow TCP and UDP traffic from all brokers to %s, and from broker %d to the gossip "+
 					"ports of the other brokers",
 					cmp.Or(m.Node.GossipAddr, "the unreachable gossip port (--gossip-addr)"), m.ID),

@@ -21,34 +21,34 @@ type DiagnosisReason string
 
 // The reasons.
 const (
-	ReasonLost            DiagnosisReason = "lost"
-	ReasonDiscarded       DiagnosisReason = "gave-up"
-	ReasonDLQUnusable     DiagnosisReason = "no-dead-letters"
-	ReasonRecordsFailing  DiagnosisReason = "failing"
-	ReasonLossImminent    DiagnosisReason = "will-lose"
-	ReasonBlockedByTxn    DiagnosisReason = "held"
-	ReasonRebalancing     DiagnosisReason = "rebalancing"
-	ReasonLocksExpiring   DiagnosisReason = "locks-expire"
-	ReasonStuck           DiagnosisReason = "stuck"
-	ReasonInFlightLimit   DiagnosisReason = "window-full"
-	ReasonThrottled       DiagnosisReason = "throttled"
-	ReasonFallingBehind   DiagnosisReason = "falling-behind"
-	ReasonCompacted       DiagnosisReason = "compacted"
-	ReasonUnknown         DiagnosisReason = "unknown"
-	ReasonNoMembers       DiagnosisReason = "no-members"
-	ReasonOffsetsExpiring DiagnosisReason = "expiring"
-	ReasonBehind          DiagnosisReason = "behind"
-	ReasonCatchingUp      DiagnosisReason = "catching-up"
-	ReasonLongProcessing  DiagnosisReason = "working"
-	ReasonDeferred        DiagnosisReason = "waiting"
-	ReasonKeepingUp       DiagnosisReason = "keeps-up"
-	ReasonUpToDate        DiagnosisReason = "up-to-date"
+	ReasonRecordsLost      DiagnosisReason = "lost"
+	ReasonRecordsDiscarded DiagnosisReason = "gave-up"
+	ReasonDLQUnusable      DiagnosisReason = "no-dead-letters"
+	ReasonRecordsFailing   DiagnosisReason = "failing"
+	ReasonLossImminent     DiagnosisReason = "will-lose"
+	ReasonBlockedByTxn     DiagnosisReason = "held"
+	ReasonRebalancing      DiagnosisReason = "rebalancing"
+	ReasonLocksExpiring    DiagnosisReason = "locks-expire"
+	ReasonStuck            DiagnosisReason = "stuck"
+	ReasonInFlightLimit    DiagnosisReason = "window-full"
+	ReasonThrottled        DiagnosisReason = "throttled"
+	ReasonFallingBehind    DiagnosisReason = "falling-behind"
+	ReasonCompacted        DiagnosisReason = "compacted"
+	ReasonUnknown          DiagnosisReason = "unknown"
+	ReasonNoMembers        DiagnosisReason = "no-members"
+	ReasonOffsetsExpiring  DiagnosisReason = "expiring"
+	ReasonBehind           DiagnosisReason = "behind"
+	ReasonCatchingUp       DiagnosisReason = "catching-up"
+	ReasonLongProcessing   DiagnosisReason = "working"
+	ReasonRecordsDeferred  DiagnosisReason = "waiting"
+	ReasonKeepingUp        DiagnosisReason = "keeps-up"
+	ReasonUpToDate         DiagnosisReason = "up-to-date"
 )
 
 // reasonOrder is the order in which equally urgent diagnoses are listed.
 var reasonOrder = [...]DiagnosisReason{
-	ReasonLost, ReasonDiscarded, ReasonDLQUnusable, ReasonRecordsFailing, ReasonLossImminent, ReasonBlockedByTxn, ReasonRebalancing, ReasonLocksExpiring, ReasonStuck, ReasonInFlightLimit, ReasonThrottled,
-	ReasonFallingBehind, ReasonCompacted, ReasonUnknown, ReasonNoMembers, ReasonOffsetsExpiring, ReasonBehind, ReasonCatchingUp, ReasonLongProcessing, ReasonDeferred, ReasonKeepingUp, ReasonUpToDate,
+	ReasonRecordsLost, ReasonRecordsDiscarded, ReasonDLQUnusable, ReasonRecordsFailing, ReasonLossImminent, ReasonBlockedByTxn, ReasonRebalancing, ReasonLocksExpiring, ReasonStuck, ReasonInFlightLimit, ReasonThrottled,
+	ReasonFallingBehind, ReasonCompacted, ReasonUnknown, ReasonNoMembers, ReasonOffsetsExpiring, ReasonBehind, ReasonCatchingUp, ReasonLongProcessing, ReasonRecordsDeferred, ReasonKeepingUp, ReasonUpToDate,
 }
 
 const (
@@ -111,7 +111,7 @@ func allDiagnoses(p kctlmsg.GroupProgress) []Diagnosis {
 	for _, t := range p.Topics {
 		x := topicProgress{
 			t, p.Group, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1, p.Activity, p.Replaced,
-			locks.KeepMembersBusy(p.Members), lag.Stalled(&p, &t), time.UnixMilli(lag.WaitingSinceMs(&p, &t)),
+			locks.AllMembersBusy(p.Members), lag.IsStalled(&p, &t), time.UnixMilli(lag.WaitingSinceMs(&p, &t)),
 		}
 		for _, s := range x.diagnoses() {
 			s.Topic = t.Topic
@@ -186,7 +186,7 @@ type topicProgress struct {
 	multiTopic   bool // the group has other topics, so the texts name this one
 	activity     kctlmsg.Activity
 	replaced     bool
-	membersBusy  bool // see kctlmsg.LockStats.KeepMembersBusy
+	membersBusy  bool // see kctlmsg.AcquisitionLockStats.AllMembersBusy
 	stalled      bool
 	waitingSince time.Time // see lag.WaitingSinceMs
 }
@@ -202,7 +202,7 @@ func warningIf(yes bool) Severity {
 // commit delay explains. Like isBehind, it does not rely on timestamps alone.
 func (t topicProgress) isOverdue() bool {
 	allowedMs := max(lag.StallThresholdMs(t.activity.Habit), t.SpanMs)
-	// A long wait for a commit does not count here if lag.Stalled does not consider it a stall.
+	// A long wait for a commit does not count here if lag.IsStalled does not consider it a stall.
 	if wait := t.now.Sub(t.waitingSince); wait >= 3*behindThreshold && !t.stalled && !t.membersBusy {
 		allowedMs += wait.Milliseconds()
 	}
@@ -276,7 +276,7 @@ func (t topicProgress) lostToRetention() []Diagnosis {
 				humanize.ShellQuote(t.Topic)) + ", which changes only the offsets that are out of range"
 	}
 	return []Diagnosis{{
-		Reason: ReasonLost, Severity: Warning, weight: float64(t.Lost),
+		Reason: ReasonRecordsLost, Severity: Warning, weight: float64(t.Lost),
 		Text: fmt.Sprintf("The group has lost %s%s, deleted before being consumed: its committed offsets are "+
 			"below the log start offset.",
 			humanize.Count(t.Lost, "record"), t.topicPhrase("of")),
@@ -387,7 +387,7 @@ func (t topicProgress) stuck() []Diagnosis {
 }
 
 // inspectAdvice returns the advice for a partition in which a group makes no progress.
-func (t topicProgress) inspectAdvice(s kctlmsg.WaitingPartition) string {
+func (t topicProgress) inspectAdvice(s kctlmsg.LongestStalledPartition) string {
 	return "check the application logs of the consumer assigned to this partition, and inspect the next record: " +
 		humanize.Command("`kctl consume %s -p %d -s %d -n 1 --isolation read_uncommitted`", t.Topic, s.Partition, s.Offset)
 }
@@ -406,7 +406,7 @@ func (t topicProgress) throttled() []Diagnosis {
 	}}
 }
 
-func otherPartitionsText(s kctlmsg.WaitingPartition, one, many string) string {
+func otherPartitionsText(s kctlmsg.LongestStalledPartition, one, many string) string {
 	switch s.Partitions {
 	case 1:
 		return ""
@@ -565,9 +565,9 @@ func groupArgument(name string) string {
 	return name
 }
 
-// RedactProgress returns the part of p that a user may see, given which topics and transactional
+// RedactGroupProgress returns the part of p that a user may see, given which topics and transactional
 // ids the user may describe.
-func RedactProgress(p kctlmsg.GroupProgress, seesTopic, seesTxn func(string) bool) kctlmsg.GroupProgress {
+func RedactGroupProgress(p kctlmsg.GroupProgress, seesTopic, seesTxn func(string) bool) kctlmsg.GroupProgress {
 	whole := p.Topics
 	p.Topics = slices.DeleteFunc(slices.Clone(p.Topics), func(t kctlmsg.TopicProgress) bool { return !seesTopic(t.Topic) })
 	for i := range p.Topics {

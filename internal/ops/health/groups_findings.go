@@ -60,7 +60,7 @@ func groupProblems(s *Snapshot) (out []Finding) {
 		}
 		f := groupFinding(p, first)
 		matters := p.Members > 0 || first.skipsRecords || first.Reason == ReasonCompacted || first.Reason == ReasonRebalancing ||
-			f.Loss && p.Activity.Established() && !p.Replaced
+			f.Loss && p.Activity.IsEstablishedGroup() && !p.Replaced
 		if !matters || first.Severity != Warning {
 			f.Severity = Info
 		}
@@ -92,13 +92,13 @@ func groupFinding(p kctlmsg.GroupProgress, s Diagnosis) Finding {
 	}
 	return Finding{
 		Severity: s.Severity, Subject: "group " + displayName(p.Group), Group: p.Group, Topic: s.Topic,
-		Evidence: s.Text, Loss: s.Reason == ReasonLost,
+		Evidence: s.Text, Loss: s.Reason == ReasonRecordsLost,
 		Fix: cmp.Or(s.Advice, "run "+humanize.Command("`kctl group describe %s`", groupArgument(p.Group))+" for details"),
 	}
 }
 
 // groupsLeftOut reports the groups whose lag was not measured, because the measurement budget was
-// exhausted. That is not a DataGap, because it lasts for as long as applications leave unused
+// exhausted. That is not a MissingInput, because it lasts for as long as applications leave unused
 // groups behind, and the other groups are still checked.
 func groupsLeftOut(s *Snapshot) []Finding {
 	if s.GroupsLeftOut == 0 {
@@ -122,5 +122,5 @@ func groupsLeftOut(s *Snapshot) []Finding {
 // WithoutGroupChecks removes the checks that measure all groups, which is expensive in a large
 // cluster.
 func WithoutGroupChecks(checks []Check) []Check {
-	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.Needs&PartGroups != 0 })
+	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.Needs&SnapshotGroups != 0 })
 }

@@ -19,27 +19,27 @@ const pollTimeout = "poll timeout has expired"
 // missedPoll reports whether a member exceeded max.poll.interval.ms. That includes a member that
 // kept its session but did not rejoin in time: clients rejoin when they poll, and send
 // max.poll.interval.ms as the time allowed.
-func missedPoll(r kctlmsg.Rebalance) bool {
+func missedPoll(r kctlmsg.GroupRebalance) bool {
 	return r.Late != "" || strings.Contains(r.Reason, pollTimeout)
 }
 
 // A classic member's id is its client id and a UUID, which is new after each departure.
 var memberSuffix = lazyregexp.New(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
-func departedMember(r kctlmsg.Rebalance) string {
+func departedMember(r kctlmsg.GroupRebalance) string {
 	return memberSuffix().ReplaceAllString(cmp.Or(r.Late, r.Member), "")
 }
 
 // departureKind is a way in which a group loses members, or their assignments.
 type departureKind struct {
-	is                func(kctlmsg.Rebalance) bool
+	is                func(kctlmsg.GroupRebalance) bool
 	one, many, advice string
 	graceful          bool // members also leave in this way in each deployment
 }
 
 func rebalancing(p kctlmsg.GroupProgress) (all []Diagnosis) {
-	caused := func(cause group.Cause) func(kctlmsg.Rebalance) bool {
-		return func(r kctlmsg.Rebalance) bool { return r.Cause == string(cause) && !missedPoll(r) }
+	caused := func(cause group.RebalanceCause) func(kctlmsg.GroupRebalance) bool {
+		return func(r kctlmsg.GroupRebalance) bool { return r.Cause == string(cause) && !missedPoll(r) }
 	}
 	for _, d := range []departureKind{
 		{
@@ -51,7 +51,7 @@ func rebalancing(p kctlmsg.GroupProgress) (all []Diagnosis) {
 			"check the consumers for crashes, long pauses and network problems, or increase the session timeout", false,
 		},
 		{
-			caused(group.CauseLeft), "keeps leaving", "keep leaving",
+			caused(group.CauseMemberLeft), "keeps leaving", "keep leaving",
 			"check the consumers' logs for restarts, or for gaps between polls that exceed max.poll.interval.ms", true,
 		},
 		{
@@ -60,7 +60,7 @@ func rebalancing(p kctlmsg.GroupProgress) (all []Diagnosis) {
 				"coordinator cannot store the assignment", false,
 		},
 	} {
-		matching := slices.DeleteFunc(slices.Clone(p.Rebalances), func(r kctlmsg.Rebalance) bool { return !d.is(r) })
+		matching := slices.DeleteFunc(slices.Clone(p.Rebalances), func(r kctlmsg.GroupRebalance) bool { return !d.is(r) })
 		all = append(all, d.recurringDiagnoses(lastSeries(matching), p)...)
 	}
 	return all
@@ -72,7 +72,7 @@ const manyDepartures = 6
 
 // lastSeries drops the departures that precede a long quiet period, such as those of an earlier
 // deployment.
-func lastSeries(rs []kctlmsg.Rebalance) []kctlmsg.Rebalance {
+func lastSeries(rs []kctlmsg.GroupRebalance) []kctlmsg.GroupRebalance {
 	var gaps []int64
 	for i := 1; i < len(rs); i++ {
 		gaps = append(gaps, rs[i].StartedMs-rs[i-1].StartedMs)
@@ -88,7 +88,7 @@ func lastSeries(rs []kctlmsg.Rebalance) []kctlmsg.Rebalance {
 
 // recurringDiagnoses reports departures that have repeated, unless the next one is overdue, which
 // means that they have stopped.
-func (d departureKind) recurringDiagnoses(rs []kctlmsg.Rebalance, p kctlmsg.GroupProgress) []Diagnosis {
+func (d departureKind) recurringDiagnoses(rs []kctlmsg.GroupRebalance, p kctlmsg.GroupProgress) []Diagnosis {
 	n := len(rs)
 	if n < 3 {
 		return nil
@@ -102,7 +102,7 @@ func (d departureKind) recurringDiagnoses(rs []kctlmsg.Rebalance, p kctlmsg.Grou
 		return nil
 	}
 	why := "members " + d.many
-	if !slices.ContainsFunc(rs, func(r kctlmsg.Rebalance) bool { return departedMember(r) != departedMember(last) }) {
+	if !slices.ContainsFunc(rs, func(r kctlmsg.GroupRebalance) bool { return departedMember(r) != departedMember(last) }) {
 		why = "member " + displayName(departedMember(last)) + " " + d.one
 	}
 	s := Diagnosis{

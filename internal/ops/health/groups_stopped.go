@@ -79,7 +79,7 @@ func (t topicProgress) expiring() []Diagnosis {
 	returnMs := t.activity.LastMs + t.activity.PauseMs
 	mayBeLate := t.now.UnixMilli() < returnMs+t.activity.PauseMs && left > lossHorizon.Seconds()
 	returnsInTime := (t.now.UnixMilli() < returnMs || mayBeLate) && returnMs < t.ExpiresAtMs
-	if t.activity.Established() && !t.replaced && !returnsInTime {
+	if t.activity.IsEstablishedGroup() && !t.replaced && !returnsInTime {
 		s.Severity = Warning
 	}
 	return []Diagnosis{s}
@@ -99,7 +99,7 @@ func (t topicProgress) missed() []Diagnosis {
 			"unless the topic used transactions or compaction.", lost)
 	}
 	return []Diagnosis{{
-		Reason: ReasonLost, Severity: Warning, weight: float64(records), findingID: groupLostID, Text: text,
+		Reason: ReasonRecordsLost, Severity: Warning, weight: float64(records), findingID: groupLostID, Text: text,
 		Advice: "increase the topic's retention, unless the topic was trimmed intentionally. If you need the lost " +
 			"records, check whether a backup still has them. " +
 			humanize.Command("Then run `kctl group dismiss-loss %s --yes` to clear this finding", groupArgument(t.group)),

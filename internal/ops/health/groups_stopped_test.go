@@ -90,7 +90,7 @@ func TestFindingOfUnmeasuredGroupIsNotResolved(t *testing.T) {
 	s := healthySnapshot()
 	s.Taken, s.UnsureGroups = testNow, []string{"g"}
 	for group, want := range map[string]bool{"g": false, "other": true} {
-		if got := ResultOf(s).WasChecked(Finding{ID: groupStoppedID, Group: group}); got != want {
+		if got := RunAllChecks(s).WasChecked(Finding{ID: groupStoppedID, Group: group}); got != want {
 			t.Errorf("%s is checked: %t", group, got)
 		}
 	}

@@ -36,7 +36,7 @@ func lagging(read, arrived int64) topic {
 // oneLagging is like lagging, but only partition 4 is behind.
 func oneLagging(read, arrived int64) topic {
 	t := lagging(read, arrived)
-	t.Slowest, t.OthersTimeLagMs = kctlmsg.WaitingPartition{Partitions: 1, Partition: 4, Offset: 7}, 3000
+	t.Slowest, t.OthersTimeLagMs = kctlmsg.LongestStalledPartition{Partitions: 1, Partition: 4, Offset: 7}, 3000
 	return t
 }
 
@@ -48,7 +48,7 @@ func recent(read, arrived int64) topic {
 
 func with(t topic, change func(*topic)) topic { change(&t); return t }
 
-func departing(n int, every, last time.Duration, r kctlmsg.Rebalance) kctlmsg.GroupProgress {
+func departing(n int, every, last time.Duration, r kctlmsg.GroupRebalance) kctlmsg.GroupProgress {
 	p := progressOf(topic{})
 	for i := range n {
 		one := r
@@ -63,12 +63,12 @@ func departing(n int, every, last time.Duration, r kctlmsg.Rebalance) kctlmsg.Gr
 func TestDiagnoseGroup(t *testing.T) {
 	held := func(txn string, d time.Duration) topic {
 		return with(lagging(0, 0), func(t *topic) {
-			t.Held = kctlmsg.WaitingPartition{Partitions: 1, Offset: 7, SinceMs: ago(d), Txn: txn}
+			t.Held = kctlmsg.LongestStalledPartition{Partitions: 1, Offset: 7, SinceMs: ago(d), Txn: txn}
 		})
 	}
 	expiring := func(t topic, age, size kctlmsg.RetentionUsage) topic { t.ByAge, t.BySize = age, size; return t }
-	none, left := kctlmsg.RetentionUsage{}, string(group.CauseLeft)
-	java := kctlmsg.Rebalance{
+	none, left := kctlmsg.RetentionUsage{}, string(group.CauseMemberLeft)
+	java := kctlmsg.GroupRebalance{
 		Cause: left, Reason: "consumer poll timeout has expired.", Member: "app-1-0000000#-1111-2222-3333-444444444444",
 	}
 	unsubscribed := progressOf(topic{}, expiring(topic{Lag: 5, Lost: 9}, kctlmsg.RetentionUsage{Used: 1, PerSecond: 1}, none))
@@ -108,7 +108,7 @@ func TestDiagnoseGroup(t *testing.T) {
 		},
 		{
 			progressOf(with(oneLagging(1320, 1440), func(t *topic) {
-				t.Stuck = kctlmsg.WaitingPartition{Partitions: 1, Partition: 4, SinceMs: ago(time.Hour)}
+				t.Stuck = kctlmsg.LongestStalledPartition{Partitions: 1, Partition: 4, SinceMs: ago(time.Hour)}
 			})),
 			"warning: The group has made no progress on partition 4 since 19:00 UTC." +
 				"warning: The group is 3,600 records behind, and the lag is growing by 2/s: it consumes 22 records/s while producers write 24/s.",
@@ -139,7 +139,7 @@ func TestDiagnoseGroup(t *testing.T) {
 		{progressOf(held("a\nb", time.Hour)), `warning: The group has been blocked by transaction "a\nb" for 60 minutes, at offset 7 of partition 0.`},
 		{progressOf(held("", 40*time.Second)), "info: The group has been blocked by an open transaction for 40 seconds, at offset 7 of partition 0."},
 		{
-			progressOf(topic{Lag: 9, Stuck: kctlmsg.WaitingPartition{Partitions: 3, SinceMs: ago(30 * time.Hour)}}),
+			progressOf(topic{Lag: 9, Stuck: kctlmsg.LongestStalledPartition{Partitions: 3, SinceMs: ago(30 * time.Hour)}}),
 			"warning: The group has made no progress on partition 0 since 2030-01-01 14:00 UTC; 2 more partitions are stalled.",
 		},
 		{
@@ -160,15 +160,15 @@ func TestDiagnoseGroup(t *testing.T) {
 		{departing(3, time.Minute, 5*time.Minute, java), ": Up to date."},
 		{departing(3, time.Second, 0, java), ": Up to date."},
 		{
-			departing(3, 5*time.Minute, 0, kctlmsg.Rebalance{Member: "other#", Late: "m"}),
+			departing(3, 5*time.Minute, 0, kctlmsg.GroupRebalance{Member: "other#", Late: "m"}),
 			"info: The group rebalances every 5 minutes because member m exceeds max.poll.interval.ms.",
 		},
 		{
-			departing(3, time.Minute, 0, kctlmsg.Rebalance{Cause: string(group.CauseSessionTimeout), Member: "m"}),
+			departing(3, time.Minute, 0, kctlmsg.GroupRebalance{Cause: string(group.CauseSessionTimeout), Member: "m"}),
 			"info: The group rebalances every minute because member m stops sending heartbeats.",
 		},
 		{
-			departing(4, time.Minute, 0, kctlmsg.Rebalance{Cause: left, Member: "pod#"}),
+			departing(4, time.Minute, 0, kctlmsg.GroupRebalance{Cause: left, Member: "pod#"}),
 			"info: The group rebalances every minute because members keep leaving.",
 		},
 	} {
@@ -200,14 +200,14 @@ func TestAddingConsumersIsAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
 }
 
 func TestRebalanceLoopIsReportedOnlyIfGroupIsStalledOrHasNoOffsets(t *testing.T) {
-	loop := departing(8, 25*time.Second, 0, kctlmsg.Rebalance{Cause: string(group.CauseLeft), Member: "m"})
+	loop := departing(8, 25*time.Second, 0, kctlmsg.GroupRebalance{Cause: string(group.CauseMemberLeft), Member: "m"})
 	loop.Activity.BackMs = ago(time.Second)
 	for name, c := range map[string]struct {
 		topic        topic
 		wantReported bool
 	}{
 		"keeps up":        {recent(81, 90), false},
-		"stalled":         {topic{Lag: 9, Waiting: kctlmsg.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour)}}, true},
+		"stalled":         {topic{Lag: 9, Waiting: kctlmsg.LongestStalledPartition{Partitions: 1, SinceMs: ago(time.Hour)}}, true},
 		"never committed": {topic{Lag: 9, Uncommitted: 9}, true},
 	} {
 		loop.Topics = progressOf(c.topic).Topics
@@ -219,7 +219,7 @@ func TestRebalanceLoopIsReportedOnlyIfGroupIsStalledOrHasNoOffsets(t *testing.T)
 }
 
 func TestTwoDeploymentsAreNotARebalanceLoop(t *testing.T) {
-	left := kctlmsg.Rebalance{Cause: string(group.CauseLeft), Member: "m"}
+	left := kctlmsg.GroupRebalance{Cause: string(group.CauseMemberLeft), Member: "m"}
 	p := departing(3, 10*time.Second, 12*time.Minute, left)
 	p.Rebalances = append(p.Rebalances, departing(3, 10*time.Second, 0, left).Rebalances...)
 	if s := DiagnoseGroup(p)[0]; s.Reason != ReasonUpToDate {
@@ -239,10 +239,10 @@ func TestGroupArgument(t *testing.T) {
 
 func TestRedactedDiagnosisOmitsUnauthorizedNames(t *testing.T) {
 	p := progressOf(with(lagging(0, 0), func(t *topic) {
-		t.Held = kctlmsg.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: "secret"}
+		t.Held = kctlmsg.LongestStalledPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: "secret"}
 	}), topic{Lost: 5})
-	p.Rebalances = []kctlmsg.Rebalance{{Reason: "subscribed to t1"}, {Reason: "t1: poll timeout has expired"}}
-	visible := RedactProgress(p, func(topic string) bool { return topic == "t0" }, func(string) bool { return false })
+	p.Rebalances = []kctlmsg.GroupRebalance{{Reason: "subscribed to t1"}, {Reason: "t1: poll timeout has expired"}}
+	visible := RedactGroupProgress(p, func(topic string) bool { return topic == "t0" }, func(string) bool { return false })
 	text := fmt.Sprint(visible, DiagnoseGroup(visible))
 	if strings.Contains(text, "secret") || strings.Contains(text, "t1") || !strings.Contains(text, "an open transaction") {
 		t.Error(text)
@@ -324,7 +324,7 @@ func TestTypicalCommitDelayIsNotAWarning(t *testing.T) {
 		p := kctlmsg.GroupProgress{AtMs: ago(0), Members: 1, Activity: kctlmsg.Activity{Habit: c.habit}}
 		p.Topics = []kctlmsg.TopicProgress{{
 			Subscribed: true, Lag: 100, TimeLagMs: c.lags.Milliseconds(), SpanMs: 60_000, Read: 75, Arrived: 100,
-			Waiting: kctlmsg.WaitingPartition{Partitions: 1, Partition: 3, Offset: c.offset, SinceMs: ago(c.waited)},
+			Waiting: kctlmsg.LongestStalledPartition{Partitions: 1, Partition: 3, Offset: c.offset, SinceMs: ago(c.waited)},
 		}}
 		if first := DiagnoseGroup(p)[0]; (first.Severity == Warning) != c.warns {
 			t.Errorf("%s: %+v", name, first)

@@ -9,23 +9,23 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// BrokerList names brokers in a sentence: "broker 3", "brokers 1, 2 and 3".
-func BrokerList(ids []int32) string {
+// FormatBrokerIDs names brokers in a sentence: "broker 3", "brokers 1, 2 and 3".
+func FormatBrokerIDs(ids []int32) string {
 	if len(ids) == 1 {
-		return BrokerSubject(ids[0])
+		return FindingSubjectForBroker(ids[0])
 	}
 	names := strings.Fields(strings.Trim(fmt.Sprint(ids), "[]"))
 	return "brokers " + strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
 
-// Headline summarizes in one sentence which brokers are down, impaired or draining, and how that
+// SummarizeOutages summarizes in one sentence which brokers are down, impaired or draining, and how that
 // affects the partitions. It returns "" if there is nothing to report. offline names a leaderless
 // partition, if the user is authorized to see one.
-func Headline(c Cluster, offline string, now time.Time) string {
+func SummarizeOutages(c Cluster, offline string, now time.Time) string {
 	parts := append(absentBrokerClauses(c, now), impairedClauses(c)...)
-	for _, m := range c.Members() {
+	for _, m := range c.RegisteredBrokers() {
 		if m.State == "draining" && m.OutOfSync > 0 && c.Partitions.UnderReplicated > 0 {
-			parts = append(parts, BrokerSubject(m.ID)+" is draining")
+			parts = append(parts, FindingSubjectForBroker(m.ID)+" is draining")
 		}
 	}
 	count := func(n int, one, many string) {
@@ -68,7 +68,7 @@ func absentBrokerClauses(c Cluster, now time.Time) (parts []string) {
 		{"dead", " is down", " are down", " has been down"},
 		{"no answer", " is not responding", " are not responding", " has not responded"},
 	} {
-		away := slices.DeleteFunc(c.Members(), func(m Member) bool {
+		away := slices.DeleteFunc(c.RegisteredBrokers(), func(m RegisteredBroker) bool {
 			return m.State != words[0] || len(c.isolationCauses(m.ID)) > 0
 		})
 		var ids []int32
@@ -80,9 +80,9 @@ func absentBrokerClauses(c Cluster, now time.Time) (parts []string) {
 			if since := downSince(c, away[0], now); since != "" {
 				state = words[3] + since
 			}
-			parts = append(parts, BrokerList(ids)+state)
+			parts = append(parts, FormatBrokerIDs(ids)+state)
 		} else if len(away) > 1 {
-			parts = append(parts, BrokerList(ids)+words[2])
+			parts = append(parts, FormatBrokerIDs(ids)+words[2])
 		}
 	}
 	return parts
@@ -102,7 +102,7 @@ func impairedClauses(c Cluster) (parts []string) {
 
 // downSince describes since when a broker has been down. It adds "or earlier" if the broker that
 // reports the time may have started after the other one died.
-func downSince(c Cluster, m Member, now time.Time) (text string) {
+func downSince(c Cluster, m RegisteredBroker, now time.Time) (text string) {
 	at := now.Add(-time.Duration(m.FencedMs) * time.Millisecond).UTC()
 	switch {
 	case m.FencedMs <= 0:

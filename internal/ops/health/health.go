@@ -8,12 +8,12 @@
 //
 // A [Check] is the rule for the findings with one id, and declares the [SnapshotParts] that it
 // needs. A check that must rule out a transient problem asks for a second snapshot; see
-// [Snapshot.RecheckDelay]. [RunChecks] runs the checks, reports missing input as a [DataGap], sorts
+// [Snapshot.RecheckDelay]. [RunChecks] runs the checks, reports missing input as a [MissingInput], sorts
 // the findings and groups effects under their root causes. [QuickCheck] does the same with only the
 // brokers' own descriptions, and [UnhealthyFindings] selects the findings that make the cluster
 // unhealthy.
 //
-// Before findings are displayed, [Redact] hides what the user is not authorized to see, and
+// Before findings are displayed, [RedactFinding] hides what the user is not authorized to see, and
 // [MergeFindings] merges similar ones. [DiagnoseGroup] explains the lag of a consumer group, both
 // for the findings and for the views of a single group.
 //
@@ -65,7 +65,7 @@ type Finding struct {
 	// Names are the further topics, groups and transactional ids that the texts name.
 	Names []Resource
 	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
-	// if any. It may also be the id of the finding that explains this one. See IsNested.
+	// if any. It may also be the id of the finding that explains this one. See IsListedUnderCause.
 	Cause string
 	// Kind distinguishes incidents with the same id and subject, such as the rejected requests of
 	// two users.
@@ -92,7 +92,7 @@ type Finding struct {
 	needsSpaceOn []int32        // brokers whose full disk explains the finding; see groupUnderFullDisks
 	supersededBy []string       // see withoutSuperseded
 	errorStreaks []mergedStreak // see groupUnderKnownCauses
-	missingParts SnapshotParts  // see LeavesUnchecked
+	missingParts SnapshotParts  // see IsAboutMissingInput
 }
 
 // Check is the rule that produces the findings with one id.
@@ -111,7 +111,7 @@ func Checks() []Check {
 		{"no-controller", "the cluster has no controller (the metadata log has no leader)", 0, noController, nil},
 		{"voters-missing", "brokers are still being added as voters to the metadata quorum", 0, votersMissing, nil},
 		{"certificate-refused", "TLS handshakes between brokers are rejected", 0, handshakesRejected, nil},
-		{brokerDownID, "brokers that are down, fenced or not responding", PartTopics, brokersDown, nil},
+		{brokerDownID, "brokers that are down, fenced or not responding", SnapshotTopics, brokersDown, nil},
 		{"broker-crashing", "brokers that restart repeatedly without a clean shutdown", 0, brokersCrashing, nil},
 		{"broker-impaired", "brokers that are partially unreachable or extremely slow", 0, brokersImpaired, impairmentRecheckDelay},
 		{"link-impaired", "network links between brokers that are down or losing packets", 0, linksImpaired, nil},
@@ -121,14 +121,14 @@ func Checks() []Check {
 		},
 		{
 			"gossip-unreachable", "brokers whose gossip port is unreachable from other brokers",
-			PartLogs, gossipUnreachable, gossipRecheckDelay,
+			SnapshotLogs, gossipUnreachable, gossipRecheckDelay,
 		},
-		{BrokerSilentID, "live brokers that do not report the state of their partition logs", PartLogs, brokersSilent, nil},
+		{FindingIDBrokerSilent, "live brokers that do not report the state of their partition logs", SnapshotLogs, brokersSilent, nil},
 		{drainingID, "draining brokers, which do not lead partitions or join ISRs", 0, draining, nil},
 		{"election-waits", "unavailable brokers that block leader elections", 0, electionWaits, nil},
-		{"dir-offline", "log directories that are offline after an I/O error", 0, dirProblemCheck(kctlmsg.DirOffline), nil},
-		{"dir-stalled", "log directories whose disk is not responding", 0, dirProblemCheck(kctlmsg.DirStalled), nil},
-		{"dir-full", "log directories that reject writes because the disk is full", 0, dirProblemCheck(kctlmsg.DirFull), nil},
+		{"dir-offline", "log directories that are offline after an I/O error", 0, dirProblemCheck(kctlmsg.DirProblemOffline), nil},
+		{"dir-stalled", "log directories whose disk is not responding", 0, dirProblemCheck(kctlmsg.DirProblemStalled), nil},
+		{"dir-full", "log directories that reject writes because the disk is full", 0, dirProblemCheck(kctlmsg.DirProblemFull), nil},
 		{"replicas-offline", "brokers with offline replicas", 0, replicasOffline, nil},
 		{"metadata-stalled", "brokers that cannot write their metadata log", 0, metadataStalled, nil},
 		{"metadata-lag", "brokers whose copy of the cluster metadata is out of date", 0, metadataLag, metadataRecheckDelay},
@@ -145,8 +145,8 @@ func Checks() []Check {
 			"cluster-level", "brokers that block an upgrade of the cluster level (like Kafka's metadata.version)",
 			0, levelHeldBack, nil,
 		},
-		{"settings-differ", "retention or durability defaults that differ between brokers", PartLogs, settingsDiffer, nil},
-		{"clock-skew", "brokers whose clocks differ from the majority by more than 5 s", PartLogs, clockSkew, nil},
+		{"settings-differ", "retention or durability defaults that differ between brokers", SnapshotLogs, settingsDiffer, nil},
+		{"clock-skew", "brokers whose clocks differ from the majority by more than 5 s", SnapshotLogs, clockSkew, nil},
 		{"notify-differs", "webhook or heartbeat URLs that are set on only some brokers", 0, notifyDiffers, nil},
 		{"certificate-expired", "ports whose certificate or CA has expired", 0, eachCertificate(certificateExpired), nil},
 		{"certificate-invalid", "ports whose certificate fails verification", 0, eachCertificate(certificateInvalid), nil},
@@ -165,47 +165,47 @@ func Checks() []Check {
 		{"crl-outdated", "listeners whose certificate revocation lists are invalid or out of date", 0, crlOutdated, nil},
 		{
 			"listener-unusable", "an advertised host is empty, a wildcard address or not a valid host name",
-			PartTopics, unusableListeners, nil,
+			SnapshotTopics, unusableListeners, nil,
 		},
-		{"disk-filling", "log directories that are nearly full or filling up quickly", PartDisks, disksFilling, diskRecheckDelay},
+		{"disk-filling", "log directories that are nearly full or filling up quickly", SnapshotDisks, disksFilling, diskRecheckDelay},
 		{"sync-overdue", "disks that do not flush records within the configured flush interval", 0, syncsOverdue, nil},
 		{"disk-size-unknown", "file systems that do not report their size", 0, diskSizeUnknown, nil},
-		{recordsLostID, "data loss reports that have not been dismissed", PartLogs, recordsLost, nil},
-		{"stray-logs", "stray logs (partition logs no longer in use) that still occupy disk space", PartLogs, strayLogs, nil},
-		{"log-damaged", "replicas with corrupt logs", PartLogs | PartTopics, logsCorrupt, nil},
-		{"readers-stuck", "consumers that are stuck at lost or corrupt records", PartLogs, consumersStuck, nil},
-		{"log-unopened", "replicas whose logs cannot be opened", PartLogs, logsFailedToOpen, nil},
-		{"replicas-differ", "replicas whose records differ from the leader's", PartLogs | PartTopics, replicasDiffer, nil},
+		{recordsLostID, "data loss reports that have not been dismissed", SnapshotLogs, recordsLost, nil},
+		{"stray-logs", "stray logs (partition logs no longer in use) that still occupy disk space", SnapshotLogs, strayLogs, nil},
+		{"log-damaged", "replicas with corrupt logs", SnapshotLogs | SnapshotTopics, logsCorrupt, nil},
+		{"readers-stuck", "consumers that are stuck at lost or corrupt records", SnapshotLogs, consumersStuck, nil},
+		{"log-unopened", "replicas whose logs cannot be opened", SnapshotLogs, logsFailedToOpen, nil},
+		{"replicas-differ", "replicas whose records differ from the leader's", SnapshotLogs | SnapshotTopics, replicasDiffer, nil},
 		{
 			"replica-ahead", "committed records that exist on an in-sync follower but are missing on the leader",
-			PartLogs, replicasAhead, nil,
+			SnapshotLogs, replicasAhead, nil,
 		},
 		{
 			"leader-behind-archive", "partition leaders that must first download missing records from the object store",
-			PartLogs, leadersBehindArchive, nil,
+			SnapshotLogs, leadersBehindArchive, nil,
 		},
-		{"background-failing", "coordinators and background tasks that are failing", PartLogs, backgroundFailures, nil},
-		{"memory-over-limit", "brokers whose memory usage stays above their limit", PartLogs, memoryOverLimit, nil},
-		{"dropped-early", "transactional ids and producer state that exceed their memory budget", PartLogs, evictedEarly, nil},
-		{"registry-full", "the schema registry has used at least 75% of its capacity", PartLogs, registryFull, nil},
-		{"retention-held", "logs whose retention or compaction is blocked", PartLogs | PartTopics, cleanupBlocked, nil},
-		{"hanging-transaction", "open transactions that no coordinator will complete", PartTransactions, hangingTxns, hangingRecheckDelay},
-		{"policy-unknown", "imported or mirrored topics whose cleanup policy is unknown", PartLogs, unknownPolicies, nil},
+		{"background-failing", "coordinators and background tasks that are failing", SnapshotLogs, backgroundFailures, nil},
+		{"memory-over-limit", "brokers whose memory usage stays above their limit", SnapshotLogs, memoryOverLimit, nil},
+		{"dropped-early", "transactional ids and producer state that exceed their memory budget", SnapshotLogs, evictedEarly, nil},
+		{"registry-full", "the schema registry has used at least 75% of its capacity", SnapshotLogs, registryFull, nil},
+		{"retention-held", "logs whose retention or compaction is blocked", SnapshotLogs | SnapshotTopics, cleanupBlocked, nil},
+		{"hanging-transaction", "open transactions that no coordinator will complete", SnapshotTransactions, hangingTxns, hangingRecheckDelay},
+		{"policy-unknown", "imported or mirrored topics whose cleanup policy is unknown", SnapshotLogs, unknownPolicies, nil},
 		{
 			"retention-raised", "topics whose retention was extended by a restore and has not been reset",
-			PartLogs, raisedRetention, nil,
+			SnapshotLogs, raisedRetention, nil,
 		},
-		{"data-outside-volume", "data that will be lost when the broker's container is removed", PartLogs, outsideVolume, nil},
+		{"data-outside-volume", "data that will be lost when the broker's container is removed", SnapshotLogs, outsideVolume, nil},
 		{
 			"setting-outdated", "settings that still behave as they did in an older version of Karst",
-			PartLogs, settingsOutdated, nil,
+			SnapshotLogs, settingsOutdated, nil,
 		},
-		{"leaderless", "partitions without a leader", PartTopics, leaderless, nil},
+		{"leaderless", "partitions without a leader", SnapshotTopics, leaderless, nil},
 		{
-			"under-min-isr", "partitions below min.insync.replicas, which reject writes with acks=all", PartTopics, underMinISR,
+			"under-min-isr", "partitions below min.insync.replicas, which reject writes with acks=all", SnapshotTopics, underMinISR,
 			nil,
 		},
-		{"under-replicated", "replicas that stay out of sync", PartTopics, underReplicated, isrRecheckDelay},
+		{"under-replicated", "replicas that stay out of sync", SnapshotTopics, underReplicated, isrRecheckDelay},
 		{
 			"requests-failing", "requests that have been failing for at least a minute because of a cluster problem",
 			0, requestsFailing, nil,
@@ -219,44 +219,44 @@ func Checks() []Check {
 			0, connectionsRejected, nil,
 		},
 		{requestsDeniedID, "authorization failures of authenticated users in the last hour", 0, requestsDenied, nil},
-		{"unbalanced", "brokers that hold much less than their share of the data or replicas", PartBalance, unbalanced, nil},
-		{"balance-paused", "automatic balancing (karst.balance=auto) is needed but paused", PartBalance, balancePaused, nil},
-		{"single-replica", "topics with a single replica, which one disk failure would destroy", PartTopics, singleReplica, nil},
-		{"two-replicas", "topics with only two replicas", PartTopics, twoReplicas, nil},
+		{"unbalanced", "brokers that hold much less than their share of the data or replicas", SnapshotBalance, unbalanced, nil},
+		{"balance-paused", "automatic balancing (karst.balance=auto) is needed but paused", SnapshotBalance, balancePaused, nil},
+		{"single-replica", "topics with a single replica, which one disk failure would destroy", SnapshotTopics, singleReplica, nil},
+		{"two-replicas", "topics with only two replicas", SnapshotTopics, twoReplicas, nil},
 		{
 			lowMinISRID, "topics with min.insync.replicas=1, where an acks=all write may reach only one replica",
-			PartTopics, lowMinISR, nil,
+			SnapshotTopics, lowMinISR, nil,
 		},
-		{"rack-shared", "partitions with too many replicas in one rack", PartTopics, rackShared, nil},
+		{"rack-shared", "partitions with too many replicas in one rack", SnapshotTopics, rackShared, nil},
 		{"rack-holds-quorum", "a rack whose failure would leave the cluster without a controller", 0, rackHoldsQuorum, nil},
-		{"too-few-brokers", "topics with more replicas than there are brokers", PartTopics, tooFewBrokers, nil},
-		{"no-slack", "topics where one broker failure blocks writes with acks=all", PartTopics, minISRAtReplicaCount, nil},
+		{"too-few-brokers", "topics with more replicas than there are brokers", SnapshotTopics, tooFewBrokers, nil},
+		{"no-slack", "topics where one broker failure blocks writes with acks=all", SnapshotTopics, minISRAtReplicaCount, nil},
 		{
 			"unclean-elections", "topics that allow unclean leader election, which can lose acknowledged records",
-			PartTopics, uncleanElections, nil,
+			SnapshotTopics, uncleanElections, nil,
 		},
-		{"group-trouble", "groups that are blocked, stalled, falling behind or losing records", PartGroups, groupProblems, nil},
+		{"group-trouble", "groups that are blocked, stalled, falling behind or losing records", SnapshotGroups, groupProblems, nil},
 		{
 			groupStoppedID, "groups whose consumers have stopped while new records arrive",
-			PartGroups, groupsWithDiagnosis(groupStoppedID), nil,
+			SnapshotGroups, groupsWithDiagnosis(groupStoppedID), nil,
 		},
 		{
 			groupLostID, "groups that missed records because the records were deleted before being consumed",
-			PartGroups, groupsWithDiagnosis(groupLostID), nil,
+			SnapshotGroups, groupsWithDiagnosis(groupLostID), nil,
 		},
 		{
 			offsetsExpiringID, "groups that still have records to consume, but whose committed offsets expire soon",
-			PartGroups, groupsWithDiagnosis(offsetsExpiringID), nil,
+			SnapshotGroups, groupsWithDiagnosis(offsetsExpiringID), nil,
 		},
 		{
 			recordsDiscardedID, "records discarded by a share group without being written to a dead-letter topic",
-			PartGroups, groupsWithDiagnosis(recordsDiscardedID), nil,
+			SnapshotGroups, groupsWithDiagnosis(recordsDiscardedID), nil,
 		},
-		{deadLettersUnusableID, "share groups whose dead-letter topic is unusable", PartGroups, groupsWithDiagnosis(deadLettersUnusableID), nil},
-		{recordsFailingID, "share groups that send all their records to the dead-letter topic", PartGroups, groupsWithDiagnosis(recordsFailingID), nil},
+		{deadLettersUnusableID, "share groups whose dead-letter topic is unusable", SnapshotGroups, groupsWithDiagnosis(deadLettersUnusableID), nil},
+		{recordsFailingID, "share groups that send all their records to the dead-letter topic", SnapshotGroups, groupsWithDiagnosis(recordsFailingID), nil},
 		{
 			"groups-left-out", "groups whose lag is not monitored because the cluster has too many groups",
-			PartGroups, groupsLeftOut, nil,
+			SnapshotGroups, groupsLeftOut, nil,
 		},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
 		{"not-checked", "checks that could not be completed, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
@@ -264,7 +264,7 @@ func Checks() []Check {
 }
 
 // RunChecks runs the checks and returns their findings, the most urgent first. If a check needs a
-// part that is missing from the snapshot, a finding with the id NotCheckedID reports that.
+// part that is missing from the snapshot, a finding with the id FindingIDNotChecked reports that.
 func RunChecks(s *Snapshot, checks []Check) []Finding {
 	found, _ := s.runChecks(checks, s.ungatheredGaps(checks))
 	return found
@@ -280,13 +280,13 @@ func QuickCheck(c Cluster, now time.Time) []Finding {
 
 // runChecks implements RunChecks. It also returns the ids of the checks whose input a failure has
 // left incomplete.
-func (s *Snapshot) runChecks(checks []Check, more []DataGap) (found []Finding, unchecked map[string]bool) {
+func (s *Snapshot) runChecks(checks []Check, more []MissingInput) (found []Finding, unchecked map[string]bool) {
 	gaps, unchecked := slices.Concat(s.Gaps, more), map[string]bool{}
 	for _, c := range checks {
 		unchecked[c.ID] = s.hasIncompleteInput(gaps, c)
 		for _, f := range c.run(s) {
 			f.ID = cmp.Or(f.ID, c.ID) // the finding about a gap has its own id
-			if f.ID == NotCheckedID && f.Severity != Info {
+			if f.ID == FindingIDNotChecked && f.Severity != Info {
 				unchecked[c.ID] = true
 			}
 			if f.Topic == kctlmsg.HiddenName {
@@ -300,7 +300,7 @@ func (s *Snapshot) runChecks(checks []Check, more []DataGap) (found []Finding, u
 	s.attributeToCertificates(found)
 	SortFindings(found)
 	found = groupUnderKnownCauses(groupUnderFullDisks(s.groupUnderCauses(found)))
-	s.MarkAccepted(found)
+	s.MarkAcceptedFindings(found)
 	return found, unchecked
 }
 
@@ -309,7 +309,7 @@ func (s *Snapshot) runChecks(checks []Check, more []DataGap) (found []Finding, u
 // partition and the offsets, and advise commands for a topic without a name.
 func (c Check) forHiddenTopic(f Finding) Finding {
 	what, permissions := "describe", "Describe"
-	if c.Needs&PartTransactions != 0 { // a Deny ACL for Read also hides transactions
+	if c.Needs&SnapshotTransactions != 0 { // a Deny ACL for Read also hides transactions
 		what, permissions = "describe or read", "Describe and Read"
 	}
 	f.Topic, f.Subject = "", theCluster
@@ -353,8 +353,8 @@ func MostSevere(found []Finding) (_ Finding, ok bool) {
 	return Finding{}, false
 }
 
-// Inputs returns the snapshot parts that the finding's check needs.
-func (f Finding) Inputs() SnapshotParts { return checksByID()[f.ID].Needs }
+// RequiredSnapshotParts returns the snapshot parts that the finding's check needs.
+func (f Finding) RequiredSnapshotParts() SnapshotParts { return checksByID()[f.ID].Needs }
 
 // UnhealthyFindings returns the findings that make a cluster unhealthy: a broker, a disk or a
 // replica is not working. Rolling restarts wait until these are resolved, so risks that need an
@@ -375,5 +375,5 @@ func UnhealthyFindings(c Cluster) []Finding {
 
 const theCluster = "the cluster"
 
-// BrokerSubject returns "broker N", with which the subject of a finding about a broker begins.
-func BrokerSubject(id int32) string { return fmt.Sprint("broker ", id) }
+// FindingSubjectForBroker returns "broker N", with which the subject of a finding about a broker begins.
+func FindingSubjectForBroker(id int32) string { return fmt.Sprint("broker ", id) }

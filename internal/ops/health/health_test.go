@@ -14,7 +14,7 @@ const gib = 1 << 30
 
 // healthySnapshot returns a snapshot of three healthy brokers with one topic.
 func healthySnapshot() *Snapshot {
-	s := &Snapshot{Gathered: AllParts, Taken: time.Unix(1_900_000_000, 0), Topics: []Topic{{
+	s := &Snapshot{Gathered: AllSnapshotParts, Taken: time.Unix(1_900_000_000, 0), Topics: []Topic{{
 		Name: "t", MinISR: 2, CleanupPolicy: "delete",
 		Partitions: []Partition{{Leader: 1, Replicas: []int32{1, 2, 3}, ISR: []int32{1, 2, 3}}},
 	}}}
@@ -67,7 +67,7 @@ func logs(reports ...kctlmsg.DescribeLogsResponse) fault {
 // given time.
 func differing(age time.Duration) fault {
 	report := func(broker int32, age time.Duration) kctlmsg.DescribeLogsResponse {
-		return kctlmsg.DescribeLogsResponse{Broker: broker, Expiry: &kctlmsg.ExpiryStatus{Mismatches: []kctlmsg.DefaultMismatch{{
+		return kctlmsg.DescribeLogsResponse{Broker: broker, Expiry: &kctlmsg.ExpiryStatus{Mismatches: []kctlmsg.DefaultSettingMismatch{{
 			Names: []string{"log.retention.ms"}, Values: map[int32]string{1: "-1", 2: "5", 3: "-1"},
 			AffectsDeletion: true, Effective: "-1", ForMs: age.Milliseconds(),
 		}}}}
@@ -85,7 +85,7 @@ func placed(leader int32, replicas, isr []int32) fault {
 
 var (
 	all        = []int32{1, 2, 3}
-	oldSetting = kctlmsg.DescribeLogsResponse{Settings: []kctlmsg.LegacySetting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
+	oldSetting = kctlmsg.DescribeLogsResponse{Settings: []kctlmsg.IncompatibleStoredSetting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
 )
 
 // faultCase is a fault that causes exactly one finding with its id. text is a substring of
@@ -123,20 +123,20 @@ var faults = []faultCase{
 	{"broker-draining", "broker 2 is draining, and", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
 	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
 	{"election-waits", "for 4 partitions is waiting for broker 2", true, func(s *Snapshot) { s.Brokers[1].LeaderlessPartitions = 4 }},
-	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(kctlmsg.DirOffline)},
-	{"dir-stalled", "/d is stalled", true, dirFault(kctlmsg.DirStalled)},
-	{"dir-full", "/d is full", true, dirFault(kctlmsg.DirFull)},
+	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(kctlmsg.DirProblemOffline)},
+	{"dir-stalled", "/d is stalled", true, dirFault(kctlmsg.DirProblemStalled)},
+	{"dir-full", "/d is full", true, dirFault(kctlmsg.DirProblemFull)},
 	{"replicas-offline", "cannot serve 3", true, onBroker2(func(n *kctlmsg.Node) { n.OfflineReplicas = 3 })},
 	{"metadata-stalled", "broker 2: the cause", true, onBroker2(func(n *kctlmsg.Node) { n.MetadataError = "the cause" })},
 	{"metadata-lag", "entry 4 of 9", false, onBroker2(func(n *kctlmsg.Node) { n.Applied = 4 })},
 	{"several-clusters", "2 clusters, of which only the first is used: A at k1, k3; B at k2", true, func(s *Snapshot) {
-		s.Split = DetectSplit([]ContactedBroker{{"k1", "A"}, {"k2", "B"}, {"k3", "A"}, {"k1", "A"}})
+		s.Split = DetectClusterIDMismatch([]ContactedBroker{{"k1", "A"}, {"k2", "B"}, {"k3", "A"}, {"k1", "A"}})
 	}},
 	{"broker-alone", "karst.bootstrap.expect is 3", true, onBroker2(func(n *kctlmsg.Node) { n.AloneOf = 3 })},
 	{"foreign-cluster", "critical broker 2: the broker rejects gossip", false, onBroker2(func(n *kctlmsg.Node) {
-		n.Strangers = []kctlmsg.ForeignBroker{{Addr: "h:7946", Visitor: true}}
+		n.Strangers = []kctlmsg.OtherClusterBroker{{Addr: "h:7946", Visitor: true}}
 	})},
-	{"foreign-cluster", "h:7946", true, onBroker2(func(n *kctlmsg.Node) { n.Strangers = []kctlmsg.ForeignBroker{{Addr: "h:7946"}} })},
+	{"foreign-cluster", "h:7946", true, onBroker2(func(n *kctlmsg.Node) { n.Strangers = []kctlmsg.OtherClusterBroker{{Addr: "h:7946"}} })},
 	{"cluster-level", "held back by broker 1", false, onBroker2(func(n *kctlmsg.Node) { n.SupportedLevel++ })},
 	{"records-lost", "/t-0.1-stray on broker 2", false, logs(
 		kctlmsg.DescribeLogsResponse{Broker: 1, Losses: []kctlmsg.LostRecords{{Topic: "t"}}},
@@ -229,11 +229,11 @@ var faults = []faultCase{
 	{"log-unopened", "do not delete this log", false, logFault(kctlmsg.LogProblem{
 		Topic: "t", Kind: kctlmsg.LogOpenFailed, Reason: "why", Cause: kctlmsg.CauseMetadataOlderThanLog,
 	})},
-	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(kctlmsg.LogProblem{Topic: "t", Kind: kctlmsg.LogDiffers, To: 6})},
+	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(kctlmsg.LogProblem{Topic: "t", Kind: kctlmsg.LogDiffersFromLeader, To: 6})},
 	{"replica-ahead", "offsets 3 to 6", false, logFault(kctlmsg.LogProblem{Topic: "t", Kind: kctlmsg.LogAheadOfLeader, From: 3, To: 7})},
 	{"leader-behind-archive", "cannot use 2 partitions until the leader", true, onBroker2(func(n *kctlmsg.Node) { n.WaitingLeaders = 2 })},
 	{"leader-behind-archive", "critical t-0 on broker 2: why", false, logFault(kctlmsg.LogProblem{
-		Topic: "t", Kind: kctlmsg.LogAwaitsArchive, Reason: "why",
+		Topic: "t", Kind: kctlmsg.LogMissingArchivedRecords, Reason: "why",
 	})},
 	{"retention-held", "until 2030-03-17T17:46:40Z; run `kctl topic trim t --before-offset 0:0", false, logFault(kctlmsg.LogProblem{
 		Topic: "t", Kind: kctlmsg.LogCleanupBlocked, HeldBy: "timestamps", UntilMs: 1_900_000_000_000,
@@ -241,9 +241,9 @@ var faults = []faultCase{
 	{"retention-held", "info broker 0: the system clock jumped by 2h", false, logs(kctlmsg.DescribeLogsResponse{ClockJumpMs: 7_200_000})},
 	{"retention-held", "warning broker 0: the system clock", false, logs(kctlmsg.DescribeLogsResponse{ClockJumpMs: 5 * 86_400_000})},
 	{"hanging-transaction", "critical t-0", false, func(s *Snapshot) { s.Hanging = []kctlmsg.OpenTxn{{Topic: "t"}} }},
-	{"policy-unknown", "warning t", false, logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownPolicy{{Topic: "t", KeepsAll: true}}})},
-	{"policy-unknown", "critical t", false, logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownPolicy{{Topic: "t"}}})},
-	{"retention-raised", "info t", false, logs(kctlmsg.DescribeLogsResponse{Raised: []kctlmsg.RaisedLimit{{Topic: "t", Name: "n"}}})},
+	{"policy-unknown", "warning t", false, logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownCleanupPolicy{{Topic: "t", KeepsAll: true}}})},
+	{"policy-unknown", "critical t", false, logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownCleanupPolicy{{Topic: "t"}}})},
+	{"retention-raised", "info t", false, logs(kctlmsg.DescribeLogsResponse{Raised: []kctlmsg.LimitRaisedByRestore{{Topic: "t", Name: "n"}}})},
 	{"data-outside-volume", "/logs is in memory", false, logs(kctlmsg.DescribeLogsResponse{Ephemeral: "/logs is in memory"})},
 	{"setting-outdated", "warning topic t n: why; how", false, logs(oldSetting, oldSetting)},
 	{"leaderless", "critical t (1 of 1 partitions)", false, placed(-1, all, nil)},
@@ -253,8 +253,8 @@ var faults = []faultCase{
 	{"under-replicated", "warning broker 3: the broker has 1 replica out of sync", false, placed(1, all, all[:2])},
 	{"under-replicated", "warning the cluster", true, func(s *Snapshot) { s.Partitions.UnderReplicated = 1 }},
 	{"unbalanced", "broker 4 has 0 B in 0 replicas, but would have 8.0 MiB in 9 replicas", false, func(s *Snapshot) {
-		share := kctlmsg.BrokerPlan{Broker: 4, After: kctlmsg.BrokerLoad{Replicas: 9, Bytes: 8 << 20}}
-		s.Balance.Plan = &kctlmsg.RebalancePlan{Brokers: []kctlmsg.BrokerPlan{share}}
+		share := kctlmsg.BrokerRebalancePlan{Broker: 4, After: kctlmsg.BrokerLoad{Replicas: 9, Bytes: 8 << 20}}
+		s.Balance.Plan = &kctlmsg.RebalancePlan{Brokers: []kctlmsg.BrokerRebalancePlan{share}}
 	}},
 	{"balance-paused", "balancing is paused: that. Balancing is needed because why", false, func(s *Snapshot) {
 		s.Balance = kctlmsg.BalanceStatus{Auto: true, Cause: "why", Paused: "that"}
@@ -316,9 +316,9 @@ var faults = []faultCase{
 		dropped := map[int32]kctlmsg.DiscardStreak{0: {Records: 20}}
 		s.Groups = append(s.Groups, progressOf(topic{Queue: kctlmsg.ShareProgress{Dropped: dropped}}))
 	}},
-	{NotCheckedID, "warning this: that", false, func(s *Snapshot) { s.Gaps = []DataGap{{What: "this", Why: "that"}} }},
-	{NotCheckedID, "info 1 partition", false, func(s *Snapshot) { s.Topics = nil }},
-	{NotCheckedID, "info this", false, func(s *Snapshot) { s.Gaps = []DataGap{{What: "this", Excused: true}} }},
+	{FindingIDNotChecked, "warning this: that", false, func(s *Snapshot) { s.Gaps = []MissingInput{{What: "this", Why: "that"}} }},
+	{FindingIDNotChecked, "info 1 partition", false, func(s *Snapshot) { s.Topics = nil }},
+	{FindingIDNotChecked, "info this", false, func(s *Snapshot) { s.Gaps = []MissingInput{{What: "this", Excused: true}} }},
 }
 
 // findingTexts lists the findings of an id, or all for "".
@@ -363,7 +363,7 @@ func TestTransientProblemsAreNotReported(t *testing.T) {
 	} {
 		s := healthySnapshot()
 		cause(s)
-		if delay := s.RecheckDelay(Checks()); delay != SettleTime {
+		if delay := s.RecheckDelay(Checks()); delay != LagGracePeriod {
 			t.Errorf("%s: second look after %s", name, delay)
 		}
 		s.Recheck = healthySnapshot()
@@ -428,7 +428,7 @@ func TestFullDiskGetsNoForecast(t *testing.T) {
 	s := healthySnapshot()
 	s.Growth = true
 	usable(gib)(s)
-	dirFault(kctlmsg.DirFull)(s)
+	dirFault(kctlmsg.DirProblemFull)(s)
 	for _, n := range s.Nodes {
 		n.Dirs[0].Grown, n.Dirs[0].GrownInMs = 1<<20, 1000
 	}
@@ -476,10 +476,10 @@ func TestHangingTransactionDetectionAndOutcome(t *testing.T) {
 		{&known{State: "CompleteAbort", Epoch: 6}, TxnProbablyAborted},
 	} {
 		open, got := kctlmsg.OpenTxn{Epoch: 5, Coordinator: c.coordinator}, live
-		if IsHanging(open) {
+		if IsHangingTxn(open) {
 			got = TxnOutcomeOf(open)
 		}
-		_, fix := ExplainHanging(open)
+		_, fix := ExplainHangingTxn(open)
 		if got != c.want || strings.Contains(string(got), "committed") && strings.Contains(fix, "abort") {
 			t.Errorf("%+v: %q, want %q; the fix is %s", c.coordinator, got, c.want, fix)
 		}

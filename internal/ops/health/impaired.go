@@ -37,7 +37,7 @@ func (c Cluster) impairment(id int32) (kctlmsg.ImpairedBroker, bool) {
 // isUnreachableOrBehind distinguishes a broker that cannot work, because it is unreachable or its
 // metadata is out of date, from one that is only slow.
 func isUnreachableOrBehind(b kctlmsg.ImpairedBroker) bool {
-	return b.Cause == string(impairment.Unreachable) || b.Cause == string(impairment.MetadataBehind)
+	return b.Cause == string(impairment.CauseUnreachable) || b.Cause == string(impairment.CauseMetadataBehind)
 }
 
 const (
@@ -62,13 +62,13 @@ func brokersImpaired(s *Snapshot) (out []Finding) {
 		s = s.latest()
 	}
 	impairments, _ := s.Impairments()
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		b, ok := s.impairment(m.ID)
 		if !ok {
 			continue
 		}
 		f := Finding{
-			Severity: Warning, Subject: BrokerSubject(m.ID), brokers: []int32{m.ID}, root: true,
+			Severity: Warning, Subject: FindingSubjectForBroker(m.ID), brokers: []int32{m.ID}, root: true,
 			Evidence: fmt.Sprintf("broker %d has been impaired for %s (%s): %s; %s", m.ID, millisText(b.ForMs), b.Cause,
 				b.Evidence, mitigationText(m, impairments.NamedOnly)),
 			Fix: s.adviceForImpaired(m, impairment.Cause(b.Cause)),
@@ -87,7 +87,7 @@ func brokersImpaired(s *Snapshot) (out []Finding) {
 		}
 		out = append(out, f)
 	}
-	gap := DataGap{What: "impaired brokers and links", Why: "none of the responding brokers has received the " +
+	gap := MissingInput{What: "impaired brokers and links", Why: "none of the responding brokers has received the " +
 		"controller's list of impaired brokers and links"}
 	if !s.impairmentsUnknown() {
 		return out
@@ -97,14 +97,14 @@ func brokersImpaired(s *Snapshot) (out []Finding) {
 
 // mitigationText describes how the cluster has moved work away from an impaired broker, according
 // to the metadata.
-func mitigationText(m Member, namedOnly bool) string {
-	leads := BrokerSubject(m.ID) + " leads no partitions"
+func mitigationText(m RegisteredBroker, namedOnly bool) string {
+	leads := FindingSubjectForBroker(m.ID) + " leads no partitions"
 	if m.Leaders > 0 {
-		leads = BrokerSubject(m.ID) + " still leads " + humanize.Count(m.Leaders, "partition")
+		leads = FindingSubjectForBroker(m.ID) + " still leads " + humanize.Count(m.Leaders, "partition")
 	}
 	switch {
 	case m.Broker.State == "fenced":
-		return BrokerSubject(m.ID) + " is running, but is fenced because the controller does not receive its heartbeats"
+		return FindingSubjectForBroker(m.ID) + " is running, but is fenced because the controller does not receive its heartbeats"
 	case namedOnly:
 		return leads + ", and " + avoidanceDisabledText
 	case m.OutOfSync > 0:
@@ -114,9 +114,9 @@ func mitigationText(m Member, namedOnly bool) string {
 	return leads
 }
 
-func (s *Snapshot) adviceForImpaired(m Member, cause impairment.Cause) string {
+func (s *Snapshot) adviceForImpaired(m RegisteredBroker, cause impairment.Cause) string {
 	switch cause {
-	case impairment.Unreachable:
+	case impairment.CauseUnreachable:
 		var peers []int32
 		impairments, _ := s.Impairments()
 		for _, l := range impairments.Links {
@@ -130,22 +130,22 @@ func (s *Snapshot) adviceForImpaired(m Member, cause impairment.Cause) string {
 		}
 		return fmt.Sprintf("check that firewalls and routes allow TCP in both directions between %s and %s. %s",
 			m.ClusterAddr, others, checkMTUAdvice)
-	case impairment.MetadataBehind:
+	case impairment.CauseMetadataBehind:
 		return fmt.Sprintf("check that the controller can connect to %s, and that the disk with the broker's data "+
 			"directory (--data) responds; if both are healthy, restart the broker", m.ClusterAddr)
-	case impairment.PacketLoss, impairment.SlowNetwork:
+	case impairment.CausePacketLoss, impairment.CauseSlowNetwork:
 		return fmt.Sprintf("check the network interface, cable and switch port of %s for errors, dropped packets and "+
 			"competing traffic", m.ClusterAddr)
-	case impairment.SlowDisk:
+	case impairment.CauseSlowDisk:
 		paths := []string{"the data directory (--data)"}
 		for _, d := range m.Node.Dirs {
 			paths = append(paths, d.Path)
 		}
 		return "check for disk errors, competing workloads and exhausted I/O quotas on the disks that hold " +
 			listText(paths)
-	case impairment.ClockSkew:
+	case impairment.CauseClockSkew:
 		return fixClockAdvice
-	case impairment.CPUStarved:
+	case impairment.CauseCPUStarved:
 		return "give the broker process more CPU time: increase its container's CPU limit, or stop competing " +
 			"workloads and swapping on its machine"
 	}
@@ -173,7 +173,7 @@ func listText(items []string) string {
 func (c Cluster) unexplainedLinks() []kctlmsg.ImpairedLink {
 	impairments, _ := c.Impairments()
 	return slices.DeleteFunc(slices.Clone(impairments.Links), func(l kctlmsg.ImpairedLink) bool {
-		return l.Blamed != kctlmsg.NeitherBroker
+		return l.Blamed != kctlmsg.BlamedOnNetwork
 	})
 }
 
@@ -197,7 +197,7 @@ func linksImpaired(s *Snapshot) []Finding {
 		var links []kctlmsg.ImpairedLink
 		var ends []int32
 		for _, l := range s.unexplainedLinks() {
-			if kind.cut == (l.Cause == string(impairment.Unreachable)) {
+			if kind.cut == (l.Cause == string(impairment.CauseUnreachable)) {
 				links, ends, ceased = append(links, l), append(ends, l.A, l.B), ceased && l.Recovering
 			}
 		}
@@ -218,7 +218,7 @@ func linksImpaired(s *Snapshot) []Finding {
 	}
 	slices.Sort(all)
 	f := Finding{
-		Severity: Warning, Subject: "links of " + BrokerList(slices.Compact(all)), brokers: []int32{networkCauseID}, root: true,
+		Severity: Warning, Subject: "links of " + FormatBrokerIDs(slices.Compact(all)), brokers: []int32{networkCauseID}, root: true,
 		Evidence: strings.Join(append(evidence, steps), "; "), Fix: strings.Join(fixes, "; "),
 	}
 	if ceased {
@@ -246,7 +246,7 @@ func (c Cluster) linksText(links []kctlmsg.ImpairedLink) string {
 	}
 	var texts []string
 	for _, l := range links {
-		text := "between " + BrokerList([]int32{l.A, l.B})
+		text := "between " + FormatBrokerIDs([]int32{l.A, l.B})
 		if r := racksOf(l); bad[r] > 1 && bad[r] == size[r[0]]*size[r[1]] {
 			text = "between racks " + r[0] + " and " + r[1]
 		}
@@ -259,16 +259,16 @@ func (c Cluster) linksText(links []kctlmsg.ImpairedLink) string {
 
 // leadersCutOff reports the partitions that look healthy in the metadata, but do not serve clients.
 func leadersCutOff(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if m.Node.LapsedLeaders == 0 || m.State == "fenced" {
 			continue
 		}
 		f := Finding{
-			Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true, brokers: s.isolationCauses(m.ID),
+			Severity: Critical, Subject: FindingSubjectForBroker(m.ID), unhealthy: true, brokers: s.isolationCauses(m.ID),
 			Evidence: fmt.Sprintf("broker %d rejects requests for %s, because it cannot confirm with a follower "+
 				"or the controller that it is still the leader",
 				m.ID, humanize.Count(m.Node.LapsedLeaders, "partition")),
-			Fix: s.adviceForImpaired(m, impairment.Unreachable),
+			Fix: s.adviceForImpaired(m, impairment.CauseUnreachable),
 		}
 		if m.Node.LapsedLeaders > m.Leaders {
 			f.Evidence = fmt.Sprintf("broker %d rejects requests for %s; leadership of %d of them has moved, but "+

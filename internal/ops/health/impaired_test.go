@@ -58,7 +58,7 @@ var impairmentFaults = []faultCase{
 	{"gossip-unreachable", "broker 3: brokers 1 and 2 cannot", false, logs(
 		kctlmsg.DescribeLogsResponse{Broker: 1, GossipUnreachable: all[2:]}, kctlmsg.DescribeLogsResponse{Broker: 2, GossipUnreachable: all[2:]},
 		kctlmsg.DescribeLogsResponse{Broker: 3, GossipUnreachable: all[:2]})},
-	{NotCheckedID, "warning impaired", false, func(s *Snapshot) {
+	{FindingIDNotChecked, "warning impaired", false, func(s *Snapshot) {
 		for id, n := range s.Nodes {
 			n.Impairments = nil
 			s.Nodes[id] = n
@@ -114,7 +114,7 @@ func TestEffectsOfImpairmentAreNotAttributedToHealthyBrokers(t *testing.T) {
 func TestSlowBrokerAloneDoesNotMakeClusterUnhealthy(t *testing.T) {
 	s := healthySnapshot()
 	impaired3("slow-disk")(s)
-	if got := outline(Outages(s.Cluster)); got != "broker-impaired<" || len(UnhealthyFindings(s.Cluster)) > 0 {
+	if got := outline(OutageFindings(s.Cluster)); got != "broker-impaired<" || len(UnhealthyFindings(s.Cluster)) > 0 {
 		t.Errorf("outages: %s; reasons: %v", got, UnhealthyFindings(s.Cluster))
 	}
 	s.Partitions.UnderReplicated = 1

@@ -37,9 +37,9 @@ func TestCrashLoopIsReportedWhileItContinues(t *testing.T) {
 }
 
 func TestFullDiskIsRootCauseOfItsEffects(t *testing.T) {
-	found := alertsAfter(dirFault(kctlmsg.DirFull), usable(gib), placed(1, all[:2], all[:1]),
+	found := alertsAfter(dirFault(kctlmsg.DirProblemFull), usable(gib), placed(1, all[:2], all[:1]),
 		onBroker2(func(n *kctlmsg.Node) {
-			n.Background.Failing = []kctlmsg.FailingTask{{Part: string(taskhealth.Replication)}}
+			n.Background.Failing = []kctlmsg.FailingTask{{Part: string(taskhealth.KindReplication)}}
 		}),
 		withClientErrors(failedWrites("NOT_ENOUGH_REPLICAS")))
 	for _, id := range []string{"disk-filling", "under-min-isr", "under-replicated", "background-failing", "requests-failing"} {
@@ -47,7 +47,7 @@ func TestFullDiskIsRootCauseOfItsEffects(t *testing.T) {
 			t.Errorf("%s does not follow from the disk: %+v", id, found)
 		}
 	}
-	if found := alertsAfter(dirFault(kctlmsg.DirFull), placed(1, all, all[:2])); CountRootCauses(found) != 2 {
+	if found := alertsAfter(dirFault(kctlmsg.DirProblemFull), placed(1, all, all[:2])); CountRootCauses(found) != 2 {
 		t.Errorf("another broker's replica follows from the disk: %+v", found)
 	}
 }
@@ -55,7 +55,7 @@ func TestFullDiskIsRootCauseOfItsEffects(t *testing.T) {
 func TestEachErrorAndUserHasItsOwnIncidentKey(t *testing.T) {
 	keys := map[string]bool{}
 	for _, f := range alertsAfter(onBroker2(func(n *kctlmsg.Node) {
-		n.Accepted = AcceptDigests(nil)
+		n.Accepted = AcceptedEntryDigests(nil)
 		for _, who := range []kctlmsg.Client{{User: "User:a"}, {User: "User:b"}, {Host: "h1"}, {Host: "h2"}} {
 			for _, r := range []kctlmsg.ErrorStreak{
 				{Error: "LOGIN_FAILED", BeforeLogin: true},
@@ -92,7 +92,7 @@ func TestAcceptEntryMatchesFindings(t *testing.T) {
 		{"dir-full", []Finding{{ID: "dir-full", Severity: Critical}}, false},
 		{slow.ID, []Finding{slow, {Severity: Critical, Cause: slow.ID}}, false},
 	} {
-		Cluster{Nodes: map[int32]kctlmsg.Node{1: {Accepted: AcceptDigests([]string{c.entry})}}}.MarkAccepted(c.found)
+		Cluster{Nodes: map[int32]kctlmsg.Node{1: {Accepted: AcceptedEntryDigests([]string{c.entry})}}}.MarkAcceptedFindings(c.found)
 		if c.found[0].Accepted != c.want {
 			t.Errorf("%q: %+v", c.entry, c.found)
 		}
@@ -122,9 +122,9 @@ func TestAcceptingOneClientErrorDoesNotSilenceOthers(t *testing.T) {
 		{ID: clientsRejectedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:a"},
 		{ID: clientsRejectedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:b"},
 	}
-	for subject, both := range map[string]bool{found[0].ExactSubject(): false, "pay": true} {
-		node := kctlmsg.Node{Accepted: AcceptDigests([]string{AcceptEntry(clientsRejectedID, subject)})}
-		Cluster{Nodes: map[int32]kctlmsg.Node{1: node}}.MarkAccepted(found)
+	for subject, both := range map[string]bool{found[0].SubjectWithKind(): false, "pay": true} {
+		node := kctlmsg.Node{Accepted: AcceptedEntryDigests([]string{AcceptedFindingEntry(clientsRejectedID, subject)})}
+		Cluster{Nodes: map[int32]kctlmsg.Node{1: node}}.MarkAcceptedFindings(found)
 		if !found[0].Accepted || found[1].Accepted != both {
 			t.Errorf("with %q accepted: %+v", subject, found)
 		}

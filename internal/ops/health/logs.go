@@ -85,7 +85,7 @@ func logsCorrupt(s *Snapshot) []Finding {
 // fix removes the wrong replica and adds it again, which also works when every broker has a
 // replica.
 func replicasDiffer(s *Snapshot) []Finding {
-	return s.logsOfKind(kctlmsg.LogDiffers, func(broker int32, l kctlmsg.LogProblem) Finding {
+	return s.logsOfKind(kctlmsg.LogDiffersFromLeader, func(broker int32, l kctlmsg.LogProblem) Finding {
 		replicas, partition := max(2, len(s.partitionOf(l).Replicas)), fmt.Sprintf("%s:%d", l.Topic, l.Partition)
 		return Finding{
 			Severity: Critical, Evidence: atOffsets(l),
@@ -115,7 +115,7 @@ func replicasAhead(s *Snapshot) []Finding {
 // leadersBehindArchive names the partitions if the snapshot has the brokers' logs, and otherwise
 // counts them.
 func leadersBehindArchive(s *Snapshot) []Finding {
-	out := s.logsOfKind(kctlmsg.LogAwaitsArchive, func(_ int32, l kctlmsg.LogProblem) Finding {
+	out := s.logsOfKind(kctlmsg.LogMissingArchivedRecords, func(_ int32, l kctlmsg.LogProblem) Finding {
 		fix := "if the object store is responding, wait for the leader to download the records; otherwise run " +
 			"`kctl store check` to find the cause"
 		if l.Cause.Is(kctlmsg.CauseStoreUnclaimed, l.Reason) {
@@ -132,10 +132,10 @@ func leadersBehindArchive(s *Snapshot) []Finding {
 	if len(out) > 0 {
 		return out
 	}
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if n := m.Node.WaitingLeaders; n > 0 {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+				Severity: Critical, Subject: FindingSubjectForBroker(m.ID), unhealthy: true,
 				Evidence: fmt.Sprintf("clients cannot use %s until the leader, broker %d, has downloaded missing "+
 					"records from the object store", humanize.Count(n, "partition"), m.ID),
 				Fix: "run `kctl doctor` to see each partition and how to fix it",
@@ -258,7 +258,7 @@ func outsideVolume(s *Snapshot) (out []Finding) {
 }
 
 func settingsOutdated(s *Snapshot) (out []Finding) {
-	seen := map[kctlmsg.LegacySetting]bool{} // every broker repeats those of topics and of the cluster
+	seen := map[kctlmsg.IncompatibleStoredSetting]bool{} // every broker repeats those of topics and of the cluster
 	for _, a := range s.Logs {
 		for _, v := range a.Settings {
 			if seen[v] {

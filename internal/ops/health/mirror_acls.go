@@ -18,7 +18,7 @@ const maxDeleteCommands = 10
 func broadACLsCheck() Check {
 	return Check{
 		ID: "mirror-wide-acls", Doc: "mirrored ACLs that are not limited to the mirror's topics and groups",
-		Needs: PartMirrors, run: eachMirror(mirrorBroadACLs),
+		Needs: SnapshotMirrors, run: eachMirror(mirrorBroadACLs),
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 // new mirror.
 
 func mirrorTopicsSkipped(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
-	for _, n := range m.NotMirrored() {
+	for _, n := range m.UnmirroredTopicNotes() {
 		out = append(out, Finding{
 			Severity: Critical, Topic: n.Topic, Evidence: n.Text,
 			Fix: "resolve the reported problem. Until then, the topic is not mirrored, and its records would be " +
@@ -32,7 +32,7 @@ func mirrorSchemasDiffer(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	if !m.IsMirroring() {
 		return nil
 	}
-	for _, n := range m.SkippedOfKind(kctlmsg.NoteOtherSchemas) {
+	for _, n := range m.SkippedNotesOfKind(kctlmsg.MirrorNoteSchemasDiffer) {
 		problem, _, _ := strings.Cut(n.Text, "; ") // the rest is advice, which the fix repeats
 		out = append(out, Finding{
 			Severity: Warning, Topic: n.Topic, Evidence: problem,
@@ -46,7 +46,7 @@ func mirrorSchemasDiffer(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 }
 
 func mirrorFilterFaults(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
-	if !m.IsMirroring() && m.State != kctlmsg.StatePaused {
+	if !m.IsMirroring() && m.State != kctlmsg.MirrorStatePaused {
 		return nil
 	}
 	for _, f := range mirror.InvalidFilters(m.Settings) {
@@ -60,7 +60,7 @@ func mirrorFilterFaults(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 }
 
 func mirrorTokenURL(_ *Snapshot, m kctlmsg.Mirror) []Finding {
-	if len(m.SkippedOfKind(kctlmsg.NoteTokenURL)) == 0 {
+	if len(m.SkippedNotesOfKind(kctlmsg.MirrorNoteTokenURLNotAllowed)) == 0 {
 		return nil
 	}
 	return []Finding{{

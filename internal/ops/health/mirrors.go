@@ -23,7 +23,7 @@ const mirrorLagLimit = 5 * time.Minute
 // MirrorChecks lists the checks of mirrors.
 func MirrorChecks() []Check {
 	check := func(id, doc string, rule func(*Snapshot, kctlmsg.Mirror) []Finding) Check {
-		return Check{ID: id, Doc: doc, Needs: PartMirrors, run: eachMirror(rule)}
+		return Check{ID: id, Doc: doc, Needs: SnapshotMirrors, run: eachMirror(rule)}
 	}
 	stalled := check("mirror-stalled", "mirror partitions that cannot fetch from the source cluster", mirrorStalled)
 	stalled.recheckDelay = func(s *Snapshot) time.Duration { return recheckIf(len(stalled.run(s)) > 0) }
@@ -87,7 +87,7 @@ func eachTopic(rule func(kctlmsg.Mirror, kctlmsg.MirrorTopic) Finding) func(*Sna
 // parameter failed chooses between the partitions that have failed and those that have not.
 func partitionsWithError(t kctlmsg.MirrorTopic, failed bool) (ids []int32, first string) {
 	for _, p := range t.Partitions {
-		if p.Error != "" && (p.State == kctlmsg.StateFailed) == failed {
+		if p.Error != "" && (p.State == kctlmsg.MirrorStateFailed) == failed {
 			ids = append(ids, p.Partition)
 			if first == "" {
 				first = p.Error
@@ -99,7 +99,7 @@ func partitionsWithError(t kctlmsg.MirrorTopic, failed bool) (ids []int32, first
 
 func mirrorFailed(m kctlmsg.Mirror, t kctlmsg.MirrorTopic) Finding {
 	ids, why := partitionsWithError(t, true)
-	if len(ids) == 0 && t.State != kctlmsg.StateFailed { // a hidden topic has only its state
+	if len(ids) == 0 && t.State != kctlmsg.MirrorStateFailed { // a hidden topic has only its state
 		return Finding{}
 	}
 	return Finding{
@@ -197,10 +197,10 @@ func mirrorStalled(s *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 
 func stallReason(t kctlmsg.MirrorTopic) string {
 	switch ids, why := partitionsWithError(t, false); {
-	case t.Ended() || t.State == kctlmsg.StatePaused:
+	case t.MirroringEnded() || t.State == kctlmsg.MirrorStatePaused:
 	case len(ids) > 0:
 		return fmt.Sprintf("mirroring is stalled for %s: %s", partitionList(ids), why)
-	case t.LagRecords < 0 && t.State != kctlmsg.StateFailed:
+	case t.LagRecords < 0 && t.State != kctlmsg.MirrorStateFailed:
 		return "the mirror's lag is unknown, because a partition leader or the source cluster did not respond"
 	}
 	return ""
@@ -237,7 +237,7 @@ func mirrorPaused(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 		p, deletes := pendingSetting(t)
 		f := Finding{Severity: Warning, Topic: t.Name}
 		switch {
-		case t.State != kctlmsg.StatePaused || t.Unselected && t.Deleted:
+		case t.State != kctlmsg.MirrorStatePaused || t.Unselected && t.Deleted:
 			continue
 		case t.Unselected:
 			f.Evidence = "mirroring is paused because the topic no longer matches the mirror's filters; the mirror " +
@@ -259,7 +259,7 @@ func mirrorPaused(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 		}
 		out = append(out, f)
 	}
-	if plain == 0 && m.State != kctlmsg.StatePaused {
+	if plain == 0 && m.State != kctlmsg.MirrorStatePaused {
 		return out
 	}
 	fix := humanize.Command("kctl mirror resume %s", m.Name)
@@ -285,9 +285,9 @@ func mirrorPaused(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 
 func mirrorMissed(m kctlmsg.Mirror, t kctlmsg.MirrorTopic) Finding {
 	switch {
-	case t.Ended() || t.Missed() == 0 && t.UncheckedPartitions == 0:
+	case t.MirroringEnded() || t.MissedOffsets() == 0 && t.UncheckedPartitions == 0:
 		return Finding{}
-	case t.Missed() == 0:
+	case t.MissedOffsets() == 0:
 		return Finding{
 			Severity: Warning,
 			Evidence: fmt.Sprintf("the source cluster compacted records before they were mirrored, so the mirror may "+
@@ -300,7 +300,7 @@ func mirrorMissed(m kctlmsg.Mirror, t kctlmsg.MirrorTopic) Finding {
 	}
 	return Finding{
 		Severity: Warning,
-		Evidence: "the source cluster deleted " + humanize.Count(t.Missed(), "record") + " that had not been mirrored yet",
+		Evidence: "the source cluster deleted " + humanize.Count(t.MissedOffsets(), "record") + " that had not been mirrored yet",
 		Fix: "increase the retention on the source cluster, or speed up the mirror; this finding remains until " +
 			"mirroring of the topic ends",
 	}
@@ -321,7 +321,7 @@ func mirrorDeletionPending(m kctlmsg.Mirror, t kctlmsg.MirrorTopic) Finding {
 	p, pending := pendingSetting(t)
 	pause := humanize.Command("`kctl mirror pause %s --topics %s`", m.Name, onlyTopic(t.Name))
 	switch trims := mirror.PendingTrims(t); {
-	case t.State == kctlmsg.StatePaused || !pending && len(trims) == 0:
+	case t.State == kctlmsg.MirrorStatePaused || !pending && len(trims) == 0:
 		return Finding{}
 	case len(trims) > 0:
 		due := slices.MinFunc(trims, func(a, b kctlmsg.MirrorPendingDeletion) int { return cmp.Compare(a.DueAtMs, b.DueAtMs) })
@@ -365,7 +365,7 @@ func mirrorIncomplete(_ *Snapshot, m kctlmsg.Mirror) (out []Finding) {
 	if !m.IsMirroring() {
 		return nil
 	}
-	if notes := append(m.SkippedOfKind(kctlmsg.NoteWarning), m.SkippedOfKind("")...); len(notes) > 0 {
+	if notes := append(m.SkippedNotesOfKind(kctlmsg.MirrorNoteWarning), m.SkippedNotesOfKind("")...); len(notes) > 0 {
 		out = append(out, findingFromNotes(m, notes, Info))
 	}
 	if n := len(m.UsersToCreate); n > 0 {

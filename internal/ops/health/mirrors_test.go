@@ -10,8 +10,8 @@ import (
 func mirrored(change func(*kctlmsg.Mirror, *kctlmsg.MirrorTopic)) fault {
 	return func(s *Snapshot) {
 		s.MirrorStatus = []kctlmsg.Mirror{{
-			Name: "old", State: kctlmsg.StateMirroring, PolledMs: 3000,
-			Topics: []kctlmsg.MirrorTopic{{Name: "t", State: kctlmsg.StateMirroring, PartitionCount: 3}},
+			Name: "old", State: kctlmsg.MirrorStateMirroring, PolledMs: 3000,
+			Topics: []kctlmsg.MirrorTopic{{Name: "t", State: kctlmsg.MirrorStateMirroring, PartitionCount: 3}},
 		}}
 		change(&s.MirrorStatus[0], &s.MirrorStatus[0].Topics[0])
 	}
@@ -26,21 +26,21 @@ func mirroredPartition(p kctlmsg.MirrorPartition) fault {
 var mirrorFaults = []faultCase{
 	{
 		"mirror-failed", "critical mirror old, t: mirroring has FAILED for partition 2: why; the mirrored records remain readable",
-		false, mirroredPartition(kctlmsg.MirrorPartition{Partition: 2, State: kctlmsg.StateFailed, Error: "why"}),
+		false, mirroredPartition(kctlmsg.MirrorPartition{Partition: 2, State: kctlmsg.MirrorStateFailed, Error: "why"}),
 	},
 	{"mirror-failed", "in a topic that you are not authorized to describe", false, mirrored(
 		func(_ *kctlmsg.Mirror, t *kctlmsg.MirrorTopic) {
-			*t = kctlmsg.MirrorTopic{Name: kctlmsg.HiddenName, State: kctlmsg.StateFailed}
+			*t = kctlmsg.MirrorTopic{Name: kctlmsg.HiddenName, State: kctlmsg.MirrorStateFailed}
 		})},
 	{"mirror-late-writes", "critical mirror old, t: this cluster is missing 7 records", false, mirrored(
 		func(m *kctlmsg.Mirror, t *kctlmsg.MirrorTopic) {
-			m.State, t.State, t.LateRecords = kctlmsg.StateStopped, kctlmsg.StateStopped, 7
+			m.State, t.State, t.LateRecords = kctlmsg.MirrorStateStopped, kctlmsg.MirrorStateStopped, 7
 		})},
 	{"mirror-source-down", "warning mirror old: refused; the source cluster last responded 3s ago", false, mirrored(
 		func(m *kctlmsg.Mirror, t *kctlmsg.MirrorTopic) { m.SourceError, t.LagRecords = "refused", -1 })},
 	{
 		"mirror-stalled", "mirroring is stalled for partition 0: denied", false,
-		mirroredPartition(kctlmsg.MirrorPartition{State: kctlmsg.StateMirroring, Error: "denied"}),
+		mirroredPartition(kctlmsg.MirrorPartition{State: kctlmsg.MirrorStateMirroring, Error: "denied"}),
 	},
 	{"mirror-stalled", "the mirror's lag is unknown", false, mirrored(
 		func(_ *kctlmsg.Mirror, t *kctlmsg.MirrorTopic) { t.LagRecords = -1 })},
@@ -51,11 +51,11 @@ var mirrorFaults = []faultCase{
 		})},
 	{"mirror-paused", "paused for 1 of 1 topics", false, mirrored(
 		func(m *kctlmsg.Mirror, t *kctlmsg.MirrorTopic) {
-			m.State, t.State, t.LagRecords, m.SourceError = kctlmsg.StatePaused, kctlmsg.StatePaused, -1, "before the pause"
+			m.State, t.State, t.LagRecords, m.SourceError = kctlmsg.MirrorStatePaused, kctlmsg.MirrorStatePaused, -1, "before the pause"
 		})},
 	{
 		"mirror-missed-records", "deleted 5 records", false,
-		mirroredPartition(kctlmsg.MirrorPartition{State: kctlmsg.StateMirroring, Missed: 5}),
+		mirroredPartition(kctlmsg.MirrorPartition{State: kctlmsg.MirrorStateMirroring, Missed: 5}),
 	},
 	{"mirror-missed-records", "Until the keys in 2 partitions are reconciled", false, mirrored(
 		func(_ *kctlmsg.Mirror, t *kctlmsg.MirrorTopic) { t.UncheckedPartitions = 2 })},
@@ -73,21 +73,21 @@ var mirrorFaults = []faultCase{
 		})},
 	{"mirror-topic-uncopied", "critical mirror old, u: why", false, mirrored(
 		func(m *kctlmsg.Mirror, _ *kctlmsg.MirrorTopic) {
-			m.Skipped = []kctlmsg.MirrorNote{{Kind: kctlmsg.NoteNotMirrored, Topic: "u", Text: "why"}}
+			m.Skipped = []kctlmsg.MirrorNote{{Kind: kctlmsg.MirrorNoteTopicNotMirrored, Topic: "u", Text: "why"}}
 		})},
 	{"mirror-schemas-differ", "warning mirror old, _schemas: why; no action", false, mirrored(
 		func(m *kctlmsg.Mirror, _ *kctlmsg.MirrorTopic) {
-			m.Skipped = []kctlmsg.MirrorNote{{Kind: kctlmsg.NoteOtherSchemas, Topic: "_schemas", Text: "why; advice"}}
+			m.Skipped = []kctlmsg.MirrorNote{{Kind: kctlmsg.MirrorNoteSchemasDiffer, Topic: "_schemas", Text: "why; advice"}}
 		})},
 	{"mirror-schemas-differ", "warning mirror old: why; no action", false, mirrored(
 		func(m *kctlmsg.Mirror, _ *kctlmsg.MirrorTopic) {
-			m.Skipped = []kctlmsg.MirrorNote{kctlmsg.MissingItem{Text: "why", Advice: "advice"}.Note(kctlmsg.NoteOtherSchemas)}
+			m.Skipped = []kctlmsg.MirrorNote{kctlmsg.UnmirroredItem{Text: "why", Advice: "advice"}.ToMirrorNote(kctlmsg.MirrorNoteSchemasDiffer)}
 		})},
 	{"mirror-filter-unresolved", "warning mirror old: topics.include is empty", false, mirrored(
 		func(m *kctlmsg.Mirror, _ *kctlmsg.MirrorTopic) { m.Settings = map[string]string{"topics.include": ","} })},
 	{"mirror-token-url", "warning mirror old: the mirror fetches OAuth tokens", false, mirrored(
 		func(m *kctlmsg.Mirror, _ *kctlmsg.MirrorTopic) {
-			m.Skipped = []kctlmsg.MirrorNote{{Kind: kctlmsg.NoteTokenURL}}
+			m.Skipped = []kctlmsg.MirrorNote{{Kind: kctlmsg.MirrorNoteTokenURLNotAllowed}}
 		})},
 	{"mirror-wide-acls", "critical mirror old: the mirror copied an ACL that is not limited to", false, mirrored(
 		func(m *kctlmsg.Mirror, _ *kctlmsg.MirrorTopic) { m.BroadACLs = []kctlmsg.MirrorACL{{Type: "Cluster"}} })},
@@ -118,11 +118,11 @@ func TestHealthyMirrorHasNoFindings(t *testing.T) {
 			t.Name, t.Pending = "app-x-repartition", []kctlmsg.MirrorPendingDeletion{{Start: 9, Unexpired: 9}}
 		}),
 		"a source that was switched off after the move": mirrored(func(m *kctlmsg.Mirror, t *kctlmsg.MirrorTopic) {
-			m.State, t.State, m.SourceError = kctlmsg.StateStopped, kctlmsg.StateStopped, "refused"
+			m.State, t.State, m.SourceError = kctlmsg.MirrorStateStopped, kctlmsg.MirrorStateStopped, "refused"
 			m.MissingPermissions = []kctlmsg.MirrorNote{{Text: "Grant it."}}
 		}),
 		"a change of leader": func(s *Snapshot) {
-			mirroredPartition(kctlmsg.MirrorPartition{State: kctlmsg.StateMirroring, Error: "not the leader"})(s)
+			mirroredPartition(kctlmsg.MirrorPartition{State: kctlmsg.MirrorStateMirroring, Error: "not the leader"})(s)
 			if s.RecheckDelay(Checks()) == 0 {
 				t.Error("no second look at a stalled partition")
 			}

@@ -82,9 +82,9 @@ func partitionList(ids []int32) string {
 	return "partitions " + firstTenIDs(ids)
 }
 
-// PickExample returns the item that a message should mention, out of one or more. It prefers an
+// PickExampleForMessage returns the item that a message should mention, out of one or more. It prefers an
 // application's topic, which means more to the user than an internal one.
-func PickExample[T any](items []T, topic func(T) string) T {
+func PickExampleForMessage[T any](items []T, topic func(T) string) T {
 	return items[max(0, slices.IndexFunc(items, func(item T) bool { return !metadata.IsInternal(topic(item)) }))]
 }
 
@@ -320,9 +320,9 @@ func underReplicated(s *Snapshot) (out []Finding) {
 		if len(behind) == 0 {
 			continue
 		}
-		example := PickExample(behind, func(p topicPartition) string { return p.topic }).topic
+		example := PickExampleForMessage(behind, func(p topicPartition) string { return p.topic }).topic
 		f := Finding{
-			Severity: Warning, Subject: BrokerSubject(id), Topic: example, Fix: "start the broker",
+			Severity: Warning, Subject: FindingSubjectForBroker(id), Topic: example, Fix: "start the broker",
 			Evidence: fmt.Sprintf("the broker has %s out of sync; affected topics include %s",
 				humanize.Count(len(behind), "replica"), example),
 		}
@@ -377,7 +377,7 @@ func (s *Snapshot) adviceToTolerateFailure(t Topic, ids []int32) string {
 		return lower
 	case t.MinISR >= minRedundancy:
 		return "increase the replication factor to 3, adding brokers if necessary, and set min.insync.replicas=2" + risk
-	case len(s.Live)-s.CountInState("draining") < minRedundancy:
+	case len(s.Live)-s.CountBrokersInState("draining") < minRedundancy:
 		return "start or add a broker, then add a replica: `" + grow + "`" + risk
 	}
 	return grow
@@ -386,7 +386,7 @@ func (s *Snapshot) adviceToTolerateFailure(t Topic, ids []int32) string {
 // singleReplica reports topics with a single replica. A draining broker gets no new replicas, so it
 // does not count as a place for a second one.
 func singleReplica(s *Snapshot) []Finding {
-	usable := len(s.Live) - s.CountInState("draining")
+	usable := len(s.Live) - s.CountBrokersInState("draining")
 	brokers := max(len(s.Live), len(s.Brokers))
 	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 1 && usable > 1 }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
@@ -394,7 +394,7 @@ func singleReplica(s *Snapshot) []Finding {
 			return humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), replicas)
 		}
 		fix := grow(min(minRedundancy, usable))
-		if usable < minRedundancy && brokers-s.CountInState("draining") >= minRedundancy { // three replicas would be rejected now
+		if usable < minRedundancy && brokers-s.CountBrokersInState("draining") >= minRedundancy { // three replicas would be rejected now
 			fix = "start the brokers that are down, then run `" + grow(minRedundancy) + "`. To add a second replica " +
 				"sooner, provided that the existing replica is online, run `" + fix + "`"
 		}
@@ -408,7 +408,7 @@ func singleReplica(s *Snapshot) []Finding {
 
 // twoReplicas leaves a partition with one replica to the check singleReplica.
 func twoReplicas(s *Snapshot) []Finding {
-	usable := len(s.Live) - s.CountInState("draining")
+	usable := len(s.Live) - s.CountBrokersInState("draining")
 	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 2 && usable >= minRedundancy }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
@@ -431,13 +431,13 @@ func (s *Snapshot) hiddenPartitions() []Finding {
 	}
 	// The count and the list come from two requests, and a slow disk delays only the list.
 	why := mayNotDescribe + ", or the topics are being created or deleted"
-	return []Finding{DataGap{What: humanize.Count(hidden, "partition"), Why: why, Excused: true}.Finding()}
+	return []Finding{MissingInput{What: humanize.Count(hidden, "partition"), Why: why, Excused: true}.Finding()}
 }
 
-// HiddenPartitionsFinding returns the finding that n partitions were not checked because of missing
+// UnauthorizedPartitionsFinding returns the finding that n partitions were not checked because of missing
 // permissions.
-func HiddenPartitionsFinding(n int) Finding {
-	return DataGap{What: humanize.Count(n, "partition"), Why: mayNotDescribe, Excused: true}.Finding()
+func UnauthorizedPartitionsFinding(n int) Finding {
+	return MissingInput{What: humanize.Count(n, "partition"), Why: mayNotDescribe, Excused: true}.Finding()
 }
 
 // unlistedPartitions returns the number of partitions that the brokers count but that are missing

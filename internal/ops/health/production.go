@@ -15,10 +15,10 @@ func ProductionChecks() []Check {
 	return []Check{
 		{"small-cluster", "fewer than three brokers", 0, smallCluster, nil},
 		{"rack-missing", "brokers without a rack", 0, rackMissing, nil},
-		{"settings-changing", "defaults that recently started to differ between brokers", PartLogs, settingsChanging, nil},
+		{"settings-changing", "defaults that recently started to differ between brokers", SnapshotLogs, settingsChanging, nil},
 		{"no-memory-limit", "brokers without a memory limit", 0, noMemoryLimit, nil},
-		{"no-backups", "automatic backups are not enabled", PartStore, noBackups, nil},
-		{"topic-without-backup", "topics that are excluded from backups", PartTopics | PartStore, topicsWithoutBackup, nil},
+		{"no-backups", "automatic backups are not enabled", SnapshotArchive, noBackups, nil},
+		{"topic-without-backup", "topics that are excluded from backups", SnapshotTopics | SnapshotArchive, topicsWithoutBackup, nil},
 		{"no-notifications", "no alert webhook or heartbeat URL is configured", 0, noNotifications, nil},
 	}
 }
@@ -26,7 +26,7 @@ func ProductionChecks() []Check {
 func smallCluster(s *Snapshot) []Finding {
 	if len(s.Nodes) == 0 {
 		return []Finding{{
-			ID: NotCheckedID, Severity: Info, Subject: "brokers, racks, memory limits and backups",
+			ID: FindingIDNotChecked, Severity: Info, Subject: "brokers, racks, memory limits and backups",
 			Evidence: "only Karst brokers report this information", Fix: "review these with the cluster's own tools",
 		}}
 	}
@@ -52,7 +52,7 @@ func rackMissing(s *Snapshot) []Finding {
 		return nil
 	}
 	return []Finding{{
-		Severity: Warning, Subject: BrokerList(ids),
+		Severity: Warning, Subject: FormatBrokerIDs(ids),
 		Evidence: "broker.rack is not set, so all replicas of a partition may be in one rack or zone",
 		Fix: "set broker.rack to each broker's rack or availability zone, and restart the brokers one at a time. If " +
 			"you have only one rack or zone, accept the risk with `kctl notify accept rack-missing`",
@@ -61,7 +61,7 @@ func rackMissing(s *Snapshot) []Finding {
 
 func noMemoryLimit(s *Snapshot) []Finding {
 	var ids []int32
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if limited := m.Node.HasMemoryLimit; limited != nil && !*limited {
 			ids = append(ids, m.ID)
 		}
@@ -70,7 +70,7 @@ func noMemoryLimit(s *Snapshot) []Finding {
 		return nil
 	}
 	return []Finding{{
-		Severity: Warning, Subject: BrokerList(ids),
+		Severity: Warning, Subject: FormatBrokerIDs(ids),
 		Evidence: "no memory limit is set, so there will be no warning before the machine runs out of memory",
 		Fix: "set karst.memory.limit, and restart the brokers one at a time; see docs/production.md for how to " +
 			"choose the value",
@@ -78,13 +78,13 @@ func noMemoryLimit(s *Snapshot) []Finding {
 }
 
 // noBackups reports a cluster without automatic backups. It finds nothing if the brokers have not
-// reported on their object store, which is a DataGap.
+// reported on their object store, which is a MissingInput.
 func noBackups(s *Snapshot) []Finding {
 	f := Finding{Severity: Warning, Subject: "backups"}
 	switch b := s.Archive.Backups(); {
 	case len(s.Nodes) == 0, s.HasArchive() && len(s.Archive) == 0:
 		return nil
-	case s.Archive.Store() == "":
+	case s.Archive.StoreURL() == "":
 		f.Evidence = "the cluster has no object store for backups, so a deleted topic or a lost cluster cannot be restored"
 		f.Fix = "set karst.store and karst.store.key on every broker, and restart the brokers one at a time; see " +
 			"docs/backup.md"

@@ -14,10 +14,10 @@ import (
 
 // voterCandidates lists the current voters, starting with the controller, and then the other
 // brokers for which accept returns true.
-func (c Cluster) voterCandidates(accept func(Member) bool) []controller.VoterCandidate {
+func (c Cluster) voterCandidates(accept func(RegisteredBroker) bool) []controller.VoterCandidate {
 	var voting, others []controller.VoterCandidate
 	voters := c.Voters()
-	for _, m := range c.Members() {
+	for _, m := range c.RegisteredBrokers() {
 		candidate := controller.VoterCandidate{Broker: metadata.BrokerID(m.ID), Rack: m.Rack}
 		switch {
 		case m.ID == c.Controller:
@@ -32,15 +32,15 @@ func (c Cluster) voterCandidates(accept func(Member) bool) []controller.VoterCan
 }
 
 // wantedVoters returns the voters that the controller would choose from voterCandidates(accept).
-func (c Cluster) wantedVoters(accept func(Member) bool) []controller.VoterCandidate {
+func (c Cluster) wantedVoters(accept func(RegisteredBroker) bool) []controller.VoterCandidate {
 	return controller.WantedVoters(c.voterCandidates(accept), len(c.Brokers))
 }
 
-func anyBroker(Member) bool { return true }
-func noBroker(Member) bool  { return false }
+func anyBroker(RegisteredBroker) bool { return true }
+func noBroker(RegisteredBroker) bool  { return false }
 
 // isEligible reports whether a broker can currently become a voter or accept a new replica.
-func (m Member) isEligible() bool {
+func (m RegisteredBroker) isEligible() bool {
 	return m.State == "alive" && (m.Impaired == nil || m.Impaired.Cause == "")
 }
 
@@ -48,7 +48,7 @@ func (m Member) isEligible() bool {
 // controller is about to choose voters that can.
 func (c Cluster) votersAreSpreading() bool {
 	return !controller.ToleratesRackLoss(c.voterCandidates(noBroker)) &&
-		controller.ToleratesRackLoss(c.wantedVoters(Member.isEligible))
+		controller.ToleratesRackLoss(c.wantedVoters(RegisteredBroker.isEligible))
 }
 
 const awaitVotersAdvice = "wait for the controller to update the voters; `kctl cluster raft list` shows the progress"
@@ -56,8 +56,8 @@ const awaitVotersAdvice = "wait for the controller to update the voters; `kctl c
 // votersMissing reports a metadata quorum that is still being formed. It makes the cluster
 // unhealthy, so it covers only what the controller fixes within seconds.
 func votersMissing(s *Snapshot) []Finding {
-	have, want := len(s.Voters()), metadata.VoterCount(s.CountInState("alive"))
-	if wanted := s.wantedVoters(Member.isEligible); controller.ToleratesRackLoss(wanted) {
+	have, want := len(s.Voters()), metadata.VoterCount(s.CountBrokersInState("alive"))
+	if wanted := s.wantedVoters(RegisteredBroker.isEligible); controller.ToleratesRackLoss(wanted) {
 		want = min(want, len(wanted))
 	}
 	f := Finding{Severity: Info, Subject: theCluster, unhealthy: true, Fix: awaitVotersAdvice}
@@ -110,12 +110,12 @@ func (c Cluster) adviceForVoters() string {
 
 func (c Cluster) adviceForIneligible(work string) string {
 	var ids []int32
-	for _, m := range c.Members() {
+	for _, m := range c.RegisteredBrokers() {
 		if !m.isEligible() {
 			ids = append(ids, m.ID)
 		}
 	}
-	return "resolve the findings about " + BrokerList(ids) + ", which cannot currently " + work
+	return "resolve the findings about " + FormatBrokerIDs(ids) + ", which cannot currently " + work
 }
 
 // rackSpread describes how the replicas of a partition are distributed across racks. A replica that
@@ -157,13 +157,13 @@ func (r *rackSpread) canImprove(brokersIn map[string]int) bool {
 // a partition in three or more racks that would fall below min.insync.replicas if its fullest rack
 // failed. The check rackHoldsQuorum reports a cluster with fewer racks.
 func rackShared(s *Snapshot) []Finding {
-	racks, brokersIn, members := map[int32]string{}, map[string]int{}, s.Members()
+	racks, brokersIn, members := map[int32]string{}, map[string]int{}, s.RegisteredBrokers()
 	for _, m := range members {
 		racks[m.ID] = m.Rack
 		brokersIn[m.Rack]++
 	}
 	fix := rebalanceFix + ", and `kctl partition rebalance --yes` to apply it"
-	if slices.ContainsFunc(members, func(m Member) bool { return !m.isEligible() }) {
+	if slices.ContainsFunc(members, func(m RegisteredBroker) bool { return !m.isEligible() }) {
 		fix = s.adviceForIneligible("accept new replicas") + "; then " + fix
 	}
 	left := map[string]int{} // by topic: the fewest replicas left after a rack failure, if too few

@@ -19,7 +19,7 @@ type recoverySource struct {
 // recoverySources lists the places that may have a partition's records from offset from up to
 // offset to: a mirror's source, the object store and standby clusters. If to is not greater than
 // from, the end of the range is unknown.
-func (s *Snapshot) recoverySources(topic string, c kctlmsg.OtherCopies, from, to int64) (all []recoverySource) {
+func (s *Snapshot) recoverySources(topic string, c kctlmsg.NonReplicaCopies, from, to int64) (all []recoverySource) {
 	source := "the source cluster of mirror " + c.Mirror
 	switch {
 	case c.Mirror == "":
@@ -50,7 +50,7 @@ func (s *Snapshot) recoverySources(topic string, c kctlmsg.OtherCopies, from, to
 	return all
 }
 
-func archiveRecoverySource(topic string, c kctlmsg.OtherCopies) recoverySource {
+func archiveRecoverySource(topic string, c kctlmsg.NonReplicaCopies) recoverySource {
 	offsets := fmt.Sprintf(" has offsets %d to %d", c.ArchivedFrom, c.ArchivedTo-1)
 	if !c.Backup {
 		return recoverySource{

@@ -35,10 +35,12 @@ func (decide AuthorizeFunc) cannotDescribe(r Resource) bool {
 
 func (decide AuthorizeFunc) isDeniedReading(topic string) bool {
 	d := decide(acl.Read, acl.Topic, topic)
-	return !d.Allowed && d.Reason == acl.MatchingACL
+	return !d.Allowed && d.Reason == acl.ReasonMatchingACL
 }
 
-func clusterResource(settings bool) Resource { return Resource{acl.Cluster, acl.ClusterName, settings} }
+func clusterResource(settings bool) Resource {
+	return Resource{acl.Cluster, acl.ClusterResourceName, settings}
+}
 
 var checksByID = sync.OnceValue(func() map[string]Check {
 	all := map[string]Check{}
@@ -50,16 +52,16 @@ var checksByID = sync.OnceValue(func() map[string]Check {
 
 const askAuthorizedUser = "ask a user with the required permissions to run `kctl doctor`"
 
-// Redact takes a finding that was created with more permissions than the viewer has, and returns
+// RedactFinding takes a finding that was created with more permissions than the viewer has, and returns
 // what `kctl doctor` would show to the viewer, or false if it would show nothing. A problem that
 // harms the cluster stays visible without its names, so that a cluster does not look healthy only
 // because the viewer has few permissions. Redact needs only the exported fields, so it also works
 // on stored findings.
-func Redact(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
+func RedactFinding(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 	if viewer.cannotDescribe(clusterResource(RequiredAccess(f.ID) == AccessDescribeConfigs && f.ID != "security-unknown")) {
 		return Finding{}, false
 	}
-	if f.IsDenial() && slices.ContainsFunc(f.Names, viewer.cannotDescribe) { // it reports no harm to the cluster
+	if f.IsAuthorizationFailure() && slices.ContainsFunc(f.Names, viewer.cannotDescribe) { // it reports no harm to the cluster
 		return Finding{}, false
 	}
 	check := checksByID()[f.ID]
@@ -71,7 +73,7 @@ func Redact(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 	hidden.Mirror, hidden.root, hidden.missingParts, hidden.Accepted = f.Mirror, f.root, f.missingParts, f.Accepted
 	switch {
 	case f.Topic != "" && (viewer.cannotDescribe(Resource{Type: acl.Topic, Name: f.Topic}) ||
-		check.Needs&PartTransactions != 0 && viewer.isDeniedReading(f.Topic)):
+		check.Needs&SnapshotTransactions != 0 && viewer.isDeniedReading(f.Topic)):
 		hidden = check.forHiddenTopic(hidden)
 	case f.Group != "" && viewer.cannotDescribe(Resource{Type: acl.Group, Name: f.Group}):
 		hidden.Evidence = check.summary() + "; this affects a group that you are not authorized to describe"
@@ -82,7 +84,7 @@ func Redact(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 		return f, true
 	case slices.ContainsFunc(f.Names, viewer.cannotDescribe):
 		if id, ok := f.Broker(); ok {
-			hidden.Subject = BrokerSubject(id)
+			hidden.Subject = FindingSubjectForBroker(id)
 		} else if f.Group != "" {
 			hidden.Subject, hidden.Group = "group "+displayName(f.Group), f.Group
 		}
@@ -106,7 +108,7 @@ func (c Check) summary() string { return cmp.Or(c.Doc, "an unspecified problem")
 // may not describe. For the other checks, they count those resources or list them without names.
 func (c Check) skipsHidden() bool {
 	counted := []string{leaderlessID, "under-min-isr", "under-replicated"}
-	return c.Needs&PartGroups != 0 || c.Needs == PartTopics && !slices.Contains(counted, c.ID) || c.ID == "retention-raised"
+	return c.Needs&SnapshotGroups != 0 || c.Needs == SnapshotTopics && !slices.Contains(counted, c.ID) || c.ID == "retention-raised"
 }
 
 // addNamesOfGroups adds to Names the other topics and transactional ids that the texts of findings

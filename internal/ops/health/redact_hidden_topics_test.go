@@ -9,11 +9,11 @@ import (
 
 func TestFindingsInUnauthorizedTopicsReferToAnAuthorizedUser(t *testing.T) {
 	s := healthySnapshot()
-	report := kctlmsg.DescribeLogsResponse{Broker: 2, Settings: []kctlmsg.LegacySetting{{
+	report := kctlmsg.DescribeLogsResponse{Broker: 2, Settings: []kctlmsg.IncompatibleStoredSetting{{
 		Resource: "a setting", Name: kctlmsg.HiddenName, Reason: "concerns settings that you are not authorized to describe", Fix: "ask a user",
 	}}}
 	for _, kind := range []string{
-		kctlmsg.LogCorrupt, kctlmsg.LogOpenFailed, kctlmsg.LogDiffers, kctlmsg.LogAheadOfLeader, kctlmsg.LogCleanupBlocked,
+		kctlmsg.LogCorrupt, kctlmsg.LogOpenFailed, kctlmsg.LogDiffersFromLeader, kctlmsg.LogAheadOfLeader, kctlmsg.LogCleanupBlocked,
 	} {
 		report.Logs = append(report.Logs, kctlmsg.LogProblem{Topic: kctlmsg.HiddenName, Kind: kind})
 	}

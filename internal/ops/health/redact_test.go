@@ -51,14 +51,14 @@ func TestRedactHidesUnauthorizedResources(t *testing.T) {
 		if text, err := json.Marshal(c.f); err != nil || json.Unmarshal(text, &stored) != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
-		got, shown := Redact(stored, func(op acl.Operation, on acl.ResourceType, _ string) acl.Decision {
-			return acl.Decision{Allowed: op != c.op || on != c.on, Reason: acl.MatchingACL}
+		got, shown := RedactFinding(stored, func(op acl.Operation, on acl.ResourceType, _ string) acl.Decision {
+			return acl.Decision{Allowed: op != c.op || on != c.on, Reason: acl.ReasonMatchingACL}
 		})
 		if shown != c.shown || strings.Contains(fmt.Sprint(got), "secret") {
 			t.Errorf("case %d: shown %v: %+v", i, shown, got)
 		}
-		got, shown = Redact(stored, func(acl.Operation, acl.ResourceType, string) acl.Decision {
-			return acl.Decision{Allowed: true, Reason: acl.MatchingACL}
+		got, shown = RedactFinding(stored, func(acl.Operation, acl.ResourceType, string) acl.Decision {
+			return acl.Decision{Allowed: true, Reason: acl.ReasonMatchingACL}
 		})
 		if !shown || got.Evidence != "secret" {
 			t.Errorf("case %d: an administrator with ACLs gets %+v", i, got)

@@ -15,7 +15,7 @@ import (
 // if a change of wording exposes something, either in new findings or in stored events.
 
 func describesAllButSecrets(op acl.Operation, _ acl.ResourceType, name string) acl.Decision {
-	return acl.Decision{Allowed: op == acl.Describe && !strings.Contains(name, "secret"), Reason: acl.MatchingACL}
+	return acl.Decision{Allowed: op == acl.Describe && !strings.Contains(name, "secret"), Reason: acl.ReasonMatchingACL}
 }
 
 func TestWithoutUsersHidesTheClientsOfNewFindings(t *testing.T) {
@@ -34,7 +34,7 @@ func TestWithoutUsersHidesTheClientsOfNewFindings(t *testing.T) {
 		if len(found) != 1 {
 			t.Fatalf("%s: got findings %+v", r.Error, found)
 		}
-		f := WithoutUsers(found[0])
+		f := RedactClientDetails(found[0])
 		shown := fmt.Sprint(f.Subject, f.Kind, f.Evidence, f.Fix)
 		for _, hidden := range []string{"secret", "alice", "shop", "192.0.2.1"} {
 			if !strings.Contains(found[0].Evidence, hidden) || strings.Contains(shown, hidden) {
@@ -62,7 +62,7 @@ func TestWithoutUsersHidesTheClientsOfStoredFindings(t *testing.T) {
 			"broker 2 refused 250 connections in 1m with LOGIN_FAILED", ", for secret",
 		},
 	} {
-		f := WithoutUsers(Finding{
+		f := RedactClientDetails(Finding{
 			ID: c.id, Subject: c.subject, Evidence: c.kept + clients + c.rest,
 			Fix: "stop the client, or grant the permission if the user should have it: " +
 				"`kctl acl create --allow User:secret --op read --group g`",
@@ -85,7 +85,7 @@ func TestRedactEventsHidesDetailsOfStoredChanges(t *testing.T) {
 		{"mirror m was failed over", "t, secret", kctlmsg.Event{Mirror: "m", Names: names}},
 		{"topic t was created", "retention.ms=secret", kctlmsg.Event{Topic: "t", Setting: true}},
 	} {
-		c.Kind, c.Text = kctlmsg.EventChange, c.kept+": "+c.details
+		c.Kind, c.Text = kctlmsg.EventKindUserChange, c.kept+": "+c.details
 		got := RedactEvents([]kctlmsg.Event{c.Event}, describesAllButSecrets)
 		if len(got) != 1 || got[0].Text != c.kept || strings.Contains(fmt.Sprint(got), "secret") {
 			t.Errorf("%s: got %+v", c.Text, got)
@@ -96,7 +96,7 @@ func TestRedactEventsHidesDetailsOfStoredChanges(t *testing.T) {
 func TestRedactHidesTopicsAndTxnIDsInGroupFindings(t *testing.T) {
 	heldBy := func(txn string) kctlmsg.GroupProgress {
 		return progressOf(with(lagging(0, 0), func(t *topic) {
-			t.Held = kctlmsg.WaitingPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: txn}
+			t.Held = kctlmsg.LongestStalledPartition{Partitions: 1, SinceMs: ago(time.Hour), Txn: txn}
 			t.Throttled = 1 // so that there is a finding even without a stall
 		}))
 	}
@@ -122,8 +122,8 @@ func TestRedactHidesTopicsAndTxnIDsInGroupFindings(t *testing.T) {
 			t.Errorf("case %d: no finding has the name: %+v", i, found)
 		}
 		for _, f := range found {
-			events := RedactEvents([]kctlmsg.Event{f.ToEvent(kctlmsg.Event{Kind: kctlmsg.EventFindingBegan})}, describesAllButSecrets)
-			if got, _ := Redact(f, describesAllButSecrets); strings.Contains(fmt.Sprint(got, events), "secret") {
+			events := RedactEvents([]kctlmsg.Event{f.ToEvent(kctlmsg.Event{Kind: kctlmsg.EventKindFindingBegan})}, describesAllButSecrets)
+			if got, _ := RedactFinding(f, describesAllButSecrets); strings.Contains(fmt.Sprint(got, events), "secret") {
 				t.Errorf("case %d: got %+v and %+v", i, got, events)
 			}
 		}

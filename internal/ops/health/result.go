@@ -26,17 +26,17 @@ type Result struct {
 	leaderless       map[string]bool // for each topic, whether it has a leaderless partition
 }
 
-// ResultOf runs all Checks on a snapshot.
-func ResultOf(s *Snapshot) Result {
+// RunAllChecks runs all Checks on a snapshot.
+func RunAllChecks(s *Snapshot) Result {
 	r := Result{Began: s.Taken, Controller: s.Controller, Partitions: s.Partitions.Total, leaderless: map[string]bool{}}
 	r.Findings, r.unchecked = s.runChecks(Checks(), s.ungatheredGaps(Checks()))
 	r.pendingErrors, r.unmeasuredGroups = s.pendingErrorKeys(), s.UnsureGroups
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if _, silent := s.LogErrors[m.ID]; silent || !m.Responded {
 			r.unresponsive, r.mayStillServe = append(r.unresponsive, m.ID), r.mayStillServe || m.Broker.State != "fenced"
 		}
 	}
-	if s.CountInState("alive") < len(s.Brokers) { // these checks find nothing while no broker could accept a replica
+	if s.CountBrokersInState("alive") < len(s.Brokers) { // these checks find nothing while no broker could accept a replica
 		for _, id := range []string{"single-replica", "two-replicas", "rack-shared", "unbalanced"} {
 			r.unchecked[id] = true
 		}
@@ -65,7 +65,7 @@ func (r Result) WasChecked(f Finding) bool {
 	switch {
 	case !r.Succeeded():
 		return false
-	case f.ID == noControllerID || f.ID == brokerDownID || f.ID == NotCheckedID: // these need only the brokers' own descriptions
+	case f.ID == noControllerID || f.ID == brokerDownID || f.ID == FindingIDNotChecked: // these need only the brokers' own descriptions
 		return true
 	case r.Controller < 0 || r.pendingErrors[f.IncidentKey()] || r.leaderless[f.Topic],
 		slices.ContainsFunc(f.incidentFamily().ids, func(id string) bool { return r.unchecked[id] }),
@@ -85,10 +85,10 @@ func (r Result) TopicWasChecked(name string) bool {
 	return existed && r.WasChecked(Finding{ID: "log-damaged", Topic: name}) && !r.unchecked["hanging-transaction"]
 }
 
-// WithQuickCheck returns the result's findings, plus the new ones among those of a later
+// MergeQuickCheckFindings returns the result's findings, plus the new ones among those of a later
 // QuickCheck. A QuickCheck often has only a count where the full run has names, so findings are
 // compared by id and broker.
-func (r Result) WithQuickCheck(quick []Finding) []Finding {
+func (r Result) MergeQuickCheckFindings(quick []Finding) []Finding {
 	found := slices.Clone(r.Findings)
 	for _, q := range quick {
 		broker, onBroker := q.Broker()
@@ -108,10 +108,10 @@ func (r Result) WithQuickCheck(quick []Finding) []Finding {
 	return found
 }
 
-// WithoutRecovered returns the findings, except for those about a broker that was down or draining
+// WithoutRecoveredBrokers returns the findings, except for those about a broker that was down or draining
 // and that a later description of the cluster shows back in service. The effects of that broker's
 // absence are omitted too, because QuickCheck reports those that remain.
-func (r Result) WithoutRecovered(later Cluster) []Finding {
+func (r Result) WithoutRecoveredBrokers(later Cluster) []Finding {
 	var back []int32
 	for _, f := range r.Findings {
 		if id, ok := f.Broker(); ok && (f.ID == brokerDownID || f.ID == drainingID) && later.stateOf(id) == "alive" {
@@ -120,7 +120,7 @@ func (r Result) WithoutRecovered(later Cluster) []Finding {
 	}
 	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool {
 		ofState := f.ID == brokerDownID || f.ID == drainingID || f.ID == "under-replicated"
-		return f.ID != NotCheckedID && slices.ContainsFunc(back, func(id int32) bool {
+		return f.ID != FindingIDNotChecked && slices.ContainsFunc(back, func(id int32) bool {
 			return slices.Contains(f.brokers, id) || ofState && f.IsAboutBroker(id)
 		})
 	})

@@ -10,7 +10,7 @@ import (
 
 func TestAbsentFindingIsResolvedOnlyIfItWasChecked(t *testing.T) {
 	dead := func(s *Snapshot) { delete(s.Nodes, 2); s.Brokers[1].State = "fenced" }
-	noMirrors := func(s *Snapshot) { s.Gaps = []DataGap{{What: "mirrors", Of: PartMirrors}} }
+	noMirrors := func(s *Snapshot) { s.Gaps = []MissingInput{{What: "mirrors", Of: SnapshotMirrors}} }
 	noQuorum := func(s *Snapshot) { s.Controller = -1 }
 	for _, c := range []struct {
 		id, subject string
@@ -27,17 +27,17 @@ func TestAbsentFindingIsResolvedOnlyIfItWasChecked(t *testing.T) {
 		{"mirror-behind", "mirror m", noMirrors, false},
 		{"low-min-isr", "t", noMirrors, true},
 		{"mirror-stalled", "mirror m", func(s *Snapshot) { s.Recheck = healthySnapshot(); noMirrors(s.Recheck) }, false},
-		{"group-trouble", "group g", func(s *Snapshot) { s.Gathered &^= PartGroups }, false},
+		{"group-trouble", "group g", func(s *Snapshot) { s.Gathered &^= SnapshotGroups }, false},
 		{"under-min-isr", "t", func(s *Snapshot) { s.Topics[0].Partitions[0].Leader = -1 }, false},
 		{"under-min-isr", "t", noQuorum, false},
 		{brokerDownID, "broker 2", noQuorum, true},
 	} {
 		s, f := healthySnapshot(), Finding{ID: c.id, Subject: c.subject, Topic: "t"}
-		if !ResultOf(s).WasChecked(f) {
+		if !RunAllChecks(s).WasChecked(f) {
 			t.Errorf("%s is not checked in a sound cluster", c.id)
 		}
 		c.cause(s)
-		if got := ResultOf(s).WasChecked(f); got != c.want {
+		if got := RunAllChecks(s).WasChecked(f); got != c.want {
 			t.Errorf("%s of %s: checked is %v", c.id, c.subject, got)
 		}
 	}
@@ -48,7 +48,7 @@ func TestMissingSnapshotPartIsReportedAsNotChecked(t *testing.T) {
 		s, part := healthySnapshot(), SnapshotParts(1<<i)
 		s.Gathered &^= part
 		found := RunChecks(s, Checks())
-		if len(found) != 1 || found[0].ID != NotCheckedID || found[0].Severity != Warning || found[0].Subject != name {
+		if len(found) != 1 || found[0].ID != FindingIDNotChecked || found[0].Severity != Warning || found[0].Subject != name {
 			t.Errorf("without %s: %+v", name, found)
 		}
 		others := slices.DeleteFunc(Checks(), func(c Check) bool { return c.Needs&part != 0 })
@@ -56,7 +56,7 @@ func TestMissingSnapshotPartIsReportedAsNotChecked(t *testing.T) {
 			t.Errorf("without %s and its checks: %+v", name, found)
 		}
 	}
-	if 1<<len(partNames)-1 != AllParts {
+	if 1<<len(partNames)-1 != AllSnapshotParts {
 		t.Error("a part has no name")
 	}
 }
@@ -72,14 +72,14 @@ func TestQuickCheckOnlyAddsFindingsToResult(t *testing.T) {
 	s := healthySnapshot()
 	s.Topics[0].Partitions[0].Leader, s.Partitions.Leaderless = -1, 1
 	delete(s.Nodes, 2)
-	r := ResultOf(s)
+	r := RunAllChecks(s)
 	for _, c := range []Cluster{s.Cluster, healthySnapshot().Cluster} {
-		if got := r.WithQuickCheck(QuickCheck(c, s.Taken)); outline(got) != outline(r.Findings) {
+		if got := r.MergeQuickCheckFindings(QuickCheck(c, s.Taken)); outline(got) != outline(r.Findings) {
 			t.Errorf("%s, want %s", outline(got), outline(r.Findings))
 		}
 	}
 	delete(s.Nodes, 3)
-	got := r.WithQuickCheck(QuickCheck(s.Cluster, s.Taken))
+	got := r.MergeQuickCheckFindings(QuickCheck(s.Cluster, s.Taken))
 	if len(got) != len(r.Findings)+1 || !got[1].IsAboutBroker(3) {
 		t.Errorf("%+v", got)
 	}
@@ -132,7 +132,7 @@ func TestFindingsAboutRecoveredBrokerAreDropped(t *testing.T) {
 	later := Cluster{
 		Brokers: []kctlmsg.Broker{{ID: 2, State: "alive"}, {ID: 3, State: "fenced"}}, Nodes: map[int32]kctlmsg.Node{2: {}},
 	}
-	if got := r.WithoutRecovered(later); len(got) != 2 || got[0].Subject != "broker 3" || got[1].ID != dirFullID {
+	if got := r.WithoutRecoveredBrokers(later); len(got) != 2 || got[0].Subject != "broker 3" || got[1].ID != dirFullID {
 		t.Errorf("%+v", got)
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 // networkCauseID is a pseudo broker id in Finding.brokers. It represents the bad links that no
 // impaired broker explains.
-const networkCauseID = kctlmsg.NeitherBroker
+const networkCauseID = kctlmsg.BlamedOnNetwork
 
 // certificateCauseID is a pseudo broker id in Finding.brokers. It represents the links whose TLS
 // handshakes are rejected.
@@ -30,7 +30,7 @@ const brokerDownID, noControllerID = "broker-down", "no-controller"
 // controller. If the voters are not known, all brokers count as voters.
 func (c Cluster) quorumLossCauses() (ids []int32) {
 	voters := c.Voters()
-	for _, m := range c.Members() {
+	for _, m := range c.RegisteredBrokers() {
 		votes := slices.ContainsFunc(voters, func(v kctlmsg.RaftServer) bool { return v.Broker == m.ID })
 		if !m.Responded && (votes || len(voters) == 0) {
 			ids = append(ids, m.ID)
@@ -104,7 +104,7 @@ func (s *Snapshot) outOfSyncCauses(t Topic, indexes []int32) (ids []int32) {
 // affected partitions. Otherwise it returns nil.
 func (c Cluster) causesForCount(n int) (ids []int32) {
 	links := c.unexplainedLinks()
-	for _, m := range c.Members() {
+	for _, m := range c.RegisteredBrokers() {
 		if m.Replicas > 0 && (m.Broker.State == "fenced" || c.isImpaired(m.ID)) {
 			ids, n = append(ids, m.ID), n-m.Replicas
 		} else if slices.ContainsFunc(links, func(l kctlmsg.ImpairedLink) bool { return l.Involves(m.ID) }) {
@@ -123,15 +123,15 @@ func causeText(ids []int32) string {
 	case ids[0] == certificateCauseID && len(ids) == 1:
 		return "the certificates"
 	case ids[0] == certificateCauseID && ids[1] == networkCauseID && len(ids) > 2:
-		return BrokerList(ids[2:]) + ", the network and the certificates"
+		return FormatBrokerIDs(ids[2:]) + ", the network and the certificates"
 	case ids[0] == certificateCauseID:
 		return causeText(ids[1:]) + " and the certificates"
 	case ids[0] != networkCauseID:
-		return BrokerList(ids)
+		return FormatBrokerIDs(ids)
 	case len(ids) == 1:
 		return "the network"
 	}
-	return BrokerList(ids[1:]) + " and the network"
+	return FormatBrokerIDs(ids[1:]) + " and the network"
 }
 
 // fixForEffect returns the fix of a finding that the given brokers or links have caused. It never
@@ -163,7 +163,7 @@ func (c Cluster) groupUnderCauses(found []Finding) []Finding {
 			f.Fix = c.fixForEffect(ids)
 		}
 		switch {
-		case f.IsNested():
+		case f.IsListedUnderCause():
 			below[slices.Max(ids)] = append(below[slices.Max(ids)], f)
 		case f.Cause != "":
 			out = append(out, f)
@@ -217,10 +217,10 @@ func groupUnderFullDisks(found []Finding) []Finding {
 	return slices.Insert(rest, at, effects...)
 }
 
-// IsNested reports whether the finding is listed under the findings about its Cause. The finding
+// IsListedUnderCause reports whether the finding is listed under the findings about its Cause. The finding
 // about a missing controller is listed first instead, because without a controller all other
 // findings may be out of date.
-func (f Finding) IsNested() bool { return f.Cause != "" && f.ID != noControllerID }
+func (f Finding) IsListedUnderCause() bool { return f.Cause != "" && f.ID != noControllerID }
 
 // IsCausedBy reports whether the finding is an effect of another finding from the same run of the
 // checks.
@@ -234,9 +234,9 @@ func (f Finding) IsCausedBy(cause Finding) bool {
 	return f.Cause == cause.ID
 }
 
-// IsRoot reports whether the finding is a root cause: a faulty broker or link, under which its
+// IsRootCause reports whether the finding is a root cause: a faulty broker or link, under which its
 // effects are listed.
-func (f Finding) IsRoot() bool { return f.root }
+func (f Finding) IsRootCause() bool { return f.root }
 
 // DisplayFix returns Fix, or "" if Fix only repeats the advice of the finding's cause.
 func (f Finding) DisplayFix() string {
@@ -254,17 +254,17 @@ func CountRootCauses(found []Finding) (n int) {
 	return n
 }
 
-// Outages returns the findings about brokers that are down or impaired and about bad links,
+// OutageFindings returns the findings about brokers that are down or impaired and about bad links,
 // together with their effects. It also includes data loss reports that have not been dismissed.
-func Outages(c Cluster) []Finding {
+func OutageFindings(c Cluster) []Finding {
 	return slices.DeleteFunc(QuickCheck(c, time.Time{}), func(f Finding) bool {
 		return !f.root && f.ID != recordsLostID && (f.Cause == "" || f.Cause == dirFullID || !f.unhealthy)
 	})
 }
 
-// StaleWarning explains why the cluster's description may be out of date. It returns "" if there is
+// StaleDataWarning explains why the cluster's description may be out of date. It returns "" if there is
 // a controller.
-func (c Cluster) StaleWarning() string {
+func (c Cluster) StaleDataWarning() string {
 	if c.Controller >= 0 {
 		return ""
 	}

@@ -99,13 +99,13 @@ func BenchmarkScaleHealthCheck(b *testing.B) {
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				ResultOf(s)
+				RunAllChecks(s)
 			}
 		})
 		b.Run(c.name+"-overview", func(b *testing.B) {
-			r := ResultOf(s)
+			r := RunAllChecks(s)
 			for b.Loop() {
-				MergeFindings(r.WithQuickCheck(QuickCheck(s.Cluster, s.Taken)))
+				MergeFindings(r.MergeQuickCheckFindings(QuickCheck(s.Cluster, s.Taken)))
 			}
 		})
 	}

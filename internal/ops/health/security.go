@@ -24,7 +24,7 @@ func securityChecks() []Check {
 		securityCheck("no-trust-store", "listeners that accept client certificates from any public CA", noTrustStore),
 		securityCheck("no-authorizer", "authentication is enabled or ACLs exist, but ACLs are not enforced", noAuthorizer),
 		securityCheck("allow-everyone", "settings and ACLs that grant permissions to everyone", allowEveryone),
-		{"group-acls-ignored", "ACLs for Group principals that a broker does not enforce", PartLogs, groupACLsIgnored, nil},
+		{"group-acls-ignored", "ACLs for Group principals that a broker does not enforce", SnapshotLogs, groupACLsIgnored, nil},
 		securityCheck("cluster-port-plain", "the cluster port accepts connections without a certificate", clusterPortPlain),
 		securityCheck("no-gossip-key", "gossip is neither encrypted nor authenticated", noGossipKey),
 		securityCheck("http-plain", "the console accepts credentials over plain HTTP", httpPlain),
@@ -33,14 +33,14 @@ func securityChecks() []Check {
 		securityCheck("data-readable", "data files that every user on a broker's machine can read", dataReadable),
 		securityCheck("secret-readable", "keys and passwords that every user on a broker's machine can read",
 			secretsReadable),
-		{"security-unknown", "brokers that do not report their security configuration", PartLogs, securityUnknown, nil},
+		{"security-unknown", "brokers that do not report their security configuration", SnapshotLogs, securityUnknown, nil},
 	}
 }
 
 // IsAboutSecurity reports whether the findings with an id belong in a security review. That
 // includes the findings about brokers that do not respond, because their settings are unknown.
 func IsAboutSecurity(id string) bool {
-	return RequiredAccess(id) > AccessAnonymous || id == brokerDownID || id == BrokerSilentID
+	return RequiredAccess(id) > AccessAnonymous || id == brokerDownID || id == FindingIDBrokerSilent
 }
 
 // AccessLevel determines which security findings a client of the metrics endpoint may see.
@@ -71,8 +71,8 @@ type weakness struct{ evidence, fix string }
 
 // securityCheck makes a check from a rule that evaluates one broker. Brokers mostly have the same
 // settings, so brokers with the same weakness share a finding.
-func securityCheck(id, doc string, rule func(*kctlmsg.SecurityFacts) []weakness) Check {
-	return Check{ID: id, Doc: doc, Needs: PartLogs, run: func(s *Snapshot) (out []Finding) {
+func securityCheck(id, doc string, rule func(*kctlmsg.SecuritySummary) []weakness) Check {
+	return Check{ID: id, Doc: doc, Needs: SnapshotLogs, run: func(s *Snapshot) (out []Finding) {
 		var order []weakness
 		brokers := map[weakness][]string{}
 		for _, a := range s.Logs {
@@ -108,7 +108,7 @@ func weaknessIf(holds bool, evidence, fix string) []weakness {
 }
 
 // weakListeners applies a rule to the listeners that other machines can reach.
-func weakListeners(s *kctlmsg.SecurityFacts, weak func(kctlmsg.PortSecurity) bool, evidence, fix string) (out []weakness) {
+func weakListeners(s *kctlmsg.SecuritySummary, weak func(kctlmsg.PortSecurity) bool, evidence, fix string) (out []weakness) {
 	for _, l := range s.Listeners {
 		subject, fix := "listener "+l.Name, fix
 		if strings.HasPrefix(l.Name, "karst.") { // an additional HTTP port, named after its setting
@@ -125,17 +125,17 @@ func weakListeners(s *kctlmsg.SecurityFacts, weak func(kctlmsg.PortSecurity) boo
 	return out
 }
 
-func hasExposedListener(s *kctlmsg.SecurityFacts) bool {
+func hasExposedListener(s *kctlmsg.SecuritySummary) bool {
 	return slices.ContainsFunc(s.Listeners, func(l kctlmsg.PortSecurity) bool { return l.Exposed })
 }
 
-func hasExposedAuthListener(s *kctlmsg.SecurityFacts) bool {
+func hasExposedAuthListener(s *kctlmsg.SecuritySummary) bool {
 	return slices.ContainsFunc(s.Listeners, func(l kctlmsg.PortSecurity) bool { return l.Exposed && l.RequiresAuth })
 }
 
 const seeSecurityDocs = "see docs/security.md"
 
-func listenersOpen(s *kctlmsg.SecurityFacts) []weakness {
+func listenersOpen(s *kctlmsg.SecuritySummary) []weakness {
 	const fix = "use SASL_SSL, or SSL with ssl.client.auth=required; " + seeSecurityDocs
 	return append(
 		weakListeners(s, func(l kctlmsg.PortSecurity) bool { return !l.RequiresAuth && !l.Encrypted },
@@ -144,31 +144,31 @@ func listenersOpen(s *kctlmsg.SecurityFacts) []weakness {
 			"uses TLS, but accepts remote connections without authentication", fix)...)
 }
 
-func listenersUnencrypted(s *kctlmsg.SecurityFacts) []weakness {
+func listenersUnencrypted(s *kctlmsg.SecuritySummary) []weakness {
 	return weakListeners(s, func(l kctlmsg.PortSecurity) bool { return l.RequiresAuth && !l.Encrypted },
 		"does not use TLS, so records can be read and modified in transit", "use SASL_SSL instead of SASL_PLAINTEXT")
 }
 
-func passwordsInClear(s *kctlmsg.SecurityFacts) []weakness {
+func passwordsInClear(s *kctlmsg.SecuritySummary) []weakness {
 	return weakListeners(s, func(l kctlmsg.PortSecurity) bool { return l.Cleartext && !l.Encrypted },
 		"offers PLAIN or OAUTHBEARER without TLS, so passwords and tokens can be read in transit",
 		"use SASL_SSL, or list only SCRAM in sasl.enabled.mechanisms. In either case, change the passwords "+
 			"afterwards, because they may have been exposed")
 }
 
-func noTrustStore(s *kctlmsg.SecurityFacts) []weakness {
+func noTrustStore(s *kctlmsg.SecuritySummary) []weakness {
 	return weakListeners(s, func(l kctlmsg.PortSecurity) bool { return l.AnyCA },
 		"has no trust store, so any CA that the system trusts can issue a client certificate for any user",
 		"set ssl.truststore.location to a trust store with your clients' CA")
 }
 
-func tokensUnverified(s *kctlmsg.SecurityFacts) []weakness {
+func tokensUnverified(s *kctlmsg.SecuritySummary) []weakness {
 	return weakListeners(s, func(l kctlmsg.PortSecurity) bool { return l.AnyToken },
 		"accepts OAuth tokens without verifying their signature, issuer or audience",
 		"set sasl.oauthbearer.jwks.endpoint.url, sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience")
 }
 
-func noAuthorizer(s *kctlmsg.SecurityFacts) []weakness {
+func noAuthorizer(s *kctlmsg.SecuritySummary) []weakness {
 	return weaknessIf(!s.Authorizer && (hasExposedAuthListener(s) || hasExposedListener(s) && s.ACLs > 0),
 		"ACLs are not enforced, so every client can perform any operation",
 		"add the existing users to super.users so that they keep their access, and "+
@@ -176,7 +176,7 @@ func noAuthorizer(s *kctlmsg.SecurityFacts) []weakness {
 			seeSecurityDocs)
 }
 
-func allowEveryone(s *kctlmsg.SecurityFacts) []weakness {
+func allowEveryone(s *kctlmsg.SecuritySummary) []weakness {
 	if !s.Authorizer || !hasExposedListener(s) {
 		return nil
 	}
@@ -212,26 +212,26 @@ func (c Cluster) hosts() string {
 	return cmp.Or(strings.Join(words, " "), allHosts)
 }
 
-func clusterPortPlain(s *kctlmsg.SecurityFacts) []weakness {
+func clusterPortPlain(s *kctlmsg.SecuritySummary) []weakness {
 	return weaknessIf(s.Cluster.Exposed && !s.Cluster.RequiresAuth, "the cluster port is unauthenticated, so anyone who can "+
 		"reach it has access to all records and metadata",
 		"create certificates with `kctl cluster certs "+allHosts+"`, and start each broker with the "+
 			"server.properties file generated for its host; "+seeSecurityDocs)
 }
 
-func noGossipKey(s *kctlmsg.SecurityFacts) []weakness {
+func noGossipKey(s *kctlmsg.SecuritySummary) []weakness {
 	return weaknessIf(s.Gossip.Exposed && !s.Gossip.RequiresAuth, "gossip is unauthenticated, so anyone who can reach the "+
 		"gossip port can disrupt the cluster",
 		"set karst.gossip.key.file; "+seeSecurityDocs)
 }
 
-func httpPlain(s *kctlmsg.SecurityFacts) []weakness {
+func httpPlain(s *kctlmsg.SecuritySummary) []weakness {
 	return weaknessIf(s.HTTP.Exposed && s.HTTP.Cleartext && !s.HTTP.Encrypted,
 		"the HTTP port accepts passwords without TLS, and the same passwords are valid on the Kafka listeners",
 		"use an https:// address in karst.http.addr, or bind the HTTP port to 127.0.0.1 behind a TLS proxy")
 }
 
-func httpOpen(s *kctlmsg.SecurityFacts) []weakness {
+func httpOpen(s *kctlmsg.SecuritySummary) []weakness {
 	const fix = "bind karst.http.addr to 127.0.0.1, or enable authentication; " + seeSecurityDocs
 	switch {
 	case !s.HTTP.Exposed:
@@ -245,13 +245,13 @@ func httpOpen(s *kctlmsg.SecurityFacts) []weakness {
 		"create a user for the metrics scraper, then remove karst.metrics.public")
 }
 
-func noAuditLog(s *kctlmsg.SecurityFacts) []weakness {
+func noAuditLog(s *kctlmsg.SecuritySummary) []weakness {
 	return weaknessIf(hasExposedAuthListener(s) && !s.Audit, "there is no audit log of authentication attempts, denied "+
 		"requests and changes",
 		"set karst.audit.log to a path or to stderr")
 }
 
-func dataReadable(s *kctlmsg.SecurityFacts) (out []weakness) {
+func dataReadable(s *kctlmsg.SecuritySummary) (out []weakness) {
 	for _, dir := range s.ReadableData {
 		out = append(out, weakness{
 			"every user on the machine can read the records in " + dir, "on that machine, run " + restrictAccessAdvice(dir),
@@ -260,7 +260,7 @@ func dataReadable(s *kctlmsg.SecurityFacts) (out []weakness) {
 	return out
 }
 
-func secretsReadable(s *kctlmsg.SecurityFacts) (out []weakness) {
+func secretsReadable(s *kctlmsg.SecuritySummary) (out []weakness) {
 	for _, file := range s.ReadableSecrets {
 		out = append(out, weakness{
 			"every user on the machine can read the secrets in " + file,
@@ -278,11 +278,11 @@ func restrictAccessAdvice(path string) string {
 // crlOutdated reports an outdated list of revoked certificates. Unlike the other security findings
 // it is a warning.
 func crlOutdated(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		for _, c := range m.Node.Certificates {
 			if c.CRLProblem != "" {
 				out = append(out, Finding{
-					Severity: Warning, Subject: BrokerSubject(m.ID), Evidence: portName(c.Listener) + ": " + c.CRLProblem,
+					Severity: Warning, Subject: FindingSubjectForBroker(m.ID), Evidence: portName(c.Listener) + ": " + c.CRLProblem,
 					Fix: "install the CA's current certificate revocation list; until then, clients with recently " +
 						"revoked certificates can still authenticate",
 				})
@@ -305,7 +305,7 @@ func groupACLsIgnored(s *Snapshot) (out []Finding) {
 			}
 		}
 	}
-	out = securityCheck("", "", func(b *kctlmsg.SecurityFacts) []weakness {
+	out = securityCheck("", "", func(b *kctlmsg.SecuritySummary) []weakness {
 		return weaknessIf(b.Authorizer && !b.HasGroupClaims && acls > 0, "ACLs for Group principals are not enforced, "+
 			"including Deny ACLs, because the broker does not read users' groups from OAuth tokens",
 			"set karst.sasl.oauthbearer.groups.claim.name on every broker, or delete the ACLs for Group principals")
@@ -326,7 +326,7 @@ func securityUnknown(s *Snapshot) (out []Finding) {
 	for _, a := range s.Logs {
 		if a.Security == nil {
 			out = append(out, Finding{
-				Severity: Info, Subject: BrokerSubject(a.Broker), Evidence: "the broker did not report its security " +
+				Severity: Info, Subject: FindingSubjectForBroker(a.Broker), Evidence: "the broker did not report its security " +
 					"configuration",
 				Fix: "run the check as a user with DescribeConfigs permission on the cluster",
 			})

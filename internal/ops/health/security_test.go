@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-type security = kctlmsg.SecurityFacts
+type security = kctlmsg.SecuritySummary
 
 // secured gives brokers 1 to 3 a secure configuration, and then applies change to brokers 2 and 3.
 func secured(change func(*security)) fault {

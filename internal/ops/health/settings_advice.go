@@ -29,7 +29,7 @@ func (c valueGroup) compare(o valueGroup) int {
 }
 
 // groupByValue groups the brokers by their value, and sorts the groups with valueGroup.compare.
-func groupByValue(d kctlmsg.DefaultMismatch) (groups []valueGroup) {
+func groupByValue(d kctlmsg.DefaultSettingMismatch) (groups []valueGroup) {
 	for _, id := range slices.Sorted(maps.Keys(d.Values)) {
 		at := slices.IndexFunc(groups, func(c valueGroup) bool { return c.value == d.Values[id] })
 		if at < 0 {
@@ -48,15 +48,15 @@ func groupByValue(d kctlmsg.DefaultMismatch) (groups []valueGroup) {
 func hasWinner(groups []valueGroup) bool { return len(groups) > 1 && groups[0].compare(groups[1]) < 0 }
 
 // adviceForMismatch recommends the value that most brokers have. In a tie, the user must choose.
-func adviceForMismatch(d kctlmsg.DefaultMismatch) string {
+func adviceForMismatch(d kctlmsg.DefaultSettingMismatch) string {
 	value, text, subject := "VALUE", "the same value", "This"
 	groups := groupByValue(d)
 	if hasWinner(groups) {
-		value, text = groups[0].value, "the value from "+BrokerList(groups[0].brokers)
+		value, text = groups[0].value, "the value from "+FormatBrokerIDs(groups[0].brokers)
 	}
 	fix := "set " + text + " in every broker's configuration, and restart the changed brokers one at a time"
 	switch o, _ := config.Lookup(config.ScopeBroker, d.Names[0]); {
-	case o.Update == config.ReadOnly:
+	case o.Update == config.UpdateReadOnly:
 	case len(d.Dynamic) > 0:
 		fix = clusterWideAdvice(d, value)
 	default:
@@ -71,7 +71,7 @@ func adviceForMismatch(d kctlmsg.DefaultMismatch) string {
 
 // clusterWideAdvice returns the advice to set a cluster-wide value. It omits --yes, so that a
 // command that deletes records shows its plan and asks for confirmation.
-func clusterWideAdvice(d kctlmsg.DefaultMismatch, value string) string {
+func clusterWideAdvice(d kctlmsg.DefaultSettingMismatch, value string) string {
 	fix := fmt.Sprintf("set a cluster-wide value, which overrides all configuration files: `kctl config set broker "+
 		"default %s=%s`",
 		humanize.ShellQuote(d.Names[0]), humanize.ShellQuote(value))
@@ -83,7 +83,7 @@ func clusterWideAdvice(d kctlmsg.DefaultMismatch, value string) string {
 
 // deletionWarning returns a sentence about the data that is deleted once all brokers have the
 // value, or "" if none is.
-func deletionWarning(subject string, d kctlmsg.DefaultMismatch, value string) string {
+func deletionWarning(subject string, d kctlmsg.DefaultSettingMismatch, value string) string {
 	if !d.AffectsDeletion || value == d.Effective {
 		return ""
 	}
@@ -119,7 +119,7 @@ func (s *Snapshot) shorterDefaults() (names, fixes []string) {
 				names = append(names, name)
 				fixes = append(fixes, fmt.Sprintf("make all brokers use the %s value from %s, "+
 					"which retains less data. To do so, %s%s",
-					name, BrokerList(c.brokers), clusterWideAdvice(d, c.value), deletionWarning("This", d, c.value)))
+					name, FormatBrokerIDs(c.brokers), clusterWideAdvice(d, c.value), deletionWarning("This", d, c.value)))
 				break
 			}
 		}

@@ -22,14 +22,14 @@ func TestMismatchAdviceNeverSpreadsMinorityBuiltInDefault(t *testing.T) {
 		"a second broker keeps less":  {"7 9", "9", ""},
 		"a tie":                       {"1 9", "VALUE", "1"},
 	} {
-		d := kctlmsg.DefaultMismatch{Names: []string{"log.retention.ms"}, AffectsDeletion: true, Values: map[int32]string{}}
+		d := kctlmsg.DefaultSettingMismatch{Names: []string{"log.retention.ms"}, AffectsDeletion: true, Values: map[int32]string{}}
 		for id, value := range strings.Fields(c.values) {
 			d.Values[int32(id)], d.Effective = value, max(d.Effective, value)
 			if value != builtIn {
 				d.Explicit = append(d.Explicit, int32(id))
 			}
 		}
-		s := &Snapshot{Logs: []kctlmsg.DescribeLogsResponse{{Expiry: &kctlmsg.ExpiryStatus{Mismatches: []kctlmsg.DefaultMismatch{d}}}}}
+		s := &Snapshot{Logs: []kctlmsg.DescribeLogsResponse{{Expiry: &kctlmsg.ExpiryStatus{Mismatches: []kctlmsg.DefaultSettingMismatch{d}}}}}
 		full := withSpaceAdvice(s, Finding{}, 1, "/d")
 		for _, x := range [][2]string{{adviceForMismatch(d), c.agree}, {full.Fix, c.makeRoom}} {
 			fix, want := strings.TrimSuffix(x[0], freeSpaceFix), x[1]

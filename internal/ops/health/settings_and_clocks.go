@@ -42,9 +42,9 @@ func (s *Snapshot) expiryStatus() (best kctlmsg.ExpiryStatus) {
 func clockSkew(s *Snapshot) (out []Finding) {
 	a := s.expiryStatus()
 	for _, id := range slices.Sorted(maps.Keys(a.SkewMs)) {
-		off := impairment.SkewText(time.Duration(a.SkewMs[id]) * time.Millisecond)
+		off := impairment.FormatClockSkew(time.Duration(a.SkewMs[id]) * time.Millisecond)
 		f := Finding{
-			Severity: Warning, Subject: BrokerSubject(id), Fix: fixClockAdvice,
+			Severity: Warning, Subject: FindingSubjectForBroker(id), Fix: fixClockAdvice,
 			Evidence: "the broker's clock is " + off + " the clocks of most other brokers; this does not cause data " +
 				"to be deleted early",
 		}
@@ -64,7 +64,7 @@ func clockSkew(s *Snapshot) (out []Finding) {
 func retentionDeferred(s *Snapshot) (out []Finding) {
 	for _, l := range s.Logs {
 		a := cmp.Or(l.Expiry, &kctlmsg.ExpiryStatus{ClockJumpMs: l.ClockJumpMs})
-		f := Finding{Severity: Warning, Subject: BrokerSubject(l.Broker)}
+		f := Finding{Severity: Warning, Subject: FindingSubjectForBroker(l.Broker)}
 		switch {
 		case a.AwaitingPeers && s.Nodes[l.Broker].UptimeMs > time.Minute.Milliseconds():
 			f.Evidence = "retention is suspended on this broker: since startup, it has not reached enough other " +
@@ -121,7 +121,7 @@ func settingsChanging(s *Snapshot) (out []Finding) {
 
 // mismatchAge returns the longest time for which any broker has seen a mismatch, so that one
 // broker's restart does not reset the age.
-func (s *Snapshot) mismatchAge(d kctlmsg.DefaultMismatch) (age time.Duration) {
+func (s *Snapshot) mismatchAge(d kctlmsg.DefaultSettingMismatch) (age time.Duration) {
 	for _, l := range s.Logs {
 		for _, o := range cmp.Or(l.Expiry, &kctlmsg.ExpiryStatus{}).Mismatches {
 			if slices.Equal(o.Names, d.Names) && maps.Equal(o.Values, d.Values) {
@@ -132,7 +132,7 @@ func (s *Snapshot) mismatchAge(d kctlmsg.DefaultMismatch) (age time.Duration) {
 	return age
 }
 
-func describeMismatch(d kctlmsg.DefaultMismatch) (evidence, fix string) {
+func describeMismatch(d kctlmsg.DefaultSettingMismatch) (evidence, fix string) {
 	if d.Values == nil {
 		return "the brokers have different values for settings that you are not authorized to describe",
 			askAuthorizedUser
@@ -140,7 +140,7 @@ func describeMismatch(d kctlmsg.DefaultMismatch) (evidence, fix string) {
 	var parts []string
 	var effective valueGroup
 	for _, c := range groupByValue(d) {
-		parts = append(parts, settingText(d.Names[0], c.value)+" on "+BrokerList(c.brokers))
+		parts = append(parts, settingText(d.Names[0], c.value)+" on "+FormatBrokerIDs(c.brokers))
 		if c.value == d.Effective {
 			effective = c
 		}
@@ -159,7 +159,7 @@ func describeMismatch(d kctlmsg.DefaultMismatch) (evidence, fix string) {
 	case d.Effective == "":
 		evidence += "; until the values match, no records are deleted from topics that do not set cleanup.policy"
 	default:
-		evidence += "; all brokers use the value from " + BrokerList(effective.brokers) +
+		evidence += "; all brokers use the value from " + FormatBrokerIDs(effective.brokers) +
 			", because that value retains the most data"
 	}
 	if len(d.Names) > 1 {

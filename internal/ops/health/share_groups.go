@@ -41,7 +41,7 @@ func discardedRecords(p kctlmsg.GroupProgress) []Diagnosis {
 		again = "stop the group's consumers, then " + again
 	}
 	return []Diagnosis{{
-		Reason: ReasonDiscarded, Severity: Warning, Topic: topic, findingID: recordsDiscardedID,
+		Reason: ReasonRecordsDiscarded, Severity: Warning, Topic: topic, findingID: recordsDiscardedID,
 		Text: fmt.Sprintf("The group discarded %s without saving a copy in a dead-letter topic, most recently at %s.",
 			humanize.Count(records, "record"),
 			clockTime(time.UnixMilli(lastMs), time.UnixMilli(p.AtMs))),
@@ -72,7 +72,7 @@ func deferredRecords(p kctlmsg.GroupProgress) []Diagnosis {
 	if p.Members == 0 {
 		parts = []string{listText(parts) + ", but it has no members"}
 	}
-	return []Diagnosis{{Reason: ReasonDeferred, Text: "The group has " + listText(parts) + "."}}
+	return []Diagnosis{{Reason: ReasonRecordsDeferred, Text: "The group has " + listText(parts) + "."}}
 }
 
 // inFlightLimitReached reports partitions that deliver no new records because of the limit on
@@ -123,7 +123,7 @@ func (t topicProgress) compacted() []Diagnosis {
 	}}
 }
 
-func locksOf(p kctlmsg.GroupProgress) (all kctlmsg.LockStats) {
+func locksOf(p kctlmsg.GroupProgress) (all kctlmsg.AcquisitionLockStats) {
 	for _, t := range p.Topics {
 		all.Add(t.Queue.Locks)
 	}
@@ -132,7 +132,7 @@ func locksOf(p kctlmsg.GroupProgress) (all kctlmsg.LockStats) {
 
 // locksExpire reports expired record locks. A single expiry, as when a member's machine has failed,
 // is not a warning.
-func locksExpire(p kctlmsg.GroupProgress, l kctlmsg.LockStats) []Diagnosis {
+func locksExpire(p kctlmsg.GroupProgress, l kctlmsg.AcquisitionLockStats) []Diagnosis {
 	if l.Expired == 0 || p.Members == 0 {
 		return nil
 	}
@@ -151,7 +151,7 @@ func locksExpire(p kctlmsg.GroupProgress, l kctlmsg.LockStats) []Diagnosis {
 	return []Diagnosis{s}
 }
 
-func longProcessing(p kctlmsg.GroupProgress, l kctlmsg.LockStats) []Diagnosis {
+func longProcessing(p kctlmsg.GroupProgress, l kctlmsg.AcquisitionLockStats) []Diagnosis {
 	if l.Renewed == 0 {
 		return nil
 	}
@@ -165,7 +165,7 @@ func longProcessing(p kctlmsg.GroupProgress, l kctlmsg.LockStats) []Diagnosis {
 		s.Text += ", and has " + humanize.Count(others, "more record") + " to consume"
 	}
 	s.Text += "."
-	if l.RunningMs >= kctlmsg.LongJobMs {
+	if l.RunningMs >= kctlmsg.LongProcessingMs {
 		s.Severity, s.Advice = Info, "if processing should not take that long, restart the consumer that keeps "+
 			"renewing the record lock"
 	}
@@ -175,5 +175,5 @@ func longProcessing(p kctlmsg.GroupProgress, l kctlmsg.LockStats) []Diagnosis {
 // waitsForLongJobs reports whether rates would mislead, because jobs take longer than a measurement.
 func (t topicProgress) waitsForLongJobs() bool {
 	return t.Lag <= t.Queue.Locks.Renewed ||
-		t.membersBusy && t.Read <= int64(t.members) && t.TimeLagMs < kctlmsg.LongJobMs
+		t.membersBusy && t.Read <= int64(t.members) && t.TimeLagMs < kctlmsg.LongProcessingMs
 }

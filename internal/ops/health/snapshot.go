@@ -14,16 +14,16 @@ type SnapshotParts uint8
 
 // The parts, and the fields of Snapshot that each one fills.
 const (
-	PartTopics       SnapshotParts = 1 << iota // fills Live and Topics
-	PartLogs                                   // fills Logs and LogErrors
-	PartDisks                                  // fills Disks and Growth; Karst brokers report both in Cluster
-	PartTransactions                           // fills Hanging
-	PartMirrors                                // fills MirrorStatus
-	PartStore                                  // fills Archive
-	PartBalance                                // fills Balance
-	PartGroups                                 // fills Groups
+	SnapshotTopics       SnapshotParts = 1 << iota // fills Live and Topics
+	SnapshotLogs                                   // fills Logs and LogErrors
+	SnapshotDisks                                  // fills Disks and Growth; Karst brokers report both in Cluster
+	SnapshotTransactions                           // fills Hanging
+	SnapshotMirrors                                // fills MirrorStatus
+	SnapshotArchive                                // fills Archive
+	SnapshotBalance                                // fills Balance
+	SnapshotGroups                                 // fills Groups
 
-	AllParts SnapshotParts = 1<<iota - 1
+	AllSnapshotParts SnapshotParts = 1<<iota - 1
 )
 
 // partNames describes each part, in the order of the constants.
@@ -41,16 +41,16 @@ type Snapshot struct {
 	Logs      []kctlmsg.DescribeLogsResponse
 	LogErrors map[int32]string `json:"Silent"` // why a live broker did not describe its logs
 	Disks     []Disk           // of Apache Kafka
-	Growth    bool             // PartDisks was requested, so the brokers' reports of growth are used
+	Growth    bool             // SnapshotDisks was requested, so the brokers' reports of growth are used
 	LowSpace  []LowSpaceDisk   `json:"Crowded"` // see LowSpaceDisks
 	Hanging   []kctlmsg.OpenTxn
 	Groups    []kctlmsg.GroupProgress // the groups that the user may describe
-	Gaps      []DataGap
+	Gaps      []MissingInput
 
 	// Gathered is the set of parts that were requested. Gaps lists what is missing from them.
 	Gathered SnapshotParts
 
-	GroupsLeftOut, LiveGroupsLeftOut int // see kctlmsg.Lags
+	GroupsLeftOut, LiveGroupsLeftOut int // see kctlmsg.GroupLagsResponse
 	UnsureGroups                     []string
 
 	MirrorStatus []kctlmsg.Mirror
@@ -94,8 +94,8 @@ type Disk struct {
 	Total, Usable int64
 }
 
-// Used returns the used fraction, from 0 to 1.
-func (d Disk) Used() float64 {
+// UsedFraction returns the used fraction, from 0 to 1.
+func (d Disk) UsedFraction() float64 {
 	if d.Total <= 0 {
 		return 0
 	}
@@ -113,13 +113,13 @@ func (s *Snapshot) RecheckDelay(checks []Check) (delay time.Duration) {
 	return delay
 }
 
-// SettleTime is how long a replica, a broker's metadata or a transaction marker may lag without
+// LagGracePeriod is how long a replica, a broker's metadata or a transaction marker may lag without
 // being reported.
-const SettleTime = 2 * time.Second
+const LagGracePeriod = 2 * time.Second
 
 func recheckIf(suspect bool) time.Duration {
 	if suspect {
-		return SettleTime
+		return LagGracePeriod
 	}
 	return 0
 }

@@ -22,12 +22,12 @@ const separateClustersAdvice = "separate clusters cannot be merged. To end up wi
 // ContactedBroker is an address, and the cluster id of the broker that responded there.
 type ContactedBroker struct{ Addr, ClusterID string }
 
-// SplitCluster lists contacted brokers that belong to more than one cluster. The cluster of the
+// ClusterIDMismatch lists contacted brokers that belong to more than one cluster. The cluster of the
 // first entry is the one that is used and described.
-type SplitCluster []ContactedBroker
+type ClusterIDMismatch []ContactedBroker
 
-// DetectSplit returns the contacts as a SplitCluster, or nil if they all belong to one cluster.
-func DetectSplit(contacts []ContactedBroker) SplitCluster {
+// DetectClusterIDMismatch returns the contacts as a ClusterIDMismatch, or nil if they all belong to one cluster.
+func DetectClusterIDMismatch(contacts []ContactedBroker) ClusterIDMismatch {
 	if !slices.ContainsFunc(contacts, func(c ContactedBroker) bool { return c.ClusterID != contacts[0].ClusterID }) {
 		return nil
 	}
@@ -35,7 +35,7 @@ func DetectSplit(contacts []ContactedBroker) SplitCluster {
 }
 
 // AddrsOf lists the addresses of one cluster.
-func (s SplitCluster) AddrsOf(clusterID string) (addrs []string) {
+func (s ClusterIDMismatch) AddrsOf(clusterID string) (addrs []string) {
 	for _, c := range s {
 		if c.ClusterID == clusterID && !slices.Contains(addrs, c.Addr) {
 			addrs = append(addrs, c.Addr)
@@ -45,7 +45,7 @@ func (s SplitCluster) AddrsOf(clusterID string) (addrs []string) {
 }
 
 // String names the clusters with their addresses.
-func (s SplitCluster) String() string {
+func (s ClusterIDMismatch) String() string {
 	var clusters []string
 	for _, c := range s {
 		text := fmt.Sprintf("%s at %s", c.ClusterID, strings.Join(s.AddrsOf(c.ClusterID), ", "))
@@ -69,10 +69,10 @@ func severalClusters(s *Snapshot) []Finding {
 }
 
 func brokersAlone(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		if m.Node.AloneOf > 0 {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+				Severity: Critical, Subject: FindingSubjectForBroker(m.ID), unhealthy: true,
 				Evidence: fmt.Sprintf("the broker has formed a single-node cluster although karst.bootstrap.expect "+
 					"is %d; that setting applies only when the data directory is empty", m.Node.AloneOf),
 				Fix: separateClustersAdvice + "If the broker is meant to run alone, remove karst.bootstrap.expect and " +
@@ -87,14 +87,14 @@ func brokersAlone(s *Snapshot) (out []Finding) {
 // the broker's own --join addresses makes the cluster unhealthy. Anybody can connect from outside,
 // and that must not block a rolling restart.
 func foreignCluster(s *Snapshot) (out []Finding) {
-	for _, m := range s.Members() {
+	for _, m := range s.RegisteredBrokers() {
 		for _, other := range m.Node.Strangers {
 			evidence := "the broker is configured to join %s, but that address belongs to a different cluster, %s"
 			if other.Visitor {
 				evidence = "the broker rejects gossip from the broker at %s, which belongs to a different cluster, %s"
 			}
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: !other.Visitor,
+				Severity: Critical, Subject: FindingSubjectForBroker(m.ID), unhealthy: !other.Visitor,
 				Evidence: fmt.Sprintf(evidence, other.Addr, other.ClusterID),
 				Fix: separateClustersAdvice + "If the clusters are meant to be separate, make sure that each broker's --join " +
 					"lists only brokers of its own cluster, and give each cluster its own --cluster-name",

@@ -16,10 +16,10 @@ import (
 // acknowledged to the producer, so aborting is not always correct: the advice depends on what the
 // coordinator knows.
 
-// IsHanging reports whether no coordinator will end an open transaction. The caller must read the
+// IsHangingTxn reports whether no coordinator will end an open transaction. The caller must read the
 // partition, then the coordinator, then the partition again, to rule out that t has just begun or
 // ended.
-func IsHanging(t kctlmsg.OpenTxn) bool {
+func IsHangingTxn(t kctlmsg.OpenTxn) bool {
 	c := t.Coordinator
 	if c == nil || !c.Includes {
 		return true
@@ -57,7 +57,7 @@ func WithCoordinatorState(im *metadata.Image, open []kctlmsg.OpenTxn) (out []kct
 		}
 		t.Coordinator = nil
 		if id := known[t.ProducerID]; id != nil {
-			includes := id.Has(metadata.TxnPartition{Topic: topic.ID, Partition: t.Partition})
+			includes := id.HasPartition(metadata.TxnPartition{Topic: topic.ID, Partition: t.Partition})
 			t.Coordinator = &kctlmsg.CoordinatorTxnState{
 				State: id.State.String(), Epoch: id.Epoch, Includes: includes, Version: id.Version,
 			}
@@ -102,9 +102,9 @@ func TxnOutcomeOf(t kctlmsg.OpenTxn) TxnOutcome {
 	return TxnOutcomeUnknown
 }
 
-// ExplainHanging describes what the coordinator knows about a hanging transaction, and how to end
+// ExplainHangingTxn describes what the coordinator knows about a hanging transaction, and how to end
 // it.
-func ExplainHanging(t kctlmsg.OpenTxn) (knows, fix string) {
+func ExplainHangingTxn(t kctlmsg.OpenTxn) (knows, fix string) {
 	where := fmt.Sprintf("--topic %s --partition %d --start-offset %d --yes",
 		humanize.ShellQuote(t.Topic), t.Partition, t.Start)
 	commit, abort := "`kctl txn commit "+where+"`", "`kctl txn abort "+where+"`"
@@ -128,8 +128,8 @@ func ExplainHanging(t kctlmsg.OpenTxn) (knows, fix string) {
 		"see whether the transaction was committed. If it was, run " + commit + ". If it was not, run " + abort
 }
 
-// StillHanging returns the transactions that both of two successive searches have found.
-func StillHanging(first, second []kctlmsg.OpenTxn) []kctlmsg.OpenTxn {
+// StillHangingTxns returns the transactions that both of two successive searches have found.
+func StillHangingTxns(first, second []kctlmsg.OpenTxn) []kctlmsg.OpenTxn {
 	seen := map[kctlmsg.OpenTxn]bool{}
 	for _, t := range first {
 		t.Coordinator = nil
@@ -147,11 +147,11 @@ func hangingRecheckDelay(s *Snapshot) time.Duration { return recheckIf(len(s.Han
 
 func hangingTxns(s *Snapshot) (out []Finding) {
 	found := s.Hanging
-	if s.Recheck != nil && !slices.ContainsFunc(s.Recheck.Gaps, func(g DataGap) bool { return g.What == HangingTxnsGap }) {
-		found = StillHanging(found, s.Recheck.Hanging)
+	if s.Recheck != nil && !slices.ContainsFunc(s.Recheck.Gaps, func(g MissingInput) bool { return g.What == InputHangingTxns }) {
+		found = StillHangingTxns(found, s.Recheck.Hanging)
 	}
 	for _, t := range found {
-		knows, fix := ExplainHanging(t)
+		knows, fix := ExplainHangingTxn(t)
 		out = append(out, Finding{
 			Severity: Critical, Subject: fmt.Sprintf("%s-%d", t.Topic, t.Partition), Topic: t.Topic, Fix: fix,
 			Evidence: fmt.Sprintf("a transaction of producer %d (epoch %d) is hanging at offset %d and blocks "+

@@ -9,8 +9,8 @@ import (
 )
 
 func TestTransactionsInMirrorTopicAreNotHanging(t *testing.T) {
-	for want, state := range []*metadata.Ingest{{Phase: metadata.IngestRunning}, nil} {
-		im, _, err := metadata.Empty().Apply(1, metadata.CreateTopic{
+	for want, state := range []*metadata.Ingest{{Phase: metadata.IngestPhaseRunning}, nil} {
+		im, _, err := metadata.EmptyImage().Apply(1, metadata.CreateTopic{
 			ID: uuid.UUID{1}, Name: "t", Partitions: [][]metadata.BrokerID{{1}}, Ingest: state,
 		})
 		if got := WithCoordinatorState(im, []kctlmsg.OpenTxn{{Topic: "t"}}); err != nil || len(got) != want {

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// AbortFilter returns the filter for the batches of f. Only the response to a read_committed fetch
+// AbortedTxnFilter returns the filter for the batches of f. Only the response to a read_committed fetch
 // lists aborted transactions.
-func AbortFilter(f *FetchResult) (filter batch.AbortFilter) {
+func AbortedTxnFilter(f *FetchResult) (filter batch.AbortFilter) {
 	for _, t := range f.AbortedTransactions {
 		filter.Add(t.ProducerID, t.FirstOffset)
 	}
@@ -32,9 +32,9 @@ type Batch struct {
 // corrupt one.
 func Batches(f *FetchResult) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
-		filter := AbortFilter(f)
-		b, rest, err := batch.Next(f.RecordBatches)
-		for ; !errors.Is(err, batch.ErrShort); b, rest, err = batch.Next(rest) {
+		filter := AbortedTxnFilter(f)
+		b, rest, err := batch.SplitFirst(f.RecordBatches)
+		for ; !errors.Is(err, batch.ErrTruncated); b, rest, err = batch.SplitFirst(rest) {
 			if err == nil {
 				err = b.Check()
 			}

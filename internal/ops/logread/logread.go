@@ -26,44 +26,44 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// Leaders asks the cluster for the partitions of a topic, and returns them as FromMetadata does.
+// PartitionLeaders asks the cluster for the partitions of a topic, and returns them as PartitionsFromMetadata does.
 // A topic that is still being created has none, which is the error LEADER_NOT_AVAILABLE.
-func Leaders(ctx context.Context, c ops.Client, topic string) ([]ops.PartitionLog, error) {
+func PartitionLeaders(ctx context.Context, c ops.Client, topic string) ([]ops.LogRange, error) {
 	topics, err := c.Topics(ctx, []string{topic}, true)
 	if err != nil || len(topics) != 1 || len(topics[0].Partitions) == 0 {
 		return nil, cmp.Or(err, error(kerr.LeaderNotAvailable))
 	}
-	return FromMetadata(topics[0]), nil
+	return PartitionsFromMetadata(topics[0]), nil
 }
 
-// FromMetadata returns the partitions of a topic with their leaders, and without Start and End.
-func FromMetadata(t kmsg.MetadataResponseTopic) (logs []ops.PartitionLog) {
+// PartitionsFromMetadata returns the partitions of a topic with their leaders, and without Start and End.
+func PartitionsFromMetadata(t kmsg.MetadataResponseTopic) (logs []ops.LogRange) {
 	for _, p := range t.Partitions {
 		tp := ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}
-		logs = append(logs, ops.PartitionLog{TopicPartition: tp, ID: t.TopicID, Leader: p.Leader, Epoch: p.LeaderEpoch})
+		logs = append(logs, ops.LogRange{TopicPartition: tp, ID: t.TopicID, Leader: p.Leader, Epoch: p.LeaderEpoch})
 	}
 	return logs
 }
 
-// FromImage returns a partition with its leader, and without Start and End. It is for a caller
+// PartitionFromImage returns a partition with its leader, and without Start and End. It is for a caller
 // inside a broker, which has the topic from the metadata image.
-func FromImage(t *metadata.Topic, partition int32) ops.PartitionLog {
+func PartitionFromImage(t *metadata.Topic, partition int32) ops.LogRange {
 	tp, p := ops.TopicPartition{Topic: t.Name, Partition: partition}, &t.Partitions[partition]
-	return ops.PartitionLog{TopicPartition: tp, ID: t.ID, Leader: int32(p.Leader), Epoch: int32(p.LeaderEpoch)}
+	return ops.LogRange{TopicPartition: tp, ID: t.ID, Leader: int32(p.Leader), Epoch: int32(p.LeaderEpoch)}
 }
 
 // Transport sends a request to a broker and returns the response.
 type Transport func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error)
 
-// NoRetry returns a Transport that sends each request through a client, without retries.
-func NoRetry(cl *kgo.Client) Transport {
+// TransportWithoutRetries returns a Transport that sends each request through a client, without retries.
+func TransportWithoutRetries(cl *kgo.Client) Transport {
 	return func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 		return cl.Broker(int(broker)).Request(ctx, req)
 	}
 }
 
-// Retrying is like NoRetry, but lets the client repeat a request whose connection fails.
-func Retrying(cl *kgo.Client) Transport {
+// TransportWithRetries is like TransportWithoutRetries, but lets the client repeat a request whose connection fails.
+func TransportWithRetries(cl *kgo.Client) Transport {
 	return func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 		return cl.Broker(int(broker)).RetriableRequest(ctx, req)
 	}
@@ -96,7 +96,7 @@ func (r Reader) isolationLevel() int8 {
 	return 0
 }
 
-func (r Reader) epoch(log ops.PartitionLog) int32 {
+func (r Reader) epoch(log ops.LogRange) int32 {
 	if r.CheckEpoch {
 		return log.Epoch
 	}
@@ -112,9 +112,9 @@ func (r Reader) send(ctx context.Context, leader int32, req kmsg.Request) (kmsg.
 
 // The timestamps that ask for a special offset.
 const (
-	End        = -1 // the high watermark; with read_committed, the last stable offset
-	Start      = -2
-	LocalStart = -4 // the first offset on the leader's own disk; those before it are archived
+	LatestTimestamp        = -1 // the high watermark; with read_committed, the last stable offset
+	EarliestTimestamp      = -2
+	EarliestLocalTimestamp = -4 // the first offset on the leader's own disk; those before it are archived
 )
 
 // PartitionError is the reason why the offset of a partition is missing.
@@ -127,10 +127,10 @@ func (e *PartitionError) Error() string { return fmt.Sprintf("partition %d: %v",
 
 func (e *PartitionError) Unwrap() error { return e.Err }
 
-// Offsets returns, by partition, the first offset at or after a timestamp, or -1 if no record is
+// ListOffsets returns, by partition, the first offset at or after a timestamp, or -1 if no record is
 // that new. The logs are of one topic, and each leader gets one request. Partitions that fail are
 // left out, and the error is the *PartitionError of one of them.
-func (r Reader) Offsets(ctx context.Context, logs []ops.PartitionLog, timestamp int64,
+func (r Reader) ListOffsets(ctx context.Context, logs []ops.LogRange, timestamp int64,
 ) (offsets map[int32]int64, failure error) {
 	byLeader := map[int32][]kmsg.ListOffsetsRequestTopicPartition{}
 	for _, log := range logs {
@@ -146,7 +146,7 @@ func (r Reader) Offsets(ctx context.Context, logs []ops.PartitionLog, timestamp 
 		raw, err := r.send(ctx, leader, req)
 		resp, _ := raw.(*kmsg.ListOffsetsResponse)
 		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(asked) {
-			failure = &PartitionError{asked[0].Partition, cmp.Or(err, operr.ErrNoResult)}
+			failure = &PartitionError{asked[0].Partition, cmp.Or(err, operr.ErrMissingFromResponse)}
 			continue
 		}
 		for _, p := range resp.Topics[0].Partitions {
@@ -160,27 +160,27 @@ func (r Reader) Offsets(ctx context.Context, logs []ops.PartitionLog, timestamp 
 	return offsets, failure
 }
 
-// Offset is Offsets for one partition. The error does not name the partition.
-func (r Reader) Offset(ctx context.Context, log ops.PartitionLog, timestamp int64) (int64, error) {
-	offsets, err := r.Offsets(ctx, []ops.PartitionLog{log}, timestamp)
+// ListOffset is ListOffsets for one partition. The error does not name the partition.
+func (r Reader) ListOffset(ctx context.Context, log ops.LogRange, timestamp int64) (int64, error) {
+	offsets, err := r.ListOffsets(ctx, []ops.LogRange{log}, timestamp)
 	return offsets[log.Partition], errors.Unwrap(err)
 }
 
-// Position is the offset at which a fetch reads a partition.
-type Position struct {
-	ops.PartitionLog
+// FetchPosition is the offset at which a fetch reads a partition.
+type FetchPosition struct {
+	ops.LogRange
 	Offset int64
 	// LastEpoch is the leader epoch of the record before Offset, or -1. If it is known, the leader
 	// reports when its log has diverged from what the caller has read.
 	LastEpoch int32
 }
 
-// At returns the position of an offset whose LastEpoch is unknown.
-func At(log ops.PartitionLog, offset int64) Position { return Position{log, offset, -1} }
+// PositionAt returns the position of an offset whose LastEpoch is unknown.
+func PositionAt(log ops.LogRange, offset int64) FetchPosition { return FetchPosition{log, offset, -1} }
 
 // FetchRequest builds the request for positions in different partitions of one leader. The
 // positions of each topic must be adjacent.
-func (r Reader) FetchRequest(positions []Position) *kmsg.FetchRequest {
+func (r Reader) FetchRequest(positions []FetchPosition) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.IsolationLevel = FetchVersion, r.isolationLevel()
 	req.MinBytes, req.MaxWaitMillis = 1, int32(r.Wait.Milliseconds())
@@ -190,7 +190,7 @@ func (r Reader) FetchRequest(positions []Position) *kmsg.FetchRequest {
 		}
 		p, topic := kmsg.NewFetchRequestTopicPartition(), &req.Topics[len(req.Topics)-1]
 		p.Partition, p.FetchOffset, p.PartitionMaxBytes = at.Partition, at.Offset, r.MaxBytes
-		p.CurrentLeaderEpoch, p.LastFetchedEpoch = r.epoch(at.PartitionLog), at.LastEpoch
+		p.CurrentLeaderEpoch, p.LastFetchedEpoch = r.epoch(at.LogRange), at.LastEpoch
 		topic.Partitions = append(topic.Partitions, p)
 	}
 	return req
@@ -201,7 +201,7 @@ type FetchResult = kmsg.FetchResponseTopicPartition
 
 // FetchAll sends the FetchRequest for some positions, and returns their results in the same order.
 // A result is nil if the response omits its partition, and it may have an error code.
-func (r Reader) FetchAll(ctx context.Context, positions []Position) ([]*FetchResult, error) {
+func (r Reader) FetchAll(ctx context.Context, positions []FetchPosition) ([]*FetchResult, error) {
 	raw, err := r.send(ctx, positions[0].Leader, r.FetchRequest(positions))
 	if err != nil {
 		return nil, err
@@ -209,7 +209,7 @@ func (r Reader) FetchAll(ctx context.Context, positions []Position) ([]*FetchRes
 	resp, all := raw.(*kmsg.FetchResponse), make([]*FetchResult, len(positions))
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			i := slices.IndexFunc(positions, func(at Position) bool { // newer versions name topics by id
+			i := slices.IndexFunc(positions, func(at FetchPosition) bool { // newer versions name topics by id
 				return at.Partition == p.Partition && (at.Topic == t.Topic || t.Topic == "" && at.ID == t.TopicID)
 			})
 			if i >= 0 {
@@ -225,8 +225,8 @@ func (r Reader) FetchAll(ctx context.Context, positions []Position) ([]*FetchRes
 var ErrPartitionOmitted = errors.New("the broker returned no records; a quota may have been exceeded")
 
 // Fetch reads one partition from an offset on. The partition's error code is returned as an error.
-func (r Reader) Fetch(ctx context.Context, log ops.PartitionLog, offset int64) (*FetchResult, error) {
-	all, err := r.FetchAll(ctx, []Position{At(log, offset)})
+func (r Reader) Fetch(ctx context.Context, log ops.LogRange, offset int64) (*FetchResult, error) {
+	all, err := r.FetchAll(ctx, []FetchPosition{PositionAt(log, offset)})
 	if err != nil || all[0] == nil {
 		return nil, cmp.Or(err, ErrPartitionOmitted)
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-func logOf(topic string, partition, leader int32) ops.PartitionLog {
+func logOf(topic string, partition, leader int32) ops.LogRange {
 	tp := ops.TopicPartition{Topic: topic, Partition: partition}
-	return ops.PartitionLog{TopicPartition: tp, ID: [16]byte{topic[0]}, Leader: leader, Epoch: 7}
+	return ops.LogRange{TopicPartition: tp, ID: [16]byte{topic[0]}, Leader: leader, Epoch: 7}
 }
 
 func TestOffsetsQueriesEachLeaderOnceAndReturnsPartialResults(t *testing.T) {
@@ -26,7 +26,7 @@ func TestOffsetsQueriesEachLeaderOnceAndReturnsPartialResults(t *testing.T) {
 		requests++
 		q, topic := req.(*kmsg.ListOffsetsRequest), kmsg.ListOffsetsResponseTopic{}
 		for _, p := range q.Topics[0].Partitions {
-			if q.IsolationLevel != 1 || p.CurrentLeaderEpoch != 7 || p.Timestamp != End {
+			if q.IsolationLevel != 1 || p.CurrentLeaderEpoch != 7 || p.Timestamp != LatestTimestamp {
 				t.Errorf("the request is %+v", q)
 			}
 			raw := kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition, Offset: int64(leader)}
@@ -37,13 +37,13 @@ func TestOffsetsQueriesEachLeaderOnceAndReturnsPartialResults(t *testing.T) {
 		}
 		return &kmsg.ListOffsetsResponse{Topics: []kmsg.ListOffsetsResponseTopic{topic}}, nil
 	}
-	logs := []ops.PartitionLog{logOf("t", 0, 1), logOf("t", 1, 2), logOf("t", 2, 1), logOf("t", 3, 2)}
-	offsets, err := r.Offsets(t.Context(), logs, End)
+	logs := []ops.LogRange{logOf("t", 0, 1), logOf("t", 1, 2), logOf("t", 2, 1), logOf("t", 3, 2)}
+	offsets, err := r.ListOffsets(t.Context(), logs, LatestTimestamp)
 	failed, ok := errors.AsType[*PartitionError](err)
 	if fmt.Sprint(offsets) != "map[0:1 1:2 2:1]" || requests != 2 || !ok || failed.Partition != 3 {
 		t.Errorf("%v in %d requests, %v", offsets, requests, err)
 	}
-	_, err = r.Offset(t.Context(), logOf("t", 0, -1), End)
+	_, err = r.ListOffset(t.Context(), logOf("t", 0, -1), LatestTimestamp)
 	if !errors.Is(err, kerr.LeaderNotAvailable) || requests != 2 {
 		t.Errorf("without a leader: %v", err)
 	}
@@ -68,7 +68,7 @@ func TestFetchAllMatchesResponsesByTopicNameOrID(t *testing.T) {
 			}
 			return resp, nil
 		}}
-		positions := []Position{At(logOf("a", 0, 1), 10), At(logOf("a", 1, 1), 20), At(logOf("b", 0, 1), 30)}
+		positions := []FetchPosition{PositionAt(logOf("a", 0, 1), 10), PositionAt(logOf("a", 1, 1), 20), PositionAt(logOf("b", 0, 1), 30)}
 		all, err := r.FetchAll(t.Context(), positions)
 		if err != nil || all[0].HighWatermark != 10 || all[1] != nil || all[2].HighWatermark != 30 {
 			t.Errorf("by id %t: %+v, %v", byID, all, err)

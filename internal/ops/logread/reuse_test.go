@@ -35,7 +35,7 @@ func genBatch(t *rapid.T) Batch {
 }
 
 func TestReusedDecoderKeepsNoStateFromEarlierBatches(t *testing.T) {
-	reuse.Check(t, genBatch, func() func(Batch) ([]string, error) {
+	reuse.CheckDecoder(t, genBatch, func() func(Batch) ([]string, error) {
 		d := NewDecoder(ops.TopicPartition{Topic: "t"}, 1<<20)
 		return func(b Batch) (records []string, err error) {
 			for r := range d.Records(b, 0) {

@@ -8,7 +8,7 @@ import (
 
 func TestMirrorWithUncheckedKeysHasNotCaughtUp(t *testing.T) {
 	for unchecked, want := range []bool{true, false} {
-		m := mirrorIn(kctlmsg.StateMirroring)
+		m := mirrorIn(kctlmsg.MirrorStateMirroring)
 		m.UncheckedPartitions = unchecked
 		if got, err := CaughtUp(m, 1000, 0); got != want || err != nil {
 			t.Errorf("with %d unchecked partitions: %v, %v", unchecked, got, err)

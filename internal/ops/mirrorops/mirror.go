@@ -21,7 +21,7 @@ import (
 
 // ErrUnsupported means that the brokers are Apache Kafka.
 var ErrUnsupported error = &operr.Error{
-	Kind: operr.Precondition, Text: "the brokers of this cluster do not support mirrors",
+	Kind: operr.KindPrecondition, Text: "the brokers of this cluster do not support mirrors",
 	Advice: "-b must specify the destination Karst cluster, not the source",
 }
 
@@ -29,11 +29,11 @@ var ErrUnsupported error = &operr.Error{
 type Client struct{ ops.Client }
 
 // Describe returns the status of all mirrors, or of the one that q names.
-func (c Client) Describe(ctx context.Context, q kctlmsg.MirrorsRequest) (kctlmsg.Mirrors, error) {
-	resp, err := ops.RetryLostBroker(ctx, c.Client, func() (kctlmsg.Mirrors, error) {
+func (c Client) Describe(ctx context.Context, q kctlmsg.DescribeMirrorsRequest) (kctlmsg.DescribeMirrorsResponse, error) {
+	resp, err := ops.RetryIfBrokerUnreachable(ctx, c.Client, func() (kctlmsg.DescribeMirrorsResponse, error) {
 		b, err := c.BrokerSupporting(ctx, kctlmsg.DescribeMirrorsKey, ErrUnsupported)
 		if err != nil {
-			return kctlmsg.Mirrors{}, err
+			return kctlmsg.DescribeMirrorsResponse{}, err
 		}
 		return kctlmsg.DescribeMirrors.Call(ctx, b, q)
 	})
@@ -45,10 +45,10 @@ func (c Client) Describe(ctx context.Context, q kctlmsg.MirrorsRequest) (kctlmsg
 
 // Status returns the status of one mirror. It lists all partitions, or only those with an error.
 func (c Client) Status(ctx context.Context, name string, partitions bool) (kctlmsg.Mirror, error) {
-	return c.status(ctx, kctlmsg.MirrorsRequest{Name: name, Partitions: partitions})
+	return c.status(ctx, kctlmsg.DescribeMirrorsRequest{Name: name, Partitions: partitions})
 }
 
-func (c Client) status(ctx context.Context, q kctlmsg.MirrorsRequest) (kctlmsg.Mirror, error) {
+func (c Client) status(ctx context.Context, q kctlmsg.DescribeMirrorsRequest) (kctlmsg.Mirror, error) {
 	all, err := c.Describe(ctx, q)
 	if err != nil {
 		return kctlmsg.Mirror{}, err
@@ -56,7 +56,7 @@ func (c Client) status(ctx context.Context, q kctlmsg.MirrorsRequest) (kctlmsg.M
 	i := slices.IndexFunc(all.Mirrors, func(m kctlmsg.Mirror) bool { return m.Name == q.Name })
 	if i < 0 {
 		return kctlmsg.Mirror{}, &operr.Error{
-			Kind: operr.NotFound, Text: "mirror " + q.Name + " does not exist", Advice: listAdvice,
+			Kind: operr.KindNotFound, Text: "mirror " + q.Name + " does not exist", Advice: listAdvice,
 		}
 	}
 	return all.Mirrors[i], nil
@@ -85,12 +85,12 @@ func (c Client) WaitForTopics(ctx context.Context, plan kctlmsg.MirrorPlan) erro
 
 // ActionChange returns q as a change, which stores the brokers' response in changed.
 func (c Client) ActionChange(q kctlmsg.ChangeMirrorRequest, changed *kctlmsg.ChangeMirrorResponse) ops.Change {
-	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
-		if q.Action == kctlmsg.MirrorResume {
+	ch := ops.ChangeWithDryRun(func(ctx context.Context, dry bool) (err error) {
+		if q.Action == kctlmsg.MirrorActionResume {
 			c.WarnOfPendingDeletions(ctx, q.Name)
 		}
 		q.DryRun = dry
-		*changed, err = c.Change(ctx, q)
+		*changed, err = c.ApplyAction(ctx, q)
 		return err
 	}, c.WaitForMetadata)
 	ch.ApprovalWord = q.Name
@@ -114,9 +114,9 @@ func (c Client) WarnOfPendingDeletions(ctx context.Context, name string) kctlmsg
 	return m
 }
 
-// Change sends one action. Every action is idempotent, so it is sent again if a broker is lost.
-func (c Client) Change(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
-	changed, err := ops.RetryLostBroker(ctx, c.Client, func() (kctlmsg.ChangeMirrorResponse, error) {
+// ApplyAction sends one action. Every action is idempotent, so it is sent again if a broker is lost.
+func (c Client) ApplyAction(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
+	changed, err := ops.RetryIfBrokerUnreachable(ctx, c.Client, func() (kctlmsg.ChangeMirrorResponse, error) {
 		return callWithFullTimeout(ctx, c, kctlmsg.ChangeMirror, kctlmsg.ChangeMirrorKey, q)
 	})
 	if err == nil {
@@ -155,15 +155,15 @@ func rejectionError(f kctlmsg.Failure) error {
 	case operr.IsDenied(code):
 		return operr.FromCode(f.Code, &f.Reason)
 	case isAny(code, kerr.ResourceNotFound, kerr.UnknownTopicOrPartition):
-		err.Kind, err.Advice = operr.NotFound, listAdvice
+		err.Kind, err.Advice = operr.KindNotFound, listAdvice
 	case isAny(code, kerr.DuplicateResource, kerr.TopicAlreadyExists):
-		err.Kind = operr.Conflict
+		err.Kind = operr.KindConflict
 	case isAny(code, kerr.InvalidConfig, kerr.InvalidRequest):
-		err.Kind = operr.Invalid
+		err.Kind = operr.KindInvalid
 	case kerr.IsRetriable(code):
-		err.Kind = operr.Timeout
+		err.Kind = operr.KindTimeout
 	default:
-		err.Kind = operr.Precondition
+		err.Kind = operr.KindPrecondition
 	}
 	return err
 }

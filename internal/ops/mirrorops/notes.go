@@ -11,32 +11,32 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Note describes a condition of a mirror that its lag and counters do not show.
-type Note struct {
+// StatusNote describes a condition of a mirror that its lag and counters do not show.
+type StatusNote struct {
 	Kind  string `json:"kind"`
 	Topic string `json:"topic,omitempty"`
 	Group string `json:"group,omitempty"`
 	Text  string `json:"text"`
 }
 
-// Notes lists what an operator must know about a mirror, the most urgent first.
-func Notes(m kctlmsg.Mirror, now time.Time) (notes []Note) {
+// StatusNotes lists what an operator must know about a mirror, the most urgent first.
+func StatusNotes(m kctlmsg.Mirror, now time.Time) (notes []StatusNote) {
 	if m.SourceError != "" {
 		since := "has not been read successfully yet"
 		if m.PolledMs >= 0 {
 			since = "last responded " + humanize.Duration(time.Duration(m.PolledMs)*time.Millisecond) + " ago"
 		}
-		notes = append(notes, Note{Kind: "source", Text: "the source " + since + ": " + m.SourceError})
+		notes = append(notes, StatusNote{Kind: "source", Text: "the source " + since + ": " + m.SourceError})
 	}
 	for _, t := range m.Topics {
 		notes = append(notes, problemNotes(t)...)
 	}
 	for _, name := range m.LateTopics {
-		notes = append(notes, Note{Kind: "late-writes", Topic: name, Text: name + " was created on the source after " +
+		notes = append(notes, StatusNote{Kind: "late-writes", Topic: name, Text: name + " was created on the source after " +
 			"the cutover, and is not mirrored"})
 	}
 	for _, n := range ofKind("waiting", m.Waiting) {
-		if !m.Ending() {
+		if !m.IsStopping() {
 			n.Text = "the last cutover did not complete: " + n.Text
 		}
 		notes = append(notes, n)
@@ -51,29 +51,29 @@ func Notes(m kctlmsg.Mirror, now time.Time) (notes []Note) {
 		}
 	}
 	if unknown > 0 {
-		notes = append(notes, Note{Kind: "frozen", Text: fmt.Sprintf(
+		notes = append(notes, StatusNote{Kind: "frozen", Text: fmt.Sprintf(
 			"cannot determine whether the source rejects writes to %d of the mirror's topics: the source's topic "+
 				"settings cannot be read at the moment", unknown)})
 	}
 	if frozen > 0 {
-		notes = append(notes, Note{Kind: "frozen", Text: fmt.Sprintf(
+		notes = append(notes, StatusNote{Kind: "frozen", Text: fmt.Sprintf(
 			"the source rejects writes to %d of the mirror's topics, because of a cutover with --freeze; a failback "+
 				"(`kctl mirror back %s`) unblocks the writes",
 			frozen, humanize.ShellQuote(m.Name))})
 	}
 	for _, f := range mirror.InvalidFilters(m.Settings) {
-		notes = append(notes, Note{Kind: "warning", Text: f.Text + ", so the mirror may copy more than intended"})
+		notes = append(notes, StatusNote{Kind: "warning", Text: f.Text + ", so the mirror may copy more than intended"})
 	}
-	return append(notes, Omissions(m.MirrorMetadata)...)
+	return append(notes, NotMirroredNotes(m.MirrorMetadata)...)
 }
 
-func problemNotes(t kctlmsg.MirrorTopic) (notes []Note) {
+func problemNotes(t kctlmsg.MirrorTopic) (notes []StatusNote) {
 	add := func(kind, format string, args ...any) {
-		notes = append(notes, Note{Kind: kind, Topic: t.Name, Text: fmt.Sprintf(format, args...)})
+		notes = append(notes, StatusNote{Kind: kind, Topic: t.Name, Text: fmt.Sprintf(format, args...)})
 	}
 	for _, p := range t.Partitions {
 		switch {
-		case p.State == kctlmsg.StateFailed:
+		case p.State == kctlmsg.MirrorStateFailed:
 			add("failed", "%s-%d: %s", t.Name, p.Partition, p.Error)
 		case p.Error != "":
 			add("retrying", "%s-%d: %s", t.Name, p.Partition, p.Error)
@@ -95,10 +95,10 @@ func problemNotes(t kctlmsg.MirrorTopic) (notes []Note) {
 }
 
 // pendingNotes has one note for each setting, and one for the log starts of all partitions.
-func pendingNotes(t kctlmsg.MirrorTopic, now time.Time) (notes []Note) {
+func pendingNotes(t kctlmsg.MirrorTopic, now time.Time) (notes []StatusNote) {
 	add := func(what string, dueMs int64) {
 		wait := humanize.Duration(max(0, time.UnixMilli(dueMs).Sub(now)))
-		notes = append(notes, Note{Kind: "pending", Topic: t.Name, Text: t.Name + ": " + what + " in " + wait})
+		notes = append(notes, StatusNote{Kind: "pending", Topic: t.Name, Text: t.Name + ": " + what + " in " + wait})
 	}
 	trimmed, first := map[int32]bool{}, int64(0)
 	for _, p := range t.Pending {
@@ -122,17 +122,17 @@ func pendingNotes(t kctlmsg.MirrorTopic, now time.Time) (notes []Note) {
 	return notes
 }
 
-// Omissions returns notes about what an existing or planned mirror does not copy, and what the
+// NotMirroredNotes returns notes about what an existing or planned mirror does not copy, and what the
 // operator must therefore set up manually.
-func Omissions(x kctlmsg.MirrorMetadata) []Note {
+func NotMirroredNotes(x kctlmsg.MirrorMetadata) []StatusNote {
 	warnings := slices.DeleteFunc(slices.Clone(x.Skipped), func(n kctlmsg.MirrorNote) bool {
-		return n.Kind == "" || n.Kind == kctlmsg.NoteNotMirrored
+		return n.Kind == "" || n.Kind == kctlmsg.MirrorNoteTopicNotMirrored
 	})
-	notes := slices.Concat(ofKind("uncopied", x.SkippedOfKind(kctlmsg.NoteNotMirrored)), ofKind("warning", warnings),
-		ofKind("missing-right", x.MissingPermissions), ofKind("skipped", x.SkippedOfKind("")),
+	notes := slices.Concat(ofKind("uncopied", x.SkippedNotesOfKind(kctlmsg.MirrorNoteTopicNotMirrored)), ofKind("warning", warnings),
+		ofKind("missing-right", x.MissingPermissions), ofKind("skipped", x.SkippedNotesOfKind("")),
 		ofKind("access", x.AccessEffects))
 	if len(x.UsersToCreate) > 0 {
-		notes = append(notes, Note{
+		notes = append(notes, StatusNote{
 			Kind: "users",
 			Text: "passwords cannot be copied; create these users with `kctl user create`: " +
 				strings.Join(x.UsersToCreate, ", "),
@@ -141,15 +141,15 @@ func Omissions(x kctlmsg.MirrorMetadata) []Note {
 	return notes
 }
 
-func ofKind(kind string, given []kctlmsg.MirrorNote) (notes []Note) {
+func ofKind(kind string, given []kctlmsg.MirrorNote) (notes []StatusNote) {
 	for _, n := range given {
-		notes = append(notes, Note{kind, n.Topic, n.Group, n.Text})
+		notes = append(notes, StatusNote{kind, n.Topic, n.Group, n.Text})
 	}
 	return notes
 }
 
-// LastLagText describes the last known lag of a mirror whose source does not respond.
-func LastLagText(l kctlmsg.LastLag) string {
+// FormatLastKnownLag describes the last known lag of a mirror whose source does not respond.
+func FormatLastKnownLag(l kctlmsg.LastKnownMirrorLag) string {
 	text := humanize.Count(l.Records, "record") + " behind when the source last responded"
 	if l.AgeMs >= 0 {
 		text += ", " + humanize.Duration(time.Duration(l.AgeMs)*time.Millisecond) + " ago"

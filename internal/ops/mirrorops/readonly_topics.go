@@ -30,12 +30,12 @@ func ReadOnlyTopics(ctx context.Context, c ops.Client) map[string]ReadOnlyTopic 
 	if err != nil {
 		return nil
 	}
-	all, _ := kctlmsg.DescribeMirrors.Call(ctx, ops.Optional(b), kctlmsg.MirrorsRequest{}) // after an error it is empty
+	all, _ := kctlmsg.DescribeMirrors.Call(ctx, ops.BestEffortRequestor(b), kctlmsg.DescribeMirrorsRequest{}) // after an error it is empty
 	mirrored := map[string]ReadOnlyTopic{}
 	for _, m := range all.Mirrors {
 		settings, _ := mirror.ParseSettings(m.Settings) // the broker has checked them
 		for _, t := range m.Topics {
-			if t.State != kctlmsg.StateStopped && !t.Deleted {
+			if t.State != kctlmsg.MirrorStateStopped && !t.Deleted {
 				mirrored[t.Name] = ReadOnlyTopic{m.Name, t.State, settings}
 			}
 		}
@@ -43,8 +43,8 @@ func ReadOnlyTopics(ctx context.Context, c ops.Client) map[string]ReadOnlyTopic 
 	return mirrored
 }
 
-// WarnOfOverwrites warns of the changes to topic settings that a mirror will undo.
-func WarnOfOverwrites(ctx context.Context, c ops.Client, changes []ops.Alteration) {
+// WarnOfConfigOverwrites warns of the changes to topic settings that a mirror will undo.
+func WarnOfConfigOverwrites(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) {
 	var mirrored map[string]ReadOnlyTopic
 	asked := false
 	for _, a := range changes {
@@ -54,7 +54,7 @@ func WarnOfOverwrites(ctx context.Context, c ops.Client, changes []ops.Alteratio
 		if !asked {
 			mirrored, asked = ReadOnlyTopics(ctx, c), true
 		}
-		if t, ok := mirrored[a.Resource.Name]; ok && !HasEnded(t.State) && t.settings.Overwrites(a.Key) {
+		if t, ok := mirrored[a.Resource.Name]; ok && !HasEnded(t.State) && t.settings.OverwritesTopicSetting(a.Key) {
 			c.Warn("mirror %s will overwrite %s on topic %s with the source's value; to keep your value, add the "+
 				"setting to the mirror's %s",
 				t.Mirror, a.Key, a.Resource.Name, mirror.PropertiesExclude)
@@ -66,7 +66,7 @@ func WarnOfOverwrites(ctx context.Context, c ops.Client, changes []ops.Alteratio
 func WarnOfRecreatedTopics(ctx context.Context, c ops.Client, topics []string) {
 	mirrored := ReadOnlyTopics(ctx, c)
 	for _, name := range topics {
-		if t, ok := mirrored[name]; ok && !HasEnded(t.State) && t.settings.Selects(name) {
+		if t, ok := mirrored[name]; ok && !HasEnded(t.State) && t.settings.SelectsTopic(name) {
 			c.Warn("mirror %s will recreate %s as long as the topic exists on the source; to prevent that, add the "+
 				"topic to the mirror's %s",
 				t.Mirror, name, mirror.TopicsExclude)

@@ -25,20 +25,20 @@ const (
 	maxStaleness = 2 * time.Second
 )
 
-// Follow polls a mirror's status until done returns true or an error. It keeps polling after the
+// PollStatusUntil polls a mirror's status until done returns true or an error. It keeps polling after the
 // loss of a broker. It returns the last status that it has seen.
-func (c Client) Follow(ctx context.Context, name string, done func(kctlmsg.Mirror) (bool, error),
+func (c Client) PollStatusUntil(ctx context.Context, name string, done func(kctlmsg.Mirror) (bool, error),
 ) (kctlmsg.Mirror, error) {
-	return c.follow(ctx, func() kctlmsg.MirrorsRequest { return kctlmsg.MirrorsRequest{Name: name} }, done)
+	return c.follow(ctx, func() kctlmsg.DescribeMirrorsRequest { return kctlmsg.DescribeMirrorsRequest{Name: name} }, done)
 }
 
 // AwaitCatchUp waits until a mirror is at most maxLag records behind what its source shows after
 // the call. progress gets each status meanwhile.
 func (c Client) AwaitCatchUp(ctx context.Context, name string, maxLag int64, progress func(kctlmsg.Mirror)) error {
 	began, waited := time.Now(), time.Duration(0)
-	_, err := c.follow(ctx, func() kctlmsg.MirrorsRequest {
+	_, err := c.follow(ctx, func() kctlmsg.DescribeMirrorsRequest {
 		waited = max(time.Since(began), time.Millisecond)
-		return kctlmsg.MirrorsRequest{Name: name, WithinMs: waited.Milliseconds()}
+		return kctlmsg.DescribeMirrorsRequest{Name: name, WithinMs: waited.Milliseconds()}
 	}, func(m kctlmsg.Mirror) (bool, error) {
 		progress(m)
 		return CaughtUp(m, maxLag, waited)
@@ -46,7 +46,7 @@ func (c Client) AwaitCatchUp(ctx context.Context, name string, maxLag int64, pro
 	return err
 }
 
-func (c Client) follow(ctx context.Context, request func() kctlmsg.MirrorsRequest,
+func (c Client) follow(ctx context.Context, request func() kctlmsg.DescribeMirrorsRequest,
 	done func(kctlmsg.Mirror) (bool, error),
 ) (last kctlmsg.Mirror, _ error) {
 	for {
@@ -74,13 +74,13 @@ func (c Client) follow(ctx context.Context, request func() kctlmsg.MirrorsReques
 func isRetriable(err error) bool {
 	f, ok := errors.AsType[*operr.Error](err)
 	if ok {
-		return f.Kind == operr.Timeout
+		return f.Kind == operr.KindTimeout
 	}
 	return !operr.IsDenied(err)
 }
 
-// EndResult is the outcome of a cutover or a failover.
-type EndResult struct {
+// EndMirroringResult is the outcome of a cutover or a failover.
+type EndMirroringResult struct {
 	kctlmsg.ChangeMirrorResponse
 	Mirror   kctlmsg.Mirror // the last status
 	Writable []string       // the topics of the request that are writable now
@@ -89,21 +89,21 @@ type EndResult struct {
 // EndMirroring starts the cutover or failover of q, and waits until its topics are writable.
 // progress receives each status meanwhile.
 func (c Client) EndMirroring(ctx context.Context, q kctlmsg.ChangeMirrorRequest, progress func(kctlmsg.Mirror),
-) (e EndResult, err error) {
-	_, err = ops.Runner{}.Run(ctx, c.EndChange(q, &e, progress))
+) (e EndMirroringResult, err error) {
+	_, err = ops.ChangeRunner{}.Run(ctx, c.EndMirroringChange(q, &e, progress))
 	return e, err
 }
 
-// EndChange returns EndMirroring as a change, which fills in e.
-func (c Client) EndChange(q kctlmsg.ChangeMirrorRequest, e *EndResult, progress func(kctlmsg.Mirror)) ops.Change {
+// EndMirroringChange returns EndMirroring as a change, which fills in e.
+func (c Client) EndMirroringChange(q kctlmsg.ChangeMirrorRequest, e *EndMirroringResult, progress func(kctlmsg.Mirror)) ops.Change {
 	// The brokers abandon the cutover at q's timeout. After the last check they still have to make
 	// the partitions writable.
 	limit := time.Duration(q.TimeoutMs)*time.Millisecond + max(c.Timeout, 30*time.Second)
-	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
+	ch := ops.ChangeWithDryRun(func(ctx context.Context, dry bool) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		q.DryRun = dry
-		e.ChangeMirrorResponse, err = c.Change(ctx, q)
+		e.ChangeMirrorResponse, err = c.ApplyAction(ctx, q)
 		return err
 	}, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, limit)
@@ -114,26 +114,26 @@ func (c Client) EndChange(q kctlmsg.ChangeMirrorRequest, e *EndResult, progress 
 	return ch
 }
 
-func (c Client) awaitEnd(ctx context.Context, q kctlmsg.ChangeMirrorRequest, e *EndResult, progress func(kctlmsg.Mirror),
+func (c Client) awaitEnd(ctx context.Context, q kctlmsg.ChangeMirrorRequest, e *EndMirroringResult, progress func(kctlmsg.Mirror),
 ) (err error) {
-	watch := endWatch{failover: q.Action == kctlmsg.MirrorFailover}
+	watch := endWatch{failover: q.Action == kctlmsg.MirrorActionFailover}
 	if watch.named, err = mirror.NewFilter(q.Topics...); err != nil {
 		return operr.Invalidf("%s", err)
 	}
 	watch.topics = e.Topics
-	e.Mirror, err = c.Follow(ctx, q.Name, func(m kctlmsg.Mirror) (bool, error) {
+	e.Mirror, err = c.PollStatusUntil(ctx, q.Name, func(m kctlmsg.Mirror) (bool, error) {
 		progress(m)
 		return watch.update(m, c.Now())
 	})
 	e.Writable = watch.writable
 	if watch.failed && !watch.failover { // the cutover could never complete
-		q.Action = kctlmsg.MirrorCancel
-		_, cancelErr := c.Change(ctx, q)
+		q.Action = kctlmsg.MirrorActionCancel
+		_, cancelErr := c.ApplyAction(ctx, q)
 		return operr.Join(err, cancelErr)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = &operr.Error{
-			Kind: operr.Timeout, Text: "the topics are not writable yet" + noteLines(e.Mirror.Waiting),
+			Kind: operr.KindTimeout, Text: "the topics are not writable yet" + noteLines(e.Mirror.Waiting),
 			Advice: "the operation continues on the brokers. To keep waiting, run the same command again. To see " +
 				"what is blocking the operation, run `kctl cluster health`",
 		}
@@ -158,20 +158,20 @@ func (e *endWatch) update(m kctlmsg.Mirror, now time.Time) (done bool, err error
 	e.writable = nil
 	for _, t := range m.Topics {
 		states[t.Name] = t.State
-		if e.named.Match(t.Name) && t.State == kctlmsg.StateStopped && !t.Deleted {
+		if e.named.Match(t.Name) && t.State == kctlmsg.MirrorStateStopped && !t.Deleted {
 			e.writable = append(e.writable, t.Name)
 		}
-		waiting = waiting || t.State == kctlmsg.StateStopping && (e.named.Match(t.Name) || t.Name == kctlmsg.HiddenName)
+		waiting = waiting || t.State == kctlmsg.MirrorStateStopping && (e.named.Match(t.Name) || t.Name == kctlmsg.HiddenName)
 	}
 	_, hides := states[kctlmsg.HiddenName]
 	i := slices.IndexFunc(e.topics, func(t string) bool {
 		certain := hides && e.failover && states[t] == "" // a failover is never abandoned
-		return states[t] != kctlmsg.StateStopped && states[t] != kctlmsg.StateStopping && !certain
+		return states[t] != kctlmsg.MirrorStateStopped && states[t] != kctlmsg.MirrorStateStopping && !certain
 	})
 	switch {
 	case i >= 0 && hides && states[e.topics[i]] == "":
 		return false, &operr.Error{
-			Kind: operr.Precondition, Advice: "run the command again as a user with Describe permission on the topics",
+			Kind: operr.KindPrecondition, Advice: "run the command again as a user with Describe permission on the topics",
 			Text: "the cutover has started, but its result is unknown, because you are not authorized to describe " +
 				"topic " + e.topics[i],
 		}
@@ -184,19 +184,19 @@ func (e *endWatch) update(m kctlmsg.Mirror, now time.Time) (done bool, err error
 	case now.Sub(e.resumed) < maxStaleness:
 		return false, nil
 	}
-	if e.failed = states[e.topics[i]] == kctlmsg.StateFailed; e.failed {
-		return false, obstacleError(mirror.FailedTopicObstacle(m.Name, e.topics[i]))
+	if e.failed = states[e.topics[i]] == kctlmsg.MirrorStateFailed; e.failed {
+		return false, obstacleError(mirror.FailedTopicBlocker(m.Name, e.topics[i]))
 	}
-	abandoned := mirror.Obstacle{Reason: "the cutover was not completed, and mirroring continues", Notes: m.Waiting}
-	if !slices.ContainsFunc(m.Waiting, func(n kctlmsg.MirrorNote) bool { return n.Kind == kctlmsg.NoteFreezeFailed }) {
+	abandoned := mirror.CatchUpBlocker{Reason: "the cutover was not completed, and mirroring continues", Notes: m.Waiting}
+	if !slices.ContainsFunc(m.Waiting, func(n kctlmsg.MirrorNote) bool { return n.Kind == kctlmsg.MirrorNoteFreezeFailed }) {
 		abandoned.Advice = "stop the clients that are still active on the source or increase --timeout, then run the " +
 			"command again"
 	}
 	return false, obstacleError(abandoned)
 }
 
-func obstacleError(o mirror.Obstacle) error {
-	return &operr.Error{Kind: operr.Precondition, Text: o.Reason + noteLines(o.Notes), Advice: o.Advice}
+func obstacleError(o mirror.CatchUpBlocker) error {
+	return &operr.Error{Kind: operr.KindPrecondition, Text: o.Reason + noteLines(o.Notes), Advice: o.Advice}
 }
 
 // noteLines continues a sentence with the first notes, each on a line of its own.
@@ -212,8 +212,8 @@ func noteLines(notes []kctlmsg.MirrorNote) string {
 	return b.String()
 }
 
-// ExactPatterns returns patterns that match these topics and no others.
-func ExactPatterns(topics []string) (patterns []string) {
+// ExactTopicPatterns returns patterns that match these topics and no others.
+func ExactTopicPatterns(topics []string) (patterns []string) {
 	for _, t := range topics {
 		patterns = append(patterns, regexp.QuoteMeta(t))
 	}
@@ -224,7 +224,7 @@ func ExactPatterns(topics []string) (patterns []string) {
 // longer would not help. A problem that a poll of the source found before the caller began to wait
 // causes no error, because the user may have fixed it since.
 func CaughtUp(m kctlmsg.Mirror, maxLag int64, waited time.Duration) (bool, error) {
-	obstacles := mirror.Obstacles(m, maxLag)
+	obstacles := mirror.CatchUpBlockers(m, maxLag)
 	for _, o := range obstacles {
 		if o.Advice != "" && (!o.FromLastPoll || m.PolledMs >= 0 && m.PolledMs <= waited.Milliseconds()) {
 			return false, obstacleError(o)
@@ -233,5 +233,5 @@ func CaughtUp(m kctlmsg.Mirror, maxLag int64, waited time.Duration) (bool, error
 	return len(obstacles) == 0, nil
 }
 
-// HasEnded is mirror.HasEnded.
-func HasEnded(state string) bool { return mirror.HasEnded(state) }
+// HasEnded is mirror.IsEndedState.
+func HasEnded(state string) bool { return mirror.IsEndedState(state) }

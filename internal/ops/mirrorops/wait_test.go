@@ -50,9 +50,9 @@ func TestHiddenTopicsAreNotAssumedWritableOrAbandoned(t *testing.T) {
 		failover    bool
 		state, want string
 	}{
-		{false, kctlmsg.StateStopped, "result is unknown"},
-		{true, kctlmsg.StateStopping, "false <nil>"},
-		{true, kctlmsg.StateStopped, "true <nil>"},
+		{false, kctlmsg.MirrorStateStopped, "result is unknown"},
+		{true, kctlmsg.MirrorStateStopping, "false <nil>"},
+		{true, kctlmsg.MirrorStateStopped, "true <nil>"},
 	} {
 		e := endWatch{failover: tt.failover, topics: []string{"a"}}
 		m := kctlmsg.Mirror{Topics: []kctlmsg.MirrorTopic{{Name: kctlmsg.HiddenName, State: tt.state}}}
@@ -68,7 +68,7 @@ func TestUnknownLagIsNotCaughtUp(t *testing.T) {
 		sourceError string
 		want        bool
 	}{{0, "", true}, {10, "", true}, {11, "", false}, {-1, "", false}, {0, "connection refused", false}} {
-		m := mirrorIn(kctlmsg.StateMirroring)
+		m := mirrorIn(kctlmsg.MirrorStateMirroring)
 		m.LagRecords, m.SourceError = tt.lag, tt.sourceError
 		if got, err := CaughtUp(m, 10, 0); got != tt.want || err != nil {
 			t.Errorf("%+v: %v, %v", tt, got, err)
@@ -86,7 +86,7 @@ func TestNotesReportProblemsThatTheLagDoesNotShow(t *testing.T) {
 		},
 	}}}
 	var got []string
-	for _, n := range Notes(m, time.Unix(0, 0)) {
+	for _, n := range StatusNotes(m, time.Unix(0, 0)) {
 		got = append(got, n.Kind+": "+n.Text)
 	}
 	const want = `source: the source last responded 5s ago: connection refused
@@ -100,12 +100,12 @@ pending: a: the source has deleted old records in 2 of 3 partitions; the mirror 
 }
 
 func TestNotesDistinguishAnAbandonedCutoverFromARunningOne(t *testing.T) {
-	m := kctlmsg.Mirror{State: kctlmsg.StateMirroring, Waiting: []kctlmsg.MirrorNote{{Text: "g has members"}}}
+	m := kctlmsg.Mirror{State: kctlmsg.MirrorStateMirroring, Waiting: []kctlmsg.MirrorNote{{Text: "g has members"}}}
 	for state, want := range map[string]string{
-		kctlmsg.StateStopping: "g has members", kctlmsg.StateMirroring: "the last cutover did not complete: g has members",
+		kctlmsg.MirrorStateStopping: "g has members", kctlmsg.MirrorStateMirroring: "the last cutover did not complete: g has members",
 	} {
 		m.Topics = []kctlmsg.MirrorTopic{{Name: "t", State: state}}
-		if got := Notes(m, time.Unix(0, 0)); len(got) != 1 || got[0].Text != want {
+		if got := StatusNotes(m, time.Unix(0, 0)); len(got) != 1 || got[0].Text != want {
 			t.Errorf("%s: %+v", state, got)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // Go and franz-go describe an unreachable broker in their own terms, and export no types for most
 // of these errors. All code that shows an error or a warning therefore passes its text through
-// Reword.
+// ReplaceLibraryPhrases.
 
 const (
 	brokerTooOldText = "broker is too old; the broker has already indicated it will not know how to handle the request"
@@ -19,9 +19,9 @@ const (
 	fieldTooLongText = "request has a field too long to encode"
 )
 
-// Reword replaces the error phrases of Go and franz-go in a text with wording that users
+// ReplaceLibraryPhrases replaces the error phrases of Go and franz-go in a text with wording that users
 // understand.
-func Reword(text string) string {
+func ReplaceLibraryPhrases(text string) string {
 	return strings.NewReplacer(
 		noControllerText, "the cluster has no controller",
 		brokerTooOldText, "the broker does not support this request",
@@ -47,17 +47,17 @@ func IsUnsupported(err error) bool {
 		strings.Contains(err.Error(), brokerTooOldText) || strings.Contains(err.Error(), unknownKeyText))
 }
 
-// IsTooLong reports whether a request was not sent because one of its strings is too long.
-func IsTooLong(err error) bool {
+// IsStringTooLong reports whether a request was not sent because one of its strings is too long.
+func IsStringTooLong(err error) bool {
 	return err != nil && strings.Contains(err.Error(), fieldTooLongText)
 }
 
 var errorCode = lazyregexp.New(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
 
-// WithoutCodes is Reword for the console. It also removes the names of Kafka's error codes, and
+// TextWithoutErrorCodes is ReplaceLibraryPhrases for the console. It also removes the names of Kafka's error codes, and
 // keeps the descriptions that follow them.
-func WithoutCodes(text string) string {
-	return errorCode().ReplaceAllStringFunc(Reword(text), func(match string) string {
+func TextWithoutErrorCodes(text string) string {
+	return errorCode().ReplaceAllStringFunc(ReplaceLibraryPhrases(text), func(match string) string {
 		name := match[:strings.IndexAny(match, " :")]
 		for code := int16(-1); code < 256; code++ {
 			if k := kerr.TypedErrorForCode(code); k != nil && k.Message == name {

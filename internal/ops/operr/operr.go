@@ -2,7 +2,7 @@
 // maps to an exit status and the console to an HTTP status, so the operations need to know neither.
 //
 // FromCode converts the error code of a Kafka response, Wrap adds a subject to an error, and Join
-// and ForEach combine the errors of several items. Text formats an error for the user.
+// and ForEachJoinErrors combine the errors of several items. Text formats an error for the user.
 package operr
 
 import (
@@ -19,11 +19,11 @@ type Kind int8
 
 // The kinds of errors.
 const (
-	Invalid      Kind = iota + 1 // the input is wrong
-	NotFound                     // what the input names does not exist
-	Conflict                     // somebody else changed it meanwhile
-	Timeout                      // too slow or unreachable
-	Precondition                 // something else has to be done first
+	KindInvalid      Kind = iota + 1 // the input is wrong
+	KindNotFound                     // what the input names does not exist
+	KindConflict                     // somebody else changed it meanwhile
+	KindTimeout                      // too slow or unreachable
+	KindPrecondition                 // something else has to be done first
 )
 
 // Error is an error with a Kind. Advice is a one-line suggestion for a user of kctl, and may be
@@ -47,9 +47,9 @@ func (f *Error) Error() string {
 
 func (f *Error) Unwrap() error { return f.Err }
 
-// Invalidf returns an error of the kind Invalid.
+// Invalidf returns an error of the kind KindInvalid.
 func Invalidf(format string, args ...any) error {
-	return &Error{Kind: Invalid, Text: fmt.Sprintf(format, args...)}
+	return &Error{Kind: KindInvalid, Text: fmt.Sprintf(format, args...)}
 }
 
 // Wrap prefixes an error with its subject, keeping its kind and advice. It returns nil for nil.
@@ -71,7 +71,7 @@ func IsNoController(err error) bool {
 // Text formats an error for the user, with the name and number of its Kafka error code:
 // UNKNOWN_TOPIC_OR_PARTITION (3).
 func Text(err error) string {
-	text := Reword(err.Error())
+	text := ReplaceLibraryPhrases(err.Error())
 	k, ok := errors.AsType[*kerr.Error](err)
 	if !ok {
 		return text
@@ -109,8 +109,8 @@ func WithMessage(err error, message string) error {
 	return err
 }
 
-// ErrNoResult is the outcome of an item that is missing from a response.
-var ErrNoResult = errors.New("the broker's response has no result for this item")
+// ErrMissingFromResponse is the outcome of an item that is missing from a response.
+var ErrMissingFromResponse = errors.New("the broker's response has no result for this item")
 
 // ItemError returns the outcome for one item of a request, such as a topic. An item that is missing from
 // the response has failed, with the error of the whole request if there is one.
@@ -119,7 +119,7 @@ func ItemError(found bool, own, request error) error {
 		return own
 	}
 	if request == nil {
-		return ErrNoResult
+		return ErrMissingFromResponse
 	}
 	return requestError{request}
 }
@@ -174,12 +174,12 @@ func (s *MultiError) Error() string {
 func (s *MultiError) First() error { return (*s)[0] }
 
 // Join combines the errors that are not nil.
-func Join(errs ...error) error { return ForEach(errs, func(err error) error { return err }) }
+func Join(errs ...error) error { return ForEachJoinErrors(errs, func(err error) error { return err }) }
 
-// ForEach calls do for every element and combines the errors, so that one failure, such as a
+// ForEachJoinErrors calls do for every element and combines the errors, so that one failure, such as a
 // missing topic, does not hide the others. The failure of a whole request (see ItemError) is
 // reported once.
-func ForEach[T any](things []T, do func(T) error) error {
+func ForEachJoinErrors[T any](things []T, do func(T) error) error {
 	var errs MultiError
 	for _, t := range things {
 		if err := do(t); err != nil {

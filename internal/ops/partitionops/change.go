@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// PlanExact plans the reassignments that give partitions exactly the named replicas.
-func PlanExact(ctx context.Context, c ops.Client, want ReassignmentSpec) (plan Plan, _ error) {
-	rows, err := CheckPlan(ctx, c, want)
+// PlanExplicitAssignment plans the reassignments that give partitions exactly the named replicas.
+func PlanExplicitAssignment(ctx context.Context, c ops.Client, want ReassignmentSpec) (plan ReassignmentPlan, _ error) {
+	rows, err := ValidateReassignmentSpec(ctx, c, want)
 	if err != nil {
 		return plan, err
 	}
@@ -28,7 +28,7 @@ func PlanExact(ctx context.Context, c ops.Client, want ReassignmentSpec) (plan P
 // Change returns the change that starts the reassignments of a plan, and keeps their statuses up to
 // date. A lower replication factor counts as a loss. The step wait waits for the reassignments to
 // end; nil stands for WaitForReassignments.
-func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
+func (p ReassignmentPlan) Change(c ops.Client, throttle int64, wait ops.ChangeStep) ops.Change {
 	if len(p.Reassignments)+len(p.DirMoves) == 0 {
 		return ops.Change{}
 	}
@@ -40,8 +40,8 @@ func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
 			return WaitForReassignments(ctx, c, p.Reassignments, func(int) {})
 		}
 	}
-	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) error {
-		defer MarkLeaderless(ctx, c, p.Reassignments)
+	ch := ops.ChangeWithDryRun(func(ctx context.Context, dry bool) error {
+		defer MarkLeaderlessReassignments(ctx, c, p.Reassignments)
 		warnOfAbsentTargets(ctx, c, p.Reassignments)
 		if dry {
 			return checkMinimumFactor(ctx, c, p.Reassignments)
@@ -61,10 +61,10 @@ func checkMinimumFactor(ctx context.Context, c ops.Client, reassignments []Parti
 	for _, m := range reassignments {
 		topics = append(topics, m.Topic)
 	}
-	minimums, err := c.TopicValues(ctx, config.MinReplicationFactor, slices.Compact(topics)...)
+	minimums, err := c.TopicConfigValues(ctx, config.MinReplicationFactorKey, slices.Compact(topics)...)
 	for _, m := range reassignments {
 		minimum, _ := strconv.Atoi(minimums[m.Topic]) // 0 if the brokers do not report it
-		err = cmp.Or(err, ops.PolicyViolation(controller.CheckFactorReduction(m.Topic, len(m.From), len(m.To), minimum)))
+		err = cmp.Or(err, ops.PolicyViolation(controller.CheckReplicationFactorReduction(m.Topic, len(m.From), len(m.To), minimum)))
 	}
 	return err
 }
@@ -94,7 +94,7 @@ func lostReplicas(reassignments []PartitionReassignment) (lines []string, first 
 		if len(alike[s]) == 1 {
 			m := alike[s][0]
 			line = fmt.Sprintf("%s will be reduced from %d replicas to %d, and removed from %s", m, s.from, s.to,
-				health.BrokerList(slices.Sorted(slices.Values(Without(m.From, m.To)))))
+				health.FormatBrokerIDs(slices.Sorted(slices.Values(ExcludeBrokers(m.From, m.To)))))
 		}
 		if s.to == 1 {
 			line += "; writes with acks=all will then be acknowledged by a single replica, regardless of min.insync.replicas"
@@ -104,11 +104,11 @@ func lostReplicas(reassignments []PartitionReassignment) (lines []string, first 
 	return lines, first
 }
 
-// Cancellation returns the running reassignments of some partitions, and the change that cancels
+// PlanCancelReassignments returns the running reassignments of some partitions, and the change that cancels
 // them. The partitions must exist, because a mistyped name would otherwise look like a partition
 // without a reassignment.
-func Cancellation(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionReassignment, ops.Change, error) {
-	if _, err := ChosenPartitions(ctx, c, only); err != nil {
+func PlanCancelReassignments(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionReassignment, ops.Change, error) {
+	if _, err := SelectPartitions(ctx, c, only); err != nil {
 		return nil, ops.Change{}, err
 	}
 	reassignments, err := RunningReassignments(ctx, c, only)

@@ -13,7 +13,7 @@ func TestReducingTheReplicationFactorIsReportedAsALoss(t *testing.T) {
 		tp := ops.TopicPartition{Topic: topic, Partition: partition}
 		return PartitionReassignment{TopicPartition: tp, From: []int32{1, 2, 3}, To: to}
 	}
-	ch := Plan{Reassignments: []PartitionReassignment{
+	ch := ReassignmentPlan{Reassignments: []PartitionReassignment{
 		reassignment("a", 0, 4, 5, 6), reassignment("a", 1, 1, 2, 3, 4), reassignment("b", 0, 1, 2), reassignment("b", 1, 3), reassignment("b", 2, 2, 4),
 	}}.Change(ops.Client{}, 0, nil)
 	lines, err := ch.Losses(t.Context())

@@ -28,7 +28,7 @@ func LiveBrokers(ctx context.Context, c ops.Client) ([]placement.Broker, error) 
 	}
 	var out []placement.Broker
 	for _, b := range resp.Brokers {
-		out = append(out, placement.Broker{ID: b.NodeID, Rack: *cmp.Or(b.Rack, new("")), Role: placement.RoleOpen})
+		out = append(out, placement.Broker{ID: b.NodeID, Rack: *cmp.Or(b.Rack, new("")), Role: placement.RoleAcceptsReplicas})
 	}
 	slices.SortFunc(out, func(a, b placement.Broker) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
@@ -40,25 +40,25 @@ type dirsByBroker map[int32]*kmsg.DescribeLogDirsResponse
 // have ended. It uses Kafka's requests. Karst also supplies the partitions' traffic and the brokers
 // that are down. dirs receives the log directories of the brokers that have several.
 func readLayout(ctx context.Context, c ops.Client, dirs dirsByBroker,
-) (rows []PartitionRow, r placement.Request, err error) {
+) (rows []PartitionRow, r placement.PlanRequest, err error) {
 	if r.Brokers, err = LiveBrokers(ctx, c); err != nil {
 		return nil, r, err
 	}
 	if rows, err = PartitionRows(ctx, c, nil, true); err != nil {
 		return nil, r, err
 	}
-	inputs, err := ops.DescribeBalance(ctx, c, kctlmsg.BalanceRequest{Inputs: true})
+	inputs, err := ops.DescribeBalance(ctx, c, kctlmsg.DescribeBalanceRequest{Inputs: true})
 	if err != nil && !errors.Is(err, ops.ErrNoBalancer) {
 		c.Warn("the plan does not take traffic into account: %s", operr.Text(err))
 	}
 	for _, away := range inputs.Unavailable {
 		r.Brokers = slices.DeleteFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == away.ID })
-		r.Brokers = append(r.Brokers, placement.Broker{ID: away.ID, Rack: away.Rack, Role: placement.RoleClosed, Unavailable: true})
+		r.Brokers = append(r.Brokers, placement.Broker{ID: away.ID, Rack: away.Rack, Role: placement.RoleNoNewReplicas, Unavailable: true})
 	}
 	r.Partitions = make([]placement.Partition, len(rows))
 	for i, row := range rows {
 		r.Partitions[i] = placement.Partition{
-			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: placement.UnknownSize,
+			Topic: row.Topic, Index: row.Partition, Replicas: row.TargetReplicas(), Bytes: placement.UnknownSize,
 			Traffic: inputs.Traffic[row.Topic], Removing: row.Removing,
 		}
 	}
@@ -70,12 +70,12 @@ func readLayout(ctx context.Context, c ops.Client, dirs dirsByBroker,
 
 // readSizes fills in the disks and the sizes of the leaders' logs, for the brokers that respond. It
 // does not use kadm, which would build a map entry for every replica.
-func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r placement.Request, dirs dirsByBroker) (err error) {
+func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r placement.PlanRequest, dirs dirsByBroker) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	for _, shard := range c.Kafka.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
 		if shard.Err != nil {
-			err = cmp.Or(err, operr.Wrap(health.BrokerSubject(shard.Meta.NodeID), shard.Err))
+			err = cmp.Or(err, operr.Wrap(health.FindingSubjectForBroker(shard.Meta.NodeID), shard.Err))
 			continue
 		}
 		resp := shard.Resp.(*kmsg.DescribeLogDirsResponse)
@@ -85,7 +85,7 @@ func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r placeme
 			dirs[shard.Meta.NodeID] = resp
 		}
 		if at >= 0 {
-			r.Brokers[at].Capacity, r.Brokers[at].Used = placement.EffectiveDiskUsage(c.Directories(ctx, shard.Meta.NodeID, resp))
+			r.Brokers[at].Capacity, r.Brokers[at].Used = placement.EffectiveDiskUsage(c.LogDirs(ctx, shard.Meta.NodeID, resp))
 		}
 		for _, d := range resp.Dirs {
 			for _, t := range d.Topics {
@@ -121,10 +121,10 @@ func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[Part
 	return sizes
 }
 
-// BytesLeft returns how many bytes the new replicas of running reassignments still have to fetch. A
+// ReassignmentBytesLeft returns how many bytes the new replicas of running reassignments still have to fetch. A
 // replica that cannot be measured counts as empty. known is false if no source replica can be
 // measured.
-func BytesLeft(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (left int64, known bool) {
+func ReassignmentBytesLeft(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (left int64, known bool) {
 	running := kadm.TopicsSet{}
 	for _, m := range reassignments {
 		if m.Status == "running" {

@@ -18,20 +18,20 @@ import (
 // waiting is the status of a reassignment that cannot proceed, because its partition has no leader.
 const waiting = "waiting"
 
-// MarkLeaderless warns of the reassignments that have no leader to replicate from, and changes
+// MarkLeaderlessReassignments warns of the reassignments that have no leader to replicate from, and changes
 // their status unless they are only planned. The controller accepts such a reassignment, as Kafka's
 // does.
-func MarkLeaderless(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
+func MarkLeaderlessReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
 	topics, err := c.Topics(ctx, nil, true)
 	if err != nil {
 		c.Warn("cannot check that the partitions have leaders to copy from: %s", operr.Text(err))
 		return
 	}
-	rows := RowsByPartition(PartitionsIn(topics))
+	rows := RowsByPartition(RowsFromMetadata(topics))
 	var stalled []PartitionReassignment
 	for i, m := range reassignments {
 		r, listed := rows[m.TopicPartition]
-		if !listed || r.Leader >= 0 || m.Status == "failed" || len(m.AddedBrokers())+len(Without(m.From, m.To)) == 0 {
+		if !listed || r.Leader >= 0 || m.Status == "failed" || len(m.AddedBrokers())+len(ExcludeBrokers(m.From, m.To)) == 0 {
 			continue
 		}
 		stalled = append(stalled, m)
@@ -57,10 +57,10 @@ func withoutLeader(stalled []PartitionReassignment) string {
 
 var errCatchingUp = errors.New("replicas are not in sync yet")
 
-// NotServing returns the partitions that have an out-of-sync replica or whose leader does not
+// UnhealthyPartitions returns the partitions that have an out-of-sync replica or whose leader does not
 // respond to a client, and the reason for one of them. Deleted partitions are not included.
-func NotServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
-	for _, some := range ops.Chunks(of, func(tp ops.TopicPartition) int { return len(tp.Topic) }) {
+func UnhealthyPartitions(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
+	for _, some := range ops.SplitIntoChunks(of, func(tp ops.TopicPartition) int { return len(tp.Topic) }) {
 		more, err := notServing(ctx, c, some)
 		rest, why = append(rest, more...), cmp.Or(why, err)
 	}
@@ -104,7 +104,7 @@ func notServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (res
 		case t.Err != nil || p.Err != nil:
 			err = cmp.Or(t.Err, p.Err)
 		case !responded:
-			err = operr.ErrNoResult
+			err = operr.ErrMissingFromResponse
 		case err == nil && len(p.ISR) < len(p.Replicas):
 			err = errCatchingUp
 		}

@@ -46,7 +46,7 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 	for _, m := range moves {
 		leaves[m.TopicPartition] = !slices.Contains(m.To, id)
 	}
-	var logs []placement.Log
+	var logs []placement.ReplicaLog
 	sizes := map[ops.TopicPartition]int64{}
 	for _, d := range described.Dirs {
 		for _, t := range d.Topics {
@@ -57,7 +57,7 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 					out = append(out, DirMove{PartitionReplica: PartitionReplica{tp, id}, To: d.Dir, Running: true})
 				default:
 					sizes[tp] = p.Size
-					logs = append(logs, placement.Log{Topic: t.Topic, Index: p.Partition, Dir: d.Dir, Bytes: p.Size})
+					logs = append(logs, placement.ReplicaLog{Topic: t.Topic, Index: p.Partition, Dir: d.Dir, Bytes: p.Size})
 				}
 			}
 		}
@@ -69,7 +69,7 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 				cordoned = append(cordoned, d.Dir)
 			}
 		}
-		for _, l := range placement.SpreadOverDisks(c.Directories(ctx, id, described), cordoned, logs) {
+		for _, l := range placement.SpreadOverDisks(c.LogDirs(ctx, id, described), cordoned, logs) {
 			tp := ops.TopicPartition{Topic: l.Topic, Partition: l.Index}
 			out = append(out, DirMove{PartitionReplica: PartitionReplica{tp, id}, To: l.Dir})
 		}
@@ -82,9 +82,9 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 
 // start starts all reassignments and directory moves of the plan. The throttle applies only to the
 // reassignments.
-func (p Plan) start(ctx context.Context, c ops.Client, throttle int64) (err error) {
+func (p ReassignmentPlan) start(ctx context.Context, c ops.Client, throttle int64) (err error) {
 	if len(p.Reassignments) > 0 {
-		err = StartThrottled(ctx, c, p.Reassignments, throttle)
+		err = StartThrottledReassignments(ctx, c, p.Reassignments, throttle)
 	}
 	for _, m := range p.DirMoves {
 		if err == nil && !m.Running { // a second request would restart the move
@@ -104,7 +104,7 @@ func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
 				return ctx.Err()
 			}
 			return &operr.Error{
-				Kind: operr.Timeout, Text: fmt.Sprintf("timed out with %s; the moves continue in the background",
+				Kind: operr.KindTimeout, Text: fmt.Sprintf("timed out with %s; the moves continue in the background",
 					DescribeDirMoves(left)),
 				Advice: "to wait longer, run `kctl partition rebalance --yes --wait --timeout 1h`",
 			}
@@ -116,7 +116,7 @@ func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
 			stays := at.Now != "" && at.Next != m.To
 			if stays && stopped[m.PartitionReplica] {
 				return &operr.Error{
-					Kind: operr.Conflict, Text: fmt.Sprintf("the move of %s to %s was abandoned", m.PartitionReplica, m.To),
+					Kind: operr.KindConflict, Text: fmt.Sprintf("the move of %s to %s was abandoned", m.PartitionReplica, m.To),
 					Advice: "run `kctl doctor` to check for failures, then run the command again to create a new plan",
 				}
 			}

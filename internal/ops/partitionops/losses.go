@@ -12,16 +12,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Loss is a report of lost records, with the broker that reports it.
-type Loss struct {
+// DataLossReport is a report of lost records, with the broker that reports it.
+type DataLossReport struct {
 	kctlmsg.LostRecords
 	Broker    int32
 	Dismissed bool
 }
 
-// Losses lists the losses of the selected partitions, or all if the selection is empty.
-func Losses(ctx context.Context, c ops.Client, cluster health.Cluster, only map[string][]int32) (all []Loss, _ error) {
-	for _, m := range cluster.Members() {
+// ListDataLossReports lists the losses of the selected partitions, or all if the selection is empty.
+func ListDataLossReports(ctx context.Context, c ops.Client, cluster health.Cluster, only map[string][]int32) (all []DataLossReport, _ error) {
+	for _, m := range cluster.RegisteredBrokers() {
 		if !m.Responded {
 			c.Warn("broker %d did not respond, so its data loss reports are not included", m.ID)
 		}
@@ -35,20 +35,20 @@ func Losses(ctx context.Context, c ops.Client, cluster health.Cluster, only map[
 		for _, l := range losses {
 			partitions, named := only[l.Topic]
 			if len(only) == 0 || named && (len(partitions) == 0 || slices.Contains(partitions, l.Partition)) {
-				all = append(all, Loss{LostRecords: l, Broker: m.ID})
+				all = append(all, DataLossReport{LostRecords: l, Broker: m.ID})
 			}
 		}
 	}
 	if len(all) == 0 && len(only) > 0 { // a loss can belong to a deleted topic, but the name may also be a typo
-		_, err := ChosenPartitions(ctx, c, only)
+		_, err := SelectPartitions(ctx, c, only)
 		return nil, err
 	}
 	return all, nil
 }
 
-// Dismissal returns the change that removes exactly the given loss reports from the brokers, and
+// DismissDataLossChange returns the change that removes exactly the given loss reports from the brokers, and
 // sets their Dismissed field.
-func Dismissal(c ops.Client, losses []Loss) ops.Change {
+func DismissDataLossChange(c ops.Client, losses []DataLossReport) ops.Change {
 	if len(losses) == 0 {
 		return ops.Change{}
 	}
@@ -56,7 +56,7 @@ func Dismissal(c ops.Client, losses []Loss) ops.Change {
 	for _, l := range losses {
 		ids[l.Broker] = append(ids[l.Broker], l.ID)
 		lines = append(lines, fmt.Sprintf("broker %d will no longer report that %s", l.Broker,
-			health.DescribeLoss(l.LostRecords)))
+			health.DescribeLostRecords(l.LostRecords)))
 	}
 	return ops.Change{Losses: ops.KnownLosses(lines...), ApprovalWord: losses[0].Topic, Apply: func(ctx context.Context) (all error) {
 		errs := map[int32]error{}

@@ -1,7 +1,7 @@
 // Package partitionops lists partitions, elects leaders, and manages reassignments and moves
 // between log directories.
 //
-// PlanExact, PlanReassign and PlanRebalance compute a Plan in the client, and Plan.Change starts it
+// PlanExplicitAssignment, PlanReassign and PlanRebalance compute a Plan in the client, and Plan.Change starts it
 // with an optional throttle. ProgressMeter measures the running reassignments.
 package partitionops
 
@@ -27,19 +27,21 @@ type PartitionRow struct {
 	Removing      []int32
 }
 
-func (p PartitionRow) Preferred() bool { return len(p.Replicas) > 0 && p.Leader == p.Replicas[0] }
+func (p PartitionRow) HasPreferredLeader() bool {
+	return len(p.Replicas) > 0 && p.Leader == p.Replicas[0]
+}
 
 // UnderReplicated follows the rule of metadata.Partition: replicas that a reassignment is adding do
 // not count.
-func (p PartitionRow) UnderReplicated() bool { return len(p.ISR) < len(p.Origin()) }
+func (p PartitionRow) UnderReplicated() bool { return len(p.ISR) < len(p.OriginalReplicas()) }
 
 func (p PartitionRow) Reassigning() bool { return len(p.Adding)+len(p.Removing) > 0 }
 
-// Origin and Target return the replicas before and after a running reassignment. Replicas holds
+// OriginalReplicas and TargetReplicas return the replicas before and after a running reassignment. Replicas holds
 // both.
-func (p PartitionRow) Origin() []int32 { return Without(p.Replicas, p.Adding) }
+func (p PartitionRow) OriginalReplicas() []int32 { return ExcludeBrokers(p.Replicas, p.Adding) }
 
-func (p PartitionRow) Target() []int32 { return Without(p.Replicas, p.Removing) }
+func (p PartitionRow) TargetReplicas() []int32 { return ExcludeBrokers(p.Replicas, p.Removing) }
 
 // PartitionRows lists the partitions of the named topics, or of all topics, with their running
 // reassignments. It fetches the reassignments first: in the other order, one that ends in between
@@ -50,10 +52,10 @@ func PartitionRows(ctx context.Context, c ops.Client, names []string, internal b
 		return nil, err
 	}
 	topics, err := c.Topics(ctx, names, internal)
-	return WithReassignments(PartitionsIn(topics), moving), err
+	return WithReassignments(RowsFromMetadata(topics), moving), err
 }
 
-func PartitionsIn(topics []kmsg.MetadataResponseTopic) []PartitionRow {
+func RowsFromMetadata(topics []kmsg.MetadataResponseTopic) []PartitionRow {
 	n := 0
 	for _, t := range topics {
 		n += len(t.Partitions)
@@ -89,13 +91,13 @@ func RowsByPartition(rows []PartitionRow) map[ops.TopicPartition]PartitionRow {
 	return out
 }
 
-// KnownReassignments is ListReassignments with a failure reduced to a warning.
-func KnownReassignments(ctx context.Context,
+// ListReassignmentsOrWarn is ListReassignments with a failure reduced to a warning.
+func ListReassignmentsOrWarn(ctx context.Context,
 	c ops.Client,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout/2, ops.FailoverTimeout))
 	defer cancel()
-	moving, err := listUnlessQuorumLost(ctx, c.Optionally())
+	moving, err := listUnlessQuorumLost(ctx, c.BestEffort())
 	if err != nil {
 		c.Warn("ongoing reassignments are not shown: %s", operr.Text(err))
 	}
@@ -105,7 +107,7 @@ func KnownReassignments(ctx context.Context,
 // listUnlessQuorumLost is ListReassignments that does not wait for a lost quorum.
 func listUnlessQuorumLost(ctx context.Context, c ops.Client,
 ) (moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse, err error) {
-	err = ops.UnlessQuorumLost(ctx, c, "the replica locations are", func(ctx context.Context) (err error) {
+	err = ops.RunUnlessQuorumLost(ctx, c, "the replica locations are", func(ctx context.Context) (err error) {
 		moving, err = ListReassignments(ctx, c)
 		return err
 	})
@@ -165,7 +167,7 @@ func electLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow, s
 	}
 	results := map[ops.TopicPartition]error{}
 	set.Each(func(topic string, p int32) {
-		results[ops.TopicPartition{Topic: topic, Partition: p}] = operr.ErrNoResult
+		results[ops.TopicPartition{Topic: topic, Partition: p}] = operr.ErrMissingFromResponse
 	})
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -178,25 +180,25 @@ func electLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow, s
 // ElectionNotNeeded returns a predicate for the partitions that an election would leave unchanged.
 func ElectionNotNeeded(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow) func(PartitionRow) bool {
 	if how == kadm.ElectPreferredReplica {
-		return PartitionRow.Preferred
+		return PartitionRow.HasPreferredLeader
 	}
-	cluster, _ := c.Optionally().Survey(ctx) // empty with Kafka, which never replaces a live leader
+	cluster, _ := c.BestEffort().SurveyCluster(ctx) // empty with Kafka, which never replaces a live leader
 	return func(p PartitionRow) bool {
 		return p.Leader >= 0 && (len(p.ISR) > 1 || len(p.Replicas) == 1 || cluster.Nodes[p.Leader].OfflineReplicas == 0)
 	}
 }
 
-// ChosenPartitions returns the selected partitions, or all if the selection is empty.
-func ChosenPartitions(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionRow, error) {
+// SelectPartitions returns the selected partitions, or all if the selection is empty.
+func SelectPartitions(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionRow, error) {
 	topics, err := c.Topics(ctx, slices.Sorted(maps.Keys(only)), true)
 	if err != nil {
 		return nil, err
 	}
-	rows := PartitionsIn(topics)
+	rows := RowsFromMetadata(topics)
 	for topic, wanted := range only {
 		for _, w := range wanted {
 			if !slices.ContainsFunc(rows, func(p PartitionRow) bool { return p.Topic == topic && p.Partition == w }) {
-				return nil, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, w)}
+				return nil, &operr.Error{Kind: operr.KindNotFound, Text: fmt.Sprintf("topic %s has no partition %d", topic, w)}
 			}
 		}
 	}
@@ -206,6 +208,6 @@ func ChosenPartitions(ctx context.Context, c ops.Client, only map[string][]int32
 	}), nil
 }
 
-func Without(ids, not []int32) []int32 {
+func ExcludeBrokers(ids, not []int32) []int32 {
 	return slices.DeleteFunc(slices.Clone(ids), func(id int32) bool { return slices.Contains(not, id) })
 }

@@ -23,11 +23,11 @@ type PartitionReassignment struct {
 }
 
 // AddedBrokers returns the brokers that get a new replica of the partition.
-func (m PartitionReassignment) AddedBrokers() []int32 { return Without(m.To, m.From) }
+func (m PartitionReassignment) AddedBrokers() []int32 { return ExcludeBrokers(m.To, m.From) }
 
-// Plan holds planned reassignments. They include those that are already running, so that a repeated
+// ReassignmentPlan holds planned reassignments. They include those that are already running, so that a repeated
 // command waits for those too. The plan's totals assume that the running reassignments have ended.
-type Plan struct {
+type ReassignmentPlan struct {
 	Reassignments []PartitionReassignment
 	Running       int // how many of the reassignments are already running
 	Replaced      int // how many replace a running reassignment that has another target
@@ -36,17 +36,17 @@ type Plan struct {
 }
 
 // PlanRebalance plans to balance the whole cluster.
-func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
+func PlanRebalance(ctx context.Context, c ops.Client) (ReassignmentPlan, error) {
 	dirs := dirsByBroker{}
 	rows, r, err := readLayout(ctx, c, dirs)
 	if err != nil {
-		return Plan{}, err
+		return ReassignmentPlan{}, err
 	}
 	r.Goal = placement.GoalEvenLoad
 	listed := map[int32]bool{}
 	for _, b := range r.Brokers {
 		listed[b.ID] = true
-		if b.Role != placement.RoleOpen {
+		if b.Role != placement.RoleAcceptsReplicas {
 			c.Warn("broker %d is down or draining, so it keeps its current replicas and is assigned no new ones", b.ID)
 		}
 	}
@@ -63,9 +63,9 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 	return plan, err
 }
 
-// Placement constrains where the replicas of some partitions may be.
-type Placement struct {
-	Only map[string][]int32 // as for ChosenPartitions
+// PlacementConstraints constrains where the replicas of some partitions may be.
+type PlacementConstraints struct {
+	Only map[string][]int32 // as for SelectPartitions
 	// To lists the brokers to spread the replicas over. If it is empty, replicas stay wherever they
 	// can.
 	To       []int32
@@ -75,22 +75,22 @@ type Placement struct {
 
 // PlanReassign plans the reassignments that give partitions the wanted placement. The plan also
 // moves their replicas off brokers that are down.
-func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, error) {
+func PlanReassign(ctx context.Context, c ops.Client, want PlacementConstraints) (ReassignmentPlan, error) {
 	rows, r, err := readLayout(ctx, c, dirsByBroker{})
 	if err != nil {
-		return Plan{}, err
+		return ReassignmentPlan{}, err
 	}
 	for _, id := range want.To {
 		r.Goal = placement.GoalSpreadTopics
-		if !slices.ContainsFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == id && b.Role == placement.RoleOpen }) {
-			return Plan{}, &operr.Error{
-				Kind: operr.NotFound, Text: fmt.Sprintf("broker %d is not a live broker that can accept replicas", id),
+		if !slices.ContainsFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == id && b.Role == placement.RoleAcceptsReplicas }) {
+			return ReassignmentPlan{}, &operr.Error{
+				Kind: operr.KindNotFound, Text: fmt.Sprintf("broker %d is not a live broker that can accept replicas", id),
 			}
 		}
 	}
-	named, err := ChosenPartitions(ctx, c, want.Only)
+	named, err := SelectPartitions(ctx, c, want.Only)
 	if err != nil {
-		return Plan{}, err
+		return ReassignmentPlan{}, err
 	}
 	chosen := RowsByPartition(named)
 	for i, row := range rows {
@@ -104,12 +104,12 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 	}
 	for _, id := range want.AwayFrom {
 		if !slices.ContainsFunc(r.Brokers, func(b placement.Broker) bool { return b.ID == id }) {
-			return Plan{}, &operr.Error{Kind: operr.NotFound, Text: fmt.Sprintf("the cluster has no broker %d", id)}
+			return ReassignmentPlan{}, &operr.Error{Kind: operr.KindNotFound, Text: fmt.Sprintf("the cluster has no broker %d", id)}
 		}
 	}
 	live, err := LiveBrokers(ctx, c)
 	if err != nil {
-		return Plan{}, err
+		return ReassignmentPlan{}, err
 	}
 	for i, b := range r.Brokers {
 		if len(want.To) > 0 && !slices.Contains(want.To, b.ID) || slices.Contains(want.AwayFrom, b.ID) ||
@@ -122,18 +122,18 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 
 // makePlan runs the planner and converts its result into reassignments. The rows must be in the
 // order of the request's partitions.
-func makePlan(rows []PartitionRow, r placement.Request, chosen func(row int) bool) (Plan, error) {
+func makePlan(rows []PartitionRow, r placement.PlanRequest, chosen func(row int) bool) (ReassignmentPlan, error) {
 	planned, err := placement.NewPlan(r)
 	if _, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
 		err = &operr.Error{
-			Kind: operr.Precondition, Text: err.Error(),
+			Kind: operr.KindPrecondition, Text: err.Error(),
 			Advice: "include more brokers in the plan, or lower the replication factor with -r",
 		}
 	}
 	if err != nil {
-		return Plan{}, err
+		return ReassignmentPlan{}, err
 	}
-	plan, reassignments := Plan{RebalancePlan: planned.Summary}, planned.Reassignments
+	plan, reassignments := ReassignmentPlan{RebalancePlan: planned.Summary}, planned.Reassignments
 	for i, row := range rows {
 		to := r.Partitions[i].Replicas
 		if len(reassignments) > 0 && reassignments[0].Topic == row.Topic && reassignments[0].Index == row.Partition {
@@ -141,7 +141,7 @@ func makePlan(rows []PartitionRow, r placement.Request, chosen func(row int) boo
 		}
 		if chosen(i) {
 			plan.Reassignments = AppendReassignment(plan.Reassignments, row, to)
-			if row.Reassigning() && slices.Equal(to, row.Target()) {
+			if row.Reassigning() && slices.Equal(to, row.TargetReplicas()) {
 				plan.Running++
 			} else if row.Reassigning() {
 				plan.Replaced++
@@ -157,7 +157,7 @@ func AppendReassignment(reassignments []PartitionReassignment, r PartitionRow, t
 	if !r.Reassigning() && slices.Equal(to, r.Replicas) {
 		return reassignments
 	}
-	return append(reassignments, PartitionReassignment{r.TopicPartition, r.Origin(), to, "planned"})
+	return append(reassignments, PartitionReassignment{r.TopicPartition, r.OriginalReplicas(), to, "planned"})
 }
 
 // DescribePlan describes how much data a plan copies, and how long that takes at the given rate.

@@ -17,25 +17,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Progress is the state of a running reassignment. A negative number is unknown.
-type Progress struct {
+// ReassignmentProgress is the state of a running reassignment. A negative number is unknown.
+type ReassignmentProgress struct {
 	Bytes, Copied int64 // over all new replicas
 	Rate          int64 // measured, in bytes per second
-	Throttle      int64 // see ThrottleText
+	Throttle      int64 // see FormatThrottle
 	LeftMs        int64
 	Stalled       string // why the reassignment cannot finish, or empty
 }
 
 // UnknownProgress is the progress of a reassignment that was not measured.
-var UnknownProgress = Progress{Bytes: -1, Copied: -1, Rate: -1, Throttle: -1, LeftMs: -1}
+var UnknownProgress = ReassignmentProgress{Bytes: -1, Copied: -1, Rate: -1, Throttle: -1, LeftMs: -1}
 
 // RateText describes the rate. Until the rate is measured, it shows the throttle as an upper bound.
-func (p Progress) RateText() string {
+func (p ReassignmentProgress) RateText() string {
 	switch {
 	case p.Rate >= 0:
 		return humanize.Size(p.Rate) + "/s"
 	case p.Throttle > 0 && p.Stalled == "":
-		return "up to " + ThrottleText(p.Throttle)
+		return "up to " + FormatThrottle(p.Throttle)
 	}
 	return "unknown"
 }
@@ -53,9 +53,9 @@ type conditions struct {
 // readConditions leaves out what the brokers do not report.
 func readConditions(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (now conditions) {
 	topics, _ := c.Topics(ctx, nil, true)
-	now.rows = RowsByPartition(PartitionsIn(topics))
+	now.rows = RowsByPartition(RowsFromMetadata(topics))
 	now.live, _ = c.Brokers(ctx)
-	inputs, err := ops.DescribeBalance(ctx, c, kctlmsg.BalanceRequest{Inputs: true})
+	inputs, err := ops.DescribeBalance(ctx, c, kctlmsg.DescribeBalanceRequest{Inputs: true})
 	for _, b := range inputs.Unavailable {
 		now.away = append(now.away, b.ID)
 	}
@@ -71,9 +71,9 @@ func (now conditions) obstacle(m PartitionReassignment) string {
 	}
 	for _, id := range m.AddedBrokers() {
 		if now.live != nil && !slices.Contains(now.live, id) {
-			return health.BrokerSubject(id) + " is down"
+			return health.FindingSubjectForBroker(id) + " is down"
 		} else if slices.Contains(now.away, id) {
-			return health.BrokerSubject(id) + " is draining, so it cannot join the ISR"
+			return health.FindingSubjectForBroker(id) + " is draining, so it cannot join the ISR"
 		}
 	}
 	return ""
@@ -88,7 +88,7 @@ func warnOfAbsentTargets(ctx context.Context, c ops.Client, reassignments []Part
 	}
 	blocked := map[int32]int{}
 	for _, m := range reassignments {
-		for _, id := range Without(m.AddedBrokers(), live) {
+		for _, id := range ExcludeBrokers(m.AddedBrokers(), live) {
 			blocked[id]++
 		}
 	}
@@ -99,8 +99,8 @@ func warnOfAbsentTargets(ctx context.Context, c ops.Client, reassignments []Part
 }
 
 const (
-	// MinWindow is the shortest time over which a rate is measured.
-	MinWindow = time.Second
+	// MinRateWindow is the shortest time over which a rate is measured.
+	MinRateWindow = time.Second
 	// rateWindow is the time over which a rate is averaged, once a reassignment has been observed
 	// for that long.
 	rateWindow = 15 * time.Second
@@ -134,7 +134,7 @@ type sample struct {
 }
 
 // Measure returns the progress of running reassignments.
-func (m *ProgressMeter) Measure(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) map[ops.TopicPartition]Progress {
+func (m *ProgressMeter) Measure(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) map[ops.TopicPartition]ReassignmentProgress {
 	if len(reassignments) == 0 {
 		return nil
 	}
@@ -147,8 +147,8 @@ func (m *ProgressMeter) Measure(ctx context.Context, c ops.Client, reassignments
 }
 
 func (m *ProgressMeter) record(reassignments []PartitionReassignment, now conditions, sizes map[PartitionReplica]int64, at time.Time,
-) map[ops.TopicPartition]Progress {
-	all := map[ops.TopicPartition]Progress{}
+) map[ops.TopicPartition]ReassignmentProgress {
+	all := map[ops.TopicPartition]ReassignmentProgress{}
 	// The throttled reassignments of a broker share its throttle, in each direction.
 	type direction struct {
 		broker   int32
@@ -226,7 +226,7 @@ func copiedBytes(m PartitionReassignment, sizes map[PartitionReplica]int64) (byt
 
 // trackOf returns the track of a reassignment. It starts a new one if the old samples no longer
 // apply.
-func (m *ProgressMeter) trackOf(reassignment PartitionReassignment, p Progress, at time.Time) *track {
+func (m *ProgressMeter) trackOf(reassignment PartitionReassignment, p ReassignmentProgress, at time.Time) *track {
 	t := m.tracks[reassignment.TopicPartition]
 	if t != nil && slices.Equal(t.to, reassignment.To) && max(0, t.throttle) == max(0, p.Throttle) &&
 		t.last().copied <= p.Copied {
@@ -243,18 +243,18 @@ func (m *ProgressMeter) trackOf(reassignment PartitionReassignment, p Progress, 
 func (t *track) last() sample { return t.samples[len(t.samples)-1] }
 
 // measure adds a sample, and completes p with what the samples show.
-func (t *track) measure(p Progress, cycle time.Duration, at time.Time) Progress {
+func (t *track) measure(p ReassignmentProgress, cycle time.Duration, at time.Time) ReassignmentProgress {
 	current := sample{at, p.Copied, p.Bytes - p.Copied}
 	if current.copied > t.last().copied {
 		t.grown = at
 	}
-	if at.Sub(t.last().at) >= MinWindow {
+	if at.Sub(t.last().at) >= MinRateWindow {
 		t.samples = append(t.samples, current)
 	}
 	for len(t.samples) > 1 && at.Sub(t.samples[1].at) >= max(rateWindow, 4*cycle) {
 		t.samples = t.samples[1:]
 	}
-	if first, window := t.samples[0], at.Sub(t.samples[0].at); window >= max(MinWindow, 2*cycle) {
+	if first, window := t.samples[0], at.Sub(t.samples[0].at); window >= max(MinRateWindow, 2*cycle) {
 		p.Rate = int64(float64(current.copied-first.copied) / window.Seconds())
 		// Producers extend the log meanwhile, so the time left depends on how fast the rest shrinks.
 		p.LeftMs = millisAt(current.left, float64(first.left-current.left)/window.Seconds())
@@ -278,7 +278,7 @@ func millisAt(bytes int64, bytesPerSecond float64) int64 {
 }
 
 // TotalProgress sums up the progress of reassignments. Its Throttle is the lowest of theirs.
-func TotalProgress(reassignments map[ops.TopicPartition]Progress) (sum Progress) {
+func TotalProgress(reassignments map[ops.TopicPartition]ReassignmentProgress) (sum ReassignmentProgress) {
 	combine := func(a, b, known int64) int64 {
 		if a < 0 || b < 0 {
 			return -1

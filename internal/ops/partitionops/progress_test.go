@@ -37,7 +37,7 @@ func TestMeterDistinguishesStalledAndThrottledReassignments(t *testing.T) {
 			now.live = []int32{1}
 			delete(sizes, PartitionReplica{tp, 2})
 		}
-		want := Progress{whole, step.copied, step.rate, step.throttle, step.leftMs, step.stalled}
+		want := ReassignmentProgress{whole, step.copied, step.rate, step.throttle, step.leftMs, step.stalled}
 		if got := meter.record([]PartitionReassignment{reassignment}, now, sizes, time.Unix(step.second, 0))[tp]; got != want {
 			t.Errorf("after %d s: %+v, want %+v", step.second, got, want)
 		}

@@ -43,7 +43,7 @@ func alterReplicas(ctx context.Context, c ops.Client, reassignments []PartitionR
 		reassignments[i].Status = "failed"
 	}
 	var errs []error
-	for _, some := range ops.Chunks(reassignments, func(m PartitionReassignment) int { return len(m.Topic) }) {
+	for _, some := range ops.SplitIntoChunks(reassignments, func(m PartitionReassignment) int { return len(m.Topic) }) {
 		req := kadm.AlterPartitionAssignmentsReq{}
 		for _, m := range some {
 			req.Assign(m.Topic, m.Partition, target(m))
@@ -89,7 +89,7 @@ func WaitForReassignments(ctx context.Context, c ops.Client, reassignments []Par
 				return ctx.Err()
 			}
 			late := &operr.Error{
-				Kind: operr.Timeout,
+				Kind: operr.KindTimeout,
 				Text: fmt.Sprintf("%d of %d partitions are still being reassigned after %s; the reassignments "+
 					"continue in the background",
 					left, len(reassignments), c.Timeout),
@@ -138,7 +138,7 @@ func (w *reassignmentWatch) update(rows map[ops.TopicPartition]PartitionRow, now
 		default:
 			m.Status = "failed"
 			w.errs = append(w.errs, &operr.Error{
-				Kind: operr.Conflict,
+				Kind: operr.KindConflict,
 				Text: fmt.Sprintf("%s: the reassignment to %s was cancelled or replaced; current replicas: %s",
 					m, humanize.IDs(m.To),
 					cmp.Or(humanize.IDs(r.Replicas), "none")),
@@ -165,7 +165,7 @@ func waitForReplicas(ctx context.Context, c ops.Client, reassignments []Partitio
 		if err != nil {
 			return false, err
 		}
-		return !slices.ContainsFunc(PartitionsIn(resp.Topics), func(r PartitionRow) bool {
+		return !slices.ContainsFunc(RowsFromMetadata(resp.Topics), func(r PartitionRow) bool {
 			to, moved := want[r.TopicPartition]
 			return moved && !slices.Equal(r.Replicas, to)
 		}), nil
@@ -184,7 +184,7 @@ func RunningReassignments(ctx context.Context, c ops.Client, only map[string][]i
 		if wanted, named := only[tp.Topic]; len(only) > 0 && (!named || len(wanted) > 0 && !slices.Contains(wanted, tp.Partition)) {
 			continue
 		}
-		out = append(out, PartitionReassignment{tp, Without(r.Replicas, r.AddingReplicas), Without(r.Replicas, r.RemovingReplicas), "running"})
+		out = append(out, PartitionReassignment{tp, ExcludeBrokers(r.Replicas, r.AddingReplicas), ExcludeBrokers(r.Replicas, r.RemovingReplicas), "running"})
 	}
 	slices.SortFunc(out, func(a, b PartitionReassignment) int { return a.Compare(b.TopicPartition) })
 	return out, nil

@@ -31,7 +31,7 @@ func TestReassignmentCancelledElsewhereIsNotDone(t *testing.T) {
 
 func TestEstimateUsesTheThrottleThatWillApply(t *testing.T) {
 	running := []PartitionReassignment{{Topic: "a"}}
-	plan := kctlmsg.RebalancePlan{Partitions: 1, Replicas: 1, Bytes: 10 << 20, Brokers: []kctlmsg.BrokerPlan{{In: 10 << 20}}}
+	plan := kctlmsg.RebalancePlan{Partitions: 1, Replicas: 1, Bytes: 10 << 20, Brokers: []kctlmsg.BrokerRebalancePlan{{In: 10 << 20}}}
 	for _, c := range []struct {
 		throttles []kctlmsg.ReassignmentThrottle
 		own       bool
@@ -58,9 +58,9 @@ func TestPlanForAPartitionThatIsBeingReassigned(t *testing.T) {
 	for to, want := range map[int32]string{
 		1: "0 running, 1 replaced, 0 bytes", 2: "1 running, 0 replaced, 0 bytes", 3: "0 running, 1 replaced, 100 bytes",
 	} {
-		r := placement.Request{
-			Brokers:    []placement.Broker{{ID: 2, Role: placement.RoleLeaving}, {ID: to, Role: placement.RoleOpen}},
-			Partitions: []placement.Partition{{Replicas: row.Target(), Removing: row.Removing, Bytes: 100}},
+		r := placement.PlanRequest{
+			Brokers:    []placement.Broker{{ID: 2, Role: placement.RoleLeaving}, {ID: to, Role: placement.RoleAcceptsReplicas}},
+			Partitions: []placement.Partition{{Replicas: row.TargetReplicas(), Removing: row.Removing, Bytes: 100}},
 		}
 		if to == 2 {
 			r.Brokers = r.Brokers[1:]

@@ -26,11 +26,11 @@ type ReassignmentFileEntry struct {
 type ReassignmentSpec struct {
 	Replicas map[ops.TopicPartition][]int32
 	Dirs     map[PartitionReplica]string
-	// Errors are the errors in the file itself. CheckPlan reports them together with its own.
+	// Errors are the errors in the file itself. ValidateReassignmentSpec reports them together with its own.
 	Errors []error
 }
 
-func (f ReassignmentFile) Plan() ReassignmentSpec {
+func (f ReassignmentFile) ToSpec() ReassignmentSpec {
 	out := ReassignmentSpec{Replicas: map[ops.TopicPartition][]int32{}, Dirs: map[PartitionReplica]string{}}
 	wrong := func(format string, args ...any) { out.Errors = append(out.Errors, operr.Invalidf(format, args...)) }
 	if len(f.Partitions) == 0 {
@@ -65,10 +65,10 @@ func (f ReassignmentFile) Plan() ReassignmentSpec {
 	return out
 }
 
-// CheckPlan returns the current state of the plan's partitions, or every error in the plan, so that
+// ValidateReassignmentSpec returns the current state of the plan's partitions, or every error in the plan, so that
 // an invalid plan reassigns nothing. A broker that is down still counts as known if it has a
 // replica.
-func CheckPlan(ctx context.Context, c ops.Client, plan ReassignmentSpec) ([]PartitionRow, error) {
+func ValidateReassignmentSpec(ctx context.Context, c ops.Client, plan ReassignmentSpec) ([]PartitionRow, error) {
 	all, err := PartitionRows(ctx, c, nil, true)
 	if err != nil {
 		return nil, err
@@ -78,18 +78,18 @@ func CheckPlan(ctx context.Context, c ops.Client, plan ReassignmentSpec) ([]Part
 		return nil, err
 	}
 	for _, r := range all {
-		brokers = append(brokers, Without(r.Replicas, brokers)...)
+		brokers = append(brokers, ExcludeBrokers(r.Replicas, brokers)...)
 	}
 	have, errs := RowsByPartition(all), slices.Clone(plan.Errors)
 	var rows []PartitionRow
 	for _, tp := range ops.SortedPartitions(plan.Replicas) {
 		r, ok := have[tp]
 		if !ok {
-			errs = append(errs, ops.MissingPartition(tp))
+			errs = append(errs, ops.MissingPartitionError(tp))
 		}
-		for _, b := range slices.Compact(Without(plan.Replicas[tp], brokers)) {
+		for _, b := range slices.Compact(ExcludeBrokers(plan.Replicas[tp], brokers)) {
 			text := fmt.Sprintf("%s: Unknown broker id %d", tp, b)
-			errs = append(errs, &operr.Error{Kind: operr.NotFound, Text: text})
+			errs = append(errs, &operr.Error{Kind: operr.KindNotFound, Text: text})
 		}
 		rows = append(rows, r)
 	}

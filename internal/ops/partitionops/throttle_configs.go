@@ -14,34 +14,34 @@ import (
 // they apply to, as partition:broker. Set both before a reassignment starts, or it begins at full
 // speed.
 const (
-	LeaderRate       = "leader.replication.throttled.rate"
-	FollowerRate     = "follower.replication.throttled.rate"
-	DirRate          = "replica.alter.log.dirs.io.max.bytes.per.second"
-	LeaderReplicas   = "leader.replication.throttled.replicas"
-	FollowerReplicas = "follower.replication.throttled.replicas"
+	LeaderThrottledRateConfig       = "leader.replication.throttled.rate"
+	FollowerThrottledRateConfig     = "follower.replication.throttled.rate"
+	LogDirThrottledRateConfig       = "replica.alter.log.dirs.io.max.bytes.per.second"
+	LeaderThrottledReplicasConfig   = "leader.replication.throttled.replicas"
+	FollowerThrottledReplicasConfig = "follower.replication.throttled.replicas"
 )
 
-// Transfer holds the source and destination brokers of a partition that is being reassigned.
-type Transfer struct{ From, To []int32 }
+// ReplicaTransfer holds the source and destination brokers of a partition that is being reassigned.
+type ReplicaTransfer struct{ From, To []int32 }
 
-// Transfers holds a Transfer for each partition that is being reassigned.
-type Transfers map[ops.TopicPartition]Transfer
+// ReplicaTransfers holds a ReplicaTransfer for each partition that is being reassigned.
+type ReplicaTransfers map[ops.TopicPartition]ReplicaTransfer
 
 // Add records the source and destination brokers of reassignments. Add the running ones first,
 // because a reassignment that replaces a running one keeps its sources.
-func (all Transfers) Add(reassignments ...PartitionReassignment) {
+func (all ReplicaTransfers) Add(reassignments ...PartitionReassignment) {
 	for _, m := range reassignments {
 		c, moving := all[m.TopicPartition]
 		if !moving {
 			c.From = m.From
 		}
-		c.To = slices.Concat(c.To, Without(m.To, slices.Concat(c.From, c.To)))
+		c.To = slices.Concat(c.To, ExcludeBrokers(m.To, slices.Concat(c.From, c.To)))
 		all[m.TopicPartition] = c
 	}
 }
 
 // Brokers returns all sources and destinations, sorted.
-func (all Transfers) Brokers() (ids []int32) {
+func (all ReplicaTransfers) Brokers() (ids []int32) {
 	for _, c := range all {
 		ids = append(append(ids, c.From...), c.To...)
 	}
@@ -53,7 +53,7 @@ func (all Transfers) Brokers() (ids []int32) {
 // on their topics' lists of throttled replicas. They replace the lists, as Kafka's tool does. A
 // list that would exceed the size limit of a config value becomes allReplicas, which still delays
 // only the replicas outside the ISR.
-func (all Transfers) ThrottledReplicaConfigs() (changes []ops.Alteration) {
+func (all ReplicaTransfers) ThrottledReplicaConfigs() (changes []ops.ConfigAlteration) {
 	leaders, followers := map[string][]string{}, map[string][]string{}
 	pairs := func(to map[string][]string, tp ops.TopicPartition, ids []int32) {
 		for _, id := range ids {
@@ -65,7 +65,7 @@ func (all Transfers) ThrottledReplicaConfigs() (changes []ops.Alteration) {
 		pairs(followers, tp, c.To)
 	}
 	for _, topic := range slices.Sorted(maps.Keys(leaders)) {
-		list := func(key string, pairs []string) ops.Alteration {
+		list := func(key string, pairs []string) ops.ConfigAlteration {
 			slices.Sort(pairs)
 			value := strings.Join(pairs, ",")
 			if len(value) > config.MaxValueBytes {
@@ -73,7 +73,7 @@ func (all Transfers) ThrottledReplicaConfigs() (changes []ops.Alteration) {
 			}
 			return ops.TopicResource(topic).Set(value, key)[0]
 		}
-		changes = append(changes, list(LeaderReplicas, leaders[topic]), list(FollowerReplicas, followers[topic]))
+		changes = append(changes, list(LeaderThrottledReplicasConfig, leaders[topic]), list(FollowerThrottledReplicasConfig, followers[topic]))
 	}
 	return changes
 }
@@ -82,6 +82,6 @@ func (all Transfers) ThrottledReplicaConfigs() (changes []ops.Alteration) {
 const allReplicas = "*"
 
 // ThrottleRateConfigs returns the changes that limit a broker's throttled replication in both directions.
-func ThrottleRateConfigs(broker ops.Resource, bytesPerSecond int64) []ops.Alteration {
-	return broker.Set(fmt.Sprint(bytesPerSecond), LeaderRate, FollowerRate)
+func ThrottleRateConfigs(broker ops.ConfigResource, bytesPerSecond int64) []ops.ConfigAlteration {
+	return broker.Set(fmt.Sprint(bytesPerSecond), LeaderThrottledRateConfig, FollowerThrottledRateConfig)
 }

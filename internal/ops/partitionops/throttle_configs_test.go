@@ -10,14 +10,14 @@ func TestThrottleCoversRunningAndNewReassignments(t *testing.T) {
 	reassignment := func(partition int32, from, to []int32) PartitionReassignment {
 		return PartitionReassignment{Topic: "t", Partition: partition, From: from, To: to}
 	}
-	transfers := Transfers{}
+	transfers := ReplicaTransfers{}
 	transfers.Add(reassignment(0, []int32{1, 2}, []int32{2, 3}), reassignment(1, []int32{2}, []int32{4}))
 	transfers.Add(reassignment(0, []int32{1, 2, 3}, []int32{3, 5})) // replaces the first, so 3 is no source yet
 	var got []string
 	for _, a := range transfers.ThrottledReplicaConfigs() {
 		got = append(got, fmt.Sprint(a.Resource, " ", a.Key, "=", *a.To))
 	}
-	want := []string{"topic t " + LeaderReplicas + "=0:1,0:2,1:2", "topic t " + FollowerReplicas + "=0:3,0:5,1:4"}
+	want := []string{"topic t " + LeaderThrottledReplicasConfig + "=0:1,0:2,1:2", "topic t " + FollowerThrottledReplicasConfig + "=0:3,0:5,1:4"}
 	if !slices.Equal(got, want) || !slices.Equal(transfers.Brokers(), []int32{1, 2, 3, 4, 5}) {
 		t.Error(got, transfers.Brokers())
 	}

@@ -20,8 +20,8 @@ import (
 // current one.
 const unlimited = math.MaxInt64
 
-// ThrottleText describes a throttle in bytes per second. 0 is none, and a negative one is unknown.
-func ThrottleText(throttle int64) string {
+// FormatThrottle describes a throttle in bytes per second. 0 is none, and a negative one is unknown.
+func FormatThrottle(throttle int64) string {
 	switch {
 	case throttle < 0:
 		return "unknown"
@@ -39,7 +39,7 @@ func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]Partit
 	reassignments = slices.DeleteFunc(reassignments, func(m PartitionReassignment) bool { return len(m.AddedBrokers()) == 0 })
 	if err == nil && len(reassignments) == 0 {
 		err = &operr.Error{
-			Kind: operr.Precondition, Text: "no reassignment is copying data; a throttle applies only to " +
+			Kind: operr.KindPrecondition, Text: "no reassignment is copying data; a throttle applies only to " +
 				"reassignments in progress, and ends with them",
 			Advice: "to start a reassignment, also specify the partitions and their target",
 		}
@@ -53,26 +53,26 @@ func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]Partit
 		}
 		if lowest < cmp.Or(throttle, unlimited) {
 			c.Warn("the rate is still limited to %s, by the settings %s and %s, or by the reassignment of a topic that "+
-				"you may not describe", ThrottleText(lowest), LeaderRate, FollowerRate)
+				"you may not describe", FormatThrottle(lowest), LeaderThrottledRateConfig, FollowerThrottledRateConfig)
 		}
 		return nil
 	}
-	return reassignments, ops.Change{Apply: ops.Step(func(ctx context.Context) error {
-		return StartThrottled(ctx, c, reassignments, cmp.Or(throttle, unlimited))
+	return reassignments, ops.Change{Apply: ops.ChangeStep(func(ctx context.Context) error {
+		return StartThrottledReassignments(ctx, c, reassignments, cmp.Or(throttle, unlimited))
 	}).Then(c.WaitForMetadata).Then(warnOfLower)}, err
 }
 
-// ThrottleResult describes a ThrottleChange that has succeeded.
-func ThrottleResult(reassignments []PartitionReassignment, throttle int64) string {
+// DescribeThrottleChange describes a ThrottleChange that has succeeded.
+func DescribeThrottleChange(reassignments []PartitionReassignment, throttle int64) string {
 	whose := "the throttle of " + humanize.Count(len(reassignments), "reassignment")
 	if throttle == 0 {
 		return whose + " was removed"
 	}
-	return whose + " was set to " + ThrottleText(throttle)
+	return whose + " was set to " + FormatThrottle(throttle)
 }
 
 // throttlesInEffect returns the lowest throttle that applies to each reassignment, as for
-// ThrottleText. own are the throttles with which running reassignments were started.
+// FormatThrottle. own are the throttles with which running reassignments were started.
 func throttlesInEffect(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, own []kctlmsg.ReassignmentThrottle,
 	now conditions,
 ) map[ops.TopicPartition]int64 {
@@ -86,8 +86,8 @@ func throttlesInEffect(ctx context.Context, c ops.Client, reassignments []Partit
 		topics = append(topics, m.Topic)
 	}
 	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
-	leaders, _ := c.TopicValues(ctx, LeaderReplicas, topics...) // a missing list is unknown
-	followers, _ := c.TopicValues(ctx, FollowerReplicas, topics...)
+	leaders, _ := c.TopicConfigValues(ctx, LeaderThrottledReplicasConfig, topics...) // a missing list is unknown
+	followers, _ := c.TopicConfigValues(ctx, FollowerThrottledReplicasConfig, topics...)
 	settings, all := map[int32]map[string]string{}, map[ops.TopicPartition]int64{}
 	for _, m := range reassignments {
 		rate, unknown := int64(unlimited), !now.ownThrottlesKnown
@@ -101,16 +101,16 @@ func throttlesInEffect(ctx context.Context, c ops.Client, reassignments []Partit
 				return
 			}
 			if _, asked := settings[broker]; !asked {
-				settings[broker] = c.BrokerValues(ctx, broker, LeaderRate, FollowerRate)
+				settings[broker] = c.BrokerConfigValues(ctx, broker, LeaderThrottledRateConfig, FollowerThrottledRateConfig)
 			}
 			unknown = unknown || settings[broker] == nil
 			if n, err := strconv.ParseInt(settings[broker][key], 10, 64); err == nil {
 				rate = min(rate, max(1, n))
 			}
 		}
-		applySetting(leaders, now.rows[m.TopicPartition].Leader, LeaderRate)
+		applySetting(leaders, now.rows[m.TopicPartition].Leader, LeaderThrottledRateConfig)
 		for _, id := range m.AddedBrokers() {
-			applySetting(followers, id, FollowerRate)
+			applySetting(followers, id, FollowerThrottledRateConfig)
 		}
 		if rate < unlimited {
 			all[m.TopicPartition] = rate

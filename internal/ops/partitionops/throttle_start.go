@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ErrNoThrottle is returned for a throttled reassignment on Apache Kafka.
-var ErrNoThrottle error = &operr.Error{
-	Kind: operr.Precondition, Text: "nothing was moved: this throttle requires Karst brokers",
+// ErrThrottleUnsupported is returned for a throttled reassignment on Apache Kafka.
+var ErrThrottleUnsupported error = &operr.Error{
+	Kind: operr.KindPrecondition, Text: "nothing was moved: this throttle requires Karst brokers",
 	Advice: "use `kctl kafka-reassign-partitions --execute --throttle` instead, which works on any cluster",
 }
 
@@ -30,9 +30,9 @@ func ParseThrottle(text string) (int64, error) {
 		return 0, nil
 	}
 	rate, _, ok := humanize.ParseSize(strings.TrimSuffix(text, "/s"))
-	if !ok || rate < kctlmsg.MinThrottle {
+	if !ok || rate < kctlmsg.MinReassignmentThrottle {
 		return 0, &operr.Error{
-			Kind: operr.Invalid, Text: fmt.Sprintf("invalid throttle %q: expected a rate of at least 1KiB/s, such as "+
+			Kind: operr.KindInvalid, Text: fmt.Sprintf("invalid throttle %q: expected a rate of at least 1KiB/s, such as "+
 				"50MiB/s", text),
 		}
 	}
@@ -48,7 +48,7 @@ type EffectiveThrottle struct {
 }
 
 // EffectiveThrottle is EffectiveThrottleOf for the plan's reassignments.
-func (p Plan) EffectiveThrottle(ctx context.Context, c ops.Client, throttle int64) EffectiveThrottle {
+func (p ReassignmentPlan) EffectiveThrottle(ctx context.Context, c ops.Client, throttle int64) EffectiveThrottle {
 	planned := map[ops.TopicPartition]bool{}
 	for _, m := range p.Reassignments {
 		planned[m.TopicPartition] = true
@@ -66,7 +66,7 @@ func EffectiveThrottleOf(ctx context.Context, c ops.Client, throttle int64, own 
 	if err != nil || len(running) == 0 {
 		return EffectiveThrottle{Requested: throttle, Unknown: err != nil}
 	}
-	inputs, _ := ops.DescribeBalance(ctx, c, kctlmsg.BalanceRequest{Inputs: true}) // a failure leaves them unknown
+	inputs, _ := ops.DescribeBalance(ctx, c, kctlmsg.DescribeBalanceRequest{Inputs: true}) // a failure leaves them unknown
 	return effectiveThrottle(running, inputs.Throttles, throttle, own)
 }
 
@@ -87,20 +87,20 @@ func effectiveThrottle(running []PartitionReassignment, throttles []kctlmsg.Reas
 	return rate
 }
 
-// StartThrottled is StartReassignments with a limit on the bytes per second that each broker sends
+// StartThrottledReassignments is StartReassignments with a limit on the bytes per second that each broker sends
 // and fetches; 0 means no limit. The controller removes the throttle when the reassignments end.
-func StartThrottled(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, throttle int64) error {
+func StartThrottledReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, throttle int64) error {
 	if throttle == 0 {
 		return StartReassignments(ctx, c, reassignments)
 	}
 	for i := range reassignments {
 		reassignments[i].Status = "failed"
 	}
-	b, err := c.BrokerSupporting(ctx, kctlmsg.StartReassignmentsKey, ErrNoThrottle)
+	b, err := c.BrokerSupporting(ctx, kctlmsg.StartReassignmentsKey, ErrThrottleUnsupported)
 	if err != nil {
 		return err
 	}
-	const perRequest = 2000 // a broker must start this many reassignments within kctlmsg.Timeout
+	const perRequest = 2000 // a broker must start this many reassignments within kctlmsg.WorkerTimeout
 	var errs []error
 	for part := range slices.Chunk(reassignments, perRequest) {
 		q := kctlmsg.ReassignRequest{Throttle: throttle}

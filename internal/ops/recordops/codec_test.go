@@ -29,10 +29,10 @@ const (
 
 // testCodec has the schemas as ids, and as versions of t-key and t-value.
 func testCodec() (c *Codec, calls *int) {
-	all := append(recordtest.Examples(),
-		recordtest.Example{Schema: `"string"`}, recordtest.Example{Schema: `["null","long"]`})
+	all := append(recordtest.SchemaExamples(),
+		recordtest.SchemaExample{Schema: `"string"`}, recordtest.SchemaExample{Schema: `["null","long"]`})
 	calls = new(int)
-	return NewCodec(schemaops.NewWithTransport(func(_ context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+	return NewCodec(schemaops.NewWithTransport(func(_ context.Context, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
 		*calls++
 		id := 0
 		for _, form := range []string{
@@ -41,13 +41,13 @@ func testCodec() (c *Codec, calls *int) {
 			_, _ = fmt.Sscanf(strings.Replace(q.URI, "latest", "1", 1), form, &id) // at most one fits
 		}
 		if id == idDown {
-			return kctlmsg.SchemaResponse{Status: 500, Body: []byte(`{"error_code":50003,"message":"no leader"}`)}, nil
+			return kctlmsg.SchemaRegistryResponse{Status: 500, Body: []byte(`{"error_code":50003,"message":"no leader"}`)}, nil
 		}
 		if id < 1 || id > len(all) {
-			return kctlmsg.SchemaResponse{Status: 404, Body: []byte(`{"error_code":40403,"message":"not found"}`)}, nil
+			return kctlmsg.SchemaRegistryResponse{Status: 404, Body: []byte(`{"error_code":40403,"message":"not found"}`)}, nil
 		}
 		body, err := json.Marshal(map[string]any{"id": id, "schemaType": all[id-1].Type, "schema": all[id-1].Schema})
-		return kctlmsg.SchemaResponse{Status: 200, Body: body}, err
+		return kctlmsg.SchemaRegistryResponse{Status: 200, Body: body}, err
 	})), calls
 }
 
@@ -77,7 +77,7 @@ func TestDecodedJSONLinesRoundTrip(t *testing.T) {
 	check := func(r *kgo.Record, want string) {
 		t.Helper()
 		r.Topic, r.Timestamp = "t", time.UnixMilli(1)
-		line := AppendDecodedJSON(nil, c.View(t.Context(), r))
+		line := AppendDecodedJSON(nil, c.DecodeLazily(t.Context(), r))
 		if !json.Valid(line) || !bytes.Contains(line, []byte(want)) {
 			t.Errorf("%s lacks %s", line, want)
 		}
@@ -85,11 +85,11 @@ func TestDecodedJSONLinesRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
-		if d := recordtest.SameRecord(r, again); d != "" {
+		if d := recordtest.DiffRecords(r, again); d != "" {
 			t.Errorf("%s: %s", line, d)
 		}
 	}
-	for i, x := range recordtest.Examples() {
+	for i, x := range recordtest.SchemaExamples() {
 		r := encoded(t, c, SchemaChoice{Key: "4", Value: fmt.Sprint("id:", i+1), Message: x.Message}, "k", x.JSON)
 		want := fmt.Sprintf(`"value":%s,"value_schema_id":%d`, x.JSON, i+1)
 		check(r, `"key":"k","key_schema_id":4,"headers":[],`+want)
@@ -97,7 +97,7 @@ func TestDecodedJSONLinesRoundTrip(t *testing.T) {
 		prefix := 5 + 2*min(1, len(x.Message)) // with Protobuf's path
 		byGUID := append(append([]byte{1, byte(i + 1)}, make([]byte, 15)...), r.Value[5:prefix]...)
 		for _, header := range [][]byte{r.Value[:prefix], byGUID} {
-			headers := []kgo.RecordHeader{{Key: schema.ValueHeader, Value: header}}
+			headers := []kgo.RecordHeader{{Key: schema.ValueSchemaIDHeader, Value: header}}
 			check(&kgo.Record{Value: r.Value[prefix:], Headers: headers}, want)
 		}
 	}
@@ -106,7 +106,7 @@ func TestDecodedJSONLinesRoundTrip(t *testing.T) {
 	check(&kgo.Record{Value: []byte("\x00\x00\x00\x00\x63abcd")}, `"value_error":"schema id 99: not found`)
 	check(&kgo.Record{Value: []byte("\x00\x00\x00\x00\x01\xff")},
 		`"value":{"b64":"AAAAAAH/"},"value_error":"schema id 1: `)
-	for _, data := range recordtest.Samples {
+	for _, data := range recordtest.EdgeCaseBytes {
 		check(&kgo.Record{Key: data, Value: data}, "")
 	}
 }
@@ -115,7 +115,7 @@ func TestEncodingWithANewSchemaDropsTheSchemaHeader(t *testing.T) {
 	c, _ := testCodec()
 	line := `{"value":7,"value_schema_id":4,"headers":[["__value_schema_id",{"b64":"AAAAAAQ="}],["a","b"]]}`
 	r, err := encoder(t, c, SchemaChoice{Value: "5"}).ParseJSON(t.Context(), []byte(line))
-	if err != nil || len(r.Headers) != 1 || string(c.View(t.Context(), r).Value().JSON) != "7" {
+	if err != nil || len(r.Headers) != 1 || string(c.DecodeLazily(t.Context(), r).Value().JSON) != "7" {
 		t.Errorf("%+v, %v", r, err)
 	}
 	r, err = encoder(t, c, SchemaChoice{Value: "5"}).ParseJSON(t.Context(), []byte(`{"value":null}`))
@@ -144,7 +144,7 @@ func TestEncoderErrorsReportTheCause(t *testing.T) {
 		if err == nil {
 			_, err = e.ParseJSON(t.Context(), []byte(x.line))
 		}
-		if err == nil || !strings.Contains(err.Error(), x.want) || kindOf(err) != operr.Invalid {
+		if err == nil || !strings.Contains(err.Error(), x.want) || kindOf(err) != operr.KindInvalid {
 			t.Errorf("%+v, %s: %v, want %s", x.choice, x.line, err, x.want)
 		}
 	}
@@ -162,7 +162,7 @@ func TestNumbersAreNotMistakenForSchemaIDs(t *testing.T) {
 	c, calls := testCodec()
 	for i := range int64(2000) {
 		for _, n := range []int64{i, -i, 1<<24 + 1 + i, 1_700_000_000_000 + i<<24} {
-			if got, ok := c.View(t.Context(), &kgo.Record{Key: long(n)}).Key().Number(); !ok || got != n {
+			if got, ok := c.DecodeLazily(t.Context(), &kgo.Record{Key: long(n)}).Key().AsInt64(); !ok || got != n {
 				t.Fatalf("%d is shown as %d, %v", n, got, ok)
 			}
 		}
@@ -172,10 +172,10 @@ func TestNumbersAreNotMistakenForSchemaIDs(t *testing.T) {
 	}
 	c, _ = testCodec()
 	r := encoded(t, c, SchemaChoice{Key: "4"}, "ab", "")
-	if len(r.Key) != 8 || string(c.View(t.Context(), r).Key().DisplayValue()) != `"ab"` {
+	if len(r.Key) != 8 || string(c.DecodeLazily(t.Context(), r).Key().DisplayValue()) != `"ab"` {
 		t.Errorf("the Avro key % x is not decoded", r.Key)
 	}
-	if _, ok := c.View(t.Context(), &kgo.Record{Key: []byte("order-17")}).Key().Number(); ok {
+	if _, ok := c.DecodeLazily(t.Context(), &kgo.Record{Key: []byte("order-17")}).Key().AsInt64(); ok {
 		t.Error("8 letters are a number")
 	}
 }
@@ -189,7 +189,7 @@ func TestSearchReportsUndecodableRecords(t *testing.T) {
 			t.Fatal("it matches")
 		}
 	}
-	if uncertainty := f.Uncertainty(); !strings.Contains(uncertainty, "100 records could not be decoded: schema id 6: no leader") ||
+	if uncertainty := f.MissedMatchesWarning(); !strings.Contains(uncertainty, "100 records could not be decoded: schema id 6: no leader") ||
 		*calls != 1 {
 		t.Errorf("%q after %d questions", uncertainty, *calls)
 	}

@@ -18,9 +18,9 @@ import (
 const ConditionGrammar = `conditions of the form FIELD OP VALUE, joined by "and", where OP is ` +
 	`=, !=, <, <=, >, >= or ~ (contains)`
 
-// Condition compares a field with a constant.
-type Condition struct {
-	path     Path
+// FilterCondition compares a field with a constant.
+type FilterCondition struct {
+	path     FieldPath
 	operator string
 	constant []byte
 	numeric  bool // the constant is a number without quotes
@@ -36,9 +36,9 @@ type Condition struct {
 
 // ParseConditions reads conditions that must all hold, such as: status = paid and total > 100.
 // Relative times such as -2h count from now.
-func ParseConditions(text string, now time.Time) (all []Condition, err error) {
+func ParseConditions(text string, now time.Time) (all []FilterCondition, err error) {
 	for rest := strings.TrimSpace(text); rest != ""; {
-		var c Condition
+		var c FilterCondition
 		if c, rest, err = cutCondition(rest, now); err != nil {
 			return nil, err
 		}
@@ -53,7 +53,7 @@ func ParseConditions(text string, now time.Time) (all []Condition, err error) {
 	return all, nil
 }
 
-func cutCondition(text string, now time.Time) (c Condition, rest string, err error) {
+func cutCondition(text string, now time.Time) (c FilterCondition, rest string, err error) {
 	if c.path, rest, err = cutPath(text); err != nil {
 		return c, "", err
 	}
@@ -80,17 +80,17 @@ func cutCondition(text string, now time.Time) (c Condition, rest string, err err
 
 // TimeWithoutZone returns the constant if it is a time of day on a date, and has no time zone. Like
 // such a value in a record, it is read as UTC.
-func (c *Condition) TimeWithoutZone() (text string, ok bool) {
+func (c *FilterCondition) TimeWithoutZone() (text string, ok bool) {
 	text = string(c.constant)
 	return text, c.isTime && timeparse.HasNoZone(text) && strings.Contains(text, ":")
 }
 
 // isRange reports whether the operator is one of <, <=, > and >=.
-func (c *Condition) isRange() bool { return c.operator[0] == '<' || c.operator[0] == '>' }
+func (c *FilterCondition) isRange() bool { return c.operator[0] == '<' || c.operator[0] == '>' }
 
 // values returns the JSON of the values that the condition compares in a record. A number is
 // compared with Avro's time types as they are shown, whatever their unit.
-func (c *Condition) values(r *View) [][]byte {
+func (c *FilterCondition) values(r *LazyRecord) [][]byte {
 	if f := c.path.field(r); f != nil {
 		if doc := f.comparableJSON(c.operator != "~" && (c.isTime || c.isDuration)); doc != nil {
 			return collectAtPath(nil, doc, c.path.steps, maxPathDepth)
@@ -109,7 +109,7 @@ type fieldHistory struct {
 // mismatchWarning explains a value that could not be compared, or returns "". A value of another
 // type is simply unequal to a constant that is not a time, so = and != report it only if the field
 // never had the constant's type.
-func (c *Condition) mismatchWarning(seen fieldHistory) string {
+func (c *FilterCondition) mismatchWarning(seen fieldHistory) string {
 	if seen.mismatch == nil || seen.compared && !c.isRange() && !c.isTime {
 		return ""
 	}
@@ -124,7 +124,7 @@ func (c *Condition) mismatchWarning(seen fieldHistory) string {
 // matches reports whether the values of a field meet the condition: any of them, or of their elements,
 // must compare as asked. For !=, no value may be equal. A record without the field meets no
 // condition.
-func (c *Condition) matches(values [][]byte, seen *fieldHistory) bool {
+func (c *FilterCondition) matches(values [][]byte, seen *fieldHistory) bool {
 	for _, v := range values {
 		if v[0] != '[' {
 			if c.accepts(v, seen) {
@@ -132,7 +132,7 @@ func (c *Condition) matches(values [][]byte, seen *fieldHistory) bool {
 			}
 			continue
 		}
-		for _, element := range Members(v) {
+		for _, element := range JSONMembers(v) {
 			if c.accepts(element, seen) {
 				return c.operator != "!="
 			}
@@ -143,8 +143,8 @@ func (c *Condition) matches(values [][]byte, seen *fieldHistory) bool {
 
 // accepts compares one value with the constant. It treats != like =, and the caller negates the
 // result.
-func (c *Condition) accepts(value []byte, seen *fieldHistory) bool {
-	text := Unquoted(value)
+func (c *FilterCondition) accepts(value []byte, seen *fieldHistory) bool {
+	text := UnquoteJSON(value)
 	if c.operator == "~" {
 		contains := func(text []byte) bool { return bytes.Contains(bytes.ToLower(text), bytes.ToLower(c.constant)) }
 		isDecoded := value[0] == '"' && c.path.root != ofHeader
@@ -174,7 +174,7 @@ func (c *Condition) accepts(value []byte, seen *fieldHistory) bool {
 // compare orders a value, whose unquoted form is text, relative to the constant. ok is false if they
 // have different types. Numbers in strings count as numbers, because decimals and Protobuf's 64-bit
 // integers are written so.
-func (c *Condition) compare(value, text []byte) (order int, ok bool) {
+func (c *FilterCondition) compare(value, text []byte) (order int, ok bool) {
 	order = bytes.Compare(text, c.constant)
 	switch {
 	case c.numeric && isNumber(text):

@@ -61,8 +61,8 @@ func IsDeadLetterHeader(h kgo.RecordHeader) bool {
 	return strings.HasPrefix(h.Key, share.DeadLetterHeaderPrefix)
 }
 
-// HasOriginal reports whether the dead-letter record contains a copy of the record that failed.
-func (l DeadLetter) HasOriginal() bool {
+// HasOriginalRecord reports whether the dead-letter record contains a copy of the record that failed.
+func (l DeadLetter) HasOriginalRecord() bool {
 	return l.record.Value != nil || !l.omitted && !isBare(l.record)
 }
 
@@ -71,20 +71,20 @@ func isBare(r *kgo.Record) bool {
 		!slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return !IsDeadLetterHeader(h) })
 }
 
-// ErrNoOriginal means that the original of a dead-letter record cannot be retrieved, and that
+// ErrNoOriginalRecord means that the original of a dead-letter record cannot be retrieved, and that
 // retrying will not help.
-var ErrNoOriginal = errors.New("the dead-letter record does not contain a copy of the original record")
+var ErrNoOriginalRecord = errors.New("the dead-letter record does not contain a copy of the original record")
 
-// OriginalReader reads the original records in one topic to which dead-letter records refer.
-type OriginalReader struct {
+// OriginalRecordReader reads the original records in one topic to which dead-letter records refer.
+type OriginalRecordReader struct {
 	ops.Client
-	logs []ops.PartitionLog
+	logs []ops.LogRange
 	last []*kgo.Record // the rest of the last fetched batch, which the next calls often need
 }
 
-// Complete copies the key, value and headers of the original record into a dead-letter record that
+// FillFromOriginal copies the key, value and headers of the original record into a dead-letter record that
 // does not contain them.
-func (o *OriginalReader) Complete(ctx context.Context, l DeadLetter) error {
+func (o *OriginalRecordReader) FillFromOriginal(ctx context.Context, l DeadLetter) error {
 	var found *kgo.Record
 	retriable := func(err error) bool { return !errors.As(err, new(*kerr.Error)) || kerr.IsRetriable(err) }
 	err := ops.Retry{Retriable: retriable, Backoff: 50 * time.Millisecond, Timeout: o.Timeout}.Do(ctx, func() (err error) {
@@ -114,27 +114,27 @@ func (o *OriginalReader) Complete(ctx context.Context, l DeadLetter) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("%w, and the record at %s %s", ErrNoOriginal, place, why)
+	return fmt.Errorf("%w, and the record at %s %s", ErrNoOriginalRecord, place, why)
 }
 
 // read returns the record at the offset to which a dead-letter record refers, or nil if the log has
 // none there.
-func (o *OriginalReader) read(ctx context.Context, l DeadLetter) (_ *kgo.Record, err error) {
+func (o *OriginalRecordReader) read(ctx context.Context, l DeadLetter) (_ *kgo.Record, err error) {
 	if r := o.fetched(l); r != nil {
 		return r, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	if o.logs == nil {
-		if o.logs, err = logread.Leaders(ctx, o.Client, l.Topic); err != nil {
+		if o.logs, err = logread.PartitionLeaders(ctx, o.Client, l.Topic); err != nil {
 			return nil, err
 		}
 	}
-	i := slices.IndexFunc(o.logs, func(log ops.PartitionLog) bool { return int64(log.Partition) == l.partition })
+	i := slices.IndexFunc(o.logs, func(log ops.LogRange) bool { return int64(log.Partition) == l.partition })
 	if i < 0 {
 		return nil, nil
 	}
-	reader := logread.Reader{Send: logread.Retrying(o.Kafka), MaxBytes: 1, Wait: time.Second}
+	reader := logread.Reader{Send: logread.TransportWithRetries(o.Kafka), MaxBytes: 1, Wait: time.Second}
 	f, err := reader.Fetch(ctx, o.logs[i], l.offset)
 	switch {
 	case errors.Is(err, kerr.OffsetOutOfRange):
@@ -150,7 +150,7 @@ func (o *OriginalReader) read(ctx context.Context, l DeadLetter) (_ *kgo.Record,
 	return o.fetched(l), nil
 }
 
-func (o *OriginalReader) fetched(l DeadLetter) *kgo.Record {
+func (o *OriginalRecordReader) fetched(l DeadLetter) *kgo.Record {
 	i := sort.Search(len(o.last), func(i int) bool { return o.last[i].Offset >= l.offset })
 	if i == len(o.last) || o.last[i].Offset != l.offset || int64(o.last[i].Partition) != l.partition {
 		return nil

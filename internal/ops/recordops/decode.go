@@ -27,7 +27,7 @@ type Codec struct {
 	Reserve func(bytes int) (memory.Reservation, error)
 	// Unframed and UnframedKey, if set, are the Protobuf message types of the values and keys that
 	// name no schema.
-	Unframed, UnframedKey *Unframed
+	Unframed, UnframedKey *RawProtobufCodec
 
 	registry *schemaops.Client
 	failures map[schemaName]failedLookup
@@ -38,14 +38,14 @@ type Codec struct {
 	// records.
 	recent [2]cachedSchema
 
-	patternTime schema.PatternBudget
+	patternTime schema.RegexTimeBudget
 }
 
 // NewCodec returns a codec that uses the given schema registry. It sends no request.
 func NewCodec(r *schemaops.Client) *Codec {
 	return &Codec{
 		registry: r, failures: map[schemaName]failedLookup{}, guesses: map[string]int{},
-		patternTime: schema.PatternBudget{Now: time.Now},
+		patternTime: schema.RegexTimeBudget{Now: time.Now},
 	}
 }
 
@@ -82,7 +82,7 @@ const (
 // its schema.
 type recordPart struct{ name, header string }
 
-var keyPart, valuePart = recordPart{"key", schema.KeyHeader}, recordPart{"value", schema.ValueHeader}
+var keyPart, valuePart = recordPart{"key", schema.KeySchemaIDHeader}, recordPart{"value", schema.ValueSchemaIDHeader}
 
 func (p recordPart) subject(topic string) string { return topic + "-" + p.name }
 
@@ -96,8 +96,8 @@ func (p recordPart) headerIn(r *kgo.Record) (value []byte) {
 	return value
 }
 
-// Field is the key or the value of a record.
-type Field struct {
+// KeyOrValue is the key or the value of a record.
+type KeyOrValue struct {
 	Raw  []byte
 	JSON []byte // the decoded data; nil without a schema id, or if Err is set
 	Err  error  // why decoding failed although the data has a schema id
@@ -112,12 +112,12 @@ type Field struct {
 }
 
 // Schema describes what decoded the field. Message is empty unless the type is Protobuf.
-func (f *Field) Schema() (id int32, t schema.Type, message string) {
+func (f *KeyOrValue) Schema() (id int32, t schema.Type, message string) {
 	return f.by.id, f.by.schema.Type(), f.by.message
 }
 
-// Number returns the 64-bit integer in 8 bytes that are not text and have no schema.
-func (f *Field) Number() (int64, bool) {
+// AsInt64 returns the 64-bit integer in 8 bytes that are not text and have no schema.
+func (f *KeyOrValue) AsInt64() (int64, bool) {
 	if f.JSON != nil || f.Err != nil || !isLong(f.Raw) {
 		return 0, false
 	}
@@ -136,18 +136,18 @@ func IsText(data []byte) bool {
 
 // DisplayValue returns the field as users see and search it: the decoded JSON, a number's digits,
 // or the raw bytes.
-func (f *Field) DisplayValue() []byte {
+func (f *KeyOrValue) DisplayValue() []byte {
 	if f.JSON != nil {
 		return f.JSON
 	}
-	if n, ok := f.Number(); ok {
+	if n, ok := f.AsInt64(); ok {
 		return strconv.AppendInt(nil, n, 10)
 	}
 	return f.Raw
 }
 
 // find returns the values at a path. Text that is not JSON counts as a string, and has no fields.
-func (f *Field) find(steps []string) [][]byte {
+func (f *KeyOrValue) find(steps []string) [][]byte {
 	if !f.checked {
 		f.doc, f.checked = f.JSON, true
 		if f.doc == nil {
@@ -155,31 +155,31 @@ func (f *Field) find(steps []string) [][]byte {
 		}
 	}
 	if f.doc == nil && len(steps) == 0 && f.Raw != nil && IsText(f.Raw) {
-		return [][]byte{AppendString(nil, f.Raw)}
+		return [][]byte{AppendJSONString(nil, f.Raw)}
 	}
 	return collectAtPath(nil, f.doc, steps, maxPathDepth)
 }
 
-// View is a record whose key and value are decoded at their first use.
-type View struct {
+// LazyRecord is a record whose key and value are decoded at their first use.
+type LazyRecord struct {
 	ctx              context.Context
 	codec            *Codec
 	record           *kgo.Record
-	key, value       Field
+	key, value       KeyOrValue
 	hasKey, hasValue bool
 }
 
-// View wraps a record for decoding on demand. ctx bounds the view's requests to the registry.
-func (c *Codec) View(ctx context.Context, r *kgo.Record) *View {
-	return &View{ctx: ctx, codec: c, record: r}
+// DecodeLazily wraps a record for decoding on demand. ctx bounds the view's requests to the registry.
+func (c *Codec) DecodeLazily(ctx context.Context, r *kgo.Record) *LazyRecord {
+	return &LazyRecord{ctx: ctx, codec: c, record: r}
 }
 
 // Record returns the record as it is stored.
-func (v *View) Record() *kgo.Record { return v.record }
+func (v *LazyRecord) Record() *kgo.Record { return v.record }
 
 // Key returns the record's key, decoded if it has a schema. If decoding fails, the field's Err has
 // the reason.
-func (v *View) Key() *Field {
+func (v *LazyRecord) Key() *KeyOrValue {
 	if !v.hasKey {
 		v.key.Raw, v.hasKey = v.record.Key, true
 		v.decode(&v.key, keyPart)
@@ -189,7 +189,7 @@ func (v *View) Key() *Field {
 }
 
 // Value returns the record's value, as Key returns its key.
-func (v *View) Value() *Field {
+func (v *LazyRecord) Value() *KeyOrValue {
 	if !v.hasValue {
 		v.value.Raw, v.hasValue = v.record.Value, true
 		v.decode(&v.value, valuePart)
@@ -199,7 +199,7 @@ func (v *View) Value() *Field {
 }
 
 // Decoded returns a copy of the record with JSON in place of what has a schema.
-func (v *View) Decoded() *kgo.Record {
+func (v *LazyRecord) Decoded() *kgo.Record {
 	r := *v.record
 	if doc := v.Key().JSON; doc != nil {
 		r.Key = doc
@@ -212,17 +212,17 @@ func (v *View) Decoded() *kgo.Record {
 
 // err returns why the key or the value could not be decoded. It covers only those that have been
 // accessed.
-func (v *View) err() error {
+func (v *LazyRecord) err() error {
 	return cmp.Or(v.value.Err, v.key.Err, v.value.searchErr, v.key.searchErr)
 }
 
-func (v *View) decode(f *Field, p recordPart) {
+func (v *LazyRecord) decode(f *KeyOrValue, p recordPart) {
 	if v.codec == nil || f.Raw == nil {
 		return
 	}
 	header := p.headerIn(v.record)
 	frame, err := schema.ParseFrame(header, f.Raw)
-	if errors.Is(err, schema.ErrNoFrame) {
+	if errors.Is(err, schema.ErrNoSchemaID) {
 		return
 	}
 	// An 8-byte field may be a plain 64-bit number: below 2^56 it starts with a zero byte, as a
@@ -248,7 +248,7 @@ func (v *View) decode(f *Field, p recordPart) {
 // isAbsent reports whether a schema does not exist or is hidden from the user, as opposed to a
 // temporary failure.
 func isAbsent(err error) bool {
-	code := schemaops.Code(err)
+	code := schemaops.ErrorCode(err)
 	return code != 0 && code != state.CodeNoLeader || errors.Is(err, schemaops.ErrUnsupported)
 }
 
@@ -264,7 +264,7 @@ func (c *Codec) schemaOfFrame(ctx context.Context, f schema.Frame, p recordPart,
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	parsed, err := c.registry.ParsedFrame(ctx, f, p.subject(topic))
+	parsed, err := c.registry.ParsedSchemaForFrame(ctx, f, p.subject(topic))
 	if err == nil {
 		c.recent = [2]cachedSchema{{name, schemaTarget{id: parsed.Version.ID, schema: parsed.Schema}}, c.recent[0]}
 		return c.recent[0].schemaTarget, nil
@@ -293,7 +293,7 @@ type schemaTarget struct {
 
 // decodeFrame converts a frame's payload to JSON. It records the Protobuf message, and whether a
 // header named the schema.
-func (f *Field) decodeFrame(frame schema.Frame, inHeader bool) (err error) {
+func (f *KeyOrValue) decodeFrame(frame schema.Frame, inHeader bool) (err error) {
 	t := &f.by
 	if f.payload, err = frame.Payload(t.schema.Type()); err == nil {
 		f.JSON, err = t.schema.Decode(f.payload)
@@ -313,20 +313,20 @@ func (f *Field) decodeFrame(frame schema.Frame, inHeader bool) (err error) {
 // It adds value_schema_id and for Protobuf value_message, or value_error beside a value that stays
 // raw; and the same for the key. An unframed value has value_unframed instead of a schema id, and can
 // be read back only with a chosen schema.
-func AppendDecodedJSON(b []byte, v *View) []byte {
+func AppendDecodedJSON(b []byte, v *LazyRecord) []byte {
 	b = appendField(appendPosition(b, v.record), keyPart, v.Key())
 	b = AppendHeaders(append(b, `,"headers":`...), v.record.Headers)
 	return append(appendField(b, valuePart, v.Value()), '}')
 }
 
-func appendField(b []byte, p recordPart, f *Field) []byte {
+func appendField(b []byte, p recordPart, f *KeyOrValue) []byte {
 	name := func(suffix string) []byte {
 		return append(append(append(append(b, `,"`...), p.name...), suffix...), `":`...)
 	}
 	if f.JSON == nil {
-		b = AppendBytes(name(""), f.Raw)
+		b = AppendJSONKeyOrValue(name(""), f.Raw)
 		if f.Err != nil {
-			b = AppendString(name("_error"), bytes.ToValidUTF8([]byte(f.Err.Error()), nil))
+			b = AppendJSONString(name("_error"), bytes.ToValidUTF8([]byte(f.Err.Error()), nil))
 		}
 		return b
 	}
@@ -337,7 +337,7 @@ func appendField(b []byte, p recordPart, f *Field) []byte {
 		b = strconv.AppendInt(name("_schema_id"), int64(f.by.id), 10)
 	}
 	if f.by.message != "" {
-		b = AppendString(name("_message"), []byte(f.by.message))
+		b = AppendJSONString(name("_message"), []byte(f.by.message))
 	}
 	return b
 }

@@ -82,7 +82,7 @@ func (e *Encoder) lookUpChosenSchema(ctx context.Context, p recordPart, choice, 
 	case choice != "latest" && (notNumber != nil || n == 0 && !byID):
 		return t, operr.Invalidf("invalid schema %.40q: expected %s", choice, SchemaChoiceGrammar)
 	case byID && e.idContext != "":
-		parsed, err := e.codec.registry.ParsedFrame(ctx, schema.Frame{ID: int32(n)}, e.idContext)
+		parsed, err := e.codec.registry.ParsedSchemaForFrame(ctx, schema.Frame{ID: int32(n)}, e.idContext)
 		if err != nil {
 			return t, err
 		}
@@ -90,7 +90,7 @@ func (e *Encoder) lookUpChosenSchema(ctx context.Context, p recordPart, choice, 
 	case byID:
 		t, err = e.codec.schemaOfFrame(ctx, schema.Frame{ID: int32(n)}, p, e.topic)
 	default:
-		parsed, err := e.codec.registry.ParsedVersion(ctx, p.subject(e.topic), cmp.Or(int32(n), state.Latest))
+		parsed, err := e.codec.registry.ParsedVersion(ctx, p.subject(e.topic), cmp.Or(int32(n), state.LatestVersion))
 		if err != nil {
 			return t, err
 		}
@@ -105,14 +105,14 @@ func (e *Encoder) lookUpChosenSchema(ctx context.Context, p recordPart, choice, 
 
 // withPatterns makes a schema enforce the same patterns as the brokers do.
 func (e *Encoder) withPatterns(s schema.Schema) schema.Schema {
-	if j, ok := s.(schema.JSONSchema); ok && e.codec.registry.AllPatterns() {
+	if j, ok := s.(schema.JSONSchema); ok && e.codec.registry.EnforcesAllRegexPatterns() {
 		return j.WithAllPatterns(&e.codec.patternTime)
 	}
 	return s
 }
 
-// CheckType returns an error if a chosen schema is of another format.
-func (e *Encoder) CheckType(want schema.Type) error {
+// CheckSchemaType returns an error if a chosen schema is of another format.
+func (e *Encoder) CheckSchemaType(want schema.Type) error {
 	for _, t := range []schemaTarget{e.key, e.value} {
 		if t.schema != nil && t.schema.Type() != want {
 			return operr.Invalidf("schema id %d is %s, but the request specifies %s", t.id, t.schema.Type(), want)
@@ -121,14 +121,14 @@ func (e *Encoder) CheckType(want schema.Type) error {
 	return nil
 }
 
-// EncodedKey reports whether a schema encoded the key of the last record.
-func (e *Encoder) EncodedKey() bool { return e.key.schema != nil || e.namedKeySchema }
+// LastKeyWasEncoded reports whether a schema encoded the key of the last record.
+func (e *Encoder) LastKeyWasEncoded() bool { return e.key.schema != nil || e.namedKeySchema }
 
 // EncodesValues reports whether a schema is chosen for values.
 func (e *Encoder) EncodesValues() bool { return e.value.schema != nil }
 
 // Encode replaces the JSON in a record's key and value where a schema is chosen. Null stays null.
-// The error is operr.Invalid, and names the field.
+// The error is operr.KindInvalid, and names the field.
 func (e *Encoder) Encode(r *kgo.Record) (err error) {
 	if e.key.schema != nil && r.Key != nil {
 		if r.Key, err = e.encodeWithReservation(e.key.encodeKey, r.Key); err != nil {
@@ -151,7 +151,7 @@ func (e *Encoder) encodeWithReservation(encode func([]byte) ([]byte, error), doc
 	if e.codec.Reserve == nil {
 		return encode(doc)
 	}
-	need, err := schema.CheckValueCount(doc)
+	need, err := schema.CheckJSONValueCount(doc)
 	if err != nil {
 		return nil, operr.Invalidf("%s", err)
 	}
@@ -171,7 +171,7 @@ func (p recordPart) dropHeader(r *kgo.Record) {
 
 func (t schemaTarget) encode(doc []byte) (_ []byte, err error) {
 	var payload schema.Payload
-	if s, ok := t.schema.(schema.StandardEncoder); ok && t.standard {
+	if s, ok := t.schema.(schema.StandardJSONEncoder); ok && t.standard {
 		payload, err = s.EncodeStandard(doc)
 	} else if s, ok := t.schema.(schema.JSONSchema); ok && t.proxyKey {
 		payload, err = s.EncodeProxyKey(doc)
@@ -191,7 +191,7 @@ func (t schemaTarget) encode(doc []byte) (_ []byte, err error) {
 func (t schemaTarget) encodeKey(text []byte) ([]byte, error) {
 	encoded, err := t.encode(text)
 	if err != nil && !t.proxyKey && bytes.IndexAny(text, `{["`) != 0 && IsText(text) {
-		if quoted, err := t.encode(AppendString(nil, text)); err == nil {
+		if quoted, err := t.encode(AppendJSONString(nil, text)); err == nil {
 			return quoted, nil
 		}
 	}
@@ -237,13 +237,13 @@ func ParseJSON(line []byte) (*kgo.Record, error) {
 
 // ParseJSON reads a line of AppendJSON or AppendDecodedJSON. A key or value is encoded by the
 // chosen schema, else by the one that the line names. Partition is -1 if the line names none, and
-// Timestamp is zero likewise. Unless the registry fails, the error is operr.Invalid. The record may
+// Timestamp is zero likewise. Unless the registry fails, the error is operr.KindInvalid. The record may
 // share the line's memory.
 func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, error) {
 	e.namedKeySchema = false
 	r, key, value, err := e.parseLine(line)
 	if err != nil {
-		return nil, &operr.Error{Kind: operr.Invalid, Err: err}
+		return nil, &operr.Error{Kind: operr.KindInvalid, Err: err}
 	}
 	if r.Key, err = e.bytesOf(ctx, r, keyPart, key); err != nil {
 		return nil, operr.Wrap("key", err)

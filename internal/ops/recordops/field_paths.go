@@ -26,30 +26,30 @@ func ValidJSON(data []byte) []byte {
 	return data
 }
 
-// Members yields the fields of an object, or the elements of an array with nil for their names.
-// Names keep their quotes. doc must come from ValidJSON or Members; a scalar has no members.
-func Members(doc []byte) iter.Seq2[[]byte, []byte] {
+// JSONMembers yields the fields of an object, or the elements of an array with nil for their names.
+// Names keep their quotes. doc must come from ValidJSON or JSONMembers; a scalar has no members.
+func JSONMembers(doc []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(name, value []byte) bool) {
-		p := textfile.NewLenientParser(doc)
+		p := textfile.NewLenientJSONParser(doc)
 		defer p.Close()
 		for name := range p.Items() {
-			if !yield(name, p.Value()) {
+			if !yield(name, p.ReadValue()) {
 				return
 			}
 		}
 	}
 }
 
-// Unquoted returns the content of a JSON string, and any other value as it is.
-func Unquoted(value []byte) []byte {
+// UnquoteJSON returns the content of a JSON string, and any other value as it is.
+func UnquoteJSON(value []byte) []byte {
 	if value[0] != '"' {
 		return value
 	}
-	return textfile.Unquote(value)
+	return textfile.UnquoteJSON(value)
 }
 
-// PathGrammar shows the syntax of a field path.
-const PathGrammar = `status, customer.name, items.sku (any element), items.0.sku, "a.b", @key.id or @header.NAME`
+// FieldPathGrammar shows the syntax of a field path.
+const FieldPathGrammar = `status, customer.name, items.sku (any element), items.0.sku, "a.b", @key.id or @header.NAME`
 
 const (
 	ofKey    = "@key"
@@ -59,32 +59,32 @@ const (
 	maxPathDepth = 64
 )
 
-// Path names a field of a record.
-type Path struct {
+// FieldPath names a field of a record.
+type FieldPath struct {
 	text  string
 	root  string // ofKey, ofHeader, or "" for the value
 	steps []string
 }
 
-func (p Path) String() string { return p.text }
+func (p FieldPath) String() string { return p.text }
 
-// PathStep formats one field name as an element of a Path.
-func PathStep(name string) string {
+// FormatFieldPathElement formats one field name as an element of a FieldPath.
+func FormatFieldPathElement(name string) string {
 	if name == "" || name == ofKey || name == ofHeader || strings.ContainsAny(name, pathEnds+`."[]`) {
-		return string(AppendString(nil, []byte(name)))
+		return string(AppendJSONString(nil, []byte(name)))
 	}
 	return name
 }
 
 const pathEnds = " \t\r\n,=!<>~"
 
-// ParsePaths parses paths that are separated by commas or spaces.
-func ParsePaths(text string) (paths []Path, err error) {
+// ParseFieldPaths parses paths that are separated by commas or spaces.
+func ParseFieldPaths(text string) (paths []FieldPath, err error) {
 	for {
 		if text = strings.TrimLeft(text, ", "); text == "" {
 			return paths, nil
 		}
-		var p Path
+		var p FieldPath
 		if p, text, err = cutPath(text); err != nil {
 			return nil, err
 		}
@@ -93,12 +93,12 @@ func ParsePaths(text string) (paths []Path, err error) {
 }
 
 // cutPath parses the path at the beginning of text. It also accepts the form items[0].sku.
-func cutPath(text string) (p Path, rest string, err error) {
+func cutPath(text string) (p FieldPath, rest string, err error) {
 	rest = text
 	for more := true; more; {
 		step, quoted, after := cutWord(rest, pathEnds+".[]")
 		if step == "" && !quoted {
-			return p, "", operr.Invalidf("%.60q does not start with a field; expected a field such as %s", text, PathGrammar)
+			return p, "", operr.Invalidf("%.60q does not start with a field; expected a field such as %s", text, FieldPathGrammar)
 		}
 		if rest == text && !quoted && (step == ofKey || step == ofHeader) {
 			p.root = step
@@ -131,20 +131,20 @@ func cutWord(text, ends string) (word string, quoted bool, rest string) {
 }
 
 // Select returns the JSON of each value that the path selects in a record.
-func (p Path) Select(r *View) (values [][]byte) {
+func (p FieldPath) Select(r *LazyRecord) (values [][]byte) {
 	if f := p.field(r); f != nil {
 		return f.find(p.steps)
 	}
 	for _, h := range r.record.Headers {
 		if h.Key == strings.Join(p.steps, ".") {
-			values = append(values, AppendBytes(nil, h.Value))
+			values = append(values, AppendJSONKeyOrValue(nil, h.Value))
 		}
 	}
 	return values
 }
 
 // field returns the key or the value that the path starts at, or nil for a header.
-func (p Path) field(r *View) *Field {
+func (p FieldPath) field(r *LazyRecord) *KeyOrValue {
 	switch p.root {
 	case ofKey:
 		return r.Key()
@@ -167,9 +167,9 @@ func collectAtPath(found [][]byte, doc []byte, steps []string, depth int) [][]by
 			index = n
 		}
 	}
-	for name, value := range Members(doc) {
+	for name, value := range JSONMembers(doc) {
 		switch {
-		case name != nil && string(Unquoted(name)) == steps[0], i == index:
+		case name != nil && string(UnquoteJSON(name)) == steps[0], i == index:
 			found = collectAtPath(found, value, steps[1:], depth-1)
 		case name == nil && index < 0:
 			found = collectAtPath(found, value, steps, depth-1)

@@ -20,7 +20,7 @@ type Filter struct {
 	Key   *KeyQuery
 	Text  *TextQuery     // matches the displayed key, value or headers
 	Regex *regexp.Regexp // matches the displayed or raw key, value or headers
-	Where []Condition
+	Where []FilterCondition
 
 	// DecodedOnly keeps Regex from searching the bytes of a key or value that a schema has decoded.
 	DecodedOnly bool
@@ -42,7 +42,7 @@ func (f *Filter) IsSet() bool {
 }
 
 // Match reports whether a record passes the filter. It decodes no more of the record than it needs.
-func (f *Filter) Match(r *View) bool {
+func (f *Filter) Match(r *LazyRecord) bool {
 	ok, uncertain := f.match(r)
 	if err := cmp.Or(r.err(), uncertain); !ok && err != nil {
 		f.undecoded++
@@ -54,15 +54,15 @@ func (f *Filter) Match(r *View) bool {
 // Matcher returns Match as a function for a search through many records. The function reuses one
 // View.
 func (f *Filter) Matcher(ctx context.Context, c *Codec) func(*kgo.Record) bool {
-	view := new(View)
+	view := new(LazyRecord)
 	return func(r *kgo.Record) bool {
-		*view = View{ctx: ctx, codec: c, record: r}
+		*view = LazyRecord{ctx: ctx, codec: c, record: r}
 		return f.Match(view)
 	}
 }
 
-// Uncertainty explains why the filter may have missed matches, or returns "".
-func (f *Filter) Uncertainty() string {
+// MissedMatchesWarning explains why the filter may have missed matches, or returns "".
+func (f *Filter) MissedMatchesWarning() string {
 	var reasons []string
 	for i, seen := range f.seen {
 		if reason := f.Where[i].mismatchWarning(seen); reason != "" {
@@ -82,9 +82,9 @@ func (f *Filter) Uncertainty() string {
 	return effect + ", because " + strings.Join(reasons, "; and because ")
 }
 
-// MissingFields returns a clause that names the fields of Where which no record has had, or "". A
+// DescribeMissingFields returns a clause that names the fields of Where which no record has had, or "". A
 // misspelt field would otherwise look like a value that does not occur.
-func (f *Filter) MissingFields() string {
+func (f *Filter) DescribeMissingFields() string {
 	var names []string
 	hint := ""
 	for i, seen := range f.seen {
@@ -105,7 +105,7 @@ func (f *Filter) MissingFields() string {
 
 // match ignores Invert. If the record does not match, uncertain is set if the reason may be data
 // that the filter could not read.
-func (f *Filter) match(r *View) (ok bool, uncertain error) {
+func (f *Filter) match(r *LazyRecord) (ok bool, uncertain error) {
 	if f.Key != nil && !f.Key.matches(r) {
 		return false, nil
 	}
@@ -133,8 +133,8 @@ func (f *Filter) match(r *View) (ok bool, uncertain error) {
 	return ok, uncertain
 }
 
-func (f *Filter) regexMatches(r *View) bool {
-	inStored := func(field *Field) bool {
+func (f *Filter) regexMatches(r *LazyRecord) bool {
+	inStored := func(field *KeyOrValue) bool {
 		return !(f.DecodedOnly && field.JSON != nil) && !bytes.Equal(field.DisplayValue(), field.Raw) && f.Regex.Match(field.Raw)
 	}
 	return f.anyPartMatches(r, f.Regex.Match) || inStored(r.Key()) || inStored(r.Value())
@@ -142,7 +142,7 @@ func (f *Filter) regexMatches(r *View) bool {
 
 // anyPartMatches searches the value, the key and the headers, each as it is written and with its
 // JSON escapes resolved.
-func (f *Filter) anyPartMatches(r *View, matches func([]byte) bool) bool {
+func (f *Filter) anyPartMatches(r *LazyRecord, matches func([]byte) bool) bool {
 	in := func(data []byte) bool {
 		if found := matches(data); found || !hasEscapes(data) {
 			return found

@@ -13,7 +13,7 @@ import (
 
 // comparableJSON returns the JSON that conditions use instead of f.JSON, or nil if there is none. It
 // has Protobuf's default values and, if times is set, Avro's time types as strings.
-func (f *Field) comparableJSON(times bool) (doc []byte) {
+func (f *KeyOrValue) comparableJSON(times bool) (doc []byte) {
 	if f.JSON == nil {
 		return nil
 	}
@@ -37,7 +37,7 @@ func (f *Field) comparableJSON(times bool) (doc []byte) {
 
 // opaqueMatches searches the parts of a Protobuf message that its JSON omits or shows in Base64. A
 // match in f.Raw is not enough, because a tag or a length can look like a character of the text.
-func (f *Field) opaqueMatches(in func([]byte) bool) bool {
+func (f *KeyOrValue) opaqueMatches(in func([]byte) bool) bool {
 	s, ok := f.by.schema.(schema.PartialDecoder)
 	if !ok || f.JSON == nil || !in(f.Raw) {
 		return false
@@ -50,15 +50,15 @@ func (f *Field) opaqueMatches(in func([]byte) bool) bool {
 }
 
 // unknown returns the JSON list of the fields and types that the schema does not define, or nil.
-func (f *Field) unknown() []byte {
-	if _, ok := f.by.schema.(schema.PartialDecoder); !ok || !bytes.Contains(f.JSON, []byte(schema.UnknownKey)) {
+func (f *KeyOrValue) unknown() []byte {
+	if _, ok := f.by.schema.(schema.PartialDecoder); !ok || !bytes.Contains(f.JSON, []byte(schema.UnknownFieldsKey)) {
 		return nil
 	}
-	return bytes.Join(f.find([]string{schema.UnknownKey}), nil)
+	return bytes.Join(f.find([]string{schema.UnknownFieldsKey}), nil)
 }
 
 // unknownError returns an error if the schema does not define some of the field's data.
-func (f *Field) unknownError() error {
+func (f *KeyOrValue) unknownError() error {
 	if list := f.unknown(); len(list) > 0 {
 		return fmt.Errorf("the schema does not define %.200s", list)
 	}
@@ -69,7 +69,7 @@ var errInvalidJSON = errors.New("the JSON is invalid")
 
 // hiddenDataError returns the reason why the values that were found at a path may be incomplete, or
 // nil.
-func (f *Field) hiddenDataError(steps []string, values [][]byte) error {
+func (f *KeyOrValue) hiddenDataError(steps []string, values [][]byte) error {
 	if f.JSON == nil {
 		if len(steps) > 0 && f.doc == nil && bytes.HasPrefix(bytes.TrimLeft(f.Raw, "\ufeff \t\r\n"), []byte(`{`)) &&
 			IsText(f.Raw) {

@@ -55,7 +55,7 @@ func TestConditionsCompareFields(t *testing.T) {
 
 func TestKeyFilterIsExactAndTextFilterIsLiteral(t *testing.T) {
 	c, _ := testCodec()
-	avro := recordtest.Examples()[0].JSON
+	avro := recordtest.SchemaExamples()[0].JSON
 	records := []*kgo.Record{
 		0: {Key: []byte("customer-17"), Value: []byte(order)},
 		1: {Key: []byte("customer-172"), Value: []byte(`[{"sku":1}]`)},
@@ -96,7 +96,7 @@ func TestKeyFilterIsExactAndTextFilterIsLiteral(t *testing.T) {
 		for n, r := range records {
 			if wants(r) {
 				got += fmt.Sprint(n)
-				if x.f.Key != nil && x.f.Key.Excludes(r.Key, fmt.Append(nil, r.Headers)) {
+				if x.f.Key != nil && x.f.Key.CannotMatch(r.Key, fmt.Append(nil, r.Headers)) {
 					t.Errorf("filter %d excludes record %d", i, n)
 				}
 			}
@@ -152,12 +152,12 @@ func TestLocateInfersThePartitionerFromASample(t *testing.T) {
 func FuzzFields(f *testing.F) {
 	f.Add([]byte(order), `items[0].sku ~ "a" and id > 1e3`)
 	f.Add([]byte(strings.Repeat("[", 900)+strings.Repeat("]", 900)), `a = 1`)
-	for _, s := range recordtest.Samples {
+	for _, s := range recordtest.EdgeCaseBytes {
 		f.Add(s, `a != 1`)
 	}
 	f.Fuzz(func(t *testing.T, data []byte, text string) {
 		where, _ := ParseConditions(text, searchTime)
-		_, _ = ParsePaths(text)
+		_, _ = ParseFieldPaths(text)
 		for _, filter := range []Filter{{Where: where}, {Text: NewTextQuery(text)}, {Key: NewKeyQuery(text)}} {
 			filter.Matcher(t.Context(), nil)(&kgo.Record{Key: data, Value: data})
 		}
@@ -166,7 +166,7 @@ func FuzzFields(f *testing.F) {
 			return
 		}
 		var members [][]byte
-		for name, value := range Members(doc) {
+		for name, value := range JSONMembers(doc) {
 			if name != nil {
 				value = slices.Concat(name, []byte(":"), value)
 			}
@@ -188,13 +188,13 @@ func TestFieldMissingFromAllRecordsIsReported(t *testing.T) {
 	} {
 		where, err := ParseConditions(text, searchTime)
 		f := Filter{Where: where}
-		if err != nil || f.MissingFields() != "" {
-			t.Fatalf("%s, before any record: %q, %v", text, f.MissingFields(), err)
+		if err != nil || f.DescribeMissingFields() != "" {
+			t.Fatalf("%s, before any record: %q, %v", text, f.DescribeMissingFields(), err)
 		}
 		for _, value := range []string{"{}", order, "text"} {
 			f.Matcher(t.Context(), nil)(&kgo.Record{Value: []byte(value)})
 		}
-		if got := f.MissingFields(); !strings.HasSuffix(got, want) || want == "" && got != "" {
+		if got := f.DescribeMissingFields(); !strings.HasSuffix(got, want) || want == "" && got != "" {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
 	}

@@ -2,7 +2,7 @@
 //   - AppendJSON and ParseJSON convert records to and from JSON lines.
 //   - Codec and Encoder decode and encode keys and values with their schemas.
 //   - Filter searches records by key, text or conditions on fields.
-//   - KeyQuery.Locate, KeyEraser and WriteChecker find the partitions that hold a key, whichever
+//   - KeyQuery.InferPartitions, KeyEraser and ProduceChecker find the partitions that hold a key, whichever
 //     partitioner its producers use.
 package recordops
 
@@ -44,15 +44,15 @@ func AppendJSON(b []byte, r *kgo.Record, metaOnly bool) []byte {
 		b = appendSize(append(b, `,"value_size":`...), r.Value)
 		return append(b, '}')
 	}
-	b = AppendBytes(append(b, `,"key":`...), r.Key)
+	b = AppendJSONKeyOrValue(append(b, `,"key":`...), r.Key)
 	b = AppendHeaders(append(b, `,"headers":`...), r.Headers)
-	b = AppendBytes(append(b, `,"value":`...), r.Value)
+	b = AppendJSONKeyOrValue(append(b, `,"value":`...), r.Value)
 	return append(b, '}')
 }
 
 func appendPosition(b []byte, r *kgo.Record) []byte {
 	b = append(b, `{"topic":`...)
-	b = AppendString(b, []byte(r.Topic))
+	b = AppendJSONString(b, []byte(r.Topic))
 	b = strconv.AppendInt(append(b, `,"partition":`...), int64(r.Partition), 10)
 	b = strconv.AppendInt(append(b, `,"offset":`...), r.Offset, 10)
 	b = AppendTimestamp(append(b, `,"timestamp":`...), r.Timestamp)
@@ -65,7 +65,7 @@ func AppendHeaders(b []byte, headers []kgo.RecordHeader) []byte {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b = append(AppendBytes(append(appendText(append(b, '['), []byte(h.Key)), ','), h.Value), ']')
+		b = append(AppendJSONKeyOrValue(append(appendText(append(b, '['), []byte(h.Key)), ','), h.Value), ']')
 	}
 	return append(b, ']')
 }
@@ -84,9 +84,9 @@ func AppendTimestamp(b []byte, t time.Time) []byte {
 	return append(t.UTC().AppendFormat(append(b, '"'), "2006-01-02T15:04:05.000Z07:00"), '"')
 }
 
-// AppendBytes appends a key or value: null, the bytes themselves if they are embeddable JSON, or
+// AppendJSONKeyOrValue appends a key or value: null, the bytes themselves if they are embeddable JSON, or
 // else text.
-func AppendBytes(b, v []byte) []byte {
+func AppendJSONKeyOrValue(b, v []byte) []byte {
 	switch {
 	case v == nil:
 		return append(b, "null"...)
@@ -99,7 +99,7 @@ func AppendBytes(b, v []byte) []byte {
 // appendText appends a string, or {"b64":...} for bytes that a JSON string cannot hold.
 func appendText(b, v []byte) []byte {
 	if utf8.Valid(v) {
-		return AppendString(b, v)
+		return AppendJSONString(b, v)
 	}
 	b = base64.StdEncoding.AppendEncode(append(b, `{"b64":"`...), v)
 	return append(b, `"}`...)
@@ -115,14 +115,14 @@ func isEmbeddableJSON(v []byte) bool {
 		return false // trailing whitespace would be lost
 	}
 	_, ours := fromBase64(v)
-	return !ours && !textfile.ExceedsDepth(v, maxDepth)
+	return !ours && !textfile.ExceedsJSONDepth(v, maxDepth)
 }
 
 // maxDepth keeps a value and its enclosing record below the JSON decoder's nesting limit.
 const maxDepth = 4999
 
-// AppendString appends a JSON string, without escapes that only HTML needs.
-func AppendString(b, v []byte) []byte {
+// AppendJSONString appends a JSON string, without escapes that only HTML needs.
+func AppendJSONString(b, v []byte) []byte {
 	const hex = "0123456789abcdef"
 	b = append(b, '"')
 	for _, c := range v {
@@ -148,7 +148,7 @@ func AppendString(b, v []byte) []byte {
 // schema.
 func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, err error) {
 	r = &kgo.Record{Partition: -1}
-	err = textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {
+	err = textfile.VisitJSONFields(line, func(name string, raw json.RawMessage) (err error) {
 		switch name {
 		case "topic", "offset", "epoch": // consume writes them
 		case "partition":
@@ -163,10 +163,10 @@ func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, e
 			err = value.set(name[len("value"):], raw)
 		case "headers":
 			if e.MaxHeaderValues > 0 {
-				err = textfile.CheckValueCount(raw, e.MaxHeaderValues)
+				err = textfile.CheckJSONValueCount(raw, e.MaxHeaderValues)
 			}
 			if err == nil {
-				err = AddHeaders(r, raw)
+				err = AddHeadersFromJSON(r, raw)
 			}
 		default:
 			return fmt.Errorf("unknown field %q: expected key, value, headers, partition or timestamp; to send each "+
@@ -177,7 +177,7 @@ func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, e
 	return r, key, value, err
 }
 
-func AddHeaders(r *kgo.Record, list []byte) error {
+func AddHeadersFromJSON(r *kgo.Record, list []byte) error {
 	var pairs []json.RawMessage
 	if json.Unmarshal(list, &pairs) != nil {
 		return errors.New(`expected a list of pairs such as [["name","value"]]`)
@@ -205,14 +205,14 @@ func headerFromJSON(raw json.RawMessage) (kgo.RecordHeader, error) {
 	return kgo.RecordHeader{Key: string(key), Value: value}, err
 }
 
-// bytesFromJSON is the inverse of AppendBytes. Numbers, true and false become their text.
+// bytesFromJSON is the inverse of AppendJSONKeyOrValue. Numbers, true and false become their text.
 func bytesFromJSON(raw json.RawMessage) ([]byte, error) {
 	raw = bytes.TrimSpace(raw)
 	if len(raw) == 0 || string(raw) == "null" {
 		return nil, nil
 	}
 	if raw[0] == '"' {
-		return textfile.Unquote(raw), nil // callers have checked the JSON
+		return textfile.UnquoteJSON(raw), nil // callers have checked the JSON
 	}
 	if raw[0] == '{' {
 		if text, ok := fromBase64(raw); ok {
@@ -234,7 +234,7 @@ func fromBase64(raw []byte) (string, bool) {
 	const values = 2 // the object and its string
 	var o map[string]json.RawMessage
 	var text string
-	if raw[0] != '{' || textfile.DecodeJSON(raw, values, &o) != nil || json.Unmarshal(o["b64"], &text) != nil {
+	if raw[0] != '{' || textfile.DecodeJSONWithLimit(raw, values, &o) != nil || json.Unmarshal(o["b64"], &text) != nil {
 		return "", false
 	}
 	return text, true
@@ -248,5 +248,5 @@ func timestampFromJSON(raw json.RawMessage) (time.Time, error) {
 	if json.Unmarshal(raw, &text) != nil { // a number
 		text = string(raw)
 	}
-	return RecordTime(text)
+	return ParseRecordTimestamp(text)
 }

@@ -24,22 +24,22 @@ func TestRecordsRoundTripThroughJSONLines(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
-		if d := recordtest.SameRecord(r, got); d != "" {
+		if d := recordtest.DiffRecords(r, got); d != "" {
 			t.Fatalf("%s: %s", line, d)
 		}
 		if got.Partition != r.Partition {
 			t.Fatalf("partition %d became %d", r.Partition, got.Partition)
 		}
 	}
-	for _, a := range recordtest.Samples {
-		for _, b := range recordtest.Samples {
+	for _, a := range recordtest.EdgeCaseBytes {
+		for _, b := range recordtest.EdgeCaseBytes {
 			check(t, &kgo.Record{
 				Topic: "t", Key: a, Value: b, Headers: []kgo.RecordHeader{{Key: string(b), Value: a}},
 				Timestamp: time.UnixMilli(1),
 			})
 		}
 	}
-	check(t, &kgo.Record{Topic: "t", Key: recordtest.DeeplyNested, Value: recordtest.DeeplyNested[:9999], Timestamp: time.UnixMilli(1)})
+	check(t, &kgo.Record{Topic: "t", Key: recordtest.DeeplyNestedJSON, Value: recordtest.DeeplyNestedJSON[:9999], Timestamp: time.UnixMilli(1)})
 	for _, ms := range []int64{-1, 0, 1, 1700000000123, -9223372036854, 9223372036854} {
 		check(t, &kgo.Record{Topic: "t", Timestamp: time.UnixMilli(ms)})
 	}
@@ -59,7 +59,7 @@ func TestRecordsRoundTripThroughJSONLines(t *testing.T) {
 func TestArbitraryBytesRoundTripThroughJSON(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := rapid.OneOf(rapid.SliceOf(rapid.Byte()), rapid.SliceOfBytesMatching(`[\[\]{}":,a1 \\]{0,12}`)).Draw(t, "value")
-		got, err := bytesFromJSON(AppendBytes(nil, v))
+		got, err := bytesFromJSON(AppendJSONKeyOrValue(nil, v))
 		if err != nil || !bytes.Equal(v, got) || (v == nil) != (got == nil) {
 			t.Fatalf("%q became %q, %v", v, got, err)
 		}
@@ -82,7 +82,7 @@ func TestJSONLinesFromOtherToolsAreParsed(t *testing.T) {
 			t.Errorf("%s: %v", in, err)
 			continue
 		}
-		if d := recordtest.SameRecord(want, got); d != "" {
+		if d := recordtest.DiffRecords(want, got); d != "" {
 			t.Errorf("%s: %s", in, d)
 		}
 	}
@@ -100,7 +100,7 @@ func FuzzRecordJSON(f *testing.F) {
 	f.Add([]byte(`{"topic":"t","partition":0,"offset":7,"timestamp":"2026-11-29T14:10:55.121Z","epoch":0,` +
 		`"key":"k","headers":[["a",{"b64":"/w=="}]],"value":{"n":1}}`))
 	f.Add([]byte(`{}`))
-	for _, s := range recordtest.Samples[:30] {
+	for _, s := range recordtest.EdgeCaseBytes[:30] {
 		f.Add(AppendJSON(nil,
 			&kgo.Record{Topic: "t", Key: s, Value: s, Headers: []kgo.RecordHeader{{Key: "h", Value: s}}}, false))
 	}
@@ -116,7 +116,7 @@ func FuzzRecordJSON(f *testing.F) {
 		if err != nil {
 			t.Fatalf("what was read cannot be read again: %v", err)
 		}
-		if d := recordtest.SameRecord(r, again); d != "" {
+		if d := recordtest.DiffRecords(r, again); d != "" {
 			t.Fatal(d)
 		}
 	})

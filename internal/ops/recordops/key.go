@@ -54,17 +54,17 @@ func decodedForms(decoded []byte) [][]byte {
 	case decoded[0] == '{' || decoded[0] == '[':
 		return [][]byte{sortedJSON(decoded)}
 	}
-	return [][]byte{decoded, Unquoted(decoded)}
+	return [][]byte{decoded, UnquoteJSON(decoded)}
 }
 
-// Excludes quickly rules out most record keys that do not match, namely those that cannot have a
+// CannotMatch quickly rules out most record keys that do not match, namely those that cannot have a
 // schema. The parameter headers holds the record's headers in their stored form.
-func (k *KeyQuery) Excludes(key, headers []byte) bool {
+func (k *KeyQuery) CannotMatch(key, headers []byte) bool {
 	return (len(key) == 0 || key[0] != 0) && !k.isRaw(key) &&
-		(len(headers) < len(schema.KeyHeader) || !bytes.Contains(headers, []byte(schema.KeyHeader)))
+		(len(headers) < len(schema.KeySchemaIDHeader) || !bytes.Contains(headers, []byte(schema.KeySchemaIDHeader)))
 }
 
-func (k *KeyQuery) matches(r *View) bool {
+func (k *KeyQuery) matches(r *LazyRecord) bool {
 	if k.isRaw(r.record.Key) {
 		return true
 	}
@@ -72,7 +72,7 @@ func (k *KeyQuery) matches(r *View) bool {
 	if decoded == nil {
 		return false
 	}
-	return bytes.Equal(decoded, k.text) || bytes.Equal(Unquoted(decoded), k.text) ||
+	return bytes.Equal(decoded, k.text) || bytes.Equal(UnquoteJSON(decoded), k.text) ||
 		k.doc != nil && bytes.Equal(sortedJSON(decoded), k.doc)
 }
 
@@ -89,7 +89,7 @@ func sortedJSON(doc []byte) []byte {
 
 // encodedLike returns the bytes of the key when it is encoded in the same way as a sample key of
 // the topic, or nil if no key of that kind can match. ok is false if the bytes cannot be known.
-func (k *KeyQuery) encodedLike(sample *Field) (form []byte, ok bool) {
+func (k *KeyQuery) encodedLike(sample *KeyOrValue) (form []byte, ok bool) {
 	switch {
 	case sample.Err != nil:
 		return nil, false

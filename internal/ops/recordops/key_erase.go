@@ -57,9 +57,9 @@ type tombstone struct {
 // maxPendingKeys bounds the memory of a KeyEraser, which needs about 1 KiB for each key.
 const maxPendingKeys = 1_000_000
 
-// Pending returns how many tombstones wait for Search, and whether Search must run before more
+// PendingTombstones returns how many tombstones wait for Search, and whether Search must run before more
 // records are added.
-func (e *KeyEraser) Pending() (n int, full bool) {
+func (e *KeyEraser) PendingTombstones() (n int, full bool) {
 	return len(e.pending), len(e.pending)+len(e.rewritten) >= maxPendingKeys
 }
 
@@ -106,8 +106,8 @@ func (e *KeyEraser) hasBinaryKeys(ctx context.Context) bool {
 	return e.binaryKeys
 }
 
-// Acknowledged notes a record that was written. It may run concurrently with Add.
-func (e *KeyEraser) Acknowledged(r *kgo.Record, from RecordOrigin) {
+// RecordAck notes a record that was written. It may run concurrently with Add.
+func (e *KeyEraser) RecordAck(r *kgo.Record, from RecordOrigin) {
 	if !from.Copied || e.NoAcks || r.Offset != e.copied[r.Partition] {
 		return
 	}
@@ -117,16 +117,16 @@ func (e *KeyEraser) Acknowledged(r *kgo.Record, from RecordOrigin) {
 	e.copied[r.Partition]++
 }
 
-// Search scans the topic for the keys of the pending tombstones, and returns the additional
+// FindExtraTombstones scans the topic for the keys of the pending tombstones, and returns the additional
 // tombstones, each with its partition. The caller must write them even if there is an error, which
 // means that some records may remain. Each warning is a clause.
-func (e *KeyEraser) Search(ctx context.Context) (more []*kgo.Record, warnings []string, err error) {
+func (e *KeyEraser) FindExtraTombstones(ctx context.Context) (more []*kgo.Record, warnings []string, err error) {
 	if len(e.pending) == 0 {
 		return nil, nil, nil
 	}
 	defer func() { e.pending, e.rewritten = nil, nil }()
 	logs, err := logsWithID(ctx, e.Client, e.Topic)
-	hasOthers := func(g ops.PartitionLog) bool { return g.End > e.copied[g.Partition] }
+	hasOthers := func(g ops.LogRange) bool { return g.End > e.copied[g.Partition] }
 	if err == nil && len(e.copied) > 0 && !slices.ContainsFunc(logs, hasOthers) {
 		return nil, nil, nil // the topic contains only the caller's copies
 	}
@@ -149,7 +149,7 @@ func (e *KeyEraser) Search(ctx context.Context) (more []*kgo.Record, warnings []
 // keySearch collects the stored keys that match the pending tombstones.
 type keySearch struct {
 	*KeyEraser
-	view    View
+	view    LazyRecord
 	byForm  map[string][]*tombstone // by each of KeyQuery.forms
 	decodes bool                    // some tombstone can match a key that has a schema
 	found   map[storedKey]*foundKey
@@ -186,14 +186,14 @@ type match struct {
 
 func (e *KeyEraser) newKeySearch(ctx context.Context) *keySearch {
 	s := &keySearch{
-		KeyEraser: e, view: View{ctx: ctx, codec: e.Codec},
+		KeyEraser: e, view: LazyRecord{ctx: ctx, codec: e.Codec},
 		byForm: map[string][]*tombstone{}, found: map[storedKey]*foundKey{},
 	}
 	for _, t := range e.pending {
 		text := t.record.Key
 		if t.Encoded {
-			if doc := e.Codec.View(ctx, t.record).Key().JSON; doc != nil {
-				text = Unquoted(doc)
+			if doc := e.Codec.DecodeLazily(ctx, t.record).Key().JSON; doc != nil {
+				text = UnquoteJSON(doc)
 			}
 		}
 		t.key = NewKeyQuery(string(text))
@@ -239,9 +239,9 @@ func (s *keySearch) examine(r *kgo.Record) {
 			matches = append(matches, match{tombstone: t})
 		}
 	}
-	key := &Field{Raw: r.Key}
+	key := &KeyOrValue{Raw: r.Key}
 	if s.decodes {
-		s.view = View{ctx: s.view.ctx, codec: s.Codec, record: r}
+		s.view = LazyRecord{ctx: s.view.ctx, codec: s.Codec, record: r}
 		key = s.view.Key()
 	}
 	if key.Err != nil && matches == nil {
@@ -250,7 +250,7 @@ func (s *keySearch) examine(r *kgo.Record) {
 			s.cause = fmt.Errorf("partition %d, offset %d: %w", r.Partition, r.Offset, key.Err)
 		}
 	}
-	_, isNumber := key.Number()
+	_, isNumber := key.AsInt64()
 	ambiguous := key.JSON != nil && isLong(r.Key) && !key.by.inHeader && !key.by.unframed
 	s.hasNumbers, s.hasSchemas = s.hasNumbers || isNumber, s.hasSchemas || key.JSON != nil && !ambiguous
 	for _, form := range decodedForms(key.JSON) {
@@ -338,21 +338,21 @@ func (s *keySearch) outcome() (more []*kgo.Record, warnings []string, err error)
 	switch {
 	case s.cause != nil:
 		err = &operr.Error{
-			Kind: operr.Precondition,
+			Kind: operr.KindPrecondition,
 			Text: fmt.Sprintf("records with these keys may remain, because the keys of %s could not be decoded: %s",
 				humanize.Count(s.undecoded, "record"), s.cause),
 			Advice: "specify the topic's schema registry with --registry, or the stored bytes with --key-enc hex",
 		}
 	case ambiguous != nil:
 		err = &operr.Error{
-			Kind: operr.Precondition,
+			Kind: operr.KindPrecondition,
 			Text: "records remain, because stored keys of different types match " + listKeys(ambiguous),
 			Advice: "list the stored bytes with `kctl consume TOPIC --key KEY -o hex`, and specify them with " +
 				"--key-enc hex",
 		}
 	case missed != nil:
 		err = &operr.Error{
-			Kind:   operr.Precondition,
+			Kind:   operr.KindPrecondition,
 			Text:   fmt.Sprintf("nothing was erased for %s: the topic has only %s", listKeys(missed), elsewhere),
 			Advice: "use --tombstone, and do not specify a partition",
 		}

@@ -18,10 +18,10 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// KeyLocation lists the partitions to which a topic's producers send a key, as inferred from a
+// KeyPartitions lists the partitions to which a topic's producers send a key, as inferred from a
 // sample of its records. It determines only what a search reads first: a single record from another
 // producer can be in any partition.
-type KeyLocation struct {
+type KeyPartitions struct {
 	Partitions []int32 // nil: the sample is inconclusive
 	Reason     string  // a clause that names the Partitions, if there are any
 }
@@ -32,33 +32,33 @@ const (
 	sampleBytes       = 16 << 10
 )
 
-// Locate compares the oldest and newest keys of some partitions with the common partitioners. Kafka
+// InferPartitions compares the oldest and newest keys of some partitions with the common partitioners. Kafka
 // does not record which one a producer uses, nor when partitions were added. logs are of one topic.
-func (k *KeyQuery) Locate(ctx context.Context, c ops.Client, codec *Codec, logs []ops.PartitionLog) KeyLocation {
+func (k *KeyQuery) InferPartitions(ctx context.Context, c ops.Client, codec *Codec, logs []ops.LogRange) KeyPartitions {
 	if len(logs) < 2 {
-		return KeyLocation{}
+		return KeyPartitions{}
 	}
-	all, err := logread.Leaders(ctx, c, logs[0].Topic)
+	all, err := logread.PartitionLeaders(ctx, c, logs[0].Topic)
 	var sample []*kgo.Record
 	if err == nil {
 		sample, err = sampleKeys(ctx, c.Kafka, all[0].ID, logs)
 	}
 	if err != nil {
-		return KeyLocation{}
+		return KeyPartitions{}
 	}
 	return k.locateInSample(ctx, codec, sample, len(all))
 }
 
-func (k *KeyQuery) locateInSample(ctx context.Context, codec *Codec, sample []*kgo.Record, count int) KeyLocation {
+func (k *KeyQuery) locateInSample(ctx context.Context, codec *Codec, sample []*kgo.Record, count int) KeyPartitions {
 	fitting := fittingPartitioners(sample, count)
 	if len(fitting) == 0 {
-		return KeyLocation{} // partitions were added, or producers choose in other ways
+		return KeyPartitions{} // partitions were added, or producers choose in other ways
 	}
-	var p KeyLocation
+	var p KeyPartitions
 	for _, r := range sample {
-		form, ok := k.encodedLike(codec.View(ctx, r).Key())
+		form, ok := k.encodedLike(codec.DecodeLazily(ctx, r).Key())
 		if !ok {
-			return KeyLocation{}
+			return KeyPartitions{}
 		}
 		for _, hash := range fitting {
 			if form != nil {
@@ -67,7 +67,7 @@ func (k *KeyQuery) locateInSample(ctx context.Context, codec *Codec, sample []*k
 		}
 	}
 	if p.Partitions == nil {
-		return KeyLocation{}
+		return KeyPartitions{}
 	}
 	p.Partitions = slices.Compact(slices.Sorted(slices.Values(p.Partitions)))
 	p.Reason = fmt.Sprintf("%s of %d first, because this topic's producers appear to send this key there",
@@ -106,8 +106,8 @@ func partitioners() []kgo.PartitionerHasher {
 
 // sampleKeys reads keys at both ends of some partitions. The first partition is among them, because
 // it has existed longest.
-func sampleKeys(ctx context.Context, cl *kgo.Client, id [16]byte, logs []ops.PartitionLog) ([]*kgo.Record, error) {
-	logs = slices.DeleteFunc(slices.Clone(logs), func(g ops.PartitionLog) bool { return g.Start >= g.End })
+func sampleKeys(ctx context.Context, cl *kgo.Client, id [16]byte, logs []ops.LogRange) ([]*kgo.Record, error) {
+	logs = slices.DeleteFunc(slices.Clone(logs), func(g ops.LogRange) bool { return g.Start >= g.End })
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	n := min(len(logs), sampledPartitions)
@@ -129,9 +129,9 @@ func sampleKeys(ctx context.Context, cl *kgo.Client, id [16]byte, logs []ops.Par
 }
 
 // keysFrom returns records with only their keys and the headers that name the keys' schemas.
-func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int64) (keys []*kgo.Record, _ error) {
+func keysFrom(ctx context.Context, cl *kgo.Client, g ops.LogRange, from int64) (keys []*kgo.Record, _ error) {
 	// The fetch waits only for records that the leader must load from the object store.
-	reader := logread.Reader{Send: logread.NoRetry(cl), MaxBytes: sampleBytes, Wait: time.Second}
+	reader := logread.Reader{Send: logread.TransportWithoutRetries(cl), MaxBytes: sampleBytes, Wait: time.Second}
 	f, err := reader.Fetch(ctx, g, from)
 	if err != nil || len(f.RecordBatches) == 0 {
 		return nil, cmp.Or(err, errNoRecords)

@@ -31,14 +31,14 @@ type scan struct {
 }
 
 // logsWithID returns a topic's partitions with the topic id, which fetches need.
-func logsWithID(ctx context.Context, c ops.Client, topic string) ([]ops.PartitionLog, error) {
+func logsWithID(ctx context.Context, c ops.Client, topic string) ([]ops.LogRange, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.Timeout, ops.ResponseTimeout))
 	defer cancel()
-	leaders, err := logread.Leaders(ctx, c, topic)
+	leaders, err := logread.PartitionLeaders(ctx, c, topic)
 	if err != nil {
 		return nil, err
 	}
-	logs, err := c.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
+	logs, err := c.LogRanges(ctx, []string{topic}, kgo.ReadUncommitted())
 	for i := range logs {
 		logs[i].ID = leaders[0].ID
 	}
@@ -48,21 +48,21 @@ func logsWithID(ctx context.Context, c ops.Client, topic string) ([]ops.Partitio
 // mayRead reports whether the user may read a topic. Checking first avoids a denied fetch, which
 // the brokers would report.
 func mayRead(ctx context.Context, c ops.Client, topic string) bool {
-	return !ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Topic, topic)[topic]
+	return !ops.ForbiddenResources(ctx, c.Kafka, acl.Read, acl.Topic, topic)[topic]
 }
 
 // run reads each log from its Start to its End. If one fails, it still reads the others.
-func (s *scan) run(ctx context.Context, logs []ops.PartitionLog) error {
+func (s *scan) run(ctx context.Context, logs []ops.LogRange) error {
 	errs := make([]error, len(logs))
-	tasks.Each(scanWorkers, len(logs), func(i int) { errs[i] = operr.Wrap(logs[i].String(), s.read(ctx, logs[i])) })
+	tasks.RunParallel(scanWorkers, len(logs), func(i int) { errs[i] = operr.Wrap(logs[i].String(), s.read(ctx, logs[i])) })
 	return cmp.Or(errs...)
 }
 
 // read fails if it makes no progress for the client's timeout.
-func (s *scan) read(ctx context.Context, g ops.PartitionLog) (err error) {
+func (s *scan) read(ctx context.Context, g ops.LogRange) (err error) {
 	decoder := logread.NewDecoder(g.TopicPartition, s.maxBatchBytes)
 	retry := ops.Retry{Backoff: 200 * time.Millisecond, Retriable: func(err error) bool {
-		return kerr.IsRetriable(err) || ops.IsBrokerLost(err) || errors.Is(err, kerr.OffsetOutOfRange) ||
+		return kerr.IsRetriable(err) || ops.IsBrokerUnreachable(err) || errors.Is(err, kerr.OffsetOutOfRange) ||
 			errors.Is(err, logread.ErrPartitionOmitted) || errors.Is(err, errNoRecords)
 	}}
 	for err == nil && g.Start < g.End {
@@ -75,15 +75,15 @@ func (s *scan) read(ctx context.Context, g ops.PartitionLog) (err error) {
 
 // advance visits the records of one fetch, and moves g.Start past them. After a failed fetch, it
 // updates g for the next attempt, because the leader or the log start offset may have changed.
-func (s *scan) advance(ctx context.Context, g *ops.PartitionLog, decoder *logread.Decoder) error {
-	reader := logread.Reader{Send: logread.Retrying(s.client.Kafka), MaxBytes: scanBytes, Wait: time.Second}
+func (s *scan) advance(ctx context.Context, g *ops.LogRange, decoder *logread.Decoder) error {
+	reader := logread.Reader{Send: logread.TransportWithRetries(s.client.Kafka), MaxBytes: scanBytes, Wait: time.Second}
 	f, err := reader.Fetch(ctx, *g, g.Start)
 	if err != nil {
-		now, _ := logread.Leaders(ctx, s.client, g.Topic) // without them, the next attempt fails too
+		now, _ := logread.PartitionLeaders(ctx, s.client, g.Topic) // without them, the next attempt fails too
 		if int(g.Partition) < len(now) {
 			g.Leader = now[g.Partition].Leader
 		}
-		if start, err := reader.Offset(ctx, *g, logread.Start); err == nil && start > g.Start {
+		if start, err := reader.ListOffset(ctx, *g, logread.EarliestTimestamp); err == nil && start > g.Start {
 			g.Start = start
 			return nil
 		}

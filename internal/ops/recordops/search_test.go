@@ -41,19 +41,19 @@ func checkSearches(t *testing.T, c *Codec, values []string, results map[string]s
 		inverted.Invert = true
 		for i, value := range values {
 			r := &kgo.Record{Topic: "t", Value: []byte(value)}
-			found := f.Match(c.View(t.Context(), r))
+			found := f.Match(c.DecodeLazily(t.Context(), r))
 			if found {
 				got += fmt.Sprint(i)
 			}
-			if inverted.Match(c.View(t.Context(), r)) == found {
+			if inverted.Match(c.DecodeLazily(t.Context(), r)) == found {
 				t.Errorf("%s: the search and its inversion agree on value %d", query, i)
 			}
 		}
-		if f.Uncertainty() != "" {
+		if f.MissedMatchesWarning() != "" {
 			got += "?"
 		}
-		if got != want || (f.Uncertainty() == "") != (inverted.Uncertainty() == "") {
-			t.Errorf("%s: got %q, want %q; warning: %s", query, got, want, f.Uncertainty())
+		if got != want || (f.MissedMatchesWarning() == "") != (inverted.MissedMatchesWarning() == "") {
+			t.Errorf("%s: got %q, want %q; warning: %s", query, got, want, f.MissedMatchesWarning())
 		}
 	}
 }
@@ -174,7 +174,7 @@ func checkProtobufSearches(t *testing.T, text string, messages []string, results
 	t.Helper()
 	c, s := codecFor(t, proto.Parse, text)
 	var err error
-	if c.Unframed, err = (Protobuf{Schema: s}).Message(""); err != nil {
+	if c.Unframed, err = (ProtobufSchema{Schema: s}).CodecForMessage(""); err != nil {
 		t.Fatal(err)
 	}
 	for _, prefix := range []string{"", "000000000100"} {
@@ -251,7 +251,7 @@ func TestEveryJSONSpellingMatches(t *testing.T) {
 		from := rng.IntN(len(text))
 		part := string(text[from : from+1+rng.IntN(len(text)-from)])
 		otherCase := strings.Map(unicode.ToUpper, part)
-		shown := string(AppendString(nil, []byte(part)))
+		shown := string(AppendJSONString(nil, []byte(part)))
 		r := []*kgo.Record{{Value: doc}, {Key: doc}, {Headers: []kgo.RecordHeader{{Key: "h", Value: doc}}}}[rng.IntN(3)]
 		for name, f := range map[string]Filter{
 			"text": {Text: NewTextQuery(part)}, "other case": {Text: NewTextQuery(otherCase)},
@@ -293,7 +293,7 @@ func TestOnlyJSONEscapesAreResolved(t *testing.T) {
 
 func TestAnInvertedKeySearchSelectsAllOtherRecords(t *testing.T) {
 	c, _ := testCodec()
-	for _, key := range append([][]byte{{0, 0, 0, 0, idDown, 2, 'a'}}, recordtest.Samples...) {
+	for _, key := range append([][]byte{{0, 0, 0, 0, idDown, 2, 'a'}}, recordtest.EdgeCaseBytes...) {
 		f := Filter{Key: NewKeyQuery("a"), Invert: true}
 		if got := f.Matcher(t.Context(), c)(&kgo.Record{Key: key}); got != (string(key) != "a") {
 			t.Errorf("the key %q is selected: %v", key, got)

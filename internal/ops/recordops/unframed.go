@@ -10,47 +10,49 @@ import (
 	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
-// Protobuf is a schema that the user has chosen for unframed keys or values: those that have
+// ProtobufSchema is a schema that the user has chosen for unframed keys or values: those that have
 // neither a schema id prefix nor a schema header.
-type Protobuf struct {
+type ProtobufSchema struct {
 	ID     int32 // 0 if the schema is not registered
 	Schema schema.Schema
 }
 
-// LatestProtobuf returns the latest version of a subject, which must be a Protobuf schema.
-func LatestProtobuf(ctx context.Context, registry *schemaops.Client, subject string) (Protobuf, error) {
+// LatestProtobufSchema returns the latest version of a subject, which must be a Protobuf schema.
+func LatestProtobufSchema(ctx context.Context, registry *schemaops.Client, subject string) (ProtobufSchema, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	parsed, err := registry.ParsedVersion(ctx, subject, state.Latest)
+	parsed, err := registry.ParsedVersion(ctx, subject, state.LatestVersion)
 	if err != nil {
-		return Protobuf{}, err
+		return ProtobufSchema{}, err
 	}
 	if t := parsed.Schema.Type(); t != schema.Protobuf {
-		return Protobuf{}, operr.Invalidf("the schema type of %s is %s, not PROTOBUF", subject, t)
+		return ProtobufSchema{}, operr.Invalidf("the schema type of %s is %s, not PROTOBUF", subject, t)
 	}
-	return Protobuf{parsed.Version.ID, parsed.Schema}, nil
+	return ProtobufSchema{parsed.Version.ID, parsed.Schema}, nil
 }
 
-// Messages returns the full names of the schema's messages.
-func (p Protobuf) Messages() []string { return p.Schema.(schema.MultiMessage).Messages() }
+// MessageNames returns the full names of the schema's messages.
+func (p ProtobufSchema) MessageNames() []string {
+	return p.Schema.(schema.MultiMessageSchema).Messages()
+}
 
-// Message selects the message of the keys or values, as schema.MultiMessage does.
-func (p Protobuf) Message(name string) (*Unframed, error) {
-	s, path, err := p.Schema.(schema.MultiMessage).Message(name)
+// CodecForMessage selects the message of the keys or values, as schema.MultiMessageSchema does.
+func (p ProtobufSchema) CodecForMessage(name string) (*RawProtobufCodec, error) {
+	s, path, err := p.Schema.(schema.MultiMessageSchema).Message(name)
 	if err != nil {
 		return nil, operr.Invalidf("%s", err)
 	}
 	by := schemaTarget{id: p.ID, schema: s, message: s.RecordName(path), unframed: true}
-	return &Unframed{by, path}, nil
+	return &RawProtobufCodec{by, path}, nil
 }
 
-// Unframed decodes and encodes keys or values as one Protobuf message.
-type Unframed struct {
+// RawProtobufCodec decodes and encodes keys or values as one Protobuf message.
+type RawProtobufCodec struct {
 	by   schemaTarget
 	path []int
 }
 
-func (c *Codec) unframed(p recordPart) *Unframed {
+func (c *Codec) unframed(p recordPart) *RawProtobufCodec {
 	switch {
 	case c == nil:
 		return nil
@@ -62,7 +64,7 @@ func (c *Codec) unframed(p recordPart) *Unframed {
 
 // decode skips a tombstone, and a field that names its own schema. A topic can mix framed and
 // unframed values, because a frame starts with a zero byte and a Protobuf message never does.
-func (u *Unframed) decode(f *Field) {
+func (u *RawProtobufCodec) decode(f *KeyOrValue) {
 	if u == nil || f.Raw == nil || f.JSON != nil || f.Err != nil {
 		return
 	}

@@ -14,14 +14,14 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// WriteChecker checks manually produced records against the topic's other producers and its
+// ProduceChecker checks manually produced records against the topic's other producers and its
 // settings. kctl and the console hash keys as the Java client does, but other clients do not, and
 // partitions may have been added. Compaction and ordering apply only within a partition. For
 // tombstones, see KeyEraser.
 //
 // The check runs after the write, so that neither a large topic nor a missing Read permission
 // prevents a record from being written to its usual partition. The zero value is ready for use.
-type WriteChecker struct {
+type ProduceChecker struct {
 	first      *kgo.Record
 	partitions map[string]int32 // by key, of the first maxWrittenKeys
 
@@ -39,7 +39,7 @@ const (
 )
 
 // Add notes an acknowledged record whose partition the client has chosen. All are of one topic.
-func (w *WriteChecker) Add(r *kgo.Record) {
+func (w *ProduceChecker) Add(r *kgo.Record) {
 	w.AddExplicitPartition(r)
 	if r.Key == nil || r.Value == nil || len(w.partitions) == maxWrittenKeys {
 		return
@@ -50,8 +50,8 @@ func (w *WriteChecker) Add(r *kgo.Record) {
 	w.partitions[string(r.Key)] = r.Partition
 }
 
-// Check looks for the keys in other partitions. The warning is a clause, or empty.
-func (w *WriteChecker) Check(ctx context.Context, c ops.Client) (warning string) {
+// CheckKeyPartitioning looks for the keys in other partitions. The warning is a clause, or empty.
+func (w *ProduceChecker) CheckKeyPartitioning(ctx context.Context, c ops.Client) (warning string) {
 	if w.first == nil {
 		return ""
 	}
@@ -82,7 +82,7 @@ func (w *WriteChecker) Check(ctx context.Context, c ops.Client) (warning string)
 
 // search returns the other partitions that have values of the keys, and those to which the topic's
 // producers would send them. It is not an error if the topic cannot be read at all.
-func (w *WriteChecker) search(ctx context.Context, c ops.Client) (found, expected []int32, _ error) {
+func (w *ProduceChecker) search(ctx context.Context, c ops.Client) (found, expected []int32, _ error) {
 	logs, err := logsWithID(ctx, c, w.first.Topic)
 	if err != nil || len(logs) < 2 || !mayRead(ctx, c, w.first.Topic) {
 		return nil, nil, nil
@@ -110,7 +110,7 @@ func (w *WriteChecker) search(ctx context.Context, c ops.Client) (found, expecte
 		return nil, expected, nil
 	}
 	if len(w.partitions) == 1 {
-		logs = slices.DeleteFunc(logs, func(g ops.PartitionLog) bool { return g.Partition == w.first.Partition })
+		logs = slices.DeleteFunc(logs, func(g ops.LogRange) bool { return g.Partition == w.first.Partition })
 	}
 	has := map[int32]bool{}
 	all := scan{client: c, maxBatchBytes: maxScannedBatch, visit: func(r *kgo.Record) {

@@ -18,7 +18,7 @@ import (
 
 // AddExplicitPartition records an acknowledged record whose partition was not derived from its key.
 // Only CheckSettings considers it.
-func (w *WriteChecker) AddExplicitPartition(r *kgo.Record) {
+func (w *ProduceChecker) AddExplicitPartition(r *kgo.Record) {
 	w.topic, w.deletes = r.Topic, w.deletes || r.Key != nil && r.Value == nil
 	if r.Timestamp.UnixMilli() >= 0 && (w.oldest.IsZero() || r.Timestamp.Before(w.oldest)) {
 		w.oldest = r.Timestamp
@@ -28,14 +28,14 @@ func (w *WriteChecker) AddExplicitPartition(r *kgo.Record) {
 // CheckSettings returns a warning for each way in which the topic's retention or cleanup policy
 // makes the write ineffective. Ages are measured up to the time at which the write began, so that
 // records which were new when they were sent cost no request and cause no warning.
-func (w *WriteChecker) CheckSettings(ctx context.Context, c ops.Client, began time.Time) []string {
+func (w *ProduceChecker) CheckSettings(ctx context.Context, c ops.Client, began time.Time) []string {
 	age := began.Sub(cmp.Or(w.oldest, began))
 	if !w.deletes && age < time.Second {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, cmp.Or(c.Timeout, ops.ResponseTimeout)))
 	defer cancel()
-	rows, err := c.Optionally().ConfigRows(ctx, ops.TopicResource(w.topic),
+	rows, err := c.BestEffort().ConfigRows(ctx, ops.TopicResource(w.topic),
 		[]string{"cleanup.policy", "retention.ms", "message.timestamp.type"})
 	if err != nil {
 		open := "the topic retains records that are " + humanize.Duration(age) + " old"
@@ -53,7 +53,7 @@ func (w *WriteChecker) CheckSettings(ctx context.Context, c ops.Client, began ti
 	return w.settingsWarnings(settings, age)
 }
 
-func (w *WriteChecker) settingsWarnings(settings map[string]string, age time.Duration) (warnings []string) {
+func (w *ProduceChecker) settingsWarnings(settings map[string]string, age time.Duration) (warnings []string) {
 	policy := settings["cleanup.policy"]
 	if w.deletes && !strings.Contains(policy, "compact") {
 		warnings = append(warnings, fmt.Sprintf("a tombstone deletes nothing in %s, because the topic is not "+
@@ -65,7 +65,7 @@ func (w *WriteChecker) settingsWarnings(settings map[string]string, age time.Dur
 		return warnings
 	}
 	retention := time.Duration(ms) * time.Millisecond
-	left := max(retention-age, grace.Period(retention))
+	left := max(retention-age, grace.RetentionGracePeriod(retention))
 	if left == retention {
 		return warnings
 	}

@@ -26,7 +26,7 @@ func TestWriteCheckWarnsOfRetentionAndCleanupPolicy(t *testing.T) {
 		{"compact", month, "CreateTime", 1000 * time.Hour, true, ""},
 		{"delete", day, "CreateTime", 0, true, "deletes nothing"},
 	} {
-		w := WriteChecker{deletes: c.deletes}
+		w := ProduceChecker{deletes: c.deletes}
 		got := strings.Join(w.settingsWarnings(map[string]string{
 			"cleanup.policy": c.policy, "retention.ms": c.retention, "message.timestamp.type": c.stamps,
 		}, c.age), ";")

@@ -24,8 +24,8 @@ type RegisterResult struct {
 // RegisterChange returns the change that adds a version to a subject, and stores the outcome in
 // made.
 func (c *Client) RegisterChange(v state.Version, normalize bool, warn func(string, ...any), made *RegisterResult) ops.Change {
-	return ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
-		add := c.Add
+	return ops.ChangeWithDryRun(func(ctx context.Context, dry bool) (err error) {
+		add := c.RegisterIfAbsent
 		if dry {
 			add = c.dryRunAdd
 		}
@@ -37,29 +37,29 @@ func (c *Client) RegisterChange(v state.Version, normalize bool, warn func(strin
 	}, nil)
 }
 
-// dryRunAdd returns what Add would, except for the new id and version number.
+// dryRunAdd returns what RegisterIfAbsent would, except for the new id and version number.
 func (c *Client) dryRunAdd(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
-	if found, ok, err := c.Existing(ctx, v, normalize); err != nil || ok && (v.ID == 0 || v.ID == found.ID) {
+	if found, ok, err := c.FindExistingVersion(ctx, v, normalize); err != nil || ok && (v.ID == 0 || v.ID == found.ID) {
 		return found, false, err
 	}
-	if err := c.CheckOwned(ctx); err != nil {
+	if err := c.CheckTopicOwned(ctx); err != nil {
 		return v, false, err
 	}
-	needed := state.ReadWrite
+	needed := state.ModeReadWrite
 	if v.ID != 0 {
-		needed = state.Import
+		needed = state.ModeImport
 	}
 	switch mode, _, err := c.EffectiveMode(ctx, v.Subject); {
 	case err != nil:
 		return v, false, err
 	case mode != needed:
 		return v, false, &operr.Error{
-			Kind: operr.Precondition, Text: fmt.Sprintf("%s is in %s mode, but this operation requires %s mode",
+			Kind: operr.KindPrecondition, Text: fmt.Sprintf("%s is in %s mode, but this operation requires %s mode",
 				v.Subject, mode, needed),
 		}
 	}
-	result, err := c.Compare(ctx, v.Subject, 0, v.Schema)
-	if err == nil && result.Err() != nil && needed != state.Import {
+	result, err := c.CheckCompatibility(ctx, v.Subject, 0, v.Schema)
+	if err == nil && result.Err() != nil && needed != state.ModeImport {
 		err = fmt.Errorf("%w: %s", result.Err(), strings.Join(result.Reasons, "; "))
 	}
 	return v, true, err
@@ -67,7 +67,7 @@ func (c *Client) dryRunAdd(ctx context.Context, v state.Version, normalize bool)
 
 // DeletionChange returns the change that executes a planned deletion. Afterwards d has the versions
 // that were deleted.
-func (c *Client) DeletionChange(d *Deletion) ops.Change {
+func (c *Client) DeletionChange(d *DeletionPlan) ops.Change {
 	planned := map[int32]state.Version{}
 	for _, v := range d.Versions {
 		planned[v.Version] = v
@@ -123,8 +123,8 @@ func (c *Client) ModeChange(subject string, mode state.Mode, force bool, now *st
 	}
 	return ops.Change{
 		DryRun: func(ctx context.Context) error {
-			err := c.CheckOwned(ctx)
-			if err == nil && mode == state.Import && *now != mode && !force {
+			err := c.CheckTopicOwned(ctx)
+			if err == nil && mode == state.ModeImport && *now != mode && !force {
 				err = c.checkEmpty(ctx, subject)
 			}
 			*now, *own = cmp.Or(mode, *now), true
@@ -147,6 +147,6 @@ func (c *Client) checkEmpty(ctx context.Context, subject string) error {
 		return err
 	}
 	return &operr.Error{
-		Kind: operr.Precondition, Text: "cannot set IMPORT mode because schemas already exist", Advice: "add --force",
+		Kind: operr.KindPrecondition, Text: "cannot set IMPORT mode because schemas already exist", Advice: "add --force",
 	}
 }

@@ -3,7 +3,7 @@
 // one user.
 //
 // A Transport sends each call either over HTTP, or to the brokers inside one of kctl's own Kafka
-// requests, so one Client serves both kinds of registry. Client.Copy migrates the contents of
+// requests, so one Client serves both kinds of registry. Client.PlanRegistryCopy migrates the contents of
 // another registry into the built-in one.
 package schemaops
 
@@ -31,22 +31,22 @@ import (
 // The subject "" stands for the whole registry in settings, and ":.name:" for a context.
 type Client struct {
 	send   Transport
-	parsed schema.Cache[cacheKey, *Parsed]
+	parsed schema.Cache[cacheKey, *ParsedSchema]
 
 	allPatterns atomic.Bool
 }
 
-// AllPatterns reports whether the last response came from a broker that also enforces the JSON
+// EnforcesAllRegexPatterns reports whether the last response came from a broker that also enforces the JSON
 // Schema patterns which need backtracking.
-func (c *Client) AllPatterns() bool { return c.allPatterns.Load() }
+func (c *Client) EnforcesAllRegexPatterns() bool { return c.allPatterns.Load() }
 
 // NewWithTransport returns a client that reaches the registry through the given transport.
 func NewWithTransport(send Transport) *Client {
-	return (&Client{send: send}).LimitCache(schema.MaxCacheBytes)
+	return (&Client{send: send}).WithCacheLimit(schema.MaxCacheBytes)
 }
 
-// Code returns the API's error code in err, such as state.CodeNoSubject, or 0.
-func Code(err error) int {
+// ErrorCode returns the API's error code in err, such as state.CodeNoSubject, or 0.
+func ErrorCode(err error) int {
 	if e, ok := errors.AsType[*state.Error](err); ok {
 		return e.Code
 	}
@@ -55,7 +55,7 @@ func Code(err error) int {
 
 // call sends one call with a body, which may be nil, and decodes the response.
 func call[A any](ctx context.Context, c *Client, method, uri string, body []byte) (resp A, err error) {
-	a, err := c.send(ctx, kctlmsg.SchemaRequest{Method: method, URI: uri, Body: body})
+	a, err := c.send(ctx, kctlmsg.SchemaRegistryRequest{Method: method, URI: uri, Body: body})
 	if err != nil {
 		return resp, err
 	}
@@ -69,7 +69,7 @@ func call[A any](ctx context.Context, c *Client, method, uri string, body []byte
 	return resp, nil
 }
 
-func rejectionError(a kctlmsg.SchemaResponse) error {
+func rejectionError(a kctlmsg.SchemaRegistryResponse) error {
 	e := &state.Error{}
 	if json.Unmarshal(a.Body, e) != nil || e.Code == 0 || e.Message == "" {
 		e.Code, e.Message = a.Status, fmt.Sprintf("the registry returned %d %s", a.Status, http.StatusText(a.Status))
@@ -80,13 +80,13 @@ func rejectionError(a kctlmsg.SchemaResponse) error {
 		f.Err = deniedError{e}
 	case e.Code == state.CodeSubjectNotDeleted || e.Code == state.CodeVersionNotDeleted ||
 		e.Code == state.CodeNotPermitted || e.Code == state.CodeReferenced || e.Code == state.CodeIncompatible:
-		f.Kind = operr.Precondition
+		f.Kind = operr.KindPrecondition
 	case a.Status == http.StatusNotFound:
-		f.Kind = operr.NotFound
+		f.Kind = operr.KindNotFound
 	case a.Status/100 == 4:
-		f.Kind = operr.Invalid
+		f.Kind = operr.KindInvalid
 	case e.Code == state.CodeNoLeader:
-		f.Kind = operr.Timeout
+		f.Kind = operr.KindTimeout
 	}
 	return f
 }
@@ -109,7 +109,7 @@ func escape(subject string) string {
 func subjectPath(subject string) string { return "/subjects/" + escape(subject) }
 
 func versionPath(subject string, version int32) string {
-	if version == state.Latest {
+	if version == state.LatestVersion {
 		return subjectPath(subject) + "/versions/latest"
 	}
 	return subjectPath(subject) + "/versions/" + strconv.Itoa(int(version))
@@ -153,7 +153,7 @@ func (c *Client) Versions(ctx context.Context, subject string, deleted bool) ([]
 	return call[[]int32](ctx, c, http.MethodGet, subjectPath(subject)+"/versions"+flag("deleted", deleted), nil)
 }
 
-// Version returns a version of a subject, or with state.Latest its last one.
+// Version returns a version of a subject, or with state.LatestVersion its last one.
 func (c *Client) Version(ctx context.Context, subject string, n int32, deleted bool) (state.Version, error) {
 	v, err := call[state.Version](ctx, c, http.MethodGet, versionPath(subject, n)+flag("deleted", deleted), nil)
 	if err != nil {
@@ -176,9 +176,9 @@ func (c *Client) rejectOtherContext(ctx context.Context, subject string, v state
 	return withDefaultType(v, nil)
 }
 
-// ByID returns the schema with an id. hint is the subject under which the schema is expected, or
+// SchemaByID returns the schema with an id. hint is the subject under which the schema is expected, or
 // "". Other registries may leave out the subject and the version.
-func (c *Client) ByID(ctx context.Context, id int32, hint string) (state.Version, error) {
+func (c *Client) SchemaByID(ctx context.Context, id int32, hint string) (state.Version, error) {
 	uri := "/schemas/ids/" + strconv.Itoa(int(id))
 	if hint != "" {
 		uri += "?subject=" + url.QueryEscape(hint)
@@ -188,15 +188,15 @@ func (c *Client) ByID(ctx context.Context, id int32, hint string) (state.Version
 	return v, err
 }
 
-// ByGUID returns the schema of a GUID, as schema.FormatGUID prints it.
-func (c *Client) ByGUID(ctx context.Context, guid string) (state.Version, error) {
+// SchemaByGUID returns the schema of a GUID, as schema.FormatGUID prints it.
+func (c *Client) SchemaByGUID(ctx context.Context, guid string) (state.Version, error) {
 	return withDefaultType(call[state.Version](ctx, c, http.MethodGet, "/schemas/guids/"+escape(guid), nil))
 }
 
 // Register adds v.Schema to v.Subject, unless the subject already has that schema. v.ID and
 // v.Version are for IMPORT mode. Other registries may respond with the id alone.
 func (c *Client) Register(ctx context.Context, v state.Version, normalize bool) (state.Version, error) {
-	body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema})
+	body := state.EncodeJSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema})
 	uri := subjectPath(v.Subject) + "/versions" + normalizeQuery(normalize)
 	return withDefaultType(call[state.Version](ctx, c, http.MethodPost, uri, body))
 }
@@ -205,7 +205,7 @@ func (c *Client) Register(ctx context.Context, v state.Version, normalize bool) 
 // versions.
 func (c *Client) Lookup(ctx context.Context, subject string, s state.Schema, normalize bool) (state.Version, error) {
 	uri := subjectPath(subject) + normalizeQuery(normalize)
-	v, err := call[state.Version](ctx, c, http.MethodPost, uri, state.JSON(s))
+	v, err := call[state.Version](ctx, c, http.MethodPost, uri, state.EncodeJSON(s))
 	if err != nil {
 		return v, err
 	}
@@ -221,14 +221,14 @@ func normalizeQuery(on bool) string {
 	return ""
 }
 
-// Check tests a schema's compatibility with one version of a subject. For version 0, it makes the
+// TestCompatibility tests a schema's compatibility with one version of a subject. For version 0, it makes the
 // same tests as a registration would.
-func (c *Client) Check(ctx context.Context, subject string, n int32, s state.Schema) (routes.CompatibilityResponse, error) {
+func (c *Client) TestCompatibility(ctx context.Context, subject string, n int32, s state.Schema) (routes.CompatibilityResponse, error) {
 	path := subjectPath(subject) + "/versions"
 	if n != 0 {
 		path = versionPath(subject, n)
 	}
-	return call[routes.CompatibilityResponse](ctx, c, http.MethodPost, "/compatibility"+path+flag("verbose", true), state.JSON(s))
+	return call[routes.CompatibilityResponse](ctx, c, http.MethodPost, "/compatibility"+path+flag("verbose", true), state.EncodeJSON(s))
 }
 
 // Delete deletes one version, or for version 0 the subject. It returns the deleted versions.
@@ -254,7 +254,7 @@ func (c *Client) Config(ctx context.Context, subject string, inherited bool) (st
 func (c *Client) SetConfig(ctx context.Context, subject string, set state.Config) error {
 	update := routes.ConfigUpdate{Compatibility: set.Level, Config: set}
 	update.Level = ""
-	_, err := call[json.RawMessage](ctx, c, http.MethodPut, settingPath("/config", subject), state.JSON(update))
+	_, err := call[json.RawMessage](ctx, c, http.MethodPut, settingPath("/config", subject), state.EncodeJSON(update))
 	return err
 }
 
@@ -274,7 +274,7 @@ func (c *Client) Mode(ctx context.Context, subject string, inherited bool) (stat
 // SetMode sets a subject's mode, or removes it if the mode is "". The parameter force allows IMPORT
 // although the subject has versions that are not deleted.
 func (c *Client) SetMode(ctx context.Context, subject string, mode state.Mode, force bool) error {
-	method, body := http.MethodPut, state.JSON(routes.ModeBody{Mode: mode})
+	method, body := http.MethodPut, state.EncodeJSON(routes.ModeBody{Mode: mode})
 	if mode == "" {
 		method, body = http.MethodDelete, nil
 	}
@@ -282,13 +282,13 @@ func (c *Client) SetMode(ctx context.Context, subject string, mode state.Mode, f
 	return err
 }
 
-// Topic describes the registry's topic. Only Karst's registry supports Topic and SetOwned.
-func (c *Client) Topic(ctx context.Context) (kctlmsg.RegistryTopic, error) {
+// DescribeRegistryTopic describes the registry's topic. Only Karst's registry supports Topic and SetTopicOwned.
+func (c *Client) DescribeRegistryTopic(ctx context.Context) (kctlmsg.RegistryTopic, error) {
 	return call[kctlmsg.RegistryTopic](ctx, c, http.MethodGet, kctlmsg.RegistryTopicPath, nil)
 }
 
-// SetOwned makes the built-in registry the owner of its topic, or releases the topic if owned is false.
-func (c *Client) SetOwned(ctx context.Context, owned, dryRun bool) (kctlmsg.RegistryTopic, error) {
+// SetTopicOwned makes the built-in registry the owner of its topic, or releases the topic if owned is false.
+func (c *Client) SetTopicOwned(ctx context.Context, owned, dryRun bool) (kctlmsg.RegistryTopic, error) {
 	method := http.MethodDelete
 	if owned {
 		method = http.MethodPost

@@ -24,14 +24,14 @@ type CopyStats struct {
 	Settings           int // subjects and contexts whose settings change
 }
 
-// Copy plans to copy the versions and settings of another registry into Karst's. The timeout
+// PlanRegistryCopy plans to copy the versions and settings of another registry into Karst's. The timeout
 // applies to each call.
 //
 // A copy keeps no state: it writes the difference between the two registries, and is confirmed when
 // none is left. So it can be repeated at any time. It marks each registration as an import instead
 // of setting IMPORT mode: that mode would reject the registrations of the destination's producers,
 // and after a kill nobody would know which mode to restore.
-func (c *Client) Copy(ctx context.Context, from Source, timeout time.Duration, warn func(string),
+func (c *Client) PlanRegistryCopy(ctx context.Context, from SourceRegistry, timeout time.Duration, warn func(string),
 ) (ops.Change, CopyStats, error) {
 	c = c.withTimeout(timeout)
 	source, err := from.read(ctx, timeout, warn)
@@ -87,7 +87,7 @@ func confirmCopy(left []write, warn func(string)) error {
 
 // withTimeout returns a client whose calls each have a time limit.
 func (c *Client) withTimeout(timeout time.Duration) *Client {
-	return NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+	return NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		return c.send(ctx, q)
@@ -97,7 +97,7 @@ func (c *Client) withTimeout(timeout time.Duration) *Client {
 // compareWith reads the destination registry, and plans the copy. It fails if there are conflicts,
 // and reports them all.
 func (c *Client) compareWith(ctx context.Context, source *contents, warn func(string)) (*copyPlan, error) {
-	topic, err := c.Topic(ctx)
+	topic, err := c.DescribeRegistryTopic(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func (c *Client) compareWith(ctx context.Context, source *contents, warn func(st
 		warn(conflict)
 	}
 	return nil, &operr.Error{
-		Kind: operr.Conflict,
+		Kind: operr.KindConflict,
 		Text: fmt.Sprintf("cannot copy the schemas because of %s: %s",
 			humanize.Count(len(p.conflicts), "conflict"), p.conflicts[0]),
 		Advice: "if no record uses a conflicting version, permanently delete that version from one of the " +
@@ -137,7 +137,7 @@ func (c *Client) compareWith(ctx context.Context, source *contents, warn func(st
 func (c *Client) checkWrites(ctx context.Context, writes []write) error {
 	// An import has no dry run. Taking ownership of the topic has one, and needs the same
 	// permission.
-	if _, err := c.SetOwned(ctx, true, true); errors.Is(err, operr.ErrDenied) {
+	if _, err := c.SetTopicOwned(ctx, true, true); errors.Is(err, operr.ErrDenied) {
 		return err
 	}
 	var subjects []string
@@ -145,7 +145,7 @@ func (c *Client) checkWrites(ctx context.Context, writes []write) error {
 		subjects = append(subjects, w.subject)
 	}
 	subjects = sortedSet(subjects)
-	return tasks.UntilError(readConcurrency, len(subjects), func(i int) error { return c.CheckWritable(ctx, subjects[i]) })
+	return tasks.RunParallelUntilError(readConcurrency, len(subjects), func(i int) error { return c.CheckWritable(ctx, subjects[i]) })
 }
 
 func (c *Client) writeAll(ctx context.Context, writes []write) error {

@@ -28,12 +28,12 @@ func (m *copyFixture) wantNextID(at memRegistry, subject string, want int32) {
 
 func TestBothRegistriesAssignDistinctIDsAfterACopy(t *testing.T) {
 	m := fixtureWith(t, fixed("stock", 1, 1), fixed("pay", 1, 2), fixed(":.test:pay", 1, 1))
-	m.run(ops.Done)
-	m.run(ops.Unchanged)
+	m.run(ops.ChangeDone)
+	m.run(ops.ChangeUnchanged)
 	m.wantNextID(m.dest, "moved", 10003)
 	m.wantNextID(m.dest, ":.test:moved", 10002)
 	m.wantNextID(m.source, "stayed", 3)
-	if got := m.run(ops.Done); got.Added != 1 || strings.TrimSpace(m.output) != "<nil>" {
+	if got := m.run(ops.ChangeDone); got.Added != 1 || strings.TrimSpace(m.output) != "<nil>" {
 		t.Errorf("%+v: %s", got, m.output)
 	}
 	m.wantNextID(m.dest, "later", 10004)
@@ -41,8 +41,8 @@ func TestBothRegistriesAssignDistinctIDsAfterACopy(t *testing.T) {
 	// An application migrates back with its schemas, and the source assigns its next ids above
 	// them.
 	m.source.put(fixed("moved", 1, 10003), fixed("later", 1, 10004))
-	m.run(ops.Done)
-	m.run(ops.Unchanged)
+	m.run(ops.ChangeDone)
+	m.run(ops.ChangeUnchanged)
 	m.wantNextID(m.dest, "last", 20005)
 }
 
@@ -53,7 +53,7 @@ func TestIDGapBeginsAboveIDsThatTheSourceDoesNotList(t *testing.T) {
 		if !reportsMaxID {
 			m.respondWith(map[string]string{"/schemas/ids/1": noSubject})
 		}
-		m.run(ops.Done)
+		m.run(ops.ChangeDone)
 		m.wantNextID(m.dest, "b", next)
 	}
 }
@@ -62,11 +62,11 @@ func TestCopyReservesTheIDGapInANonEmptyRegistry(t *testing.T) {
 	m := fixtureWith(t, softDeleted(fixed("a", 1, 1)))
 	m.dest.put(fixed("a", 1, 1), fixed("own", 1, 2))
 	m.loseAt = 1 // like a broker that does not support the id gap
-	m.run(ops.Done, "finish the upgrade", `do not register new schemas in the source registry, because it may assign ids that these versions already use in this cluster: version 1 of "own"`)
+	m.run(ops.ChangeDone, "finish the upgrade", `do not register new schemas in the source registry, because it may assign ids that these versions already use in this cluster: version 1 of "own"`)
 	m.loseAt = 0
 	m.dest.set("MODE", "own", `{"mode":"READONLY"}`)
-	m.run(ops.Done)
-	m.run(ops.Unchanged)
+	m.run(ops.ChangeDone)
+	m.run(ops.ChangeUnchanged)
 	m.wantNextID(m.dest, "b", 10002)
 }
 
@@ -108,10 +108,10 @@ func TestUnreadableSubjectIsReportedAndSkipped(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := fixtureWith(t, fixed("a", 1, 1))
 			arrange(m)
-			if got := m.run(ops.Done, `"odd"`); got.Added != 1 {
+			if got := m.run(ops.ChangeDone, `"odd"`); got.Added != 1 {
 				t.Errorf("%+v", got)
 			}
-			m.run(ops.Unchanged, `"odd"`)
+			m.run(ops.ChangeUnchanged, `"odd"`)
 		})
 	}
 }
@@ -119,11 +119,11 @@ func TestUnreadableSubjectIsReportedAndSkipped(t *testing.T) {
 func TestCopyNeverSkipsALiveVersionOrAConflict(t *testing.T) {
 	m := fixtureWith(t, fixed("a", 1, 1))
 	m.respondWith(map[string]string{"/subjects/a/versions/1": noVersion})
-	m.run(ops.Failed, "404 Not Found")
+	m.run(ops.ChangeFailed, "404 Not Found")
 
 	m = fixtureWith(t, softDeleted(fixed("odd", 1, 1, versionKey{"purged", 1})))
 	m.wantNextID(m.dest, "own", 1)
-	m.run(ops.Failed, "1 conflict")
+	m.run(ops.ChangeFailed, "1 conflict")
 }
 
 func TestIneffectiveCompatibilityLevelIsNotCopied(t *testing.T) {
@@ -137,7 +137,7 @@ func TestIneffectiveCompatibilityLevelIsNotCopied(t *testing.T) {
 		}
 		return own
 	}
-	m.run(ops.Done)
+	m.run(ops.ChangeDone)
 	m.wantEqual()
 }
 
@@ -145,7 +145,7 @@ func TestCopyReportsSchemasThatCannotBeParsed(t *testing.T) {
 	v := fixed("checked", 1, 1)
 	v.Type, v.Text = schema.Protobuf, `syntax = "proto3"; import "buf/validate/validate.proto"; message M {}`
 	m := fixtureWith(t, v)
-	for _, status := range []string{ops.Planned, ops.Done} {
+	for _, status := range []string{ops.ChangePlanned, ops.ChangeDone} {
 		m.run(status, "cannot parse", "checked", "buf/validate/validate.proto")
 	}
 	m.wantEqual()

@@ -12,7 +12,7 @@ import (
 
 // In a gradual migration, both registries accept new schemas after a copy, and must not assign the
 // same ids. So each import passes the source's highest id to the brokers, which then skip the
-// state.IDGap ids above it. That range is called the id gap.
+// state.SchemaIDGap ids above it. That range is called the id gap.
 
 // readHighestIDs returns the highest id of each context that has versions. A registry that supports
 // fetchMaxId also counts the ids that it has deleted, hidden or skipped.
@@ -28,7 +28,7 @@ func (c *Client) readHighestIDs(ctx context.Context, versions map[versionKey]sta
 	for name, v := range asked {
 		uri := fmt.Sprintf("/schemas/ids/%d?fetchMaxId=true&subject=%s", v.ID, url.QueryEscape(v.Subject))
 		a, err := call[struct{ MaxID int32 }](ctx, c, http.MethodGet, uri, nil)
-		if err != nil && Code(err) == 0 {
+		if err != nil && ErrorCode(err) == 0 {
 			return nil, err
 		}
 		highest[name] = max(highest[name], a.MaxID)
@@ -47,12 +47,12 @@ func (p *copyPlan) addGaps(ctx context.Context) {
 		}
 		// The source assigns its next ids within the gap, so ids that are above an earlier gap may
 		// be within this one.
-		if v.ID > theirs && v.ID-theirs < state.IDGap/2 {
+		if v.ID > theirs && v.ID-theirs < state.SchemaIDGap/2 {
 			p.note("do not register new schemas in the source registry, because it may assign ids that these "+
 				"versions already use in this cluster",
 				versionKeyOf(v).String())
 		}
-		if p.dest.highest[name] >= state.IDGapEnd(theirs) || v.Deleted || p.dest.settings[v.Subject].Alias != nil ||
+		if p.dest.highest[name] >= state.LastSkippedSchemaID(theirs) || v.Deleted || p.dest.settings[v.Subject].Alias != nil ||
 			slices.ContainsFunc(p.writes, func(w write) bool { return ContextOf(w.subject) == name }) {
 			continue
 		}

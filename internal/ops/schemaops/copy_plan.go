@@ -45,7 +45,7 @@ func planCopy(ctx context.Context, source, dest *contents) *copyPlan {
 	for _, v := range order {
 		p.addVersion(ctx, v)
 		_, _, err := trial.view.State.Parse(v.Subject, v.Version)
-		if Code(err) == state.CodeInvalidSchema {
+		if ErrorCode(err) == state.CodeInvalidSchema {
 			p.note("Karst cannot parse these schemas; it serves them, but looks them up only by their exact text, "+
 				"and does not validate records or new versions against them", err.Error())
 		}
@@ -147,7 +147,7 @@ func (p *copyPlan) addVersion(ctx context.Context, v state.Version) {
 // then be decoded with another schema.
 func (p *copyPlan) skipUnimportable(ctx context.Context, v state.Version) bool {
 	err := p.importOf(v).send(ctx, p.trial)
-	if err == nil || Code(err) == state.CodeNotPermitted {
+	if err == nil || ErrorCode(err) == state.CodeNotPermitted {
 		return false
 	}
 	for at, own := range p.dest.versions {
@@ -164,7 +164,7 @@ func (p *copyPlan) importOf(v state.Version) write {
 	uri := fmt.Sprintf("%s/versions?import=true&sourceMaxId=%d",
 		subjectPath(v.Subject), p.source.highest[ContextOf(v.Subject)])
 	return write{subject: v.Subject, what: versionKeyOf(v).String(), send: func(ctx context.Context, c *Client) error {
-		body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema, Deleted: v.Deleted})
+		body := state.EncodeJSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema, Deleted: v.Deleted})
 		_, err := call[json.RawMessage](ctx, c, http.MethodPost, uri, body)
 		return err
 	}}
@@ -191,7 +191,7 @@ func (p *copyPlan) addSettings(ctx context.Context, name string) {
 	if have.Alias != nil && slices.ContainsFunc(p.writes, func(w write) bool { return w.subject == name }) {
 		p.conflicts = append(p.conflicts, fmt.Sprintf("%s is an alias of %q in this cluster", label, *have.Alias))
 	}
-	for setting, value := range settingValues(want.ConfluentOnly) {
+	for setting, value := range settingValues(want.ConfluentOnlyConfig) {
 		if string(value) != "false" {
 			p.note("Karst does not support the setting "+setting+", so it is not copied for", label)
 		}
@@ -199,7 +199,7 @@ func (p *copyPlan) addSettings(ctx context.Context, name string) {
 	if isContext(name) && want.Level == "" {
 		p.note("the source registry reports no compatibility level, so use `kctl schema config` to set one for", label)
 	}
-	want.ConfluentOnly, have.ConfluentOnly = state.ConfluentOnly{}, state.ConfluentOnly{}
+	want.ConfluentOnlyConfig, have.ConfluentOnlyConfig = state.ConfluentOnlyConfig{}, state.ConfluentOnlyConfig{}
 	update := settingValues(want)
 	for setting, old := range settingValues(have) {
 		if update[setting] == nil && !isContext(name) {
@@ -215,7 +215,7 @@ func (p *copyPlan) addSettings(ctx context.Context, name string) {
 	}
 	if len(update) > 0 {
 		send := func(ctx context.Context, c *Client) error {
-			_, err := call[json.RawMessage](ctx, c, http.MethodPut, settingPath("/config", name), state.JSON(update))
+			_, err := call[json.RawMessage](ctx, c, http.MethodPut, settingPath("/config", name), state.EncodeJSON(update))
 			return err
 		}
 		p.add(ctx, &p.Settings, write{subject: name, what: "the settings of " + label, send: send})
@@ -223,7 +223,7 @@ func (p *copyPlan) addSettings(ctx context.Context, name string) {
 }
 
 // settingValues returns the settings that are set, by their names in the API.
-func settingValues[T state.Config | state.ConfluentOnly](settings T) (set map[string]json.RawMessage) {
-	_ = json.Unmarshal(state.JSON(settings), &set) // the JSON was just generated, so it is valid
+func settingValues[T state.Config | state.ConfluentOnlyConfig](settings T) (set map[string]json.RawMessage) {
+	_ = json.Unmarshal(state.EncodeJSON(settings), &set) // the JSON was just generated, so it is valid
 	return set
 }

@@ -87,7 +87,7 @@ func (c *Client) readContents(ctx context.Context, more []string) (*contents, er
 	}
 	names = sortedSet(names)
 	global, err := c.readSettings(ctx, globalContext)
-	if err != nil && Code(err) == 0 { // registries without that context reject its name in many ways
+	if err != nil && ErrorCode(err) == 0 { // registries without that context reject its name in many ways
 		return nil, err
 	}
 	r := &contentsReader{Client: c}
@@ -96,7 +96,7 @@ func (c *Client) readContents(ctx context.Context, more []string) (*contents, er
 		subjects: subjects, global: global,
 		versions: map[versionKey]state.Version{}, settings: map[string]state.Config{}, notes: map[string][]string{},
 	}
-	if err := tasks.UntilError(readConcurrency, len(names), func(i int) error { return r.readName(ctx, names[i]) }); err != nil {
+	if err := tasks.RunParallelUntilError(readConcurrency, len(names), func(i int) error { return r.readName(ctx, names[i]) }); err != nil {
 		return nil, err
 	}
 	r.found.highest, err = c.readHighestIDs(ctx, r.found.versions)
@@ -116,7 +116,7 @@ type contentsReader struct {
 func (r *contentsReader) readName(ctx context.Context, name string) error {
 	settings, err := r.readSettings(ctx, name)
 	if err == nil {
-		err = r.keep(len(state.JSON(settings)), func() { r.found.settings[name] = settings })
+		err = r.keep(len(state.EncodeJSON(settings)), func() { r.found.settings[name] = settings })
 	}
 	if _, listed := slices.BinarySearch(r.found.subjects, name); err != nil || !listed {
 		return err
@@ -139,7 +139,7 @@ func (r *contentsReader) keep(bytes int, add func()) error {
 }
 
 func (r *contentsReader) keepVersion(v state.Version) error {
-	return r.keep(len(state.JSON(v))+entryOverhead, func() { r.found.versions[versionKeyOf(v)] = v })
+	return r.keep(len(state.EncodeJSON(v))+entryOverhead, func() { r.found.versions[versionKeyOf(v)] = v })
 }
 
 func (r *contentsReader) note(warning, name string) error {
@@ -185,7 +185,7 @@ func allPages[T any](ctx context.Context, c *Client, uri string) (all []T, _ err
 		}
 		had := len(all)
 		for _, item := range page {
-			if text := string(state.JSON(item)); !seen[text] {
+			if text := string(state.EncodeJSON(item)); !seen[text] {
 				seen[text], all, size = true, append(all, item), size+len(text)+entryOverhead
 			}
 			if size > maxCopyBytes {
@@ -251,7 +251,7 @@ func (r *contentsReader) readVersions(ctx context.Context, subject string) error
 
 func (c *Client) listVersions(ctx context.Context, subject string, deleted bool) ([]int32, error) {
 	list, err := allPages[int32](ctx, c, subjectPath(subject)+"/versions"+flag("deleted", deleted))
-	if Code(err) == state.CodeNoSubject || Code(err) == state.CodeSubjectDeleted {
+	if ErrorCode(err) == state.CodeNoSubject || ErrorCode(err) == state.CodeSubjectDeleted {
 		return nil, nil
 	}
 	return list, err

@@ -18,25 +18,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Source is a registry that is copied. It is only read.
-type Source struct {
+// SourceRegistry is a registry that is copied. It is only read.
+type SourceRegistry struct {
 	URL        *url.URL // without a user and a password
 	AuthHeader http.Header
 	TLS        *tls.Config
-	Next       *Source // a fallback server of the same registry
+	Next       *SourceRegistry // a fallback server of the same registry
 }
 
 // read returns the whole contents of the source. The timeout applies to one call, including its
 // retries.
-func (s Source) read(ctx context.Context, timeout time.Duration, warn func(string)) (*contents, error) {
+func (s SourceRegistry) read(ctx context.Context, timeout time.Duration, warn func(string)) (*contents, error) {
 	client := &http.Client{CheckRedirect: s.checkRedirect, Transport: &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.TLS, MaxIdleConnsPerHost: readConcurrency,
 	}}
 	defer client.CloseIdleConnections()
-	found, err := NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+	found, err := NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
 		return s.send(ctx, client, q)
 	}).withTimeout(timeout).readContents(ctx, nil)
-	if err != nil && s.Next != nil && ctx.Err() == nil && (Code(err) == 0 || isBusy(statusOf(err))) {
+	if err != nil && s.Next != nil && ctx.Err() == nil && (ErrorCode(err) == 0 || isBusy(statusOf(err))) {
 		warn(fmt.Sprintf("cannot read the registry at %s, trying %s instead: %v", s.URL.Host, s.Next.URL.Host, err))
 		return s.Next.read(ctx, timeout, warn)
 	}
@@ -49,7 +49,7 @@ func (s Source) read(ctx context.Context, timeout time.Duration, warn func(strin
 // checkRedirect prevents the credentials, which may be a client certificate, from being sent to any
 // other server. Go's default policy would forward them to another port, to a subdomain, and from
 // https to http.
-func (s Source) checkRedirect(next *http.Request, earlier []*http.Request) error {
+func (s SourceRegistry) checkRedirect(next *http.Request, earlier []*http.Request) error {
 	if next.URL.Scheme != s.URL.Scheme || next.URL.Host != s.URL.Host || len(earlier) > 5 {
 		return http.ErrUseLastResponse
 	}
@@ -57,13 +57,13 @@ func (s Source) checkRedirect(next *http.Request, earlier []*http.Request) error
 }
 
 // send repeats a call while the source is busy or drops the connection.
-func (s Source) send(ctx context.Context, client *http.Client, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+func (s SourceRegistry) send(ctx context.Context, client *http.Client, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
 	backoff := timeutil.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
 	for n := 0; ; n++ {
 		a, header, err := exchange(ctx, client, s.URL.String(), s.AuthHeader, q)
 		if err == nil && a.Status/100 != 2 { // the source's own message may quote the credentials
-			a.Body = state.JSON(state.Error{
-				Code:    Code(rejectionError(a)),
+			a.Body = state.EncodeJSON(state.Error{
+				Code:    ErrorCode(rejectionError(a)),
 				Message: fmt.Sprintf("the registry returned %d %s for %s", a.Status, http.StatusText(a.Status), q.URI),
 			})
 		}
@@ -87,7 +87,7 @@ func retryAfter(h http.Header) time.Duration {
 }
 
 // statusOf returns the HTTP status of a registry's error, or 0.
-func statusOf(err error) int { return (&state.Error{Code: Code(err)}).Status() }
+func statusOf(err error) int { return (&state.Error{Code: ErrorCode(err)}).Status() }
 
 func sourceAdvice(err error) string {
 	switch status := statusOf(err); {

@@ -85,24 +85,24 @@ func (m *copyFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if m.intercept != nil && m.intercept(w, r) {
 		return
 	}
-	a, _ := m.source.send(r.Context(), kctlmsg.SchemaRequest{Method: r.Method, URI: r.URL.RequestURI()})
+	a, _ := m.source.send(r.Context(), kctlmsg.SchemaRegistryRequest{Method: r.Method, URI: r.URL.RequestURI()})
 	w.WriteHeader(a.Status)
 	asOthers := strings.NewReplacer(`,"deleted":true`, "", `"schemaType":"AVRO",`, "")
 	_, _ = asOthers.WriteString(w, string(a.Body))
 }
 
-func (m *copyFixture) send(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+func (m *copyFixture) send(ctx context.Context, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
 	if strings.HasPrefix(q.URI, kctlmsg.RegistryTopicPath) {
 		topic := kctlmsg.RegistryTopic{Subjects: m.dest.view.State.Counts().Subjects}
-		return kctlmsg.SchemaResponse{Status: http.StatusOK, Body: state.JSON(topic)}, nil
+		return kctlmsg.SchemaRegistryResponse{Status: http.StatusOK, Body: state.EncodeJSON(topic)}, nil
 	}
 	if q.Method != http.MethodGet {
 		m.writes++
 		if m.failAt > 0 && m.writes >= m.failAt {
-			return kctlmsg.SchemaResponse{}, errors.New("killed")
+			return kctlmsg.SchemaRegistryResponse{}, errors.New("killed")
 		}
 		if m.writes == m.loseAt {
-			return kctlmsg.SchemaResponse{Status: http.StatusOK, Body: []byte("{}")}, nil
+			return kctlmsg.SchemaRegistryResponse{Status: http.StatusOK, Body: []byte("{}")}, nil
 		}
 	}
 	return m.dest.send(ctx, q)
@@ -114,17 +114,17 @@ func (m *copyFixture) run(want string, texts ...string) CopyStats {
 	m.Helper()
 	server := httptest.NewServer(m)
 	defer server.Close()
-	from := Source{
+	from := SourceRegistry{
 		URL:        &url.URL{Scheme: "http", Host: server.Listener.Addr().String()},
 		AuthHeader: http.Header{"Authorization": {"Bearer canary"}},
 	}
 	m.writes, m.output = 0, ""
 	report := func(text string) { m.output += text + "\n" }
-	ch, copied, err := NewWithTransport(m.send).Copy(m.Context(), from, time.Minute, report)
-	status := ops.Failed
+	ch, copied, err := NewWithTransport(m.send).PlanRegistryCopy(m.Context(), from, time.Minute, report)
+	status := ops.ChangeFailed
 	if err == nil {
 		show := func(losses []string) { report(strings.Join(losses, "\n")) }
-		status, err = ops.Runner{DryRun: want == ops.Planned, Approved: true, ShowLosses: show}.Run(m.Context(), ch)
+		status, err = ops.ChangeRunner{DryRun: want == ops.ChangePlanned, Approved: true, ShowLosses: show}.Run(m.Context(), ch)
 	}
 	report(fmt.Sprint(err))
 	if status != want || strings.Contains(m.output, "canary") {
@@ -135,7 +135,7 @@ func (m *copyFixture) run(want string, texts ...string) CopyStats {
 			m.Errorf("%q is not in:\n%s", text, m.output)
 		}
 	}
-	if status != ops.Done && m.failAt+m.loseAt == 0 && m.writes > 0 {
+	if status != ops.ChangeDone && m.failAt+m.loseAt == 0 && m.writes > 0 {
 		m.Errorf("%s after %d writes", status, m.writes)
 	}
 	m.err = err
@@ -151,32 +151,32 @@ func (m *copyFixture) wantEqual() {
 	for _, subject := range append(m.source.view.Subjects(all), "") {
 		want, _ := m.source.view.Config(subject, true)
 		got, _ := m.dest.view.Config(subject, true)
-		want.ConfluentOnly = state.ConfluentOnly{}
-		if mode, _ := m.dest.view.Mode(subject, true); !cmp.Equal(want, got) || mode != state.ReadWrite {
-			m.Errorf("%q has %s in the mode %s, want %s", subject, state.JSON(got), mode, state.JSON(want))
+		want.ConfluentOnlyConfig = state.ConfluentOnlyConfig{}
+		if mode, _ := m.dest.view.Mode(subject, true); !cmp.Equal(want, got) || mode != state.ModeReadWrite {
+			m.Errorf("%q has %s in the mode %s, want %s", subject, state.EncodeJSON(got), mode, state.EncodeJSON(want))
 		}
 	}
 }
 
 func TestCopyMatchesTheSourceAndPicksUpLaterChanges(t *testing.T) {
 	m := newCopyFixture(t)
-	for _, status := range []string{ops.Planned, ops.Done} {
+	for _, status := range []string{ops.ChangePlanned, ops.ChangeDone} {
 		got := m.run(status, `defaultRuleSet, so it is not copied for: "contract"`, `encryption rules: "contract"`)
 		if got != (CopyStats{Subjects: 10, Versions: 13, Added: 13, Settings: 4}) || strings.Count(m.output, "\n") != 5 {
 			t.Errorf("%+v\n%s", got, m.output)
 		}
 	}
 	m.wantEqual()
-	m.run(ops.Unchanged)
+	m.run(ops.ChangeUnchanged)
 
 	m.source.put(fixed("orders", 9, 40), softDeleted(fixed("low", 1, 1, versionKey{"high", 1})),
 		softDeleted(fixed("high", 1, 100001, versionKey{"orders", 2})), fixed("gone", 1, 11))
 	m.source.set("CONFIG", "orders", `{"compatibilityLevel":"FORWARD"}`)
-	m.run(ops.Done, `1 of "high" will be soft-deleted`, `"gone" will be undeleted`, `from "NONE" to "FORWARD"`)
+	m.run(ops.ChangeDone, `1 of "high" will be soft-deleted`, `"gone" will be undeleted`, `from "NONE" to "FORWARD"`)
 	m.wantEqual()
 
 	m.dest.put(fixed("orders", 10, 110002))
-	m.run(ops.Unchanged, `are kept: version 10 of "orders"`)
+	m.run(ops.ChangeUnchanged, `are kept: version 10 of "orders"`)
 }
 
 func TestCopyResumesAfterAFailureAtAnyWrite(t *testing.T) {
@@ -184,12 +184,12 @@ func TestCopyResumesAfterAFailureAtAnyWrite(t *testing.T) {
 	for n := 1; n <= writes; n++ {
 		m := newCopyFixture(t)
 		m.failAt = n
-		m.run(ops.Failed, fmt.Sprintf("after %d of %d", n-1, writes))
+		m.run(ops.ChangeFailed, fmt.Sprintf("after %d of %d", n-1, writes))
 		if n > 1 && m.dest.view.State.HighestID("") != 110001 {
 			t.Errorf("after %d writes, a new schema could take an id of the source", n-1)
 		}
 		m.failAt = 0
-		m.run(ops.Done)
+		m.run(ops.ChangeDone)
 		m.wantEqual()
 	}
 }
@@ -197,7 +197,7 @@ func TestCopyResumesAfterAFailureAtAnyWrite(t *testing.T) {
 func TestCopyIsVerifiedByReadingItBack(t *testing.T) {
 	m := newCopyFixture(t)
 	m.loseAt = 3
-	m.run(ops.Unconfirmed, `differ in version 1 of "contract"`)
+	m.run(ops.ChangeUnconfirmed, `differ in version 1 of "contract"`)
 }
 
 func TestConflictIsRejectedBeforeTheFirstWrite(t *testing.T) {
@@ -225,7 +225,7 @@ func TestConflictIsRejectedBeforeTheFirstWrite(t *testing.T) {
 	} {
 		m := newCopyFixture(t)
 		arrange(m)
-		m.run(ops.Failed, want)
+		m.run(ops.ChangeFailed, want)
 	}
 }
 
@@ -272,7 +272,7 @@ func TestCopyReadsThirdPartyRegistries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := newCopyFixture(t)
 			m.intercept = front
-			m.run(ops.Done)
+			m.run(ops.ChangeDone)
 			m.wantEqual()
 		})
 	}
@@ -290,7 +290,7 @@ func TestCopyFailsIfTheSourceRejectsARead(t *testing.T) {
 			}
 			return r.URL.Path == path
 		}
-		m.run(ops.Failed, "403 Forbidden for "+path)
+		m.run(ops.ChangeFailed, "403 Forbidden for "+path)
 		if !errors.Is(m.err, operr.ErrDenied) {
 			t.Error(m.err)
 		}
@@ -305,12 +305,12 @@ func TestCredentialsAreNotSentToAnotherServer(t *testing.T) {
 		http.Redirect(w, r, other.URL+"/canary", http.StatusFound)
 		return true
 	}
-	m.run(ops.Failed, "302 Found")
+	m.run(ops.ChangeFailed, "302 Found")
 }
 
 func TestCopyWarnsOfAnEmptySource(t *testing.T) {
 	m := &copyFixture{T: t, source: newMemRegistry(nil), dest: newMemRegistry(nil)}
-	m.run(ops.Unchanged, "lists no subject")
+	m.run(ops.ChangeUnchanged, "lists no subject")
 }
 
 func TestCopyWarnsOfHiddenIDsAndGlobalSettingsUntilResolved(t *testing.T) {
@@ -318,10 +318,10 @@ func TestCopyWarnsOfHiddenIDsAndGlobalSettingsUntilResolved(t *testing.T) {
 		m := &copyFixture{T: t, source: newMemRegistry(nil), dest: newMemRegistry(nil)}
 		m.source.put(fixed("a", 1, base+2), fixed("b", 1, base+2), fixed(":.test:a", 1, base+1))
 		m.source.set("CONFIG", globalContext, `{"compatibilityLevel":"FULL"}`)
-		m.run(ops.Done, "no schema for 1 id below", `inherit them: compatibilityLevel="FULL"`)
+		m.run(ops.ChangeDone, "no schema for 1 id below", `inherit them: compatibilityLevel="FULL"`)
 		m.source.put(fixed("hidden", 1, base+1))
 		m.dest.set("CONFIG", globalContext, `{"compatibilityLevel":"FULL"}`)
-		m.run(ops.Done)
+		m.run(ops.ChangeDone)
 		if strings.TrimSpace(m.output) != "<nil>" {
 			t.Error(m.output)
 		}
@@ -332,8 +332,8 @@ func TestCopyFallsBackToTheNextURL(t *testing.T) {
 	server := httptest.NewServer(newCopyFixture(t))
 	defer server.Close()
 	host, warnings := server.Listener.Addr().String(), 0
-	live := Source{URL: &url.URL{Scheme: "http", Host: host}, AuthHeader: http.Header{"Authorization": {"Bearer canary"}}}
-	dead := Source{URL: &url.URL{Scheme: "https", Host: host}, Next: &live} // the server has no TLS
+	live := SourceRegistry{URL: &url.URL{Scheme: "http", Host: host}, AuthHeader: http.Header{"Authorization": {"Bearer canary"}}}
+	dead := SourceRegistry{URL: &url.URL{Scheme: "https", Host: host}, Next: &live} // the server has no TLS
 	found, err := dead.read(t.Context(), time.Minute, func(string) { warnings++ })
 	if err != nil || len(found.versions) != 13 || warnings != 1 {
 		t.Errorf("after %d warnings: %v", warnings, err)

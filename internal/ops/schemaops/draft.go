@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// Draft is a schema as a user submits it.
-type Draft struct {
+// SchemaDraft is a schema as a user submits it.
+type SchemaDraft struct {
 	Subject string
 	// Text is the schema, or a saved response of the API or of `kctl schema get -o json`.
 	Text string
@@ -32,7 +32,7 @@ type Draft struct {
 // ParseVersion reads a version's number, or "latest". Empty text gives 0.
 func ParseVersion(text string) (int32, error) {
 	if text == "latest" {
-		return state.Latest, nil
+		return state.LatestVersion, nil
 	}
 	n, err := strconv.ParseUint(text, 10, 31)
 	if text != "" && (err != nil || n == 0) {
@@ -41,14 +41,14 @@ func ParseVersion(text string) (int32, error) {
 	return int32(n), nil
 }
 
-// ReferenceText formats a reference for Draft.References.
-func ReferenceText(r schema.Reference) string {
+// FormatReference formats a reference for SchemaDraft.References.
+func FormatReference(r schema.Reference) string {
 	return r.Name + "=" + r.Subject + ":" + strconv.Itoa(int(r.Version))
 }
 
 func parseReference(text string) (schema.Reference, error) {
 	name, subject, _ := strings.Cut(strings.TrimSpace(text), "=")
-	r := schema.Reference{Name: name, Subject: subject, Version: state.Latest}
+	r := schema.Reference{Name: name, Subject: subject, Version: state.LatestVersion}
 	if colon := strings.LastIndexByte(subject, ':'); colon >= 0 {
 		if n, err := ParseVersion(subject[colon+1:]); err == nil && n != 0 {
 			r.Subject, r.Version = subject[:colon], n
@@ -78,7 +78,7 @@ func unwrapSavedResponse(text string) state.Schema {
 }
 
 // ResolveDraft returns the schema of a draft, with its type and references.
-func (c *Client) ResolveDraft(ctx context.Context, d Draft) (s state.Schema, err error) {
+func (c *Client) ResolveDraft(ctx context.Context, d SchemaDraft) (s state.Schema, err error) {
 	if !utf8.ValidString(d.Text) { // JSON encoding would replace the invalid bytes
 		return s, operr.Invalidf("%v", textfile.ErrNotUTF8)
 	}
@@ -103,11 +103,11 @@ func (c *Client) ResolveDraft(ctx context.Context, d Draft) (s state.Schema, err
 		}
 		return s, nil
 	}
-	latest, err := c.Version(ctx, d.Subject, state.Latest, false)
+	latest, err := c.Version(ctx, d.Subject, state.LatestVersion, false)
 	s.Type = latest.Type
-	if Code(err) == state.CodeNoSubject {
+	if ErrorCode(err) == state.CodeNoSubject {
 		err = &operr.Error{
-			Kind: operr.Invalid, Text: "cannot detect the schema type",
+			Kind: operr.KindInvalid, Text: "cannot detect the schema type",
 			Advice: "add --type avro, --type protobuf or --type json",
 		}
 	}
@@ -129,13 +129,13 @@ func (v CompatibilityResult) Err() error {
 	if len(v.Reasons) == 0 {
 		return nil
 	}
-	return &operr.Error{Kind: operr.Precondition, Text: v.Text}
+	return &operr.Error{Kind: operr.KindPrecondition, Text: v.Text}
 }
 
-// Compare tests a schema's compatibility with one version of a subject. For version 0, it makes the
+// CheckCompatibility tests a schema's compatibility with one version of a subject. For version 0, it makes the
 // same tests as a registration would.
-func (c *Client) Compare(ctx context.Context, subject string, version int32, s state.Schema) (CompatibilityResult, error) {
-	resp, err := c.Check(ctx, subject, version, s)
+func (c *Client) CheckCompatibility(ctx context.Context, subject string, version int32, s state.Schema) (CompatibilityResult, error) {
+	resp, err := c.TestCompatibility(ctx, subject, version, s)
 	if err != nil {
 		return CompatibilityResult{}, err
 	}
@@ -154,7 +154,7 @@ func (c *Client) Compare(ctx context.Context, subject string, version int32, s s
 		return CompatibilityResult{Reasons: resp.Messages, Text: "the schema is not compatible with " + under}, nil
 	}
 	switch _, err := c.Versions(ctx, subject, false); {
-	case Code(err) == state.CodeNoSubject:
+	case ErrorCode(err) == state.CodeNoSubject:
 		return CompatibilityResult{Text: "the schema is valid; " + subject + " has no versions to compare it with"}, nil
 	case err != nil:
 		return CompatibilityResult{}, err
@@ -164,20 +164,20 @@ func (c *Client) Compare(ctx context.Context, subject string, version int32, s s
 	return CompatibilityResult{Text: "the schema is compatible with " + under, Warnings: resp.Warnings}, nil
 }
 
-// Existing returns the version under which a subject has the given schema, if there is one that is
+// FindExistingVersion returns the version under which a subject has the given schema, if there is one that is
 // not deleted.
-func (c *Client) Existing(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
+func (c *Client) FindExistingVersion(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
 	found, err := c.Lookup(ctx, v.Subject, v.Schema, normalize)
-	if code := Code(err); code == state.CodeNoSubject || code == state.CodeNoSchema {
+	if code := ErrorCode(err); code == state.CodeNoSubject || code == state.CodeNoSchema {
 		return found, false, nil
 	}
 	return found, err == nil, err
 }
 
-// Add registers a schema as Register does. It also reports whether the version is new, and always
+// RegisterIfAbsent registers a schema as Register does. It also reports whether the version is new, and always
 // returns the version's number.
-func (c *Client) Add(ctx context.Context, v state.Version, normalize bool) (_ state.Version, isNew bool, _ error) {
-	before, existed, err := c.Existing(ctx, v, normalize)
+func (c *Client) RegisterIfAbsent(ctx context.Context, v state.Version, normalize bool) (_ state.Version, isNew bool, _ error) {
+	before, existed, err := c.FindExistingVersion(ctx, v, normalize)
 	if err != nil {
 		return v, false, err
 	}

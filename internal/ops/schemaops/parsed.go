@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
-// Parsed is a version with its parsed schema.
-type Parsed struct {
+// ParsedSchema is a version with its parsed schema.
+type ParsedSchema struct {
 	Version state.Version
 	schema.Schema
 	// Bytes estimates the memory that the parsed schema takes.
@@ -27,16 +27,16 @@ type cacheKey struct {
 	hint string // the subject, because each context has its own ids
 }
 
-// LimitCache bounds the memory of the parsed schemas that the client keeps. The newest schema is
+// WithCacheLimit bounds the memory of the parsed schemas that the client keeps. The newest schema is
 // always kept.
-func (c *Client) LimitCache(bytes int) *Client {
+func (c *Client) WithCacheLimit(bytes int) *Client {
 	c.parsed.SetLimit(bytes)
 	return c
 }
 
-// ParsedFrame returns the schema that a record's frame names, from the cache if it can. hint is as
-// for ByID. Failures are not cached.
-func (c *Client) ParsedFrame(ctx context.Context, f schema.Frame, hint string) (*Parsed, error) {
+// ParsedSchemaForFrame returns the schema that a record's frame names, from the cache if it can. hint is as
+// for SchemaByID. Failures are not cached.
+func (c *Client) ParsedSchemaForFrame(ctx context.Context, f schema.Frame, hint string) (*ParsedSchema, error) {
 	key := cacheKey{id: f.ID, hint: hint}
 	if f.ByGUID {
 		key = cacheKey{guid: f.GUID}
@@ -48,9 +48,9 @@ func (c *Client) ParsedFrame(ctx context.Context, f schema.Frame, hint string) (
 	var v state.Version
 	var err error
 	if f.ByGUID {
-		v, err = c.ByGUID(ctx, schema.FormatGUID(f.GUID))
+		v, err = c.SchemaByGUID(ctx, schema.FormatGUID(f.GUID))
 	} else {
-		v, err = c.ByID(ctx, f.ID, hint)
+		v, err = c.SchemaByID(ctx, f.ID, hint)
 	}
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (c *Client) ParsedFrame(ctx context.Context, f schema.Frame, hint string) (
 }
 
 // ParsedVersion returns a live version of a subject. It asks the registry each time.
-func (c *Client) ParsedVersion(ctx context.Context, subject string, version int32) (*Parsed, error) {
+func (c *Client) ParsedVersion(ctx context.Context, subject string, version int32) (*ParsedSchema, error) {
 	v, err := c.Version(ctx, subject, version, false)
 	if err != nil {
 		return nil, err
@@ -70,10 +70,10 @@ func (c *Client) ParsedVersion(ctx context.Context, subject string, version int3
 	return c.Parse(ctx, v)
 }
 
-// CheckReadable returns an error unless readers that expect the subject hint get the schema of v
+// CheckIDResolvesToSchema returns an error unless readers that expect the subject hint get the schema of v
 // for its id. A record has only the id, and each context has its own ids.
-func (c *Client) CheckReadable(ctx context.Context, v state.Version, hint string) error {
-	read, err := c.ByID(ctx, v.ID, hint)
+func (c *Client) CheckIDResolvesToSchema(ctx context.Context, v state.Version, hint string) error {
+	read, err := c.SchemaByID(ctx, v.ID, hint)
 	if err != nil || ContextOf(read.Subject) == ContextOf(v.Subject) {
 		return operr.Wrap(fmt.Sprintf("cannot check that the topic's consumers can resolve schema id %d of %s",
 			v.ID, v.Subject), err)
@@ -89,7 +89,7 @@ func (c *Client) CheckReadable(ctx context.Context, v state.Version, hint string
 }
 
 func (c *Client) source(ctx context.Context, v state.Version) (schema.Source, error) {
-	imports, err := schema.Resolve(v.QualifiedReferences(), func(r schema.Reference) (string, []schema.Reference, error) {
+	imports, err := schema.ResolveReferences(v.QualifiedReferences(), func(r schema.Reference) (string, []schema.Reference, error) {
 		target, err := c.Version(ctx, r.Subject, r.Version, true)
 		return target.Text, target.QualifiedReferences(), err
 	})
@@ -97,12 +97,12 @@ func (c *Client) source(ctx context.Context, v state.Version) (schema.Source, er
 }
 
 // Parse fetches the references of a version, which need not be registered, and parses it.
-func (c *Client) Parse(ctx context.Context, v state.Version) (*Parsed, error) {
+func (c *Client) Parse(ctx context.Context, v state.Version) (*ParsedSchema, error) {
 	source, err := c.source(ctx, v)
 	if err != nil {
 		return nil, err
 	}
-	p := &Parsed{Version: v, Bytes: source.ParsedBytes()}
+	p := &ParsedSchema{Version: v, Bytes: source.EstimateParsedSize()}
 	if p.Schema, err = formats.Parse(source); err != nil {
 		return nil, fmt.Errorf("schema %d cannot be parsed: %w", v.ID, err)
 	}

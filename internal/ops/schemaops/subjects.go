@@ -13,29 +13,29 @@ import (
 	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
-// History returns the numbers of all versions of a subject, and of those that are not deleted.
-func (c *Client) History(ctx context.Context, subject string) (all, live []int32, err error) {
+// AllAndLiveVersions returns the numbers of all versions of a subject, and of those that are not deleted.
+func (c *Client) AllAndLiveVersions(ctx context.Context, subject string) (all, live []int32, err error) {
 	if all, err = c.Versions(ctx, subject, true); err != nil {
 		return nil, nil, err
 	}
-	if live, err = c.Versions(ctx, subject, false); Code(err) == state.CodeNoSubject {
+	if live, err = c.Versions(ctx, subject, false); ErrorCode(err) == state.CodeNoSubject {
 		err = nil
 	}
 	return all, live, err
 }
 
-// Deletion describes the versions that Delete is to remove.
-type Deletion struct {
+// DeletionPlan describes the versions that Delete is to remove.
+type DeletionPlan struct {
 	Subject   string // an alias is replaced by the subject that it stands for
-	Version   int32  // 0: the whole subject; never state.Latest, which could change before the deletion
+	Version   int32  // 0: the whole subject; never state.LatestVersion, which could change before the deletion
 	Permanent bool
 	Versions  []state.Version
 }
 
 // PlanDeletion returns what Delete would remove, or the error with which it would fail.
-func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32, permanent bool) (Deletion, error) {
-	d := Deletion{Version: version, Permanent: permanent}
-	all, live, err := c.History(ctx, subject)
+func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32, permanent bool) (DeletionPlan, error) {
+	d := DeletionPlan{Version: version, Permanent: permanent}
+	all, live, err := c.AllAndLiveVersions(ctx, subject)
 	if err != nil {
 		return d, err
 	}
@@ -44,7 +44,7 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 		numbers = all
 	}
 	if version != 0 && len(numbers) > 0 {
-		if version == state.Latest {
+		if version == state.LatestVersion {
 			d.Version = slices.Max(numbers)
 		}
 		numbers = []int32{d.Version}
@@ -65,33 +65,33 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 	return d, c.checkUnreferenced(ctx, d)
 }
 
-// CheckOwned returns the error that any change would get while the registry does not own its topic,
+// CheckTopicOwned returns the error that any change would get while the registry does not own its topic,
 // so that a dry run fails too. It returns nil if the topic cannot be inspected: in another
 // registry, or without Describe on the cluster.
-func (c *Client) CheckOwned(ctx context.Context) error {
-	if t, err := c.Topic(ctx); err == nil && t.Exists && !t.Owned {
-		return &operr.Error{Kind: operr.Precondition, Err: state.NewNotOwnedError(t.Name)}
+func (c *Client) CheckTopicOwned(ctx context.Context) error {
+	if t, err := c.DescribeRegistryTopic(ctx); err == nil && t.Exists && !t.Owned {
+		return &operr.Error{Kind: operr.KindPrecondition, Err: state.NewTopicNotOwnedError(t.Name)}
 	}
 	return nil
 }
 
-// CheckWritable is CheckOwned, and also returns the error that the mode READONLY would cause.
+// CheckWritable is CheckTopicOwned, and also returns the error that the mode READONLY would cause.
 func (c *Client) CheckWritable(ctx context.Context, subject string) error {
-	if err := c.CheckOwned(ctx); err != nil {
+	if err := c.CheckTopicOwned(ctx); err != nil {
 		return err
 	}
 	mode, _, err := c.EffectiveMode(ctx, subject)
-	if err != nil || mode != state.ReadOnly {
+	if err != nil || mode != state.ModeReadOnly {
 		return err
 	}
 	return &operr.Error{
-		Kind: operr.Precondition, Text: cmp.Or(subject, "the registry") + " is in READONLY mode",
+		Kind: operr.KindPrecondition, Text: cmp.Or(subject, "the registry") + " is in READONLY mode",
 		Advice: "see `kctl schema mode --help` to change the mode",
 	}
 }
 
 func outOfOrder(v state.Version, permanent bool) error {
-	f := &operr.Error{Kind: operr.Precondition, Text: fmt.Sprintf("version %d of %s is ", v.Version, v.Subject)}
+	f := &operr.Error{Kind: operr.KindPrecondition, Text: fmt.Sprintf("version %d of %s is ", v.Version, v.Subject)}
 	if permanent {
 		f.Text += "not soft-deleted, and only a soft-deleted version can be deleted permanently"
 		f.Advice = "run the command without --permanent first"
@@ -102,7 +102,7 @@ func outOfOrder(v state.Version, permanent bool) error {
 	return f
 }
 
-func (c *Client) checkUnreferenced(ctx context.Context, d Deletion) error {
+func (c *Client) checkUnreferenced(ctx context.Context, d DeletionPlan) error {
 	own := map[int32]bool{}
 	for _, v := range d.Versions {
 		own[v.ID] = true
@@ -113,7 +113,7 @@ func (c *Client) checkUnreferenced(ctx context.Context, d Deletion) error {
 			return err
 		}
 		if ids = slices.DeleteFunc(ids, func(id int32) bool { return own[id] }); len(ids) > 0 {
-			return &operr.Error{Kind: operr.Precondition, Text: fmt.Sprintf(
+			return &operr.Error{Kind: operr.KindPrecondition, Text: fmt.Sprintf(
 				"version %d of %s is referenced by the schema with id %d; delete that schema first",
 				v.Version, v.Subject, ids[0])}
 		}
@@ -125,7 +125,7 @@ func (c *Client) checkUnreferenced(ctx context.Context, d Deletion) error {
 func (c *Client) ReferencedBy(ctx context.Context, v state.Version, deleted bool) ([]int32, error) {
 	uri := versionPath(v.Subject, v.Version) + "/referencedby" + flag("deleted", deleted)
 	ids, err := call[[]int32](ctx, c, http.MethodGet, uri, nil)
-	if code := Code(err); code == state.CodeNoSubject || code == state.CodeNoVersion {
+	if code := ErrorCode(err); code == state.CodeNoSubject || code == state.CodeNoVersion {
 		return nil, nil // other registries return an error for a deleted version
 	}
 	return ids, err
@@ -166,7 +166,7 @@ func (c *Client) Settings(ctx context.Context, subject string) (s Settings, err 
 	}
 	_, err = c.Config(ctx, subject, false)
 	s.Own = err == nil
-	if Code(err) == state.CodeNoConfig || Code(err) == state.CodeNoSubject {
+	if ErrorCode(err) == state.CodeNoConfig || ErrorCode(err) == state.CodeNoSubject {
 		err = nil
 	}
 	return s, err
@@ -174,7 +174,7 @@ func (c *Client) Settings(ctx context.Context, subject string) (s Settings, err 
 
 // EffectiveMode returns the mode, and whether it is the subject's own.
 func (c *Client) EffectiveMode(ctx context.Context, subject string) (mode state.Mode, own bool, err error) {
-	if mode, err = c.Mode(ctx, subject, false); Code(err) != state.CodeNoMode && Code(err) != state.CodeNoSubject {
+	if mode, err = c.Mode(ctx, subject, false); ErrorCode(err) != state.CodeNoMode && ErrorCode(err) != state.CodeNoSubject {
 		return mode, true, err
 	}
 	mode, err = c.Mode(ctx, subject, true)
@@ -182,13 +182,17 @@ func (c *Client) EffectiveMode(ctx context.Context, subject string) (mode state.
 }
 
 // Modes returns the modes, the default first.
-func Modes() []state.Mode { return []state.Mode{state.ReadWrite, state.ReadOnly, state.Import} }
+func Modes() []state.Mode {
+	return []state.Mode{state.ModeReadWrite, state.ModeReadOnly, state.ModeImport}
+}
 
-// Policies returns the compatibility policies, the default first.
-func Policies() []schema.Policy { return []schema.Policy{schema.PolicyStrict, schema.PolicyLenient} }
+// CompatibilityPolicies returns the compatibility policies, the default first.
+func CompatibilityPolicies() []schema.CompatibilityPolicy {
+	return []schema.CompatibilityPolicy{schema.PolicyStrict, schema.PolicyLenient}
+}
 
-// Names returns levels, modes or policies as plain texts.
-func Names[T ~string](values []T) (names []string) {
+// EnumNames returns levels, modes or policies as plain texts.
+func EnumNames[T ~string](values []T) (names []string) {
 	for _, v := range values {
 		names = append(names, string(v))
 	}
@@ -199,7 +203,7 @@ func Names[T ~string](values []T) (names []string) {
 func ParseEnum[T ~string](what, text string, values []T) (T, error) {
 	value := T(strings.ToUpper(strings.ReplaceAll(text, "-", "_")))
 	if !slices.Contains(values, value) {
-		return "", operr.Invalidf("the %s must be one of %s, not %.40q", what, strings.Join(Names(values), ", "), text)
+		return "", operr.Invalidf("the %s must be one of %s, not %.40q", what, strings.Join(EnumNames(values), ", "), text)
 	}
 	return value, nil
 }

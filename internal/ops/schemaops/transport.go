@@ -24,19 +24,19 @@ const maxResponseBytes = 256 << 20
 
 // ErrUnsupported means that the brokers are Apache Kafka, which has no built-in registry.
 var ErrUnsupported error = &operr.Error{
-	Kind: operr.Precondition, Text: "this cluster has no schema registry",
+	Kind: operr.KindPrecondition, Text: "this cluster has no schema registry",
 	Advice: "only Karst has a built-in registry; use --registry URL to specify another registry",
 }
 
 // Transport sends one call of the REST API as one user. An HTTP error status is returned as a
 // response, not as an error.
-type Transport func(context.Context, kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error)
+type Transport func(context.Context, kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error)
 
 // New returns a client that reaches the brokers' own registry over Kafka's protocol, and retries
 // after the loss of a broker.
 func New(c ops.Client) *Client {
 	var last atomic.Pointer[kgo.Broker] // the broker that responded last
-	return NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRequest) (a kctlmsg.SchemaResponse, err error) {
+	return NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRegistryRequest) (a kctlmsg.SchemaRegistryResponse, err error) {
 		sent := false
 		failover := ops.Retry{Backoff: 100 * time.Millisecond, Timeout: max(c.Timeout, time.Second)}
 		// A DELETE that was sent is not repeated: the second one could delete another version, or
@@ -47,12 +47,12 @@ func New(c ops.Client) *Client {
 		err = failover.Do(ctx, func() (err error) {
 			b := last.Load()
 			if b == nil {
-				if b, err = c.BrokerSupporting(ctx, kctlmsg.SchemasKey, ErrUnsupported); err != nil {
+				if b, err = c.BrokerSupporting(ctx, kctlmsg.CallSchemaRegistryKey, ErrUnsupported); err != nil {
 					return err
 				}
 			}
 			sent = true
-			if a, err = kctlmsg.Schemas.Call(ctx, b, q); err != nil {
+			if a, err = kctlmsg.CallSchemaRegistry.Call(ctx, b, q); err != nil {
 				b = nil
 			}
 			last.Store(b)
@@ -65,7 +65,7 @@ func New(c ops.Client) *Client {
 // NewHTTP returns a client that reaches any registry over HTTP. A user and a password in the URL are
 // sent as HTTP Basic authentication.
 func NewHTTP(base string, client *http.Client) *Client {
-	return NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRequest) (kctlmsg.SchemaResponse, error) {
+	return NewWithTransport(func(ctx context.Context, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
 		a, _, err := exchange(ctx, client, base, nil, q)
 		return a, err
 	})
@@ -73,8 +73,8 @@ func NewHTTP(base string, client *http.Client) *Client {
 
 // exchange sends one call over HTTP with additional headers, and also returns the headers of the
 // response.
-func exchange(ctx context.Context, client *http.Client, base string, header http.Header, q kctlmsg.SchemaRequest,
-) (a kctlmsg.SchemaResponse, _ http.Header, _ error) {
+func exchange(ctx context.Context, client *http.Client, base string, header http.Header, q kctlmsg.SchemaRegistryRequest,
+) (a kctlmsg.SchemaRegistryResponse, _ http.Header, _ error) {
 	r, err := http.NewRequestWithContext(ctx, q.Method, strings.TrimRight(base, "/")+q.URI, bytes.NewReader(q.Body))
 	if err != nil || r.URL.Scheme != "http" && r.URL.Scheme != "https" { // err would quote the password
 		return a, nil, operr.Invalidf("the registry address must be a URL such as http://localhost:8081")

@@ -58,9 +58,9 @@ func (s *session) advance(err error) error {
 	return err
 }
 
-// Next acquires a record. It returns nil if none has arrived within about maxWait. It fetches from
+// AcquireNext acquires a record. It returns nil if none has arrived within about maxWait. It fetches from
 // one broker at a time, and no fetch is in flight when it has returned.
-func (m *Member) Next(ctx context.Context, maxWait time.Duration) (*Job, error) {
+func (m *Member) AcquireNext(ctx context.Context, maxWait time.Duration) (*Delivery, error) {
 	for began := time.Now(); ctx.Err() == nil; {
 		if job := m.takeAcquired(ctx); job != nil {
 			return job, nil
@@ -80,11 +80,11 @@ func (m *Member) Next(ctx context.Context, maxWait time.Duration) (*Job, error) 
 
 // takeAcquired returns the next acquired record, and skips those whose lock has been lost since the
 // fetch.
-func (m *Member) takeAcquired(ctx context.Context) *Job {
+func (m *Member) takeAcquired(ctx context.Context) *Delivery {
 	for len(m.acquired) > 0 {
 		job := m.acquired[0]
 		m.acquired = m.acquired[1:]
-		if time.Until(job.LockedUntil) > job.lockDuration/2 || m.Renew(ctx, job) == nil {
+		if time.Until(job.LockedUntil) > job.lockDuration/2 || m.RenewLock(ctx, job) == nil {
 			return job
 		}
 	}
@@ -150,7 +150,7 @@ func (m *Member) fetch(ctx context.Context, s *session, partitions []partition, 
 func (m *Member) collect(ctx context.Context, resp *kmsg.ShareFetchResponse, sent time.Time) (first error) {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			job := Job{Topic: m.names[t.TopicID], Partition: p.Partition, topicID: t.TopicID}
+			job := Delivery{Topic: m.names[t.TopicID], Partition: p.Partition, topicID: t.TopicID}
 			job.setLockDeadline(sent, resp.AcquisitionLockTimeoutMillis)
 			if resp.Version < renewVersion {
 				job.failure = errNoRenewal
@@ -167,7 +167,7 @@ func (m *Member) collect(ctx context.Context, resp *kmsg.ShareFetchResponse, sen
 }
 
 // collectPartition makes a copy of job for each acquired record. The batches have other records too.
-func (m *Member) collectPartition(ctx context.Context, job Job, p *kmsg.ShareFetchResponseTopicPartition) error {
+func (m *Member) collectPartition(ctx context.Context, job Delivery, p *kmsg.ShareFetchResponseTopicPartition) error {
 	decoded, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{},
 		&kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, m.decompressor, nil)
 	if decoded.Err != nil || len(p.Records) == 0 {

@@ -21,8 +21,8 @@ var (
 		"share.record.lock.duration.ms")
 )
 
-// Job is one delivery of a record, together with its acquisition lock.
-type Job struct {
+// Delivery is one delivery of a record, together with its acquisition lock.
+type Delivery struct {
 	Topic     string
 	Partition int32
 	Offset    int64
@@ -36,21 +36,21 @@ type Job struct {
 	failure      error // of the last renewal
 }
 
-func (j *Job) String() string {
+func (j *Delivery) String() string {
 	return fmt.Sprintf("%s-%d offset %d, delivery %d", j.Topic, j.Partition, j.Offset, j.Delivery)
 }
 
 // setLockDeadline measures the lock from when the request was sent, since the broker's timer cannot
 // have started earlier.
-func (j *Job) setLockDeadline(sent time.Time, millis int32) {
+func (j *Delivery) setLockDeadline(sent time.Time, millis int32) {
 	if millis > 0 {
 		j.lockDuration = time.Duration(millis) * time.Millisecond
 	}
 	j.LockedUntil = sent.Add(j.lockDuration - j.lockDuration/50)
 }
 
-// Expired returns an error once LockedUntil has passed.
-func (j *Job) Expired() error {
+// CheckLockExpiry returns an error once LockedUntil has passed.
+func (j *Delivery) CheckLockExpiry() error {
 	switch {
 	case time.Now().Before(j.LockedUntil):
 		return nil
@@ -60,24 +60,24 @@ func (j *Job) Expired() error {
 	return errExpired
 }
 
-// Renew makes one attempt to extend the lock. It returns an error only if the lock is lost.
-func (m *Member) Renew(ctx context.Context, job *Job) error {
+// RenewLock makes one attempt to extend the lock. It returns an error only if the lock is lost.
+func (m *Member) RenewLock(ctx context.Context, job *Delivery) error {
 	if errors.Is(job.failure, errNoRenewal) {
-		return job.Expired()
+		return job.CheckLockExpiry()
 	}
 	job.failure = m.send(ctx, job, kgo.AckRenew)
 	if errors.Is(job.failure, kerr.InvalidRecordState) {
 		return job.failure
 	}
-	return job.Expired()
+	return job.CheckLockExpiry()
 }
 
 // Acknowledge returns when the broker has confirmed the acknowledgement, or when the lock is lost.
-func (m *Member) Acknowledge(ctx context.Context, job *Job, status kgo.AckStatus) error {
+func (m *Member) Acknowledge(ctx context.Context, job *Delivery, status kgo.AckStatus) error {
 	for {
 		// After a failure, a renewal finds out whether the lock still holds, also at a new leader.
 		err := m.send(ctx, job, status)
-		if err == nil || m.Renew(ctx, job) != nil || !timeutil.Sleep(ctx.Done(), retryBackoff) {
+		if err == nil || m.RenewLock(ctx, job) != nil || !timeutil.Sleep(ctx.Done(), retryBackoff) {
 			return err
 		}
 	}
@@ -85,7 +85,7 @@ func (m *Member) Acknowledge(ctx context.Context, job *Job, status kgo.AckStatus
 
 // send sends one acknowledgement to the partition's leader. If that broker hangs, it returns early
 // enough for another attempt before the lock expires.
-func (m *Member) send(ctx context.Context, job *Job, status kgo.AckStatus) (err error) {
+func (m *Member) send(ctx context.Context, job *Delivery, status kgo.AckStatus) (err error) {
 	defer func() { m.stale = m.stale || err != nil }()
 	ctx, cancel := context.WithTimeout(ctx, job.lockDuration/2)
 	defer cancel()

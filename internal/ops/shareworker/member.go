@@ -1,5 +1,5 @@
 // Package shareworker implements a share group member that processes one record at a time, for as
-// long as that takes. Join creates a Member, whose methods acquire a Job, renew its lock and
+// long as that takes. Join creates a Member, whose methods acquire a Delivery, renew its lock and
 // acknowledge it.
 //
 // The package sends the requests itself, because franz-go's share consumer does not suit long jobs.
@@ -71,8 +71,8 @@ type Member struct {
 	sessions map[int32]*session
 	last     int32 // the broker of the last fetch
 	turnEnds time.Time
-	empty    int    // fetches since the last record
-	acquired []*Job // more than one only if a broker does not enforce MaxRecords
+	empty    int         // fetches since the last record
+	acquired []*Delivery // more than one only if a broker does not enforce MaxRecords
 
 	mu           sync.Mutex
 	assigned     []partition
@@ -126,7 +126,7 @@ func (m *Member) heartbeatLoop(ctx context.Context) {
 			if len(m.assigned) > 0 {
 				delay, misses = max(retryBackoff, time.Duration(resp.HeartbeatIntervalMillis)*time.Millisecond), 0
 			}
-		case epoch != openEpoch && (retriable.CommitError(err) || errors.Is(err, kerr.GroupIDNotFound)):
+		case epoch != openEpoch && (retriable.IsCommitError(err) || errors.Is(err, kerr.GroupIDNotFound)):
 			epoch, m.assigned, m.heartbeatErr = openEpoch, nil, nil // the group has dropped the member
 		}
 		m.mu.Unlock()
@@ -197,7 +197,7 @@ func isPermanent(err error) bool {
 	case kerr.UnknownServerError, kerr.ShareSessionNotFound, kerr.InvalidShareSessionEpoch, kerr.FencedLeaderEpoch:
 		return false
 	}
-	return err != nil && !retriable.PollError(&kgo.ErrGroupSession{Err: err})
+	return err != nil && !retriable.IsPollError(&kgo.ErrGroupSession{Err: err})
 }
 
 // partitionsByLeader returns the partitions to fetch from. There are none while the member has no

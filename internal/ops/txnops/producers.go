@@ -20,10 +20,10 @@ type Producer struct {
 	Hanging kctlmsg.OpenTxn // set by FindHanging
 }
 
-func (p *Producer) Open() bool { return p.CurrentTxnStartOffset >= 0 }
+func (p *Producer) HasOpenTxn() bool { return p.CurrentTxnStartOffset >= 0 }
 
-func (p Producer) Start() *int64 {
-	if !p.Open() {
+func (p Producer) TxnStartOffset() *int64 {
+	if !p.HasOpenTxn() {
 		return nil
 	}
 	return &p.CurrentTxnStartOffset
@@ -32,7 +32,7 @@ func (p Producer) Start() *int64 {
 // DescribeProducers lists the producers of topics, sorted. If partitions is empty, it covers all
 // partitions.
 func DescribeProducers(ctx context.Context, c ops.Client, topics []string, partitions []int) ([]Producer, error) {
-	found, err := ops.InChunks(ctx, c.Admin.ListTopicsWithInternal, topics)
+	found, err := ops.RequestInChunks(ctx, c.Admin.ListTopicsWithInternal, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func DescribeProducers(ctx context.Context, c ops.Client, topics []string, parti
 	if len(set) == 0 {
 		return nil, operr.Wrap(topics[0], kerr.UnknownTopicOrPartition)
 	}
-	described, err := ops.PartitionsInChunks(ctx, c.Admin.DescribeProducers, set)
+	described, err := ops.RequestPartitionsInChunks(ctx, c.Admin.DescribeProducers, set)
 	owners, ownersErr := producerOwners(ctx, c)
 	errs := []error{err, ownersErr}
 	var out []Producer
@@ -76,7 +76,7 @@ func producerOwners(ctx context.Context, c ops.Client) (map[int64]string, error)
 
 // FindHanging finds the producers whose open transaction no coordinator will end.
 func FindHanging(ctx context.Context, c ops.Client, topics []string) ([]Producer, error) {
-	details, err := ops.InChunks(ctx, c.Admin.ListTopicsWithInternal, topics)
+	details, err := ops.RequestInChunks(ctx, c.Admin.ListTopicsWithInternal, topics)
 	if err != nil {
 		return nil, err
 	}

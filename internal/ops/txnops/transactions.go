@@ -35,8 +35,8 @@ type Transaction struct {
 // List asks every broker for the transactional ids in some states, or in all. It waits for a lost
 // broker to leave the metadata.
 func List(ctx context.Context, c ops.Client, states []string) (listed kadm.ListedTransactions, err error) {
-	err = ops.UnlessQuorumLost(ctx, c, "the transactions are", func(ctx context.Context) error {
-		listed, err = ops.RetryLostBroker(ctx, c, func() (kadm.ListedTransactions, error) {
+	err = ops.RunUnlessQuorumLost(ctx, c, "the transactions are", func(ctx context.Context) error {
+		listed, err = ops.RetryIfBrokerUnreachable(ctx, c, func() (kadm.ListedTransactions, error) {
 			return c.Admin.ListTransactions(ctx, nil, states)
 		})
 		return err
@@ -55,9 +55,9 @@ func DescribeListed(ctx context.Context, c ops.Client, ids []string) ([]Transact
 }
 
 func describe(ctx context.Context, c ops.Client, ids []string, mayBeGone bool) ([]Transaction, error) {
-	described, requestErr := ops.InChunks(ctx, c.Admin.DescribeTransactions, ids)
+	described, requestErr := ops.RequestInChunks(ctx, c.Admin.DescribeTransactions, ids)
 	var out []Transaction
-	err := operr.ForEach(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
+	err := operr.ForEachJoinErrors(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
 		d, ok := described[id]
 		if mayBeGone && errors.Is(d.Err, kerr.TransactionalIDNotFound) {
 			return nil
@@ -88,8 +88,8 @@ func NewTransaction(d kadm.DescribedTransaction) Transaction {
 	return t
 }
 
-// Fence fences the current producer of a transactional id, which aborts its open transaction.
-func Fence(ctx context.Context, c ops.Client, t Transaction) error {
+// FenceProducer fences the current producer of a transactional id, which aborts its open transaction.
+func FenceProducer(ctx context.Context, c ops.Client, t Transaction) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(t.Timeout.Milliseconds())
 	// Fencing twice does no harm, so the request is also repeated while the coordinator changes.
@@ -109,12 +109,12 @@ func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 	return nil
 }
 
-// Abort returns Fence as a change.
-func Abort(c ops.Client, t Transaction) ops.Change {
+// AbortChange returns FenceProducer as a change.
+func AbortChange(c ops.Client, t Transaction) ops.Change {
 	return ops.Change{
 		Losses: ops.KnownLosses(fmt.Sprintf("%s: producer %d will be fenced, and its transaction (%s, %s) will be aborted",
 			t.ID, t.Producer, t.State, humanize.Count(t.Count, "partition"))),
 		ApprovalWord: t.ID,
-		Apply:        func(ctx context.Context) error { return Fence(ctx, c, t) },
+		Apply:        func(ctx context.Context) error { return FenceProducer(ctx, c, t) },
 	}
 }

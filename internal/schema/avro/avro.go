@@ -118,7 +118,7 @@ func (n *node) jsonKind() jsontree.Kind {
 func (n *node) String() string {
 	switch {
 	case n.isNamed():
-		return string(n.kind) + " " + jsontree.Truncate(n.branchName())
+		return string(n.kind) + " " + jsontree.TruncateForError(n.branchName())
 	case n.kind != kindUnion:
 		return string(n.kind)
 	}
@@ -129,7 +129,7 @@ func (n *node) String() string {
 		} else if i > 0 {
 			list += ", "
 		}
-		list += jsontree.Truncate(b.branchName())
+		list += jsontree.TruncateForError(b.branchName())
 	}
 	return "union [" + list + "]"
 }
@@ -160,7 +160,7 @@ func Parse(src schema.Source) (schema.Schema, error) {
 	// A type that is used before its definition is printed at that use, which can increase the
 	// nesting depth.
 	if src.IsNew && len(p.forwardRefs) > 0 {
-		if _, err := jsontree.Parse([]byte(s.Text(schema.FormStored)), schema.MaxDepth); err != nil {
+		if _, err := jsontree.Parse([]byte(s.Text(schema.TextFormStored)), schema.MaxDepth); err != nil {
 			return nil, fmt.Errorf("the schema uses types before it defines them; with each definition moved to its "+
 				"first use, %w", err)
 		}
@@ -170,23 +170,23 @@ func Parse(src schema.Source) (schema.Schema, error) {
 
 func (*parsed) Type() schema.Type { return schema.Avro }
 
-func (s *parsed) Text(form schema.Form) string {
+func (s *parsed) Text(form schema.TextForm) string {
 	switch form {
-	case schema.FormNormalized:
-		return s.print(printer{style: jsontree.Sorted})
-	case schema.FormLossy:
+	case schema.TextFormNormalized:
+		return s.print(printer{style: jsontree.StyleSorted})
+	case schema.TextFormLossy:
 		return s.print(printer{rewrite: rewriteLossy})
 	}
-	return s.print(printer{expand: form == schema.FormResolved})
+	return s.print(printer{expand: form == schema.TextFormResolved})
 }
 
 // Key includes docs, defaults, aliases and properties, but ignores their order. So it is not Avro's
 // Parsing Canonical Form, under which a changed default would not make a new version.
 func (s *parsed) Key(normalize bool) string {
 	if normalize {
-		return s.print(printer{style: jsontree.Canonical, rewrite: rewriteNormalize})
+		return s.print(printer{style: jsontree.StyleCanonical, rewrite: rewriteNormalize})
 	}
-	return s.print(printer{style: jsontree.Canonical, rewrite: rewriteJava})
+	return s.print(printer{style: jsontree.StyleCanonical, rewrite: rewriteJava})
 }
 
 func (s *parsed) RecordName([]int) string { return s.root.name.String() }

@@ -70,7 +70,7 @@ var storedForms = [][2]string{
 
 func TestStoredForm(t *testing.T) {
 	for _, c := range storedForms {
-		if got := parse(t, c[0]).Text(schema.FormStored); got != quoted(c[1]) {
+		if got := parse(t, c[0]).Text(schema.TextFormStored); got != quoted(c[1]) {
 			t.Errorf("got  %s\nwant %s", got, quoted(c[1]))
 		}
 	}
@@ -146,12 +146,12 @@ func TestReferences(t *testing.T) {
 	left, right := record("Left", member("m", money)), record("Right", member("m", money))
 	text := record("Top", member("l", "'Left'"), member("r", "'Right'"), member("m", "'m.Money'"))
 	s := parse(t, text, left, right)
-	if got := s.Text(schema.FormStored); got != quoted(text) {
+	if got := s.Text(schema.TextFormStored); got != quoted(text) {
 		t.Errorf("stored as %s", got)
 	}
 	expanded := record("Top", member("l", left), member("r", record("Right", member("m", "'m.Money'"))),
 		member("m", "'m.Money'"))
-	if got, want := s.Text(schema.FormResolved), parse(t, expanded).Text(schema.FormStored); got != want {
+	if got, want := s.Text(schema.TextFormResolved), parse(t, expanded).Text(schema.TextFormStored); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 	if got := parse(t, "'m.Money'", money).RecordName(nil); got != "m.Money" {
@@ -271,7 +271,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for _, form := range []schema.Form{schema.FormStored, schema.FormNormalized} {
+		for _, form := range []schema.TextForm{schema.TextFormStored, schema.TextFormNormalized} {
 			again, err := Parse(schema.Source{Text: s.Text(form)})
 			if err != nil || again.Text(form) != s.Text(form) || again.Key(false) != s.Key(false) {
 				t.Fatalf("%s does not parse as itself: %v", s.Text(form), err)

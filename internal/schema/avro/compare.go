@@ -13,11 +13,11 @@ import (
 
 // CheckCanRead applies the specification's rules of schema resolution. The rules have the same
 // names as in the Java library, and a path looks like Order.lines[].amount.
-func (s *parsed) CheckCanRead(old schema.Schema, _ schema.Policy) ([]schema.Incompatibility, error) {
+func (s *parsed) CheckCanRead(old schema.Schema, _ schema.CompatibilityPolicy) ([]schema.Incompatibility, error) {
 	return s.compare(old, comparison{})
 }
 
-// Warnings implements schema.WarningChecker. It covers logical types, which schema resolution
+// Warnings implements schema.CompatibilityWarner. It covers logical types, which schema resolution
 // ignores.
 func (s *parsed) Warnings(earlier schema.Schema) []string {
 	return compare.Warnings(s.compare(earlier, comparison{withWarnings: true}))
@@ -38,25 +38,25 @@ type comparison struct {
 
 func (c *comparison) checkReadable(r, w *node) (found compare.Incompatibilities) {
 	switch {
-	case !c.AddSteps(1):
+	case !c.ConsumeStepBudget(1):
 		return nil
 	case w.kind == kindUnion:
 		for _, branch := range w.branches {
-			found = c.Add(found, "", c.checkReadable(r, branch))
+			found = c.AppendWithPathPrefix(found, "", c.checkReadable(r, branch))
 		}
 		return found
 	case r.kind == kindUnion:
 		return c.compareWithAnyBranch(r, w)
 	case !promotes(w.kind, r.kind):
-		return c.Reject("TYPE_MISMATCH", "the reader's %s cannot read the writer's %s", r, w)
+		return c.NewIncompatibility("TYPE_MISMATCH", "the reader's %s cannot read the writer's %s", r, w)
 	case c.withWarnings && changesMeaning(r, w):
-		return c.Reject("MEANING_CHANGED", "the reader type is %s but the writer type is %s, and values are not "+
+		return c.NewIncompatibility("MEANING_CHANGED", "the reader type is %s but the writer type is %s, and values are not "+
 			"converted between them",
 			r.logicalTypeName(), w.logicalTypeName())
 	case r.kind == kindArray:
-		return c.Add(nil, "[]", c.checkReadable(r.item, w.item))
+		return c.AppendWithPathPrefix(nil, "[]", c.checkReadable(r.item, w.item))
 	case r.kind == kindMap:
-		return c.Add(nil, "{}", c.checkReadable(r.item, w.item))
+		return c.AppendWithPathPrefix(nil, "{}", c.checkReadable(r.item, w.item))
 	case r.isNamed():
 		return c.CheckPair(r, w, func() compare.Incompatibilities { return c.compareNamed(r, w) })
 	}
@@ -76,7 +76,7 @@ func (n *node) logicalTypeName() string {
 	if n.precision > 0 {
 		return fmt.Sprintf("decimal(%d,%d)", n.precision, n.scale)
 	}
-	return cmp.Or(jsontree.Truncate(n.logical), n.String())
+	return cmp.Or(jsontree.TruncateForError(n.logical), n.String())
 }
 
 // promotes reports whether a value that was written as one kind can be read as another.
@@ -95,7 +95,7 @@ func promotes(from, to kind) bool {
 }
 
 func (c *comparison) sameName(r, w *node) bool {
-	c.AddSteps(len(r.aliases) / 16)
+	c.ConsumeStepBudget(len(r.aliases) / 16)
 	return r.name.short == w.name.short || slices.Contains(r.aliases, w.name)
 }
 
@@ -108,7 +108,7 @@ func (c *comparison) compareWithAnyBranch(r, w *node) compare.Incompatibilities 
 		}
 	}
 	var nearest compare.Incompatibilities
-	c.AddSteps(len(r.branches) / 16)
+	c.ConsumeStepBudget(len(r.branches) / 16)
 	for _, branch := range r.branches {
 		if promotes(w.kind, branch.kind) && c.sameName(branch, w) {
 			if nearest = c.checkReadable(branch, w); len(nearest) == 0 || c.withWarnings {
@@ -116,52 +116,52 @@ func (c *comparison) compareWithAnyBranch(r, w *node) compare.Incompatibilities 
 			}
 		}
 	}
-	found := c.Reject("MISSING_UNION_BRANCH", "no branch of the reader's %s can read the writer's %s", r, w)
+	found := c.NewIncompatibility("MISSING_UNION_BRANCH", "no branch of the reader's %s can read the writer's %s", r, w)
 	// In a chain of optional records, make sure that the innermost incompatibility is reported.
 	if len(nearest) > 0 && nearest[0].Rule == found[0].Rule {
 		return nearest
 	}
-	return c.Add(found, "", nearest)
+	return c.AppendWithPathPrefix(found, "", nearest)
 }
 
 func (c *comparison) compareNamed(r, w *node) (found compare.Incompatibilities) {
 	if !c.sameName(r, w) {
-		found = c.Reject("NAME_MISMATCH", "the reader's %s is named %s in the writer schema; use the writer's name, "+
-			"or add that name to the reader's aliases", r, jsontree.Quote(w.branchName()))
+		found = c.NewIncompatibility("NAME_MISMATCH", "the reader's %s is named %s in the writer schema; use the writer's name, "+
+			"or add that name to the reader's aliases", r, jsontree.QuoteForError(w.branchName()))
 	}
 	switch {
 	case r.kind == kindRecord:
 		for i := range r.fields {
-			found = c.Add(found, "."+jsontree.Truncate(r.fields[i].name), c.field(&r.fields[i], r, w))
+			found = c.AppendWithPathPrefix(found, "."+jsontree.TruncateForError(r.fields[i].name), c.field(&r.fields[i], r, w))
 		}
 	case r.kind == kindEnum:
-		found = c.Add(found, "", c.compareEnum(r, w))
+		found = c.AppendWithPathPrefix(found, "", c.compareEnum(r, w))
 	case r.size != w.size:
-		found = c.Add(found, "", c.Reject("FIXED_SIZE_MISMATCH", "the reader's %s has size %d but the writer's has size %d",
+		found = c.AppendWithPathPrefix(found, "", c.NewIncompatibility("FIXED_SIZE_MISMATCH", "the reader's %s has size %d but the writer's has size %d",
 			r, r.size, w.size))
 	}
 	return found
 }
 
 func (c *comparison) field(f *field, r, w *node) compare.Incompatibilities {
-	if !c.AddSteps(1 + len(f.aliases)) {
+	if !c.ConsumeStepBudget(1 + len(f.aliases)) {
 		return nil
 	}
 	i, ok := w.index[f.name]
 	for _, alias := range f.aliases {
 		if j, has := w.index[alias]; has && ok && i != j {
-			return c.Reject("AMBIGUOUS_FIELD", "the reader's field matches both %s and %s in the writer schema; "+
+			return c.NewIncompatibility("AMBIGUOUS_FIELD", "the reader's field matches both %s and %s in the writer schema; "+
 				"remove an alias",
-				jsontree.Quote(w.fields[i].name), jsontree.Quote(alias))
+				jsontree.QuoteForError(w.fields[i].name), jsontree.QuoteForError(alias))
 		} else if has {
 			i, ok = j, true
 		}
 	}
 	if c.withWarnings && ok && w.fields[i].name != f.name {
 		if _, taken := r.index[w.fields[i].name]; taken {
-			return c.Reject("FIELD_TAKEN", "the reader has a field named %s, but an alias maps the writer's field "+
+			return c.NewIncompatibility("FIELD_TAKEN", "the reader has a field named %s, but an alias maps the writer's field "+
 				"of that name to a different field",
-				jsontree.Quote(w.fields[i].name))
+				jsontree.QuoteForError(w.fields[i].name))
 		}
 	}
 	switch {
@@ -170,8 +170,8 @@ func (c *comparison) field(f *field, r, w *node) compare.Incompatibilities {
 	case f.defaultValue != nil:
 		return nil
 	}
-	return c.Reject("READER_FIELD_MISSING_DEFAULT_VALUE",
-		"the writer schema has no field %s, so the reader's field must have a default value", jsontree.Quote(f.name))
+	return c.NewIncompatibility("READER_FIELD_MISSING_DEFAULT_VALUE",
+		"the writer schema has no field %s, so the reader's field must have a default value", jsontree.QuoteForError(f.name))
 }
 
 func (c *comparison) compareEnum(r, w *node) compare.Incompatibilities {
@@ -180,7 +180,7 @@ func (c *comparison) compareEnum(r, w *node) compare.Incompatibilities {
 			return nil
 		}
 	}
-	c.AddSteps(len(w.symbols) / 4)
+	c.ConsumeStepBudget(len(w.symbols) / 4)
 	var missing []string
 	for _, symbol := range w.symbols {
 		if _, ok := r.index[symbol]; !ok {
@@ -190,7 +190,7 @@ func (c *comparison) compareEnum(r, w *node) compare.Incompatibilities {
 	if len(missing) == 0 {
 		return nil
 	}
-	return c.Reject("MISSING_ENUM_SYMBOLS", "the reader's %s has no default and is missing these symbols of the "+
+	return c.NewIncompatibility("MISSING_ENUM_SYMBOLS", "the reader's %s has no default and is missing these symbols of the "+
 		"writer's enum: %s",
-		r, jsontree.Truncate(strings.Join(missing, ", ")))
+		r, jsontree.TruncateForError(strings.Join(missing, ", ")))
 }

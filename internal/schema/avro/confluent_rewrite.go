@@ -127,7 +127,7 @@ func rounded(v jsontree.Value, bits int) jsontree.Value {
 	if bits == 32 {
 		f, _ = strconv.ParseFloat(strconv.FormatFloat(f, 'e', -1, 32), 64)
 	}
-	v.Kind, v.Text = jsontree.Number, javanum.Double(f)
+	v.Kind, v.Text = jsontree.Number, javanum.FormatDouble(f)
 	if math.IsInf(f, 0) || math.IsNaN(f) {
 		v.Kind = jsontree.String
 	}

@@ -25,7 +25,7 @@ func (n *node) decimalBytes(v *jsontree.Value) ([]byte, fieldError) {
 	if n.isBigDecimal() {
 		return bigDecimalBytes(number)
 	}
-	i, ok := number.Decimal().Scaled(n.scale, n.precision)
+	i, ok := number.Decimal().ScaleToBigInt(n.scale, n.precision)
 	if !ok {
 		return nil, jsontree.Errorf("%s does not fit a decimal with precision %d and scale %d",
 			v.Summary(), n.precision, n.scale)
@@ -82,7 +82,7 @@ func (d *decoder) bigDecimal(b []byte) fieldError {
 	case len(unscaled) > maxPrecision:
 		return jsontree.Errorf("a big-decimal of %d bytes is too long to print", len(unscaled))
 	default:
-		d.emit(`"` + javanum.BigDecimal(formatDecimal(unscaled, 0)+"e"+strconv.FormatInt(-scale, 10)) + `"`)
+		d.emit(`"` + javanum.FormatBigDecimal(formatDecimal(unscaled, 0)+"e"+strconv.FormatInt(-scale, 10)) + `"`)
 	}
 	return nil
 }

@@ -273,7 +273,7 @@ func (d *decoder) record(n *node) fieldError {
 	for i := range n.fields {
 		field := &n.fields[i]
 		if d.print {
-			d.out = jsontree.AppendName(d.out, field.name)
+			d.out = jsontree.AppendMemberName(d.out, field.name)
 		}
 		if f := d.value(field.typ); f != nil {
 			return f.InField(field.name)
@@ -326,7 +326,7 @@ func (d *decoder) item(n *node, index int) fieldError {
 		return f
 	}
 	if d.print {
-		d.out = jsontree.AppendName(d.out, string(key))
+		d.out = jsontree.AppendMemberName(d.out, string(key))
 	}
 	if f := d.value(n.item); f != nil {
 		return f.InField(string(key))
@@ -344,7 +344,7 @@ func (d *decoder) union(n *node) fieldError {
 		return f
 	}
 	if d.print && n.isAmbiguous(branch, d.out[start:]) {
-		d.out = append(slices.Insert(d.out, start, jsontree.AppendName([]byte{'{'}, branch.branchName())...), '}')
+		d.out = append(slices.Insert(d.out, start, jsontree.AppendMemberName([]byte{'{'}, branch.branchName())...), '}')
 	}
 	return nil
 }

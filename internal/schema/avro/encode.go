@@ -18,19 +18,19 @@ import (
 // default.
 func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) { return s.encode(json, false) }
 
-// EncodeStandard implements schema.StandardEncoder. A string for a decimal holds its raw bytes, so
+// EncodeStandard implements schema.StandardJSONEncoder. A string for a decimal holds its raw bytes, so
 // "12" is 0x3132.
 func (s *parsed) EncodeStandard(json []byte) (schema.Payload, error) { return s.encode(json, true) }
 
 func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {
-	if _, err := schema.CheckValueCount(json); err != nil {
+	if _, err := schema.CheckJSONValueCount(json); err != nil {
 		return schema.Payload{}, err
 	}
 	v, err := jsontree.ParseStrict(json)
 	if err != nil {
 		return schema.Payload{}, err
 	}
-	e := encoder{out: []byte{}, standard: standard, steps: schema.MaxSteps + valuesPerByte*len(json)}
+	e := encoder{out: []byte{}, standard: standard, steps: schema.MaxCompatibilityCheckSteps + valuesPerByte*len(json)}
 	if f := e.value(s.root, v); f != nil {
 		return schema.Payload{}, f.Err()
 	}
@@ -97,7 +97,7 @@ func (e *encoder) value(n *node, v *jsontree.Value) fieldError {
 		i, ok := n.index[v.Text]
 		if !ok && e.mode != checkDefault {
 			return jsontree.Errorf("%s is not a symbol of the %s (%s)", v.Summary(), n,
-				jsontree.Truncate(strings.Join(n.symbols[:min(len(n.symbols), 60)], ", ")))
+				jsontree.TruncateForError(strings.Join(n.symbols[:min(len(n.symbols), 60)], ", ")))
 		}
 		e.long(int64(i))
 	case kindRecord:
@@ -144,7 +144,7 @@ func (e *encoder) integer(n *node, v *jsontree.Value) fieldError {
 	if v.Kind == jsontree.String {
 		return e.time(n, v)
 	}
-	i, ok := v.Decimal().Scaled(0, 19)
+	i, ok := v.Decimal().ScaleToBigInt(0, 19)
 	if !ok || !i.IsInt64() || n.kind == kindInt && int64(int32(i.Int64())) != i.Int64() {
 		return jsontree.Errorf("%s is not a valid value for type %s", v.Summary(), n)
 	}

@@ -113,7 +113,7 @@ func qualify(text, space string) (name, error) {
 		n = name{text[:dot], text[dot+1:]}
 	}
 	if n.short == "" || len(n.space)+len(n.short) > maxNameBytes {
-		return n, fmt.Errorf("the name %s must be 1 to %d bytes long", jsontree.Quote(n.String()), maxNameBytes)
+		return n, fmt.Errorf("the name %s must be 1 to %d bytes long", jsontree.QuoteForError(n.String()), maxNameBytes)
 	}
 	return n, nil
 }
@@ -125,7 +125,7 @@ func (p *parser) checkName(what, text string) error {
 	}
 	if p.isNew && !p.lax && !valid {
 		return fmt.Errorf("the %s %s must start with a letter or _ and contain only letters, digits or _",
-			what, jsontree.Quote(text))
+			what, jsontree.QuoteForError(text))
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (p *parser) union(v *jsontree.Value, space string) (*node, error) {
 			return nil, errors.New("a union cannot directly contain another union")
 		}
 		if _, twice := n.index[branch.branchName()]; twice {
-			return nil, fmt.Errorf("a union contains %s more than once", jsontree.Quote(branch.branchName()))
+			return nil, fmt.Errorf("a union contains %s more than once", jsontree.QuoteForError(branch.branchName()))
 		}
 		n.index[branch.branchName()], n.branches = i, append(n.branches, branch)
 	}
@@ -319,14 +319,14 @@ func (p *parser) record(n *node, v *jsontree.Value) error {
 			return fmt.Errorf(`field %d requires a "name"`, i+1)
 		}
 		if _, twice := n.index[f.name]; twice {
-			return fmt.Errorf("duplicate field name %s", jsontree.Quote(f.name))
+			return fmt.Errorf("duplicate field name %s", jsontree.QuoteForError(f.name))
 		}
 		n.index[f.name] = i
 		if err := p.checkName("field name", f.name); err != nil {
 			return err
 		}
 		if err := p.field(f, &fields.Items[i], n.name.space); err != nil {
-			return fmt.Errorf("field %s: %w", jsontree.Quote(f.name), err)
+			return fmt.Errorf("field %s: %w", jsontree.QuoteForError(f.name), err)
 		}
 	}
 	if p.isNew {
@@ -365,7 +365,7 @@ func (p *parser) enum(n *node, v *jsontree.Value) error {
 	n.index, n.props = make(map[string]int, len(n.symbols)), withoutKeys(n.props, "default")
 	for i, symbol := range n.symbols {
 		if _, twice := n.index[symbol]; twice {
-			return fmt.Errorf("invalid enum: duplicate symbol %s", jsontree.Quote(symbol))
+			return fmt.Errorf("invalid enum: duplicate symbol %s", jsontree.QuoteForError(symbol))
 		}
 		n.index[symbol] = i
 		if err := p.checkName("symbol", symbol); err != nil {
@@ -375,7 +375,7 @@ func (p *parser) enum(n *node, v *jsontree.Value) error {
 	if symbol, ok := v.GetString("default"); ok {
 		n.defaultValue = v.Get("default")
 		if _, known := n.index[symbol]; !known && p.isNew {
-			return fmt.Errorf("invalid enum: the default %s is not one of its symbols", jsontree.Quote(symbol))
+			return fmt.Errorf("invalid enum: the default %s is not one of its symbols", jsontree.QuoteForError(symbol))
 		}
 	}
 	return nil
@@ -399,7 +399,7 @@ func sameTypeReference(a, b *node) bool {
 func (p *parser) finish() error {
 	for _, n := range p.forwardRefs {
 		if n.kind == "" {
-			return fmt.Errorf("type %s is not defined in this schema or its references", jsontree.Quote(n.branchName()))
+			return fmt.Errorf("type %s is not defined in this schema or its references", jsontree.QuoteForError(n.branchName()))
 		}
 	}
 	for _, u := range p.unions {
@@ -407,7 +407,7 @@ func (p *parser) finish() error {
 			u.branchesByKind[branch.jsonKind()]++
 		}
 	}
-	e := encoder{mode: checkDefault, steps: schema.MaxSteps}
+	e := encoder{mode: checkDefault, steps: schema.MaxCompatibilityCheckSteps}
 	for _, n := range p.records {
 		for _, f := range n.fields {
 			if f.defaultValue == nil {
@@ -439,6 +439,6 @@ func (p *parser) toleratesDefault(e *encoder, record *node, f *field) bool {
 		return false
 	}
 	old := &was.fields[i]
-	return bytes.Equal(old.defaultValue.Append(nil, jsontree.Canonical), f.defaultValue.Append(nil, jsontree.Canonical)) &&
+	return bytes.Equal(old.defaultValue.Append(nil, jsontree.StyleCanonical), f.defaultValue.Append(nil, jsontree.StyleCanonical)) &&
 		e.value(old.typ, old.defaultValue) != nil && e.steps >= 0
 }

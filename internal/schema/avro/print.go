@@ -11,7 +11,7 @@ import (
 // and Confluent's registry compute a schema's GUID from that text.
 type printer struct {
 	out     []byte
-	style   jsontree.Style
+	style   jsontree.PrintStyle
 	rewrite rewriteLevel
 	expand  bool // also inline the types of references
 	names   map[name]*node
@@ -43,7 +43,7 @@ func (p *printer) node(n *node, space string) {
 		p.out = append(p.out, '{')
 		p.text("type", string(n.kind))
 		if n.item != nil {
-			p.out = jsontree.AppendName(p.out, n.itemKey())
+			p.out = jsontree.AppendMemberName(p.out, n.itemKey())
 			p.node(n.item, space)
 		}
 		p.out = append(jsontree.AppendMembers(p.out, p.rewrite.properties(n.props), p.style), '}')
@@ -77,7 +77,7 @@ func (p *printer) printNamedType(n *node, space string) {
 	}
 	switch n.kind {
 	case kindRecord:
-		p.out = append(jsontree.AppendName(p.out, "fields"), '[')
+		p.out = append(jsontree.AppendMemberName(p.out, "fields"), '[')
 		for i := range n.fields {
 			p.field(&n.fields[i], n.name.space)
 		}
@@ -86,7 +86,7 @@ func (p *printer) printNamedType(n *node, space string) {
 		p.list("symbols", n.symbols)
 		p.value("default", n.defaultValue)
 	default:
-		p.out = strconv.AppendInt(jsontree.AppendName(p.out, "size"), int64(n.size), 10)
+		p.out = strconv.AppendInt(jsontree.AppendMemberName(p.out, "size"), int64(n.size), 10)
 	}
 	p.out = jsontree.AppendMembers(p.out, p.rewrite.properties(n.props), p.style)
 	aliases := make([]string, len(n.aliases))
@@ -103,7 +103,7 @@ func (p *printer) printNamedType(n *node, space string) {
 func (p *printer) field(f *field, space string) {
 	p.out = append(jsontree.AppendComma(p.out), '{')
 	p.text("name", f.name)
-	p.out = jsontree.AppendName(p.out, "type")
+	p.out = jsontree.AppendMemberName(p.out, "type")
 	p.node(f.typ, space)
 	p.value("doc", f.doc)
 	p.value("default", p.rewrite.fieldDefault(f))
@@ -115,7 +115,7 @@ func (p *printer) field(f *field, space string) {
 }
 
 func (p *printer) aliases(aliases []string) {
-	if p.style != jsontree.AsGiven {
+	if p.style != jsontree.StyleAsGiven {
 		aliases = slices.Compact(slices.Sorted(slices.Values(aliases)))
 	}
 	if len(aliases) > 0 {
@@ -124,17 +124,17 @@ func (p *printer) aliases(aliases []string) {
 }
 
 func (p *printer) text(key, s string) {
-	p.out = jsontree.AppendString(jsontree.AppendName(p.out, key), s)
+	p.out = jsontree.AppendString(jsontree.AppendMemberName(p.out, key), s)
 }
 
 func (p *printer) value(key string, v *jsontree.Value) {
 	if v != nil {
-		p.out = v.Append(jsontree.AppendName(p.out, key), p.style)
+		p.out = v.Append(jsontree.AppendMemberName(p.out, key), p.style)
 	}
 }
 
 func (p *printer) list(key string, items []string) {
-	p.out = append(jsontree.AppendName(p.out, key), '[')
+	p.out = append(jsontree.AppendMemberName(p.out, key), '[')
 	for _, item := range items {
 		p.out = jsontree.AppendString(jsontree.AppendComma(p.out), item)
 	}

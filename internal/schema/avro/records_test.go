@@ -159,7 +159,7 @@ func TestDecimalGivenAsBytesMustFitPrecision(t *testing.T) {
 		{exact, `'\u0002\u0001\u0000'`, ""},
 		{exact, "'1.50'", "not a valid big-decimal"},
 	} {
-		_, err := parse(t, c[0]).(schema.StandardEncoder).EncodeStandard([]byte(quoted(c[1])))
+		_, err := parse(t, c[0]).(schema.StandardJSONEncoder).EncodeStandard([]byte(quoted(c[1])))
 		if c[2] != "" {
 			wantError(t, c[1], err, c[2])
 		} else if err != nil {

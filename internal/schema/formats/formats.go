@@ -32,7 +32,7 @@ func Parse(src schema.Source) (schema.Schema, error) {
 		return s, err
 	}
 	// Printing can make a text longer, and what is stored must parse again.
-	if err := schema.CheckSize(s.Text(schema.FormStored)); err != nil {
+	if err := schema.CheckSize(s.Text(schema.TextFormStored)); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -41,7 +41,7 @@ func Parse(src schema.Source) (schema.Schema, error) {
 // CheckCanRead returns the reasons why reader cannot read data written with writer, even if their
 // formats differ. BACKWARD compatibility is CheckCanRead(new, old), and FORWARD is
 // CheckCanRead(old, new).
-func CheckCanRead(reader, writer schema.Schema, p schema.Policy) ([]schema.Incompatibility, error) {
+func CheckCanRead(reader, writer schema.Schema, p schema.CompatibilityPolicy) ([]schema.Incompatibility, error) {
 	if reader.Type() != writer.Type() {
 		message := fmt.Sprintf("the reader schema is %s but the writer schema is %s; changing the schema type "+
 			"requires compatibility level NONE",

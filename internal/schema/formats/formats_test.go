@@ -88,7 +88,7 @@ func TestCompatibilityMatchesConfluentResults(t *testing.T) {
 		results++
 		if incompatibilities, err := CheckCanRead(reader, writer, schema.PolicyStrict); err != nil || (len(incompatibilities) == 0) != want {
 			t.Errorf("%s reads %s: want %t, got %v, %v",
-				reader.Text(schema.FormStored), writer.Text(schema.FormStored), want, incompatibilities, err)
+				reader.Text(schema.TextFormStored), writer.Text(schema.TextFormStored), want, incompatibilities, err)
 		}
 	}
 	for _, pair := range readRecorded(t, "testdata/schema_pairs.jsonl") {
@@ -130,7 +130,7 @@ func TestDetectType(t *testing.T) {
 func TestIndent(t *testing.T) {
 	const want = "{\n  \"type\": \"record\",\n  \"name\": \"R\",\n  \"fields\": [\n" +
 		"    {\"name\":\"a\",\"type\":\"int\"},\n    {\"name\":\"b\",\"type\":[\"null\",\"R\"]}\n  ]\n}"
-	if got := Indent(parse(t, schema.Avro, want).Text(schema.FormStored)); got != want {
+	if got := Indent(parse(t, schema.Avro, want).Text(schema.TextFormStored)); got != want {
 		t.Errorf("got %s", got)
 	}
 	deep := strings.Repeat("[", 99) + strings.Repeat("0,", 100_000) + "0" + strings.Repeat("]", 99)

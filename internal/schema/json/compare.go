@@ -12,7 +12,7 @@ import (
 // CheckCanRead compares the structure of the schemas, with the same results as Confluent's
 // registry. It does not decide whether one schema accepts all values of another: it rejects some
 // harmless changes, such as const to enum, and leaves some keywords to Warnings.
-func (s *parsed) CheckCanRead(old schema.Schema, p schema.Policy) ([]schema.Incompatibility, error) {
+func (s *parsed) CheckCanRead(old schema.Schema, p schema.CompatibilityPolicy) ([]schema.Incompatibility, error) {
 	return s.compare(old, comparison{lenient: p == schema.PolicyLenient})
 }
 
@@ -40,7 +40,7 @@ func (c *comparison) compareNodes(r, w *node) incompatibilities {
 }
 
 func (c *comparison) checkReadable(r, w *shape) incompatibilities {
-	if !c.AddSteps(1) || w.kind == kindNever {
+	if !c.ConsumeStepBudget(1) || w.kind == kindNever {
 		return nil
 	}
 	if r.kind == kindAny {
@@ -64,12 +64,12 @@ func (c *comparison) checkReadable(r, w *shape) incompatibilities {
 		case r.family() != w.family():
 			return c.rejectTypeChange(r, w)
 		}
-		return c.Add(c.compareKeywords(r, w), "", c.compareIgnored(r, w))
+		return c.AppendWithPathPrefix(c.compareKeywords(r, w), "", c.compareIgnored(r, w))
 	})
 }
 
 func (c *comparison) rejectTypeChange(r, w *shape) incompatibilities {
-	return c.Reject("TYPE_CHANGED", "the reader's type is %s, but the writer's type is %s", r, w)
+	return c.NewIncompatibility("TYPE_CHANGED", "the reader's type is %s, but the writer's type is %s", r, w)
 }
 
 // checkAnyPairReadable passes if any of the readers can read any of the writers. Otherwise it
@@ -97,11 +97,11 @@ func (c *comparison) checkAnyPairReadable(readers, writers []*shape, unlike func
 func (c *comparison) compareCombinators(r, w *shape) incompatibilities {
 	switch {
 	case r.kind != w.kind && r.kind != kindAnyOf:
-		return c.Reject("COMBINED_TYPE_CHANGED", "the reader's type is %s, but the writer's type is %s", r, w)
+		return c.NewIncompatibility("COMBINED_TYPE_CHANGED", "the reader's type is %s, but the writer's type is %s", r, w)
 	case r.kind == kindAllOf && len(r.branches) > len(w.branches):
-		return c.Reject("PRODUCT_TYPE_EXTENDED", "the reader's %s is more restrictive than the writer's %s", r, w)
+		return c.NewIncompatibility("PRODUCT_TYPE_EXTENDED", "the reader's %s is more restrictive than the writer's %s", r, w)
 	case w.kind != kindAllOf && len(r.branches) < len(w.branches):
-		return c.Reject("SUM_TYPE_NARROWED", "the reader's %s has fewer branches than the writer's %s", r, w)
+		return c.NewIncompatibility("SUM_TYPE_NARROWED", "the reader's %s has fewer branches than the writer's %s", r, w)
 	}
 	short, long, reads := w.branches, r.branches, func(a, b *shape) incompatibilities { return c.checkReadable(b, a) }
 	if len(long) < len(short) {
@@ -111,7 +111,7 @@ func (c *comparison) compareCombinators(r, w *shape) incompatibilities {
 		return len(reads(short[i], long[j])) == 0
 	}}
 	for i, branch := range short {
-		if !c.AddSteps(len(long)/64) || m.findPartner(i, make([]bool, len(long))) {
+		if !c.ConsumeStepBudget(len(long)/64) || m.findPartner(i, make([]bool, len(long))) {
 			continue
 		}
 		for k := 0; c.withWarnings && k < len(long); k++ {
@@ -119,7 +119,7 @@ func (c *comparison) compareCombinators(r, w *shape) incompatibilities {
 				return found
 			}
 		}
-		found := c.Reject("COMBINED_TYPE_SUBSCHEMAS_CHANGED",
+		found := c.NewIncompatibility("COMBINED_TYPE_SUBSCHEMAS_CHANGED",
 			"the branches of the reader's %s cannot be matched one-to-one with those of the writer's %s", r, w)
 		for j, other := range long {
 			if m.partner[j] == 0 && other.family() == branch.family() {
@@ -165,35 +165,35 @@ func (c *comparison) compareKeywords(r, w *shape) incompatibilities {
 		return c.compareValues("ENUM_ARRAY_CHANGED", rn.constant, wn.constant)
 	case kindNot:
 		if len(c.compareNodes(wn.not, rn.not)) > 0 {
-			return c.Reject("NOT_TYPE_EXTENDED", `the reader's "not" excludes more than the writer's`)
+			return c.NewIncompatibility("NOT_TYPE_EXTENDED", `the reader's "not" excludes more than the writer's`)
 		}
 	case "string":
-		return c.Add(c.compareBounds(rn, wn, jsontree.String), "", c.comparePatterns(rn.pattern, wn.pattern))
+		return c.AppendWithPathPrefix(c.compareBounds(rn, wn, jsontree.String), "", c.comparePatterns(rn.pattern, wn.pattern))
 	case "number":
-		found := c.Add(c.compareBounds(rn, wn, jsontree.Number), "", c.compareMultipleOf(rn.multipleOf, wn.multipleOf))
+		found := c.AppendWithPathPrefix(c.compareBounds(rn, wn, jsontree.Number), "", c.compareMultipleOf(rn.multipleOf, wn.multipleOf))
 		if r.kind == "integer" && w.kind == "number" {
-			found = c.Add(found, "", c.Reject("TYPE_NARROWED",
+			found = c.AppendWithPathPrefix(found, "", c.NewIncompatibility("TYPE_NARROWED",
 				"the reader's type is integer, but the writer's type is number"))
 		}
 		return found
 	case "array":
 		members := c.compareArrays(rn.array.forComparison(true),
 			wn.array.forComparison(rn.hasCombinators() || !wn.hasCombinators()))
-		members = c.Add(members, "", c.compareContains(rn, wn))
-		return c.Add(c.compareBounds(rn, wn, jsontree.Array), "", members)
+		members = c.AppendWithPathPrefix(members, "", c.compareContains(rn, wn))
+		return c.AppendWithPathPrefix(c.compareBounds(rn, wn, jsontree.Array), "", members)
 	case "object":
 		members := c.compareObjects(rn.object.forComparison(true),
 			wn.object.forComparison(rn.hasCombinators() || !wn.hasCombinators()))
-		return c.Add(c.compareBounds(rn, wn, jsontree.Object), "", members)
+		return c.AppendWithPathPrefix(c.compareBounds(rn, wn, jsontree.Object), "", members)
 	}
 	return nil
 }
 
 func (c *comparison) compareValues(rule string, r, w *enumValues) incompatibilities {
-	c.AddSteps(len(w.keys) / 4)
+	c.ConsumeStepBudget(len(w.keys) / 4)
 	for i, key := range w.keys {
 		if !r.has[key] {
-			return c.Reject(rule, "the writer allows %s, and the reader does not", w.list[i].Summary())
+			return c.NewIncompatibility(rule, "the writer allows %s, and the reader does not", w.list[i].Summary())
 		}
 	}
 	return nil
@@ -206,14 +206,14 @@ func (c *comparison) compareBounds(r, w *node, of jsontree.Kind) (found incompat
 		}
 		i := slices.IndexFunc(w.bounds, func(old bound) bool { return old.keyword == b.keyword })
 		if i < 0 {
-			found = append(found, c.Reject(b.rule+"_ADDED", "the reader has a %s of %s, and the writer has none",
+			found = append(found, c.NewIncompatibility(b.rule+"_ADDED", "the reader has a %s of %s, and the writer has none",
 				b.keyword, b.text)...)
 		} else if old := w.bounds[i]; old.limit.Compare(b.limit) == b.sign {
 			rule := b.rule + "_INCREASED"
 			if b.sign > 0 {
 				rule = b.rule + "_DECREASED"
 			}
-			found = append(found, c.Reject(rule, "the reader's %s is %s, and the writer's is %s",
+			found = append(found, c.NewIncompatibility(rule, "the reader's %s is %s, and the writer's is %s",
 				b.keyword, b.text, old.text)...)
 		}
 	}
@@ -224,7 +224,7 @@ func (c *comparison) compareBounds(r, w *node, of jsontree.Kind) (found incompat
 // draft, and from draft 2019-09 it treats "contains" as implying a minimum of 1.
 func (c *comparison) compareContains(r, w *node) incompatibilities {
 	counts := func(n *node) *node {
-		c.AddSteps(len(n.text.Items) / 16)
+		c.ConsumeStepBudget(len(n.text.Items) / 16)
 		var only node
 		for _, keyword := range []string{"minContains", "maxContains"} {
 			limit := n.text.Get(keyword)
@@ -246,19 +246,19 @@ func (c *comparison) comparePatterns(r, w *pattern) incompatibilities {
 	case r == nil || w != nil && r.text == w.text:
 		return nil
 	case w == nil:
-		return c.Reject("PATTERN_ADDED", "the reader has the pattern %s, and the writer has none", jsontree.Quote(r.text))
+		return c.NewIncompatibility("PATTERN_ADDED", "the reader has the pattern %s, and the writer has none", jsontree.QuoteForError(r.text))
 	}
-	return c.Reject("PATTERN_CHANGED", "the reader's pattern is %s, and the writer's is %s",
-		jsontree.Quote(r.text), jsontree.Quote(w.text))
+	return c.NewIncompatibility("PATTERN_CHANGED", "the reader's pattern is %s, and the writer's is %s",
+		jsontree.QuoteForError(r.text), jsontree.QuoteForError(w.text))
 }
 
 func (c *comparison) compareMultipleOf(r, w *jsontree.Value) incompatibilities {
 	switch {
-	case r == nil || w != nil && c.AddSteps(len(r.Text)) && w.Decimal().IsMultipleOf(r.Decimal()):
+	case r == nil || w != nil && c.ConsumeStepBudget(len(r.Text)) && w.Decimal().IsMultipleOf(r.Decimal()):
 		return nil
 	case w == nil:
-		return c.Reject("MULTIPLE_OF_ADDED", "the reader has a multipleOf of %s, and the writer has none", r.Summary())
+		return c.NewIncompatibility("MULTIPLE_OF_ADDED", "the reader has a multipleOf of %s, and the writer has none", r.Summary())
 	}
-	return c.Reject("MULTIPLE_OF_CHANGED", "the reader's multipleOf %s does not divide the writer's %s",
+	return c.NewIncompatibility("MULTIPLE_OF_CHANGED", "the reader's multipleOf %s does not divide the writer's %s",
 		r.Summary(), w.Summary())
 }

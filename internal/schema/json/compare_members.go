@@ -41,42 +41,42 @@ func (o *objectRules) forComparison(closes bool) *objectRules {
 
 func (c *comparison) compareArrays(r, w *arrayRules) (found incompatibilities) {
 	if r.unique && !w.unique {
-		found = c.Reject("UNIQUE_ITEMS_ADDED", "the reader requires unique items, and the writer does not")
+		found = c.NewIncompatibility("UNIQUE_ITEMS_ADDED", "the reader requires unique items, and the writer does not")
 	}
-	found = c.Add(found, "/items", c.compareNodes(r.items, w.items))
-	for i := 0; i < max(len(r.tuple), len(w.tuple)) && c.AddSteps(1); i++ {
+	found = c.AppendWithPathPrefix(found, "/items", c.compareNodes(r.items, w.items))
+	for i := 0; i < max(len(r.tuple), len(w.tuple)) && c.ConsumeStepBudget(1); i++ {
 		changes := c.compareNodes(r.tupleSchemaAt(i), w.tupleSchemaAt(i))
 		switch {
 		case len(changes) == 0:
 		case i >= len(w.tuple) && c.shapes.shapeOf(w.additional).kind == kindAny:
-			changes = c.Reject("ITEM_ADDED_TO_OPEN_CONTENT_MODEL",
+			changes = c.NewIncompatibility("ITEM_ADDED_TO_OPEN_CONTENT_MODEL",
 				"the reader restricts the array item at this position, but the writer allows any value")
 		case i >= len(r.tuple) && c.shapes.shapeOf(r.additional).kind == kindNever:
-			changes = c.Reject("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+			changes = c.NewIncompatibility("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
 				"the writer defines an array item at this position, but the reader does not allow one")
 		}
-		found = c.Add(found, "/items/"+strconv.Itoa(i), changes)
+		found = c.AppendWithPathPrefix(found, "/items/"+strconv.Itoa(i), changes)
 	}
-	return c.Add(found, "/additionalItems", c.compareAdditional("ADDITIONAL_ITEMS_REMOVED", r.additional, w.additional))
+	return c.AppendWithPathPrefix(found, "/additionalItems", c.compareAdditional("ADDITIONAL_ITEMS_REMOVED", r.additional, w.additional))
 }
 
 // compareAdditional compares the schemas for the items or properties that are not listed.
 func (c *comparison) compareAdditional(rule string, r, w *node) incompatibilities {
 	found := c.compareNodes(r, w)
 	if len(found) > 0 && c.shapes.shapeOf(r).kind == kindNever {
-		return c.Reject(rule, "the writer allows additional properties or items, and the reader does not")
+		return c.NewIncompatibility(rule, "the writer allows additional properties or items, and the reader does not")
 	}
 	return found
 }
 
 func (c *comparison) compareObjects(r, w *objectRules) (found incompatibilities) {
-	if !c.AddSteps((len(r.properties) + len(w.properties) + len(r.required) + len(w.required)) / 4) {
+	if !c.ConsumeStepBudget((len(r.properties) + len(w.properties) + len(r.required) + len(w.required)) / 4) {
 		return nil
 	}
 	required, wasRequired := setOf(r.required), setOf(w.required)
 	add := func(name string, changes incompatibilities) {
 		if len(changes) > 0 {
-			found = c.Add(found, "/properties/"+jsontree.Truncate(name), changes)
+			found = c.AppendWithPathPrefix(found, "/properties/"+jsontree.TruncateForError(name), changes)
 		}
 	}
 	for _, p := range r.properties {
@@ -93,12 +93,12 @@ func (c *comparison) compareObjects(r, w *objectRules) (found incompatibilities)
 	}
 	for _, name := range r.required {
 		if !wasRequired[name] && !hasDefault(r.byName[name]) {
-			add(name, c.Reject("REQUIRED_ATTRIBUTE_ADDED",
-				"the reader requires %s and has no default for it, but the writer may omit it", jsontree.Quote(name)))
+			add(name, c.NewIncompatibility("REQUIRED_ATTRIBUTE_ADDED",
+				"the reader requires %s and has no default for it, but the writer may omit it", jsontree.QuoteForError(name)))
 		}
 	}
-	found = c.Add(found, "", c.compareUnlisted(r, w))
-	return c.Add(found, "", c.compareDependents(r, w))
+	found = c.AppendWithPathPrefix(found, "", c.compareUnlisted(r, w))
+	return c.AppendWithPathPrefix(found, "", c.compareDependents(r, w))
 }
 
 func setOf(names []string) map[string]bool {
@@ -114,7 +114,7 @@ func hasDefault(n *node) bool { return n != nil && (n.hasDefault || n.target().h
 // schemaForUnlisted returns the schema for a property that o does not list.
 func (c *comparison) schemaForUnlisted(o *objectRules, name string) *node {
 	for _, p := range o.patterns {
-		if !c.AddSteps(p.pattern.matchCost(name)) || p.pattern.re != nil && p.pattern.re.MatchString(name) {
+		if !c.ConsumeStepBudget(p.pattern.matchCost(name)) || p.pattern.re != nil && p.pattern.re.MatchString(name) {
 			return p.schema
 		}
 	}
@@ -127,13 +127,13 @@ func (c *comparison) checkAddedProperty(p property, w *objectRules) incompatibil
 	case len(c.compareNodes(p.schema, old)) == 0:
 		return nil
 	case c.shapes.shapeOf(old).kind == kindAny:
-		return c.Reject("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "only the reader defines %s, and the writer's open "+
+		return c.NewIncompatibility("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "only the reader defines %s, and the writer's open "+
 			"content model allows any value for that property; set \"additionalProperties\": false from the first "+
-			"version of a schema, or set the compatibility policy to LENIENT", jsontree.Quote(p.name))
+			"version of a schema, or set the compatibility policy to LENIENT", jsontree.QuoteForError(p.name))
 	}
-	return c.Reject("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+	return c.NewIncompatibility("PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
 		"only the reader defines %s, and the reader rejects values that the writer allows for that property",
-		jsontree.Quote(p.name))
+		jsontree.QuoteForError(p.name))
 }
 
 func (c *comparison) checkRemovedProperty(p property, r *objectRules) incompatibilities {
@@ -142,17 +142,17 @@ func (c *comparison) checkRemovedProperty(p property, r *objectRules) incompatib
 	case len(c.compareNodes(now, p.schema)) == 0:
 		return nil
 	case c.shapes.shapeOf(now).kind == kindNever:
-		return c.Reject("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
-			"only the writer defines %s, and the reader does not allow additional properties", jsontree.Quote(p.name))
+		return c.NewIncompatibility("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+			"only the writer defines %s, and the reader does not allow additional properties", jsontree.QuoteForError(p.name))
 	}
-	return c.Reject("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+	return c.NewIncompatibility("PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
 		"only the writer defines %s, and the reader rejects values that the writer allows for that property",
-		jsontree.Quote(p.name))
+		jsontree.QuoteForError(p.name))
 }
 
 // compareUnlisted compares patternProperties and additionalProperties.
 func (c *comparison) compareUnlisted(r, w *objectRules) (found incompatibilities) {
-	if !c.AddSteps(len(r.patterns) * len(w.patterns) / 16) {
+	if !c.ConsumeStepBudget(len(r.patterns) * len(w.patterns) / 16) {
 		return nil
 	}
 	under := func(o *objectRules, p *pattern) (*node, bool) {
@@ -163,18 +163,18 @@ func (c *comparison) compareUnlisted(r, w *objectRules) (found incompatibilities
 	}
 	for _, p := range r.patterns {
 		if old, both := under(w, p.pattern); both || !c.lenient {
-			found = c.Add(found, "/patternProperties/"+jsontree.Truncate(p.pattern.text), c.compareNodes(p.schema, old))
+			found = c.AppendWithPathPrefix(found, "/patternProperties/"+jsontree.TruncateForError(p.pattern.text), c.compareNodes(p.schema, old))
 		}
 	}
 	for _, p := range w.patterns {
 		if now, both := under(r, p.pattern); !both && !c.lenient {
-			found = c.Add(found, "/patternProperties/"+jsontree.Truncate(p.pattern.text), c.compareNodes(now, p.schema))
+			found = c.AppendWithPathPrefix(found, "/patternProperties/"+jsontree.TruncateForError(p.pattern.text), c.compareNodes(now, p.schema))
 		}
 	}
 	if c.lenient && c.shapes.shapeOf(r.additional).kind == kindNever {
 		return found
 	}
-	return c.Add(found, "/additionalProperties",
+	return c.AppendWithPathPrefix(found, "/additionalProperties",
 		c.compareAdditional("ADDITIONAL_PROPERTIES_REMOVED", r.additional, w.additional))
 }
 
@@ -184,7 +184,7 @@ func (c *comparison) compareDependents(r, w *objectRules) (found incompatibiliti
 	}
 	schemas, requires := map[string][]*node{}, map[[2]string]bool{}
 	for _, d := range w.dependents {
-		c.AddSteps(1 + len(d.required))
+		c.ConsumeStepBudget(1 + len(d.required))
 		if d.schema != nil {
 			schemas[d.name] = append(schemas[d.name], d.schema) // two keywords may each define one
 		}
@@ -200,15 +200,15 @@ func (c *comparison) compareDependents(r, w *objectRules) (found incompatibiliti
 			}
 		}
 		if len(changes) > 0 && schemas[d.name] == nil {
-			changes = c.Reject("DEPENDENCY_SCHEMA_ADDED",
-				"only the reader has a dependent schema that applies when %s is present", jsontree.Quote(d.name))
+			changes = c.NewIncompatibility("DEPENDENCY_SCHEMA_ADDED",
+				"only the reader has a dependent schema that applies when %s is present", jsontree.QuoteForError(d.name))
 		}
-		c.AddSteps(len(d.required))
+		c.ConsumeStepBudget(len(d.required))
 		if i := slices.IndexFunc(d.required, func(name string) bool { return !requires[[2]string{d.name, name}] }); i >= 0 {
-			changes = c.Reject("DEPENDENCY_ARRAY_EXTENDED", "only the reader requires %s when %s is present",
-				jsontree.Quote(d.required[i]), jsontree.Quote(d.name))
+			changes = c.NewIncompatibility("DEPENDENCY_ARRAY_EXTENDED", "only the reader requires %s when %s is present",
+				jsontree.QuoteForError(d.required[i]), jsontree.QuoteForError(d.name))
 		}
-		found = c.Add(found, "/dependencies/"+jsontree.Truncate(d.name), changes)
+		found = c.AppendWithPathPrefix(found, "/dependencies/"+jsontree.TruncateForError(d.name), changes)
 	}
 	return found
 }

@@ -68,7 +68,7 @@ func (c *compiler) fail(format string, args ...any) {
 	}
 	path := ""
 	for i := c.at; i >= 0; i = c.queue[i].parent {
-		path = jsontree.Truncate(c.queue[i].step) + path
+		path = jsontree.TruncateForError(c.queue[i].step) + path
 	}
 	c.err = fmt.Errorf("at %s: %s", path, fmt.Sprintf(format, args...))
 }
@@ -106,7 +106,7 @@ func (c *compiler) subschemas(v *jsontree.Value) []*node {
 // not.
 func (c *compiler) expectKind(v *jsontree.Value, kind jsontree.Kind) bool {
 	if v.Kind != kind {
-		c.fail("%s must be of type %s, not %s", jsontree.Quote(v.Name), kind, v.Summary())
+		c.fail("%s must be of type %s, not %s", jsontree.QuoteForError(v.Name), kind, v.Summary())
 	}
 	return v.Kind == kind
 }
@@ -121,7 +121,7 @@ func (c *compiler) items(v *jsontree.Value, kind jsontree.Kind) []jsontree.Value
 func (c *compiler) strings(v *jsontree.Value) []string {
 	list, ok := v.Strings()
 	if !ok {
-		c.fail("%s must be an array of strings", jsontree.Quote(v.Name))
+		c.fail("%s must be an array of strings", jsontree.QuoteForError(v.Name))
 	}
 	return list
 }
@@ -283,7 +283,7 @@ func (c *compiler) compileTypes(n *node, k *jsontree.Value) {
 	n.types = slices.Compact(n.types)
 	for _, t := range n.types {
 		if !slices.Contains([]string{"null", "boolean", "integer", "number", "string", "array", "object"}, t) {
-			c.fail("invalid type %s: expected null, boolean, integer, number, string, array or object", jsontree.Quote(t))
+			c.fail("invalid type %s: expected null, boolean, integer, number, string, array or object", jsontree.QuoteForError(t))
 		}
 	}
 }
@@ -291,7 +291,7 @@ func (c *compiler) compileTypes(n *node, k *jsontree.Value) {
 func newEnumValues(list []jsontree.Value) *enumValues {
 	set := &enumValues{list: list, has: make(map[string]bool, len(list))}
 	for i := range list {
-		key := string(list[i].Append(nil, jsontree.Canonical))
+		key := string(list[i].Append(nil, jsontree.StyleCanonical))
 		set.keys, set.has[key] = append(set.keys, key), true
 	}
 	return set
@@ -355,7 +355,7 @@ func (c *compiler) compileBound(n *node, k, v *jsontree.Value) {
 		}
 	}
 	if c.expectKind(limit, jsontree.Number) {
-		n.bounds = append(n.bounds, bound{k.Name, jsontree.Truncate(limit.Text), limit.Decimal(), kind})
+		n.bounds = append(n.bounds, bound{k.Name, jsontree.TruncateForError(limit.Text), limit.Decimal(), kind})
 	}
 }
 

@@ -118,8 +118,8 @@ type parsed struct {
 	nodes int // the number of nodes
 
 	patterns      map[string]*pattern
-	unenforced    map[string]bool       // descriptions of the other rules that are skipped
-	patternBudget *schema.PatternBudget // nil: patterns that need backtracking are skipped
+	unenforced    map[string]bool         // descriptions of the other rules that are skipped
+	patternBudget *schema.RegexTimeBudget // nil: patterns that need backtracking are skipped
 }
 
 // Parse parses a JSON Schema. Without $schema, it uses draft 7. A $ref resolves only within the
@@ -139,8 +139,8 @@ func Parse(src schema.Source) (schema.Schema, error) {
 
 func (*parsed) Type() schema.Type { return schema.JSON }
 
-func (s *parsed) Text(form schema.Form) string {
-	return printed(*s.text, form == schema.FormNormalized)
+func (s *parsed) Text(form schema.TextForm) string {
+	return printed(*s.text, form == schema.TextFormNormalized)
 }
 
 // Key formats numbers as Confluent's registry stores them, and as Java clients send them.
@@ -148,14 +148,14 @@ func (s *parsed) Key(normalize bool) string { return printed(withJavaNumbers(*s.
 
 func printed(v jsontree.Value, normalize bool) string {
 	if normalize {
-		return string(v.Append(nil, jsontree.Sorted))
+		return string(v.Append(nil, jsontree.StyleSorted))
 	}
-	return string(v.Append(nil, jsontree.AsGiven))
+	return string(v.Append(nil, jsontree.StyleAsGiven))
 }
 
 func withJavaNumbers(v jsontree.Value) jsontree.Value {
 	if v.Kind == jsontree.Number {
-		v.Text = javanum.BigDecimal(v.Text)
+		v.Text = javanum.FormatBigDecimal(v.Text)
 	}
 	v.Items = slices.Clone(v.Items)
 	for i, item := range v.Items {
@@ -180,7 +180,7 @@ func (s *parsed) Encode(text []byte, _ string) (schema.Payload, error) {
 // Decode returns any valid JSON, even if it does not match the schema, because serializers do not
 // validate by default.
 func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
-	if err := jsontree.Check(p.Bytes, jsontree.MaxRecordDepth); err != nil {
+	if err := jsontree.CheckSyntax(p.Bytes, jsontree.MaxRecordDepth); err != nil {
 		return nil, err
 	}
 	return compact(p.Bytes)

@@ -42,10 +42,10 @@ func wantError(t *testing.T, about string, err error, want string) {
 
 func TestTextAndKey(t *testing.T) {
 	s := parse(t, "{ 'title': 'T', 'maximum': 1.50, 'default': {'b': 1, 'a': 2} }")
-	if got := s.Text(schema.FormStored); got != quoted("{'title':'T','maximum':1.50,'default':{'b':1,'a':2}}") {
+	if got := s.Text(schema.TextFormStored); got != quoted("{'title':'T','maximum':1.50,'default':{'b':1,'a':2}}") {
 		t.Errorf("stored as %s", got)
 	}
-	if got := s.Text(schema.FormNormalized); got != quoted("{'default':{'a':2,'b':1},'maximum':1.50,'title':'T'}") {
+	if got := s.Text(schema.TextFormNormalized); got != quoted("{'default':{'a':2,'b':1},'maximum':1.50,'title':'T'}") {
 		t.Errorf("normalized as %s", got)
 	}
 	if s.RecordName(nil) != "T" {
@@ -102,7 +102,7 @@ func TestRefResolution(t *testing.T) {
 	}
 }
 
-func reads(t *testing.T, reader, writer string, p schema.Policy) string {
+func reads(t *testing.T, reader, writer string, p schema.CompatibilityPolicy) string {
 	t.Helper()
 	found, err := parse(t, reader).CheckCanRead(parse(t, writer), p)
 	if err != nil {
@@ -253,9 +253,9 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := Parse(schema.Source{Text: s.Text(schema.FormStored)})
+		again, err := Parse(schema.Source{Text: s.Text(schema.TextFormStored)})
 		if err != nil || again.Key(false) != s.Key(false) {
-			t.Fatalf("%s does not parse as itself: %v", s.Text(schema.FormStored), err)
+			t.Fatalf("%s does not parse as itself: %v", s.Text(schema.TextFormStored), err)
 		}
 		if found, _ := again.CheckCanRead(s, schema.PolicyStrict); len(found) > 0 {
 			t.Fatalf("it does not read itself: %v", found)

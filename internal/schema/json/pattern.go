@@ -73,7 +73,7 @@ func (p *pattern) compileBacktracking() *regexp2.Regexp {
 	}
 	for _, dialect := range []regexp2.RegexOptions{regexp2.ECMAScript | regexp2.Unicode, regexp2.RE2} {
 		if re, err := regexp2.Compile(rewritten, dialect); err == nil {
-			re.MatchTimeout = schema.MaxPatternTime
+			re.MatchTimeout = schema.MaxRegexMatchTime
 			return re
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // time.
 func withAllPatterns(t *testing.T, text string, each time.Duration) schema.Schema {
 	var now time.Time
-	return parse(t, text).(schema.JSONSchema).WithAllPatterns(&schema.PatternBudget{Now: func() time.Time {
+	return parse(t, text).(schema.JSONSchema).WithAllPatterns(&schema.RegexTimeBudget{Now: func() time.Time {
 		now = now.Add(each)
 		return now
 	}})

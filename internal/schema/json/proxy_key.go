@@ -10,14 +10,14 @@ import (
 	"github.com/karstlog/karst/internal/util/javanum"
 )
 
-// ProxyKey returns the bytes that Confluent's REST Proxy writes for a JSON key without a schema.
+// EncodeRESTProxyKey returns the bytes that Confluent's REST Proxy writes for a JSON key without a schema.
 // These bytes determine the key's partition.
-func ProxyKey(text []byte) ([]byte, error) {
+func EncodeRESTProxyKey(text []byte) ([]byte, error) {
 	v, err := jsontree.ParseAsJackson(text)
 	if err != nil {
 		return nil, err
 	}
-	return v.JacksonBytes(), nil
+	return v.MarshalAsJackson(), nil
 }
 
 // EncodeProxyKey reproduces the side effects of the REST Proxy's validator. Up to draft 7, that
@@ -40,7 +40,7 @@ func (s *parsed) EncodeProxyKey(text []byte) (schema.Payload, error) {
 		}
 		v = new(c.copy(v))
 	}
-	return schema.Payload{Bytes: v.JacksonBytes()}, nil
+	return schema.Payload{Bytes: v.MarshalAsJackson()}, nil
 }
 
 // maxDefaultBytes bounds what defaults add to a key, since each of its objects may get them.
@@ -60,7 +60,7 @@ func (c keyCopier) findDefaults(objects []visit) error {
 			}
 			member := *p.schema.defaultValue
 			member.Name = p.name
-			if size += len(p.name) + len(member.Append(nil, jsontree.AsGiven)); size > maxDefaultBytes {
+			if size += len(p.name) + len(member.Append(nil, jsontree.StyleAsGiven)); size > maxDefaultBytes {
 				return errors.New("applying the schema's defaults adds more than 16 KiB of data")
 			}
 			c.defaults[o.value] = append(added.Items, member)
@@ -78,7 +78,7 @@ func (c keyCopier) copy(v *jsontree.Value) jsontree.Value {
 	}
 	switch v.Kind {
 	case jsontree.Number:
-		own.Text = javanum.BigDecimal(v.Text)
+		own.Text = javanum.FormatBigDecimal(v.Text)
 	case jsontree.Object:
 		sortAsHashMap(own.Items)
 	}

@@ -21,7 +21,7 @@ func TestKeyBytesMatchRESTProxy(t *testing.T) {
 		var got schema.Payload
 		var err error
 		if c[0] == "-" {
-			got.Bytes, err = ProxyKey([]byte(c[1]))
+			got.Bytes, err = EncodeRESTProxyKey([]byte(c[1]))
 		} else {
 			got, err = parse(t, c[0]).(schema.JSONSchema).EncodeProxyKey([]byte(c[1]))
 		}

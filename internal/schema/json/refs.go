@@ -132,7 +132,7 @@ func (c *catalog) registerIDAndAnchors(v *jsontree.Value, r *resource) (*resourc
 	base, anchor, _ := strings.Cut(id, "#")
 	if uri, err := r.uri.Parse(base); base != "" && err == nil {
 		if len(uri.String()) > maxURIBytes {
-			return nil, fmt.Errorf("the $id %s is longer than %d bytes", jsontree.Quote(id), maxURIBytes)
+			return nil, fmt.Errorf("the $id %s is longer than %d bytes", jsontree.QuoteForError(id), maxURIBytes)
 		}
 		if v == r.root {
 			c.registerURI(r, uri)
@@ -204,7 +204,7 @@ func (c *catalog) followPointer(pointer string, r *resource) (*jsontree.Value, *
 	for _, step := range strings.Split(pointer, "/")[1:] {
 		step = strings.ReplaceAll(strings.ReplaceAll(step, "~1", "/"), "~0", "~")
 		if v = c.member(v, step); v == nil {
-			return nil, nil, fmt.Errorf("%s does not exist", jsontree.Quote(step))
+			return nil, nil, fmt.Errorf("%s does not exist", jsontree.QuoteForError(step))
 		}
 		if inner := c.byRoot[v]; inner != nil {
 			r = inner

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/internal/schema/internal/jsontree"
 )
 
-func (s *parsed) WithAllPatterns(t *schema.PatternBudget) schema.Schema {
+func (s *parsed) WithAllPatterns(t *schema.RegexTimeBudget) schema.Schema {
 	own := *s
 	own.patternBudget = t
 	return &own
@@ -16,7 +16,7 @@ func (s *parsed) WithAllPatterns(t *schema.PatternBudget) schema.Schema {
 
 func (s *parsed) UnenforcedRules(allPatterns bool) (notes []string) {
 	for _, text := range slices.Sorted(maps.Keys(s.patterns)) {
-		switch p, name := s.patterns[text], "the pattern "+jsontree.Quote(text); {
+		switch p, name := s.patterns[text], "the pattern "+jsontree.QuoteForError(text); {
 		case p.exact != nil && !allPatterns:
 			notes = append(notes, name+" is not enforced exactly while karst.json.confluent is false: the dot and "+
 				"classes such as \\s follow Go's regular expression rules")

@@ -27,7 +27,7 @@ type fieldError = *jsontree.FieldError
 
 // Validate enforces all keywords except those that UnenforcedRules reports.
 func (s *parsed) Validate(p schema.Payload) error {
-	if _, err := schema.CheckValueCount(p.Bytes); err != nil {
+	if _, err := schema.CheckJSONValueCount(p.Bytes); err != nil {
 		return err
 	}
 	v, err := jsontree.Parse(p.Bytes, jsontree.MaxRecordDepth)
@@ -48,7 +48,7 @@ func (s *parsed) newValidator(record []byte) validator {
 func (w *validator) validate(root *node, v *jsontree.Value) error {
 	f := w.check(root, v, nil)
 	if w.tooSlow != nil {
-		return fmt.Errorf("validating the record against the pattern %s takes too long", jsontree.Quote(w.tooSlow.text))
+		return fmt.Errorf("validating the record against the pattern %s takes too long", jsontree.QuoteForError(w.tooSlow.text))
 	} else if w.steps < 0 {
 		return errors.New("validating the record against this schema takes too many steps")
 	}
@@ -68,7 +68,7 @@ type validator struct {
 	// by assumption never causes a record to be rejected, as it otherwise would under "not".
 	assumptions int
 
-	patternBudget *schema.PatternBudget
+	patternBudget *schema.RegexTimeBudget
 	tooSlow       *pattern
 
 	// If collectObjects is set, objects lists each object with the schemas that it has matched.
@@ -219,7 +219,7 @@ func (w *validator) checkSimpleKeywords(n *node, v *jsontree.Value) fieldError {
 		w.assumptions++
 	}
 	if p := n.pattern; p != nil && v.Kind == jsontree.String && !w.mayMatch(p, v.Text) {
-		return jsontree.Errorf("%s does not match the pattern %s", v.Summary(), jsontree.Quote(p.text))
+		return jsontree.Errorf("%s does not match the pattern %s", v.Summary(), jsontree.QuoteForError(p.text))
 	}
 	return nil
 }
@@ -236,7 +236,7 @@ func (set *enumValues) String() string {
 }
 
 func (w *validator) key(v *jsontree.Value) string {
-	key := v.Append(nil, jsontree.Canonical)
+	key := v.Append(nil, jsontree.StyleCanonical)
 	w.steps -= len(key) / 16
 	return string(key)
 }
@@ -463,7 +463,7 @@ func (w *validator) checkObject(o *objectRules, v *jsontree.Value, seen evaluate
 		w.steps -= len(d.required) / 16
 		if i := slices.IndexFunc(d.required, func(name string) bool { return !has(name) }); i >= 0 {
 			return jsontree.Errorf("the field is missing, but is required when %s is present",
-				jsontree.Quote(d.name)).InField(d.required[i])
+				jsontree.QuoteForError(d.name)).InField(d.required[i])
 		}
 		if f := w.check(d.schema, v, seen); f != nil {
 			return f

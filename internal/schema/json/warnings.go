@@ -9,7 +9,7 @@ import (
 
 const notCompared = "NOT_COMPARED"
 
-// Warnings implements schema.WarningChecker. It repeats the comparison with the keywords that
+// Warnings implements schema.CompatibilityWarner. It repeats the comparison with the keywords that
 // CheckCanRead ignores, under the strictest policy that passes.
 func (s *parsed) Warnings(earlier schema.Schema) []string {
 	rejected, _ := s.CheckCanRead(earlier, schema.PolicyStrict) // the call below returns the same error
@@ -28,7 +28,7 @@ func (c *comparison) compareIgnored(r, w *shape) (found incompatibilities) {
 	}
 	warn := func(keyword string, applies bool) {
 		if applies {
-			found = c.Add(found, "/"+keyword, c.Reject(notCompared,
+			found = c.AppendWithPathPrefix(found, "/"+keyword, c.NewIncompatibility(notCompared,
 				"the reader's %q may reject records that the writer allows", keyword))
 		}
 	}
@@ -57,7 +57,7 @@ func (c *comparison) compareIgnored(r, w *shape) (found incompatibilities) {
 }
 
 func (c *comparison) textOf(n *node, keyword string) (text string) {
-	if n != nil && c.AddSteps(len(n.text.Items)/16) {
+	if n != nil && c.ConsumeStepBudget(len(n.text.Items)/16) {
 		text, _ = n.text.GetString(keyword)
 	}
 	return text

@@ -26,7 +26,7 @@ type field struct {
 	in message
 }
 
-func (s *parsed) CheckCanRead(old schema.Schema, _ schema.Policy) ([]schema.Incompatibility, error) {
+func (s *parsed) CheckCanRead(old schema.Schema, _ schema.CompatibilityPolicy) ([]schema.Incompatibility, error) {
 	c, err := s.compare(old)
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func (s *parsed) compare(old schema.Schema) (*comparison, error) {
 		message{&messageProto{NestedType: writer.root.MessageType}, writer.root.GetPackage(), writer.protocRoot})
 	for steps := 0; len(c.queue) > 0 && len(c.found) < schema.MaxIncompatibilities; c.queue = c.queue[1:] {
 		r, w := c.queue[0][0], c.queue[0][1]
-		if steps += 1 + len(r.Field) + len(w.Field) + len(r.NestedType) + len(w.NestedType); steps > schema.MaxSteps {
+		if steps += 1 + len(r.Field) + len(w.Field) + len(r.NestedType) + len(w.NestedType); steps > schema.MaxCompatibilityCheckSteps {
 			return nil, schema.ErrTooComplex
 		}
 		c.compareNested(r, w)

@@ -132,7 +132,7 @@ func TestComparisonIsBounded(t *testing.T) {
 		imports = append(imports, fmt.Sprint(i+1), fmt.Sprintf("package q%d; message N {}", i+1))
 	}
 	reader := mustParse(t, proto3+"message M {"+numbered(packages, "N f# = #;")+"}"+
-		"message N {"+numbered(schema.MaxSteps/packages, "bool f# = #;")+"}")
+		"message N {"+numbered(schema.MaxCompatibilityCheckSteps/packages, "bool f# = #;")+"}")
 	writer := mustParse(t, proto3+numbered(packages, `import "#";`)+
 		"message M {"+numbered(packages, "q#.N f# = #;")+"}", imports...)
 	if _, err := reader.CheckCanRead(writer, ""); !errors.Is(err, schema.ErrTooComplex) {

@@ -31,7 +31,7 @@ func eachRecording(t *testing.T, test func(*testing.T, recording)) {
 
 func TestMessageIndexesMatchJava(t *testing.T) {
 	eachRecording(t, func(t *testing.T, r recording) {
-		form := map[bool]schema.Form{true: schema.FormNormalized}[r.Normalize]
+		form := map[bool]schema.TextForm{true: schema.TextFormNormalized}[r.Normalize]
 		for _, text := range []string{r.Stored, mustParse(t, r.Sent).Text(form)} {
 			s := mustParse(t, text)
 			for name, path := range r.Positions {

@@ -187,7 +187,7 @@ func (v *decodeNotes) note(format string, args ...any) {
 	}
 }
 
-// annotate adds schema.UnknownKey to a record's JSON if the JSON leaves out parts of the record.
+// annotate adds schema.UnknownFieldsKey to a record's JSON if the JSON leaves out parts of the record.
 func (v *decodeNotes) annotate(object []byte) ([]byte, error) {
 	if len(v.unknown) == 0 {
 		return object, nil
@@ -201,5 +201,5 @@ func (v *decodeNotes) annotate(object []byte) ([]byte, error) {
 	if object = object[:len(object)-1]; len(object) > 1 {
 		object = append(object, ',')
 	}
-	return fmt.Appendf(object, "%q:%s}", schema.UnknownKey, notes), err
+	return fmt.Appendf(object, "%q:%s}", schema.UnknownFieldsKey, notes), err
 }

@@ -18,7 +18,7 @@ import (
 // Encode reads Protobuf's own JSON mapping. A field has its name in the schema or its JSON name.
 func (s *parsed) Encode(text []byte, name string) (_ schema.Payload, err error) {
 	defer recoverPanic(&err)
-	if _, err := schema.CheckValueCount(text); err != nil {
+	if _, err := schema.CheckJSONValueCount(text); err != nil {
 		return schema.Payload{}, err
 	}
 	path, err := s.pathOf(name)
@@ -75,7 +75,7 @@ func withFieldPath(text []byte, err error) error {
 
 // pathAt returns the path, such as lines[2].price, of the key or value that begins at offset.
 func pathAt(text []byte, offset int) string {
-	d := textfile.NewDecoder(bytes.NewBuffer(text))
+	d := textfile.NewJSONDecoder(bytes.NewBuffer(text))
 	for d.InputOffset() <= int64(offset) {
 		if _, err := d.ReadToken(); err != nil {
 			break

@@ -164,7 +164,7 @@ func (s *parsed) pathOf(name string) ([]int, error) {
 	return nil, fmt.Errorf("the schema has no message %q; %s", name, formatAvailableMessages(messageNames(s.root)))
 }
 
-// Messages implements schema.MultiMessage. It omits the messages of built-in imports.
+// Messages implements schema.MultiMessageSchema. It omits the messages of built-in imports.
 func (s *parsed) Messages() []string {
 	names := messageNames(s.root)
 	for _, file := range s.files {
@@ -188,7 +188,7 @@ func formatAvailableMessages(names []string) string {
 	return "available messages: " + strings.Join(names[:min(len(names), 20)], ", ")
 }
 
-// Message implements schema.MultiMessage. It does not default to the first of several messages, because
+// Message implements schema.MultiMessageSchema. It does not default to the first of several messages, because
 // bytes often decode as the wrong message without an error.
 func (s *parsed) Message(name string) (schema.Schema, []int, error) {
 	if all := s.Messages(); name == "" && len(s.root.MessageType) != 1 && len(all) > 0 {

@@ -93,11 +93,11 @@ func recoverPanic(err *error) {
 
 func (s *parsed) Type() schema.Type { return schema.Protobuf }
 
-func (s *parsed) Text(form schema.Form) string {
+func (s *parsed) Text(form schema.TextForm) string {
 	switch form {
-	case schema.FormNormalized:
+	case schema.TextFormNormalized:
 		return printFile(s.origins.inStoredOrder(s.file, true), style{normalized: true})
-	case schema.FormSerialized:
+	case schema.TextFormSerialized:
 		// C++ runtimes reject a descriptor with an option that they cannot resolve.
 		file := proto.CloneOf(s.origins.inIndexOrder(s.file, false))
 		eachOptions(file.ProtoReflect(), func(options protoreflect.Message) {

@@ -80,7 +80,7 @@ func encoded(t testing.TB, file *fileProto) string {
 func serialized(t testing.TB, s schema.Schema) *fileProto {
 	t.Helper()
 	file := &fileProto{}
-	b, err := base64.StdEncoding.DecodeString(s.Text(schema.FormSerialized))
+	b, err := base64.StdEncoding.DecodeString(s.Text(schema.TextFormSerialized))
 	if err = errors.Join(err, proto.Unmarshal(b, file)); err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestTextAndDescriptorAreEquivalent(t *testing.T) {
 	for _, file := range files {
 		t.Run(file.GetName(), func(t *testing.T) {
 			text := sample(t, file.GetName())
-			if text.Text(schema.FormStored) != read(t, file.GetName()) {
+			if text.Text(schema.TextFormStored) != read(t, file.GetName()) {
 				t.Error("the text is not stored as it was given")
 			}
 			bare := proto.CloneOf(file) // as Python, .NET and Node send it
@@ -114,15 +114,15 @@ func TestTextAndDescriptorAreEquivalent(t *testing.T) {
 			// These have a message after a map or a group, which a descriptor counts and a text does not.
 			moved := file.GetName() == "order.proto" || file.GetName() == "legacy.proto"
 			for form, same := range map[string]bool{
-				encoded(t, file): !moved, encoded(t, bare): !moved, text.Text(schema.FormSerialized): true,
+				encoded(t, file): !moved, encoded(t, bare): !moved, text.Text(schema.TextFormSerialized): true,
 			} {
 				s := mustParse(t, form, "units.proto", units)
 				if (s.Key(false) == text.Key(false)) != same {
-					t.Errorf("want the same key: %v, for\n%s", same, s.Text(schema.FormStored))
+					t.Errorf("want the same key: %v, for\n%s", same, s.Text(schema.TextFormStored))
 				}
 			}
-			if s := mustParse(t, text.Text(schema.FormNormalized), "units.proto", units); s.Key(false) != text.Key(true) {
-				t.Errorf("the normalized text has another key:\n%s", text.Text(schema.FormNormalized))
+			if s := mustParse(t, text.Text(schema.TextFormNormalized), "units.proto", units); s.Key(false) != text.Key(true) {
+				t.Errorf("the normalized text has another key:\n%s", text.Text(schema.TextFormNormalized))
 			}
 		})
 	}
@@ -148,7 +148,7 @@ func TestPrintingPreservesProtocDescriptor(t *testing.T) {
 			}
 		}
 		if diff := cmp.Diff(&pair[0], &pair[1], protocmp.Transform()); diff != "" {
-			t.Errorf("%s\n%s", s.Text(schema.FormStored), diff)
+			t.Errorf("%s\n%s", s.Text(schema.TextFormStored), diff)
 		}
 	}
 }
@@ -176,7 +176,7 @@ message M {
   }
 }
 `
-	if diff := cmp.Diff(want, mustParse(t, given.Text(schema.FormSerialized)).Text(schema.FormStored)); diff != "" {
+	if diff := cmp.Diff(want, mustParse(t, given.Text(schema.TextFormSerialized)).Text(schema.TextFormStored)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -221,7 +221,7 @@ func TestComparisonKey(t *testing.T) {
 
 func TestNormalizingPreservesMessageIndexes(t *testing.T) {
 	s := mustParse(t, proto2+`message M { map<bool, bool> z = 9; optional group B = 2 {} optional group A = 1 {} }`)
-	normalized := mustParse(t, s.Text(schema.FormNormalized))
+	normalized := mustParse(t, s.Text(schema.TextFormNormalized))
 	if b, a := normalized.RecordName([]int{0, 1}), normalized.RecordName([]int{0, 2}); b != "p.M.B" || a != "p.M.A" {
 		t.Errorf("got %s and %s", b, a)
 	}
@@ -233,10 +233,10 @@ func TestConfluentTagsArePreservedWithoutImport(t *testing.T) {
 	if len(file.MessageType[0].Field[0].Options.UninterpretedOption) > 0 || len(file.Dependency) > 0 {
 		t.Errorf("the descriptor is %v", file)
 	}
-	if text := mustParse(t, encoded(t, file)).Text(schema.FormStored); !strings.Contains(text, `{tags: ["PII"]}`) {
+	if text := mustParse(t, encoded(t, file)).Text(schema.TextFormStored); !strings.Contains(text, `{tags: ["PII"]}`) {
 		t.Errorf("the tag is lost:\n%s", text)
 	}
-	if text := s.Text(schema.FormNormalized); !strings.Contains(text, "(acme.x) = 1") {
+	if text := s.Text(schema.TextFormNormalized); !strings.Contains(text, "(acme.x) = 1") {
 		t.Errorf("the unresolved option is lost:\n%s", text)
 	}
 }
@@ -341,7 +341,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again := mustParse(t, s.Text(schema.FormNormalized), "units.proto", units)
+		again := mustParse(t, s.Text(schema.TextFormNormalized), "units.proto", units)
 		if found, err := again.CheckCanRead(s, ""); len(found) > 0 || err != nil {
 			t.Errorf("the normalized schema does not read it: %v %v", found, err)
 		}

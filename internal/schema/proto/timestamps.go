@@ -16,7 +16,7 @@ func withStandardTimes(text []byte, message protoreflect.MessageDescriptor) []by
 	if err != nil || !standardizeTimes(v, message) {
 		return text
 	}
-	return v.Append(nil, jsontree.AsGiven)
+	return v.Append(nil, jsontree.StyleAsGiven)
 }
 
 func standardizeTimes(v *jsontree.Value, message protoreflect.MessageDescriptor) (changed bool) {

@@ -21,7 +21,7 @@ const (
 // it is, the copy is refreshed once a second, so that a deletion through another broker clears the
 // report.
 func (c *localCopy) reportSpace() {
-	failures, work := c.leader.o.Failures, taskhealth.Task{Kind: taskhealth.RegistrySpace}
+	failures, work := c.leader.o.Failures, taskhealth.Task{Kind: taskhealth.KindRegistrySpace}
 	err := c.checkSpace()
 	if err == nil {
 		failures.Report(work, nil)
@@ -58,7 +58,7 @@ func (e nearlyFullError) Error() string {
 }
 
 func (e nearlyFullError) TextFor(sees func(topic string) bool) string {
-	view := state.View{State: e.state, Allowed: func(n state.Permission) bool { return sees(n.Topic) }}
+	view := state.UserView{State: e.state, Allowed: func(n state.Permission) bool { return sees(n.Topic) }}
 	var named []string
 	for _, s := range view.LargestSubjects(maxListedSubjects) {
 		named = append(named, fmt.Sprintf("%.200q (%s)", s.Subject, humanize.Size(int64(s.Bytes))))

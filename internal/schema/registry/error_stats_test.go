@@ -24,7 +24,7 @@ func TestBusyRegistryIsNotAClusterFailure(t *testing.T) {
 		s.o.ErrorStats = errorstats.NewCounters(func() time.Time { return now }, slog.New(slog.DiscardHandler),
 			prometheus.NewRegistry())
 		s.newUserCall(protocol.Identity{}, http.MethodPut, "/mode").countErrorResponse(t.Context(), routes.ErrorResponse(err), now)
-		if got := s.o.ErrorStats.Pending(); len(got) == 0 || got[0].Class.IsClusterFault() != want {
+		if got := s.o.ErrorStats.PendingStreaks(); len(got) == 0 || got[0].Class.IsClusterFault() != want {
 			t.Errorf("%v: recorded %+v", err, got)
 		}
 	}

@@ -37,15 +37,15 @@ type leader struct {
 
 // partition returns the local replica of the schemas topic, provided that its high watermark covers
 // every acknowledged write.
-func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, error) {
+func (l *leader) partition(topic []byte) (*replica.Partition, replica.OffsetBounds, error) {
 	if len(topic) != len(uuid.UUID{}) {
-		return nil, replica.Ends{}, errors.New("internal error: a broker sent a malformed id for the schemas topic")
+		return nil, replica.OffsetBounds{}, errors.New("internal error: a broker sent a malformed id for the schemas topic")
 	}
 	p, err := l.o.Replicas.ByID(uuid.UUID(topic), 0)
 	if err != nil {
-		return nil, replica.Ends{}, err
+		return nil, replica.OffsetBounds{}, err
 	}
-	ends, err := p.ConfirmedEnds(-1)
+	ends, err := p.ConfirmedOffsetBounds(-1)
 	if err == nil {
 		err = ends.HighWatermarkErr
 	}
@@ -60,7 +60,7 @@ func (l *leader) confirmLeadership(ctx context.Context, p *replica.Partition, ep
 			return fmt.Errorf("broker %d cannot confirm that it leads the schemas topic: %w", l.o.Self, err)
 		}
 	}
-	_, err := p.Ends(epoch)
+	_, err := p.OffsetBounds(epoch)
 	return err
 }
 
@@ -118,7 +118,7 @@ func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchem
 	result, err := w.run(ctx, q)
 	a := &wire.PbSchemaWritten{Appended: w.appended}
 	if err == nil {
-		a.Result = state.JSON(result)
+		a.Result = state.EncodeJSON(result)
 	}
 	if rejection, ok := errors.AsType[*state.Error](err); ok {
 		a.Code, a.Message = int32(rejection.Code), rejection.Message
@@ -137,7 +137,7 @@ type writeAttempt struct {
 	appended bool
 }
 
-func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Result, err error) {
+func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.ChangeResult, err error) {
 	var change state.Change
 	if err := json.Unmarshal(q.GetChange(), &change); err != nil {
 		return none, err
@@ -150,13 +150,13 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 		return none, err
 	}
 	if !w.base.owned {
-		return none, state.NewNotOwnedError(w.o.Topic)
+		return none, state.NewTopicNotOwnedError(w.o.Topic)
 	}
-	if w.epoch-w.base.epoch >= metadata.EpochGap { // a mirror or a restore of the topic has ended
+	if w.epoch-w.base.epoch >= metadata.EpochGapAfterIngest { // a mirror or a restore of the topic has ended
 		// The later a recovery happens, the more ids it skips, as it does with leader epochs, so
 		// that two recoveries from the same disks assign different ids.
 		extra := int32(max(0, w.epoch-w.base.epoch-metadata.MinRecoveryEpochJump))
-		if err := w.append(ctx, w.base.state.SkipIDs(state.IDGap+extra)...); err != nil {
+		if err := w.append(ctx, w.base.state.SkipIDs(state.SchemaIDGap+extra)...); err != nil {
 			return none, err
 		}
 		w.appended = false
@@ -181,8 +181,8 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 // decide computes the records for a change. It also limits the size of the state, which every
 // broker must hold in memory. It checks last whether the user's credentials were revoked, because
 // the change may have been queued and a compatibility check takes time.
-func (w *writeAttempt) decide(c state.Change) (state.Decision, error) {
-	d, err := w.base.state.Decide(c)
+func (w *writeAttempt) decide(c state.Change) (state.ChangePlan, error) {
+	d, err := w.base.state.PlanChange(c)
 	if err == nil {
 		err = w.base.state.CheckSpace(c, d, w.o.Memory.Schemas.StoredBytes)
 	}
@@ -221,7 +221,7 @@ func (w *writeAttempt) append(ctx context.Context, records ...state.Record) erro
 	if err != nil {
 		return err
 	}
-	a, err := w.p.AppendIn(w.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: len(records)})
+	a, err := w.p.AppendInEpoch(w.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: len(records)})
 	if errors.As(err, new(*metadata.IngestingError)) { // the topic is being mirrored back to its source
 		return state.Errorf(state.CodeNotPermitted, "%v", err)
 	} else if err != nil {

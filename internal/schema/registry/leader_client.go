@@ -45,7 +45,7 @@ func (c *leaderClient) read(ctx context.Context, t *metadata.Topic, q *wire.PbSc
 		page = c.local.read(ctx, q, buf)
 	} else {
 		err = c.call(ctx, t, func(ctx context.Context, to metadata.BrokerID) (err error) {
-			page, err = wire.ReadSchemas.Call(ctx, c.o.Peers, to, q)
+			page, err = wire.ReadSchemasRPC.Call(ctx, c.o.Peers, to, q)
 			return err
 		})
 	}
@@ -63,7 +63,7 @@ func (c *leaderClient) write(ctx context.Context, t *metadata.Topic, q *wire.PbS
 	sent := false
 	if err := c.call(ctx, t, func(ctx context.Context, to metadata.BrokerID) (err error) {
 		sent = true
-		a, err = wire.WriteSchemas.Call(ctx, c.o.Peers, to, q)
+		a, err = wire.WriteSchemasRPC.Call(ctx, c.o.Peers, to, q)
 		return err
 	}); err != nil {
 		return &wire.PbSchemaWritten{Failure: err.Error(), Appended: sent}

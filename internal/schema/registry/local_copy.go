@@ -98,7 +98,7 @@ func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapsh
 }
 
 func (c *localCopy) healthTask() taskhealth.Task {
-	return taskhealth.Task{Kind: taskhealth.SchemaRegistry, Topic: c.leader.o.Topic, Grace: taskhealth.FailoverGrace}
+	return taskhealth.Task{Kind: taskhealth.KindSchemaRegistry, Topic: c.leader.o.Topic, Grace: taskhealth.FailoverGrace}
 }
 
 func (c *localCopy) read(ctx context.Context, strict bool) error {
@@ -156,7 +156,7 @@ func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 	r := batch.NewReader(0)
 	defer r.Close()
 	for len(batches) > 0 {
-		b, rest, err := batch.Next(batches)
+		b, rest, err := batch.SplitFirst(batches)
 		if err != nil {
 			return err
 		}
@@ -165,7 +165,7 @@ func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 			continue
 		}
 		_ = r.Reset(b) // r.Err reports the same error below
-		for r.NextWithin(maxRecordBytes) {
+		for r.NextWithSizeLimit(maxRecordBytes) {
 			key, value := r.Record().Key, r.Record().Value
 			if b.Codec() != batch.None { // the next record overwrites the decompressed bytes
 				key, value = pending.clone(key), pending.clone(value)

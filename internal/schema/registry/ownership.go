@@ -32,10 +32,10 @@ func (u *userCall) serveOwnership(ctx context.Context, uri string) (t kctlmsg.Re
 	if !dryRun && query != "" && query != "dryRun=false" { // a misspelt dry run must not be a real one
 		return t, state.Errorf(state.CodeBadRequest, "The only supported parameter is dryRun=true")
 	}
-	op := state.Alter
+	op := state.OperationAlter
 	switch u.method {
 	case http.MethodGet:
-		op = state.Describe
+		op = state.OperationDescribe
 	case http.MethodPost, http.MethodDelete:
 	default:
 		return t, state.Errorf(state.CodeNoMethod, "The method must be GET, POST or DELETE.")
@@ -55,14 +55,14 @@ func (u *userCall) serveOwnership(ctx context.Context, uri string) (t kctlmsg.Re
 	owned := u.method == http.MethodPost
 	// Without a topic there is nothing to adopt yet. If Karst created one, the source's topic could
 	// no longer be mirrored.
-	if op == state.Alter && now.topic.IsZero() {
+	if op == state.OperationAlter && now.topic.IsZero() {
 		return t, state.Errorf(http.StatusNotFound, "Topic %s does not exist. It is created when the first schema is "+
 			"registered.", u.o.Topic)
 	}
-	changes := op == state.Alter && now.owned != owned
+	changes := op == state.OperationAlter && now.owned != owned
 	if changes && !dryRun {
-		line := u.auditEvent(audit.Change, acl.Alter, "",
-			fmt.Sprintf("%s=%v on the topic %s", config.RegistryOwner, owned, u.o.Topic))
+		line := u.auditEvent(audit.KindChange, acl.Alter, "",
+			fmt.Sprintf("%s=%v on the topic %s", config.RegistryOwnerKey, owned, u.o.Topic))
 		defer func() { u.auditOutcome(line, true, err) }()
 	}
 	if changes {
@@ -148,7 +148,7 @@ func (s *Service) registryGroupsAt(ctx context.Context, id metadata.BrokerID) (g
 	case s.o.Self:
 		a = s.localRegistryGroups()
 	default:
-		a, err = wire.SchemaGroups.Call(ctx, s.o.Peers, id, &emptypb.Empty{})
+		a, err = wire.SchemaRegistryGroupsRPC.Call(ctx, s.o.Peers, id, &emptypb.Empty{})
 	}
 	if a.GetFailure() != "" {
 		err = errors.New(a.GetFailure())

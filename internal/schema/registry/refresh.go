@@ -24,8 +24,8 @@ type refreshLimiter struct {
 	failed  time.Time
 }
 
-// Current implements validation.Registry.
-func (s *Service) Current() (_ *state.State, due bool) {
+// CachedState implements validation.Registry.
+func (s *Service) CachedState() (_ *state.State, due bool) {
 	now := s.copy.published.Load()
 	if now == nil {
 		return nil, false

@@ -114,18 +114,18 @@ func New(o Options) *Service {
 func (s *Service) PeerAPIs() []protocol.API {
 	l := s.leader.local
 	return []protocol.API{
-		wire.ReadSchemas.Route(func(c *protocol.Call, q *wire.PbSchemaRead) {
+		wire.ReadSchemasRPC.Handler(func(c *protocol.Call, q *wire.PbSchemaRead) {
 			c.ReleaseBody()
 			ctx, cancel := context.WithTimeout(c.Ctx(), leaderTimeout)
 			defer cancel()
-			wire.ReadSchemas.Reply(c, l.read(ctx, q, nil))
+			wire.ReadSchemasRPC.Reply(c, l.read(ctx, q, nil))
 		}),
-		wire.WriteSchemas.Route(func(c *protocol.Call, q *wire.PbSchemaWrite) {
+		wire.WriteSchemasRPC.Handler(func(c *protocol.Call, q *wire.PbSchemaWrite) {
 			c.ReleaseBody()
-			wire.WriteSchemas.Reply(c, l.write(c.Ctx(), q))
+			wire.WriteSchemasRPC.Reply(c, l.write(c.Ctx(), q))
 		}),
-		wire.SchemaGroups.Route(func(c *protocol.Call, _ *emptypb.Empty) {
-			wire.SchemaGroups.Reply(c, s.localRegistryGroups())
+		wire.SchemaRegistryGroupsRPC.Handler(func(c *protocol.Call, _ *emptypb.Empty) {
+			wire.SchemaRegistryGroupsRPC.Reply(c, s.localRegistryGroups())
 		}),
 	}
 }

@@ -24,10 +24,10 @@ const (
 	httpTimeout = 30 * time.Second
 )
 
-// API returns the route for the client listeners. Its handler blocks the connection, like the
+// ClientAPI returns the route for the client listeners. Its handler blocks the connection, like the
 // handlers that change topics.
-func (s *Service) API() protocol.API {
-	return kctlmsg.Schemas.Route(func(c *protocol.Call, q kctlmsg.SchemaRequest) {
+func (s *Service) ClientAPI() protocol.API {
+	return kctlmsg.CallSchemaRegistry.API(func(c *protocol.Call, q kctlmsg.SchemaRegistryRequest) {
 		u := s.newUserCall(*c.Identity(), q.Method, q.URI)
 		defer u.reservation.Release()
 		u.clientID = c.ClientID()
@@ -36,27 +36,27 @@ func (s *Service) API() protocol.API {
 		c.ChargeMemory(len(q.Body))
 		a := u.serve(c.Ctx(), q)
 		if q.Method != http.MethodGet { // kctl and the console also look up schemas that need not exist
-			u.countErrorResponse(c.Ctx(), a, c.Received())
+			u.countErrorResponse(c.Ctx(), a, c.ReceivedAt())
 		}
-		kctlmsg.Schemas.Reply(c, u.encode(a))
+		kctlmsg.CallSchemaRegistry.Reply(c, u.encode(a))
 	})
 }
 
 // Serve handles a call for a user whom the caller has already authenticated.
-func (s *Service) Serve(ctx context.Context, who protocol.Identity, q kctlmsg.SchemaRequest) kctlmsg.SchemaResponse {
+func (s *Service) Serve(ctx context.Context, who protocol.Identity, q kctlmsg.SchemaRegistryRequest) kctlmsg.SchemaRegistryResponse {
 	u := s.newUserCall(who, q.Method, q.URI)
 	defer u.reservation.Release()
 	return u.encode(u.serve(ctx, q))
 }
 
-func (u *userCall) encode(a routes.Response) kctlmsg.SchemaResponse {
-	return kctlmsg.SchemaResponse{Status: a.Status, Body: a.Body, AllPatterns: u.AllPatterns()}
+func (u *userCall) encode(a routes.Response) kctlmsg.SchemaRegistryResponse {
+	return kctlmsg.SchemaRegistryResponse{Status: a.Status, Body: a.Body, AllPatterns: u.EnforcesAllRegexPatterns()}
 }
 
-// AllPatterns reports whether JSON Schema patterns that need backtracking are enforced.
-func (s *Service) AllPatterns() bool {
+// EnforcesAllRegexPatterns reports whether JSON Schema patterns that need backtracking are enforced.
+func (s *Service) EnforcesAllRegexPatterns() bool {
 	layers := s.o.Layers()
-	return layers.BrokerBool(config.ConfluentJSON)
+	return layers.BrokerBool(config.ConfluentJSONKey)
 }
 
 // ServeHTTP is Serve for a request whose path begins at the API's root. See routes.ServeHTTP.
@@ -66,7 +66,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 	// The error is dropped, because not every ResponseWriter supports deadlines.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*leaderTimeout + httpTimeout))
 	if u.path == kctlmsg.RegistryTopicPath {
-		u.serve(r.Context(), kctlmsg.SchemaRequest{Method: r.Method, URI: "?" + r.URL.RawQuery}).Send(w, r)
+		u.serve(r.Context(), kctlmsg.SchemaRegistryRequest{Method: r.Method, URI: "?" + r.URL.RawQuery}).Send(w, r)
 		return
 	}
 	began := time.Now()
@@ -79,7 +79,7 @@ func (s *Service) newUserCall(who protocol.Identity, method, uri string) *userCa
 	return &userCall{Service: s, who: who, revokedAt: s.o.RevokedAt(who.Principal), method: method, path: uri}
 }
 
-func (u *userCall) serve(ctx context.Context, q kctlmsg.SchemaRequest) routes.Response {
+func (u *userCall) serve(ctx context.Context, q kctlmsg.SchemaRegistryRequest) routes.Response {
 	if u.path != kctlmsg.RegistryTopicPath {
 		return routes.Serve(ctx, u, routes.Call(q))
 	}
@@ -87,7 +87,7 @@ func (u *userCall) serve(ctx context.Context, q kctlmsg.SchemaRequest) routes.Re
 	if err != nil {
 		return routes.ErrorResponse(err)
 	}
-	return routes.Response{Status: http.StatusOK, Body: state.JSON(t)}
+	return routes.Response{Status: http.StatusOK, Body: state.EncodeJSON(t)}
 }
 
 // Reserve implements routes.Backend. It makes a large call wait for its share of the memory budget,
@@ -98,7 +98,7 @@ func (u *userCall) Reserve(ctx context.Context, bytes int) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	if u.reservation, err = u.o.Memory.Schemas.Calls.Wait(ctx, bytes); err != nil {
+	if u.reservation, err = u.o.Memory.Schemas.Calls.Reserve(ctx, bytes); err != nil {
 		return state.NewBusyError()
 	}
 	u.reserved = true
@@ -126,7 +126,7 @@ type slowClientWriter struct {
 }
 
 func (a slowClientWriter) Write(p []byte) (int, error) {
-	return len(p), slowclient.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
+	return len(p), slowclient.WriteAndFlush(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
 }
 
 // Unwrap lets http.NewResponseController set deadlines.

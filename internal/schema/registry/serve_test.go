@@ -40,7 +40,7 @@ func TestLeaderRejectsChangeAfterCredentialRevocation(t *testing.T) {
 	s.o.RevokedAt = func(string) int64 { return 20 }
 	w := writeAttempt{leader: s.leader.local, base: s.copy.published.Load()}
 	for known, allowed := range map[int64]bool{0: false, 10: false, 20: true, 30: true} {
-		c := state.Change{Kind: state.SetMode, Mode: state.ReadOnly, Principal: "User:a", RevokedAt: known}
+		c := state.Change{Kind: state.ChangeSetMode, Mode: state.ModeReadOnly, Principal: "User:a", RevokedAt: known}
 		_, err := w.decide(c)
 		if (err == nil) != allowed {
 			t.Errorf("a login that knows the revocation at %d: %v", known, err)
@@ -60,14 +60,14 @@ func TestStalledClientsAreEvictedUnderMemoryPressure(t *testing.T) {
 				r = httptest.NewRequest(http.MethodPut, "/mode", strings.NewReader(blanks))
 			}
 			go s.ServeHTTP(stalledConn{conn}, r, protocol.Identity{})
-			time.Sleep(5 * slowclient.Grace)
+			time.Sleep(5 * slowclient.GracePeriod)
 			pool := s.o.Memory.HTTP.Bodies
 			if pool.Used() == 0 {
 				t.Fatal("a slow client was cut off although nobody waited")
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 3*slowclient.Grace)
+			ctx, cancel := context.WithTimeout(t.Context(), 3*slowclient.GracePeriod)
 			defer cancel()
-			if _, err := pool.Wait(ctx, int(pool.Size())); err != nil {
+			if _, err := pool.Reserve(ctx, int(pool.Size())); err != nil {
 				t.Errorf("a client that has sent its body (%v) keeps its memory", sends)
 			}
 		})

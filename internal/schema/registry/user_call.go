@@ -41,7 +41,7 @@ func (u *userCall) Warn(v state.Version) {
 
 // Admit implements routes.Backend. It catches up with the leader only if the local copy would deny
 // the call.
-func (u *userCall) Admit(ctx context.Context, check func(state.View) error) error {
+func (u *userCall) Admit(ctx context.Context, check func(state.UserView) error) error {
 	if now := u.copy.published.Load(); now != nil && u.checkOwner(now) == nil && check(u.view(now)) == nil {
 		return nil
 	}
@@ -55,7 +55,7 @@ func (u *userCall) Admit(ctx context.Context, check func(state.View) error) erro
 }
 
 // Read implements routes.Backend.
-func (u *userCall) Read(ctx context.Context, immutable bool, query func(state.View) error) error {
+func (u *userCall) Read(ctx context.Context, immutable bool, query func(state.UserView) error) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	if immutable { // any copy with the id has the right schema; only a miss needs the leader
@@ -73,7 +73,7 @@ func (u *userCall) Read(ctx context.Context, immutable bool, query func(state.Vi
 	return u.auditIfDenied(u.query(ctx, u.current, query))
 }
 
-func (u *userCall) query(ctx context.Context, now *snapshot, query func(state.View) error) error {
+func (u *userCall) query(ctx context.Context, now *snapshot, query func(state.UserView) error) error {
 	if err := u.checkOwner(now); err != nil {
 		return err
 	}
@@ -97,14 +97,14 @@ func (u *userCall) checkOwner(now *snapshot) error {
 	return nil
 }
 
-func (u *userCall) view(now *snapshot) state.View {
-	return state.View{State: now.state, Allowed: func(n state.Permission) bool {
+func (u *userCall) view(now *snapshot) state.UserView {
+	return state.UserView{State: now.state, Allowed: func(n state.Permission) bool {
 		return u.authorize(aclOperation(n.Operation), n.Topic).Allowed
 	}}
 }
 
 // Write implements routes.Backend.
-func (u *userCall) Write(ctx context.Context, c state.Change) (result state.Result, err error) {
+func (u *userCall) Write(ctx context.Context, c state.Change) (result state.ChangeResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	now := u.current // a registration has just done a Read
@@ -114,19 +114,19 @@ func (u *userCall) Write(ctx context.Context, c state.Change) (result state.Resu
 		}
 	}
 	var need state.Permission
-	if err := u.query(ctx, now, func(v state.View) (err error) {
+	if err := u.query(ctx, now, func(v state.UserView) (err error) {
 		c, need, err = v.Authorize(c)
 		return err
 	}); err != nil {
 		return result, u.auditIfDenied(err)
 	}
-	line := u.auditEvent(audit.Change, aclOperation(need.Operation), need.Topic, describe(c))
+	line := u.auditEvent(audit.KindChange, aclOperation(need.Operation), need.Topic, describe(c))
 	defer func() { u.auditOutcome(line, c.MaybeWritten, err) }()
-	if u.who.Principal != protocol.Anonymous {
+	if u.who.Principal != protocol.AnonymousPrincipal {
 		c.Principal, c.RevokedAt = u.who.Principal, u.revokedAt
 	}
 	if now.topic.IsZero() { // only a change that is really written creates the topic
-		if d, err := now.state.Decide(c); err != nil || len(d.Records) == 0 {
+		if d, err := now.state.PlanChange(c); err != nil || len(d.Records) == 0 {
 			return d.Result, err
 		}
 	}
@@ -145,7 +145,7 @@ func (u *userCall) Write(ctx context.Context, c state.Change) (result state.Resu
 
 // trySendChange makes one attempt to write a change. If the attempt may have been written, it sets
 // c.MaybeWritten.
-func (u *userCall) trySendChange(ctx context.Context, c *state.Change) (result state.Result, err error) {
+func (u *userCall) trySendChange(ctx context.Context, c *state.Change) (result state.ChangeResult, err error) {
 	t, err := u.leader.topic(ctx)
 	if err != nil {
 		return result, err
@@ -155,7 +155,7 @@ func (u *userCall) trySendChange(ctx context.Context, c *state.Change) (result s
 	}
 	deadline, _ := ctx.Deadline()
 	a := u.leader.write(ctx, t, &wire.PbSchemaWrite{
-		Topic: t.ID[:], Change: state.JSON(c), TimeoutMs: time.Until(deadline).Milliseconds(),
+		Topic: t.ID[:], Change: state.EncodeJSON(c), TimeoutMs: time.Until(deadline).Milliseconds(),
 	})
 	c.MaybeWritten = c.MaybeWritten || a.GetAppended()
 	switch {
@@ -171,8 +171,8 @@ func (u *userCall) trySendChange(ctx context.Context, c *state.Change) (result s
 // describe describes a change for the audit log. It leaves out the schema, whose text is long and
 // is in the topic anyway.
 func describe(c state.Change) string {
-	c.Schema, c.Expected = state.Schema{}, state.Result{}
-	return string(state.JSON(c))
+	c.Schema, c.Expected = state.Schema{}, state.ChangeResult{}
+	return string(state.EncodeJSON(c))
 }
 
 func aclOperation(op state.Operation) acl.Operation {
@@ -189,7 +189,7 @@ func (u *userCall) aclRequest(op acl.Operation, topic string) acl.Request {
 	q := acl.Request{Principal: u.who.Principal, Host: u.who.Host, Operation: op, Type: acl.Topic, Name: topic}
 	q.Groups = u.who.Groups
 	if topic == "" {
-		q.Type, q.Name = acl.Cluster, acl.ClusterName
+		q.Type, q.Name = acl.Cluster, acl.ClusterResourceName
 	}
 	return q
 }
@@ -202,9 +202,9 @@ func (u *userCall) authorize(op acl.Operation, topic string) acl.Decision {
 // failure.
 func (u *userCall) auditIfDenied(err error) error {
 	if e, ok := errors.AsType[*state.Error](err); ok && e.Denied != nil {
-		kind := audit.Change
+		kind := audit.KindChange
 		if op := aclOperation(e.Denied.Operation); u.method == http.MethodGet || op == acl.Describe || op == acl.Read {
-			kind = audit.Access
+			kind = audit.KindAccess
 		}
 		u.o.Audit.Log(u.auditEvent(kind, aclOperation(e.Denied.Operation), e.Denied.Topic, u.method+" "+u.path))
 		u.countDenial(u.aclRequest(aclOperation(e.Denied.Operation), e.Denied.Topic))
@@ -217,11 +217,11 @@ func (u *userCall) auditIfDenied(err error) error {
 func (u *userCall) auditOutcome(e audit.Event, sent bool, err error) {
 	switch {
 	case err == nil:
-		e.Outcome = audit.Done
+		e.Outcome = audit.OutcomeDone
 	case sent && state.AsError(err).Code == state.CodeNoLeader:
-		e.Outcome, e.Error = audit.Unknown, err.Error()
+		e.Outcome, e.Error = audit.OutcomeUnknown, err.Error()
 	default:
-		e.Outcome, e.Error = audit.Failed, err.Error()
+		e.Outcome, e.Error = audit.OutcomeFailed, err.Error()
 	}
 	u.o.Audit.Log(e)
 }

@@ -46,11 +46,11 @@ func TestDecisionsFollowKafkaRules(t *testing.T) {
 		"other names":            {setOf(on(Allow, All, "app"), on(Allow, All, "app-x-"), starPrefix), nil},
 		"Deny implies nothing":   {setOf(write, on(Deny, Write, "app-")), []Operation{Describe}},
 		"Deny of Describe":       {setOf(write, on(Deny, Describe, "app-x")), []Operation{Write}},
-		"Deny for everyone":      {setOf(write, on(Deny, All, "*").by(Everyone, "10.0.0.0/8")), nil},
+		"Deny for everyone":      {setOf(write, on(Deny, All, "*").by(WildcardPrincipal, "10.0.0.0/8")), nil},
 		"other principals":       {setOf(write.by("User:a*", "*"), write.by("Group:a", "*"), write.by("User:A", "*")), nil},
-		"address":                {setOf(write.by(Everyone, "10.0.0.7")), []Operation{Write, Describe}},
-		"network with host bits": {setOf(write.by(Everyone, "10.0.0.5/24")), []Operation{Write, Describe}},
-		"other hosts":            {setOf(write.by(Everyone, "10.0.0.*"), write.by(Everyone, "10.0.0.8"), write.by(Everyone, "::/0")), nil},
+		"address":                {setOf(write.by(WildcardPrincipal, "10.0.0.7")), []Operation{Write, Describe}},
+		"network with host bits": {setOf(write.by(WildcardPrincipal, "10.0.0.5/24")), []Operation{Write, Describe}},
+		"other hosts":            {setOf(write.by(WildcardPrincipal, "10.0.0.*"), write.by(WildcardPrincipal, "10.0.0.8"), write.by(WildcardPrincipal, "::/0")), nil},
 	} {
 		for op := Read; op <= TwoPhaseCommit; op++ {
 			if d := new(Policy).Decide(c.set, request(op, "app-x")); d.Allowed != slices.Contains(c.want, op) {
@@ -67,7 +67,7 @@ func TestIPv6HostMatchesInEverySpelling(t *testing.T) {
 	q := request(Read, "t")
 	q.Host = netip.MustParseAddr("fe80::1%eth0")
 	for _, host := range []string{"fe80:0:0:0:0:0:0:1", "FE80::1", "fe80::/10"} {
-		if !new(Policy).Decide(setOf(on(Allow, Read, "t").by(Everyone, host)), q).Allowed {
+		if !new(Policy).Decide(setOf(on(Allow, Read, "t").by(WildcardPrincipal, host)), q).Allowed {
 			t.Errorf("%s does not match", host)
 		}
 	}
@@ -83,7 +83,7 @@ func TestAllowsAny(t *testing.T) {
 		setOf(on(Allow, Write, "a-"), on(Deny, All, "*")):      false,
 		setOf(on(Allow, All, "*"), on(Deny, Write, "a-")):      true,
 	} {
-		if new(Policy).AllowsAny(set, request(Write, "")) != want {
+		if new(Policy).AllowsAnyResource(set, request(Write, "")) != want {
 			t.Errorf("%v: want %t", slices.Collect(set.All()), want)
 		}
 	}
@@ -151,7 +151,7 @@ func TestSetMatchesALinearScan(t *testing.T) {
 			list = slices.Delete(list, i, i+1)
 		} else {
 			b := Binding{
-				pick(r, Topic, Group), pick(r, names...), pick(r, Literal, Prefixed), pick(r, "User:a", "User:b", Everyone),
+				pick(r, Topic, Group), pick(r, names...), pick(r, Literal, Prefixed), pick(r, "User:a", "User:b", WildcardPrincipal),
 				pick(r, "*", "10.0.0.7", "10.0.0.8"), pick(r, All, Read, Write), pick(r, Allow, Allow, Deny),
 			}
 			s = s.With(b)
@@ -165,7 +165,7 @@ func TestSetMatchesALinearScan(t *testing.T) {
 		p, q := Policy{AllowIfNoACL: pick(r, true, false)}, request(Read, pick(r, names...))
 		covered, found := false, map[Permission]bool{}
 		for _, b := range list {
-			if b.Type == Topic && b.Covers(q.Name) {
+			if b.Type == Topic && b.MatchesResourceName(q.Name) {
 				covered = true
 				found[b.Permission] = found[b.Permission] || b.Principal != "User:b" && b.Host != "10.0.0.8" && b.Operation != Write
 			}
@@ -207,7 +207,7 @@ func TestACLsForUserGroups(t *testing.T) {
 	} {
 		q := request(Read, "app-x")
 		q.Groups = strings.Fields(c.groups)
-		if d := new(Policy).Decide(c.set, q); d.Allowed != c.allowed || d.Group() != c.decided {
+		if d := new(Policy).Decide(c.set, q); d.Allowed != c.allowed || d.GroupPrincipal() != c.decided {
 			t.Errorf("%s: allowed %t by %s", name, d.Allowed, d.Rule())
 		}
 	}

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// ClusterName is the only name that a resource of type Cluster has.
-	ClusterName = "kafka-cluster"
+	// ClusterResourceName is the only name that a resource of type Cluster has.
+	ClusterResourceName = "kafka-cluster"
 	// Wildcard matches every name as a literal pattern, and every address as a host.
 	Wildcard = "*"
-	// Everyone is the principal that matches every user.
-	Everyone = "User:*"
-	// GroupPrefix begins the principal of a group of users. It is unrelated to the resource type
+	// WildcardPrincipal is the principal that matches every user.
+	WildcardPrincipal = "User:*"
+	// GroupPrincipalPrefix begins the principal of a group of users. It is unrelated to the resource type
 	// Group, which is a group of consumers.
-	GroupPrefix = "Group:"
-	// AnyGroup is the principal that matches every user who is in a group.
-	AnyGroup = GroupPrefix + Wildcard
+	GroupPrincipalPrefix = "Group:"
+	// AnyGroupPrincipal is the principal that matches every user who is in a group.
+	AnyGroupPrincipal = GroupPrincipalPrefix + Wildcard
 
 	// maxStringBytes is the longest string that every version of the protocol can carry.
 	maxStringBytes = 1<<15 - 1
@@ -37,7 +37,7 @@ type Binding struct {
 	Type       ResourceType
 	Name       string
 	Pattern    PatternType
-	Principal  string // "User:alice", "Group:sales" or Everyone
+	Principal  string // "User:alice", "Group:sales" or WildcardPrincipal
 	Host       string // an address, a network in CIDR form or Wildcard; other text never matches
 	Operation  Operation
 	Permission Permission
@@ -62,8 +62,8 @@ func (b Binding) Check() error {
 		return fmt.Errorf("%w: the name, principal or host is longer than %d bytes", ErrInvalid, maxStringBytes)
 	case b.Name == "":
 		return fmt.Errorf("%w: the resource name is empty", ErrInvalid)
-	case b.Type == Cluster && b.Name != ClusterName:
-		return fmt.Errorf("%w: the name of the cluster resource must be %s", ErrInvalid, ClusterName)
+	case b.Type == Cluster && b.Name != ClusterResourceName:
+		return fmt.Errorf("%w: the name of the cluster resource must be %s", ErrInvalid, ClusterResourceName)
 	case !strings.Contains(b.Principal, ":"):
 		return fmt.Errorf("%w: principal %q has no type; use User:NAME", ErrInvalid, b.Principal)
 	case b.Host == "":
@@ -87,17 +87,19 @@ func hostNetwork(host string) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// ForGroup reports whether the binding's principal is a group of users.
-func (b Binding) ForGroup() bool { return strings.HasPrefix(b.Principal, GroupPrefix) }
-
-// HasKnownPrincipal reports whether the principal is of a type that an authenticated client can
-// have.
-func (b Binding) HasKnownPrincipal() bool {
-	return b.ForGroup() || strings.HasPrefix(b.Principal, "User:")
+// HasGroupPrincipal reports whether the binding's principal is a group of users.
+func (b Binding) HasGroupPrincipal() bool {
+	return strings.HasPrefix(b.Principal, GroupPrincipalPrefix)
 }
 
-// Covers reports whether the binding's pattern includes a resource name.
-func (b Binding) Covers(name string) bool {
+// HasKnownPrincipalType reports whether the principal is of a type that an authenticated client can
+// have.
+func (b Binding) HasKnownPrincipalType() bool {
+	return b.HasGroupPrincipal() || strings.HasPrefix(b.Principal, "User:")
+}
+
+// MatchesResourceName reports whether the binding's pattern includes a resource name.
+func (b Binding) MatchesResourceName(name string) bool {
 	if b.Pattern == Prefixed {
 		return strings.HasPrefix(name, b.Name)
 	}
@@ -111,7 +113,7 @@ func compareEntries(a, b *Binding) int {
 }
 
 // Filter selects bindings. A nil string matches any value. Values are compared exactly: Read does
-// not find All, and a user's name does not find Everyone. Only the pattern type Match considers
+// not find All, and a user's name does not find WildcardPrincipal. Only the pattern type Match considers
 // which names a binding covers.
 type Filter struct {
 	Type       ResourceType
@@ -136,8 +138,8 @@ func (f Filter) Matches(b Binding) bool {
 	is := func(want *string, got string) bool { return want == nil || *want == got }
 	named := (f.Pattern == AnyPattern || f.Pattern == b.Pattern) && is(f.Name, b.Name)
 	if f.Pattern == Match {
-		named = f.Name == nil || b.Covers(*f.Name)
+		named = f.Name == nil || b.MatchesResourceName(*f.Name)
 	}
-	return named && (f.Type == AnyType || f.Type == b.Type) && is(f.Principal, b.Principal) && is(f.Host, b.Host) &&
+	return named && (f.Type == AnyResourceType || f.Type == b.Type) && is(f.Principal, b.Principal) && is(f.Host, b.Host) &&
 		(f.Operation == AnyOperation || f.Operation == b.Operation) && (f.Permission == AnyPermission || f.Permission == b.Permission)
 }

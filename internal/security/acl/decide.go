@@ -15,7 +15,7 @@ type Policy struct {
 // Request asks whether a principal may perform an operation on a resource.
 type Request struct {
 	Principal string
-	Groups    []string   // the principal's groups, each with GroupPrefix
+	Groups    []string   // the principal's groups, each with GroupPrincipalPrefix
 	Host      netip.Addr // the zero value matches only bindings for every host
 	Operation Operation
 	Type      ResourceType
@@ -30,18 +30,18 @@ type Reason string
 
 // The reasons. The first four are named as in Kafka's authorizer log.
 const (
-	SuperUser    Reason = "SuperUser"
-	MatchingACL  Reason = "MatchingAcl"
-	DefaultAllow Reason = "DefaultAllow" // no ACL covers the resource, and Policy.AllowIfNoACL is set
-	DefaultDeny  Reason = "DefaultDeny"
-	NoAuthorizer Reason = "NoAuthorizer"
+	ReasonSuperUser    Reason = "SuperUser"
+	ReasonMatchingACL  Reason = "MatchingAcl"
+	ReasonDefaultAllow Reason = "DefaultAllow" // no ACL covers the resource, and Policy.AllowIfNoACL is set
+	ReasonDefaultDeny  Reason = "DefaultDeny"
+	ReasonNoAuthorizer Reason = "NoAuthorizer"
 )
 
 // Decision is the result of evaluating a Request.
 type Decision struct {
 	Allowed bool
 	Reason  Reason
-	ACL     *Binding // set for MatchingACL; read only
+	ACL     *Binding // set for ReasonMatchingACL; read only
 }
 
 // Rule returns the deciding ACL as text, or the reason if no ACL decided.
@@ -60,9 +60,9 @@ func (d Decision) DenyRule() string {
 	return d.ACL.String()
 }
 
-// Group returns the principal of the deciding ACL if that is a group, and "" otherwise.
-func (d Decision) Group() string {
-	if d.ACL != nil && d.ACL.ForGroup() {
+// GroupPrincipal returns the principal of the deciding ACL if that is a group, and "" otherwise.
+func (d Decision) GroupPrincipal() string {
+	if d.ACL != nil && d.ACL.HasGroupPrincipal() {
 		return d.ACL.Principal
 	}
 	return ""
@@ -72,7 +72,7 @@ func (d Decision) Group() string {
 // any of their groups wins over every Allow.
 func (p *Policy) Decide(s *Set, q Request) Decision {
 	if slices.Contains(p.SuperUsers, q.Principal) {
-		return Decision{Allowed: true, Reason: SuperUser}
+		return Decision{Allowed: true, Reason: ReasonSuperUser}
 	}
 	if q.AllNames {
 		return p.decideAllNames(s, q)
@@ -85,15 +85,15 @@ func (p *Policy) Decide(s *Set, q Request) Decision {
 	})
 	switch {
 	case decisive != nil:
-		return Decision{Allowed: decisive.Permission == Allow, Reason: MatchingACL, ACL: &decisive.Binding}
+		return Decision{Allowed: decisive.Permission == Allow, Reason: ReasonMatchingACL, ACL: &decisive.Binding}
 	case p.AllowIfNoACL && !covered:
-		return Decision{Allowed: true, Reason: DefaultAllow}
+		return Decision{Allowed: true, Reason: ReasonDefaultAllow}
 	}
-	return Decision{Reason: DefaultDeny}
+	return Decision{Reason: ReasonDefaultDeny}
 }
 
-// AllowsAny reports whether the operation is allowed on at least one name of the resource type. It ignores q.Name.
-func (p *Policy) AllowsAny(s *Set, q Request) bool {
+// AllowsAnyResource reports whether the operation is allowed on at least one name of the resource type. It ignores q.Name.
+func (p *Policy) AllowsAnyResource(s *Set, q Request) bool {
 	q.Name = unusedNameSuffix
 	allowed := p.Decide(s, q).Allowed
 	if allowed {
@@ -136,12 +136,12 @@ func (rs rules) sampleName() string {
 // match returns the strongest rule that applies to the request's principal or groups, host and
 // operation, or nil.
 func (rs rules) match(q *Request) *rule {
-	best := winningRule(rs.matchPrincipal(q, q.Principal), rs.matchPrincipal(q, Everyone))
+	best := winningRule(rs.matchPrincipal(q, q.Principal), rs.matchPrincipal(q, WildcardPrincipal))
 	for _, group := range q.Groups {
 		best = winningRule(best, rs.matchPrincipal(q, group))
 	}
 	if len(q.Groups) > 0 {
-		best = winningRule(best, rs.matchPrincipal(q, AnyGroup))
+		best = winningRule(best, rs.matchPrincipal(q, AnyGroupPrincipal))
 	}
 	return best
 }

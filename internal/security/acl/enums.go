@@ -9,7 +9,7 @@ type ResourceType int8
 
 // The resource types.
 const (
-	AnyType ResourceType = iota + 1
+	AnyResourceType ResourceType = iota + 1
 	Topic
 	Group
 	Cluster

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// NewReaders returns the sorted principals that, from at least one address, may read the topic to
+// PrincipalsGainingRead returns the sorted principals that, from at least one address, may read the topic to
 // but not the topic from. Everyone stands for the users whom no ACL names.
 //
 // Group membership is known only when a user authenticates. So a user or group with a Deny is also
 // included if some membership could supply the missing Allow.
-func (p *Policy) NewReaders(s *Set, from, to string) []string {
-	hosts := map[string][]netip.Addr{Everyone: {{}}} // one address of each rule, by principal
+func (p *Policy) PrincipalsGainingRead(s *Set, from, to string) []string {
+	hosts := map[string][]netip.Addr{WildcardPrincipal: {{}}} // one address of each rule, by principal
 	denied := map[string]bool{}
 	for _, name := range []string{from, to} {
 		s.visitPatternsCovering(Topic, name, func(rs rules) {
@@ -26,12 +26,12 @@ func (p *Policy) NewReaders(s *Set, from, to string) []string {
 		})
 	}
 	gains := func(principals ...string) bool {
-		q, addresses := Request{Principal: Everyone, Operation: Read, Type: Topic}, hosts[Everyone]
+		q, addresses := Request{Principal: WildcardPrincipal, Operation: Read, Type: Topic}, hosts[WildcardPrincipal]
 		for _, principal := range principals {
 			addresses = slices.Concat(addresses, hosts[principal])
-			if strings.HasPrefix(principal, GroupPrefix) {
+			if strings.HasPrefix(principal, GroupPrincipalPrefix) {
 				q.Groups = append(q.Groups, principal)
-			} else if q.Principal == Everyone {
+			} else if q.Principal == WildcardPrincipal {
 				q.Principal = principal
 			}
 		}

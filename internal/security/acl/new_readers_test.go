@@ -19,11 +19,11 @@ func TestNewReadersListsPrincipalsThatGainAccess(t *testing.T) {
 		"only a writer":       {set: setOf(on(Allow, Write, "pay-"))},
 		"a super user":        {policy: Policy{SuperUsers: []string{"User:a"}}, set: setOf(all, no)},
 		"a copy without ACLs": {Policy{AllowIfNoACL: true}, setOf(on(Allow, Read, "pay")), "User:*"},
-		"a denied network":    {set: setOf(all, no.by(Everyone, "10.0.0.0/8")), want: "User:a"},
+		"a denied network":    {set: setOf(all, no.by(WildcardPrincipal, "10.0.0.0/8")), want: "User:a"},
 		"a denied group":      {set: setOf(all, no.by("Group:g", "*")), want: "Group:g"},
 		"an allowed group":    {set: setOf(all.by("Group:g", "*"), no), want: "User:a"},
 	} {
-		if got := strings.Join(c.policy.NewReaders(c.set, "pay", "pay-old"), " "); got != c.want {
+		if got := strings.Join(c.policy.PrincipalsGainingRead(c.set, "pay", "pay-old"), " "); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

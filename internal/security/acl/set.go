@@ -93,7 +93,7 @@ func (s *Set) replace(b Binding, rs rules, growth int) *Set {
 
 // All yields the bindings ordered by resource type, pattern type, name and principal.
 func (s *Set) All() iter.Seq[Binding] {
-	return s.Find(Filter{Type: AnyType, Pattern: AnyPattern, Operation: AnyOperation, Permission: AnyPermission})
+	return s.Find(Filter{Type: AnyResourceType, Pattern: AnyPattern, Operation: AnyOperation, Permission: AnyPermission})
 }
 
 // Find yields the bindings that f selects. Those of one resource pattern are adjacent.
@@ -131,7 +131,7 @@ func (s *Set) visitPatternsCovering(t ResourceType, name string, visit func(rule
 	if rs, ok := radix.Get(literal, lookupKey(name)); ok && name != Wildcard {
 		visit(rs)
 	}
-	radix.Prefixes(s.tree(t, Prefixed), lookupKey(name), visit)
+	radix.VisitPrefixes(s.tree(t, Prefixed), lookupKey(name), visit)
 	if rs, ok := radix.Get(literal, lookupKey(Wildcard)); ok {
 		visit(rs)
 	}

@@ -22,9 +22,9 @@ type Kind string
 
 // The kinds of events.
 const (
-	Authentication Kind = "login"  // an authentication, successful or not
-	Access         Kind = "access" // a denied request other than a change, a dry run, or a read over HTTP
-	Change         Kind = "change" // an administrative request, allowed or denied
+	KindAuthentication Kind = "login"  // an authentication, successful or not
+	KindAccess         Kind = "access" // a denied request other than a change, a dry run, or a read over HTTP
+	KindChange         Kind = "change" // an administrative request, allowed or denied
 )
 
 // Outcome is the result of a change.
@@ -32,12 +32,12 @@ type Outcome string
 
 // The outcomes.
 const (
-	Done    Outcome = "done"
-	Started Outcome = "started" // the operation continues after the response
-	Partial Outcome = "partial"
-	Failed  Outcome = "failed"
-	Unknown Outcome = "unknown" // it may still take effect, as after a timeout
-	Denied  Outcome = "refused" // it was not allowed
+	OutcomeDone    Outcome = "done"
+	OutcomeStarted Outcome = "started" // the operation continues after the response
+	OutcomePartial Outcome = "partial"
+	OutcomeFailed  Outcome = "failed"
+	OutcomeUnknown Outcome = "unknown" // it may still take effect, as after a timeout
+	OutcomeDenied  Outcome = "refused" // it was not allowed
 )
 
 // Event is one line of the log. No field may hold a secret.
@@ -126,7 +126,7 @@ type Logger struct {
 	own     budgetRefillTimes[account]
 	shared  budgetRefillTimes[Kind] // the budgets that all denials share
 
-	recurring map[Event]time.Time       // when LogRecurring last recorded each event
+	recurring map[Event]time.Time       // when LogUnlessRecent last recorded each event
 	series    budgetRefillTimes[uint64] // see ShouldSample
 }
 
@@ -150,14 +150,14 @@ func (l *Logger) Log(e Event) {
 	l.logLocked(e)
 }
 
-// LogRecurring records an event unless it has done so in the last ten minutes. It is for events
+// LogUnlessRecent records an event unless it has done so in the last ten minutes. It is for events
 // that a client causes with every request, such as an authentication or a read over HTTP. Events
 // that differ only in their Request count as one.
-func (l *Logger) LogRecurring(e Event) { l.logUnlessWithin(recurringInterval, e) }
+func (l *Logger) LogUnlessRecent(e Event) { l.logUnlessWithin(recurringInterval, e) }
 
-// LogFirst records an event like Log, and suppresses its repetitions in later calls of
-// LogRecurring.
-func (l *Logger) LogFirst(e Event) { l.logUnlessWithin(0, e) }
+// LogAndSuppressRepeats records an event like Log, and suppresses its repetitions in later calls of
+// LogUnlessRecent.
+func (l *Logger) LogAndSuppressRepeats(e Event) { l.logUnlessWithin(0, e) }
 
 func (l *Logger) logUnlessWithin(interval time.Duration, e Event) {
 	if l == nil {
@@ -190,8 +190,8 @@ func (e *Event) truncateFields() {
 // logLocked queues an event unless a limit drops it, and reports whether the event has a line in
 // the log.
 func (l *Logger) logLocked(e Event) bool {
-	if e.Kind == Change && !e.Allowed {
-		e.Outcome = Denied
+	if e.Kind == KindChange && !e.Allowed {
+		e.Outcome = OutcomeDenied
 	}
 	key := e.callKey()
 	if l.inCall[key] {
@@ -272,8 +272,8 @@ func (l *Logger) enqueue(e Event, dropped int) {
 	l.queue = append(l.queue, line{Time: l.now().UTC().Format(timeLayout), Event: e, Dropped: dropped})
 }
 
-// Lost returns the number of events that exceeded a rate limit or could not be written.
-func (l *Logger) Lost() uint64 {
+// DroppedEvents returns the number of events that exceeded a rate limit or could not be written.
+func (l *Logger) DroppedEvents() uint64 {
 	if l == nil {
 		return 0
 	}
@@ -338,7 +338,7 @@ func (l *Logger) write() {
 	if err != nil && !failedBefore {
 		l.log.Error("cannot write the audit log; events are being lost", "err", err)
 	}
-	l.Failures.Report(taskhealth.Task{Kind: taskhealth.AuditLog}, err)
+	l.Failures.Report(taskhealth.Task{Kind: taskhealth.KindAuditLog}, err)
 }
 
 // writeLostEventCounts writes one line for each class of events, with the number that could not be

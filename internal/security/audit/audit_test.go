@@ -45,14 +45,14 @@ func recordLines(t *testing.T, use func(*Logger)) (lines []line) {
 func TestDroppedEventsAreCountedAndOtherClassesUnaffected(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i := range maxOthers + 7 {
-			l.Log(Event{Kind: Change, Resource: fmt.Sprint(i)})
+			l.Log(Event{Kind: KindChange, Resource: fmt.Sprint(i)})
 		}
-		l.Log(Event{Kind: Change, Allowed: true})
+		l.Log(Event{Kind: KindChange, Allowed: true})
 		time.Sleep(2 * time.Second)
 		for range maxRepeats + 3 {
-			l.Log(Event{Kind: Change, Resource: "same"})
+			l.Log(Event{Kind: KindChange, Resource: "same"})
 		}
-		l.Log(Event{Kind: Change, Resource: "other"})
+		l.Log(Event{Kind: KindChange, Resource: "other"})
 	})[maxOthers:]
 	if len(lines) != maxRepeats+4 || !lines[0].Allowed || lines[1].Dropped != 7 ||
 		lines[maxRepeats+2].Resource != "other" || lines[maxRepeats+3].Dropped != 3 {
@@ -76,13 +76,13 @@ func TestStalledAndFailingDiskDoesNotBlock(t *testing.T) {
 			l.Log(Event{Resource: fmt.Sprint(i)})
 			time.Sleep(time.Second)
 		}
-		if l.Lost() != maxOthers {
-			t.Errorf("%d events lost during the stall", l.Lost())
+		if l.DroppedEvents() != maxOthers {
+			t.Errorf("%d events lost during the stall", l.DroppedEvents())
 		}
 		_ = disk.Close()
 		synctest.Wait()
-		if l.Lost() < 2*maxOthers {
-			t.Errorf("%d events lost after the failure", l.Lost())
+		if l.DroppedEvents() < 2*maxOthers {
+			t.Errorf("%d events lost after the failure", l.DroppedEvents())
 		}
 	})
 	if strings.Count(reports, "cannot write the audit log") != 1 {

@@ -29,7 +29,7 @@ type eventClass struct {
 	validateOnly bool // of a request that is only validated
 }
 
-var changes = eventClass{kind: Change, allowed: true}
+var changes = eventClass{kind: KindChange, allowed: true}
 
 // account identifies whom an event is charged to. Without principal and host it stands for the
 // whole class.
@@ -42,7 +42,7 @@ type account struct {
 // the client's address, because its user name is unverified.
 func (e Event) account() account {
 	a := account{eventClass: eventClass{e.Kind, e.Allowed, e.ValidateOnly}}
-	if e.Kind != Authentication || e.Allowed {
+	if e.Kind != KindAuthentication || e.Allowed {
 		a.principal = e.Principal
 	} else if addr, err := netip.ParseAddr(e.Host); err == nil && addr.Is6() {
 		a.host = netip.PrefixFrom(addr, 64).Masked().String() // one machine has a whole /64
@@ -56,7 +56,7 @@ func (c eventClass) budget() budgetSize {
 	switch c {
 	case changes:
 		return changeBudget
-	case eventClass{kind: Authentication, allowed: true}:
+	case eventClass{kind: KindAuthentication, allowed: true}:
 		return authenticationBudget
 	}
 	return otherBudget

@@ -16,12 +16,12 @@ func TestFailedAuthenticationsCannotRotateOutOldEvents(t *testing.T) {
 	var out bytes.Buffer
 	record(t, func() io.Writer { return &out }, func(l *Logger) {
 		for i := range 4000 {
-			l.Log(Event{Kind: Authentication, Principal: fmt.Sprint(i), Request: strings.Repeat("\x01", 2*maxField)})
+			l.Log(Event{Kind: KindAuthentication, Principal: fmt.Sprint(i), Request: strings.Repeat("\x01", 2*maxField)})
 			time.Sleep(time.Millisecond)
 		}
-		l.Log(Event{Kind: Access, Resource: "another kind"})
+		l.Log(Event{Kind: KindAccess, Resource: "another kind"})
 		time.Sleep(time.Minute)
-		l.Log(Event{Kind: Authentication, Principal: "after the flood"})
+		l.Log(Event{Kind: KindAuthentication, Principal: "after the flood"})
 	})
 	if out.Len() > 5<<20 {
 		t.Errorf("%d bytes in four seconds", out.Len())
@@ -36,7 +36,7 @@ func TestFailedAuthenticationsCannotRotateOutOldEvents(t *testing.T) {
 func TestOnePrincipalCannotRotateOutOldEvents(t *testing.T) {
 	testkit.Slow(t)
 	for _, c := range []eventClass{
-		changes, {Change, true, true}, {Change, false, false}, {Authentication, true, false}, {Access, true, false},
+		changes, {KindChange, true, true}, {KindChange, false, false}, {KindAuthentication, true, false}, {KindAccess, true, false},
 	} {
 		var out bytes.Buffer
 		event := func(principal, request, resource string) Event {
@@ -75,10 +75,10 @@ func TestFailuresFromOneAddressDoNotSuppressOthers(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i := range 3000 {
 			name := fmt.Sprint(i, strings.Repeat("x", maxField))
-			l.Log(Event{Kind: Authentication, Principal: name + name, Mechanism: name, Host: fmt.Sprintf("2001:db8::%x", i)})
+			l.Log(Event{Kind: KindAuthentication, Principal: name + name, Mechanism: name, Host: fmt.Sprintf("2001:db8::%x", i)})
 			time.Sleep(time.Millisecond)
 		}
-		l.Log(Event{Kind: Authentication, Principal: "User:ann", Host: "192.0.2.1"})
+		l.Log(Event{Kind: KindAuthentication, Principal: "User:ann", Host: "192.0.2.1"})
 	})
 	var ann, gap bool
 	for _, l := range lines {
@@ -92,9 +92,9 @@ func TestFailuresFromOneAddressDoNotSuppressOthers(t *testing.T) {
 func TestValidateOnlyRequestLogsOneLine(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
 		for i := range 100 {
-			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 1}, ValidateOnly: true, Resource: fmt.Sprint(i)})
-			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 2}, Resource: "repeated"})
-			l.Log(Event{Kind: Change, Allowed: true, Call: CallID{Conn: 3}, Resource: fmt.Sprint(i)})
+			l.Log(Event{Kind: KindChange, Allowed: true, Call: CallID{Conn: 1}, ValidateOnly: true, Resource: fmt.Sprint(i)})
+			l.Log(Event{Kind: KindChange, Allowed: true, Call: CallID{Conn: 2}, Resource: "repeated"})
+			l.Log(Event{Kind: KindChange, Allowed: true, Call: CallID{Conn: 3}, Resource: fmt.Sprint(i)})
 		}
 	})
 	if len(lines) != 102 {

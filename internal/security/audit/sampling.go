@@ -6,7 +6,7 @@ import (
 )
 
 // A consumer that assigns its partitions manually sends the same offset commit as a tool that
-// resets a group, but sends it repeatedly. LogRecurring would also suppress an operator's second
+// resets a group, but sends it repeatedly. LogUnlessRecent would also suppress an operator's second
 // reset, so these events are sampled instead: each connection has a small budget of lines for each
 // group. A second budget, for all connections of a user from one address, limits applications that
 // reconnect for each commit.

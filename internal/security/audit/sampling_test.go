@@ -16,17 +16,17 @@ func TestOffsetCommitSamplingDoesNotHideResets(t *testing.T) {
 	for i := range uint64(3600) {
 		now = now.Add(time.Second)
 		for group, conn := range map[string]uint64{"steady": 1, "reconnecting": 10 + i} {
-			if commit(group, conn, Done) {
+			if commit(group, conn, OutcomeDone) {
 				lines[group]++
 			}
 		}
-		commit("steady", 2, Failed)
+		commit("steady", 2, OutcomeFailed)
 	}
 	if lines["steady"] != 8 || lines["reconnecting"] != 79 {
 		t.Errorf("lines in an hour: %v", lines)
 	}
 	for i := range 3 {
-		if !commit("steady", 2, Done) {
+		if !commit("steady", 2, OutcomeDone) {
 			t.Errorf("reset %d has no line", i+1)
 		}
 	}
@@ -34,8 +34,8 @@ func TestOffsetCommitSamplingDoesNotHideResets(t *testing.T) {
 
 func TestLogFirstIsNotSuppressedAsRecurring(t *testing.T) {
 	lines := recordLines(t, func(l *Logger) {
-		for i, log := range []func(Event){l.LogFirst, l.LogRecurring, l.LogFirst, l.LogRecurring} {
-			log(Event{Kind: Change, Allowed: true, Call: CallID{1, int64(i)}})
+		for i, log := range []func(Event){l.LogAndSuppressRepeats, l.LogUnlessRecent, l.LogAndSuppressRepeats, l.LogUnlessRecent} {
+			log(Event{Kind: KindChange, Allowed: true, Call: CallID{1, int64(i)}})
 		}
 	})
 	if len(lines) != 2 {

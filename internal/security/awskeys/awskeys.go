@@ -1,5 +1,5 @@
 // Package awskeys finds and refreshes AWS credentials, for the object store and for IAM
-// authentication with Amazon MSK. See Chain for the sources that it tries.
+// authentication with Amazon MSK. See ProviderChain for the sources that it tries.
 package awskeys
 
 import (
@@ -26,7 +26,7 @@ const (
 	refreshRetryInterval = 30 * time.Second
 )
 
-// Options configures the sources that a Chain tries.
+// Options configures the sources that a ProviderChain tries.
 type Options struct {
 	AccessKey, SecretKey string
 	Profile              string // if set, only this profile of the shared AWS files counts
@@ -40,14 +40,14 @@ type MissingError struct{ Reason string }
 
 func (e *MissingError) Error() string { return "no credentials: " + e.Reason }
 
-// Chain tries the given keys, the AWS_* environment variables, the shared AWS files, and then the
+// ProviderChain tries the given keys, the AWS_* environment variables, the shared AWS files, and then the
 // role of the pod, container or instance. Unlike minio-go's own chain, it reports why it found no
 // credentials, and never falls back to anonymous access. It is safe for concurrent use.
 //
 // Temporary credentials are refreshed in the last fifth of their lifetime. If that fails, they stay
 // in use until they expire. The refresh is retried only after a delay, because every caller waits
 // for it.
-type Chain struct {
+type ProviderChain struct {
 	o Options
 
 	lock    tasks.Semaphore      // guards the fields below
@@ -57,11 +57,11 @@ type Chain struct {
 	warned  string               // the last profile failure that was reported
 }
 
-// New returns a Chain. It does no I/O.
-func New(o Options) *Chain { return &Chain{o: o, lock: make(tasks.Semaphore, 1)} }
+// New returns a ProviderChain. It does no I/O.
+func New(o Options) *ProviderChain { return &ProviderChain{o: o, lock: make(tasks.Semaphore, 1)} }
 
 // Get returns the current credentials.
-func (c *Chain) Get(ctx context.Context) (credentials.Value, error) {
+func (c *ProviderChain) Get(ctx context.Context) (credentials.Value, error) {
 	if err := c.lock.Acquire(ctx); err != nil {
 		return credentials.Value{}, roleError(err)
 	}
@@ -82,7 +82,7 @@ func (c *Chain) Get(ctx context.Context) (credentials.Value, error) {
 	return c.last, nil
 }
 
-func (c *Chain) search(ctx context.Context) (credentials.Value, error) {
+func (c *ProviderChain) search(ctx context.Context) (credentials.Value, error) {
 	c.found = nil
 	cc := &credentials.CredContext{Context: ctx, Client: &http.Client{Transport: roleOnlyTransport(c.o), Timeout: requestTimeout}}
 	providers := []credentials.Provider{
@@ -114,7 +114,7 @@ func (c *Chain) search(ctx context.Context) (credentials.Value, error) {
 	return c.roleCredentials(cc)
 }
 
-func (c *Chain) roleCredentials(cc *credentials.CredContext) (credentials.Value, error) {
+func (c *ProviderChain) roleCredentials(cc *credentials.CredContext) (credentials.Value, error) {
 	ofInstance := os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" &&
 		os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") == "" && os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") == ""
 	switch {

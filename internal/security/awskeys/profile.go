@@ -13,15 +13,15 @@ import (
 
 type warnKey struct{}
 
-// WithWarnings returns a context with which Chain.Get calls warn when it skips a profile that has
+// WithWarningHandler returns a context with which ProviderChain.Get calls warn when it skips a profile that has
 // failed. It uses the context because a parameter could not be passed through the Kafka client
 // library to the SASL mechanism.
-func WithWarnings(ctx context.Context, warn func(string)) context.Context {
+func WithWarningHandler(ctx context.Context, warn func(string)) context.Context {
 	return context.WithValue(ctx, warnKey{}, warn)
 }
 
 // warnOfProfile reports the failure of the profile once, and not again at each refresh.
-func (c *Chain) warnOfProfile(ctx context.Context) {
+func (c *ProviderChain) warnOfProfile(ctx context.Context) {
 	name := cmp.Or(os.Getenv("AWS_PROFILE"), "default")
 	warn, _ := ctx.Value(warnKey{}).(func(string))
 	if why := profileFailure(name); warn != nil && why != "" && why != c.warned {

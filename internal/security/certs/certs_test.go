@@ -94,7 +94,7 @@ func TestBadRenewalKeepsTheOldCertificate(t *testing.T) {
 		return p.KeyPEM + p.CertPEM
 	}
 	first := ca.Issue("broker")
-	path := certstest.File(t, first.KeyPEM+first.CertPEM)
+	path := certstest.WriteTempFile(t, first.KeyPEM+first.CertPEM)
 	w := NewWatcher(slog.New(slog.NewTextHandler(&log, nil)), registry)
 	source, now := certstest.Must(w.Open("SSL", Config{KeyStore: path})), time.Now()
 	for _, c := range [][2]string{
@@ -107,7 +107,7 @@ func TestBadRenewalKeepsTheOldCertificate(t *testing.T) {
 		{issue(func(c *x509.Certificate) { c.NotBefore, c.DNSNames = now.Add(day), []string{"more"} }), "not valid before"},
 	} {
 		log.Reset()
-		certstest.Swap(t, path, c[0])
+		certstest.ReplaceViaSymlink(t, path, c[0])
 		w.reload(now)
 		w.reload(now)
 		days, failed := gauges()
@@ -143,12 +143,12 @@ func TestPrincipalMappingMatchesKafka(t *testing.T) {
 		`RULE:.*/fixed/`:                           "fixedfixed",
 		`RULE:^.*$/fixed/`:                         "fixed",
 	} {
-		if got, err := certstest.Must(ParseRules(text)).User(subject); got != want || (err != nil) != (want == "") {
+		if got, err := certstest.Must(ParsePrincipalMappingRules(text)).MapToUser(subject); got != want || (err != nil) != (want == "") {
 			t.Errorf("%s: %q, %v", text, got, err)
 		}
 	}
 	for _, text := range []string{"RULE:a/b/LU", "RULE:a/b/X", "RULE:a/b", "default", "RULE:(/b/"} {
-		if _, err := ParseRules(text); err == nil {
+		if _, err := ParsePrincipalMappingRules(text); err == nil {
 			t.Errorf("%s is accepted", text)
 		}
 	}
@@ -165,8 +165,8 @@ func FuzzStoresSubjectsAndRules(f *testing.F) {
 			t.Error("the chain does not start with the key's certificate")
 		}
 		_, _ = ReadCertificates(data, "secret")
-		if rules, err := ParseRules(text); err == nil {
-			if user, err := rules.User(data); err != nil && user != "" {
+		if rules, err := ParsePrincipalMappingRules(text); err == nil {
+			if user, err := rules.MapToUser(data); err != nil && user != "" {
 				t.Errorf("user %q with %v", user, err)
 			}
 		}

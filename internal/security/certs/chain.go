@@ -15,8 +15,8 @@ const (
 // Chain is a certificate followed by its issuers. It expires when the first of them expires.
 type Chain []*x509.Certificate
 
-// LongestLasting returns the chain that expires last, since a peer needs only one valid chain.
-func LongestLasting(chains [][]*x509.Certificate) Chain {
+// LatestExpiringChain returns the chain that expires last, since a peer needs only one valid chain.
+func LatestExpiringChain(chains [][]*x509.Certificate) Chain {
 	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return Chain(a).expiry().Compare(Chain(b).expiry()) })
 }
 

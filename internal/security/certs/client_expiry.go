@@ -23,9 +23,9 @@ const (
 	stillOpen  = 10 * time.Second // an open connection is checked many times within this period
 )
 
-// ClientStatus describes a client certificate that is in use, and that expires soon or whose CA is
+// ClientCertStatus describes a client certificate that is in use, and that expires soon or whose CA is
 // no longer trusted.
-type ClientStatus struct {
+type ClientCertStatus struct {
 	Listener, Subject string
 	Expires           time.Time // the expiry of the certificate's chain
 	DueCA             string    // see Status
@@ -38,23 +38,23 @@ type clientsAtRisk struct {
 }
 
 type clientAtRisk struct {
-	ClientStatus
+	ClientCertStatus
 	seen, until time.Time
 }
 
-// CheckHandshake is Check for a client's handshake. It also records a certificate that expires
+// CheckHandshake is CheckRevocation for a client's handshake. It also records a certificate that expires
 // soon.
 func (s *Source) CheckHandshake(state tls.ConnectionState) error {
-	err := s.Check(state)
+	err := s.CheckRevocation(state)
 	if err == nil && len(state.VerifiedChains) > 0 {
-		s.clients.noteUse(LongestLasting(state.VerifiedChains), time.Now())
+		s.clients.noteUse(LatestExpiringChain(state.VerifiedChains), time.Now())
 	}
 	return err
 }
 
 // CheckOpenConnection is CheckHandshake for an established connection. Call it about once a second.
 func (s *Source) CheckOpenConnection(state tls.ConnectionState) error {
-	err := s.Check(state)
+	err := s.CheckRevocation(state)
 	if err == nil && len(state.VerifiedChains) > 0 {
 		s.clients.noteOpen(state.VerifiedChains, s.Current().Trusted, time.Now())
 	}
@@ -77,7 +77,7 @@ func (cs *clientsAtRisk) noteOpen(verified [][]*x509.Certificate, trusted []*x50
 	chains := stillTrusted(verified, trusted)
 	if len(chains) == 0 {
 		cs.add(verified[0], true, now)
-	} else if chain := LongestLasting(chains); RenewalLeadTime(chain[0]) == expiryWarning || chain.dueForRenewal(now) == nil {
+	} else if chain := LatestExpiringChain(chains); RenewalLeadTime(chain[0]) == expiryWarning || chain.dueForRenewal(now) == nil {
 		cs.noteUse(chain, now)
 	}
 }
@@ -149,15 +149,15 @@ func (cs *clientsAtRisk) reset() {
 	clear(cs.bySubject)
 }
 
-func (cs *clientsAtRisk) list(listener string, now time.Time) (all []ClientStatus) {
+func (cs *clientsAtRisk) list(listener string, now time.Time) (all []ClientCertStatus) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	for _, c := range cs.bySubject {
 		if !now.After(c.until) {
 			c.Listener = listener
-			all = append(all, c.ClientStatus)
+			all = append(all, c.ClientCertStatus)
 		}
 	}
-	slices.SortFunc(all, func(a, b ClientStatus) int { return cmp.Compare(a.Subject, b.Subject) })
+	slices.SortFunc(all, func(a, b ClientCertStatus) int { return cmp.Compare(a.Subject, b.Subject) })
 	return all
 }

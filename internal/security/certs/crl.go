@@ -51,10 +51,10 @@ func (l revocationList) isIssuedBy(issuer, keyID []byte) bool {
 	return bytes.Equal(l.issuer, issuer) && (len(l.keyID) == 0 || len(keyID) == 0 || bytes.Equal(l.keyID, keyID))
 }
 
-// Check returns an error that wraps ErrRevoked if the peer's certificate or one of its CAs is
+// CheckRevocation returns an error that wraps ErrRevoked if the peer's certificate or one of its CAs is
 // revoked. It serves as tls.Config.VerifyConnection, and also checks established connections. A CA
 // for which no list has ever been loaded has revoked nothing.
-func (m *Material) Check(state tls.ConnectionState) error {
+func (m *Material) CheckRevocation(state tls.ConnectionState) error {
 	if m.revoked == nil {
 		return nil
 	}
@@ -71,8 +71,10 @@ func (m *Material) Check(state tls.ConnectionState) error {
 	return nil
 }
 
-// Check is Material.Check with the newest lists.
-func (s *Source) Check(state tls.ConnectionState) error { return s.Current().Check(state) }
+// CheckRevocation is Material.CheckRevocation with the newest lists.
+func (s *Source) CheckRevocation(state tls.ConnectionState) error {
+	return s.Current().CheckRevocation(state)
+}
 
 // readRevocations returns the revocation lists of the file. It returns old if the file is
 // unchanged, and also together with an error.

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-func chainOf(pairs ...*certstest.Pair) tls.ConnectionState {
+func chainOf(pairs ...*certstest.KeyPair) tls.ConnectionState {
 	var chain []*x509.Certificate
 	for _, p := range pairs {
 		chain = append(chain, p.Cert)
@@ -32,7 +32,7 @@ func TestCRLReloadNeverDropsARevocation(t *testing.T) {
 	server, ann, bob := ca.Issue("server"), ca.Issue("ann"), ca.Issue("bob")
 	middle := ca.Issue("middle", func(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true })
 	cy, di := middle.Issue("cy"), middle.Issue("di")
-	key, file := certstest.File(t, server.KeyPEM+server.CertPEM), certstest.File(t, ca.CRL(now))
+	key, file := certstest.WriteTempFile(t, server.KeyPEM+server.CertPEM), certstest.WriteTempFile(t, ca.CRL(now))
 	config := Config{KeyStore: key, TrustPEM: ca.CertPEM + other.CertPEM, CRL: file}
 	var w *Watcher
 	var source *Source
@@ -45,7 +45,7 @@ func TestCRLReloadNeverDropsARevocation(t *testing.T) {
 	start()
 	renew := func(name, text, problem, revoked string) {
 		t.Helper()
-		certstest.Swap(t, file, text)
+		certstest.ReplaceViaSymlink(t, file, text)
 		w.reload(now)
 		if got := w.Status()[0].CRLProblem; (got == "") != (problem == "") || !strings.Contains(got, problem) {
 			t.Errorf("%s: the problem is %q, want %q", name, got, problem)
@@ -53,7 +53,7 @@ func TestCRLReloadNeverDropsARevocation(t *testing.T) {
 		for user, chain := range map[string]tls.ConnectionState{
 			"ann": chainOf(ann, ca), "bob": chainOf(bob, ca), "cy": chainOf(cy, middle, ca), "di": chainOf(di, middle, ca),
 		} {
-			if err := source.Check(chain); errors.Is(err, ErrRevoked) != strings.Contains(revoked, user) {
+			if err := source.CheckRevocation(chain); errors.Is(err, ErrRevoked) != strings.Contains(revoked, user) {
 				t.Errorf("%s: %s: %v", name, user, err)
 			}
 		}
@@ -88,13 +88,13 @@ func TestCRLReloadNeverDropsARevocation(t *testing.T) {
 		start()
 		renew(c[0]+", after a restart", c[1], c[2], "ann cy")
 	}
-	certstest.Swap(t, key, "a broken key does not hold the lists back")
+	certstest.ReplaceViaSymlink(t, key, "a broken key does not hold the lists back")
 	der := derOf(other.CRL(now)) + derOf(ca.CRL(now, bob, middle))
 	renew("DER", der, "", "bob cy di")
 	now = now.Add(48 * time.Hour)
 	renew("outdated", der, "was due for an update", "bob cy di")
 
-	config.KeyStore, config.CRL = certstest.File(t, server.KeyPEM+server.CertPEM), certstest.File(t, "")
+	config.KeyStore, config.CRL = certstest.WriteTempFile(t, server.KeyPEM+server.CertPEM), certstest.WriteTempFile(t, "")
 	if _, err := w.Open("M", config); err == nil || !strings.Contains(err.Error(), config.CRL) {
 		t.Errorf("a start with a broken list: %v", err)
 	}

@@ -59,8 +59,8 @@ func escapeAttribute(value string) string {
 	return strings.ReplaceAll(b.String(), "\x00", `\00`)
 }
 
-// Rules is a parsed ssl.principal.mapping.rules.
-type Rules []rule
+// PrincipalMappingRules is a parsed ssl.principal.mapping.rules.
+type PrincipalMappingRules []rule
 
 type rule struct {
 	pattern    *regexp.Regexp // nil: DEFAULT
@@ -75,9 +75,9 @@ var (
 	replacementPart = lazyregexp.New(`\\.|\$\{\w+\}|\$\d*`)
 )
 
-// ParseRules reads a list of DEFAULT and RULE:pattern/replacement/[L|U]. The empty list means DEFAULT.
-func ParseRules(text string) (Rules, error) {
-	var rules Rules
+// ParsePrincipalMappingRules reads a list of DEFAULT and RULE:pattern/replacement/[L|U]. The empty list means DEFAULT.
+func ParsePrincipalMappingRules(text string) (PrincipalMappingRules, error) {
+	var rules PrincipalMappingRules
 	for text = cmp.Or(strings.TrimSpace(text), "DEFAULT"); text != ""; {
 		m := ruleSyntax().FindStringSubmatch(text)
 		if m == nil {
@@ -116,8 +116,8 @@ func convertJavaReplacement(replacement string, groups int) string {
 	})
 }
 
-// User applies the first rule that matches the whole of a certificate's RawSubject.
-func (rules Rules) User(rawSubject []byte) (string, error) {
+// MapToUser applies the first rule that matches the whole of a certificate's RawSubject.
+func (rules PrincipalMappingRules) MapToUser(rawSubject []byte) (string, error) {
 	subject, err := subjectText(rawSubject)
 	if err != nil {
 		return "", err

@@ -91,8 +91,8 @@ func ReadKeyPair(data []byte, password, keyPassword string) (*tls.Certificate, e
 	return pair, err
 }
 
-// ReadPresented returns the certificates that the owner of a key store presents, its own first.
-func ReadPresented(data []byte, password string) ([]*x509.Certificate, error) {
+// ReadKeyStoreChain returns the certificates that the owner of a key store presents, its own first.
+func ReadKeyStoreChain(data []byte, password string) ([]*x509.Certificate, error) {
 	_, presented, err := readKeyPair(data, password, "")
 	return presented, err
 }

@@ -13,8 +13,8 @@ import (
 // revocation lists.
 func (m *Material) Verify(role Role, now time.Time) VerifyResult {
 	v := Verify(m.presented, m.Trusted, role, now)
-	if v.Fault == nil && role == ClusterPort {
-		v.Fault = m.Check(tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{v.Chain}})
+	if v.Fault == nil && role == RoleClusterPort {
+		v.Fault = m.CheckRevocation(tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{v.Chain}})
 	}
 	return v
 }
@@ -28,13 +28,13 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 	onlyTrust := slices.EqualFunc(old.presented, renewed.presented, (*x509.Certificate).Equal)
 	isIntermediate := func(x *x509.Certificate) bool { return hasSigned(x, to) && !hasSigned(x, x) }
 	switch {
-	case onlyTrust && (c.Role == Listener || was.Fault != nil): // nothing may delay the removal of a CA
+	case onlyTrust && (c.Role == RoleListener || was.Fault != nil): // nothing may delay the removal of a CA
 		return nil
 	case is.Fault != nil && is.Fault.Error() != fmt.Sprint(was.Fault): // the peers may tolerate a fault that the old certificate had too
 		return is.Fault
-	case c.Role == Listener && now.After(was.Chain.expiry()): // no client accepts the old one
+	case c.Role == RoleListener && now.After(was.Chain.expiry()): // no client accepts the old one
 		return nil
-	case c.Role == Listener && !is.trusted && Verify(old.presented, renewed.Trusted, c.Role, now).trusted:
+	case c.Role == RoleListener && !is.trusted && Verify(old.presented, renewed.Trusted, c.Role, now).trusted:
 		return fmt.Errorf("the new certificate's issuer %q is unknown, although the old certificate's issuer was "+
 			"trusted; add the missing intermediate certificate to the key store, add the new CA to the trust store, "+
 			"or restart the broker to load the certificate anyway", is.Chain.top().Issuer)
@@ -47,7 +47,7 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 			"the broker instead", to.Issuer)
 	}
 	override := "set ssl.allow.san.changes=true or restart the broker"
-	if c.Role == ClusterPort {
+	if c.Role == RoleClusterPort {
 		override = "if no broker uses that host, restart this broker to load the certificate anyway"
 	}
 	for _, host := range Hosts(from) {
@@ -83,7 +83,7 @@ func (j *verification) update(m *Material, role Role, now time.Time) (isNew bool
 	if !isNew && j.Fault == nil && j.Chain.checkDates(now) == nil {
 		return false
 	}
-	if isNew && j.previous == nil && role == Listener {
+	if isNew && j.previous == nil && role == RoleListener {
 		j.previous, j.changed = j.material, now
 	}
 	j.material, j.VerifyResult = m, m.Verify(role, now)
@@ -97,7 +97,7 @@ func (j *verification) update(m *Material, role Role, now time.Time) (isNew bool
 // haveSameCA reports whether the CA at the top of the old key store's chain has also signed the new
 // chain.
 func haveSameCA(old, renewed *Material, now time.Time) bool {
-	top := Verify(old.presented, nil, Listener, now).Chain.top()
+	top := Verify(old.presented, nil, RoleListener, now).Chain.top()
 	keyID := top.AuthorityKeyId
 	if hasSigned(top, top) {
 		keyID = top.SubjectKeyId

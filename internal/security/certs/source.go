@@ -95,7 +95,7 @@ func readFile(path string) (string, error) {
 	if len(data) > maxFileBytes {
 		return "", fmt.Errorf("%s is larger than %d MiB", path, maxFileBytes>>20)
 	}
-	if text, err := textfile.Decode(data); err == nil && bytes.Contains(text, []byte(pemBegin)) {
+	if text, err := textfile.DecodeText(data); err == nil && bytes.Contains(text, []byte(pemBegin)) {
 		data = text
 	}
 	return string(data), err

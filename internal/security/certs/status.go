@@ -34,8 +34,8 @@ func (w *Watcher) Status() (all []Status) {
 	return all
 }
 
-// Clients describes the certificates of the clients whose next TLS handshake may fail.
-func (w *Watcher) Clients() (all []ClientStatus) {
+// ClientCertsAtRisk describes the certificates of the clients whose next TLS handshake may fail.
+func (w *Watcher) ClientCertsAtRisk() (all []ClientCertStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range w.sources {

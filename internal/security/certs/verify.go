@@ -18,16 +18,16 @@ type Role int
 
 // The roles.
 const (
-	// Listener is a port for clients. The broker does not know which CAs they trust, and Java
+	// RoleListener is a port for clients. The broker does not know which CAs they trust, and Java
 	// accepts chains that Go rejects. So the certificate counts as invalid only because of its
 	// dates, its usage or the constraints of its CAs.
-	Listener Role = iota
-	// ClusterPort is both ends of a connection between brokers, which all have the same CA file.
-	ClusterPort
-	// Client authenticates a client to a listener.
-	Client
-	// AnyRole needs no particular usage.
-	AnyRole
+	RoleListener Role = iota
+	// RoleClusterPort is both ends of a connection between brokers, which all have the same CA file.
+	RoleClusterPort
+	// RoleClient authenticates a client to a listener.
+	RoleClient
+	// RoleAny needs no particular usage.
+	RoleAny
 )
 
 // VerifyResult predicts whether a peer will accept a certificate.
@@ -43,7 +43,7 @@ type VerifyResult struct {
 // Verify checks a certificate as its peer will. presented is the certificate followed by the others
 // in its key store, of which only those in the best chain are considered.
 func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) VerifyResult {
-	strict := role == ClusterPort && len(trusted) > 0
+	strict := role == RoleClusterPort && len(trusted) > 0
 	o := x509.VerifyOptions{
 		Roots: poolOf(trusted), Intermediates: poolOf(presented[1:]), CurrentTime: now,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
@@ -57,7 +57,7 @@ func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Ve
 	// Go returns no chain with its error, and does not identify the certificate that is at fault.
 	v := VerifyResult{Chain: Chain{presented[0]}.withIssuers(slices.Concat(trusted, presented), now)}
 	if verifyErr == nil {
-		v.Chain = LongestLasting(chains)
+		v.Chain = LatestExpiringChain(chains)
 	}
 	v.trusted = verifyErr == nil || slices.ContainsFunc(trusted, v.Chain.top().Equal)
 	if !v.trusted && (strict || !hasSigned(v.Chain.top(), v.Chain.top())) {
@@ -68,15 +68,15 @@ func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Ve
 		v.allowForOtherTrust(trusted, now)
 	}
 	for _, c := range v.Chain {
-		if role == Listener && !slices.ContainsFunc(presented, c.Equal) && !bytes.Equal(c.RawSubject, c.RawIssuer) {
+		if role == RoleListener && !slices.ContainsFunc(presented, c.Equal) && !bytes.Equal(c.RawSubject, c.RawIssuer) {
 			v.Warning = fmt.Errorf("the intermediate certificate %q is only in the trust store, so it is not sent to peers",
 				c.Subject)
 		}
 	}
-	v.Fault = cmp.Or(v.Chain.checkDates(now), CheckUsage(presented[0], role))
+	v.Fault = cmp.Or(v.Chain.checkDates(now), CheckKeyUsage(presented[0], role))
 	if strict {
 		v.Fault, v.Warning = cmp.Or(v.Fault, v.Warning, verifyErr, checkBothEnds(presented[0], o)), nil
-	} else if role != ClusterPort {
+	} else if role != RoleClusterPort {
 		weakness := v.Chain.checkStrength()
 		v.Fault, v.Warning, v.Weak = cmp.Or(v.Fault, forbidden), cmp.Or(weakness, v.Warning), weakness != nil
 	}
@@ -136,9 +136,9 @@ func checkBothEnds(leaf *x509.Certificate, o x509.VerifyOptions) error {
 	return nil
 }
 
-// CheckUsage returns an error if a certificate was not issued for a role. On the cluster port, that
+// CheckKeyUsage returns an error if a certificate was not issued for a role. On the cluster port, that
 // rejects most client certificates if one CA signs both kinds.
-func CheckUsage(leaf *x509.Certificate, role Role) error {
+func CheckKeyUsage(leaf *x509.Certificate, role Role) error {
 	isMissing := func(usage x509.ExtKeyUsage) bool {
 		return len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, usage) &&
 			!slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
@@ -146,11 +146,11 @@ func CheckUsage(leaf *x509.Certificate, role Role) error {
 	switch key, _ := leaf.PublicKey.(*ecdsa.PublicKey); {
 	case key != nil && key.Curve == elliptic.P224():
 		return fmt.Errorf("the certificate %q has a P-224 key, which is not supported for TLS", leaf.Subject)
-	case (role == Listener || role == ClusterPort) && isMissing(x509.ExtKeyUsageServerAuth):
+	case (role == RoleListener || role == RoleClusterPort) && isMissing(x509.ExtKeyUsageServerAuth):
 		return fmt.Errorf("the certificate %q lacks the extended key usage serverAuth", leaf.Subject)
-	case (role == Client || role == ClusterPort) && isMissing(x509.ExtKeyUsageClientAuth):
+	case (role == RoleClient || role == RoleClusterPort) && isMissing(x509.ExtKeyUsageClientAuth):
 		return fmt.Errorf("the certificate %q lacks the extended key usage clientAuth", leaf.Subject)
-	case role == ClusterPort && len(Hosts(leaf)) == 0:
+	case role == RoleClusterPort && len(Hosts(leaf)) == 0:
 		return errors.New("the certificate has no host name or IP address in its subject alternative names")
 	}
 	return nil

@@ -22,16 +22,16 @@ var (
 
 // watched opens a source on new files, and returns a function that replaces them.
 func watched(t *testing.T, role Role, store, trust string) (*Watcher, func(store, trust string) Status) {
-	c := Config{KeyStore: certstest.File(t, store), Role: role}
+	c := Config{KeyStore: certstest.WriteTempFile(t, store), Role: role}
 	if trust != "" {
-		c.TrustStore = certstest.File(t, trust)
+		c.TrustStore = certstest.WriteTempFile(t, trust)
 	}
 	w := NewWatcher(slog.New(slog.DiscardHandler), nil)
 	certstest.Must(w.Open("port", c))
 	return w, func(store, trust string) Status {
-		certstest.Swap(t, c.KeyStore, store)
+		certstest.ReplaceViaSymlink(t, c.KeyStore, store)
 		if trust != "" {
-			certstest.Swap(t, c.TrustStore, trust)
+			certstest.ReplaceViaSymlink(t, c.TrustStore, trust)
 		}
 		w.reload(time.Now())
 		return w.Status()[0]
@@ -65,10 +65,10 @@ func requireOutcome(t *testing.T, name string, s Status, want string) {
 func TestRenewedCertificatesAreVerifiedBeforeUse(t *testing.T) {
 	old, leaf := issuing.Issue("k").KeyStore(issuing), issuing.Issue("k")
 	other, retired := certstest.NewCA("root"), certstest.NewCA("retired", days(-900, -1))
-	ended := root.Certify(issuing.Key, "issuing", certstest.AsCA, days(-900, -1))
-	crossed := retired.Certify(root.Key, "root", certstest.AsCA, days(-900, -1))
+	ended := root.IssueForKey(issuing.Key, "issuing", certstest.AsCA, days(-900, -1))
+	crossed := retired.IssueForKey(root.Key, "root", certstest.AsCA, days(-900, -1))
 	next := root.Issue("next", certstest.AsCA)
-	server, client := certstest.OnlyUsage(x509.ExtKeyUsageServerAuth), certstest.OnlyUsage(x509.ExtKeyUsageClientAuth)
+	server, client := certstest.WithOnlyKeyUsage(x509.ExtKeyUsageServerAuth), certstest.WithOnlyKeyUsage(x509.ExtKeyUsageClientAuth)
 	limited := root.Issue("servers", certstest.AsCA, server)
 	flat := root.Issue("flat", certstest.AsCA, func(c *x509.Certificate) { c.MaxPathLenZero = true })
 	below := flat.Issue("below", certstest.AsCA)
@@ -93,7 +93,7 @@ func TestRenewedCertificatesAreVerifiedBeforeUse(t *testing.T) {
 		{"address as a name", issuing.Issue("k", asName).KeyStore(issuing), "", "rejected 127.0.0.1", "rejected 127.0.0.1"},
 		{"SHA-1", issuing.Issue("k", sha1).KeyStore(issuing), "", "rejected SHA1", "warned SHA1"},
 		{"key usage", issuing.Issue("k", signsNothing).KeyStore(issuing), "", "good", "warned digitalSignature"},
-		{"curve", issuing.Certify(p224, "k").KeyStore(issuing), "", "rejected P-224", "rejected P-224"},
+		{"curve", issuing.IssueForKey(p224, "k").KeyStore(issuing), "", "rejected P-224", "rejected P-224"},
 		{"foreign", other.Issue("k").KeyStore(other), "", "rejected unknown", "rejected unknown"},
 		{"self-signed", certstest.NewCA("k").KeyStore(), "", "rejected unknown", "rejected unknown"},
 		{"other CA file", old, other.CertPEM, "rejected unknown", "noted unknown"},
@@ -101,7 +101,7 @@ func TestRenewedCertificatesAreVerifiedBeforeUse(t *testing.T) {
 		{"old CA removed", leaf.KeyStore(), other.CertPEM, "rejected unknown", "warned unknown"},
 		{"all new", other.Issue("k").KeyStore(), other.CertPEM, "good", "warned a different CA"},
 	} {
-		for role, want := range map[Role]string{ClusterPort: c.cluster, Listener: c.listener} {
+		for role, want := range map[Role]string{RoleClusterPort: c.cluster, RoleListener: c.listener} {
 			w, replace := watched(t, role, old, root.CertPEM)
 			before := w.sources[0].Current()
 			got := replace(c.store, cmp.Or(c.trust, root.CertPEM))
@@ -115,7 +115,7 @@ func TestRenewedCertificatesAreVerifiedBeforeUse(t *testing.T) {
 		}
 	}
 
-	w, replace := watched(t, Listener, old, "")
+	w, replace := watched(t, RoleListener, old, "")
 	requireOutcome(t, "only the leaf", replace(leaf.KeyStore(), ""), "rejected is missing")
 	requireOutcome(t, "no trust store", replace(next.Issue("k").KeyStore(next), ""), "noted CN=root")
 	requireOutcome(t, "cross-signed", replace(leaf.KeyStore(issuing, crossed), ""), "noted no alternative certificate chain")
@@ -124,22 +124,22 @@ func TestRenewedCertificatesAreVerifiedBeforeUse(t *testing.T) {
 	w.reload(time.Now().Add(2 * day))
 	requireOutcome(t, "later", w.Status()[0], "noted unknown")
 
-	w, replace = watched(t, ClusterPort, leaf.KeyStore(), root.CertPEM)
+	w, replace = watched(t, RoleClusterPort, leaf.KeyStore(), root.CertPEM)
 	requireOutcome(t, "started so", w.Status()[0], "faulty CN=issuing")
 	requireOutcome(t, "mended", replace(old, ""), "good")
 }
 
 func TestOnlyTheClusterPortKeepsAnExpiredCertificate(t *testing.T) {
 	valid, otherHost := days(-1, 90), func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = []string{"other"}, nil }
-	for name, renewed := range map[string]*certstest.Pair{
+	for name, renewed := range map[string]*certstest.KeyPair{
 		"subject": root.Issue("other", valid), "host": root.Issue("k", valid, otherHost),
 		"CA": certstest.NewCA("other", valid).Issue("k", valid),
 	} {
-		for _, role := range []Role{Listener, ClusterPort} {
+		for _, role := range []Role{RoleListener, RoleClusterPort} {
 			w, replace := watched(t, role, root.Issue("k", days(-9, 1)).KeyStore(), root.CertPEM)
 			requireOutcome(t, "another "+name, replace(renewed.KeyStore(), ""), "rejected")
 			w.reload(time.Now().Add(2 * day))
-			if got := w.Status()[0]; got.Rejected != (role == ClusterPort) {
+			if got := w.Status()[0]; got.Rejected != (role == RoleClusterPort) {
 				t.Errorf("another %s, role %d, after the expiry: %s", name, role, outcome(got))
 			}
 		}
@@ -166,7 +166,7 @@ func TestCertificateExpiresWithTheFirstCAInItsChain(t *testing.T) {
 		top, middle := certstest.NewCA("ca", lifetime), root.Issue("ca", certstest.AsCA, lifetime)
 		lifetime = days(c.leaf[0], c.leaf[1])
 		for _, store := range []string{top.Issue("k", lifetime).KeyStore(), middle.Issue("k", lifetime).KeyStore(middle)} {
-			for _, role := range []Role{Listener, ClusterPort} {
+			for _, role := range []Role{RoleListener, RoleClusterPort} {
 				w, _ := watched(t, role, store, top.CertPEM+root.CertPEM)
 				requireOutcome(t, c.name, w.Status()[0], c.want)
 				if left := time.Until(w.Status()[0].Expires).Round(day); int(left/day) != min(c.ca[1], c.leaf[1]) {
@@ -181,10 +181,10 @@ func TestExpiringClientCertificatesAreTracked(t *testing.T) {
 	var cs clientsAtRisk
 	now := time.Now()
 	chain := func(name string, from, to int) Chain { return Chain{root.Issue(name, days(from, to)).Cert, root.Cert} }
-	open := func(c Chain, trusted *certstest.Pair) {
+	open := func(c Chain, trusted *certstest.KeyPair) {
 		cs.noteOpen([][]*x509.Certificate{c}, Chain{trusted.Cert}, now)
 	}
-	after := func(pause time.Duration, what string, want int) []ClientStatus {
+	after := func(pause time.Duration, what string, want int) []ClientCertStatus {
 		t.Helper()
 		now = now.Add(pause)
 		all := cs.list("SSL", now)

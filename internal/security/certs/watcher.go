@@ -83,9 +83,9 @@ func (w *Watcher) Reconfigure(s *Source, c Config) error {
 	return s.switchTo(c, time.Now())
 }
 
-// Clone returns an unwatched copy of a source, on which a change can be tried. The copy of nil is
+// CloneUnwatched returns an unwatched copy of a source, on which a change can be tried. The copy of nil is
 // nil.
-func (w *Watcher) Clone(s *Source) *Source {
+func (w *Watcher) CloneUnwatched(s *Source) *Source {
 	if s == nil {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 	if err == nil {
 		err = s.Current().revoked.checkCurrent(s.config.CRL, s.Current().Trusted, now)
 	}
-	w.Failures.Report(taskhealth.Task{Kind: taskhealth.Certificates, Name: "the revocation lists of " + s.name}, err)
+	w.Failures.Report(taskhealth.Task{Kind: taskhealth.KindCertificates, Name: "the revocation lists of " + s.name}, err)
 	if err == nil {
 		s.crlProblem = ""
 		w.listProblem.WithLabelValues(s.name).Set(0)
@@ -145,7 +145,7 @@ func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 }
 
 func (w *Watcher) report(s *Source, err error, now time.Time) {
-	w.Failures.Report(taskhealth.Task{Kind: taskhealth.Certificates, Name: s.name}, err)
+	w.Failures.Report(taskhealth.Task{Kind: taskhealth.KindCertificates, Name: s.name}, err)
 	if err == nil {
 		s.failure = ""
 		w.failed.WithLabelValues(s.name).Set(0)

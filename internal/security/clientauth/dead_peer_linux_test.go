@@ -20,7 +20,7 @@ func TestBrokerClientDetectsADeadPeer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	opts, err := Settings{Bootstrap: l.Addr().String()}.BrokerOptions(nil)
+	opts, err := Settings{SettingBootstrapServers: l.Addr().String()}.OptionsInsideBroker(nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,10 +31,10 @@ const (
 	makeKey      = "generate a key with `openssl rand -base64 32`, set it as karst.mirror.key on all brokers and restart them"
 )
 
-// Seal returns the stored settings with the changes applied and their secrets encrypted. stored is
+// EncryptSecrets returns the stored settings with the changes applied and their secrets encrypted. stored is
 // nil for a new mirror, and an empty value removes a setting. It rejects settings from which no
 // client can be built.
-func Seal(key string, stored, changes Settings) (Settings, error) {
+func EncryptSecrets(key string, stored, changes Settings) (Settings, error) {
 	next := Settings{}
 	maps.Copy(next, stored)
 	maps.Copy(next, changes)
@@ -71,8 +71,8 @@ func Seal(key string, stored, changes Settings) (Settings, error) {
 	return next, nil
 }
 
-// Open returns stored settings with their secrets decrypted. Without secrets it needs no key.
-func Open(key string, stored Settings) (Settings, error) {
+// DecryptSecrets returns stored settings with their secrets decrypted. Without secrets it needs no key.
+func DecryptSecrets(key string, stored Settings) (Settings, error) {
 	plain := maps.Clone(stored)
 	for _, name := range stored.secrets() {
 		var err error
@@ -110,7 +110,7 @@ func (s Settings) decryptSecret(key, name string) (string, error) {
 func (s Settings) associatedData(secret string) []byte {
 	b := fmt.Appendf(nil, "%d:%s", len(secret), secret)
 	for _, name := range slices.Sorted(maps.Keys(s)) {
-		if IsSetting(name) && !IsSecret(name) {
+		if IsConnectionSetting(name) && !IsSecret(name) {
 			b = fmt.Appendf(b, "%d:%s%d:%s", len(name), name, len(s[name]), s[name])
 		}
 	}

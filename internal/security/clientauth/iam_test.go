@@ -14,13 +14,13 @@ import (
 )
 
 func iamSettings() Settings {
-	return Settings{Bootstrap: "127.0.0.1:1", Protocol: "sasl_ssl", Mechanism: "aws_msk_iam"}
+	return Settings{SettingBootstrapServers: "127.0.0.1:1", SettingSecurityProtocol: "sasl_ssl", SettingSASLMechanism: "aws_msk_iam"}
 }
 
-// signFor returns the IAM authentication message that a broker would send to an address, or the
+// signFor returns the MechanismAWSIAM authentication message that a broker would send to an address, or the
 // error. It opens no connection.
 func signFor(t *testing.T, s Settings, addr string, allowed ...string) string {
-	opts, err := s.BrokerOptions(allowed)
+	opts, err := s.OptionsInsideBroker(allowed)
 	if err != nil {
 		return err.Error()
 	}
@@ -54,13 +54,13 @@ func TestBrokerUsesItsIAMRoleOnlyForAllowedHosts(t *testing.T) {
 			t.Errorf("%+v: %s", tt, got)
 		}
 	}
-	_, err := iamSettings().BrokerOptions(nil)
+	_, err := iamSettings().OptionsInsideBroker(nil)
 	wantError(t, err, "allowed.hosts")
 }
 
 func TestBrokerIAMAuthenticationSettings(t *testing.T) {
 	managedkafka.StartIAM(t).SetEnv(t)
-	key := with(with(iamSettings(), Username, "AKIA1"), Password, "hunter2")
+	key := with(with(iamSettings(), SettingUsername, "AKIA1"), SettingPassword, "hunter2")
 	check := func(s Settings, host, want string) {
 		t.Helper()
 		if got := signFor(t, s, host+":9098"); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
@@ -70,9 +70,9 @@ func TestBrokerIAMAuthenticationSettings(t *testing.T) {
 	check(key, "a.invalid", "AKIA1/")
 	check(key, "a.invalid", "/eu-west-1/")
 	check(key, "b-1.a.kafka.us-east-2.amazonaws.com", "/us-east-2/")
-	check(with(iamSettings(), Username, "AKIA1"), "a.invalid", "both or neither") // and not the role
-	check(with(with(iamSettings(), Username, "ASIA1"), Password, "hunter2"), "a.invalid", "would expire")
-	check(with(iamSettings(), AWSProfile, "default"), "a.invalid", "do not read files")
+	check(with(iamSettings(), SettingUsername, "AKIA1"), "a.invalid", "both or neither") // and not the role
+	check(with(with(iamSettings(), SettingUsername, "ASIA1"), SettingPassword, "hunter2"), "a.invalid", "would expire")
+	check(with(iamSettings(), SettingAWSProfile, "default"), "a.invalid", "do not read files")
 	t.Setenv("AWS_REGION", "")
 	check(key, "a.invalid", "AWS_REGION")
 }
@@ -92,9 +92,9 @@ func TestOnlyAFailingAWSProfileIsReported(t *testing.T) {
 		{"typo", "[default]", "is not in the shared AWS"},
 	} {
 		t.Setenv("AWS_PROFILE", tt.profile)
-		t.Setenv("AWS_CONFIG_FILE", certstest.File(t, tt.file+"\n"))
+		t.Setenv("AWS_CONFIG_FILE", certstest.WriteTempFile(t, tt.file+"\n"))
 		var message string
-		key, err := certstest.Must(iamSettings().AWSKeys())(awskeys.WithWarnings(t.Context(), func(s string) { message += s }))
+		key, err := certstest.Must(iamSettings().AWSKeys())(awskeys.WithWarningHandler(t.Context(), func(s string) { message += s }))
 		if err != nil || key.SessionToken == "" {
 			t.Errorf("%+v: the role is not used: %v", tt, err)
 		}

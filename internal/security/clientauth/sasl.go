@@ -21,7 +21,7 @@ import (
 
 const (
 	issuerTimeout = 10 * time.Second
-	mechanisms    = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or " + IAM
+	mechanisms    = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or " + MechanismAWSIAM
 )
 
 // SASL returns the SASL mechanism that the settings describe.
@@ -33,12 +33,12 @@ type redirectPolicy func(*http.Request, []*http.Request) error
 func rejectRedirect(*http.Request, []*http.Request) error { return errRedirect }
 
 var errRedirect = errors.New("the token endpoint responded with a redirect, which brokers do not follow; set " +
-	TokenEndpoint + " to the final URL")
+	SettingTokenEndpoint + " to the final URL")
 
 // CheckMechanism returns an error if the settings name a mechanism that is not supported.
 func (s Settings) CheckMechanism() error {
-	switch name := strings.ToUpper(s[Mechanism]); name {
-	case "", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", IAM:
+	switch name := strings.ToUpper(s[SettingSASLMechanism]); name {
+	case "", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", MechanismAWSIAM:
 		return nil
 	case "GSSAPI":
 		return errors.New("sasl.mechanism=GSSAPI: Kerberos is not supported; use " + mechanisms)
@@ -51,17 +51,17 @@ func (s Settings) mechanism(redirects redirectPolicy) (sasl.Mechanism, error) {
 	if err := s.CheckMechanism(); err != nil {
 		return nil, err
 	}
-	name := strings.ToUpper(s[Mechanism])
-	auth := scram.Auth{User: s[Username], Pass: s[Password], IsToken: strings.EqualFold(s[TokenAuth], "true")}
+	name := strings.ToUpper(s[SettingSASLMechanism])
+	auth := scram.Auth{User: s[SettingUsername], Pass: s[SettingPassword], IsToken: strings.EqualFold(s[SettingDelegationTokenAuth], "true")}
 	switch {
 	case name == "OAUTHBEARER":
 		tokens, err := s.tokens(redirects)
-		return s.Bearer(tokens), err
-	case name == IAM:
+		return s.OAuthBearerMechanism(tokens), err
+	case name == MechanismAWSIAM:
 		return s.AWSKeys()
 	case auth.User == "":
 		return nil, fmt.Errorf("security.protocol=%s needs sasl.username and sasl.password (or sasl.jaas.config)",
-			s[Protocol])
+			s[SettingSecurityProtocol])
 	case name == "PLAIN":
 		return plain.Auth{User: auth.User, Pass: auth.Pass}.AsMechanism(), nil
 	case name == "SCRAM-SHA-256":
@@ -75,10 +75,10 @@ func (s Settings) mechanism(redirects redirectPolicy) (sasl.Mechanism, error) {
 // TokenSource returns a current OAuth token. It is safe for concurrent use.
 type TokenSource func(context.Context) (string, error)
 
-// Bearer returns the OAUTHBEARER mechanism. It gets a token for each authentication, so that a
+// OAuthBearerMechanism returns the OAUTHBEARER mechanism. It gets a token for each authentication, so that a
 // client keeps working after its first token expires.
-func (s Settings) Bearer(tokens TokenSource) sasl.Mechanism {
-	extensions := s.withPrefixStripped(ExtensionPrefix)
+func (s Settings) OAuthBearerMechanism(tokens TokenSource) sasl.Mechanism {
+	extensions := s.withPrefixStripped(OAuthExtensionPrefix)
 	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
 		token, err := tokens(ctx)
 		return oauth.Auth{Token: token, Extensions: extensions}, err
@@ -89,15 +89,15 @@ func (s Settings) Bearer(tokens TokenSource) sasl.Mechanism {
 func (s Settings) TokenSource() (TokenSource, error) { return s.tokens(nil) }
 
 func (s Settings) tokens(redirects redirectPolicy) (TokenSource, error) {
-	switch token, claims := s[Token], s.withPrefixStripped(ClaimPrefix); {
+	switch token, claims := s[SettingOAuthToken], s.withPrefixStripped(OAuthClaimPrefix); {
 	case token != "":
 		return func(context.Context) (string, error) { return token, nil }, nil
-	case s[TokenEndpoint] != "":
+	case s[SettingTokenEndpoint] != "":
 		return s.issuedTokens(redirects)
 	case len(claims) > 0:
 		return func(context.Context) (string, error) { return claims.unsecuredToken() }, nil
 	}
-	return nil, errors.New("sasl.mechanism=OAUTHBEARER needs " + Token + " or " + TokenEndpoint)
+	return nil, errors.New("sasl.mechanism=OAUTHBEARER needs " + SettingOAuthToken + " or " + SettingTokenEndpoint)
 }
 
 // RejectedError is an error response of a token endpoint. It omits the body, which may repeat the
@@ -110,15 +110,15 @@ func (e *RejectedError) Error() string {
 
 // issuedTokens uses the client credentials grant, and caches a token until it is about to expire.
 func (s Settings) issuedTokens(redirects redirectPolicy) (TokenSource, error) {
-	if s[ClientID] == "" {
-		return nil, errors.New(TokenEndpoint + " needs " + ClientID + " and " + ClientSecret)
+	if s[SettingOAuthClientID] == "" {
+		return nil, errors.New(SettingTokenEndpoint + " needs " + SettingOAuthClientID + " and " + SettingOAuthClientSecret)
 	}
 	trust, err := s.withPrefixStripped(OAuthPrefix).TLS()
 	if err != nil {
 		return nil, err
 	}
 	grant := &clientcredentials.Config{
-		TokenURL: s[TokenEndpoint], ClientID: s[ClientID], ClientSecret: s[ClientSecret], Scopes: strings.Fields(s[Scope]),
+		TokenURL: s[SettingTokenEndpoint], ClientID: s[SettingOAuthClientID], ClientSecret: s[SettingOAuthClientSecret], Scopes: strings.Fields(s[SettingOAuthScope]),
 	}
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: trust, DisableKeepAlives: true}
 	client := &http.Client{Timeout: issuerTimeout, Transport: transport, CheckRedirect: redirects}

@@ -29,59 +29,61 @@ type Settings map[string]string
 
 // The names of the settings.
 const (
-	Bootstrap = "bootstrap.servers"
-	Protocol  = "security.protocol"
+	SettingBootstrapServers = "bootstrap.servers"
+	SettingSecurityProtocol = "security.protocol"
 
-	Mechanism = "sasl.mechanism"
-	Username  = "sasl.username"
-	Password  = "sasl.password"
-	TokenAuth = "sasl.tokenauth" // true: the user and password are a delegation token
+	SettingSASLMechanism       = "sasl.mechanism"
+	SettingUsername            = "sasl.username"
+	SettingPassword            = "sasl.password"
+	SettingDelegationTokenAuth = "sasl.tokenauth" // true: the user and password are a delegation token
 
-	AWSProfile = "sasl.aws.profile" // in the shared AWS files; only for kctl's own connections
+	SettingAWSProfile = "sasl.aws.profile" // in the shared AWS files; only for kctl's own connections
 
-	Token         = OAuthPrefix + "token"
-	TokenEndpoint = OAuthPrefix + "token.endpoint.url"
-	ClientID      = OAuthPrefix + "client.id"
-	ClientSecret  = OAuthPrefix + "client.secret"
-	Scope         = OAuthPrefix + "scope"
+	SettingOAuthToken        = OAuthPrefix + "token"
+	SettingTokenEndpoint     = OAuthPrefix + "token.endpoint.url"
+	SettingOAuthClientID     = OAuthPrefix + "client.id"
+	SettingOAuthClientSecret = OAuthPrefix + "client.secret"
+	SettingOAuthScope        = OAuthPrefix + "scope"
 
-	TrustedCAs      = "ssl.truststore.certificates"    // PEM; without it, the system's CAs
-	Chain           = "ssl.keystore.certificate.chain" // PEM, the leaf first
-	Key             = "ssl.keystore.key"               // PEM, not encrypted
-	HostCheck       = "ssl.endpoint.identification.algorithm"
-	Verification    = "enable.ssl.certificate.verification"
-	ServerName      = "ssl.server.name"
-	NoHostCheck     = "none"              // a value of HostCheck
-	OAuthPrefix     = "sasl.oauthbearer." // also prefixes the TLS settings for the token endpoint
-	ExtensionPrefix = OAuthPrefix + "extension."
-	ClaimPrefix     = OAuthPrefix + "unsecured.claim."
+	SettingTrustedCAs       = "ssl.truststore.certificates"    // PEM; without it, the system's CAs
+	SettingCertificateChain = "ssl.keystore.certificate.chain" // PEM, the leaf first
+	SettingPrivateKey       = "ssl.keystore.key"               // PEM, not encrypted
+	SettingHostnameCheck    = "ssl.endpoint.identification.algorithm"
+	SettingCertVerification = "enable.ssl.certificate.verification"
+	SettingTLSServerName    = "ssl.server.name"
+	HostnameCheckNone       = "none"              // a value of SettingHostnameCheck
+	OAuthPrefix             = "sasl.oauthbearer." // also prefixes the TLS settings for the token endpoint
+	OAuthExtensionPrefix    = OAuthPrefix + "extension."
+	OAuthClaimPrefix        = OAuthPrefix + "unsecured.claim."
 )
 
 const dialTimeout = 10 * time.Second
 
-// IsSetting reports whether a name is about the connection, even if it is not a valid one.
-func IsSetting(name string) bool {
-	return name == Bootstrap || name == Protocol || name == Verification ||
+// IsConnectionSetting reports whether a name is about the connection, even if it is not a valid one.
+func IsConnectionSetting(name string) bool {
+	return name == SettingBootstrapServers || name == SettingSecurityProtocol || name == SettingCertVerification ||
 		strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.")
 }
 
 // IsSecret reports whether a setting's value is stored encrypted and never displayed.
 func IsSecret(name string) bool {
-	return slices.Contains([]string{Password, Token, ClientSecret, Key, OAuthPrefix + Key}, name)
+	return slices.Contains([]string{SettingPassword, SettingOAuthToken, SettingOAuthClientSecret, SettingPrivateKey, OAuthPrefix + SettingPrivateKey}, name)
 }
 
 func isKnown(name string) bool {
 	return slices.Contains([]string{
-		Bootstrap, Protocol, Mechanism, Username, Password, TokenAuth, AWSProfile,
-		Token, TokenEndpoint, ClientID, ClientSecret, Scope,
+		SettingBootstrapServers, SettingSecurityProtocol, SettingSASLMechanism, SettingUsername, SettingPassword, SettingDelegationTokenAuth, SettingAWSProfile,
+		SettingOAuthToken, SettingTokenEndpoint, SettingOAuthClientID, SettingOAuthClientSecret, SettingOAuthScope,
 	}, name) ||
-		slices.Contains([]string{TrustedCAs, Chain, Key, HostCheck, Verification, ServerName},
+		slices.Contains([]string{SettingTrustedCAs, SettingCertificateChain, SettingPrivateKey, SettingHostnameCheck, SettingCertVerification, SettingTLSServerName},
 			strings.TrimPrefix(name, OAuthPrefix)) ||
-		strings.HasPrefix(name, ExtensionPrefix) || strings.HasPrefix(name, ClaimPrefix)
+		strings.HasPrefix(name, OAuthExtensionPrefix) || strings.HasPrefix(name, OAuthClaimPrefix)
 }
 
 // SecurityProtocol is the protocol in upper case, with its default.
-func (s Settings) SecurityProtocol() string { return strings.ToUpper(cmp.Or(s[Protocol], "PLAINTEXT")) }
+func (s Settings) SecurityProtocol() string {
+	return strings.ToUpper(cmp.Or(s[SettingSecurityProtocol], "PLAINTEXT"))
+}
 
 // UsesTLSAndSASL reports whether the security protocol uses TLS, and whether it uses SASL.
 func (s Settings) UsesTLSAndSASL() (withTLS, withSASL bool, err error) {
@@ -92,8 +94,8 @@ func (s Settings) UsesTLSAndSASL() (withTLS, withSASL bool, err error) {
 	return strings.HasSuffix(p, "SSL"), strings.HasPrefix(p, "SASL_"), nil
 }
 
-// Seeds splits a list of addresses. It accepts PLAINTEXT://host:port, as a broker prints it.
-func Seeds(list string) []string {
+// SplitBootstrapServers splits a list of addresses. It accepts PLAINTEXT://host:port, as a broker prints it.
+func SplitBootstrapServers(list string) []string {
 	var seeds []string
 	for seed := range strings.SplitSeq(list, ",") {
 		if _, rest, ok := strings.Cut(seed, "://"); ok {
@@ -111,17 +113,17 @@ func (s Settings) Options() ([]kgo.Opt, error) {
 	return s.options(s.SASL, &net.Dialer{Timeout: dialTimeout})
 }
 
-// BrokerOptions is Options for a client inside a broker. Such a client follows no redirect of a
+// OptionsInsideBroker is Options for a client inside a broker. Such a client follows no redirect of a
 // token endpoint. A redirect could lead to a service that only the broker can reach, whose token
 // the client would then pass to the server in bootstrap.servers. The client also detects a dead
 // peer within seconds, whereas the timeouts of its requests would add up to a minute. It uses the
 // broker's own AWS credentials only for awsHosts.
-func (s Settings) BrokerOptions(awsHosts HostPatterns) ([]kgo.Opt, error) {
-	if s[AWSProfile] != "" {
-		return nil, errors.New(AWSProfile + ": AWS profiles are stored in files, and brokers do not read files on " +
+func (s Settings) OptionsInsideBroker(awsHosts HostPatterns) ([]kgo.Opt, error) {
+	if s[SettingAWSProfile] != "" {
+		return nil, errors.New(SettingAWSProfile + ": AWS profiles are stored in files, and brokers do not read files on " +
 			"behalf of users; pass the JAAS option awsProfileName to kctl, which sends the profile's access key instead")
 	}
-	if err := s.CheckAWSHostAllowed(awsHosts, Seeds(s[Bootstrap])...); err != nil {
+	if err := s.CheckAWSHostAllowed(awsHosts, SplitBootstrapServers(s[SettingBootstrapServers])...); err != nil {
 		return nil, err
 	}
 	dialer := &net.Dialer{Timeout: dialTimeout}
@@ -136,7 +138,7 @@ func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.
 	if err := s.checkNames(); err != nil {
 		return nil, err
 	}
-	seeds := Seeds(s[Bootstrap])
+	seeds := SplitBootstrapServers(s[SettingBootstrapServers])
 	if len(seeds) == 0 { // franz-go would default to localhost
 		return nil, errors.New("bootstrap.servers lists no brokers")
 	}
@@ -151,7 +153,7 @@ func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.
 			return nil, err
 		}
 		connect = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			secure := tls.Dialer{NetDialer: dialer, Config: ForBroker(c, addr)}
+			secure := tls.Dialer{NetDialer: dialer, Config: TLSConfigForBroker(c, addr)}
 			return secure.DialContext(ctx, network, addr)
 		}
 	}
@@ -170,17 +172,17 @@ func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.
 // hold a secret that would be stored unencrypted.
 func (s Settings) checkNames() error {
 	for _, name := range slices.Sorted(maps.Keys(s)) {
-		if IsSetting(name) && !isKnown(name) {
+		if IsConnectionSetting(name) && !isKnown(name) {
 			return fmt.Errorf("%.80s cannot be sent to a broker as a connection setting, because brokers do not read "+
 				"files or JAAS configuration on behalf of users; pass the setting to kctl, which reads the file or "+
 				"JAAS configuration and sends the values", name)
 		}
 	}
-	if s[TokenEndpoint] == "" {
+	if s[SettingTokenEndpoint] == "" {
 		return nil
 	}
-	if u, err := url.Parse(s[TokenEndpoint]); err != nil || u.User != nil || u.Scheme != "https" && u.Scheme != "http" {
-		return errors.New(TokenEndpoint + " must be an http or https URL without a user or password")
+	if u, err := url.Parse(s[SettingTokenEndpoint]); err != nil || u.User != nil || u.Scheme != "https" && u.Scheme != "http" {
+		return errors.New(SettingTokenEndpoint + " must be an http or https URL without a user or password")
 	}
 	return nil
 }

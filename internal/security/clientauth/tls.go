@@ -14,20 +14,20 @@ import (
 	"github.com/karstlog/karst/internal/security/certs"
 )
 
-// TLS builds the client's TLS settings. Pass them through ForBroker to connect to a broker.
+// TLS builds the client's TLS settings. Pass them through TLSConfigForBroker to connect to a broker.
 func (s Settings) TLS() (*tls.Config, error) {
 	certs.AcceptNegativeSerials()
-	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: s[ServerName]}
-	if s[TrustedCAs] != "" {
+	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: s[SettingTLSServerName]}
+	if s[SettingTrustedCAs] != "" {
 		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM([]byte(s[TrustedCAs])) {
-			return nil, errors.New(TrustedCAs + " contains no PEM certificate")
+		if !c.RootCAs.AppendCertsFromPEM([]byte(s[SettingTrustedCAs])) {
+			return nil, errors.New(SettingTrustedCAs + " contains no PEM certificate")
 		}
 	}
-	if s[Chain] != "" || s[Key] != "" {
-		pair, err := tls.X509KeyPair([]byte(s[Chain]), []byte(s[Key]))
+	if s[SettingCertificateChain] != "" || s[SettingPrivateKey] != "" {
+		pair, err := tls.X509KeyPair([]byte(s[SettingCertificateChain]), []byte(s[SettingPrivateKey]))
 		if err != nil {
-			return nil, fmt.Errorf("%s and %s: %w", Chain, Key, err)
+			return nil, fmt.Errorf("%s and %s: %w", SettingCertificateChain, SettingPrivateKey, err)
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
@@ -38,8 +38,8 @@ func (s Settings) TLS() (*tls.Config, error) {
 // disableTLSChecks drops the checks that the settings turn off. Without the check of host names the
 // chain is still checked, as in Kafka's clients.
 func (s Settings) disableTLSChecks(c *tls.Config) {
-	c.InsecureSkipVerify = strings.EqualFold(s[Verification], "false")
-	if c.InsecureSkipVerify || s[HostCheck] != NoHostCheck {
+	c.InsecureSkipVerify = strings.EqualFold(s[SettingCertVerification], "false")
+	if c.InsecureSkipVerify || s[SettingHostnameCheck] != HostnameCheckNone {
 		return
 	}
 	c.InsecureSkipVerify = true
@@ -58,11 +58,11 @@ func VerifyChains(roots *x509.CertPool, presented []*x509.Certificate) ([][]*x50
 	return presented[0].Verify(o)
 }
 
-// ForBroker returns the TLS configuration for one connection to addr. It verifies the broker's host
+// TLSConfigForBroker returns the TLS configuration for one connection to addr. It verifies the broker's host
 // name as Kafka's clients do, which crypto/tls cannot, because it ignores the common name. Each
 // address needs its own configuration, because the verification callback does not receive the host
 // if that is an IP address.
-func ForBroker(c *tls.Config, addr string) *tls.Config {
+func TLSConfigForBroker(c *tls.Config, addr string) *tls.Config {
 	if c.InsecureSkipVerify { // the user has turned the check off
 		return c
 	}
@@ -99,7 +99,7 @@ func (s Settings) AddTrustedCAs(authorities []*x509.Certificate) {
 	for _, a := range authorities {
 		text.WriteString(toPEM("CERTIFICATE", a.Raw))
 	}
-	s[TrustedCAs] += text.String()
+	s[SettingTrustedCAs] += text.String()
 }
 
 // SetClientCertificate sets the client's own certificate and key.
@@ -108,9 +108,9 @@ func (s Settings) SetClientCertificate(pair *tls.Certificate) error {
 	if err != nil {
 		return err
 	}
-	s[Key], s[Chain] = toPEM("PRIVATE KEY", key), ""
+	s[SettingPrivateKey], s[SettingCertificateChain] = toPEM("PRIVATE KEY", key), ""
 	for _, der := range pair.Certificate {
-		s[Chain] += toPEM("CERTIFICATE", der)
+		s[SettingCertificateChain] += toPEM("CERTIFICATE", der)
 	}
 	return nil
 }

@@ -11,14 +11,14 @@ import (
 
 func TestBrokerHostNameIsVerifiedAsInJava(t *testing.T) {
 	ca := certstest.NewCA("ca")
-	limited := (*certstest.Pair)(nil).Issue("limited", func(c *x509.Certificate) {
+	limited := (*certstest.KeyPair)(nil).Issue("limited", func(c *x509.Certificate) {
 		c.IsCA, c.BasicConstraintsValid, c.PermittedDNSDomains = true, true, []string{"shop.test"}
 	})
 	names := func(names ...string) func(*x509.Certificate) {
 		return func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = names, nil }
 	}
 	for name, c := range map[string]struct {
-		broker *certstest.Pair
+		broker *certstest.KeyPair
 		host   string
 		works  bool
 	}{
@@ -34,9 +34,9 @@ func TestBrokerHostNameIsVerifiedAsInJava(t *testing.T) {
 		"another authority":   {certstest.NewCA("other").Issue("k1.test", names()), "k1.test", false},
 		"beyond the limits":   {limited.Issue("k1.test", names()), "k1.test", false},
 	} {
-		settings := certstest.Must(Settings{TrustedCAs: ca.CertPEM + limited.CertPEM}.TLS())
+		settings := certstest.Must(Settings{SettingTrustedCAs: ca.CertPEM + limited.CertPEM}.TLS())
 		state := tls.ConnectionState{PeerCertificates: []*x509.Certificate{c.broker.Cert}}
-		if err := ForBroker(settings, net.JoinHostPort(c.host, "9093")).VerifyConnection(state); (err == nil) != c.works {
+		if err := TLSConfigForBroker(settings, net.JoinHostPort(c.host, "9093")).VerifyConnection(state); (err == nil) != c.works {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

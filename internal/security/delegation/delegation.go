@@ -21,16 +21,16 @@ const (
 	maxPrincipalBytes = 8 << 10 // of all principals of a token
 )
 
-// maxRemovals bounds the result of Expired.
+// maxRemovals bounds the result of ExpiredTokenIDs.
 const maxRemovals = 50_000
 
 // The errors with which a token request is rejected.
 var (
-	ErrNotFound      = errors.New("no delegation token has this HMAC")
-	ErrNotRenewer    = errors.New("only the owner and the renewers may change a delegation token")
-	ErrExpired       = errors.New("the delegation token has expired")
-	ErrPrincipalType = errors.New("owners and renewers must be of type User")
-	ErrLimit         = errors.New("delegation token limit reached")
+	ErrNotFound             = errors.New("no delegation token has this HMAC")
+	ErrNotRenewer           = errors.New("only the owner and the renewers may change a delegation token")
+	ErrExpired              = errors.New("the delegation token has expired")
+	ErrInvalidPrincipalType = errors.New("owners and renewers must be of type User")
+	ErrTooManyTokens        = errors.New("delegation token limit reached")
 )
 
 // Token is a token without its HMAC, which brokers compute from ID. Principals have the form
@@ -54,11 +54,11 @@ func (i Issuer) Create(all iter.Seq[Token], t Token, now, lifetime int64) (Token
 	for _, p := range Principals(t) {
 		size += len(p)
 		if !strings.HasPrefix(p, "User:") {
-			return t, ErrPrincipalType
+			return t, ErrInvalidPrincipalType
 		}
 	}
 	if size > maxPrincipalBytes {
-		return t, fmt.Errorf("%w: the token's principal names exceed %d bytes in total", ErrLimit, maxPrincipalBytes)
+		return t, fmt.Errorf("%w: the token's principal names exceed %d bytes in total", ErrTooManyTokens, maxPrincipalBytes)
 	}
 	held := 0
 	for other := range all {
@@ -67,7 +67,7 @@ func (i Issuer) Create(all iter.Seq[Token], t Token, now, lifetime int64) (Token
 		}
 	}
 	if held >= maxPerRequester {
-		return t, fmt.Errorf("%w: %s has already requested %d tokens", ErrLimit, t.Requester, held)
+		return t, fmt.Errorf("%w: %s has already requested %d tokens", ErrTooManyTokens, t.Requester, held)
 	}
 	t.IssuedMillis, t.ExpiresMillis, t.MaxMillis = now, now, now+atMost(lifetime, i.MaxLifetime.Milliseconds())
 	return i.Renew(t, now, 0)
@@ -80,14 +80,14 @@ func atMost(asked, limit int64) int64 {
 	return min(asked, limit)
 }
 
-// Find returns the token with this HMAC if the principal may change it. With ErrNotRenewer, the
+// FindByHMAC returns the token with this HMAC if the principal may change it. With ErrNotRenewer, the
 // token is returned too.
-func (i Issuer) Find(all iter.Seq[Token], mac []byte, principal string) (Token, error) {
+func (i Issuer) FindByHMAC(all iter.Seq[Token], mac []byte, principal string) (Token, error) {
 	for t := range all {
 		if !hmac.Equal(mac, i.HMAC(t.ID)) {
 			continue
 		}
-		if !t.MayChange(principal) {
+		if !t.IsOwnerOrRenewer(principal) {
 			return t, ErrNotRenewer
 		}
 		return t, nil
@@ -95,8 +95,8 @@ func (i Issuer) Find(all iter.Seq[Token], mac []byte, principal string) (Token, 
 	return Token{}, ErrNotFound
 }
 
-// MayChange reports whether a principal is the token's owner or one of its renewers.
-func (t Token) MayChange(principal string) bool {
+// IsOwnerOrRenewer reports whether a principal is the token's owner or one of its renewers.
+func (t Token) IsOwnerOrRenewer(principal string) bool {
 	return t.Owner == principal || slices.Contains(t.Renewers, principal)
 }
 
@@ -120,8 +120,8 @@ func Principals(t Token) []string {
 	return append([]string{t.Owner, t.Requester}, t.Renewers...)
 }
 
-// Expired returns the ids of the expired tokens, as many as one command may remove.
-func Expired(all iter.Seq[Token], now int64) (ids []string) {
+// ExpiredTokenIDs returns the ids of the expired tokens, as many as one command may remove.
+func ExpiredTokenIDs(all iter.Seq[Token], now int64) (ids []string) {
 	for t := range all {
 		if t.ExpiresMillis < now && len(ids) < maxRemovals {
 			ids = append(ids, t.ID)

@@ -37,7 +37,7 @@ func NewUser(name, password string) (User, error) {
 	}
 	u := User{Name: name}
 	for _, m := range scram.Mechanisms {
-		c, err := scram.New(m, password, scram.MinIterations, rand.Reader)
+		c, err := scram.NewCredential(m, password, scram.MinIterations, rand.Reader)
 		if err != nil {
 			return User{}, err
 		}

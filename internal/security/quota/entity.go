@@ -17,11 +17,11 @@ type Kind int8
 
 // The kinds, and the units in which they are charged.
 const (
-	Produce    Kind = iota // bytes
-	Fetch                  // bytes
-	Request                // hundredths of a second in a handler
-	Mutation               // partitions created or deleted
-	Connection             // new connections from an address
+	KindProduce    Kind = iota // bytes
+	KindFetch                  // bytes
+	KindRequest                // hundredths of a second in a handler
+	KindMutation               // partitions created or deleted
+	KindConnection             // new connections from an address
 
 	kinds = iota
 )
@@ -46,10 +46,10 @@ type Rule struct {
 }
 
 // Entity is the subject of a quota: a user, a client id, both, or an IP address.
-type Entity struct{ User, ClientID, IP Name }
+type Entity struct{ User, ClientID, IP EntityName }
 
-// Name is one part of an entity. Its Name is empty unless Scope is Exact.
-type Name struct {
+// EntityName is one part of an entity. Its Name is empty unless Scope is ScopeExact.
+type EntityName struct {
 	Scope Scope
 	Name  string
 }
@@ -59,9 +59,9 @@ type Scope int8
 
 // The scopes. Their values are stored in the metadata log.
 const (
-	Unset   Scope = 0 // the entity has no such part
-	Default Scope = 1
-	Exact   Scope = 2
+	ScopeUnset   Scope = 0 // the entity has no such part
+	ScopeDefault Scope = 1
+	ScopeExact   Scope = 2
 )
 
 var partTypes = []string{"user", "client-id", "ip"}
@@ -72,16 +72,16 @@ type Part struct {
 	Name *string
 }
 
-func (p Part) name() Name {
+func (p Part) name() EntityName {
 	if p.Name == nil {
-		return Name{Scope: Default}
+		return EntityName{Scope: ScopeDefault}
 	}
-	return Name{Scope: Exact, Name: *p.Name}
+	return EntityName{Scope: ScopeExact, Name: *p.Name}
 }
 
 // fields lists the parts of e in the order of partTypes.
-func (e *Entity) fields() [3]*Name {
-	return [3]*Name{&e.User, &e.ClientID, &e.IP}
+func (e *Entity) fields() [3]*EntityName {
+	return [3]*EntityName{&e.User, &e.ClientID, &e.IP}
 }
 
 // NewEntity builds an entity from its parts.
@@ -94,7 +94,7 @@ func NewEntity(parts []Part) (e Entity, _ error) {
 		switch {
 		case i < 0:
 			return e, fmt.Errorf("%w: entity type must be user, client-id or ip, got %.100q", ErrInvalid, p.Type)
-		case e.fields()[i].Scope != Unset:
+		case e.fields()[i].Scope != ScopeUnset:
 			return e, fmt.Errorf("%w: entity type %s appears twice", ErrInvalid, p.Type)
 		case p.Type == "ip" && len(parts) > 1:
 			return e, fmt.Errorf("%w: ip cannot be combined with user or client-id", ErrInvalid)
@@ -104,21 +104,21 @@ func NewEntity(parts []Part) (e Entity, _ error) {
 	return e, nil
 }
 
-// Parts is the inverse of NewEntity.
-func Parts(e Entity) (parts []Part) {
+// EntityParts is the inverse of NewEntity.
+func EntityParts(e Entity) (parts []Part) {
 	for i, f := range e.fields() {
 		switch f.Scope {
-		case Default:
+		case ScopeDefault:
 			parts = append(parts, Part{Type: partTypes[i]})
-		case Exact:
+		case ScopeExact:
 			parts = append(parts, Part{partTypes[i], &f.Name})
 		}
 	}
 	return parts
 }
 
-// Describe names an entity for a log line.
-func Describe(parts []Part) string {
+// FormatEntity names an entity for a log line.
+func FormatEntity(parts []Part) string {
 	var words []string
 	for _, p := range parts {
 		if p.Name == nil {
@@ -130,39 +130,39 @@ func Describe(parts []Part) string {
 	return strings.Join(words, ", ")
 }
 
-// Check returns an error if a quota cannot be set.
-func Check(q Rule) error {
-	for _, p := range Parts(q.Entity) {
+// ValidateRule returns an error if a quota cannot be set.
+func ValidateRule(q Rule) error {
+	for _, p := range EntityParts(q.Entity) {
 		if p.Name != nil && (*p.Name == "" || len(*p.Name) > math.MaxInt16) {
 			return fmt.Errorf("%w: the %s name must be 1 to %d bytes long", ErrInvalid, p.Type, math.MaxInt16)
 		}
 	}
-	if _, err := netip.ParseAddr(q.Entity.IP.Name); err != nil && q.Entity.IP.Scope == Exact {
+	if _, err := netip.ParseAddr(q.Entity.IP.Name); err != nil && q.Entity.IP.Scope == ScopeExact {
 		return fmt.Errorf("%w: %.100q is not an IP address", ErrInvalid, q.Entity.IP.Name)
 	}
-	allowed := keys[:Connection]
-	if q.Entity.IP.Scope != Unset {
-		allowed = keys[Connection:]
+	allowed := keys[:KindConnection]
+	if q.Entity.IP.Scope != ScopeUnset {
+		allowed = keys[KindConnection:]
 	}
 	switch {
 	case !slices.Contains(allowed, q.Key):
 		return fmt.Errorf("%w: key %.100q, expected %s", ErrInvalid, q.Key, strings.Join(allowed, " or "))
 	case !(q.Value > 0) || math.IsInf(q.Value, 0):
 		return fmt.Errorf("%w: %s must be a number greater than 0", ErrInvalid, q.Key)
-	case q.Key != Request.String() && q.Key != Mutation.String() && q.Value != math.Trunc(q.Value):
+	case q.Key != KindRequest.String() && q.Key != KindMutation.String() && q.Value != math.Trunc(q.Value):
 		return fmt.Errorf("%w: %s cannot be a fractional value", ErrInvalid, q.Key)
 	}
 	return nil
 }
 
-// Component is a condition on one part of an entity.
-type Component struct {
+// FilterComponent is a condition on one part of an entity.
+type FilterComponent struct {
 	Part
 	AnyName bool // matches every name and the default
 }
 
-// Filter returns a predicate for the entities that meet all components. With strict they must have no other parts.
-func Filter(components []Component, strict bool) (func(Entity) bool, error) {
+// NewEntityFilter returns a predicate for the entities that meet all components. With strict they must have no other parts.
+func NewEntityFilter(components []FilterComponent, strict bool) (func(Entity) bool, error) {
 	var parts []Part
 	for _, c := range components {
 		if c.Type != "" && !slices.Contains(partTypes, c.Type) {
@@ -176,10 +176,10 @@ func Filter(components []Component, strict bool) (func(Entity) bool, error) {
 	return func(e Entity) bool {
 		for _, c := range components {
 			have := *e.fields()[slices.Index(partTypes, c.Type)]
-			if have.Scope == Unset || !c.AnyName && have != c.name() {
+			if have.Scope == ScopeUnset || !c.AnyName && have != c.name() {
 				return false
 			}
 		}
-		return !strict || len(Parts(e)) == len(components)
+		return !strict || len(EntityParts(e)) == len(components)
 	}, nil
 }

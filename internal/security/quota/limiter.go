@@ -54,7 +54,7 @@ func NewLimiter(c config.Quotas) *Limiter {
 	for k := range l.meters {
 		l.meters[k] = bucketSet{burst: burst, seed: maphash.MakeSeed(), buckets: map[uint64]*bucket{}}
 	}
-	l.meters[Mutation].burst = float64(c.MutationWindows) * c.MutationWindow.Seconds()
+	l.meters[KindMutation].burst = float64(c.MutationWindows) * c.MutationWindow.Seconds()
 	return l
 }
 
@@ -66,7 +66,7 @@ func (l *Limiter) Charge(now time.Time, limit Limit, amount float64) time.Durati
 	defer m.mu.Unlock()
 	b := m.bucket(now, limit)
 	b.level = max(b.level+amount, 0)
-	if limit.Kind == Request { // handler time includes stalls that are not the client's fault
+	if limit.Kind == KindRequest { // handler time includes stalls that are not the client's fault
 		b.level = min(b.level, 2*m.burst*b.rate)
 		return min(m.delay(b), l.window)
 	}

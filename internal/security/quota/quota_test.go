@@ -44,11 +44,11 @@ func TestPrecedenceAndSharing(t *testing.T) {
 	}
 	var quotas []Rule
 	for i, entity := range slices.Backward(order) {
-		quotas = append(quotas, rule(entity, Produce, float64(i+1)))
+		quotas = append(quotas, rule(entity, KindProduce, float64(i+1)))
 		r := rules(quotas...)
-		got, _ := r.ForClient(Produce, "ann", "app")
-		otherUser, _ := r.ForClient(Produce, "bob", "app")
-		otherClient, _ := r.ForClient(Produce, "ann", "web")
+		got, _ := r.ClientLimit(KindProduce, "ann", "app")
+		otherUser, _ := r.ClientLimit(KindProduce, "bob", "app")
+		otherClient, _ := r.ClientLimit(KindProduce, "ann", "web")
 		if got.Rate != float64(i+1) {
 			t.Errorf("%s loses against rule %v", entity, got.Rate)
 		}
@@ -56,13 +56,13 @@ func TestPrecedenceAndSharing(t *testing.T) {
 			(got.account != otherClient.account) != strings.Contains(entity, "client-id") {
 			t.Errorf("%s: accounts %v, %v and %v", entity, got.account, otherUser.account, otherClient.account)
 		}
-		if _, ok := r.ForClient(Fetch, "ann", "app"); ok {
+		if _, ok := r.ClientLimit(KindFetch, "ann", "app"); ok {
 			t.Errorf("%s limits another kind", entity)
 		}
 	}
-	r := rules(rule("ip", Connection, 1), rule("ip=0:0:0:0:0:0:0:1", Connection, 2))
+	r := rules(rule("ip", KindConnection, 1), rule("ip=0:0:0:0:0:0:0:1", KindConnection, 2))
 	for host, want := range map[string]float64{"::1": 2, "10.0.0.1": 1} {
-		if got, _ := r.ForHost(netip.MustParseAddr(host)); got.Rate != want {
+		if got, _ := r.HostLimit(netip.MustParseAddr(host)); got.Rate != want {
 			t.Errorf("%s: rate %v, want %v", host, got.Rate, want)
 		}
 	}
@@ -75,12 +75,12 @@ func TestThrottleTimesMatchKafka(t *testing.T) {
 		amount float64
 		millis []int64
 	}{
-		{Limit{Kind: Produce, Rate: 1000}, 8100, []int64{0, 6200}},
-		{Limit{Kind: Produce, Rate: 2000}, 30_114, []int64{5057, 20_114}},
-		{Limit{Kind: Mutation, Rate: 1}, 12, []int64{1000}},
-		{Limit{Kind: Request, Rate: 1}, 5.25, []int64{0, 500, 1000}},
-		{Limit{Kind: Mutation, Rate: math.SmallestNonzeroFloat64}, 1, []int64{math.MaxInt32}},
-		{Limit{Kind: Produce, Rate: math.MaxFloat64}, 1e9, []int64{0}},
+		{Limit{Kind: KindProduce, Rate: 1000}, 8100, []int64{0, 6200}},
+		{Limit{Kind: KindProduce, Rate: 2000}, 30_114, []int64{5057, 20_114}},
+		{Limit{Kind: KindMutation, Rate: 1}, 12, []int64{1000}},
+		{Limit{Kind: KindRequest, Rate: 1}, 5.25, []int64{0, 500, 1000}},
+		{Limit{Kind: KindMutation, Rate: math.SmallestNonzeroFloat64}, 1, []int64{math.MaxInt32}},
+		{Limit{Kind: KindProduce, Rate: math.MaxFloat64}, 1e9, []int64{0}},
 	} {
 		l := NewLimiter(defaults)
 		for i, want := range c.millis {
@@ -117,7 +117,7 @@ func produceFor(r *Rules) (greedyRate float64, modestP99 time.Duration) {
 		c := earliest(conns)
 		now = now.Add(max(c.next.Sub(now), 0) + time.Duration(c.size)*10)
 		var delay time.Duration
-		if limit, ok := r.ForClient(Produce, c.user, ""); ok {
+		if limit, ok := r.ClientLimit(KindProduce, c.user, ""); ok {
 			delay = l.Charge(now, limit, float64(c.size))
 		}
 		if now.Sub(start) > 10*time.Second {
@@ -136,14 +136,14 @@ func TestGreedyClientDoesNotSlowOthers(t *testing.T) {
 	if _, p99 := produceFor(rules()); p99 < 30*time.Millisecond {
 		t.Fatalf("without a quota the modest client waits only %v: the simulation shows nothing", p99)
 	}
-	rate, p99 := produceFor(rules(rule("user", Produce, 5e6)))
+	rate, p99 := produceFor(rules(rule("user", KindProduce, 5e6)))
 	if math.Abs(rate/5e6-1) > 0.01 || p99 > 1100*time.Microsecond { // one greedy request takes 1 ms
 		t.Errorf("the greedy client gets %.0f B/s of 5 MB/s, and the modest one waits %v", rate, p99)
 	}
 }
 
 func TestConsumersShareAQuotaFairly(t *testing.T) {
-	l, limit := NewLimiter(defaults), Limit{Kind: Fetch, Rate: 3000}
+	l, limit := NewLimiter(defaults), Limit{Kind: KindFetch, Rate: 3000}
 	conns := []*connection{{interval: time.Millisecond, next: start}, {interval: 5 * time.Millisecond, next: start}}
 	for c := conns[0]; c.next.Sub(start) < 1000*time.Second; c = earliest(conns) {
 		bytes, delay := l.FetchAllowance(c.next, limit, uint64(slices.Index(conns, c)))
@@ -158,19 +158,19 @@ func TestConsumersShareAQuotaFairly(t *testing.T) {
 }
 
 func TestManyClientIDsUseBoundedMemory(t *testing.T) {
-	l, r := NewLimiter(defaults), rules(rule("client-id", Produce, 1))
+	l, r := NewLimiter(defaults), rules(rule("client-id", KindProduce, 1))
 	charge := func(now time.Time, id int) time.Duration {
-		limit, _ := r.ForClient(Produce, "", strconv.Itoa(id))
+		limit, _ := r.ClientLimit(KindProduce, "", strconv.Itoa(id))
 		return l.Charge(now, limit, 5)
 	}
 	for id := range maxBuckets + 10 {
 		charge(start, id)
 	}
-	if n := len(l.meters[Produce].buckets); n > maxBuckets+1 || charge(start, -1) == 0 {
+	if n := len(l.meters[KindProduce].buckets); n > maxBuckets+1 || charge(start, -1) == 0 {
 		t.Errorf("%d buckets, or further clients are not limited", n)
 	}
 	charge(start.Add(2*time.Minute), 0)
-	if len(l.meters[Produce].buckets) != 1 {
+	if len(l.meters[KindProduce].buckets) != 1 {
 		t.Error("drained buckets are kept")
 	}
 	if n := testing.AllocsPerRun(100, func() { charge(start, 0) }); n > 0 {
@@ -185,10 +185,10 @@ func TestInvalidQuotasAreRejected(t *testing.T) {
 		}
 	}
 	for _, q := range []Rule{
-		rule("user=", Produce, 1), rule("ip=web", Connection, 1), rule("ip", Produce, 1), rule("user", Connection, 1),
-		rule("user", Fetch, 0), rule("user", Fetch, 1.5), rule("user", Request, math.NaN()), rule("user", Request, math.Inf(1)),
+		rule("user=", KindProduce, 1), rule("ip=web", KindConnection, 1), rule("ip", KindProduce, 1), rule("user", KindConnection, 1),
+		rule("user", KindFetch, 0), rule("user", KindFetch, 1.5), rule("user", KindRequest, math.NaN()), rule("user", KindRequest, math.Inf(1)),
 	} {
-		if err := Check(q); !errors.Is(err, ErrInvalid) {
+		if err := ValidateRule(q); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: %v", q, err)
 		}
 	}

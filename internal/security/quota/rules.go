@@ -38,12 +38,12 @@ func NewRules(quotas []Rule) *Rules {
 }
 
 // matchingRuleNames lists the ways in which a rule can cover a name, the most specific first.
-func matchingRuleNames(name string) [3]Name {
-	return [3]Name{{Scope: Exact, Name: name}, {Scope: Default}, {}}
+func matchingRuleNames(name string) [3]EntityName {
+	return [3]EntityName{{Scope: ScopeExact, Name: name}, {Scope: ScopeDefault}, {}}
 }
 
-// ForClient finds the most specific quota. The user takes precedence over the client id.
-func (r *Rules) ForClient(k Kind, user, clientID string) (Limit, bool) {
+// ClientLimit finds the most specific quota. The user takes precedence over the client id.
+func (r *Rules) ClientLimit(k Kind, user, clientID string) (Limit, bool) {
 	if len(r.rates[k]) == 0 {
 		return Limit{}, false
 	}
@@ -58,29 +58,29 @@ func (r *Rules) ForClient(k Kind, user, clientID string) (Limit, bool) {
 	return Limit{}, false
 }
 
-// ForHost finds the connection quota of an address.
-func (r *Rules) ForHost(host netip.Addr) (Limit, bool) {
+// HostLimit finds the connection quota of an address.
+func (r *Rules) HostLimit(host netip.Addr) (Limit, bool) {
 	name := host.String()
 	for _, ip := range matchingRuleNames(name) {
 		rule := Entity{IP: ip}
-		if rate, ok := r.rates[Connection][rule]; ok {
-			return Limit{Connection, rate, Entity{IP: ip.resolve(name)}, rule}, true
+		if rate, ok := r.rates[KindConnection][rule]; ok {
+			return Limit{KindConnection, rate, Entity{IP: ip.resolve(name)}, rule}, true
 		}
 	}
 	return Limit{}, false
 }
 
-// ForListener is a connection rate that all clients of a listener share.
-func ForListener(name string, rate float64) Limit {
-	account := Entity{IP: Name{Name: name}} // without a scope, so no address has this account
-	return Limit{Connection, rate, account, account}
+// ListenerLimit is a connection rate that all clients of a listener share.
+func ListenerLimit(name string, rate float64) Limit {
+	account := Entity{IP: EntityName{Name: name}} // without a scope, so no address has this account
+	return Limit{KindConnection, rate, account, account}
 }
 
 // resolve replaces a default name with the client's own name, so that each client under a default
 // quota has its own budget.
-func (n Name) resolve(name string) Name {
-	if n.Scope == Default {
-		return Name{Scope: Exact, Name: name}
+func (n EntityName) resolve(name string) EntityName {
+	if n.Scope == ScopeDefault {
+		return EntityName{Scope: ScopeExact, Name: name}
 	}
 	return n
 }

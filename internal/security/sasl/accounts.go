@@ -1,4 +1,4 @@
-// Package sasl implements the server side of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, and
+// Package sasl implements the server side of the SASL mechanisms PLAIN, StartSCRAM and OAUTHBEARER, and
 // parses JAAS configurations. Accounts verifies passwords and delegation tokens, and throttles
 // failed attempts. Bearer validates OAuth tokens with the keys of a KeySet. Package protocol
 // transports the messages and holds the session.
@@ -33,15 +33,15 @@ const (
 	tokenPollInterval = 25 * time.Millisecond
 )
 
-// Store provides the current users and delegation tokens.
-type Store interface {
+// CredentialStore provides the current users and delegation tokens.
+type CredentialStore interface {
 	Credential(user string, m scram.Mechanism) (scram.Credential, bool)
-	Token(id string) (Token, bool)
-	Decoys() *scram.Decoys // of the current users
+	Token(id string) (DelegationToken, bool)
+	Decoys() *scram.DecoyCredentials // of the current users
 }
 
-// Token is a delegation token.
-type Token struct {
+// DelegationToken is a delegation token.
+type DelegationToken struct {
 	Owner    string // a principal
 	Password string
 	Expires  time.Time
@@ -49,7 +49,7 @@ type Token struct {
 
 // Accounts verifies passwords for all listeners of a broker.
 type Accounts struct {
-	store    Store
+	store    CredentialStore
 	now      func() time.Time
 	saltSeed []byte
 	cacheKey []byte
@@ -62,7 +62,7 @@ type Accounts struct {
 
 // NewAccounts returns the accounts of store. saltSeed determines the salts shown for unknown users
 // while the store has no users.
-func NewAccounts(store Store, saltSeed string, now func() time.Time) *Accounts {
+func NewAccounts(store CredentialStore, saltSeed string, now func() time.Time) *Accounts {
 	return &Accounts{
 		store: store, now: now, saltSeed: []byte(saltSeed), cacheKey: []byte(rand.Text()),
 		slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), derived: map[string]scram.Credential{},
@@ -88,13 +88,13 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 		stored, ok = a.store.Credential(user, scram.SHA256)
 	}
 	if !ok || isStatic {
-		stored = a.decoy(user, scram.Strongest)
+		stored = a.decoy(user, scram.StrongestMechanism)
 	}
 	_, ok = a.derive(ctx, stored, password, func(got scram.Credential) bool { return hmac.Equal(got.StoredKey, stored.StoredKey) })
 	return ok
 }
 
-// runThrottledStep runs the SCRAM step that checks the client's proof, and throttles failures as
+// runThrottledStep runs the StartSCRAM step that checks the client's proof, and throttles failures as
 // CheckPassword does.
 func (a *Accounts) runThrottledStep(ctx context.Context, user string, check func() protocol.SASLStep) protocol.SASLStep {
 	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
@@ -107,10 +107,10 @@ func (a *Accounts) runThrottledStep(ctx context.Context, user string, check func
 
 // decoy returns a credential with a stable salt that no password matches.
 func (a *Accounts) decoy(name string, m scram.Mechanism) scram.Credential {
-	return a.store.Decoys().For(name, m, a.saltSeed)
+	return a.store.Decoys().ForUser(name, m, a.saltSeed)
 }
 
-// derive computes the SCRAM credential of a password, using the salt and iteration count of an
+// derive computes the StartSCRAM credential of a password, using the salt and iteration count of an
 // existing credential. It caches the result if the password is correct. Changing a user's password
 // changes the stored key, so old cache entries never match.
 func (a *Accounts) derive(
@@ -135,7 +135,7 @@ func (a *Accounts) derive(
 	if c, ok := a.cached(key); ok { // another connection of the same user was ahead in the queue
 		return c, correct(c)
 	}
-	c, err := scram.Derive(m, password, like.Salt, like.Iterations)
+	c, err := scram.DeriveCredential(m, password, like.Salt, like.Iterations)
 	if err != nil || !correct(c) {
 		return like, false
 	}
@@ -155,15 +155,15 @@ func (a *Accounts) cached(key string) (scram.Credential, bool) {
 	return c, ok
 }
 
-func (a *Accounts) awaitToken(ctx context.Context, id string) (Token, bool) {
+func (a *Accounts) awaitToken(ctx context.Context, id string) (DelegationToken, bool) {
 	for range tokenPolls {
 		if token, ok := a.store.Token(id); ok || ctx.Err() != nil {
 			return token, ok
 		}
-		preauth.FromContext(ctx).MarkWaiting() // makes the connection evictable: anybody can name an unknown token
+		preauth.FromContext(ctx).MarkWaitingForPeer() // makes the connection evictable: anybody can name an unknown token
 		timeutil.Sleep(ctx.Done(), tokenPollInterval)
 	}
-	return Token{}, false
+	return DelegationToken{}, false
 }
 
 const otherAuthorizationID = "Authentication failed: Client requested an authorization id that is different from username"

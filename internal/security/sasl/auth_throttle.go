@@ -69,7 +69,7 @@ func (g *authThrottle) attempt(ctx context.Context, user string, check func() bo
 	if preauth.FromContext(ctx) == nil { // the attempt did not come from a network connection
 		return check()
 	}
-	from := preauth.FromContext(ctx).Network()
+	from := preauth.FromContext(ctx).PeerNetwork()
 	if g.checkInUserQueue(ctx, queueKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
 		return true
 	}
@@ -146,7 +146,7 @@ func (g *authThrottle) checkInUserQueue(ctx context.Context, key queueKey, check
 // position in the queue for derivations, and its users take turns for that position. Users are
 // identified by their salt.
 func (g *authThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (leave func(), ok bool) {
-	from := preauth.FromContext(ctx).Network()
+	from := preauth.FromContext(ctx).PeerNetwork()
 	user, leaveUser := g.awaitTurn(ctx, queueKey{from: from, user: sha256.Sum256(salt), deriving: true})
 	if user == nil {
 		return nil, false
@@ -164,7 +164,7 @@ func (g *authThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (
 func (g *authThrottle) awaitTurn(ctx context.Context, key queueKey) (l *authQueue, leave func()) {
 	l = g.joinQueue(key)
 	slot := preauth.FromContext(ctx)
-	slot.MarkWaiting() // otherwise the waiting connections of an attacker could not be evicted
+	slot.MarkWaitingForPeer() // otherwise the waiting connections of an attacker could not be evicted
 	defer slot.MarkProcessing()
 	select {
 	case l.turn <- struct{}{}:
@@ -212,7 +212,7 @@ func (g *authThrottle) leaveQueue(key queueKey, l *authQueue) {
 func (l *authQueue) await(ctx context.Context) bool {
 	if wait := time.Until(l.delayedUntil.Add(-(failureBurst - 1) * l.delay)); wait > 0 {
 		slot := preauth.FromContext(ctx)
-		slot.MarkWaiting()
+		slot.MarkWaitingForPeer()
 		defer slot.MarkProcessing()
 		timeutil.Sleep(ctx.Done(), wait)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// Module is one login module of a JAAS configuration.
-type Module struct {
+// JAASModule is one login module of a JAAS configuration.
+type JAASModule struct {
 	Class   string
 	Options map[string]string
 	Lines   map[string]int // the line number of each option's value, from 1
@@ -29,7 +29,7 @@ var (
 
 // ParseJAAS reads the value of sasl.jaas.config: `Class required name=value ...;`.
 // Errors never quote the text, which holds passwords.
-func ParseJAAS(text string) (Module, error) {
+func ParseJAAS(text string) (JAASModule, error) {
 	t := tokenize(text)
 	m, err := t.module()
 	if err == nil && len(t.rest) > 0 {
@@ -39,8 +39,8 @@ func ParseJAAS(text string) (Module, error) {
 }
 
 // ParseJAASFile reads sections of the form `Name { module; ... };`. It leaves ${name} as it is.
-func ParseJAASFile(text string) (map[string][]Module, error) {
-	sections := map[string][]Module{}
+func ParseJAASFile(text string) (map[string][]JAASModule, error) {
+	sections := map[string][]JAASModule{}
 	for t := tokenize(text); len(t.rest) > 0; t.skip(";") {
 		name, _ := UnquoteJAAS(t.next())
 		if !t.skip("{") {
@@ -87,8 +87,8 @@ func ExpandJAAS(value string, properties map[string]string) (_ string, err error
 	}), err
 }
 
-// HasPlaceholder reports whether Java would replace a part of a value of a JAAS file.
-func HasPlaceholder(value string) bool {
+// HasJAASPlaceholder reports whether Java would replace a part of a value of a JAAS file.
+func HasJAASPlaceholder(value string) bool {
 	expanded, _ := ExpandJAAS(value, nil)
 	return expanded != value
 }
@@ -127,20 +127,20 @@ func (t *tokens) skip(text string) bool {
 	return len(t.rest) > 0 && t.rest[0].text == text && t.next() == text
 }
 
-func (t *tokens) module() (Module, error) {
-	m := Module{Class: t.next(), Options: map[string]string{}, Lines: map[string]int{}}
+func (t *tokens) module() (JAASModule, error) {
+	m := JAASModule{Class: t.next(), Options: map[string]string{}, Lines: map[string]int{}}
 	if !jaasWord().MatchString(m.Class) || !slices.Contains(jaasFlags, strings.ToLower(t.next())) {
-		return Module{}, errors.New(`expected a login module of the form CLASS required NAME="VALUE"`)
+		return JAASModule{}, errors.New(`expected a login module of the form CLASS required NAME="VALUE"`)
 	}
 	for !t.skip(";") {
 		if len(t.rest) == 0 || t.skip("}") {
-			return Module{}, errors.New("the login module does not end with a semicolon")
+			return JAASModule{}, errors.New("the login module does not end with a semicolon")
 		}
 		name, nameOK := UnquoteJAAS(t.next())
 		equals := t.skip("=")
 		value, valueOK := UnquoteJAAS(t.next())
 		if !nameOK || !equals || !valueOK {
-			return Module{}, errors.New("option " + strconv.Itoa(len(m.Options)+1) +
+			return JAASModule{}, errors.New("option " + strconv.Itoa(len(m.Options)+1) +
 				` of the login module is not of the form NAME="VALUE"; check its quotes`)
 		}
 		m.Options[name], m.Lines[name] = value, t.line

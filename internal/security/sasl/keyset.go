@@ -109,7 +109,7 @@ func (k *KeySet) refresh(ctx context.Context) {
 		k.log.Info("OAUTHBEARER key set loaded", "source", source)
 	}
 	k.failed = err != nil
-	k.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KeyReload, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
+	k.o.Failures.Report(taskhealth.Task{Kind: taskhealth.KindKeyReload, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
 }
 
 // load fetches the keys, and wakes the verifications that are waiting for a fetch.
@@ -128,7 +128,7 @@ func (k *KeySet) load(ctx context.Context) error {
 func (k *KeySet) read(ctx context.Context) ([]jose.JSONWebKey, error) {
 	body, err := k.open(ctx)
 	if err != nil {
-		return nil, ExplainUntrusted(err)
+		return nil, AddTrustStoreHint(err)
 	}
 	defer body.Close()
 	text, err := io.ReadAll(io.LimitReader(body, maxKeySetBytes))
@@ -149,9 +149,9 @@ func (k *KeySet) read(ctx context.Context) ([]jose.JSONWebKey, error) {
 	return keys, nil
 }
 
-// ExplainUntrusted adds a hint about the trust store setting to an error of a KeySet.Client that
+// AddTrustStoreHint adds a hint about the trust store setting to an error of a KeySet.HTTPClient that
 // does not trust the issuer's certificate. It returns other errors unchanged.
-func ExplainUntrusted(err error) error {
+func AddTrustStoreHint(err error) error {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return fmt.Errorf("%w; add the issuer's CA certificate to karst.sasl.oauthbearer.truststore.location", err)
 	}
@@ -166,7 +166,7 @@ func (k *KeySet) open(ctx context.Context) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	resp, err := k.Client().Do(req)
+	resp, err := k.HTTPClient().Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -177,8 +177,8 @@ func (k *KeySet) open(ctx context.Context) (io.ReadCloser, error) {
 	return resp.Body, nil
 }
 
-// Client returns a client for the issuer's servers.
-func (k *KeySet) Client() *http.Client {
+// HTTPClient returns a client for the issuer's servers.
+func (k *KeySet) HTTPClient() *http.Client {
 	return &http.Client{
 		Timeout: fetchTimeout,
 		Transport: &http.Transport{
@@ -211,7 +211,7 @@ func (k *KeySet) Verify(ctx context.Context, token string) ([]byte, error) {
 		if !errors.Is(err, ErrUnknownKey) || ctx.Err() != nil {
 			return nil, err
 		}
-		preauth.FromContext(ctx).MarkWaiting() // makes the connection evictable: anybody can name an unknown key
+		preauth.FromContext(ctx).MarkWaitingForPeer() // makes the connection evictable: anybody can name an unknown key
 		select {
 		case <-current.replaced:
 		case <-ctx.Done():

@@ -59,7 +59,7 @@ func TestJWKSVariantsAcceptedByKafkaAreParsed(t *testing.T) {
 			`"kty":"OKP","crv":"Ed25519","x":"` + standard(edwards[ed25519.SeedSize:]) + `"`, signedBy(jose.EdDSA, edwards, "k"),
 		},
 	} {
-		o := KeySetOptions{File: certstest.File(t, `{"keys":[{"kid":"k",`+c.members+`}]}`)}
+		o := KeySetOptions{File: certstest.WriteTempFile(t, `{"keys":[{"kid":"k",`+c.members+`}]}`)}
 		keys, err := OpenKeySet(t.Context(), o, slog.New(slog.DiscardHandler))
 		if err == nil {
 			_, err = keys.Verify(t.Context(), c.token)
@@ -70,7 +70,7 @@ func TestJWKSVariantsAcceptedByKafkaAreParsed(t *testing.T) {
 	}
 }
 
-func keyText(p *certstest.Pair, id string) string {
+func keyText(p *certstest.KeyPair, id string) string {
 	return string(certstest.Must(jose.JSONWebKey{Key: p.Key.Public(), KeyID: id}.MarshalJSON()))
 }
 
@@ -78,7 +78,7 @@ func TestSkippedSigningKeyIsLoggedOnce(t *testing.T) {
 	const broken, sealing = `{"kid":"new","kty":"RSA","n":"?","e":"AQAB"}`, `{"kid":"sealing","use":"enc"}`
 	var log bytes.Buffer
 	open := func(keys ...string) (*KeySet, error) {
-		o := KeySetOptions{File: certstest.File(t, `{"keys":[`+strings.Join(keys, ",")+`]}`)}
+		o := KeySetOptions{File: certstest.WriteTempFile(t, `{"keys":[`+strings.Join(keys, ",")+`]}`)}
 		return OpenKeySet(t.Context(), o, slog.New(slog.NewTextHandler(&log, nil)))
 	}
 	certstest.Must(open(keyText(certstest.NewCA("old"), "old"), broken, sealing)).refresh(t.Context())
@@ -93,7 +93,7 @@ func TestSkippedSigningKeyIsLoggedOnce(t *testing.T) {
 
 func TestUnknownSigningKeyWaitsForOneJWKSFetch(t *testing.T) {
 	old, renewed := certstest.NewCA("old"), certstest.NewCA("new")
-	file := certstest.File(t, `{"keys":[`+keyText(old, "1")+`]}`)
+	file := certstest.WriteTempFile(t, `{"keys":[`+keyText(old, "1")+`]}`)
 	synctest.Test(t, func(t *testing.T) {
 		keys := certstest.Must(OpenKeySet(t.Context(), KeySetOptions{File: file}, slog.New(slog.DiscardHandler)))
 		keys.o.Refresh = time.Hour // as for a URL
@@ -102,7 +102,7 @@ func TestUnknownSigningKeyWaitsForOneJWKSFetch(t *testing.T) {
 		running.Go(func() { keys.Run(ctx) })
 		// authenticateMany returns how long several concurrent clients with one token take, and how
 		// many fetches they cause.
-		authenticateMany := func(by *certstest.Pair, id string, want error) (time.Duration, int64) {
+		authenticateMany := func(by *certstest.KeyPair, id string, want error) (time.Duration, int64) {
 			start, before, token := time.Now(), keys.fetches.Load(), signedBy(jose.ES256, by.Key, id)
 			var clients sync.WaitGroup
 			for range 5 {
@@ -118,7 +118,7 @@ func TestUnknownSigningKeyWaitsForOneJWKSFetch(t *testing.T) {
 		if took, fetches := authenticateMany(old, "1", nil); took != 0 || fetches != 0 {
 			t.Errorf("a known key: %v, %d fetches", took, fetches)
 		}
-		certstest.Swap(t, file, `{"keys":[`+keyText(renewed, "2")+`]}`)
+		certstest.ReplaceViaSymlink(t, file, `{"keys":[`+keyText(renewed, "2")+`]}`)
 		if took, fetches := authenticateMany(renewed, "2", nil); took != minFetchInterval || fetches != 1 {
 			t.Errorf("a new key: %v, %d fetches", took, fetches)
 		}

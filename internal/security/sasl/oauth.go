@@ -17,9 +17,9 @@ import (
 
 const maxBearerBytes = 128 << 10
 
-// Bearer validates the JSON Web Tokens of OAUTHBEARER (RFC 7628).
-type Bearer struct {
-	// Verify returns the payload of an authentic token: (*KeySet).Verify or Unsecured.
+// BearerValidator validates the JSON Web Tokens of OAUTHBEARER (RFC 7628).
+type BearerValidator struct {
+	// Verify returns the payload of an authentic token: (*KeySet).Verify or UnsecuredTokenPayload.
 	Verify       func(ctx context.Context, token string) ([]byte, error)
 	Issuer       string   // empty: any
 	Audiences    []string // empty: any
@@ -40,7 +40,7 @@ type Bearer struct {
 var bearerField = lazyregexp.New(`^[A-Za-z]+=`)
 
 // Step is the protocol.SASLExchange of OAUTHBEARER.
-func (b *Bearer) Step(ctx context.Context, message []byte) protocol.SASLStep {
+func (b *BearerValidator) Step(ctx context.Context, message []byte) protocol.SASLStep {
 	authorizationID, token, ok := parseBearer(string(message))
 	if !ok {
 		return failed("", invalidCredentials("OAUTHBEARER"), "malformed message")
@@ -99,7 +99,7 @@ func parseBearer(message string) (authorizationID, token string, ok bool) {
 
 // validate checks a token and returns its claims. An error never quotes a claim, because claims are
 // personal data.
-func (b *Bearer) validate(ctx context.Context, token string) (claims, error) {
+func (b *BearerValidator) validate(ctx context.Context, token string) (claims, error) {
 	payload, err := b.Verify(ctx, token)
 	if err != nil {
 		return nil, err
@@ -123,8 +123,8 @@ func (b *Bearer) validate(ctx context.Context, token string) (claims, error) {
 	return c, cmp.Or(checkTokenType(token, c), b.checkLifetime(c))
 }
 
-// Unsecured returns the payload of a token without a signature. Anybody can make such a token.
-func Unsecured(_ context.Context, token string) ([]byte, error) {
+// UnsecuredTokenPayload returns the payload of a token without a signature. Anybody can make such a token.
+func UnsecuredTokenPayload(_ context.Context, token string) ([]byte, error) {
 	var header claims
 	parts := strings.SplitN(token, ".", 3)
 	text, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[0], "="))

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// AccessToken validates a token outside of SASL, as in an HTTP header.
-func (b *Bearer) AccessToken(ctx context.Context, token string) (Identity, error) {
+// ValidateAccessToken validates a token outside of SASL, as in an HTTP header.
+func (b *BearerValidator) ValidateAccessToken(ctx context.Context, token string) (Identity, error) {
 	c, err := b.validate(ctx, token)
 	if err != nil {
 		return Identity{}, err
@@ -28,8 +28,8 @@ type OIDCResult struct {
 	UserInfo        func() ([]byte, error) // fetches the user's claims from the provider
 }
 
-// IDToken validates the ID token of an OpenID Connect flow (Core 1.0, 3.1.3.7).
-func (b *Bearer) IDToken(ctx context.Context, s OIDCResult) (Identity, error) {
+// ValidateIDToken validates the ID token of an OpenID Connect flow (Core 1.0, 3.1.3.7).
+func (b *BearerValidator) ValidateIDToken(ctx context.Context, s OIDCResult) (Identity, error) {
 	forClient, clientID, nonce := *b, s.ClientID, s.Nonce
 	forClient.Audiences = []string{clientID}
 	c, err := forClient.validate(ctx, s.IDToken)
@@ -56,7 +56,7 @@ func (b *Bearer) IDToken(ctx context.Context, s OIDCResult) (Identity, error) {
 }
 
 // userInfo returns the claims that a provider keeps out of its ID tokens (Core 1.0, 5.3 and 5.4).
-func (b *Bearer) userInfo(ctx context.Context, s OIDCResult, subject string) (profile claims, err error) {
+func (b *BearerValidator) userInfo(ctx context.Context, s OIDCResult, subject string) (profile claims, err error) {
 	text, err := s.UserInfo()
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func checkTokenType(token string, c claims) error {
 
 // checkLifetime enforces MaxLifetime. That limit is optional, because long-lived tokens and tokens
 // without iat are in use.
-func (b *Bearer) checkLifetime(c claims) error {
+func (b *BearerValidator) checkLifetime(c claims) error {
 	switch issued := c.time("iat"); {
 	case b.MaxLifetime <= 0:
 		return nil

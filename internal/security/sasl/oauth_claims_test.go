@@ -31,7 +31,7 @@ func TestOnlyAccessTokensAuthenticate(t *testing.T) {
 		token := encode(fmt.Appendf(nil, `{"alg":"none","typ":%q}`, c.typ)) + "." +
 			encode([]byte(`{"exp":2000,`+c.claims+`"sub":"ann"}`)) + "."
 		now := func() time.Time { return time.Unix(1500, 0) }
-		b := Bearer{Verify: Unsecured, Now: now, SubjectClaim: "sub", MaxLifetime: c.maxLifetime}
+		b := BearerValidator{Verify: UnsecuredTokenPayload, Now: now, SubjectClaim: "sub", MaxLifetime: c.maxLifetime}
 		if step := b.Step(t.Context(), []byte("n,,\x01auth=Bearer "+token+"\x01\x01")); (step.Failure == nil) != c.ok {
 			t.Errorf("%+v: %+v", c, step.Failure)
 		}

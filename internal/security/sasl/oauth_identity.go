@@ -27,7 +27,7 @@ type Identity struct {
 // through it, so that no authentication method can bypass a Deny ACL for a group or take another
 // user's name. The first source is the token; the others supply only the claims that the token does
 // not have.
-func (b *Bearer) identity(sources ...claims) (who Identity, err error) {
+func (b *BearerValidator) identity(sources ...claims) (who Identity, err error) {
 	token, c := sources[0], claims{}
 	for _, source := range slices.Backward(sources) {
 		for name, value := range source {
@@ -59,7 +59,7 @@ func (b *Bearer) identity(sources ...claims) (who Identity, err error) {
 	return who, who.Ended()
 }
 
-func (b *Bearer) checkHasName(c claims) error {
+func (b *BearerValidator) checkHasName(c claims) error {
 	if strings.TrimSpace(c.text(b.SubjectClaim)) == "" {
 		return fmt.Errorf("the token has no %s claim", b.SubjectClaim)
 	}
@@ -82,7 +82,7 @@ func (c claims) unverifiedAddress(name string) string {
 // groups returns the sorted principals of the groups in the claim, which is a list of names or one
 // name. It rejects a claim that it cannot read completely, because an omitted group may have a Deny
 // ACL.
-func (b *Bearer) groups(c claims) ([]string, error) {
+func (b *BearerValidator) groups(c claims) ([]string, error) {
 	if b.GroupsClaim == "" {
 		return nil, nil
 	}
@@ -100,12 +100,12 @@ func (b *Bearer) groups(c claims) ([]string, error) {
 		if !ok {
 			return nil, fmt.Errorf("the token's %s claim is not a list of names", b.GroupsClaim)
 		}
-		if size += len(acl.GroupPrefix) + len(name); size > maxGroupBytes {
+		if size += len(acl.GroupPrincipalPrefix) + len(name); size > maxGroupBytes {
 			return nil, fmt.Errorf("the token's group names exceed %d bytes; configure the identity provider to send "+
 				"fewer groups", maxGroupBytes)
 		}
 		if name != "" {
-			groups = append(groups, acl.GroupPrefix+name)
+			groups = append(groups, acl.GroupPrincipalPrefix+name)
 		}
 	}
 	slices.Sort(groups)

@@ -16,9 +16,9 @@ func unsignedToken(claims string) string {
 		encode([]byte(`{"exp":2000,"iat":1000,"aud":"console","nonce":"n","sub":"42",`+claims+`}`)) + "."
 }
 
-func testBearer(groupsClaim string) *Bearer {
+func testBearer(groupsClaim string) *BearerValidator {
 	now := func() time.Time { return time.Unix(1500, 0) }
-	return &Bearer{Verify: Unsecured, Now: now, SubjectClaim: "name", GroupsClaim: groupsClaim}
+	return &BearerValidator{Verify: UnsecuredTokenPayload, Now: now, SubjectClaim: "name", GroupsClaim: groupsClaim}
 }
 
 func outcome(who Identity, err error) string {
@@ -61,8 +61,8 @@ func TestIdentityFromTokenClaims(t *testing.T) {
 		signOn := OIDCResult{token, "console", "n", func() ([]byte, error) { return []byte(`{"sub":"42"}`), nil }}
 		for way, got := range map[string]string{
 			"SASL":    outcome(Identity{Principal: step.Principal, Groups: step.Groups}, failure),
-			"header":  outcome(b.AccessToken(t.Context(), token)),
-			"sign-on": outcome(b.IDToken(t.Context(), signOn)),
+			"header":  outcome(b.ValidateAccessToken(t.Context(), token)),
+			"sign-on": outcome(b.ValidateIDToken(t.Context(), signOn)),
 		} {
 			if !strings.Contains(got, c.want) {
 				t.Errorf("%s with %.100s: %s, want %s", way, c.claims, got, c.want)
@@ -71,14 +71,14 @@ func TestIdentityFromTokenClaims(t *testing.T) {
 	}
 	b := testBearer("")
 	b.UnverifiedAddress = true
-	if _, err := b.AccessToken(t.Context(), unsignedToken(address+`"email":"a@x","email_verified":false`)); err != nil {
+	if _, err := b.ValidateAccessToken(t.Context(), unsignedToken(address+`"email":"a@x","email_verified":false`)); err != nil {
 		t.Errorf("with the setting: %v", err)
 	}
 }
 
 func TestFutureIssuedAtCountsAsUnknown(t *testing.T) {
 	for iat, known := range map[string]bool{"1500": true, "1501": false, "1000000": false} {
-		who, err := testBearer("").AccessToken(t.Context(), unsignedToken(`"name":"ann","iat":`+iat))
+		who, err := testBearer("").ValidateAccessToken(t.Context(), unsignedToken(`"name":"ann","iat":`+iat))
 		if err != nil || who.Issued.IsZero() == known {
 			t.Errorf("iat %s gives %v, %v", iat, who.Issued, err)
 		}
@@ -106,7 +106,7 @@ func TestUserInfoOnlyFillsClaimsMissingFromTheIDToken(t *testing.T) {
 			}
 			return []byte(c.userInfo), nil
 		}}
-		if got := outcome(testBearer("groups").IDToken(t.Context(), s)); !strings.Contains(got, c.want) {
+		if got := outcome(testBearer("groups").ValidateIDToken(t.Context(), s)); !strings.Contains(got, c.want) {
 			t.Errorf("%s and %s: %s, want %s", c.claims, cmp.Or(c.userInfo, "no answer"), got, c.want)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 
 type store struct {
 	users   map[string]scram.Credential
-	token   Token // with the id "id"
+	token   DelegationToken // with the id "id"
 	arrives time.Time
 }
 
@@ -28,21 +28,21 @@ func (s *store) Credential(user string, m scram.Mechanism) (scram.Credential, bo
 	return c, ok
 }
 
-func (s *store) Decoys() *scram.Decoys { return scram.NewDecoys(maps.All(s.users)) }
+func (s *store) Decoys() *scram.DecoyCredentials { return scram.NewDecoyCredentials(maps.All(s.users)) }
 
-func (s *store) Token(id string) (Token, bool) {
+func (s *store) Token(id string) (DelegationToken, bool) {
 	return s.token, id == "id" && !time.Now().Before(s.arrives)
 }
 
 // set uses the salt of the example in RFC 7677.
 func (s *store) set(user, password string, m scram.Mechanism) {
 	salt := certstest.Must(base64.StdEncoding.DecodeString("W22ZaJ0SNY7soEsUEjb6gQ=="))
-	s.users[user+m.String()] = certstest.Must(scram.Derive(m, password, salt, 4096))
+	s.users[user+m.String()] = certstest.Must(scram.DeriveCredential(m, password, salt, 4096))
 }
 
 func newAccounts() (*Accounts, *store) {
 	s := &store{users: map[string]scram.Credential{}}
-	s.token = Token{Owner: "User:owner", Password: "mac", Expires: time.Now().Add(time.Hour)}
+	s.token = DelegationToken{Owner: "User:owner", Password: "mac", Expires: time.Now().Add(time.Hour)}
 	s.set("user", "pencil", scram.SHA256)
 	return NewAccounts(s, "cluster", time.Now), s
 }
@@ -76,7 +76,7 @@ func TestSCRAMFollowsRFC7677(t *testing.T) {
 // runSCRAMExchange returns the salt and iteration count that the server showed, and its last step.
 func runSCRAMExchange(t *testing.T, a *Accounts, m client.Mechanism) (string, protocol.SASLStep) {
 	hash, _ := scram.ParseMechanism(m.Name())
-	exchange := a.SCRAM(hash)
+	exchange := a.StartSCRAM(hash)
 	session, message, _ := m.Authenticate(t.Context(), "")
 	first := exchange(t.Context(), message)
 	_, message, err := session.Challenge(first.Reply)
@@ -140,7 +140,7 @@ func TestPlainPasswordCacheFollowsUserChanges(t *testing.T) {
 	a, s := newAccounts()
 	check := func(ctx context.Context, static map[string]string, message string, want bool) {
 		t.Helper()
-		if got := a.Plain(static)(ctx, []byte(strings.ReplaceAll(message, " ", "\x00"))); got.Done != want {
+		if got := a.StartPlain(static)(ctx, []byte(strings.ReplaceAll(message, " ", "\x00"))); got.Done != want {
 			t.Errorf("%q: %+v", message, got)
 		}
 	}
@@ -201,13 +201,13 @@ func FuzzSASLMessages(f *testing.F) {
 	a.slots = nil // with the context that has ended: no derivations and no waiting
 	ctx, cancel := context.WithCancel(f.Context())
 	cancel()
-	keys := certstest.Must(OpenKeySet(ctx, KeySetOptions{File: certstest.File(f, `{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}`)}, nil))
+	keys := certstest.Must(OpenKeySet(ctx, KeySetOptions{File: certstest.WriteTempFile(f, `{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}`)}, nil))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		for i, exchange := range []protocol.SASLExchange{
-			a.Plain(nil),
+			a.StartPlain(nil),
 			(&scramExchange{accounts: a, mechanism: scram.SHA256, nonce: rfcNonce}).step,
-			(&Bearer{Verify: keys.Verify, Now: time.Now, SubjectClaim: "sub"}).Step,
-			(&Bearer{Verify: Unsecured, Now: time.Now, SubjectClaim: "sub", Issuer: "not in any seed"}).Step,
+			(&BearerValidator{Verify: keys.Verify, Now: time.Now, SubjectClaim: "sub"}).Step,
+			(&BearerValidator{Verify: UnsecuredTokenPayload, Now: time.Now, SubjectClaim: "sub", Issuer: "not in any seed"}).Step,
 		} {
 			if exchange(ctx, first).Done || exchange(ctx, second).Done {
 				t.Errorf("mechanism %d accepted a login without the secret", i)

@@ -17,7 +17,7 @@ import (
 // authenticateRaw sends two messages with a correct proof of the password "pencil". NONCE stands for
 // the nonce of the server's reply, and PROOF for the proof.
 func authenticateRaw(t *testing.T, a *Accounts, first, final string) bool {
-	exchange := a.SCRAM(scram.SHA256)
+	exchange := a.StartSCRAM(scram.SHA256)
 	reply := exchange(t.Context(), []byte(first))
 	if reply.Failure != nil {
 		return false
@@ -76,13 +76,13 @@ func TestSCRAMRejectsMalformedMessages(t *testing.T) {
 func TestUnknownUsersAreIndistinguishableFromRealOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // an unknown token is awaited
 		shown := func(a *Accounts, name, extension string) string {
-			reply := a.SCRAM(scram.SHA256)(t.Context(), []byte("n,,n="+name+",r=abc"+extension)).Reply
+			reply := a.StartSCRAM(scram.SHA256)(t.Context(), []byte("n,,n="+name+",r=abc"+extension)).Reply
 			_, parameters, _ := strings.Cut(string(reply), ",s=")
 			return parameters
 		}
 		cluster := func(password string) *Accounts { // as kafka-configs.sh makes a user
 			a, s := newAccounts()
-			s.users["userSCRAM-SHA-256"] = certstest.Must(scram.Derive(scram.SHA256,
+			s.users["userSCRAM-SHA-256"] = certstest.Must(scram.DeriveCredential(scram.SHA256,
 				password, []byte("1kq0vz8w5xg3t7hn2m9c4bdfj6"), 8192))
 			return a
 		}

@@ -16,17 +16,17 @@ import (
 // brokers and after a restart. The user is chosen on a hash ring, so a change of one user changes
 // only a fraction of the decoys.
 
-// Decoys makes fake credentials for user names that do not exist. It is immutable.
-type Decoys struct{ ring []imitatedUser }
+// DecoyCredentials makes fake credentials for user names that do not exist. It is immutable.
+type DecoyCredentials struct{ ring []imitatedUser }
 
 type imitatedUser struct {
 	position    []byte
 	credentials []Credential // of one user
 }
 
-// NewDecoys takes all credentials by user name. Those of one user must follow each other.
-func NewDecoys(credentials iter.Seq2[string, Credential]) *Decoys {
-	d, previous := &Decoys{}, ""
+// NewDecoyCredentials takes all credentials by user name. Those of one user must follow each other.
+func NewDecoyCredentials(credentials iter.Seq2[string, Credential]) *DecoyCredentials {
+	d, previous := &DecoyCredentials{}, ""
 	for user, c := range credentials {
 		if len(d.ring) == 0 || user != previous {
 			d.ring, previous = append(d.ring, imitatedUser{position: SHA256.HMAC(c.ServerKey, []byte("position"))}), user
@@ -38,13 +38,13 @@ func NewDecoys(credentials iter.Seq2[string, Credential]) *Decoys {
 	return d
 }
 
-// Strongest makes Decoys.For use the strongest mechanism of the real user, so that checking a
+// StrongestMechanism makes DecoyCredentials.ForUser use the strongest mechanism of the real user, so that checking a
 // password against the decoy takes as long.
-const Strongest Mechanism = 0
+const StrongestMechanism Mechanism = 0
 
-// For returns a credential that no password matches. seed determines the salt while there are no
+// ForUser returns a credential that no password matches. seed determines the salt while there are no
 // users.
-func (d *Decoys) For(name string, m Mechanism, seed []byte) Credential {
+func (d *DecoyCredentials) ForUser(name string, m Mechanism, seed []byte) Credential {
 	like := Credential{Mechanism: SHA512, Iterations: MinIterations, Salt: make([]byte, saltBytes), ServerKey: seed}
 	if len(d.ring) > 0 {
 		i, _ := slices.BinarySearchFunc(d.ring, SHA256.Sum([]byte(name)), func(e imitatedUser, position []byte) int {

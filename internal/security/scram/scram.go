@@ -40,8 +40,8 @@ const (
 
 // Errors for a credential that cannot be stored.
 var (
-	ErrMechanism    = errors.New("unknown SCRAM mechanism")
-	ErrUnacceptable = errors.New("unacceptable credential")
+	ErrUnknownMechanism       = errors.New("unknown SCRAM mechanism")
+	ErrUnacceptableCredential = errors.New("unacceptable credential")
 )
 
 // ParseMechanism finds a mechanism by its SASL name.
@@ -98,17 +98,17 @@ type Credential struct {
 	ServerKey  []byte    `json:"server_key"`
 }
 
-// New derives a credential with a salt drawn from random.
-func New(m Mechanism, password string, iterations int32, random io.Reader) (Credential, error) {
+// NewCredential derives a credential with a salt drawn from random.
+func NewCredential(m Mechanism, password string, iterations int32, random io.Reader) (Credential, error) {
 	salt := make([]byte, saltBytes)
 	if _, err := io.ReadFull(random, salt); err != nil {
 		return Credential{}, err
 	}
-	return Derive(m, password, salt, iterations)
+	return DeriveCredential(m, password, salt, iterations)
 }
 
-// Derive computes the credential of a password. It takes milliseconds, by design.
-func Derive(m Mechanism, password string, salt []byte, iterations int32) (Credential, error) {
+// DeriveCredential computes the credential of a password. It takes milliseconds, by design.
+func DeriveCredential(m Mechanism, password string, salt []byte, iterations int32) (Credential, error) {
 	if err := m.checkParameters(salt, iterations); err != nil {
 		return Credential{}, err
 	}
@@ -125,7 +125,7 @@ func FromSaltedPassword(m Mechanism, salted, salt []byte, iterations int32) (Cre
 		return Credential{}, err
 	}
 	if len(salted) == 0 {
-		return Credential{}, fmt.Errorf("%w: the salted password is empty", ErrUnacceptable)
+		return Credential{}, fmt.Errorf("%w: the salted password is empty", ErrUnacceptableCredential)
 	}
 	return Credential{
 		Mechanism: m, Iterations: iterations, Salt: slices.Clone(salt),
@@ -136,11 +136,11 @@ func FromSaltedPassword(m Mechanism, salted, salt []byte, iterations int32) (Cre
 func (m Mechanism) checkParameters(salt []byte, iterations int32) error {
 	switch {
 	case !m.Valid():
-		return ErrMechanism
+		return ErrUnknownMechanism
 	case iterations < MinIterations || iterations > MaxIterations:
-		return fmt.Errorf("%w: %d iterations, expected %d to %d", ErrUnacceptable, iterations, MinIterations, MaxIterations)
+		return fmt.Errorf("%w: %d iterations, expected %d to %d", ErrUnacceptableCredential, iterations, MinIterations, MaxIterations)
 	case len(salt) > maxSaltBytes:
-		return fmt.Errorf("%w: the salt has %d bytes, expected at most %d", ErrUnacceptable, len(salt), maxSaltBytes)
+		return fmt.Errorf("%w: the salt has %d bytes, expected at most %d", ErrUnacceptableCredential, len(salt), maxSaltBytes)
 	}
 	return nil
 }
@@ -151,14 +151,14 @@ func (c Credential) Check() error {
 		return err
 	}
 	if n := c.Mechanism.Hash().Size(); len(c.StoredKey) != n || len(c.ServerKey) != n {
-		return fmt.Errorf("%w: %s keys must be %d bytes long", ErrUnacceptable, c.Mechanism, n)
+		return fmt.Errorf("%w: %s keys must be %d bytes long", ErrUnacceptableCredential, c.Mechanism, n)
 	}
 	return nil
 }
 
 // Matches reports whether the credential was derived from password. It compares in constant time.
 func (c Credential) Matches(password string) bool {
-	got, err := Derive(c.Mechanism, password, c.Salt, c.Iterations)
+	got, err := DeriveCredential(c.Mechanism, password, c.Salt, c.Iterations)
 	return err == nil && hmac.Equal(got.StoredKey, c.StoredKey)
 }
 

@@ -9,7 +9,7 @@ import (
 func TestServerSignatureMatchesRFC7677(t *testing.T) {
 	const nonce, salt = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0", "W22ZaJ0SNY7soEsUEjb6gQ=="
 	raw, _ := base64.StdEncoding.DecodeString(salt)
-	c, err := Derive(SHA256, "pencil", raw, 4096)
+	c, err := DeriveCredential(SHA256, "pencil", raw, 4096)
 	if err != nil {
 		t.Fatal(err)
 	}

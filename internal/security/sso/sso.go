@@ -40,8 +40,8 @@ type Options struct {
 	Client                 *http.Client
 }
 
-// Attempt holds the secrets of one login. The caller binds them to one browser.
-type Attempt struct {
+// LoginAttempt holds the secrets of one login. The caller binds them to one browser.
+type LoginAttempt struct {
 	State, Nonce, Verifier string
 	RedirectURL            string
 }
@@ -79,7 +79,7 @@ func CheckURL(address string) error {
 }
 
 // LoginURL returns the provider's page to which the browser goes.
-func (p *Provider) LoginURL(ctx context.Context, a Attempt) (string, error) {
+func (p *Provider) LoginURL(ctx context.Context, a LoginAttempt) (string, error) {
 	c, err := p.config(ctx, a)
 	if err != nil {
 		return "", err
@@ -90,9 +90,9 @@ func (p *Provider) LoginURL(ctx context.Context, a Attempt) (string, error) {
 // Tokens is what the provider gives for a code. The access token serves only for UserInfo.
 type Tokens struct{ ID, Access string }
 
-// Exchange exchanges the authorization code from the browser for tokens. The caller verifies the ID
+// ExchangeCode exchanges the authorization code from the browser for tokens. The caller verifies the ID
 // token.
-func (p *Provider) Exchange(ctx context.Context, a Attempt, code string) (Tokens, error) {
+func (p *Provider) ExchangeCode(ctx context.Context, a LoginAttempt, code string) (Tokens, error) {
 	c, err := p.config(ctx, a)
 	if err != nil {
 		return Tokens{}, err
@@ -129,7 +129,7 @@ func (p *Provider) UserInfo(ctx context.Context, t Tokens) ([]byte, error) {
 	return p.get(ctx, address, http.Header{"Authorization": {"Bearer " + t.Access}})
 }
 
-func (p *Provider) config(ctx context.Context, a Attempt) (*oauth2.Config, error) {
+func (p *Provider) config(ctx context.Context, a LoginAttempt) (*oauth2.Config, error) {
 	if e := p.discovered.Load(); e == nil || time.Since(e.fetched) > discoveryLifetime {
 		if err := p.discover(ctx); err != nil {
 			return nil, fmt.Errorf("cannot read the OpenID configuration of %s: %w", p.o.Issuer, err)

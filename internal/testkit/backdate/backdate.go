@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// EndGracePeriod makes the segments of all logs below dir look as if they had been written more than
+// SegmentsPastGracePeriod makes the segments of all logs below dir look as if they had been written more than
 // a day ago, so that retention depends only on their timestamps. A running broker undoes this once
 // after each write, so call it repeatedly while you wait for retention.
-func EndGracePeriod(fsys vfs.FS, dir string) error {
+func SegmentsPastGracePeriod(fsys vfs.FS, dir string) error {
 	entries, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -21,7 +21,7 @@ func EndGracePeriod(fsys vfs.FS, dir string) error {
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
 		if e.IsDir() {
-			err = errors.Join(err, EndGracePeriod(fsys, path))
+			err = errors.Join(err, SegmentsPastGracePeriod(fsys, path))
 		} else if filepath.Ext(path) == ".log" {
 			if failed := fsys.SetModTime(path, time.Now().Add(-25*time.Hour)); !errors.Is(failed, fs.ErrNotExist) {
 				err = errors.Join(err, failed)

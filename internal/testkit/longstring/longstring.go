@@ -7,11 +7,11 @@ import (
 	"encoding/binary"
 )
 
-// Placeholder marks the string that Insert replaces.
+// Placeholder marks the string that ReplacePlaceholder replaces.
 const Placeholder = "<placeholder>"
 
-// Insert returns the frame of a request of a flexible version, with text in place of Placeholder.
-func Insert(frame []byte, text string) []byte {
+// ReplacePlaceholder returns the frame of a request of a flexible version, with text in place of Placeholder.
+func ReplacePlaceholder(frame []byte, text string) []byte {
 	before, after, found := bytes.Cut(frame, compact(Placeholder))
 	if !found {
 		panic("longstring: the frame has no placeholder")

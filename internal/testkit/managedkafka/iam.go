@@ -95,8 +95,8 @@ func (iam *IAM) SetRateLimit(n int) {
 	iam.mu.limit = n
 }
 
-// Rejected returns the number of authentication attempts that exceeded the rate limit.
-func (iam *IAM) Rejected() int {
+// RateLimitedAttempts returns the number of authentication attempts that exceeded the rate limit.
+func (iam *IAM) RateLimitedAttempts() int {
 	iam.mu.Lock()
 	defer iam.mu.Unlock()
 	return iam.mu.rejected

@@ -33,8 +33,8 @@ type Proxy struct {
 
 const host = "127.0.0.1"
 
-// Start runs a proxy that imitates the service until the test ends.
-func Start(t testing.TB, broker string, s Service) *Proxy {
+// StartProxy runs a proxy that imitates the service until the test ends.
+func StartProxy(t testing.TB, broker string, s Service) *Proxy {
 	t.Helper()
 	l, err := net.Listen("tcp", host+":0")
 	if err != nil {

@@ -148,7 +148,7 @@ func (s *Service) rewriteBatches(rest []byte) []byte {
 		if s.noEpochs {
 			binary.BigEndian.PutUint32(b[epochAt:], 1<<32-1)
 		}
-		if !s.hiddenBatches || !bytes.Contains(b, []byte(HiddenBatch)) {
+		if !s.hiddenBatches || !bytes.Contains(b, []byte(HiddenBatchContent)) {
 			kept = append(kept, b...)
 		}
 	}

@@ -22,10 +22,10 @@ type Service struct {
 	escapedACLs                               bool
 }
 
-// HiddenBatch is content that marks a batch which Redpanda omits from its fetch responses, like the
+// HiddenBatchContent is content that marks a batch which Redpanda omits from its fetch responses, like the
 // fence batch that begins each of its transactions. Produce it in a batch of its own, without
 // compression.
-const HiddenBatch = "(fence)"
+const HiddenBatchContent = "(fence)"
 
 const commonConfigs = "cleanup.policy retention.ms retention.bytes max.message.bytes delete.retention.ms " +
 	"message.timestamp.type compression.type min.compaction.lag.ms"
@@ -41,7 +41,7 @@ var (
 			17: 1, 18: 3, 22: 4, 32: 2, 36: 1,
 		},
 	}
-	// Redpanda has its own defaults, omits each HiddenBatch, and rejects config changes to
+	// Redpanda has its own defaults, omits each HiddenBatchContent, and rejects config changes to
 	// _schemas.
 	Redpanda = Service{
 		clusterID: "redpanda.6f1c0a52-3d0e-4b7a-9a53-0c2f5e7d8b11", visibleConfigs: commonConfigs,

@@ -17,9 +17,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Check verifies that decoding an input after any other inputs gives the same result as decoding it
+// CheckDecoder verifies that decoding an input after any other inputs gives the same result as decoding it
 // with a new decoder. If decoding fails, only the errors are compared.
-func Check[In, Out any](
+func CheckDecoder[In, Out any](
 	t *testing.T, draw func(*rapid.T) In, newDecoder func() func(In) (Out, error), options ...cmp.Option,
 ) {
 	t.Helper()
@@ -53,9 +53,9 @@ func Check[In, Out any](
 	}
 }
 
-// EmptyPools empties every sync.Pool. A decoder that takes memory from a pool is in its initial
+// EmptySyncPools empties every sync.Pool. A decoder that takes memory from a pool is in its initial
 // state only after this call.
-func EmptyPools() {
+func EmptySyncPools() {
 	runtime.GC()
 	runtime.GC() // the first collection only moves the contents to the victim cache
 }

@@ -23,9 +23,9 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// Setting is the name of the setting that lists the providers. Each provider's own settings begin
-// with Setting, a dot and the provider's name.
-const Setting = "config.providers"
+// ProvidersSetting is the name of the setting that lists the providers. Each provider's own settings begin
+// with ProvidersSetting, a dot and the provider's name.
+const ProvidersSetting = "config.providers"
 
 const kafkaPackage = "org.apache.kafka.common.config.provider."
 
@@ -52,7 +52,7 @@ func (r Resolver) Resolve(value string) (result Result, err error) {
 	result.Literal = value
 	result.Value = reference().ReplaceAllStringFunc(value, func(found string) string {
 		m := reference().FindStringSubmatch(found)
-		if !slices.Contains(splitList(r.Settings[Setting]), m[1]) {
+		if !slices.Contains(splitList(r.Settings[ProvidersSetting]), m[1]) {
 			return found
 		}
 		secret, failure := r.get(m[1], m[2], m[3])
@@ -70,7 +70,7 @@ func HasReference(value string) bool { return reference().MatchString(value) }
 
 // UsedSettings lists the names of the config providers' settings that take effect.
 func (r Resolver) UsedSettings() (names []string) {
-	for _, provider := range splitList(r.Settings[Setting]) {
+	for _, provider := range splitList(r.Settings[ProvidersSetting]) {
 		switch class := r.settingName(provider, "class"); r.Settings[class] {
 		case kafkaPackage + "EnvVarConfigProvider":
 			names = append(names, class, r.settingName(provider, patternParameter))
@@ -86,7 +86,7 @@ const pathsParameter, patternParameter = "param.allowed.paths", "param.allowlist
 // settingName returns the name of a provider's setting. A setting that was given as an environment
 // variable has its name in lower case.
 func (r Resolver) settingName(provider, suffix string) string {
-	name := Setting + "." + provider + "." + suffix
+	name := ProvidersSetting + "." + provider + "." + suffix
 	if _, set := r.Settings[name]; set {
 		return name
 	}
@@ -158,7 +158,7 @@ func (r Resolver) read(provider, path string) (string, error) {
 	}
 	data, err := r.ReadFile(path)
 	if err == nil {
-		data, err = textfile.Decode(data)
+		data, err = textfile.DecodeText(data)
 	}
 	return string(data), err
 }

@@ -13,8 +13,8 @@ package fairshare
 
 import "sync"
 
-// PerPrincipal returns how much a principal may hold once the limit is reached.
-func PerPrincipal(limit int) int { return max(1, limit/16) }
+// PerPrincipalLimit returns how much a principal may hold once the limit is reached.
+func PerPrincipalLimit(limit int) int { return max(1, limit/16) }
 
 // Usage records how much of a resource each principal holds. The zero value is empty. It is not
 // safe for concurrent use.
@@ -43,7 +43,7 @@ func (l *Usage) Total() int { return l.total }
 // Allows reports whether a principal may acquire n more.
 func (l *Usage) Allows(principal string, n, limit int) bool {
 	reserve := max(1, limit/4) + l.largest - 1
-	return n <= 0 || l.total < limit || l.total+n <= limit+reserve && l.held[principal]+n <= PerPrincipal(limit)
+	return n <= 0 || l.total < limit || l.total+n <= limit+reserve && l.held[principal]+n <= PerPrincipalLimit(limit)
 }
 
 // Slots limits a resource that is acquired and released one unit at a time, such as streams. It is

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// Double returns the text of Double.toString since Java 19. Earlier versions give a few numbers
+// FormatDouble returns the text of FormatDouble.toString since Java 19. Earlier versions give a few numbers
 // more digits than they need.
-func Double(f float64) string {
+func FormatDouble(f float64) string {
 	switch abs := math.Abs(f); {
 	case math.IsNaN(f):
 		return "NaN"
@@ -32,10 +32,10 @@ func Double(f float64) string {
 	return mantissa + "E" + strconv.Itoa(n)
 }
 
-// BigDecimal returns the text of new BigDecimal(number).toString() for a valid JSON number.
+// FormatBigDecimal returns the text of new FormatBigDecimal(number).toString() for a valid JSON number.
 // Trailing zeros are preserved. A number whose exponent is too large for Java is returned
 // unchanged.
-func BigDecimal(number string) string {
+func FormatBigDecimal(number string) string {
 	mantissa, power, _ := strings.Cut(strings.ToUpper(number), "E")
 	exponent, err := strconv.ParseInt(cmp.Or(power, "0"), 10, 32)
 	if err != nil {

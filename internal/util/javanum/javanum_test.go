@@ -31,7 +31,7 @@ func TestFormattingMatchesJava(t *testing.T) {
 		{"-1e400", "-1E+400", "-Infinity"},
 	} {
 		f, _ := strconv.ParseFloat(c.number, 64)
-		if decimal, double := BigDecimal(c.number), Double(f); decimal != c.decimal || double != c.double {
+		if decimal, double := FormatBigDecimal(c.number), FormatDouble(f); decimal != c.decimal || double != c.double {
 			t.Errorf("%s: got %s and %s, want %s and %s", c.number, decimal, double, c.decimal, c.double)
 		}
 	}

@@ -212,15 +212,15 @@ func (r Requests) Used() int64 { return r.Small.Used() + r.Large.Used() + r.Arri
 // Waiting is the number of requests that wait for memory.
 func (r Requests) Waiting() int { return r.Small.Waiting() + r.Large.Waiting() + r.Arrived.Waiting() }
 
-// Usage is a snapshot of one pool's size and use.
-type Usage struct {
+// PoolUsage is a snapshot of one pool's size and use.
+type PoolUsage struct {
 	Name       string
 	Size, Used int64
 	Waiting    int
 }
 
 // Usage returns a snapshot of each pool.
-func (b *Budget) Usage() []Usage {
+func (b *Budget) Usage() []PoolUsage {
 	pools := []*Pool{b.Validation, b.SmallValidation, b.Reading, b.Console, b.Mirror}
 	pools = append(pools, b.HTTP.Bodies, b.HTTP.Reading, b.HTTP.Pages, b.Schemas.Calls)
 	if b.StoreCache != nil {
@@ -229,9 +229,9 @@ func (b *Budget) Usage() []Usage {
 	for _, c := range []*ServerPools{b.Clients, b.Brokers} {
 		pools = append(pools, c.Requests.Small, c.Requests.Large, c.Requests.Arrived, c.Calls, c.Responses, c.Buffers)
 	}
-	all := make([]Usage, len(pools))
+	all := make([]PoolUsage, len(pools))
 	for i, p := range pools {
-		all[i] = Usage{Name: p.name, Size: p.size, Used: p.Used(), Waiting: p.Waiting()}
+		all[i] = PoolUsage{Name: p.name, Size: p.size, Used: p.Used(), Waiting: p.Waiting()}
 	}
 	return all
 }

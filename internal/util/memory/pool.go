@@ -23,7 +23,7 @@ type Pool struct {
 
 	mu struct {
 		sync.Mutex
-		waiters []*Ticket // the waiting reservations, by rank
+		waiters []*PendingReservation // the waiting reservations, by rank
 		served  int64
 	}
 }
@@ -69,8 +69,8 @@ func (p *Pool) UnderHalfFull() bool { return p.used.Load() < p.size/2 }
 // Full reports whether all of the pool, or more, is reserved.
 func (p *Pool) Full() bool { return p.used.Load() >= p.size }
 
-// Try reserves n bytes if they are free and no other reservation is waiting.
-func (p *Pool) Try(n int) (Reservation, bool) {
+// TryReserve reserves n bytes if they are free and no other reservation is waiting.
+func (p *Pool) TryReserve(n int) (Reservation, bool) {
 	c := p.reservation(n)
 	if p.waiting.Load() > 0 || !p.tryReserveBytes(c.bytes) {
 		return Reservation{}, false
@@ -78,24 +78,24 @@ func (p *Pool) Try(n int) (Reservation, bool) {
 	return c, true
 }
 
-// Force reserves n bytes even if they are not free. It is for a buffer that replaces another.
-func (p *Pool) Force(n int) Reservation {
+// ForceReserve reserves n bytes even if they are not free. It is for a buffer that replaces another.
+func (p *Pool) ForceReserve(n int) Reservation {
 	c := p.reservation(n)
 	p.add(c.bytes)
 	return c
 }
 
-// Wait reserves n bytes as soon as they are free. The caller must hold no other reservation in this
+// Reserve reserves n bytes as soon as they are free. The caller must hold no other reservation in this
 // pool.
-func (p *Pool) Wait(ctx context.Context, n int) (Reservation, error) {
-	return p.WaitWeighted(ctx, n, n)
+func (p *Pool) Reserve(ctx context.Context, n int) (Reservation, error) {
+	return p.ReserveWeighted(ctx, n, n)
 }
 
-// WaitWeighted is like Wait, but the rank in the queue depends on work, the number of bytes to be
+// ReserveWeighted is like Reserve, but the rank in the queue depends on work, the number of bytes to be
 // processed, instead of n. The two differ because a decompressor needs the same window for a small
 // batch as for a large one.
-func (p *Pool) WaitWeighted(ctx context.Context, n, work int) (Reservation, error) {
-	if c, ok := p.Try(n); ok {
+func (p *Pool) ReserveWeighted(ctx context.Context, n, work int) (Reservation, error) {
+	if c, ok := p.TryReserve(n); ok {
 		return c, nil
 	}
 	t := p.queue(n, work)
@@ -131,20 +131,20 @@ func (p *Pool) add(n int64) {
 	}
 }
 
-// Ticket is a reservation that waits in a pool's queue. Its holder must either take the Reservation
+// PendingReservation is a reservation that waits in a pool's queue. Its holder must either take the Reservation
 // or call Cancel.
-type Ticket struct {
+type PendingReservation struct {
 	reservation Reservation
 	work        int64
 	rank        int64
 	granted     chan struct{}
 }
 
-// Queue is a non-blocking form of Wait, for a caller that also waits for other events.
-func (p *Pool) Queue(n int) *Ticket { return p.queue(n, n) }
+// QueueReservation is a non-blocking form of Reserve, for a caller that also waits for other events.
+func (p *Pool) QueueReservation(n int) *PendingReservation { return p.queue(n, n) }
 
-func (p *Pool) queue(n, work int) *Ticket {
-	t := &Ticket{reservation: p.reservation(n), work: int64(work), granted: make(chan struct{})}
+func (p *Pool) queue(n, work int) *PendingReservation {
+	t := &PendingReservation{reservation: p.reservation(n), work: int64(work), granted: make(chan struct{})}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t.rank = p.mu.served + t.work
@@ -169,13 +169,13 @@ func (p *Pool) grantLocked() {
 }
 
 // Granted is closed once the memory is reserved.
-func (t *Ticket) Granted() <-chan struct{} { return t.granted }
+func (t *PendingReservation) Granted() <-chan struct{} { return t.granted }
 
 // Reservation returns the reserved memory. It is valid only after Granted is closed.
-func (t *Ticket) Reservation() Reservation { return t.reservation }
+func (t *PendingReservation) Reservation() Reservation { return t.reservation }
 
 // Cancel removes the ticket from the queue, or releases its memory if it has already been granted.
-func (t *Ticket) Cancel() {
+func (t *PendingReservation) Cancel() {
 	p := t.reservation.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func granted(t *Ticket) bool {
+func granted(t *PendingReservation) bool {
 	select {
 	case <-t.Granted():
 		return true
@@ -16,24 +16,24 @@ func granted(t *Ticket) bool {
 	}
 }
 
-func release(t *Ticket) {
+func release(t *PendingReservation) {
 	c := t.Reservation()
 	c.Release()
 }
 
 func TestOversizedReservationIsGrantedWhenPoolIsEmpty(t *testing.T) {
 	p := NewPool("", 100)
-	first, _ := p.Try(60)
-	if _, ok := p.Try(60); ok {
+	first, _ := p.TryReserve(60)
+	if _, ok := p.TryReserve(60); ok {
 		t.Fatal("120 of 100 bytes are claimed")
 	}
-	huge := p.Queue(500)
-	if _, ok := p.Try(1); ok || granted(huge) {
+	huge := p.QueueReservation(500)
+	if _, ok := p.TryReserve(1); ok || granted(huge) {
 		t.Fatalf("beside a claim: jumped the line %v, huge claim granted %v", ok, granted(huge))
 	}
 	first.Release()
 	first.Release()
-	next := p.Queue(1)
+	next := p.QueueReservation(1)
 	if !granted(huge) || granted(next) || p.Used() != 500 {
 		t.Fatalf("alone: granted %v, next %v, %d used", granted(huge), granted(next), p.Used())
 	}
@@ -45,14 +45,14 @@ func TestOversizedReservationIsGrantedWhenPoolIsEmpty(t *testing.T) {
 
 func TestSmallReservationsOvertakeLargeWithoutStarvation(t *testing.T) {
 	p := NewPool("", 1000)
-	held := p.Queue(10)
-	large := p.Queue(1000)
+	held := p.QueueReservation(10)
+	large := p.QueueReservation(1000)
 	passed := 0
 	for ; !granted(large); passed++ { // the small reservations overlap, so the pool is never empty by chance
 		if passed > 1000 {
 			t.Fatal("the large claim starves")
 		}
-		next := p.Queue(10)
+		next := p.QueueReservation(10)
 		release(held)
 		held = next
 	}
@@ -63,8 +63,8 @@ func TestSmallReservationsOvertakeLargeWithoutStarvation(t *testing.T) {
 
 func TestCancelledTicketHoldsNoMemory(t *testing.T) {
 	p := NewPool("", 100)
-	first := p.Queue(60)
-	blocked, behind := p.Queue(50), p.Queue(55)
+	first := p.QueueReservation(60)
+	blocked, behind := p.QueueReservation(50), p.QueueReservation(55)
 	blocked.Cancel()
 	first.Cancel() // was granted
 	if !granted(behind) || p.Used() != 55 {
@@ -72,7 +72,7 @@ func TestCancelledTicketHoldsNoMemory(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := p.Wait(ctx, 80); !errors.Is(err, context.Canceled) || p.Waiting() != 0 || p.Used() != 55 {
+	if _, err := p.Reserve(ctx, 80); !errors.Is(err, context.Canceled) || p.Waiting() != 0 || p.Used() != 55 {
 		t.Errorf("%v, %d waiting, %d used", err, p.Waiting(), p.Used())
 	}
 }
@@ -80,7 +80,7 @@ func TestCancelledTicketHoldsNoMemory(t *testing.T) {
 func TestCPUWorkPoolGrantsOneReservationPerCore(t *testing.T) {
 	b := New(Options{Limit: 512 << 20})
 	n := 0
-	for _, ok := b.Validation.Try(1); ok; _, ok = b.Validation.Try(1) {
+	for _, ok := b.Validation.TryReserve(1); ok; _, ok = b.Validation.TryReserve(1) {
 		n++
 	}
 	if want := max(2, runtime.GOMAXPROCS(0)); n != want {

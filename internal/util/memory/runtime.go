@@ -21,10 +21,10 @@ func RuntimeLimit() int64 {
 // LiveHeap returns the number of bytes that the last garbage collection found in use.
 func LiveHeap() int64 { return int64(readRuntimeMetric("/gc/heap/live:bytes")) }
 
-// Allocate returns a buffer of many megabytes. A released buffer occupies memory until it is
+// AllocateLarge returns a buffer of many megabytes. A released buffer occupies memory until it is
 // collected, and the runtime starts to collect only after an allocation has passed its limit. So
-// Allocate collects first when the heap is near that limit.
-func Allocate(n int) []byte {
+// AllocateLarge collects first when the heap is near that limit.
+func AllocateLarge(n int) []byte {
 	if limit := RuntimeLimit(); limit > 0 &&
 		int64(readRuntimeMetric("/memory/classes/heap/objects:bytes"))+int64(n) > limit/8*7 {
 		runtime.GC()

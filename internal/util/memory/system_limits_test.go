@@ -36,7 +36,7 @@ func TestTotalIsMinOfMachineAndContainerLimit(t *testing.T) {
 		root := fstest.MapFS{
 			"proc/meminfo": {Data: []byte(c.info)}, "sys/fs/cgroup/memory.max": {Data: []byte(c.limit)},
 		}
-		if got := Total(root); got != c.want {
+		if got := SystemTotal(root); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}

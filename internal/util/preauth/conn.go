@@ -38,7 +38,7 @@ func (c *Conn) markHandlerRunning() {
 }
 
 func (c *Conn) Write(b []byte) (int, error) {
-	c.Slot.MarkWaiting()
+	c.Slot.MarkWaitingForPeer()
 	n, err := c.Conn.Write(b)
 	c.Slot.MarkResponded()
 	if c.handling.Load() {

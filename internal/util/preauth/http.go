@@ -25,8 +25,8 @@ const (
 // HTTP has a high memory cost per byte received: a header of four bytes becomes a map entry of a
 // hundred bytes, and as much garbage while the map grows.
 var (
-	costHTTP  = Cost{Base: 48 << 10, Free: 1 << 10, PerByte: 48}
-	costHTTPS = Cost{Base: 96 << 10, Free: 3 << 10, PerByte: 48}
+	costHTTP  = MemoryCost{Base: 48 << 10, Free: 1 << 10, PerByte: 48}
+	costHTTPS = MemoryCost{Base: 96 << 10, Free: 3 << 10, PerByte: 48}
 )
 
 // ConfigureHTTP sets the limits and hooks of an HTTP server, whose Handler must already be set. It
@@ -77,10 +77,10 @@ func (l *Limiter) ConfigureHTTP(server *http.Server, tcp net.Listener, secure bo
 	return &listener{tcp, cancel, func(nc net.Conn) (*Slot, error) { return l.Acquire(ctx, httpPort, nc, cost) }}
 }
 
-// Admit marks the HTTP request of ctx as authenticated, or as a long-running request that needs no
+// AdmitRequest marks the HTTP request of ctx as authenticated, or as a long-running request that needs no
 // authentication. Its connection is then protected from eviction, unless admitted requests alone
 // would exceed the Limiter's limits.
-func Admit(ctx context.Context) {
+func AdmitRequest(ctx context.Context) {
 	s := FromContext(ctx)
 	s.update(func() {
 		size, all := s.limiter.size, &s.limiter.mu.admitted
@@ -91,10 +91,10 @@ func Admit(ctx context.Context) {
 	})
 }
 
-// Exempt is called after Admit for a request, such as a stream, that the caller counts against a
+// ExemptRequest is called after AdmitRequest for a request, such as a stream, that the caller counts against a
 // limit of its own. Unless its header is large, the request then no longer counts toward the
 // Limiter's limits.
-func Exempt(ctx context.Context) {
+func ExemptRequest(ctx context.Context) {
 	s := FromContext(ctx)
 	if s == nil {
 		return
@@ -118,9 +118,9 @@ func (s *Slot) releaseAdmittedLocked() {
 	s.admitted, all.slots, all.bytes = false, all.slots-1, all.bytes-s.bytes
 }
 
-// Charge charges the memory that is needed to respond to the HTTP request of ctx, unless the
+// ChargeRequestMemory charges the memory that is needed to respond to the HTTP request of ctx, unless the
 // request is authenticated. It may wait for memory to become available.
-func Charge(ctx context.Context, bytes int) error {
+func ChargeRequestMemory(ctx context.Context, bytes int) error {
 	return FromContext(ctx).ChargeReceived(bytes / costHTTP.PerByte)
 }
 

@@ -36,9 +36,9 @@ func serveHTTP(t *testing.T, l *Limiter) func(text string) *bufio.Reader {
 			time.Sleep(2 * time.Second)
 		}
 		if r.URL.Path == "/tail" {
-			Admit(r.Context())
+			AdmitRequest(r.Context())
 			if r.URL.RawQuery == "exempt" {
-				Exempt(r.Context())
+				ExemptRequest(r.Context())
 			}
 			select {
 			case <-time.After(time.Hour):

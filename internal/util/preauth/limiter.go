@@ -28,9 +28,9 @@ import (
 )
 
 const (
-	// DefaultBytes is the default memory limit for unauthenticated connections. It allows for
+	// DefaultMemoryLimit is the default memory limit for unauthenticated connections. It allows for
 	// garbage collection: at the limit, they take about twice as much RSS.
-	DefaultBytes = 20 << 20
+	DefaultMemoryLimit = 20 << 20
 	// reservedSlots is how many connections each port may have even when the limit is reached, so
 	// that a flood on one port never delays another port.
 	reservedSlots = 8
@@ -58,7 +58,7 @@ const (
 
 // Options configures a Limiter. The zero value gives the defaults.
 type Options struct {
-	Bytes    int                   // 0: DefaultBytes
+	Bytes    int                   // 0: DefaultMemoryLimit
 	Slots    int                   // the maximum number of connections; 0: as many as Bytes allows
 	Logger   *slog.Logger          // nil: discarded
 	Registry prometheus.Registerer // nil: metrics are not registered
@@ -109,7 +109,7 @@ func New(o Options) *Limiter {
 		onEvict: o.OnEvict,
 		freed:   make(chan struct{}, 1),
 	}
-	l.size.bytes = cmp.Or(o.Bytes, DefaultBytes)
+	l.size.bytes = cmp.Or(o.Bytes, DefaultMemoryLimit)
 	l.size.slots = cmp.Or(o.Slots, l.size.bytes)
 	l.mu.shares, l.mu.ports = map[origin]*originUsage{}, map[string]int{}
 	l.mu.growing = map[string]chan struct{}{}
@@ -119,7 +119,7 @@ func New(o Options) *Limiter {
 
 // Acquire returns a slot for a connection that was accepted on a port. It waits while the limit is
 // reached and no connection may be evicted yet. If ctx ends first, it closes the connection.
-func (l *Limiter) Acquire(ctx context.Context, port string, nc net.Conn, cost Cost) (*Slot, error) {
+func (l *Limiter) Acquire(ctx context.Context, port string, nc net.Conn, cost MemoryCost) (*Slot, error) {
 	s := &Slot{limiter: l, origin: origin{port, peerNetwork(nc)}, cost: cost, evicted: make(chan struct{})}
 	s.close = func() { ResetConn(nc) }
 	acquire := func() bool {

@@ -32,7 +32,7 @@ func addSilentPeer(t *testing.T, l *Limiter, port, ip string) *peer {
 	if p.slot, err = l.Acquire(t.Context(), port, p, PlaintextCost); err != nil {
 		t.Fatal(err)
 	}
-	p.slot.MarkWaiting()
+	p.slot.MarkWaitingForPeer()
 	return p
 }
 
@@ -78,7 +78,7 @@ func TestAuthenticationSurvivesFloodFromSameAddress(t *testing.T) {
 			legitimate.slot.MarkResponded()
 			arrive(1000)
 		}
-		if _, bytes := l.Used(); legitimate.closed.Load() || bytes > DefaultBytes {
+		if _, bytes := l.Used(); legitimate.closed.Load() || bytes > DefaultMemoryLimit {
 			t.Errorf("closed %v, %d bytes in use", legitimate.closed.Load(), bytes)
 		}
 	})
@@ -129,10 +129,10 @@ func TestReceivedBytesAreChargedUpToAQuarterOfTheLimit(t *testing.T) {
 			if err := p.slot.ChargeReceived(100 << 20); err != nil {
 				t.Fatal(err)
 			}
-			p.slot.MarkWaiting()
+			p.slot.MarkWaitingForPeer()
 			all = append(all, p)
 		}
-		if slots, bytes := l.Used(); slots != 3 || bytes != DefaultBytes/4*3 || !all[0].closed.Load() {
+		if slots, bytes := l.Used(); slots != 3 || bytes != DefaultMemoryLimit/4*3 || !all[0].closed.Load() {
 			t.Errorf("%d seats with %d bytes", slots, bytes)
 		}
 	})
@@ -152,7 +152,7 @@ func TestFullAcceptQueueDrainsWithinASecond(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				slot.MarkWaiting()
+				slot.MarkWaitingForPeer()
 			}
 			if took := time.Since(start); took > 750*time.Millisecond {
 				t.Errorf("%s: %v", name, took)
@@ -177,7 +177,7 @@ func TestLargeAuthRequestDoesNotQueueBehindOtherOrigins(t *testing.T) {
 				reserve("cluster", "192.0.2.9", 1<<20, func(s *Slot, _ error) { holder = s })
 			}
 			for range 10 {
-				reserve("client", "192.0.2.1", 700<<10, func(s *Slot, _ error) { s.MarkWaiting() })
+				reserve("client", "192.0.2.1", 700<<10, func(s *Slot, _ error) { s.MarkWaitingForPeer() })
 			}
 			reserve(port, ip, 400<<10, func(_ *Slot, err error) {
 				if took := time.Since(start); err != nil || took > 2*retryInterval {

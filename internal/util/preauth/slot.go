@@ -15,9 +15,9 @@ var ErrEvicted = errors.New("the connection was closed before it authenticated, 
 // authentication needs more round trips.
 const maxResponses = 8
 
-// Cost estimates the memory of an unauthenticated connection. Every byte that the peer sends before
+// MemoryCost estimates the memory of an unauthenticated connection. Every byte that the peer sends before
 // it has authenticated is charged, whether or not the connection retains it.
-type Cost struct {
+type MemoryCost struct {
 	Base    int // the goroutine, the buffers, and the cost of the first Free bytes received
 	Free    int
 	PerByte int // memory per further byte received, including copies and parsed data
@@ -25,8 +25,8 @@ type Cost struct {
 
 // Costs of a connection that speaks a binary protocol.
 var (
-	PlaintextCost = Cost{Base: 16 << 10, Free: 2 << 10, PerByte: 4}
-	TLSCost       = Cost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
+	PlaintextCost = MemoryCost{Base: 16 << 10, Free: 2 << 10, PerByte: 4}
+	TLSCost       = MemoryCost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
 )
 
 // Slot is the share of the Limiter's capacity that one unauthenticated connection holds. Initially
@@ -35,7 +35,7 @@ var (
 type Slot struct {
 	limiter  *Limiter
 	origin   origin
-	cost     Cost
+	cost     MemoryCost
 	evicted  chan struct{}
 	acquired atomic.Bool // the slot is held; changes under the Limiter's lock
 
@@ -68,9 +68,9 @@ func (s *Slot) update(change func()) {
 // SetCloseFunc sets the function that closes the connection when it is evicted.
 func (s *Slot) SetCloseFunc(f func()) { s.update(func() { s.close = f }) }
 
-// MarkWaiting records that the connection is waiting for its peer, or because of its peer. That
+// MarkWaitingForPeer records that the connection is waiting for its peer, or because of its peer. That
 // time counts toward its eviction.
-func (s *Slot) MarkWaiting() { s.update(s.markWaitingLocked) }
+func (s *Slot) MarkWaitingForPeer() { s.update(s.markWaitingLocked) }
 
 func (s *Slot) markWaitingLocked() {
 	if s.since.IsZero() {
@@ -88,7 +88,7 @@ func (s *Slot) MarkProcessing() {
 	})
 }
 
-// MarkResponded is like MarkWaiting, but also restarts the timeout, because the broker has
+// MarkResponded is like MarkWaitingForPeer, but also restarts the timeout, because the broker has
 // responded to a complete message. Bytes that trickle in do not count as progress.
 func (s *Slot) MarkResponded() {
 	s.update(func() {
@@ -96,7 +96,7 @@ func (s *Slot) MarkResponded() {
 			s.responses, s.waited, s.since = s.responses+1, 0, time.Now()
 		}
 	})
-	s.MarkWaiting()
+	s.MarkWaitingForPeer()
 }
 
 // allowedSilence returns how long the peer may be silent. A peer that has received a response gets
@@ -132,7 +132,7 @@ func (s *Slot) ChargeReceived(n int) error {
 	if l.tryReserve(grow) {
 		return nil
 	}
-	s.MarkWaiting()
+	s.MarkWaitingForPeer()
 	defer s.MarkProcessing()
 	s.queueForMoreMemory(grow)
 	select {
@@ -172,9 +172,9 @@ func (s *Slot) MarkAuthenticated() {
 // Release releases the slot.
 func (s *Slot) Release() { s.update(s.releaseLocked) }
 
-// Network returns the peer's address, or its /64 network for IPv6. It remains valid after
+// PeerNetwork returns the peer's address, or its /64 network for IPv6. It remains valid after
 // authentication.
-func (s *Slot) Network() netip.Addr {
+func (s *Slot) PeerNetwork() netip.Addr {
 	if s == nil {
 		return netip.Addr{}
 	}
@@ -205,7 +205,7 @@ func (s *Slot) chargeLocked(bytes int) {
 	s.bytes = bytes
 }
 
-// releaseLocked releases the slot. It keeps s.bytes, which Admit needs for an authenticated HTTP
+// releaseLocked releases the slot. It keeps s.bytes, which AdmitRequest needs for an authenticated HTTP
 // request.
 func (s *Slot) releaseLocked() {
 	m := &s.limiter.mu

@@ -17,7 +17,7 @@ type Property struct {
 	Name, Value string
 	Raw         string // the value before escapes are resolved
 	Line        int    // the line on which the property starts, from 1
-	Masked      bool   // see Mask
+	Masked      bool   // see MaskPossibleSecrets
 
 	assigned bool // '=' follows the name
 }
@@ -29,13 +29,13 @@ type Property struct {
 // The text is read as UTF-8, whereas Java uses ISO 8859-1; the two agree on ASCII. Entries are
 // returned in file order, and a name that occurs twice is returned twice.
 func Parse(text string) ([]Property, error) {
-	return ParseMixed(text, func(string) bool { return false })
+	return ParseJavaOrLibrdkafka(text, func(string) bool { return false })
 }
 
-// ParseMixed is like Parse, but for a file that may be in librdkafka's format, which has no
+// ParseJavaOrLibrdkafka is like Parse, but for a file that may be in librdkafka's format, which has no
 // escapes. If plain returns true for a name, and its value contains a backslash that Java would not
 // need, the value is taken literally. Such a value also does not continue on the next line.
-func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
+func ParseJavaOrLibrdkafka(text string, plain func(name string) bool) ([]Property, error) {
 	var out []Property
 	r := reader{rest: text, plain: plain}
 	for r.next() {

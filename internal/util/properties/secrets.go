@@ -23,13 +23,13 @@ var (
 		`(passwords?|secret|passphrase|(keystore|secret)\.key|jaas\.config)\s*=`)
 )
 
-// MaskedAdvice explains to the user why a property was masked, and what to check.
-const MaskedAdvice = "not a setting; the text is not shown because it may be part of a secret. Write each setting " +
+// MaskedPropertyHint explains to the user why a property was masked, and what to check.
+const MaskedPropertyHint = "not a setting; the text is not shown because it may be part of a secret. Write each setting " +
 	"as NAME=VALUE, and to continue a value on the next line, end the line with \\"
 
-// Mask hides each property whose name is unknown and may be part of a secret: it renames the
+// MaskPossibleSecrets hides each property whose name is unknown and may be part of a secret: it renames the
 // property to "line N" and drops its value. Consecutive masked properties are merged into one.
-func Mask(lines []Property, known func(name string) bool) (out []Property) {
+func MaskPossibleSecrets(lines []Property, known func(name string) bool) (out []Property) {
 	afterSecret := false
 	for _, p := range lines {
 		masked := !known(p.Name) && !p.isName(afterSecret)

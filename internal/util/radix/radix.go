@@ -43,8 +43,8 @@ func Values[V any](t Tree[V]) iter.Seq[V] {
 	}
 }
 
-// Prefixes visits the values of all keys that are a prefix of key, shortest first.
-func Prefixes[V any](t Tree[V], key []byte, visit func(V)) {
+// VisitPrefixes visits the values of all keys that are a prefix of key, shortest first.
+func VisitPrefixes[V any](t Tree[V], key []byte, visit func(V)) {
 	t.t.walkPath(key, func(_ []byte, v any) bool { visit(v.(V)); return false })
 }
 

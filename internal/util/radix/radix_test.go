@@ -16,7 +16,7 @@ func TestUpdatesDoNotModifyOriginalTree(t *testing.T) {
 		}
 	}
 	var prefixes []string
-	Prefixes(all, []byte("abcd"), func(v string) { prefixes = append(prefixes, v) })
+	VisitPrefixes(all, []byte("abcd"), func(v string) { prefixes = append(prefixes, v) })
 	if _, found := Get(changed, []byte("b")); found || !slices.Equal(prefixes, []string{"a", "abc"}) {
 		t.Errorf("a deleted key is found: %v; prefixes %q", found, prefixes)
 	}

@@ -70,25 +70,25 @@ func (p *Limiter) Take(n int64, now time.Time) time.Duration {
 	return delayFor(p.mu.taken-p.mu.earned, *rate)
 }
 
-// Position is a position in a Limiter's queue. It is reached when the rate has covered all the
+// QueuePosition is a position in a Limiter's queue. It is reached when the rate has covered all the
 // units before it.
-type Position float64
+type QueuePosition float64
 
 // Enqueue counts n units and returns the position after them. Together with DelayUntil, it replaces
 // Wait for a caller that cannot sleep.
-func (p *Limiter) Enqueue(n int64, now time.Time) Position {
+func (p *Limiter) Enqueue(n int64, now time.Time) QueuePosition {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if rate := p.rate.Load(); rate != nil {
 		p.refillLocked(*rate, now)
 		p.mu.taken += float64(n)
 	}
-	return Position(p.mu.taken)
+	return QueuePosition(p.mu.taken)
 }
 
 // DelayUntil returns 0 if the position has been reached, and otherwise how long to wait before
 // calling it again.
-func (p *Limiter) DelayUntil(pos Position, now time.Time) time.Duration {
+func (p *Limiter) DelayUntil(pos QueuePosition, now time.Time) time.Duration {
 	rate := p.rate.Load()
 	if rate == nil {
 		return 0
@@ -107,7 +107,7 @@ func (p *Limiter) Wait(ctx context.Context, n int64) error {
 		return ctx.Err()
 	}
 	now := p.now()
-	pos := p.Enqueue(n, now) - Position(n)
+	pos := p.Enqueue(n, now) - QueuePosition(n)
 	for delay := p.DelayUntil(pos, now); delay > p.Slack && ctx.Err() == nil; delay = p.DelayUntil(pos, p.now()) {
 		timeutil.Sleep(ctx.Done(), delay)
 	}

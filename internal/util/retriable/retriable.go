@@ -15,10 +15,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// PollError reports whether an error of a poll is only informational, so that franz-go continues
+// IsPollError reports whether an error of a poll is only informational, so that franz-go continues
 // automatically. It returns false for errors that every retry would get again: failed authorization
 // or authentication, a fenced static member, or a setting that the group does not accept.
-func PollError(err error) bool {
+func IsPollError(err error) bool {
 	if _, ok := errors.AsType[*kgo.ErrDataLoss](err); ok {
 		return true
 	}
@@ -26,26 +26,26 @@ func PollError(err error) bool {
 		return false
 	}
 	if kafkaErr, ok := errors.AsType[*kerr.Error](err); ok {
-		return kafkaErr.Retriable || CommitError(err)
+		return kafkaErr.Retriable || IsCommitError(err)
 	}
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	return !untrusted
 }
 
-// MetadataError reports whether an error of a poll means that franz-go cannot load the cluster's
+// IsMetadataError reports whether an error of a poll means that franz-go cannot load the cluster's
 // metadata. The client keeps retrying. The cause is often temporary even though it looks like a
 // wrong TLS or SASL setting: a proxy, or a port that Docker publishes, closes new connections while
 // the broker is down.
-func MetadataError(e kgo.FetchError) bool {
+func IsMetadataError(e kgo.FetchError) bool {
 	ended := errors.Is(e.Err, kgo.ErrClientClosed) || errors.Is(e.Err, context.Canceled) ||
 		errors.Is(e.Err, context.DeadlineExceeded)
 	return e.Topic == "" && e.Partition == -1 && !ended
 }
 
-// CommitError reports whether a commit failed because the group has rebalanced or removed the
+// IsCommitError reports whether a commit failed because the group has rebalanced or removed the
 // member. The member rejoins, and the next owner of each partition starts at the last committed
 // offset.
-func CommitError(err error) bool {
+func IsCommitError(err error) bool {
 	kafkaErr, _ := errors.AsType[*kerr.Error](err)
 	switch kafkaErr {
 	case kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.StaleMemberEpoch,

@@ -27,7 +27,7 @@ func TestPollErrorClassification(t *testing.T) {
 		kerr.OffsetOutOfRange:                        false,
 		kgo.ErrClientClosed:                          false,
 	} {
-		if PollError(err) != want {
+		if IsPollError(err) != want {
 			t.Errorf("%v: passes is %t", err, !want)
 		}
 	}

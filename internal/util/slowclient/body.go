@@ -24,9 +24,9 @@ var (
 	ErrNoMemory = errors.New("the broker does not currently have enough free memory for this request")
 )
 
-// Body reads the whole body of one request. It reserves the memory before it reads, and reads under
+// BodyReader reads the whole body of one request. It reserves the memory before it reads, and reads under
 // a Watchdog. The caller checks the user's permission before Read, and calls Release at the end.
-type Body struct {
+type BodyReader struct {
 	Pool     *memory.Pool
 	MaxBytes int
 	Copies   int // how many copies of the body exist while the request is handled
@@ -35,7 +35,7 @@ type Body struct {
 }
 
 // Read returns the body.
-func (b *Body) Read(w http.ResponseWriter, r *http.Request) (_ []byte, err error) {
+func (b *BodyReader) Read(w http.ResponseWriter, r *http.Request) (_ []byte, err error) {
 	size := b.MaxBytes
 	if r.ContentLength > int64(size) {
 		return nil, ErrTooLarge
@@ -46,10 +46,10 @@ func (b *Body) Read(w http.ResponseWriter, r *http.Request) (_ []byte, err error
 	if size > SmallBodyBytes {
 		ctx, cancel := context.WithTimeout(r.Context(), memoryWait)
 		defer cancel()
-		if b.reservation, err = b.Pool.Wait(ctx, b.Copies*size); err != nil {
+		if b.reservation, err = b.Pool.Reserve(ctx, b.Copies*size); err != nil {
 			return nil, ErrNoMemory
 		}
-		d := Watch(r.Context(), http.NewResponseController(w).SetReadDeadline, b.Pool)
+		d := StartWatchdog(r.Context(), http.NewResponseController(w).SetReadDeadline, b.Pool)
 		defer d.Stop()
 		in = watchedReader{in, d}
 		text.Grow(int(max(0, r.ContentLength)) + bytes.MinRead)
@@ -62,7 +62,7 @@ func (b *Body) Read(w http.ResponseWriter, r *http.Request) (_ []byte, err error
 }
 
 // Release returns the body's memory to the pool.
-func (b *Body) Release() { b.reservation.Release() }
+func (b *BodyReader) Release() { b.reservation.Release() }
 
 type watchedReader struct {
 	io.Reader

@@ -1,5 +1,5 @@
 // Package slowclient disconnects HTTP clients that hold memory and make no progress. A Watchdog
-// monitors one transfer; Body reads a request under one, and Send writes a response under one.
+// monitors one transfer; Body reads a request under one, and WriteAndFlush writes a response under one.
 package slowclient
 
 import (
@@ -14,11 +14,11 @@ import (
 )
 
 // A client is disconnected after IdleTimeout without progress. While other requests are waiting for
-// its memory, it must also sustain minRate once Grace has passed, as on the Kafka port. Both
+// its memory, it must also sustain minRate once GracePeriod has passed, as on the Kafka port. Both
 // conditions are checked every CheckInterval.
 const (
 	IdleTimeout   = time.Minute
-	Grace         = 2 * time.Second
+	GracePeriod   = 2 * time.Second
 	CheckInterval = 500 * time.Millisecond
 	minRate       = 256 << 10 // bytes per second
 	chunkBytes    = 32 << 10
@@ -32,9 +32,9 @@ type Watchdog struct {
 	timer *time.Timer // nil: stopped
 }
 
-// Watch starts a Watchdog for a transfer. pools are the memory pools in which the transfer holds a
+// StartWatchdog starts a Watchdog for a transfer. pools are the memory pools in which the transfer holds a
 // reservation.
-func Watch(ctx context.Context, setDeadline func(time.Time) error, pools ...*memory.Pool) *Watchdog {
+func StartWatchdog(ctx context.Context, setDeadline func(time.Time) error, pools ...*memory.Pool) *Watchdog {
 	d, begun := &Watchdog{}, time.Now()
 	seen, progress := int64(0), begun
 	d.mu.Lock()
@@ -48,7 +48,7 @@ func Watch(ctx context.Context, setDeadline func(time.Time) error, pools ...*mem
 		if transferred := d.transferred.Load(); transferred > seen {
 			seen, progress = transferred, time.Now()
 		}
-		slow := time.Since(begun) > Grace+time.Duration(seen)*time.Second/minRate
+		slow := time.Since(begun) > GracePeriod+time.Duration(seen)*time.Second/minRate
 		contended := slices.ContainsFunc(pools, func(p *memory.Pool) bool { return p.Waiting() > 0 })
 		if ctx.Err() != nil || time.Since(progress) >= IdleTimeout || slow && contended {
 			_ = setDeadline(time.Now()) // a closed connection has ended the transfer too
@@ -71,10 +71,10 @@ func (d *Watchdog) Stop() {
 	}
 }
 
-// Send writes a part of a response under a Watchdog, and flushes it.
-func Send(ctx context.Context, w http.ResponseWriter, text []byte, pools ...*memory.Pool) error {
+// WriteAndFlush writes a part of a response under a Watchdog, and flushes it.
+func WriteAndFlush(ctx context.Context, w http.ResponseWriter, text []byte, pools ...*memory.Pool) error {
 	control := http.NewResponseController(w)
-	d := Watch(ctx, control.SetWriteDeadline, pools...)
+	d := StartWatchdog(ctx, control.SetWriteDeadline, pools...)
 	defer d.Stop()
 	for chunk := range slices.Chunk(text, chunkBytes) {
 		if _, err := w.Write(chunk); err != nil {

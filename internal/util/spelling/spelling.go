@@ -1,9 +1,9 @@
 // Package spelling measures how far a mistyped word is from a known one.
 package spelling
 
-// Distance returns the edit distance between a and b, capped at limit. It counts insertions,
+// EditDistance returns the edit distance between a and b, capped at limit. It counts insertions,
 // deletions, substitutions and swaps of adjacent characters.
-func Distance(a, b string, limit int) int {
+func EditDistance(a, b string, limit int) int {
 	if len(a)-len(b) >= limit || len(b)-len(a) >= limit {
 		return limit
 	}

@@ -15,7 +15,7 @@ func TestDistance(t *testing.T) {
 		{"kitten", "sitting", 2, 2},
 		{"a", "abcdefgh", 3, 3},
 	} {
-		if there, back := Distance(c.a, c.b, c.limit), Distance(c.b, c.a, c.limit); there != c.want || back != c.want {
+		if there, back := EditDistance(c.a, c.b, c.limit), EditDistance(c.b, c.a, c.limit); there != c.want || back != c.want {
 			t.Errorf("%+v: %d and %d", c, there, back)
 		}
 	}

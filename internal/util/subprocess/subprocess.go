@@ -107,9 +107,9 @@ func (l *Runner) startSupervisor() error {
 	return err
 }
 
-// Signalled reports whether the supervisor has received a signal since the last call, or has been
+// SupervisorSignalled reports whether the supervisor has received a signal since the last call, or has been
 // killed.
-func (l *Runner) Signalled() bool {
+func (l *Runner) SupervisorSignalled() bool {
 	signalled, err := l.querySignalled()
 	return signalled || err != nil
 }
@@ -175,8 +175,8 @@ func (p *Program) SetDeadline(deadline time.Time) {
 // Done returns a channel that is closed when the program has exited.
 func (p *Program) Done() <-chan struct{} { return p.ended }
 
-// State waits for the program to exit, and returns its exit status.
-func (p *Program) State() *os.ProcessState {
+// Wait waits for the program to exit, and returns its exit status.
+func (p *Program) Wait() *os.ProcessState {
 	<-p.ended
 	return p.cmd.ProcessState
 }

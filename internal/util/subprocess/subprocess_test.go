@@ -64,8 +64,8 @@ func TestProgramIsKilledWithItsChildren(t *testing.T) {
 			t.Parallel()
 			p, rest := start(t, "trap '' TERM; (echo; sleep 20; echo survived) & wait", nil)
 			end(p)
-			if out := rest(); out != "" || p.State().Success() {
-				t.Errorf("%s: %s", p.State(), out)
+			if out := rest(); out != "" || p.Wait().Success() {
+				t.Errorf("%s: %s", p.Wait(), out)
 			}
 		})
 	}
@@ -84,11 +84,11 @@ func TestSupervisorReportsSignals(t *testing.T) {
 	l, err := New()
 	check(t, err)
 	defer l.Close()
-	if l.Signalled() {
+	if l.SupervisorSignalled() {
 		t.Error("it tells of a signal before the first")
 	}
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGKILL} {
 		check(t, l.supervisor.Process.Signal(signal))
-		testkit.Eventually(t, "it tells of "+signal.String(), l.Signalled)
+		testkit.Eventually(t, "it tells of "+signal.String(), l.SupervisorSignalled)
 	}
 }

@@ -6,51 +6,51 @@ type Kind string
 
 // The kinds of background tasks.
 const (
-	GroupCoordinator Kind = "group-coordinator"
-	ShareCoordinator Kind = "share-coordinator"
-	TxnCoordinator   Kind = "transaction-coordinator"
-	TxnMarkers       Kind = "transaction-markers"
-	SchemaRegistry   Kind = "schema-registry"
-	GroupWrites      Kind = "group-writes"
-	DeadLetters      Kind = "dead-letters"
-	Reads            Kind = "reads"
-	LostRecords      Kind = "lost-records"
-	Replication      Kind = "replication"
-	ReplicaMoves     Kind = "moves"
-	Syncs            Kind = "syncs"
-	Checkpoints      Kind = "checkpoints"
-	Compaction       Kind = "compaction"
-	Retention        Kind = "retention"
-	Scrubber         Kind = "scrubber"
-	Uploads          Kind = "uploads"
-	ArchiveReads     Kind = "archive-reads"
-	Backups          Kind = "backups"
-	ArchiveGC        Kind = "sweep"
-	Mirrors          Kind = "mirrors"
-	AuditLog         Kind = "audit-log"
-	History          Kind = "history"
-	Certificates     Kind = "certificates"
-	KeyReload        Kind = "keys"
-	Controller       Kind = "controller"
-	InitialSetup     Kind = "setup"
-	Memory           Kind = "memory"
+	KindGroupCoordinator Kind = "group-coordinator"
+	KindShareCoordinator Kind = "share-coordinator"
+	KindTxnCoordinator   Kind = "transaction-coordinator"
+	KindTxnMarkers       Kind = "transaction-markers"
+	KindSchemaRegistry   Kind = "schema-registry"
+	KindGroupWrites      Kind = "group-writes"
+	KindDeadLetters      Kind = "dead-letters"
+	KindReads            Kind = "reads"
+	KindLostRecords      Kind = "lost-records"
+	KindReplication      Kind = "replication"
+	KindReplicaMoves     Kind = "moves"
+	KindSyncs            Kind = "syncs"
+	KindCheckpoints      Kind = "checkpoints"
+	KindCompaction       Kind = "compaction"
+	KindRetention        Kind = "retention"
+	KindScrubber         Kind = "scrubber"
+	KindUploads          Kind = "uploads"
+	KindArchiveReads     Kind = "archive-reads"
+	KindBackups          Kind = "backups"
+	KindArchiveGC        Kind = "sweep"
+	KindMirrors          Kind = "mirrors"
+	KindAuditLog         Kind = "audit-log"
+	KindEventHistory     Kind = "history"
+	KindCertificates     Kind = "certificates"
+	KindKeyReload        Kind = "keys"
+	KindController       Kind = "controller"
+	KindInitialSetup     Kind = "setup"
+	KindMemory           Kind = "memory"
 
-	RegistrySpace  Kind = "registry-space"
-	StoreHeartbeat Kind = "signs-of-life"
-	Notifications  Kind = "notifications"
+	KindRegistrySpace  Kind = "registry-space"
+	KindStoreHeartbeat Kind = "signs-of-life"
+	KindNotifications  Kind = "notifications"
 
 	// These two kinds are reported while idle transactional ids or producers are being evicted
-	// early. For TxnIDs, Task.Name is a pattern of ids.
-	TxnIDs    Kind = "transactional-ids"
-	Producers Kind = "producers"
+	// early. For KindTxnIDEviction, Task.Name is a pattern of ids.
+	KindTxnIDEviction    Kind = "transactional-ids"
+	KindProducerEviction Kind = "producers"
 )
 
 // Kinds lists all kinds of tasks.
 func Kinds() []Kind {
 	return []Kind{
-		GroupCoordinator, ShareCoordinator, TxnCoordinator, TxnMarkers, SchemaRegistry, DeadLetters, Reads, Replication, ReplicaMoves, Syncs, History,
-		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, LostRecords, Backups, ArchiveGC, Mirrors, AuditLog,
-		Certificates, KeyReload, Controller, InitialSetup, Memory, RegistrySpace, StoreHeartbeat, Notifications, GroupWrites, TxnIDs, Producers,
+		KindGroupCoordinator, KindShareCoordinator, KindTxnCoordinator, KindTxnMarkers, KindSchemaRegistry, KindDeadLetters, KindReads, KindReplication, KindReplicaMoves, KindSyncs, KindEventHistory,
+		KindCheckpoints, KindCompaction, KindRetention, KindScrubber, KindUploads, KindArchiveReads, KindLostRecords, KindBackups, KindArchiveGC, KindMirrors, KindAuditLog,
+		KindCertificates, KindKeyReload, KindController, KindInitialSetup, KindMemory, KindRegistrySpace, KindStoreHeartbeat, KindNotifications, KindGroupWrites, KindTxnIDEviction, KindProducerEviction,
 	}
 }
 
@@ -61,19 +61,19 @@ type TopicDetailError interface {
 	TextFor(sees func(topic string) bool) string
 }
 
-// Summary describes the failures of one Kind: the oldest failure, and the number of failures.
-type Summary struct {
+// FailureSummary describes the failures of one Kind: the oldest failure, and the number of failures.
+type FailureSummary struct {
 	Failure
 	Count int
 }
 
-// Summaries returns a Summary for each Kind that has failures.
-func (t *Tracker) Summaries() (out []Summary) {
+// FailureSummaries returns a FailureSummary for each Kind that has failures.
+func (t *Tracker) FailureSummaries() (out []FailureSummary) {
 	at := map[Kind]int{}
 	for _, f := range t.Failures() {
 		if _, seen := at[f.Kind]; !seen {
 			at[f.Kind] = len(out)
-			out = append(out, Summary{Failure: f})
+			out = append(out, FailureSummary{Failure: f})
 		}
 		out[at[f.Kind]].Count++
 	}

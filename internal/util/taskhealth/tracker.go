@@ -65,24 +65,24 @@ func (w Task) Subject() string {
 // Owner is the object whose lifetime bounds a Task, such as a log or a term of leadership. Its
 // values must be comparable.
 type Owner interface {
-	// Ended reports whether the task is no longer needed. It is called without any lock held.
-	Ended() bool
+	// MirroringEnded reports whether the task is no longer needed. It is called without any lock held.
+	MirroringEnded() bool
 }
 
-// While returns an Owner that lasts as long as wanted returns true. Each call returns a distinct
+// OwnerWhile returns an Owner that lasts as long as wanted returns true. Each call returns a distinct
 // Owner.
-func While(wanted func() bool) Owner { return &conditionOwner{wanted} }
+func OwnerWhile(wanted func() bool) Owner { return &conditionOwner{wanted} }
 
 type conditionOwner struct{ wanted func() bool }
 
-func (c *conditionOwner) Ended() bool { return !c.wanted() }
+func (c *conditionOwner) MirroringEnded() bool { return !c.wanted() }
 
-// Until returns an Owner that ends with ctx.
-func Until(ctx context.Context) Owner { return contextOwner{ctx.Done()} }
+// OwnerFromContext returns an Owner that ends with ctx.
+func OwnerFromContext(ctx context.Context) Owner { return contextOwner{ctx.Done()} }
 
 type contextOwner struct{ done <-chan struct{} }
 
-func (o contextOwner) Ended() bool {
+func (o contextOwner) MirroringEnded() bool {
 	select {
 	case <-o.done:
 		return true
@@ -129,7 +129,7 @@ func (a failedAttempts) exceedsGrace(w Task, now time.Time) bool {
 
 // NewTracker returns a Tracker without failures.
 func NewTracker() *Tracker {
-	t := &Tracker{retries: tasks.New()}
+	t := &Tracker{retries: tasks.NewGroup()}
 	t.mu.failed, t.mu.retrying = map[Task]failedAttempts{}, map[Task]bool{}
 	return t
 }
@@ -175,7 +175,7 @@ func (t *Tracker) Retry(w Task, err error, attempt func(context.Context) error) 
 	t.retries.Go(func(ctx context.Context) {
 		for timeutil.Sleep(ctx.Done(), retryInterval) {
 			var err error
-			if w.Owner == nil || !w.Owner.Ended() {
+			if w.Owner == nil || !w.Owner.MirroringEnded() {
 				err = attempt(ctx)
 			}
 			t.Report(w, err)
@@ -211,7 +211,7 @@ func (t *Tracker) Failures() (out []Failure) {
 	t.mu.Unlock()
 	for w, a := range failed {
 		switch {
-		case w.Owner != nil && w.Owner.Ended():
+		case w.Owner != nil && w.Owner.MirroringEnded():
 			t.Report(w, nil)
 		case a.exceedsGrace(w, now):
 			out = append(out, Failure{Task: w, Err: a.err, For: now.Sub(a.first)})

@@ -22,13 +22,13 @@ func expect(t *testing.T, tr *Tracker, failures int) {
 
 func TestFailureReportsDurationAndLastError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr, w := NewTracker(), Task{Kind: Retention, Topic: "t", Partition: 3}
-		other := Task{Kind: Retention, Topic: "u"}
+		tr, w := NewTracker(), Task{Kind: KindRetention, Topic: "t", Partition: 3}
+		other := Task{Kind: KindRetention, Topic: "u"}
 		tr.Report(w, errFirst)
 		time.Sleep(time.Minute)
 		tr.Report(other, errFirst)
 		tr.Report(w, errSecond)
-		s := tr.Summaries()
+		s := tr.FailureSummaries()
 		if len(s) != 1 || s[0].Count != 2 || s[0].Subject() != "t-3" ||
 			s[0].Err != errSecond || s[0].For != time.Minute {
 			t.Errorf("%+v", s)
@@ -43,8 +43,8 @@ func TestFailureReportsDurationAndLastError(t *testing.T) {
 func TestFailureIsClearedWhenOwnerEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	tr := NewTracker()
-	tr.Report(Task{Kind: GroupCoordinator, Owner: Until(ctx)}, errFirst)
-	tr.Report(Task{Kind: GroupCoordinator, Owner: Until(ctx)}, errSecond)
+	tr.Report(Task{Kind: KindGroupCoordinator, Owner: OwnerFromContext(ctx)}, errFirst)
+	tr.Report(Task{Kind: KindGroupCoordinator, Owner: OwnerFromContext(ctx)}, errSecond)
 	expect(t, tr, 1)
 	cancel()
 	expect(t, tr, 0)
@@ -53,7 +53,7 @@ func TestFailureIsClearedWhenOwnerEnds(t *testing.T) {
 func TestFailureWithinGracePeriodIsNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := NewTracker()
-		waits, repeats := Task{Kind: GroupCoordinator, Grace: FailoverGrace}, Task{Kind: TxnMarkers, Grace: FailoverGrace, Expiry: RetryExpiry}
+		waits, repeats := Task{Kind: KindGroupCoordinator, Grace: FailoverGrace}, Task{Kind: KindTxnMarkers, Grace: FailoverGrace, Expiry: RetryExpiry}
 		tr.Report(waits, errFirst)
 		tr.Report(repeats, errFirst)
 		expect(t, tr, 0)
@@ -70,7 +70,7 @@ func TestFailureWithinGracePeriodIsNotReported(t *testing.T) {
 
 func TestRetryClearsFailureAfterSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr, w := NewTracker(), Task{Kind: SchemaRegistry}
+		tr, w := NewTracker(), Task{Kind: KindSchemaRegistry}
 		defer testkit.Run(t, tr.Run)()
 		var calls atomic.Int32
 		attempt := func(context.Context) error {

@@ -6,15 +6,15 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Each calls do for 0 to n-1 on at most workers goroutines, and returns when all calls have
+// RunParallel calls do for 0 to n-1 on at most workers goroutines, and returns when all calls have
 // returned.
-func Each(workers, n int, do func(i int)) {
-	_ = UntilError(workers, n, func(i int) error { do(i); return nil })
+func RunParallel(workers, n int, do func(i int)) {
+	_ = RunParallelUntilError(workers, n, func(i int) error { do(i); return nil })
 }
 
-// UntilError is like Each, but starts no further call once one has failed, and returns the first
+// RunParallelUntilError is like RunParallel, but starts no further call once one has failed, and returns the first
 // error.
-func UntilError(workers, n int, do func(i int) error) error {
+func RunParallelUntilError(workers, n int, do func(i int) error) error {
 	g, failed := errgroup.WithContext(context.Background())
 	g.SetLimit(workers)
 	for i := range n {

@@ -19,7 +19,7 @@ func TestEachVisitsEveryIndexOnceWithinWorkerLimit(t *testing.T) {
 			}
 			close(release)
 		}()
-		Each(3, len(calls), func(i int) {
+		RunParallel(3, len(calls), func(i int) {
 			begun.Add(1)
 			<-release
 			calls[i]++
@@ -33,7 +33,7 @@ func TestEachVisitsEveryIndexOnceWithinWorkerLimit(t *testing.T) {
 func TestUntilErrorStopsAfterFirstFailure(t *testing.T) {
 	var called []int
 	failure := errors.New("failed")
-	err := UntilError(1, 5, func(i int) error {
+	err := RunParallelUntilError(1, 5, func(i int) error {
 		called = append(called, i)
 		if i == 1 {
 			return failure

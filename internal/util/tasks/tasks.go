@@ -15,8 +15,8 @@ type Group struct {
 	wg     sync.WaitGroup
 }
 
-// New makes a Group.
-func New() *Group {
+// NewGroup makes a Group.
+func NewGroup() *Group {
 	g := &Group{}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	return g

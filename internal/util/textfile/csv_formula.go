@@ -8,11 +8,11 @@ import (
 
 var negativeNumber = lazyregexp.New(`^-\d+(\.\d+)?$`)
 
-// EscapeFormula prepares text for a CSV cell. It inserts an apostrophe wherever a spreadsheet could
+// EscapeCSVFormula prepares text for a CSV cell. It inserts an apostrophe wherever a spreadsheet could
 // interpret the text as a formula. That includes the positions after a semicolon, tab or line
 // break, where a spreadsheet that expects another separator starts a new cell. A number is left
 // unchanged.
-func EscapeFormula(text string) string {
+func EscapeCSVFormula(text string) string {
 	if negativeNumber().MatchString(text) {
 		return text
 	}

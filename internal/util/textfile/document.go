@@ -13,9 +13,9 @@ import (
 	"go.yaml.in/yaml/v4/plugin/aliasdata"
 )
 
-// YAML decodes every non-empty document of a file. Field names match in any letter case, and
+// DecodeYAMLDocuments decodes every non-empty document of a file. Field names match in any letter case, and
 // unknown fields are errors. An anchor remains valid in the file's later documents.
-func YAML[T any](text []byte) ([]T, error) {
+func DecodeYAMLDocuments[T any](text []byte) ([]T, error) {
 	if !utf8.Valid(text) {
 		return nil, ErrNotUTF8
 	}
@@ -68,9 +68,9 @@ func yamlError(err error, text []byte) error {
 	return errors.New("not valid YAML: " + cause)
 }
 
-// JSON decodes one document that begins on the given line. A field tagged `required:"true"` must be present. An unknown
+// DecodeJSONDocument decodes one document that begins on the given line. A field tagged `required:"true"` must be present. An unknown
 // field is only a warning, because Kafka's tools ignore it and other programs add their own.
-func JSON[T any](text []byte, line int, v *T, warn Warn) error {
+func DecodeJSONDocument[T any](text []byte, line int, v *T, warn WarnFunc) error {
 	if !utf8.Valid(text) {
 		return ErrNotUTF8
 	}
@@ -85,7 +85,7 @@ func JSON[T any](text []byte, line int, v *T, warn Warn) error {
 	return json.Unmarshal(text, v)
 }
 
-// jsonTree converts valid JSON to YAML's nodes, which have line numbers, so that one check serves both formats.
+// jsonTree converts valid DecodeJSONDocument to DecodeYAMLDocuments's nodes, which have line numbers, so that one check serves both formats.
 type jsonTree struct {
 	decoder *json.Decoder
 	text    []byte

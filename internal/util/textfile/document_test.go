@@ -6,7 +6,7 @@ import (
 )
 
 func TestYAMLAnchorIsValidInLaterDocuments(t *testing.T) {
-	got := fmt.Sprint(YAML[sample]([]byte("labels: &common {a: b}\n---\nlabels: {<<: *common, c: d}")))
+	got := fmt.Sprint(DecodeYAMLDocuments[sample]([]byte("labels: &common {a: b}\n---\nlabels: {<<: *common, c: d}")))
 	if want := "[{[] map[a:b]} {[] map[a:b c:d]}] <nil>"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -22,7 +22,7 @@ func TestYAMLErrorsReportLineNumber(t *testing.T) {
 		"labels:\n  <<:":     "not valid YAML: line 2: map merge requires map or sequence of maps as the value",
 		"labels:\n  : b":     "line 2: expected a field name, found null",
 	} {
-		if _, err := YAML[sample]([]byte(text)); fmt.Sprint(err) != want {
+		if _, err := DecodeYAMLDocuments[sample]([]byte(text)); fmt.Sprint(err) != want {
 			t.Errorf("%q: got %v, want %s", text, err, want)
 		}
 	}

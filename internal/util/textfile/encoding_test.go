@@ -17,7 +17,7 @@ func TestInputIsUnchangedWithoutLeadingByteOrderMark(t *testing.T) {
 		"\n\xff\xfe": "\n\xff\xfe", "\ufeff": "", "\xff\xfe": "", "\ufeff\ufeff\xfc": "\ufeff\xfc",
 		utf16(unicode.LittleEndian, text): text, utf16(unicode.BigEndian, text): text,
 	} {
-		streamed, err := io.ReadAll(NewReader(iotest.OneByteReader(strings.NewReader(in))))
+		streamed, err := io.ReadAll(NewUTF8Reader(iotest.OneByteReader(strings.NewReader(in))))
 		if whole := ToUTF8([]byte(in)); err != nil || string(streamed) != want || string(whole) != want {
 			t.Errorf("%q: %q and %q, %v; want %q", in, streamed, whole, err, want)
 		}
@@ -35,7 +35,7 @@ func (p *openPipe) Read([]byte) (int, error) {
 func TestReaderReturnsShortFirstLineWithoutBlocking(t *testing.T) {
 	for _, line := range []string{"\n", "a\n", "\r\n", "\xff\n"} {
 		pipe, got := new(openPipe), make([]byte, len(line))
-		in := NewReader(io.MultiReader(iotest.OneByteReader(strings.NewReader(line)), pipe))
+		in := NewUTF8Reader(io.MultiReader(iotest.OneByteReader(strings.NewReader(line)), pipe))
 		if _, err := io.ReadFull(in, got); err != nil || pipe.blocked || string(got) != line {
 			t.Errorf("%q: %q, %v, blocked: %t", line, got, err, pipe.blocked)
 		}

@@ -15,7 +15,7 @@ func FuzzFieldsAgreeWithTheDecoder(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		got, want := map[string]json.RawMessage{}, map[string]json.RawMessage{}
-		err := Fields(text, func(name string, value json.RawMessage) error {
+		err := VisitJSONFields(text, func(name string, value json.RawMessage) error {
 			got[name] = value
 			return nil
 		})

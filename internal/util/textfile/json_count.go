@@ -5,21 +5,21 @@ import (
 	"fmt"
 )
 
-// The size of JSON does not bound the memory of its decoded form: the three bytes "{}," become a
-// whole struct, and a growing list leaves four times its size as garbage. So JSON from a client is
+// The size of DecodeJSONDocument does not bound the memory of its decoded form: the three bytes "{}," become a
+// whole struct, and a growing list leaves four times its size as garbage. So DecodeJSONDocument from a client is
 // decoded only after its values are counted. The count allocates nothing, and covers every list and
 // map at any depth, also those that a type gains later.
 
-// TooManyValuesError reports JSON that has more values than the caller allows.
+// TooManyValuesError reports DecodeJSONDocument that has more values than the caller allows.
 type TooManyValuesError struct{ Limit int }
 
 func (e *TooManyValuesError) Error() string {
 	return fmt.Sprintf("the JSON has more than %d values", e.Limit)
 }
 
-// CountValues returns the number of values in a JSON text, including the lists and objects
+// CountJSONValues returns the number of values in a DecodeJSONDocument text, including the lists and objects
 // themselves. An empty list or object counts twice. The text need not be valid.
-func CountValues(text []byte) int {
+func CountJSONValues(text []byte) int {
 	values, quoted := 1, false
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
@@ -34,17 +34,17 @@ func CountValues(text []byte) int {
 	return values
 }
 
-// CheckValueCount returns a *TooManyValuesError if a JSON text has more than limit values.
-func CheckValueCount(text []byte, limit int) error {
-	if len(text) >= limit && CountValues(text) > limit {
+// CheckJSONValueCount returns a *TooManyValuesError if a DecodeJSONDocument text has more than limit values.
+func CheckJSONValueCount(text []byte, limit int) error {
+	if len(text) >= limit && CountJSONValues(text) > limit {
 		return &TooManyValuesError{limit}
 	}
 	return nil
 }
 
-// DecodeJSON is json.Unmarshal after CheckValueCount.
-func DecodeJSON[T any](text []byte, limit int, into *T) error {
-	if err := CheckValueCount(text, limit); err != nil {
+// DecodeJSONWithLimit is json.Unmarshal after CheckJSONValueCount.
+func DecodeJSONWithLimit[T any](text []byte, limit int, into *T) error {
+	if err := CheckJSONValueCount(text, limit); err != nil {
 		return err
 	}
 	return json.Unmarshal(text, into)

@@ -10,18 +10,18 @@ import (
 	"slices"
 )
 
-// ObjectReader reads a stream of JSON objects: one on each line, indented over several lines, or inside arrays.
-type ObjectReader struct {
+// JSONObjectReader reads a stream of DecodeJSONDocument objects: one on each line, indented over several lines, or inside arrays.
+type JSONObjectReader struct {
 	in      *countingReader
 	decoder *jsontext.Decoder
 	last    json.RawMessage
 }
 
-// NewObjectReader returns a reader of JSON objects. It rejects an object of more than about
+// NewJSONObjectReader returns a reader of DecodeJSONDocument objects. It rejects an object of more than about
 // maxBytes.
-func NewObjectReader(r io.Reader, maxBytes int) *ObjectReader {
+func NewJSONObjectReader(r io.Reader, maxBytes int) *JSONObjectReader {
 	in := &countingReader{r: r, limit: maxBytes}
-	return &ObjectReader{in: in, decoder: NewDecoder(in)}
+	return &JSONObjectReader{in: in, decoder: NewJSONDecoder(in)}
 }
 
 // countingReader counts lines, and the bytes read for the current object.
@@ -42,7 +42,7 @@ func (m *countingReader) Read(p []byte) (n int, _ error) {
 }
 
 // Next returns the next object, or io.EOF.
-func (o *ObjectReader) Next() (json.RawMessage, error) {
+func (o *JSONObjectReader) Next() (json.RawMessage, error) {
 	o.in.used = 0
 	value, err := o.read()
 	o.last = bytes.Clone(value)
@@ -60,7 +60,7 @@ func (o *ObjectReader) Next() (json.RawMessage, error) {
 }
 
 // read returns the next value, and moves into and out of top-level arrays to reach it.
-func (o *ObjectReader) read() (jsontext.Value, error) {
+func (o *JSONObjectReader) read() (jsontext.Value, error) {
 	for {
 		if kind := o.decoder.PeekKind(); kind != ']' && (kind != '[' || o.decoder.StackDepth() > 0) {
 			return o.decoder.ReadValue()
@@ -72,7 +72,7 @@ func (o *ObjectReader) read() (jsontext.Value, error) {
 }
 
 // Line is the line on which the last object began.
-func (o *ObjectReader) Line() int {
+func (o *JSONObjectReader) Line() int {
 	ahead := o.decoder.UnreadBuffer()
 	if o.last == nil { // the invalid object is still unread
 		const space = " \t\r\n"
@@ -95,21 +95,21 @@ func jsonError(err error) error {
 	return fmt.Errorf("not valid JSON: %w", err)
 }
 
-// Fields calls visit for each field of one JSON object, with its name in lower case, until visit
+// VisitJSONFields calls visit for each field of one DecodeJSONDocument object, with its name in lower case, until visit
 // fails. The values share the object's memory. A repeated name is an error, and a syntax error
 // takes precedence over the error of visit. It is meant for objects with few fields.
-func Fields(object []byte, visit func(name string, value json.RawMessage) error) (err error) {
-	p := NewParser(object)
+func VisitJSONFields(object []byte, visit func(name string, value json.RawMessage) error) (err error) {
+	p := NewJSONParser(object)
 	defer p.Close()
-	if p.Kind() != '{' {
-		if errors.Is(p.End(), ErrNotUTF8) {
+	if p.PeekKind() != '{' {
+		if errors.Is(p.ExpectEnd(), ErrNotUTF8) {
 			return ErrNotUTF8
 		}
 		return errors.New("expected a JSON object")
 	}
 	seen := make([]string, 0, 8)
 	for quoted := range p.Items() {
-		name, value := FieldName(quoted), p.Value()
+		name, value := LowerJSONFieldName(quoted), p.ReadValue()
 		if slices.Contains(seen, name) {
 			err = fmt.Errorf("duplicate field %s", name)
 		} else if !p.Failed() {
@@ -119,7 +119,7 @@ func Fields(object []byte, visit func(name string, value json.RawMessage) error)
 			break
 		}
 	}
-	switch bad := p.End(); {
+	switch bad := p.ExpectEnd(); {
 	case bad == nil:
 		return err
 	case errors.Is(bad, ErrNotUTF8):

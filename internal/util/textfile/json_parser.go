@@ -18,15 +18,15 @@ var (
 	lenient = []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
 )
 
-// NewDecoder returns a decoder for a stream of JSON values. It accepts what encoding/json does.
-func NewDecoder(r io.Reader) *jsontext.Decoder { return jsontext.NewDecoder(r, lenient...) }
+// NewJSONDecoder returns a decoder for a stream of DecodeJSONDocument values. It accepts what encoding/json does.
+func NewJSONDecoder(r io.Reader) *jsontext.Decoder { return jsontext.NewDecoder(r, lenient...) }
 
-// Parser validates a JSON text and splits it into values in one pass. The values share the text's
+// JSONParser validates a DecodeJSONDocument text and splits it into values in one pass. The values share the text's
 // memory.
 //
-// After an error, every value reads as null and every object or array ends. Check End or Failed
+// After an error, every value reads as null and every object or array ends. Check ExpectEnd or Failed
 // before you act on the values.
-type Parser struct {
+type JSONParser struct {
 	decoder jsontext.Decoder
 	in      bytes.Buffer // jsontext reads a bytes.Buffer in place
 	text    []byte
@@ -35,10 +35,10 @@ type Parser struct {
 	checkUTF8 bool
 }
 
-var parsers = sync.Pool{New: func() any { return new(Parser) }}
+var parsers = sync.Pool{New: func() any { return new(JSONParser) }}
 
-// NewParser returns a parser for JSON in UTF-8. The caller must call Close.
-func NewParser(text []byte) *Parser {
+// NewJSONParser returns a parser for DecodeJSONDocument in UTF-8. The caller must call Close.
+func NewJSONParser(text []byte) *JSONParser {
 	// The decoder's UTF-8 check saves a pass, but it also rejects an escaped unpaired surrogate.
 	if bytes.Contains(text, []byte(`\u`)) {
 		return newParser(text, lenient, true)
@@ -46,45 +46,45 @@ func NewParser(text []byte) *Parser {
 	return newParser(text, strict, false)
 }
 
-// NewLenientParser is NewParser, but accepts invalid UTF-8 in strings, as encoding/json does.
-func NewLenientParser(text []byte) *Parser { return newParser(text, lenient, false) }
+// NewLenientJSONParser is NewJSONParser, but accepts invalid UTF-8 in strings, as encoding/json does.
+func NewLenientJSONParser(text []byte) *JSONParser { return newParser(text, lenient, false) }
 
-func newParser(text []byte, options []jsontext.Options, checkUTF8 bool) *Parser {
-	p := parsers.Get().(*Parser)
+func newParser(text []byte, options []jsontext.Options, checkUTF8 bool) *JSONParser {
+	p := parsers.Get().(*JSONParser)
 	p.in, p.text, p.failed, p.checkUTF8 = *bytes.NewBuffer(text), text, false, checkUTF8
 	p.decoder.Reset(&p.in, options...)
 	return p
 }
 
 // Close releases the parser for reuse. The values that it has returned remain valid.
-func (p *Parser) Close() {
+func (p *JSONParser) Close() {
 	p.in, p.text = bytes.Buffer{}, nil
 	p.decoder.Reset(&p.in) // so that the pool does not retain the text
 	parsers.Put(p)
 }
 
 // Failed reports whether the parser has found an error.
-func (p *Parser) Failed() bool { return p.failed }
+func (p *JSONParser) Failed() bool { return p.failed }
 
-// Consumed returns the text up to the end of the last value or token that was read.
-func (p *Parser) Consumed() []byte { return p.text[:p.decoder.InputOffset()] }
+// ConsumedText returns the text up to the end of the last value or token that was read.
+func (p *JSONParser) ConsumedText() []byte { return p.text[:p.decoder.InputOffset()] }
 
-// End returns an error unless the text is exactly one JSON value. The error is ErrNotUTF8 or a
+// ExpectEnd returns an error unless the text is exactly one DecodeJSONDocument value. The error is ErrNotUTF8 or a
 // *json.SyntaxError.
-func (p *Parser) End() error {
+func (p *JSONParser) ExpectEnd() error {
 	if p.decoder.InputOffset() == 0 {
-		p.Value()
+		p.ReadValue()
 	}
 	if _, err := p.decoder.ReadToken(); !p.failed && errors.Is(err, io.EOF) {
 		return nil
 	} else if !utf8.Valid(p.text) {
 		return ErrNotUTF8
 	}
-	return json.Unmarshal(p.text, new(json.RawMessage)) // for the same message as for other JSON
+	return json.Unmarshal(p.text, new(json.RawMessage)) // for the same message as for other DecodeJSONDocument
 }
 
-// Kind returns the kind of the next value without reading it.
-func (p *Parser) Kind() jsontext.Kind {
+// PeekKind returns the kind of the next value without reading it.
+func (p *JSONParser) PeekKind() jsontext.Kind {
 	kind := p.decoder.PeekKind()
 	if p.failed = p.failed || kind == jsontext.KindInvalid; p.failed {
 		return jsontext.KindNull
@@ -92,8 +92,8 @@ func (p *Parser) Kind() jsontext.Kind {
 	return kind
 }
 
-// Value reads the next value.
-func (p *Parser) Value() []byte {
+// ReadValue reads the next value.
+func (p *JSONParser) ReadValue() []byte {
 	value, err := p.decoder.ReadValue()
 	if p.failed = p.failed || err != nil || p.checkUTF8 && !utf8.Valid(value); p.failed {
 		return []byte("null")
@@ -102,36 +102,36 @@ func (p *Parser) Value() []byte {
 }
 
 // token reads the next token, and reports whether the text is still valid.
-func (p *Parser) token() bool {
+func (p *JSONParser) token() bool {
 	start := p.decoder.InputOffset()
 	_, err := p.decoder.ReadToken()
-	p.failed = p.failed || err != nil || p.checkUTF8 && !utf8.Valid(p.Consumed()[start:])
+	p.failed = p.failed || err != nil || p.checkUTF8 && !utf8.Valid(p.ConsumedText()[start:])
 	return !p.failed
 }
 
 // open enters the next value if it is an object or an array.
-func (p *Parser) open() bool {
-	kind := p.Kind()
+func (p *JSONParser) open() bool {
+	kind := p.PeekKind()
 	return (kind == '{' || kind == '[') && p.token()
 }
 
 // Items reads the next value if it is an object or an array. It yields the quoted name of each
 // member, or nil for each element. The loop's body may then read the item's value; otherwise the
 // value is skipped. Leaving the loop skips the remaining items.
-func (p *Parser) Items() iter.Seq[[]byte] {
+func (p *JSONParser) Items() iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		named, outside := p.Kind() == '{', p.decoder.StackDepth()
+		named, outside := p.PeekKind() == '{', p.decoder.StackDepth()
 		for more := p.open(); more; {
-			if kind := p.Kind(); kind == '}' || kind == ']' {
+			if kind := p.PeekKind(); kind == '}' || kind == ']' {
 				break
 			}
 			var name []byte
 			if named {
-				name = p.Value()
+				name = p.ReadValue()
 			}
 			before := p.decoder.InputOffset()
 			if more = !p.failed && yield(name); more && p.decoder.InputOffset() == before {
-				p.Value()
+				p.ReadValue()
 			}
 		}
 		for p.decoder.StackDepth() > outside && p.token() {
@@ -139,18 +139,18 @@ func (p *Parser) Items() iter.Seq[[]byte] {
 	}
 }
 
-// Compact reads the next value. It also returns the value without whitespace between its tokens.
-func (p *Parser) Compact() (value, compact []byte) {
+// ReadCompactValue reads the next value. It also returns the value without whitespace between its tokens.
+func (p *JSONParser) ReadCompactValue() (value, compact []byte) {
 	outside := p.decoder.StackDepth()
 	if !p.open() {
-		value = p.Value()
+		value = p.ReadValue()
 		return value, value
 	}
 	end := p.decoder.InputOffset()
 	start, from := end-1, end-1 // the text before from has been copied to compact
 	for ; p.decoder.StackDepth() > outside; end = p.decoder.InputOffset() {
 		if !p.token() {
-			return p.Value(), p.Value()
+			return p.ReadValue(), p.ReadValue()
 		}
 		for i := end; p.text[i] <= ' ' || p.text[i] == ',' || p.text[i] == ':'; i++ { // up to the token
 			if p.text[i] <= ' ' {
@@ -165,8 +165,8 @@ func (p *Parser) Compact() (value, compact []byte) {
 	return value, append(compact, p.text[from:end]...)
 }
 
-// Unquote returns the content of a valid JSON string. An unpaired surrogate becomes U+FFFD.
-func Unquote(quoted []byte) []byte {
+// UnquoteJSON returns the content of a valid DecodeJSONDocument string. An unpaired surrogate becomes U+FFFD.
+func UnquoteJSON(quoted []byte) []byte {
 	if bytes.IndexByte(quoted, '\\') < 0 {
 		return quoted[1 : len(quoted)-1]
 	}
@@ -174,16 +174,16 @@ func Unquote(quoted []byte) []byte {
 	return text
 }
 
-// FieldName returns a quoted name from Items in lower case.
-func FieldName(quoted []byte) string { return strings.ToLower(string(Unquote(quoted))) }
+// LowerJSONFieldName returns a quoted name from Items in lower case.
+func LowerJSONFieldName(quoted []byte) string { return strings.ToLower(string(UnquoteJSON(quoted))) }
 
-// ExceedsDepth reports whether a JSON text nests more than limit objects and arrays before its first
+// ExceedsJSONDepth reports whether a DecodeJSONDocument text nests more than limit objects and arrays before its first
 // syntax error, if it has one.
-func ExceedsDepth(text []byte, limit int) bool {
+func ExceedsJSONDepth(text []byte, limit int) bool {
 	if bytes.Count(text, []byte("{"))+bytes.Count(text, []byte("[")) <= limit {
 		return false
 	}
-	p := NewLenientParser(text)
+	p := NewLenientJSONParser(text)
 	defer p.Close()
 	for p.token() {
 		if p.decoder.StackDepth() > limit {

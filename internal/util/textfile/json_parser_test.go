@@ -41,46 +41,46 @@ func FuzzSplit(f *testing.F) {
 func checkSplit(t *testing.T, text []byte) {
 	var want bytes.Buffer
 	valid := json.Compact(&want, text) == nil && utf8.Valid(text)
-	for name, read := range map[string]func(*Parser) []byte{
-		"Compact": func(p *Parser) []byte { _, compact := p.Compact(); return compact },
-		"Items":   func(p *Parser) []byte { return appendItems(nil, p) },
-		"skipping": func(p *Parser) []byte {
+	for name, read := range map[string]func(*JSONParser) []byte{
+		"Compact": func(p *JSONParser) []byte { _, compact := p.ReadCompactValue(); return compact },
+		"Items":   func(p *JSONParser) []byte { return appendItems(nil, p) },
+		"skipping": func(p *JSONParser) []byte {
 			for range p.Items() {
 			}
 			return want.Bytes()
 		},
-		"leaving": func(p *Parser) []byte {
+		"leaving": func(p *JSONParser) []byte {
 			for range p.Items() {
 				break
 			}
 			return want.Bytes()
 		},
 	} {
-		p := NewParser(text)
-		got, err := read(p), p.End()
+		p := NewJSONParser(text)
+		got, err := read(p), p.ExpectEnd()
 		p.Close()
 		if (err == nil) != valid || valid && !bytes.Equal(got, want.Bytes()) {
 			t.Fatalf("%s of %.200q: %.200q, %v; want %.200q", name, text, got, err, &want)
 		}
 	}
-	p := NewLenientParser(text)
+	p := NewLenientJSONParser(text)
 	defer p.Close()
-	if err := p.End(); (err == nil) != json.Valid(text) {
+	if err := p.ExpectEnd(); (err == nil) != json.Valid(text) {
 		t.Fatalf("the lenient parser on %.200q: %v", text, err)
 	}
 	var content string
 	if valid && want.Bytes()[0] == '"' && json.Unmarshal(text, &content) == nil {
-		if got := Unquote(want.Bytes()); string(got) != content {
+		if got := UnquoteJSON(want.Bytes()); string(got) != content {
 			t.Errorf("Unquote(%q) is %q", &want, got)
 		}
 	}
 }
 
 // appendItems takes the next value apart at every level, and joins it again without whitespace.
-func appendItems(b []byte, p *Parser) []byte {
-	brackets := map[jsontext.Kind]string{'{': "{}", '[': "[]"}[p.Kind()]
+func appendItems(b []byte, p *JSONParser) []byte {
+	brackets := map[jsontext.Kind]string{'{': "{}", '[': "[]"}[p.PeekKind()]
 	if brackets == "" {
-		return append(b, p.Value()...)
+		return append(b, p.ReadValue()...)
 	}
 	b, separator := append(b, brackets[0]), ""
 	for name := range p.Items() {
@@ -97,7 +97,7 @@ func TestNestingIgnoresBracketsInStrings(t *testing.T) {
 	for text, want := range map[string]bool{
 		`[[1],[2],{}]`: false, `["[[["]`: false, `["]]]",{"a":[]}]`: true, `[[[`: true,
 	} {
-		if got := ExceedsDepth([]byte(text), 2); got != want {
+		if got := ExceedsJSONDepth([]byte(text), 2); got != want {
 			t.Errorf("%s: %t", text, got)
 		}
 	}

@@ -17,11 +17,11 @@ const (
 	maxHeadBytes  = 1 << 20 // of one line, while looking for the headings
 )
 
-// ErrNoHeadings means that no line at the top of a table names a known column.
-var ErrNoHeadings = errors.New("the table has no header row")
+// ErrNoHeaderRow means that no line at the top of a table names a known column.
+var ErrNoHeaderRow = errors.New("the table has no header row")
 
-// Layout specifies how to recognise a table's header row.
-type Layout struct {
+// TableLayout specifies how to recognise a table's header row.
+type TableLayout struct {
 	// Column returns the canonical name for a trimmed heading, or "" if it is unknown.
 	Column func(heading string) string
 	// HeaderlessMinCells allows a table without a header row if its first line has at least this
@@ -29,15 +29,15 @@ type Layout struct {
 	HeaderlessMinCells int
 }
 
-// Table reads rows separated by commas, semicolons, tabs or bars. It skips a title above the headings, and empty rows.
-type Table struct {
+// TableReader reads rows separated by commas, semicolons, tabs or bars. It skips a title above the headings, and empty rows.
+type TableReader struct {
 	Headings []string // as written, trimmed; nil if the table has none
 	Columns  []string // the canonical name of each heading, or ""
 
 	rows    *csv.Reader
 	above   int  // lines before the first one that rows reads
 	padded  bool // the headings have spaces around separators, so such spaces are not data
-	warn    Warn
+	warn    WarnFunc
 	skipped bool // an empty row was reported
 }
 
@@ -47,11 +47,11 @@ type Row struct {
 	Cells []string
 }
 
-// NewTable reads the input up to and including the header row. It returns io.EOF if the input is
+// NewTableReader reads the input up to and including the header row. It returns io.EOF if the input is
 // empty.
-func NewTable(r io.Reader, layout Layout, warn Warn) (*Table, error) {
+func NewTableReader(r io.Reader, layout TableLayout, warn WarnFunc) (*TableReader, error) {
 	in := bufio.NewReader(r)
-	t := &Table{warn: warn}
+	t := &TableReader{warn: warn}
 	var titles []string
 	for ; len(titles) <= maxTitleLines; t.above++ {
 		line, err := readLine(in)
@@ -76,7 +76,7 @@ func NewTable(r io.Reader, layout Layout, warn Warn) (*Table, error) {
 		}
 		titles = append(titles, strings.TrimSpace(line))
 	}
-	return nil, fmt.Errorf("%w: the first line is %.60q", ErrNoHeadings, titles[0])
+	return nil, fmt.Errorf("%w: the first line is %.60q", ErrNoHeaderRow, titles[0])
 }
 
 // isSeparatorHint recognises Excel's "sep=;". The headings give the same information.
@@ -107,7 +107,7 @@ func readLine(in *bufio.Reader) (string, error) {
 			}
 		}
 	}
-	return "", fmt.Errorf("%w: one of the first lines is longer than %d bytes", ErrNoHeadings, maxHeadBytes)
+	return "", fmt.Errorf("%w: one of the first lines is longer than %d bytes", ErrNoHeaderRow, maxHeadBytes)
 }
 
 // split returns the trimmed cells of one line, without empty ones at the end.
@@ -134,7 +134,7 @@ func dropEmptyTail(cells []string, keep int) []string {
 
 // takeHeadings accepts a line as the headings if it has known names and no number. It picks the separator that yields the
 // most known names. The number check keeps a data row such as "group,topic,0,5" from being taken for headings.
-func (t *Table) takeHeadings(line string, layout Layout) (sep rune, ok bool) {
+func (t *TableReader) takeHeadings(line string, layout TableLayout) (sep rune, ok bool) {
 	most := 0
 	for _, candidate := range separators {
 		cells := split(line, candidate)
@@ -154,7 +154,7 @@ func (t *Table) takeHeadings(line string, layout Layout) (sep rune, ok bool) {
 
 func isNumber(cell string) bool { return cell != "" && strings.Trim(cell, "0123456789") == "" }
 
-func (l Layout) separatorWithoutHeadings(line string) (rune, bool) {
+func (l TableLayout) separatorWithoutHeadings(line string) (rune, bool) {
 	for _, sep := range separators {
 		if l.HeaderlessMinCells > 0 && len(split(line, sep)) >= l.HeaderlessMinCells {
 			return sep, true
@@ -163,7 +163,7 @@ func (l Layout) separatorWithoutHeadings(line string) (rune, bool) {
 	return 0, false
 }
 
-func (t *Table) startReadingRows(in io.Reader, firstLine string, sep rune) {
+func (t *TableReader) startReadingRows(in io.Reader, firstLine string, sep rune) {
 	if strings.HasSuffix(firstLine, "\r") {
 		in = crToLF{in}
 	}
@@ -186,7 +186,7 @@ func (r crToLF) Read(p []byte) (int, error) {
 
 // skipTitles skips the lines above the header row. It returns an error for a line that has enough
 // cells to be data.
-func (t *Table) skipTitles(titles []string, sep rune) error {
+func (t *TableReader) skipTitles(titles []string, sep rune) error {
 	for _, title := range titles {
 		if len(split(title, sep)) >= max(2, len(t.Headings)) {
 			return fmt.Errorf("%.60q looks like a data row, but is above the header row (line %d)", title, t.above)
@@ -197,7 +197,7 @@ func (t *Table) skipTitles(titles []string, sep rune) error {
 }
 
 // Next returns the next row that is not empty, or io.EOF.
-func (t *Table) Next() (Row, error) {
+func (t *TableReader) Next() (Row, error) {
 	for {
 		cells, err := t.rows.Read()
 		if bad, ok := errors.AsType[*csv.ParseError](err); ok {
@@ -226,8 +226,8 @@ func (t *Table) Next() (Row, error) {
 	}
 }
 
-// RepeatsHeadings reports whether a row is the headings again, as in two files joined together.
-func (t *Table) RepeatsHeadings(r Row) bool { return slices.Equal(r.Cells, t.Headings) }
+// IsRepeatedHeader reports whether a row is the headings again, as in two files joined together.
+func (t *TableReader) IsRepeatedHeader(r Row) bool { return slices.Equal(r.Cells, t.Headings) }
 
 // IsTotal reports whether a row is labelled like the sum under a spreadsheet's table.
 func (r Row) IsTotal() bool {

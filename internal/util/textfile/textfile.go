@@ -1,4 +1,4 @@
-// Package textfile reads tables, JSON and YAML in the forms in which editors, Windows programs and
+// Package textfile reads tables, DecodeJSONDocument and DecodeYAMLDocuments in the forms in which editors, Windows programs and
 // spreadsheets save them. A file either gives the same result as its plain UTF-8 form, or fails
 // with the line number and the cause. Error messages never mention Go types.
 package textfile
@@ -13,8 +13,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// Warn reports input that was skipped or looks unintended.
-type Warn func(format string, args ...any)
+// WarnFunc reports input that was skipped or looks unintended.
+type WarnFunc func(format string, args ...any)
 
 var (
 	errZeroBytes = errors.New("the text contains NUL bytes; save it as UTF-8")
@@ -47,9 +47,9 @@ func HasByteOrderMark(b []byte) bool {
 	return !bytes.Equal(text, head)
 }
 
-// Decode is ToUTF8 for a text file. It rejects NUL bytes, which indicate UTF-16 without a byte
+// DecodeText is ToUTF8 for a text file. It rejects NUL bytes, which indicate UTF-16 without a byte
 // order mark, or a binary file.
-func Decode(b []byte) ([]byte, error) {
+func DecodeText(b []byte) ([]byte, error) {
 	text := ToUTF8(b)
 	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, errZeroBytes
@@ -57,8 +57,8 @@ func Decode(b []byte) ([]byte, error) {
 	return text, nil
 }
 
-// NewReader is ToUTF8 for a stream. It returns each line as soon as the line has arrived.
-func NewReader(r io.Reader) io.Reader {
+// NewUTF8Reader is ToUTF8 for a stream. It returns each line as soon as the line has arrived.
+func NewUTF8Reader(r io.Reader) io.Reader {
 	return transform.NewReader(bufio.NewReaderSize(r, 64<<10), &shortFirstLine{Transformer: toUTF8()})
 }
 

@@ -24,8 +24,8 @@ func utf16(order unicode.Endianness, s string) string {
 }
 
 func readTable(text string) (rows [][]string, err error) {
-	layout := Layout{HeaderlessMinCells: 3, Column: func(h string) string { return map[string]string{"key": "key", "value": "value"}[strings.ToLower(h)] }}
-	table, err := NewTable(NewReader(iotest.OneByteReader(strings.NewReader(text))), layout, ignore)
+	layout := TableLayout{HeaderlessMinCells: 3, Column: func(h string) string { return map[string]string{"key": "key", "value": "value"}[strings.ToLower(h)] }}
+	table, err := NewTableReader(NewUTF8Reader(iotest.OneByteReader(strings.NewReader(text))), layout, ignore)
 	for err == nil {
 		var r Row
 		if r, err = table.Next(); err == nil {
@@ -108,10 +108,10 @@ func FuzzTable(f *testing.F) {
 }
 
 func readObjects(text string) (got string) {
-	for o := NewObjectReader(strings.NewReader(text), 4096); ; {
+	for o := NewJSONObjectReader(strings.NewReader(text), 4096); ; {
 		raw, err := o.Next()
 		if err == nil {
-			err = Fields(raw, func(name string, v json.RawMessage) error {
+			err = VisitJSONFields(raw, func(name string, v json.RawMessage) error {
 				got += fmt.Sprintf("%d:%s=%s ", o.Line(), name, v)
 				return nil
 			})
@@ -176,13 +176,13 @@ var jsonDocuments = map[string]string{
 
 func readJSON(text string) (got string) {
 	var v sample
-	err := JSON([]byte(text), 1, &v, func(format string, args ...any) { got += fmt.Sprintf(format, args...) })
+	err := DecodeJSONDocument([]byte(text), 1, &v, func(format string, args ...any) { got += fmt.Sprintf(format, args...) })
 	return got + fmt.Sprint(v, err)
 }
 
 func TestDecodeYAMLAndJSONDocuments(t *testing.T) {
 	for text, want := range yamlDocuments {
-		if got := fmt.Sprint(YAML[sample]([]byte(text))); !strings.Contains(got, want) {
+		if got := fmt.Sprint(DecodeYAMLDocuments[sample]([]byte(text))); !strings.Contains(got, want) {
 			t.Errorf("%q: %s; want %s", text, got, want)
 		}
 	}
@@ -201,8 +201,8 @@ func FuzzDocuments(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		_, _ = YAML[sample]([]byte(text))
-		_ = Fields([]byte(text), func(string, json.RawMessage) error { return nil })
+		_, _ = DecodeYAMLDocuments[sample]([]byte(text))
+		_ = VisitJSONFields([]byte(text), func(string, json.RawMessage) error { return nil })
 		if got := readJSON(text) + readObjects(text); strings.Contains(got, "cannot unmarshal") && !strings.Contains(text, "unmarshal") {
 			t.Fatal(got)
 		}

@@ -17,8 +17,8 @@ const maxProblems = 20
 // errors name Go types, and they accept repeated fields (JSON) and fractions for integers (YAML).
 // Reflection keeps the struct the only list of fields.
 type typeChecker struct {
-	tag      string // the struct tag to use: json or yaml
-	warn     Warn   // for unknown fields; nil makes them errors
+	tag      string   // the struct tag to use: json or yaml
+	warn     WarnFunc // for unknown fields; nil makes them errors
 	problems []error
 	anchors  map[anchorUse]bool // already checked; bounds the work on nested and cyclic aliases
 }

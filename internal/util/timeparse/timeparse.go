@@ -31,7 +31,7 @@ func TimeIn(s string, now time.Time, local *time.Location) (time.Time, error) {
 		return now.Add(-d), err
 	}
 	if digits := strings.TrimPrefix(s, "+"); digits != "" && strings.Trim(digits, "0123456789") == "" {
-		if err := CheckNotDate(digits); err != nil {
+		if err := RejectDateLikeNumber(digits); err != nil {
 			return time.Time{}, err
 		}
 		ms, err := strconv.ParseInt(s, 10, 64)
@@ -44,10 +44,10 @@ func TimeIn(s string, now time.Time, local *time.Location) (time.Time, error) {
 	return dateIn(s, local)
 }
 
-// CheckNotDate returns an error for a number that could also be a date, such as 20240101000000.
+// RejectDateLikeNumber returns an error for a number that could also be a date, such as 20240101000000.
 // Such a number is not parsed as a date either, because scripts write it in their local zone, which
 // it does not specify. The check affects no timestamp in milliseconds between 1977 and 2286.
-func CheckNotDate(digits string) error {
+func RejectDateLikeNumber(digits string) error {
 	const layout = "20060102150405"
 	n := len(digits)
 	if n < len("20060102") || n > len(layout) || n%2 != 0 {

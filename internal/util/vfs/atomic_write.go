@@ -17,15 +17,15 @@ import (
 // new content; if WriteAtomic has returned nil, it has the new content. The caller must be the only
 // writer of path.
 func WriteAtomic(fsys FS, path string, b []byte) error {
-	if err := Replace(fsys, path, b); err != nil {
+	if err := ReplaceWithoutDirSync(fsys, path, b); err != nil {
 		return err
 	}
 	return fsys.SyncDir(filepath.Dir(path))
 }
 
-// Replace is like WriteAtomic, for a caller that syncs the directory itself. Until that sync, a
+// ReplaceWithoutDirSync is like WriteAtomic, for a caller that syncs the directory itself. Until that sync, a
 // crash may restore the old content.
-func Replace(fsys FS, path string, b []byte) error {
+func ReplaceWithoutDirSync(fsys FS, path string, b []byte) error {
 	return replace(fsys, path+".tmp", path, b, 0o644)
 }
 

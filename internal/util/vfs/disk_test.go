@@ -20,7 +20,7 @@ func TestDiskSyncMakesAllFilesDurable(t *testing.T) {
 	must(t, d.Sync())
 	put(t, f, "/d/e/b", "TWO", false)
 	put(t, f, "/d/late", "x", false)
-	m.LoseUnsynced()
+	m.LoseUnsyncedData()
 	for name, want := range map[string]string{"/d/a": "-", "/d/e/b": "two", "/d/e/c": "one", "/d/late": "-"} {
 		if got := get(t, m, name); got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
@@ -40,12 +40,12 @@ func TestFailedDiskSyncLosesDirtyPages(t *testing.T) {
 	put(t, f, "/a", "new", false)
 	d, err := f.OpenDisk("/")
 	must(t, err)
-	f.FailNth(1, syscall.EIO, SyncDisk)
+	f.FailNth(1, syscall.EIO, OpSyncDisk)
 	if err := d.Sync(); !errors.Is(err, syscall.EIO) {
 		t.Fatal(err)
 	}
 	must(t, d.Sync())
-	m.LoseUnsynced()
+	m.LoseUnsyncedData()
 	if got := get(t, m, "/a"); got != "old" {
 		t.Errorf("%q, want what was on the disk", got)
 	}

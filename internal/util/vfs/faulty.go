@@ -18,41 +18,41 @@ var ErrCrashed = errors.New("process crashed")
 
 var errAfterCrash = fmt.Errorf("%w before this operation", ErrCrashed)
 
-// Kind is the type of a file system operation.
-type Kind string
+// OpKind is the type of a file system operation.
+type OpKind string
 
-// The kinds of operations. Those in MutatingKinds change the content of the disk, or make it
+// The kinds of operations. Those in MutatingOpKinds change the content of the disk, or make it
 // durable.
 const (
-	Create      Kind = "create" // an open that creates the file
-	Open        Kind = "open"
-	Read        Kind = "read"
-	Write       Kind = "write"
-	Sync        Kind = "sync"
-	Truncate    Kind = "truncate"
-	Map         Kind = "map"
-	Rename      Kind = "rename"
-	Remove      Kind = "remove"
-	Mkdir       Kind = "mkdir"
-	SyncDir     Kind = "syncdir"
-	ReadDir     Kind = "readdir"
-	Stat        Kind = "stat"
-	Lock        Kind = "lock"
-	SetTime     Kind = "settime"
-	Space       Kind = "space"
-	SyncDisk    Kind = "syncdisk"
-	Preallocate Kind = "reserve"
+	OpCreate      OpKind = "create" // an open that creates the file
+	OpOpen        OpKind = "open"
+	OpRead        OpKind = "read"
+	OpWrite       OpKind = "write"
+	OpSync        OpKind = "sync"
+	OpTruncate    OpKind = "truncate"
+	OpMap         OpKind = "map"
+	OpRename      OpKind = "rename"
+	OpRemove      OpKind = "remove"
+	OpMkdir       OpKind = "mkdir"
+	OpSyncDir     OpKind = "syncdir"
+	OpReadDir     OpKind = "readdir"
+	OpStat        OpKind = "stat"
+	OpLock        OpKind = "lock"
+	OpSetTime     OpKind = "settime"
+	OpSpace       OpKind = "space"
+	OpSyncDisk    OpKind = "syncdisk"
+	OpPreallocate OpKind = "reserve"
 )
 
-// MutatingKinds returns the kinds of operations that change the disk. These are the points at which
+// MutatingOpKinds returns the kinds of operations that change the disk. These are the points at which
 // a crash makes a difference.
-func MutatingKinds() []Kind {
-	return []Kind{Create, Write, Sync, Truncate, Rename, Remove, Mkdir, SyncDir, SyncDisk}
+func MutatingOpKinds() []OpKind {
+	return []OpKind{OpCreate, OpWrite, OpSync, OpTruncate, OpRename, OpRemove, OpMkdir, OpSyncDir, OpSyncDisk}
 }
 
 // Op is one operation on a file system.
 type Op struct {
-	Kind Kind
+	Kind OpKind
 	Path string
 	To   string // the target of a rename
 	Off  int64  // of a read or write; the size of a truncation
@@ -62,11 +62,11 @@ type Op struct {
 // String is for comparing lists of operations: "write /d/x 0+61".
 func (o Op) String() string {
 	switch o.Kind {
-	case Read, Write:
+	case OpRead, OpWrite:
 		return fmt.Sprintf("%s %s %d+%d", o.Kind, o.Path, o.Off, o.Len)
-	case Truncate:
+	case OpTruncate:
 		return fmt.Sprintf("%s %s %d", o.Kind, o.Path, o.Off)
-	case Rename:
+	case OpRename:
 		return fmt.Sprintf("%s %s %s", o.Kind, o.Path, o.To)
 	}
 	return fmt.Sprintf("%s %s", o.Kind, o.Path)
@@ -82,9 +82,9 @@ type Faulty struct {
 	inner FS
 	mu    struct {
 		sync.Mutex
-		counts  map[Kind]int
+		counts  map[OpKind]int
 		ops     []Op
-		record  []Kind
+		record  []OpKind
 		hook    func(Op) *Fault
 		nth     map[int]nthFault // by id
 		nextID  int
@@ -94,17 +94,17 @@ type Faulty struct {
 
 type nthFault struct {
 	left  int // matching operations left until the fault happens
-	kinds []Kind
+	kinds []OpKind
 	err   error
 	crash bool
 }
 
-// NewFaulty wraps inner. Initially it records the operations of MutatingKinds.
+// NewFaulty wraps inner. Initially it records the operations of MutatingOpKinds.
 func NewFaulty(inner FS) *Faulty {
 	f := &Faulty{inner: inner}
-	f.mu.counts = map[Kind]int{}
+	f.mu.counts = map[OpKind]int{}
 	f.mu.nth = map[int]nthFault{}
-	f.mu.record = MutatingKinds()
+	f.mu.record = MutatingOpKinds()
 	return f
 }
 
@@ -118,13 +118,15 @@ func (f *Faulty) SetHook(hook func(Op) *Fault) {
 
 // FailNth makes the nth operation from now fail, counting from 1. Only operations of the given
 // kinds count, or all operations if no kind is given.
-func (f *Faulty) FailNth(n int, err error, kinds ...Kind) {
+func (f *Faulty) FailNth(n int, err error, kinds ...OpKind) {
 	f.scheduleFault(nthFault{n, kinds, err, false})
 }
 
 // CrashAt simulates a crash at the nth operation from now. A write is half done, any other operation not at all. All later
 // operations fail with ErrCrashed.
-func (f *Faulty) CrashAt(n int, kinds ...Kind) { f.scheduleFault(nthFault{n, kinds, ErrCrashed, true}) }
+func (f *Faulty) CrashAt(n int, kinds ...OpKind) {
+	f.scheduleFault(nthFault{n, kinds, ErrCrashed, true})
+}
 
 func (f *Faulty) scheduleFault(p nthFault) {
 	f.mu.Lock()
@@ -156,9 +158,9 @@ func (f *Faulty) ClearFaults() {
 	f.mu.crashed = false
 }
 
-// Count returns the number of operations of the given kinds so far, or of all kinds if none is
+// OpCount returns the number of operations of the given kinds so far, or of all kinds if none is
 // given.
-func (f *Faulty) Count(kinds ...Kind) int {
+func (f *Faulty) OpCount(kinds ...OpKind) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n := 0
@@ -170,16 +172,16 @@ func (f *Faulty) Count(kinds ...Kind) int {
 	return n
 }
 
-// Record sets the kinds that Ops lists, and discards the operations that were recorded so far.
-func (f *Faulty) Record(kinds ...Kind) {
+// RecordOps sets the kinds that RecordedOps lists, and discards the operations that were recorded so far.
+func (f *Faulty) RecordOps(kinds ...OpKind) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.record = kinds
 	f.mu.ops = nil
 }
 
-// Ops lists the recorded operations that were begun, failed ones included.
-func (f *Faulty) Ops() []Op {
+// RecordedOps lists the recorded operations that were begun, failed ones included.
+func (f *Faulty) RecordedOps() []Op {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.mu.ops)
@@ -224,14 +226,14 @@ func (f *Faulty) count(op Op) (hook func(Op) *Fault, err error) {
 
 // OpenFile implements FS.
 func (f *Faulty) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
-	op := Op{Kind: Open, Path: name}
+	op := Op{Kind: OpOpen, Path: name}
 	if flag&os.O_CREATE != 0 {
 		if _, err := f.inner.Stat(name); errors.Is(err, fs.ErrNotExist) {
-			op.Kind = Create
+			op.Kind = OpCreate
 		}
 	}
-	if op.Kind == Open && flag&os.O_TRUNC != 0 {
-		op.Kind = Truncate
+	if op.Kind == OpOpen && flag&os.O_TRUNC != 0 {
+		op.Kind = OpTruncate
 	}
 	if err := f.faultFor(op); err != nil {
 		return nil, err
@@ -245,7 +247,7 @@ func (f *Faulty) OpenFile(name string, flag int, perm fs.FileMode) (File, error)
 
 // Stat implements FS.
 func (f *Faulty) Stat(name string) (fs.FileInfo, error) {
-	if err := f.faultFor(Op{Kind: Stat, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: OpStat, Path: name}); err != nil {
 		return nil, err
 	}
 	return f.inner.Stat(name)
@@ -253,7 +255,7 @@ func (f *Faulty) Stat(name string) (fs.FileInfo, error) {
 
 // ReadDir implements FS.
 func (f *Faulty) ReadDir(name string) ([]fs.DirEntry, error) {
-	if err := f.faultFor(Op{Kind: ReadDir, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: OpReadDir, Path: name}); err != nil {
 		return nil, err
 	}
 	return f.inner.ReadDir(name)
@@ -261,9 +263,9 @@ func (f *Faulty) ReadDir(name string) ([]fs.DirEntry, error) {
 
 // MkdirAll implements FS. It is an operation only when the directory is missing.
 func (f *Faulty) MkdirAll(name string, perm fs.FileMode) error {
-	kind := Mkdir
+	kind := OpMkdir
 	if _, err := f.inner.Stat(name); err == nil {
-		kind = Stat
+		kind = OpStat
 	}
 	if err := f.faultFor(Op{Kind: kind, Path: name}); err != nil {
 		return err
@@ -273,7 +275,7 @@ func (f *Faulty) MkdirAll(name string, perm fs.FileMode) error {
 
 // Rename implements FS.
 func (f *Faulty) Rename(from, to string) error {
-	if err := f.faultFor(Op{Kind: Rename, Path: from, To: to}); err != nil {
+	if err := f.faultFor(Op{Kind: OpRename, Path: from, To: to}); err != nil {
 		return err
 	}
 	return f.inner.Rename(from, to)
@@ -281,7 +283,7 @@ func (f *Faulty) Rename(from, to string) error {
 
 // SetModTime implements FS.
 func (f *Faulty) SetModTime(name string, t time.Time) error {
-	if err := f.faultFor(Op{Kind: SetTime, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: OpSetTime, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.SetModTime(name, t)
@@ -289,7 +291,7 @@ func (f *Faulty) SetModTime(name string, t time.Time) error {
 
 // Remove implements FS.
 func (f *Faulty) Remove(name string) error {
-	if err := f.faultFor(Op{Kind: Remove, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: OpRemove, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.Remove(name)
@@ -320,7 +322,7 @@ func (f *Faulty) RemoveAll(name string) error {
 
 // SyncDir implements FS.
 func (f *Faulty) SyncDir(name string) error {
-	if err := f.faultFor(Op{Kind: SyncDir, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: OpSyncDir, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.SyncDir(name)
@@ -328,7 +330,7 @@ func (f *Faulty) SyncDir(name string) error {
 
 // Lock implements FS.
 func (f *Faulty) Lock(name string) (io.Closer, error) {
-	if err := f.faultFor(Op{Kind: Lock, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: OpLock, Path: name}); err != nil {
 		return nil, err
 	}
 	return f.inner.Lock(name)
@@ -336,7 +338,7 @@ func (f *Faulty) Lock(name string) (io.Closer, error) {
 
 // Space implements FS.
 func (f *Faulty) Space(name string) (total, free int64, err error) {
-	if err := f.faultFor(Op{Kind: Space, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: OpSpace, Path: name}); err != nil {
 		return 0, 0, err
 	}
 	return f.inner.Space(name)
@@ -344,7 +346,7 @@ func (f *Faulty) Space(name string) (total, free int64, err error) {
 
 // OpenDisk implements FS.
 func (f *Faulty) OpenDisk(name string) (Disk, error) {
-	if err := f.faultFor(Op{Kind: Open, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: OpOpen, Path: name}); err != nil {
 		return nil, err
 	}
 	d, err := f.inner.OpenDisk(name)
@@ -362,7 +364,7 @@ type faultyDisk struct {
 
 // Sync fails in the same way as a file's Sync, but for all files.
 func (d *faultyDisk) Sync() error {
-	err := d.f.faultFor(Op{Kind: SyncDisk, Path: d.path})
+	err := d.f.faultFor(Op{Kind: OpSyncDisk, Path: d.path})
 	if err == nil {
 		return d.Disk.Sync()
 	}
@@ -381,7 +383,7 @@ type faultyFile struct {
 }
 
 func (f *faultyFile) ReadAt(p []byte, off int64) (int, error) {
-	if err := f.f.faultFor(Op{Kind: Read, Path: f.Name(), Off: off, Len: len(p)}); err != nil {
+	if err := f.f.faultFor(Op{Kind: OpRead, Path: f.Name(), Off: off, Len: len(p)}); err != nil {
 		return 0, err
 	}
 	return f.File.ReadAt(p, off)
@@ -394,7 +396,7 @@ func (f *faultyFile) Writev(bufs [][]byte, off int64) (int, error) {
 	for _, b := range bufs {
 		total += len(b)
 	}
-	err := f.f.faultFor(Op{Kind: Write, Path: f.Name(), Off: off, Len: total})
+	err := f.f.faultFor(Op{Kind: OpWrite, Path: f.Name(), Off: off, Len: total})
 	if err == nil {
 		return f.File.Writev(bufs, off)
 	}
@@ -440,7 +442,7 @@ func (f *faultyFile) WriteBack(off, n int64) error {
 }
 
 func (f *faultyFile) beforeSync(n int64) error {
-	err := f.f.faultFor(Op{Kind: Sync, Path: f.Name(), Len: int(n)})
+	err := f.f.faultFor(Op{Kind: OpSync, Path: f.Name(), Len: int(n)})
 	if l, ok := f.File.(interface{ loseDirty() }); ok && err != nil && !errors.Is(err, ErrCrashed) {
 		l.loseDirty()
 	}
@@ -448,21 +450,21 @@ func (f *faultyFile) beforeSync(n int64) error {
 }
 
 func (f *faultyFile) Preallocate(off, n int64) error {
-	if err := f.f.faultFor(Op{Kind: Preallocate, Path: f.Name(), Off: off, Len: int(n)}); err != nil {
+	if err := f.f.faultFor(Op{Kind: OpPreallocate, Path: f.Name(), Off: off, Len: int(n)}); err != nil {
 		return err
 	}
 	return f.File.Preallocate(off, n)
 }
 
 func (f *faultyFile) Truncate(size int64) error {
-	if err := f.f.faultFor(Op{Kind: Truncate, Path: f.Name(), Off: size}); err != nil {
+	if err := f.f.faultFor(Op{Kind: OpTruncate, Path: f.Name(), Off: size}); err != nil {
 		return err
 	}
 	return f.File.Truncate(size)
 }
 
 func (f *faultyFile) Map(n int64) (Mapping, error) {
-	if err := f.f.faultFor(Op{Kind: Map, Path: f.Name(), Len: int(n)}); err != nil {
+	if err := f.f.faultFor(Op{Kind: OpMap, Path: f.Name(), Len: int(n)}); err != nil {
 		return nil, err
 	}
 	return f.File.Map(n)

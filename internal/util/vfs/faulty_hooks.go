@@ -12,7 +12,7 @@ import (
 // over quota does. On a Mem, the lost pages stay readable until a power loss or File.DropCache.
 func FailSyncs(err error) func(Op) *Fault {
 	return func(op Op) *Fault {
-		if op.Kind == Sync || op.Kind == SyncDisk {
+		if op.Kind == OpSync || op.Kind == OpSyncDisk {
 			return &Fault{Err: err}
 		}
 		return nil
@@ -22,13 +22,13 @@ func FailSyncs(err error) func(Op) *Fault {
 // errIgnored makes a sync of the whole disk succeed without writing anything.
 var errIgnored = errors.New("simulated fault: the sync is ignored")
 
-// ReadOnly is a hook that simulates a file system which became read-only after an error: every
+// FailAsReadOnly is a hook that simulates a file system which became read-only after an error: every
 // change fails, but syncfs succeeds.
-func ReadOnly(op Op) *Fault {
+func FailAsReadOnly(op Op) *Fault {
 	switch {
-	case op.Kind == SyncDisk:
+	case op.Kind == OpSyncDisk:
 		return &Fault{Err: errIgnored}
-	case slices.Contains(MutatingKinds(), op.Kind):
+	case slices.Contains(MutatingOpKinds(), op.Kind):
 		return &Fault{Err: syscall.EROFS}
 	}
 	return nil
@@ -38,7 +38,7 @@ func ReadOnly(op Op) *Fault {
 // the directories of a container's image.
 func FailDirRenames(fsys FS) func(Op) *Fault {
 	return func(op Op) *Fault {
-		if op.Kind != Rename {
+		if op.Kind != OpRename {
 			return nil
 		}
 		if info, err := fsys.Stat(op.Path); err != nil || !info.IsDir() {
@@ -52,7 +52,7 @@ func FailDirRenames(fsys FS) func(Op) *Fault {
 // operations then succeed.
 func StallUntil(end <-chan struct{}) func(Op) *Fault {
 	return func(op Op) *Fault {
-		if slices.Contains(MutatingKinds(), op.Kind) {
+		if slices.Contains(MutatingOpKinds(), op.Kind) {
 			<-end
 		}
 		return nil

@@ -24,8 +24,8 @@ func (m *Mem) PowerLoss() {
 	m.losePowerLocked(survivalChooser{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
 }
 
-// LoseUnsynced simulates a power loss in which all unsynced data is lost.
-func (m *Mem) LoseUnsynced() {
+// LoseUnsyncedData simulates a power loss in which all unsynced data is lost.
+func (m *Mem) LoseUnsyncedData() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.losePowerLocked(survivalChooser{m.mu.rng, 0})

@@ -192,7 +192,7 @@ func TestLoseUnsyncedDropsAllUnsyncedData(t *testing.T) {
 	f, err := m.OpenFile("/d/c", os.O_RDWR, 0)
 	must(t, err)
 	must(t, f.Truncate(1))
-	m.LoseUnsynced()
+	m.LoseUnsyncedData()
 	if a, b, c := get(t, m, "/d/a"), get(t, m, "/d/b"), get(t, m, "/d/c"); a != "old" || b != "-" || c != "cut" {
 		t.Errorf("a %q b %q c %q", a, b, c)
 	}
@@ -241,7 +241,7 @@ func TestFailedSyncLosesDirtyPages(t *testing.T) {
 	must(t, err)
 	_, err = file.WriteAt([]byte("lost"), 0)
 	must(t, err)
-	f.FailNth(1, syscall.EIO, Sync)
+	f.FailNth(1, syscall.EIO, OpSync)
 	if err := file.Sync(); !errors.Is(err, syscall.EIO) {
 		t.Fatal(err)
 	}
@@ -251,7 +251,7 @@ func TestFailedSyncLosesDirtyPages(t *testing.T) {
 	if got := get(t, f, "/a"); got[:4] != "lost" {
 		t.Error("the cache forgot what was written")
 	}
-	m.LoseUnsynced()
+	m.LoseUnsyncedData()
 	if got := get(t, m, "/a"); got[:4] != "aaaa" || got[pageSize:pageSize+4] != "kept" {
 		t.Errorf("on disk: %q and %q", got[:4], got[pageSize:pageSize+4])
 	}
@@ -299,11 +299,11 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	for n := 1; ; n++ {
 		m := NewMem(1)
 		f := NewFaulty(m)
-		f.CrashAt(n, MutatingKinds()...)
+		f.CrashAt(n, MutatingOpKinds()...)
 		err := work(f)
 		if !f.Crashed() {
 			must(t, err)
-			got = append(got, fmt.Sprint(f.Ops()))
+			got = append(got, fmt.Sprint(f.RecordedOps()))
 			break
 		}
 		if !errors.Is(err, ErrCrashed) {

@@ -6,17 +6,17 @@ import (
 	"sync"
 )
 
-// ListenAll listens for TCP connections on addr, and on the same port of each of the extra hosts.
+// ListenOnHosts listens for TCP connections on addr, and on the same port of each of the extra hosts.
 // The listener's Addr is that of addr. If n is nil, it uses the real network.
-func ListenAll(n Net, addr string, extraHosts []string) (net.Listener, error) {
-	first, err := OrOS(n).Listen("tcp", addr)
+func ListenOnHosts(n Net, addr string, extraHosts []string) (net.Listener, error) {
+	first, err := OrRealNetwork(n).Listen("tcp", addr)
 	if err != nil || len(extraHosts) == 0 {
 		return first, err
 	}
 	m := &mergedListener{all: []net.Listener{first}, accepted: make(chan accepted), closed: make(chan struct{})}
 	_, port, _ := net.SplitHostPort(first.Addr().String()) // a listener's address has a port
 	for _, host := range extraHosts {
-		l, err := OrOS(n).Listen("tcp", net.JoinHostPort(host, port))
+		l, err := OrRealNetwork(n).Listen("tcp", net.JoinHostPort(host, port))
 		if err != nil {
 			return nil, errors.Join(err, m.Close())
 		}

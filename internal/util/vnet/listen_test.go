@@ -25,7 +25,7 @@ func (n *loopbackNet) Listen(network, addr string) (net.Listener, error) {
 
 func TestListenAllAcceptsOnEveryHost(t *testing.T) {
 	n := &loopbackNet{opened: map[string]net.Listener{}}
-	l, err := ListenAll(n, "a:0", []string{"b"})
+	l, err := ListenOnHosts(n, "a:0", []string{"b"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestListenAllAcceptsOnEveryHost(t *testing.T) {
 
 func TestListenAllClosesItsListenersAfterAFailure(t *testing.T) {
 	n := &loopbackNet{opened: map[string]net.Listener{}}
-	if _, err := ListenAll(n, "a:0", []string{"busy"}); err == nil {
+	if _, err := ListenOnHosts(n, "a:0", []string{"busy"}); err == nil {
 		t.Fatal("no error")
 	}
 	if err := n.opened["a"].Close(); !errors.Is(err, net.ErrClosed) {

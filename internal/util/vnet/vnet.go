@@ -18,8 +18,8 @@ type Net interface {
 	DialContext(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// OrOS returns n, or the real network if n is nil.
-func OrOS(n Net) Net {
+// OrRealNetwork returns n, or the real network if n is nil.
+func OrRealNetwork(n Net) Net {
 	if n == nil {
 		return &system{}
 	}

@@ -12,7 +12,7 @@ import (
 
 func ListFiles(t testing.TB, fs vfs.FS) []string {
 	t.Helper()
-	entries, err := fs.ReadDir(fixture.Dir)
+	entries, err := fs.ReadDir(fixture.PartitionDir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func ListFiles(t testing.TB, fs vfs.FS) []string {
 
 func ReadFile(t testing.TB, fs vfs.FS, name string) []byte {
 	t.Helper()
-	p, err := files.ReadIfExists(fs, fixture.Dir+"/"+name)
+	p, err := files.ReadIfExists(fs, fixture.PartitionDir+"/"+name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,14 +35,14 @@ func ReadFile(t testing.TB, fs vfs.FS, name string) []byte {
 // WriteFile replaces a file in the partition's directory and syncs it.
 func WriteFile(t testing.TB, fs vfs.FS, name string, p []byte) {
 	t.Helper()
-	if err := vfs.WriteSynced(fs, fixture.Dir+"/"+name, p); err != nil {
+	if err := vfs.WriteSynced(fs, fixture.PartitionDir+"/"+name, p); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func FlipBit(t testing.TB, fs vfs.FS, name string, at int64, bit int) {
 	t.Helper()
-	f, err := fs.OpenFile(fixture.Dir+"/"+name, os.O_RDWR, 0)
+	f, err := fs.OpenFile(fixture.PartitionDir+"/"+name, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

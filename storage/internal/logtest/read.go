@@ -67,8 +67,8 @@ func TryReadAll[O readOptions[R], S any, P slice[S], R any](
 			return nil, fmt.Errorf("nothing at %d of %d", from, l.End())
 		}
 		for {
-			b, rest, err := batch.Next(p)
-			if errors.Is(err, batch.ErrShort) {
+			b, rest, err := batch.SplitFirst(p)
+			if errors.Is(err, batch.ErrTruncated) {
 				break
 			}
 			if err == nil {
@@ -141,8 +141,8 @@ func consumeBytes(out []Record, p []byte, from int64, aborted []files.AbortedTxn
 	r := batch.NewReader(0)
 	defer r.Close()
 	for {
-		b, rest, err := batch.Next(p)
-		if errors.Is(err, batch.ErrShort) {
+		b, rest, err := batch.SplitFirst(p)
+		if errors.Is(err, batch.ErrTruncated) {
 			return out, from, nil
 		}
 		if err == nil {

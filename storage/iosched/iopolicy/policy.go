@@ -21,12 +21,12 @@ import "time"
 type Class int
 
 const (
-	// Sync makes appended records durable.
-	Sync Class = iota
-	// ColdRead reads old records from the disk for a consumer or a follower.
-	ColdRead
-	// Maintenance covers compaction, scrubbing, uploads and the copying of logs.
-	Maintenance
+	// ClassSync makes appended records durable.
+	ClassSync Class = iota
+	// ClassColdRead reads old records from the disk for a consumer or a follower.
+	ClassColdRead
+	// ClassMaintenance covers compaction, scrubbing, uploads and the copying of logs.
+	ClassMaintenance
 	// NumClasses is the number of classes.
 	NumClasses
 )
@@ -84,9 +84,9 @@ type Disk struct {
 }
 
 // New returns an idle disk. A write keeps a processor busy, so each class runs at most the given
-// number of writes of MaxStep at a time.
+// number of writes of MaxStepBytes at a time.
 func New(processors int) Disk {
-	w := window{bytes: firstWindow, maxBytes: 2 * MaxStep * int64(processors)}
+	w := window{bytes: firstWindow, maxBytes: 2 * MaxStepBytes * int64(processors)}
 	return Disk{windows: [NumClasses]window{w, w, w}}
 }
 
@@ -105,27 +105,27 @@ func (d *Disk) BeginAwaitedSync() { d.awaitedSyncs++ }
 // EndAwaitedSync records the end of a client's wait for a large sync.
 func (d *Disk) EndAwaitedSync() { d.awaitedSyncs-- }
 
-func (d *Disk) awaited(c Class) bool { return c == Sync && d.awaitedSyncs > 0 }
+func (d *Disk) awaited(c Class) bool { return c == ClassSync && d.awaitedSyncs > 0 }
 
 func (d *Disk) quiet(now time.Time) bool {
 	return d.clients == 0 && now.Sub(d.lingerEnds) >= quietAfter
 }
 
 func (d *Disk) syncing(now time.Time) bool {
-	return d.inFlight[Sync] > 0 || now.Sub(d.syncEnded) < syncIdleGap
+	return d.inFlight[ClassSync] > 0 || now.Sub(d.syncEnded) < syncIdleGap
 }
 
-// SyncsBehind reports whether syncs are using all of the disk's time.
-func (d *Disk) SyncsBehind(now time.Time) bool {
+// SyncsSaturateDisk reports whether syncs are using all of the disk's time.
+func (d *Disk) SyncsSaturateDisk(now time.Time) bool {
 	return d.syncing(now) && now.Sub(d.syncsBegan) >= behindAfter
 }
 
 // Contended reports whether a read could delay more urgent I/O. If not, the read needs no grant.
-func (d *Disk) Contended(now time.Time) bool { return !d.quiet(now) || d.SyncsBehind(now) }
+func (d *Disk) Contended(now time.Time) bool { return !d.quiet(now) || d.SyncsSaturateDisk(now) }
 
-// Begin tries to grant r, which must be the oldest request of its class. If ok is false, the caller
-// must try again after End or EndClientIO, and also after the delay retry unless that is 0.
-func (d *Disk) Begin(r Request, now time.Time) (t Grant, retry time.Duration, ok bool) {
+// TryGrant tries to grant r, which must be the oldest request of its class. If ok is false, the caller
+// must try again after ReleaseGrant or EndClientIO, and also after the delay retry unless that is 0.
+func (d *Disk) TryGrant(r Request, now time.Time) (t Grant, retry time.Duration, ok bool) {
 	t, ok = d.fit(r, now)
 	if !ok {
 		return Grant{}, 0, false
@@ -138,7 +138,7 @@ func (d *Disk) Begin(r Request, now time.Time) (t Grant, retry time.Duration, ok
 			return Grant{}, delay, false
 		}
 	}
-	if r.Class == Sync && !d.syncing(now) {
+	if r.Class == ClassSync && !d.syncing(now) {
 		d.syncsBegan = now
 	}
 	d.inFlight[r.Class], d.probing[r.Class] = t.inFlight, t.probe
@@ -157,17 +157,17 @@ func (d *Disk) fit(r Request, now time.Time) (Grant, bool) {
 	// Only syncs may probe while other classes have I/O in flight, and so count that I/O as disk
 	// latency. As a result, the window of syncs grows and the other windows shrink. If all classes
 	// did this, they would inflate each other's windows without limit.
-	mayProbe := r.Class == Sync || d.inFlight[Sync]+d.inFlight[ColdRead]+d.inFlight[Maintenance] == others
+	mayProbe := r.Class == ClassSync || d.inFlight[ClassSync]+d.inFlight[ClassColdRead]+d.inFlight[ClassMaintenance] == others
 	t := Grant{Request: r, began: now, probe: mayProbe && w.probeDue(now)}
 	step := room / 2
 	if t.probe {
-		step = MinStep
+		step = MinStepBytes
 	} else if w.isLowLatency() {
 		step = room
 	}
-	t.Bytes = min(r.Bytes, max(MinStep, step-step%MinStep), MaxStep)
+	t.Bytes = min(r.Bytes, max(MinStepBytes, step-step%MinStepBytes), MaxStepBytes)
 	t.inFlight = others + t.Bytes
-	single := t.probe || d.probing[r.Class] || r.Class != Sync && d.SyncsBehind(now)
+	single := t.probe || d.probing[r.Class] || r.Class != ClassSync && d.SyncsSaturateDisk(now)
 	// Allow an extra half step, because otherwise any shrinking of the window would leave only one
 	// step in flight.
 	return t, others == 0 || !single && t.inFlight <= min(room+t.Bytes/2, w.maxBytes/2)
@@ -203,12 +203,12 @@ func (d *Disk) RecordTransfer(t Grant, now time.Time) {
 	}
 }
 
-// End releases a grant whose step has finished.
-func (d *Disk) End(t Grant, now time.Time) {
+// ReleaseGrant releases a grant whose step has finished.
+func (d *Disk) ReleaseGrant(t Grant, now time.Time) {
 	d.inFlight[t.Class] -= t.Bytes
-	if t.Class == Sync {
+	if t.Class == ClassSync {
 		d.syncEnded = now
-	} else if d.SyncsBehind(now) {
+	} else if d.SyncsSaturateDisk(now) {
 		d.backoffEnds[t.Class] = now.Add(min(backoffFactor*now.Sub(t.began), maxBackoff))
 	}
 }

@@ -8,13 +8,13 @@ import (
 var start = time.Unix(1e9, 0)
 
 func TestHungClientDelaysAGrantOnlyBriefly(t *testing.T) {
-	d, r := New(1), Request{Class: Sync, Bytes: 1}
+	d, r := New(1), Request{Class: ClassSync, Bytes: 1}
 	d.BeginClientIO()
-	if _, retry, ok := d.Begin(r, start); ok || retry != maxYield {
+	if _, retry, ok := d.TryGrant(r, start); ok || retry != maxYield {
 		t.Fatalf("granted %t, retry after %v", ok, retry)
 	}
-	_, earned, _ := d.Begin(r, start.Add(maxYield))
-	if _, _, ok := d.Begin(r, start.Add(maxYield+earned)); !ok || earned != maxYield/yieldShare {
+	_, earned, _ := d.TryGrant(r, start.Add(maxYield))
+	if _, _, ok := d.TryGrant(r, start.Add(maxYield+earned)); !ok || earned != maxYield/yieldShare {
 		t.Error("the turn still waits")
 	}
 }
@@ -23,16 +23,16 @@ func TestOnlyAwaitedSyncsDoNotYieldToClients(t *testing.T) {
 	d := New(1)
 	d.BeginClientIO()
 	d.BeginAwaitedSync()
-	for class, want := range map[Class]bool{Sync: true, ColdRead: false, Maintenance: false} {
-		if _, _, ok := d.Begin(Request{Class: class, Bytes: 1}, start); ok != want {
+	for class, want := range map[Class]bool{ClassSync: true, ClassColdRead: false, ClassMaintenance: false} {
+		if _, _, ok := d.TryGrant(Request{Class: class, Bytes: 1}, start); ok != want {
 			t.Errorf("class %d: granted %t", class, ok)
 		}
 	}
 }
 
 func TestAwaitedSyncsTakeLargerSteps(t *testing.T) {
-	d, r := New(4), Request{Class: Sync, Bytes: MaxStep}
-	d.windows[Sync].recordProbe(2*time.Millisecond, start)
+	d, r := New(4), Request{Class: ClassSync, Bytes: MaxStepBytes}
+	d.windows[ClassSync].recordProbe(2*time.Millisecond, start)
 	d.BeginClientIO()
 	d.EndClientIO(start, start)
 	usual, _ := d.fit(r, start)
@@ -46,12 +46,12 @@ func TestAwaitedSyncsTakeLargerSteps(t *testing.T) {
 
 func TestOtherClassesBackOffWhileSyncsAreBehind(t *testing.T) {
 	for syncing, want := range map[time.Duration]time.Duration{0: 0, behindAfter: backoffFactor * time.Millisecond} {
-		d, r, now := New(1), Request{Class: Maintenance, Bytes: 1}, start.Add(syncing)
-		d.Begin(Request{Class: Sync, Bytes: 1}, start)
-		turn, _, ok := d.Begin(r, now)
+		d, r, now := New(1), Request{Class: ClassMaintenance, Bytes: 1}, start.Add(syncing)
+		d.TryGrant(Request{Class: ClassSync, Bytes: 1}, start)
+		turn, _, ok := d.TryGrant(r, now)
 		now = now.Add(time.Millisecond)
-		d.End(turn, now)
-		if _, backoff, _ := d.Begin(r, now); !ok || backoff != want {
+		d.ReleaseGrant(turn, now)
+		if _, backoff, _ := d.TryGrant(r, now); !ok || backoff != want {
 			t.Errorf("after %v of syncs: granted %t, then rests %v, want %v", syncing, ok, backoff, want)
 		}
 	}
@@ -59,10 +59,10 @@ func TestOtherClassesBackOffWhileSyncsAreBehind(t *testing.T) {
 
 func TestOnlyAHighLatencyDiskNeedsTwoStepsInFlight(t *testing.T) {
 	for latency, want := range map[time.Duration]bool{time.Millisecond / 5: false, 2 * time.Millisecond: true} {
-		d, r := New(1), Request{Class: Sync, Bytes: MaxStep}
-		d.windows[Sync].recordProbe(latency, start)
-		d.Begin(r, start)
-		if _, _, ok := d.Begin(r, start); ok != want {
+		d, r := New(1), Request{Class: ClassSync, Bytes: MaxStepBytes}
+		d.windows[ClassSync].recordProbe(latency, start)
+		d.TryGrant(r, start)
+		if _, _, ok := d.TryGrant(r, start); ok != want {
 			t.Errorf("a latency of %v: a second step begins: %t", latency, ok)
 		}
 	}

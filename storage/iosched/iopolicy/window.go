@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// MinStep and MaxStep bound the bytes of one step. Steps are multiples of MinStep.
-	MinStep = 128 << 10
-	MaxStep = 8 << 20
+	// MinStepBytes and MaxStepBytes bound the bytes of one step. Steps are multiples of MinStepBytes.
+	MinStepBytes = 128 << 10
+	MaxStepBytes = 8 << 20
 
 	firstWindow = 1 << 20
 	// delayBudget is the latency that background steps may add to another request, beyond what is
@@ -28,7 +28,7 @@ const (
 //
 // A fixed target would starve syncs on a high-latency disk, or on one that another program keeps
 // busy, because every step is slow there, however small. The target therefore includes twice the
-// disk's latency. That latency is measured by a probe: a step of MinStep bytes that runs alone.
+// disk's latency. That latency is measured by a probe: a step of MinStepBytes bytes that runs alone.
 type window struct {
 	bytes, maxBytes int64
 	probes          [4]time.Duration // the newest first
@@ -71,5 +71,5 @@ func (w *window) observe(inFlight int64, took time.Duration) {
 	}
 	fitting := int64(float64(inFlight) * float64(w.target()) / float64(took))
 	w.bytes += (min(fitting, 2*w.bytes) - w.bytes) / 4
-	w.bytes = min(max(w.bytes, 2*MinStep), w.maxBytes)
+	w.bytes = min(max(w.bytes, 2*MinStepBytes), w.maxBytes)
 }

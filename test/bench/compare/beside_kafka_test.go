@@ -81,7 +81,7 @@ func newComparison(t *testing.T) comparison {
 	switch *benchEarlier {
 	case "none":
 	case "":
-		c.kinds[sideEarlier], c.names[sideEarlier] = karstFromDisk(t, proc.PreviousRelease(t)), proc.PreviousVersion
+		c.kinds[sideEarlier], c.names[sideEarlier] = karstFromDisk(t, proc.PreviousReleaseBinary(t)), proc.PreviousVersion
 	default:
 		c.kinds[sideEarlier] = karstFromDisk(t, *benchEarlier)
 		c.names[sideEarlier] = strings.TrimPrefix(filepath.Base(*benchEarlier), "kctl-")
@@ -210,14 +210,14 @@ func valuesOf(samples []sample, g gauge) (values []float64) {
 // conclude checks the results, and writes their table.
 func (c comparison) conclude(t *testing.T, block string, results []result) {
 	c.checkResults(t, results)
-	table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideBaseline]))
+	table := perfpage.FormatTable(resultsTable(results, c.names[sideOurs], c.names[sideBaseline]))
 	publish(t, block, table+footer(t, len(results[0].ours)))
 }
 
 // checkResults logs the results with their goals, and fails the test for each regression.
 func (c comparison) checkResults(t *testing.T, results []result) {
 	earlier := c.names[sideEarlier]
-	t.Logf("results:\n%s", perfpage.Markdown(tableWithGoals(results, c.names[sideOurs], c.names[sideBaseline], earlier)))
+	t.Logf("results:\n%s", perfpage.FormatTable(tableWithGoals(results, c.names[sideOurs], c.names[sideBaseline], earlier)))
 	for _, r := range results {
 		if r.regressed() {
 			t.Errorf("%s: %s is %.4g, and was %.4g with %s", r.workload, r.name, r.ours, r.earlier, earlier)
@@ -262,7 +262,7 @@ func publish(t testing.TB, name, text string) {
 	if *pagePath == "" {
 		return
 	}
-	if err := perfpage.Rewrite(*pagePath, name, text); err != nil {
+	if err := perfpage.ReplaceBlock(*pagePath, name, text); err != nil {
 		t.Error(err)
 	}
 }

@@ -77,8 +77,8 @@ type everyday struct{ events, few, ca string }
 
 func everydayWorkloads(t *testing.T) []workload {
 	lines := clickEvents(*everydayEvents)
-	file := func(lines [][]byte) string { return certstest.File(t, string(bytes.Join(lines, nil))) }
-	e := everyday{file(lines), file(lines[:len(lines)/100]), certstest.File(t, testCA.CertPEM)}
+	file := func(lines [][]byte) string { return certstest.WriteTempFile(t, string(bytes.Join(lines, nil))) }
+	e := everyday{file(lines), file(lines[:len(lines)/100]), certstest.WriteTempFile(t, testCA.CertPEM)}
 	cpu := func(goal float64) []gauge { return []gauge{{name: "CPU", unit: "s", goal: goal}} }
 	segments := fmt.Sprint("segment.bytes=", max(1<<20, 64*len(lines)))
 	return []workload{

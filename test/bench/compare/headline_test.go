@@ -38,5 +38,5 @@ func headline(page string) string {
 			lines = append(lines, []string{headlineStart, "", "", r.ours + " / " + r.kafka})
 		}
 	}
-	return perfpage.Markdown(lines)
+	return perfpage.FormatTable(lines)
 }

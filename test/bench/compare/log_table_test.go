@@ -119,7 +119,7 @@ func (f *metricTable) table() string {
 			lines[i] = slices.Delete(lines[i], 2, 4)
 		}
 	}
-	return perfpage.Markdown(lines)
+	return perfpage.FormatTable(lines)
 }
 
 func quantity(v float64, unit string) string { return strings.TrimSpace(digits(v) + " " + unit) }

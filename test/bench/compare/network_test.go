@@ -57,15 +57,15 @@ type zones struct {
 }
 
 func newZones(t *testing.T) *zones {
-	network.OpenHub(t)
-	z := &zones{clients: network.OptionsFor(0).Namespace}
+	network.CreateHubNamespace(t)
+	z := &zones{clients: network.BrokerOptionsForHost(0).Namespace}
 	useReno(t, z.clients)
 	z.host = func(t *testing.T, index int) proc.Options {
 		host := network.AddHost(t)
 		z.hosts[index] = append(z.hosts[index], host)
 		network.EnableJumboFrames(t, host)
-		useReno(t, network.OptionsFor(host).Namespace)
-		return network.OptionsFor(host)
+		useReno(t, network.BrokerOptionsForHost(host).Namespace)
+		return network.BrokerOptionsForHost(host)
 	}
 	return z
 }

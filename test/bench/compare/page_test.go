@@ -22,7 +22,7 @@ func summarize(t testing.TB) {
 		return
 	}
 	path := filepath.Join(filepath.Dir(*pagePath), "..", "README.md")
-	if err := perfpage.Rewrite(path, "headline", headline(readFile(t, *pagePath))); err != nil {
+	if err := perfpage.ReplaceBlock(path, "headline", headline(readFile(t, *pagePath))); err != nil {
 		t.Error(err)
 	}
 }
@@ -41,7 +41,7 @@ type row struct{ workload, metric, ours, kafka string }
 // rowsOf returns the rows of one of the page's blocks.
 func rowsOf(page, block string) (rows []row) {
 	workload := ""
-	for _, cells := range perfpage.Table(page, block) {
+	for _, cells := range perfpage.ParseTable(page, block) {
 		workload = cmp.Or(cells[0], workload)
 		rows = append(rows, row{workload, cells[1], cells[2], cells[3]})
 	}

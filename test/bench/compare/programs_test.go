@@ -112,8 +112,8 @@ func startKafka(t testing.TB) string {
 }
 
 func launchKafka(t testing.TB, config string) {
-	jvm.FormatKafka(t, config)
-	launch(t, jvm.Kafka(t, config))
+	jvm.FormatKafkaStorage(t, config)
+	launch(t, jvm.KafkaCommand(t, config))
 }
 
 func awaitKafka(t testing.TB, addr string, n int, opts ...kgo.Opt) {

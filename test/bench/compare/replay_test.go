@@ -120,7 +120,7 @@ func replay(t *testing.T, addr, topic string, partitions int32) {
 		more = false
 		for _, p := range resp.Topics[0].Partitions {
 			must(t, kerr.ErrorForCode(p.ErrorCode))
-			for b, rest, err := batch.Next(p.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
+			for b, rest, err := batch.SplitFirst(p.RecordBatches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 				wanted[p.Partition].FetchOffset = b.NextOffset()
 			}
 			more = more || wanted[p.Partition].FetchOffset < p.HighWatermark // the limit may have held it back

@@ -23,13 +23,13 @@ func someResults() []result {
 
 // block returns the results as a page has them.
 func block(name string, results ...result) string {
-	return perfpage.StartMarker(name) + perfpage.Markdown(resultsTable(results, "Karst", "Kafka")) + perfpage.EndMarker
+	return perfpage.BlockStartMarker(name) + perfpage.FormatTable(resultsTable(results, "Karst", "Kafka")) + perfpage.BlockEndMarker
 }
 
 func TestTableComputesRatiosWithinRounds(t *testing.T) {
 	slow := result{"sync", gauge{name: "p99", unit: "ms", within: 5}, []float64{8}, []float64{2}, nil}
 	bulk := result{"bulk", gauge{name: "MB/s", oursAtLeast: 55}, []float64{20}, []float64{2}, nil}
-	table := perfpage.Markdown(tableWithGoals(append(someResults(), slow, bulk), "Karst", "Kafka", "old"))
+	table := perfpage.FormatTable(tableWithGoals(append(someResults(), slow, bulk), "Karst", "Kafka", "old"))
 	for _, want := range []string{
 		"| write | records/s | 40.0 | 10.0 | **3.00** | 1.00–4.00 | ≥ 2 | 20.0 |\n",
 		"| | CPU | 1.00 s | 2.00 s | **0.50** | 0.50–0.50 | ≤ 0.4: **missed** | NaN s |\n",
@@ -42,7 +42,7 @@ func TestTableComputesRatiosWithinRounds(t *testing.T) {
 			t.Errorf("%q is not in\n%s", want, table)
 		}
 	}
-	if table := perfpage.Markdown(tableWithGoals(someResults(), "Karst", "Kafka", "")); strings.Contains(table, "20.0") {
+	if table := perfpage.FormatTable(tableWithGoals(someResults(), "Karst", "Kafka", "")); strings.Contains(table, "20.0") {
 		t.Errorf("a column for no earlier binary:\n%s", table)
 	}
 }

@@ -37,7 +37,7 @@ func startWith(t *testing.T, settings ...string) (*proc.Cluster, *kgo.Client) {
 func TestTieringWithAHighLatencyStore(t *testing.T) {
 	f := newMetricTable(t, "distant-store")
 	store, settings := s3test.Start(t), []string{"log.retention.check.interval.ms=1000"}
-	for name, value := range store.Settings() {
+	for name, value := range store.BrokerSettings() {
 		settings = append(settings, name+"="+value)
 	}
 	_, c := startWith(t, settings...)
@@ -45,9 +45,9 @@ func TestTieringWithAHighLatencyStore(t *testing.T) {
 	fill(t, c, "bulk", 1, *distantMiB<<20)
 	awaitRemote(t, c, "bulk")
 	store.SetFault(objstoretest.Fault{Delay: 30 * time.Millisecond})
-	before := store.Requests(objstore.Get)
+	before := store.RequestCount(objstore.OpGet)
 	rate := readRate(t, c, "bulk", 1, *distantMiB<<20*2/3)
-	t.Logf("%d requests", store.Requests(objstore.Get)-before)
+	t.Logf("%d requests", store.RequestCount(objstore.OpGet)-before)
 	f.add("one reader of one partition, from an object store with 30 ms of latency", rate, "MB/s").atLeast(100)
 }
 

@@ -56,7 +56,7 @@ func measureDisk(t *testing.T) {
 		rates = append(rates, directWriteRate(t, filepath.Join(t.TempDir(), "raw")))
 	}
 	low, mid, high := spreadOf(rates)
-	table := perfpage.Markdown([][]string{
+	table := perfpage.FormatTable([][]string{
 		{"measurement", "median", "range"},
 		{"sequential writes with `O_DIRECT`", quantity(mid, "MB/s"), digits(low) + "–" + digits(high)},
 	})

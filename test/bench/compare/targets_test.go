@@ -95,7 +95,7 @@ var testCA = certstest.NewCA("compare")
 // accept.
 func (c *target) configureBroker(t *testing.T, host string) (listeners, pem string, settings []string) {
 	own := testCA.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
-	pem = certstest.File(t, own.KeyPEM+own.CertPEM)
+	pem = certstest.WriteTempFile(t, own.KeyPEM+own.CertPEM)
 	c.addr, c.tlsAddr = host+":9092", host+":9094"
 	settings = append([]string{"ssl.keystore.type=PEM", "ssl.keystore.location=" + pem}, targetSettings...)
 	if c.zones {
@@ -140,7 +140,7 @@ func (binary targetKarst) cluster(t *testing.T, s deployment, brokers int) targe
 			b.AddSettings("log.dirs=" + c.dirs[i])
 		}
 		if s.tls {
-			b.EncryptPeers(pem, certstest.File(t, testCA.CertPEM))
+			b.EncryptPeers(pem, certstest.WriteTempFile(t, testCA.CertPEM))
 		}
 	}
 	started.Start()
@@ -153,7 +153,7 @@ func (binary targetKarst) cluster(t *testing.T, s deployment, brokers int) targe
 func (binary targetKarst) empty(t *testing.T) (string, func() process) {
 	b := proc.New(t, proc.Options{Binary: string(binary), Settings: []string{withoutSyncs}})
 	return b.Addr, func() process {
-		b.Launch()
+		b.StartWithoutWaiting()
 		return process(b.PID())
 	}
 }
@@ -207,15 +207,15 @@ func (targetKafka) cluster(t *testing.T, s deployment, brokers int) target {
 			settings = append(settings, kafkaInZones)
 		}
 		if s.tls {
-			settings = append(settings, kafkaPeersWithTLS+certstest.File(t, testCA.CertPEM))
+			settings = append(settings, kafkaPeersWithTLS+certstest.WriteTempFile(t, testCA.CertPEM))
 		}
 		c.dirs = append(c.dirs, s.dir(t))
 		configs = append(configs, writeFile(t, targetKafkaProperties, i+1, c.dirs[i], listeners, h.Host+":9093",
 			strings.Join(voters, ","), strings.Join(settings, "\n")))
-		jvm.FormatKafka(t, configs[i])
+		jvm.FormatKafkaStorage(t, configs[i])
 	}
 	for i, config := range configs {
-		c.processes = append(c.processes, launch(t, inside(hosts[i].Namespace, jvm.Kafka(t, config))))
+		c.processes = append(c.processes, launch(t, inside(hosts[i].Namespace, jvm.KafkaCommand(t, config))))
 	}
 	awaitKafka(t, c.addr, brokers, s.lan.dialer(false))
 	return c
@@ -224,8 +224,8 @@ func (targetKafka) cluster(t *testing.T, s deployment, brokers int) target {
 func (targetKafka) empty(t *testing.T) (string, func() process) {
 	addrs := freeAddrs(t)
 	config := writeFile(t, targetKafkaProperties, 1, t.TempDir(), "PLAINTEXT://"+addrs[0], addrs[1], "1@"+addrs[1], "")
-	jvm.FormatKafka(t, config)
-	return addrs[0], func() process { return launch(t, jvm.Kafka(t, config)) }
+	jvm.FormatKafkaStorage(t, config)
+	return addrs[0], func() process { return launch(t, jvm.KafkaCommand(t, config)) }
 }
 
 // timeStart measures from starting a broker to its first acknowledged record.

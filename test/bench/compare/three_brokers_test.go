@@ -58,7 +58,7 @@ func TestFailoverOfManyPartitions(t *testing.T) {
 		results.add(what+"time until the "+thousands(int64(led))+" partitions that it led have new leaders",
 			millis(all), "ms").atMost(1000)
 		f.step("return", func() {
-			f.Broker(int(victim)).Launch()
+			f.Broker(int(victim)).StartWithoutWaiting()
 			f.awaitFullISR()
 		})
 	}
@@ -96,7 +96,7 @@ func (f *fleet) step(name string, do func()) (took, cpu time.Duration) {
 // connect returns a client that looks for a new leader every 50 ms. By default it would wait 5 s.
 func (f *fleet) connect() *kgo.Client {
 	const delay = 50 * time.Millisecond
-	c, err := kgo.NewClient(kgo.SeedBrokers(f.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	c, err := kgo.NewClient(kgo.SeedBrokers(f.BootstrapServers()...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.MetadataMinAge(delay), kgo.RetryBackoffFn(func(int) time.Duration { return delay }),
 		kgo.ProduceRequestTimeout(2*time.Minute), kgo.MaxBufferedRecords(*fleetSize))
 	must(f.t, err)

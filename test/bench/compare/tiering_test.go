@@ -44,7 +44,7 @@ func TestTieringComparedWithKafka(t *testing.T) {
 		settings := []string{"karst.store=file://" + store, "log.retention.check.interval.ms=1000"}
 		c := proc.NewCluster(t, 1, settings...)
 		c.Start()
-		c.Add(2, settings...).Start()
+		c.AddBroker(2, settings...).Start()
 		ours = measureTiering(t, c.Broker(1).Addr, store, *archivedMiB<<20)
 		timeTakeOver(t, f, c, settings)
 	})
@@ -184,7 +184,7 @@ func readRate(t *testing.T, c *kgo.Client, topic string, partitions int32, size 
 		must(t, err)
 		for _, p := range a.Topics[0].Partitions {
 			must(t, kerr.ErrorForCode(p.ErrorCode))
-			for b, rest, err := batch.Next(p.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
+			for b, rest, err := batch.SplitFirst(p.RecordBatches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 				q.Topics[0].Partitions[p.Partition].FetchOffset, read = b.NextOffset(), read+int64(len(b))
 			}
 		}

@@ -42,7 +42,7 @@ type volumes struct {
 func (v *volumes) add(t *testing.T) string {
 	run := func(program string, args ...string) { output(t, exec.Command(program, args...)) }
 	server := blockdev.Start(t)
-	device := server.Add(blockdev.Options{
+	device := server.AddDevice(blockdev.Options{
 		Size: 64 << 30, SectorSize: 4096, Queue: map[string]string{"nr_requests": "64", "max_sectors_kb": "256"},
 	}).Path
 	mount := t.TempDir()
@@ -58,7 +58,7 @@ func (v *volumes) add(t *testing.T) string {
 func (v *volumes) limit(t *testing.T, m volumeModel) {
 	t.Helper()
 	for _, server := range v.servers {
-		server.Limit(blockdev.Limits{Bytes: m.bytes, Requests: m.requests, Latency: m.latency})
+		server.SetSpeedLimits(blockdev.SpeedLimits{Bytes: m.bytes, Requests: m.requests, Latency: m.latency})
 	}
 }
 

@@ -106,7 +106,7 @@ func (c comparison) measureVolume(t *testing.T, n *lan) {
 	c.checkResults(t, results)
 	variants := []string{"volume-model", "volume-fs", "volume-brokers", "volume-cases", "volume-apart", "volume-topics"}
 	if !slices.ContainsFunc(variants, isChanged) {
-		table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideBaseline]))
+		table := perfpage.FormatTable(resultsTable(results, c.names[sideOurs], c.names[sideBaseline]))
 		publish(t, "volume", fmt.Sprintf("%s\nEach workload runs for %.0f s.\n%s", table, volumeTime.Seconds(), footer(t, *benchRounds)))
 	}
 }

@@ -32,7 +32,7 @@ const (
 )
 
 // commonSettings are five of the defaults that brokers compare with each other.
-var commonSettings = testcluster.Set("default.replication.factor=3", "min.insync.replicas=2", "log.retention.hours=168",
+var commonSettings = testcluster.WithSettings("default.replication.factor=3", "min.insync.replicas=2", "log.retention.hours=168",
 	"auto.create.topics.enable=false", "num.partitions=6")
 
 func inRack(b *testcluster.Broker) {
@@ -45,7 +45,7 @@ func TestPerBrokerCostByClusterSize(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Run(size, func(t *testing.T) { testcluster.RunInBubble(t, func(t *testing.T) { measureCluster(t, n) }) })
+		t.Run(size, func(t *testing.T) { testcluster.RunOnVirtualClock(t, func(t *testing.T) { measureCluster(t, n) }) })
 	}
 }
 

@@ -119,7 +119,7 @@ func TestCorruptionOfTheOnlyReplicaIsReportedAndRepaired(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			b.Launch()
+			b.StartWithoutWaiting()
 			b.Await("start", b.ReportedReady)
 			requireRecords(t, b, "sound", records)
 			if out, errOut := kctl(t, 10, "", "cluster", "health", "-b", b.Addr); !strings.Contains(out+errOut, "cannot serve") {
@@ -151,7 +151,7 @@ func TestCorruptionOfTheOnlyReplicaIsReportedAndRepaired(t *testing.T) {
 
 // The released binary and this one take turns on the same data. Each deletes segments and a topic that the other wrote.
 func TestRollbackToThePreviousReleaseReportsNoCorruption(t *testing.T) {
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	b := proc.New(t, proc.Options{Settings: append(smallSegments, "log.retention.check.interval.ms=50", "log.segment.delete.delay.ms=0")})
 	for turn := range 6 {
 		b.SetBinary([]string{released, proc.Binary(t)}[turn%2])

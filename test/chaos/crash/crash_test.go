@@ -48,10 +48,10 @@ func TestKillUnderLoadLosesNothingAcknowledged(t *testing.T) {
 
 	l := workload.New(t, []string{b.Addr}, kgo.ProducerLinger(time.Millisecond), kgo.RetryTimeout(2*time.Minute),
 		kgo.MaxBufferedRecords(500), kgo.ProducerBatchMaxBytes(16<<10))
-	l.Stream(topic, partitions, 0)
-	l.Stream(topic, partitions, 0, kgo.ProducerBatchCompression(kgo.Lz4Compression()))
+	l.StartProducer(topic, partitions, 0)
+	l.StartProducer(topic, partitions, 0, kgo.ProducerBatchCompression(kgo.Lz4Compression()))
 	for _, acks := range []kgo.Acks{kgo.LeaderAck(), kgo.AllISRAcks()} {
-		l.Stream(topic, partitions, 0, kgo.DisableIdempotentWrite(), kgo.RequiredAcks(acks),
+		l.StartProducer(topic, partitions, 0, kgo.DisableIdempotentWrite(), kgo.RequiredAcks(acks),
 			kgo.MaxProduceRequestsInflightPerBroker(1))
 	}
 	for range *rounds {

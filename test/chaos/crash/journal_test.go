@@ -32,7 +32,7 @@ func dropCacheAndCorruptJournal(dir string) error {
 	p, readErr := os.ReadFile(journals[0])
 	p[strings.Index(string(p), "record 3")] ^= 1
 	return errors.Join(err, readErr, os.WriteFile(journals[0], p, 0o644),
-		os.WriteFile(filepath.Join(dir, dirstate.FailureMarkerName(meta.DirectoryID)), nil, 0o644))
+		os.WriteFile(filepath.Join(dir, dirstate.IOErrorMarkerName(meta.DirectoryID)), nil, 0o644))
 }
 
 // At startup the broker salvages the journal, and then replicates the records that the journal has
@@ -43,7 +43,7 @@ func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 	c := proc.NewCluster(t, 3)
 	c.Start()
 	c.MustKctl("topic", "create", "slow", "-p", fmt.Sprint(partitions), "-c", "min.insync.replicas=3")
-	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+	cl, err := kgo.NewClient(kgo.SeedBrokers(c.BootstrapServers()...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +51,7 @@ func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 	defer cl.Close()
 	c.MustKctl("topic", "create", "first", "-p", "1", "-r", "3")
 	b := c.Broker(1)
-	b.AwaitJournal(func() { _ = cl.ProduceSync(t.Context(), &kgo.Record{Topic: "first"}) })
+	b.AwaitJournalInUse(func() { _ = cl.ProduceSync(t.Context(), &kgo.Record{Topic: "first"}) })
 	for i := range int32(partitions * each) {
 		r := &kgo.Record{Topic: "slow", Partition: i % partitions, Value: fmt.Append(nil, "record ", i/partitions)}
 		if err := cl.ProduceSync(t.Context(), r).FirstErr(); err != nil {

@@ -68,7 +68,7 @@ func newCluster(t *testing.T, brokers int, seed uint64) *testCluster {
 	for i, m := range s.machines {
 		m.Broker = s.Brokers[i]
 	}
-	t.Cleanup(s.devices.EndFailures) // if the test has failed, the brokers could otherwise not exit
+	t.Cleanup(s.devices.CancelPowerLossAndUnblockIO) // if the test has failed, the brokers could otherwise not exit
 	s.ExpectNoLoss()
 	return s
 }
@@ -77,7 +77,7 @@ func newCluster(t *testing.T, brokers int, seed uint64) *testCluster {
 func (s *testCluster) open() {
 	s.Start()
 	s.AwaitHealth()
-	s.load = newLoad(s.t, s.Bootstrap(), s.random.Uint64())
+	s.load = newLoad(s.t, s.BootstrapServers(), s.random.Uint64())
 }
 
 func (s *testCluster) must(err error) {
@@ -98,21 +98,21 @@ func disksOf(machines []*machine) (disks []*blockdev.Disk) {
 // starting their brokers. It tears the unsynced data in some extents of the first machine's disk.
 func (s *testCluster) cutPower(tear []blockdev.Extent, machines ...*machine) blockdev.TornSectors {
 	s.t.Helper()
-	s.devices.Fail(disksOf(machines)...)
+	s.devices.LosePower(disksOf(machines)...)
 	for _, m := range machines {
 		m.Signal(syscall.SIGKILL)
 	}
 	s.load.interrupt()
 	var corruption blockdev.TornSectors
 	for i, m := range machines {
-		m.disk.Release()
+		m.disk.UnblockIO()
 		m.Kill()
-		loss := blockdev.LossOptions{Seed: s.random.Uint64(), Keep: []float64{0, 0.1, 0.5, 0.9, 1}[s.random.IntN(5)]}
+		loss := blockdev.SectorLossOptions{Seed: s.random.Uint64(), Keep: []float64{0, 0.1, 0.5, 0.9, 1}[s.random.IntN(5)]}
 		if i == 0 {
 			loss.Tear = tear
-			corruption = m.disk.Restore(loss)
+			corruption = m.disk.RestorePower(loss)
 		} else {
-			m.disk.Restore(loss)
+			m.disk.RestorePower(loss)
 		}
 		s.must(os.RemoveAll(m.filler())) // Reboot needs space
 		m.Reboot()
@@ -124,7 +124,7 @@ func (s *testCluster) cutPower(tear []blockdev.Extent, machines ...*machine) blo
 func (s *testCluster) launch() {
 	for _, m := range s.machines {
 		if !m.Running() {
-			m.Launch()
+			m.StartWithoutWaiting()
 		}
 	}
 }

@@ -133,13 +133,13 @@ func (s *testCluster) cutPowerAtSyncOf(pattern string, machines []*machine) (tor
 	testkit.Eventually(s.t, "a sync of "+pattern, func() bool {
 		// The files may have changed. They can be examined only while power cannot fail.
 		if polls++; polls%10 == 1 {
-			s.devices.Disarm()
-			if !disk.Failed() {
+			s.devices.CancelPowerLoss()
+			if !disk.HasLostPower() {
 				extents = disk.Extents(pattern)
-				s.devices.Arm(blockdev.Trigger{Sectors: 2, Extents: extents}, disksOf(machines)...)
+				s.devices.SchedulePowerLoss(blockdev.FlushTrigger{Sectors: 2, Extents: extents}, disksOf(machines)...)
 			}
 		}
-		return disk.Failed()
+		return disk.HasLostPower()
 	})
 	corruption := s.cutPower(extents, machines...)
 	return corruption.Kept > 0 && corruption.Lost > 0
@@ -147,14 +147,14 @@ func (s *testCluster) cutPowerAtSyncOf(pattern string, machines []*machine) (tor
 
 // cutPowerAtStartupTrigger starts the brokers, and cuts their power at a trigger. It reports false, and leaves
 // them running, if the first one serves clients before that.
-func (s *testCluster) cutPowerAtStartupTrigger(at blockdev.Trigger, machines []*machine) bool {
+func (s *testCluster) cutPowerAtStartupTrigger(at blockdev.FlushTrigger, machines []*machine) bool {
 	s.t.Helper()
 	m := machines[0]
-	s.devices.Arm(at, disksOf(machines)...)
+	s.devices.SchedulePowerLoss(at, disksOf(machines)...)
 	s.launch()
-	m.Await("serve clients or lose power", func() bool { return m.disk.Failed() || m.ReportedReady() })
-	s.devices.Disarm()
-	if !m.disk.Failed() {
+	m.Await("serve clients or lose power", func() bool { return m.disk.HasLostPower() || m.ReportedReady() })
+	s.devices.CancelPowerLoss()
+	if !m.disk.HasLostPower() {
 		return false
 	}
 	s.cutPower(at.Extents, machines...)
@@ -163,7 +163,7 @@ func (s *testCluster) cutPowerAtStartupTrigger(at blockdev.Trigger, machines []*
 
 func (s *testCluster) cutPowerDuringStartup(machines []*machine) bool {
 	s.cutPower(nil, machines...)
-	return s.cutPowerAtStartupTrigger(blockdev.Trigger{Skip: s.random.IntN(30)}, machines)
+	return s.cutPowerAtStartupTrigger(blockdev.FlushTrigger{Skip: s.random.IntN(30)}, machines)
 }
 
 // cutPowerDuringReplays interrupts the replay into the segments. It then interrupts each following
@@ -175,7 +175,7 @@ func (s *testCluster) cutPowerDuringReplays(machines []*machine) bool {
 	interrupt := func(journal, target string, skip int) bool {
 		before := s.contents(journal)
 		return len(before) > 0 &&
-			s.cutPowerAtStartupTrigger(blockdev.Trigger{Sectors: 1, Extents: m.disk.Extents(target), Skip: skip}, machines) &&
+			s.cutPowerAtStartupTrigger(blockdev.FlushTrigger{Sectors: 1, Extents: m.disk.Extents(target), Skip: skip}, machines) &&
 			bytes.Equal(s.contents(journal), before)
 	}
 	if !interrupt(m.logJournal(), m.segments(), 0) {

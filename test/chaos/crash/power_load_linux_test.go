@@ -116,7 +116,7 @@ func (l *load) start() {
 		})
 	}
 	produce := func(name string, interval time.Duration, records func() []*kgo.Record, options ...kgo.Opt) {
-		p := l.NewProducer(l.T.Context(), l.NewProcess(), options...)
+		p := l.NewProducer(l.T.Context(), l.NewProcessID(), options...)
 		repeat(name, &l.retrying, interval, func() error { return p.Write(l.T.Context(), records()...) }, p.Close)
 	}
 	produce("small records", 5*time.Millisecond, smallRecords)
@@ -132,7 +132,7 @@ func (l *load) start() {
 	administer("offset commits", 5*time.Millisecond, l.commitOffset)
 	administer("configuration changes", 10*time.Millisecond, l.revise)
 	administer("topic changes", 50*time.Millisecond, l.changeTopic)
-	x := &transferrer{load: l, process: l.NewProcess()}
+	x := &transferrer{load: l, process: l.NewProcessID()}
 	repeat("transactions", &l.nonRetrying, time.Millisecond, func() error { return x.transfer(ctx) }, x.close)
 	for name, n := range successes {
 		testkit.Eventually(l.T, name+" succeed", func() bool { return n.Load() > 0 })
@@ -207,7 +207,7 @@ func (l *load) changeTopic(ctx context.Context, admin *kadm.Client) error {
 	cl := l.Client() // an older client would remember the previous topic of this name
 	defer cl.Close()
 	defer context.AfterFunc(ctx, cl.Close)() // nothing else ends the retries of a batch
-	err = cl.ProduceSync(ctx, &kgo.Record{Topic: name, Value: check.Payload(topic.value)}).FirstErr()
+	err = cl.ProduceSync(ctx, &kgo.Record{Topic: name, Value: check.EncodePayload(topic.value)}).FirstErr()
 	topic.written = err == nil
 	return err
 }
@@ -228,11 +228,11 @@ func (x *transferrer) transfer(ctx context.Context) error {
 	debit := &kgo.Record{Topic: debits}
 	err := x.producer.Write(ctx, debit, &kgo.Record{Topic: credits})
 	if err == nil {
-		value, _ := check.Value(debit.Value) // the producer has just encoded it
+		value, _ := check.DecodePayload(debit.Value) // the producer has just encoded it
 		err = x.producer.SendOffset(ctx, transferGroup, events, value)
 	}
 	if err == nil {
-		err = x.producer.End(ctx, x.begun%5 != 0)
+		err = x.producer.EndTransaction(ctx, x.begun%5 != 0)
 	}
 	if err != nil {
 		x.close()
@@ -252,7 +252,7 @@ func (l *load) consume(ctx context.Context) {
 	cl := l.Client(kgo.ConsumeTopics(events, debits, credits), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.FetchMaxWait(100*time.Millisecond))
 	defer cl.Close()
-	read := check.Read{Process: l.NewProcess(), Committed: true}
+	read := check.Read{Process: l.NewProcessID(), Committed: true}
 	for ctx.Err() == nil {
 		read.Invoke = l.Now()
 		fetches := cl.PollFetches(ctx)
@@ -263,7 +263,7 @@ func (l *load) consume(ctx context.Context) {
 			}
 		})
 		fetches.EachRecord(func(r *kgo.Record) {
-			value, err := check.Value(r.Value)
+			value, err := check.DecodePayload(r.Value)
 			read.Seq++
 			read.Partition, read.Offset = check.Partition{Topic: r.Topic, Index: r.Partition}, r.Offset
 			read.Value, read.Corrupt = value, err != nil

@@ -21,7 +21,7 @@ func skipWithoutCutsFlag(t *testing.T) {
 
 // newReleasedCluster starts brokers of the previous release, whose default durability is cache.
 func newReleasedCluster(t *testing.T, brokers int, settings ...string) *testCluster {
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	t.Parallel()
 	s := newCluster(t, brokers, *firstSeed)
 	for _, m := range s.machines {
@@ -48,7 +48,7 @@ func (s *testCluster) cutPowerUnnoticed(m *machine) {
 	s.t.Helper()
 	s.load.start()
 	s.load.AwaitAcks(500)
-	s.devices.Fail(m.disk)
+	s.devices.LosePower(m.disk)
 	time.Sleep(300 * time.Millisecond) // lets the load run as far as it can without this disk; waits for no condition
 	for _, other := range s.machines {
 		if other != m {
@@ -76,7 +76,7 @@ func (s *testCluster) cutPowerOfOneOfTwoInSync(cut, intact, outOfSync *machine) 
 	outOfSync.Stop()
 	before := awaitTwoBrokers()
 	s.cutPowerUnnoticed(cut)
-	cut.Launch()
+	cut.StartWithoutWaiting()
 	outOfSync.Start()
 	cut.Await("serve clients", cut.ReportedReady)
 	for i, p := range awaitTwoBrokers() {
@@ -102,7 +102,7 @@ func TestUpgradedFollowerLosesPowerBeforeAFailover(t *testing.T) {
 	s.cutPowerOfOneOfTwoInSync(follower, leader, third)
 
 	s.cutPowerUnnoticed(follower)
-	follower.Launch()
+	follower.StartWithoutWaiting()
 	third.Start()
 	s.load.verify() // after the failover, while the leader is still down
 	s.recoverAndVerify()
@@ -128,7 +128,7 @@ func TestPowerLossDuringAndAfterAnUpgrade(t *testing.T) {
 	for _, m := range s.machines {
 		m.Stop()
 		m.SetBinary(proc.Binary(t))
-		if !s.cutPowerAtStartupTrigger(blockdev.Trigger{Skip: s.random.IntN(10)}, []*machine{m}) {
+		if !s.cutPowerAtStartupTrigger(blockdev.FlushTrigger{Skip: s.random.IntN(10)}, []*machine{m}) {
 			t.Fatal("the startup was not interrupted")
 		}
 		s.recoverAndVerify()
@@ -140,7 +140,7 @@ func TestPowerLossDuringAndAfterAnUpgrade(t *testing.T) {
 
 // The previous release cannot replay the journals, so it must not start without their contents.
 func TestPreviousReleaseOpensTheDataOnlyAfterACleanShutdown(t *testing.T) {
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	t.Parallel()
 	for name, logDir := range map[string]string{"default log.dirs": "data/log", "log.dirs elsewhere": "logs"} {
 		t.Run(name, func(t *testing.T) {

@@ -28,7 +28,7 @@ func (l *load) verify() {
 	}()
 	testkit.Eventually(l.T, "the producers' retries succeed", func() bool { return len(responded) > 0 })
 	l.endOpenTransaction()
-	h := l.ReadBack()
+	h := l.HistoryWithFinalLogs()
 	l.verifyRecords(h)
 
 	admin := kadm.NewClient(l.Client())
@@ -72,16 +72,16 @@ func (l *load) verifyRecords(h check.History) {
 		return w.Acks != -1 || w.Partition.Topic == compacted && w.Value < oldestNeeded
 	}
 	workload.ReportAnomalies(l.T, slices.Concat(check.Durability(h, check.DurabilityOptions{MayLose: mayLose}), check.Order(h),
-		check.Illegal(check.Transactions(h)), consumedButLost(h)))
+		check.IllegalAnomalies(check.Transactions(h)), consumedButLost(h)))
 }
 
 // consumedButLost finds records that the consumer has received and that the logs no longer have.
 func consumedButLost(h check.History) (found []check.Anomaly) {
-	byOffset := func(e check.Entry, offset int64) int { return cmp.Compare(e.Offset, offset) }
+	byOffset := func(e check.LogEntry, offset int64) int { return cmp.Compare(e.Offset, offset) }
 	for _, r := range h.Reads {
 		if _, ok := slices.BinarySearchFunc(h.Final[r.Partition], r.Offset, byOffset); !ok {
 			text := fmt.Sprintf("value %d, which the consumer received at %d", r.Value, r.Offset)
-			found = append(found, check.Anomaly{Kind: check.Lost, Partition: r.Partition, Text: text})
+			found = append(found, check.Anomaly{Kind: check.AnomalyLost, Partition: r.Partition, Text: text})
 		}
 	}
 	return found
@@ -133,7 +133,7 @@ func (l *load) verifyTemporaryTopics(admin *kadm.Client) {
 		if id := listed[name].ID; id != want.id {
 			l.T.Errorf("topic %s has the ID %s, want %s (all zeros if it is deleted)", name, id, want.id)
 		} else if listed.Has(name) {
-			got := l.Read(name)[check.Partition{Topic: name}]
+			got := l.ReadTopics(name)[check.Partition{Topic: name}]
 			if intact := len(got) == 1 && got[0].Value == want.value; !intact && (want.written || len(got) > 0) {
 				l.T.Errorf("topic %s has %+v, want only the value %d", name, got, want.value)
 			}

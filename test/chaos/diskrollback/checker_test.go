@@ -24,7 +24,7 @@ type checker struct {
 func (s *scenario) checkOutcome() {
 	v := checker{scenario: s, writes: map[int64]check.Write{}, txns: map[int64]check.Txn{}}
 	v.history = s.History()
-	v.history.Final = s.Read(s.awaitInSync().Names()...)
+	v.history.Final = s.ReadTopics(s.awaitInSync().Names()...)
 	for _, w := range v.history.Writes {
 		v.writes[w.Value] = w
 	}
@@ -53,9 +53,9 @@ func (s *scenario) checkOutcome() {
 func (v *checker) acknowledged(w check.Write) (at time.Duration, ok bool) {
 	if w.Txn != 0 {
 		x := v.txns[w.Txn]
-		return x.Complete, x.Commit && x.Outcome == check.OK
+		return x.Complete, x.Commit && x.Outcome == check.OutcomeOK
 	}
-	return w.Complete, w.Outcome == check.OK
+	return w.Complete, w.Outcome == check.OutcomeOK
 }
 
 // checkNewRecordsReadOnce checks the records that were acknowledged after the restart. It also
@@ -70,8 +70,8 @@ func (v *checker) checkNewRecordsReadOnce() {
 	workload.ReportAnomalies(v.t, slices.Concat(
 		check.Durability(v.history, check.DurabilityOptions{MayLose: old}),
 		check.Order(v.history),
-		check.OfKind(check.Transactions(v.history), check.AbortedRead),
-		check.OfKind(check.Transactions(afterwards), check.PartialTransaction),
+		check.AnomaliesOfKind(check.Transactions(v.history), check.AnomalyAbortedRead),
+		check.AnomaliesOfKind(check.Transactions(afterwards), check.AnomalyPartialTransaction),
 	))
 }
 

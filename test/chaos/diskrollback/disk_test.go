@@ -47,7 +47,7 @@ func readLogs(t *testing.T, data string) diskLogs {
 	for _, path := range segments {
 		dir := filepath.Dir(path)
 		if !strings.Contains(filepath.Base(dir), ".") {
-			name := files.PartitionOf(dir)
+			name := files.PartitionOfDir(dir)
 			p := check.Partition{Topic: name.Topic, Index: name.Partition}
 			l.replicas[p] = append(l.replicas[p], readSegment(t, path)...)
 		} else if _, err := os.Stat(filepath.Join(dir, "karst.keep")); err == nil {
@@ -67,7 +67,7 @@ func readSegment(t *testing.T, path string) (batches []storedBatch) {
 	defer records.Close()
 	for {
 		var b batch.Batch
-		if b, rest, err = batch.Next(rest); err != nil || b.Check() != nil {
+		if b, rest, err = batch.SplitFirst(rest); err != nil || b.Check() != nil {
 			return batches
 		}
 		s := storedBatch{offset: b.BaseOffset(), leaderEpoch: b.LeaderEpoch()}
@@ -78,7 +78,7 @@ func readSegment(t *testing.T, path string) (batches []storedBatch) {
 			must(t, err)
 			s.commit = kind == batch.ControlCommit
 		} else if records.Next() {
-			s.value, err = check.Value(records.Record().Value)
+			s.value, err = check.DecodePayload(records.Record().Value)
 			must(t, err)
 		}
 		batches = append(batches, s)

@@ -171,7 +171,7 @@ func (w *writer) produce(ctx context.Context) error {
 	if w.txnID != "" {
 		opts = append(opts, kgo.TransactionalID(w.txnID))
 	}
-	w.process, w.written = w.NewProcess(), 0
+	w.process, w.written = w.NewProcessID(), 0
 	w.producer = w.NewProducer(ctx, w.process, opts...)
 	defer w.producer.Close()
 	for {
@@ -193,7 +193,7 @@ func (w *writer) step(ctx context.Context) error {
 	partition := w.written % partitions
 	if w.producer.InTransaction() && partition == 0 {
 		w.ended++
-		return w.producer.End(ctx, w.ended%w.abortEvery != 0)
+		return w.producer.EndTransaction(ctx, w.ended%w.abortEvery != 0)
 	}
 	w.written++
 	return w.producer.Write(ctx, &kgo.Record{Topic: w.topic, Partition: partition})

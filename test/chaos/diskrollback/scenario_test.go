@@ -84,7 +84,7 @@ func newScenario(t *testing.T, seed int) *scenario {
 	s.Cluster = proc.NewCluster(t, 3, "min.insync.replicas=2", "offsets.topic.num.partitions=1",
 		"transaction.abort.timed.out.transaction.cleanup.interval.ms=1000")
 	s.Start()
-	s.load = newLoad(t, s.Bootstrap())
+	s.load = newLoad(t, s.BootstrapServers())
 	s.admin = kadm.NewClient(s.Client())
 	t.Cleanup(s.admin.Close)
 	testkit.AwaitCostly(t, func() error {
@@ -169,7 +169,7 @@ func (s *scenario) snapshot(b *proc.Broker) diskState {
 	s.logf("the disk of broker %d is copied", s.id(b))
 	d := diskState{
 		at: s.Now(), changes: s.changes,
-		path: b.Snapshot(),
+		path: b.SnapshotDataDir(),
 	}
 	d.diskLogs = readLogs(s.t, d.path)
 	s.past = append(s.past, d)
@@ -203,7 +203,7 @@ func (s *scenario) restore(brokers ...*proc.Broker) {
 	for _, b := range brokers {
 		s.logf("broker %d gets its older disk; its machine boots: %t", s.id(b), s.reboots)
 		s.returned[b] = s.snapshots[b]
-		b.Restore(s.snapshots[b].path, ".")
+		b.RestoreDataDir(s.snapshots[b].path, ".")
 		if s.reboots {
 			b.Reboot()
 		}
@@ -232,7 +232,7 @@ func (s *scenario) restoreSome() {
 func (s *scenario) restoreOnlyRaft() {
 	b := s.shuffled()[0]
 	s.logf("broker %d gets its older raft/", s.id(b))
-	b.Restore(s.snapshots[b].path, "raft")
+	b.RestoreDataDir(s.snapshots[b].path, "raft")
 	s.startWithoutRecovery()
 }
 
@@ -243,7 +243,7 @@ func (s *scenario) recoverStaleSurvivor() {
 	survivor := brokers[0]
 	s.logf("broker %d is as if it had died when it was copied", s.id(survivor))
 	s.returned[survivor] = s.snapshots[survivor]
-	survivor.Restore(s.snapshots[survivor].path, ".")
+	survivor.RestoreDataDir(s.snapshots[survivor].path, ".")
 	for _, b := range brokers[1:] {
 		if s.oneIn(3) {
 			s.logf("broker %d gets an empty disk", s.id(b))
@@ -256,7 +256,7 @@ func (s *scenario) recoverStaleSurvivor() {
 
 // recoverAndStart follows the manual's recovery procedure, while the old producers keep retrying.
 func (s *scenario) recoverAndStart(candidates ...*proc.Broker) {
-	survivor := s.Recover(candidates...)
+	survivor := s.RecoverMetadata(candidates...)
 	s.logf("broker %d is recovered", s.id(survivor))
 	s.recovered, s.restarted = true, s.Now()
 	s.startRecovered(survivor)
@@ -289,7 +289,7 @@ func (s *scenario) startWithoutRecovery() {
 	if len(ran) == 0 {
 		ran = s.Brokers
 	}
-	survivor := s.Recover(ran...)
+	survivor := s.RecoverMetadata(ran...)
 	s.logf("broker %d has refused, and broker %d is recovered", s.id(s.failedStarts[0]), s.id(survivor))
 	s.startRecovered(survivor)
 }
@@ -316,7 +316,7 @@ func (s *scenario) startAll(order []*proc.Broker, late bool) (failedStarts []*pr
 			s.logf("the last broker is late; the producers have finished without it: %t", s.writersIdle() == nil)
 		}
 		s.logf("broker %d starts on %s", s.id(b), b.Addr)
-		b.Launch()
+		b.StartWithoutWaiting()
 	}
 	return s.awaitStarts(order)
 }

@@ -34,7 +34,7 @@ func cutZone(s *zonedCluster, id int) diagnosis {
 
 func silenceZone(s *zonedCluster, id int) diagnosis {
 	network.Partition(s.t, s.hostsOf(s.zone(id)...), s.hosts)
-	network.CutClients(s.t, s.hostsOf(s.zone(id)...)...)
+	network.IsolateFromClients(s.t, s.hostsOf(s.zone(id)...)...)
 	return diagnosis{s.zone(id), []string{brokerDown}}
 }
 
@@ -52,7 +52,7 @@ func cutLinkIn(s *zonedCluster, id int) diagnosis {
 }
 
 func cutOneWay(s *zonedCluster, from, to []int) diagnosis {
-	network.Drop.OneWay(s.t, s.hostsOf(from...), s.hostsOf(to...))
+	network.FaultDropAll.ApplyOneWay(s.t, s.hostsOf(from...), s.hostsOf(to...))
 	return diagnosis{slices.Concat(from, to), []string{linkImpaired, brokerImpaired}}
 }
 
@@ -61,13 +61,13 @@ func rejectPort(s *zonedCluster, id int) diagnosis { return closePort(s, id, net
 
 func closePort(s *zonedCluster, id int, how func(port int) network.Fault) diagnosis {
 	for _, port := range s.peerPorts() {
-		how(port).OneWay(s.t, s.otherHosts(id), s.hostsOf(id))
+		how(port).ApplyOneWay(s.t, s.otherHosts(id), s.hostsOf(id))
 	}
 	return impaired(id)
 }
 
 func blockOutgoing(s *zonedCluster, id int) diagnosis {
-	network.DropOutgoing.OneWay(s.t, s.hostsOf(id), s.otherHosts(id))
+	network.FaultDropOutgoing.ApplyOneWay(s.t, s.hostsOf(id), s.otherHosts(id))
 	return impaired(id)
 }
 
@@ -81,12 +81,12 @@ func cutNeighbour(s *zonedCluster, id int) diagnosis {
 }
 
 func wrongMTU(s *zonedCluster, id int) diagnosis {
-	network.WrongMTU.Between(s.t, s.hostsOf(id), s.otherHosts(id))
+	network.FaultWrongMTU.ApplyBetween(s.t, s.hostsOf(id), s.otherHosts(id))
 	return impaired(id)
 }
 
 func losePackets(s *zonedCluster, id int) diagnosis {
-	network.DropPercent(10).Between(s.t, s.hostsOf(id), s.otherHosts(id))
+	network.DropPercent(10).ApplyBetween(s.t, s.hostsOf(id), s.otherHosts(id))
 	return impaired(id)
 }
 
@@ -104,7 +104,7 @@ func killBroker(s *zonedCluster, id int) diagnosis {
 func replaceMachine(s *zonedCluster, id int) diagnosis {
 	old := s.hostsOf(id)
 	network.Partition(s.t, old, s.otherHosts(id))
-	network.CutClients(s.t, old...)
+	network.IsolateFromClients(s.t, old...)
 	s.kill(id)
 	s.hosts[id-1] = network.AddHost(s.load.t) // it lasts as long as the cluster
 	network.SetHostName(s.t, s.names[id-1], s.hosts[id-1])

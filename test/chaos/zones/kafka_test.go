@@ -52,7 +52,7 @@ func startKafka(t *testing.T) *zonedCluster {
 	for _, id := range s.allBut() {
 		must(t, os.WriteFile(k.config(id), fmt.Appendf(nil, kafkaProperties,
 			id, s.rack(id), s.data(id), s.names[id-1], s.names[0], s.names[1], s.names[2], groups), 0o600))
-		jvm.FormatKafka(t, k.config(id))
+		jvm.FormatKafkaStorage(t, k.config(id))
 		t.Cleanup(func() { k.kill(id) })
 	}
 	s.heal()
@@ -72,7 +72,7 @@ func (k kafka) launch(id int) {
 	log, err := os.CreateTemp(t.ArtifactDir(), fmt.Sprintf("kafka-%d-*.log", id))
 	must(t, err)
 	defer func() { _ = log.Close() }()
-	cmd := network.Command(k.s.hosts[id-1], jvm.Kafka(t, k.config(id)).Args...)
+	cmd := network.Command(k.s.hosts[id-1], jvm.KafkaCommand(t, k.config(id)).Args...)
 	cmd.Env = append(cmd.Environ(), "JAVA_TOOL_OPTIONS="+quickJIT)
 	cmd.Stdout, cmd.Stderr = log, log
 	k.s.spawn(id, func() { err = cmd.Start() })

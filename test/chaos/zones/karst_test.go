@@ -40,7 +40,7 @@ func startKarst(t *testing.T, l layout) *zonedCluster {
 }
 
 func (k karst) place(id int) proc.Options {
-	o := network.OptionsFor(k.s.hosts[id-1])
+	o := network.BrokerOptionsForHost(k.s.hosts[id-1])
 	if k.s.named {
 		o.Host = k.s.names[id-1]
 	}
@@ -56,7 +56,7 @@ func (k karst) launch(id int) {
 	if k.s.tls {
 		k.secure(b, k.s.names[id-1], o.Host)
 	}
-	k.s.spawn(id, b.Launch)
+	k.s.spawn(id, b.StartWithoutWaiting)
 }
 
 // secure encrypts the cluster port, the gossip and the load's listener.
@@ -68,10 +68,10 @@ func (k karst) secure(b *proc.Broker, name, host string) {
 			c.IPAddresses = []net.IP{net.ParseIP(host)}
 		}
 	})
-	pem := certstest.File(t, own.KeyPEM+own.CertPEM)
+	pem := certstest.WriteTempFile(t, own.KeyPEM+own.CertPEM)
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",SSL://" + host + ":9094"
 	b.AddSettings("ssl.keystore.location=" + pem)
-	b.EncryptPeers(pem, certstest.File(t, ca.CertPEM))
+	b.EncryptPeers(pem, certstest.WriteTempFile(t, ca.CertPEM))
 }
 
 func (k karst) kill(id int)                     { k.s.karst.Broker(id).Kill() }

@@ -114,11 +114,11 @@ func (l *load) write(ctx context.Context, c *client, p producer, to partition, o
 	value := l.serial.Add(1)
 	w := check.Write{
 		Process: of.Process, Txn: of.ID, Seq: value, Value: value, Partition: check.Partition(to), Invoke: l.now(),
-		Outcome: check.Unknown, Offset: -1, Acks: -1, Idempotent: true,
+		Outcome: check.OutcomeUnknown, Offset: -1, Acks: -1, Idempotent: true,
 	}
-	resp, err := c.call(ctx, to, p.request(to, false, kmsg.Record{Key: make([]byte, 1500), Value: check.Payload(value)}))
+	resp, err := c.call(ctx, to, p.request(to, false, kmsg.Record{Key: make([]byte, 1500), Value: check.EncodePayload(value)}))
 	if err == nil {
-		w.Outcome, w.Offset = check.OK, resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0].BaseOffset
+		w.Outcome, w.Offset = check.OutcomeOK, resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0].BaseOffset
 	}
 	w.Complete = l.now()
 	l.recorder.Write(w)
@@ -159,7 +159,7 @@ func (l *load) transactor(index, partitions int) operation {
 	id, process := coordinatorKey{1, fmt.Sprint("t", index)}, len(l.timelines)
 	p := producer{transactional: &id.key, id: -1}
 	return func(ctx context.Context, c *client) (int, error) {
-		txn := check.Txn{ID: l.serial.Add(1), Process: process, Invoke: l.now(), Outcome: check.Unknown}
+		txn := check.Txn{ID: l.serial.Add(1), Process: process, Invoke: l.now(), Outcome: check.OutcomeUnknown}
 		err := p.register(ctx, c, id)
 		for i := index; i < partitions && err == nil; i += 3 {
 			err = l.write(ctx, c, p, partition{transactions, int32(i)}, txn)
@@ -174,7 +174,7 @@ func (l *load) transactor(index, partitions int) operation {
 		p.id = -1 // registering again aborts what is open
 		if err == nil {
 			r := resp.(*kmsg.EndTxnResponse)
-			txn.Outcome, p.id, p.epoch = check.OK, r.ProducerID, r.ProducerEpoch
+			txn.Outcome, p.id, p.epoch = check.OutcomeOK, r.ProducerID, r.ProducerEpoch
 		}
 		txn.Complete = l.now()
 		l.recorder.Txn(txn)
@@ -201,14 +201,14 @@ func (s *zonedCluster) readBack() {
 	}
 }
 
-func (s *zonedCluster) readAll() map[check.Partition][]check.Entry {
+func (s *zonedCluster) readAll() map[check.Partition][]check.LogEntry {
 	ctx, cancel := context.WithTimeout(s.t.Context(), maxWait)
 	defer cancel()
 	reader := s.connect(kgo.ConsumeTopics(writes, transactions), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.KeepControlRecords(), kgo.FetchMaxWait(lookupInterval))
 	ends, err := kadm.NewClient(reader).ListEndOffsets(ctx, writes, transactions)
 	must(s.t, cmp.Or(err, ends.Error()))
-	final, finished := workload.Logs{}, map[check.Partition]bool{}
+	final, finished := workload.PartitionLogs{}, map[check.Partition]bool{}
 	for len(finished) < len(ends[writes])+len(ends[transactions]) {
 		if ctx.Err() != nil {
 			s.t.Fatalf("only these partitions can be read to their ends: %v", finished)

@@ -58,7 +58,7 @@ func publish(t *testing.T, at cell, measurement string) {
 	must(t, unix.Flock(int(file.Fd()), unix.LOCK_EX))
 	page, err := io.ReadAll(file)
 	must(t, err)
-	lines := perfpage.Table(string(page), at.table)
+	lines := perfpage.ParseTable(string(page), at.table)
 	row := slices.IndexFunc(lines, func(line []string) bool { return line[0] == at.row })
 	if row < 0 || !slices.Contains(lines[0], at.column) {
 		t.Fatalf("the page has no cell %q", at)
@@ -67,5 +67,5 @@ func publish(t *testing.T, at cell, measurement string) {
 	sides := strings.Split(cmp.Or(*text, "– / –"), " / ")
 	sides[slices.Index(bothSides, at.side)] = strings.TrimSuffix(measurement, missedMark)
 	*text = strings.Join(sides, " / ")
-	must(t, perfpage.Rewrite(*pagePath, at.table, perfpage.Markdown(lines)))
+	must(t, perfpage.ReplaceBlock(*pagePath, at.table, perfpage.FormatTable(lines)))
 }

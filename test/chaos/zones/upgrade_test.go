@@ -16,7 +16,7 @@ import (
 // a zone and of a link. It then rolls back, and repeats the upgrade and the faults.
 func TestUpgradeOfNineBrokersToleratesZoneFaults(t *testing.T) {
 	t.Parallel()
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	s := startKarst(t, layout{size: 9, binary: released})
 	_, releasedLevel := s.levels()
 	upgrade := func() {
@@ -32,7 +32,7 @@ func TestUpgradeOfNineBrokersToleratesZoneFaults(t *testing.T) {
 }
 
 // rollingRestart follows the manual's procedure.
-func (s *zonedCluster) rollingRestart(binary string, level metadata.Level) {
+func (s *zonedCluster) rollingRestart(binary string, level metadata.ClusterLevel) {
 	s.logf("rolling to level %d", level)
 	began := time.Now()
 	for _, b := range s.karst.Brokers {
@@ -53,10 +53,10 @@ func (s *zonedCluster) rollingRestart(binary string, level metadata.Level) {
 }
 
 // levels returns the cluster level, and the highest that a broker supports.
-func (s *zonedCluster) levels() (current, supported metadata.Level) {
+func (s *zonedCluster) levels() (current, supported metadata.ClusterLevel) {
 	var rows []struct {
-		Current   metadata.Level `json:"cluster_level"`
-		Supported metadata.Level `json:"supported_level"`
+		Current   metadata.ClusterLevel `json:"cluster_level"`
+		Supported metadata.ClusterLevel `json:"supported_level"`
 	}
 	must(s.t, json.Unmarshal([]byte(s.karst.MustKctl("cluster", "status", "-o", "json")), &rows))
 	for _, row := range rows {

@@ -18,24 +18,24 @@ func TestCertificateFindingsAreFixedByRenewal(t *testing.T) {
 	years, ending := certstest.ValidDays(-700, 700), certstest.ValidDays(-700, 20)
 	ca, removed, old := certstest.NewCA("ca", years), certstest.NewCA("removed"), certstest.NewCA("old", ending)
 	unknownCA := certstest.NewCA("stranger")
-	trust, addr := certstest.File(t, ca.CertPEM+removed.CertPEM+old.CertPEM), proc.FreeAddrs(t)[0]
+	trust, addr := certstest.WriteTempFile(t, ca.CertPEM+removed.CertPEM+old.CertPEM), proc.FreeAddrs(t)[0]
 	s := startCluster(t, 1)
 	b := s.Broker(1)
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",A://" + addr +
 		",B://127.0.0.1:0,C://127.0.0.1:0,D://127.0.0.1:0,E://127.0.0.1:0"
-	store := func(listener string, p *certstest.Pair) string {
-		path := certstest.File(t, p.KeyStore())
+	store := func(listener string, p *certstest.KeyPair) string {
+		path := certstest.WriteTempFile(t, p.KeyStore())
 		b.AddSettings("listener.name." + listener + ".ssl.keystore.location=" + path)
 		return path
 	}
 	store("a", old.Issue("k", years))
 	expired := store("b", ca.Issue("k", certstest.ValidDays(-9, -1)))
-	invalid := store("c", ca.Issue("k", certstest.OnlyUsage(x509.ExtKeyUsageClientAuth)))
+	invalid := store("c", ca.Issue("k", certstest.WithOnlyKeyUsage(x509.ExtKeyUsageClientAuth)))
 	unknown := store("d", unknownCA.Issue("k"))
 	weak := store("e", ca.Issue("k", func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageKeyAgreement }))
 	s.restart(1, "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,A:SSL,B:SSL,C:SSL,D:SSL,E:SSL",
 		"ssl.truststore.location="+trust, "ssl.client.auth=required")
-	connect := func(p *certstest.Pair) net.Conn {
+	connect := func(p *certstest.KeyPair) net.Conn {
 		own := tls.Certificate{Certificate: [][]byte{p.Cert.Raw}, PrivateKey: p.Key}
 		c, err := tls.Dial("tcp", addr, &tls.Config{
 			RootCAs: old.Pool(), ServerName: "127.0.0.1", Certificates: []tls.Certificate{own},
@@ -47,7 +47,7 @@ func TestCertificateFindingsAreFixedByRenewal(t *testing.T) {
 	replacing := func(evidence, path, content string) func(proc.Finding) {
 		return func(f proc.Finding) {
 			s.requireText(f.Evidence, evidence)
-			certstest.Swap(t, path, content)
+			certstest.ReplaceViaSymlink(t, path, content)
 		}
 	}
 	app := connect(ca.Issue("app", ending))
@@ -67,7 +67,7 @@ func TestCertificateFindingsAreFixedByRenewal(t *testing.T) {
 		s.ApplyDoctorFixWith("certificate-issuer-unknown",
 			replacing("CN=stranger", unknown, unknownCA.Issue("k").KeyStore(unknownCA)))
 	})
-	prolonged := (*certstest.Pair)(nil).Certify(old.Key, "old", certstest.AsCA, years)
+	prolonged := (*certstest.KeyPair)(nil).IssueForKey(old.Key, "old", certstest.AsCA, years)
 	s.ApplyDoctorFixWith("certificate-expiring", replacing(`its CA "CN=old"`, trust, ca.CertPEM+prolonged.CertPEM))
 	s.ApplyDoctorFix("certificate-client-untrusted")
 }

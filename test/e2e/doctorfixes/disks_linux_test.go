@@ -83,7 +83,7 @@ func TestDiskSpaceFixesFreeSpace(t *testing.T) {
 
 	s.kctl("config unset broker default karst.disk.reserve")
 	s.fill()
-	s.Add(2, smallDisk(t)).Start()
+	s.AddBroker(2, smallDisk(t)).Start()
 	s.await("broker list -o go={{.id}}{{.state}}", "2alive")
 	s.ApplyDoctorFix("disk-filling", "rebalance")
 	s.awaitNoFindings("single-replica")

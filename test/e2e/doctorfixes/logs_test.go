@@ -16,7 +16,7 @@ import (
 )
 
 func (s testCluster) client(more ...kgo.Opt) *kgo.Client {
-	more = append(more, kgo.SeedBrokers(s.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	more = append(more, kgo.SeedBrokers(s.BootstrapServers()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	cl, err := kgo.NewClient(more...)
 	s.must(err)
 	s.t.Cleanup(cl.Close)
@@ -154,7 +154,7 @@ func TestHangingTransactionIsEnded(t *testing.T) {
 func TestAmbiguousSettingsOfAReleaseAreMadeExplicit(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newCluster(t, 1, "log.cleaner.backoff.ms=6M")
-	s.SetBinary(proc.Release(t, "0.2.0"))
+	s.SetBinary(proc.ReleaseBinary(t, "0.2.0"))
 	s.Start()
 	s.kctl("topic create -c max.message.bytes=0 -c retention.ms=0 -c retention.bytes=0 -- -t")
 	s.kctl("config set broker default log.retention.ms=0 log.retention.bytes=0 max.connections.per.ip=0")

@@ -19,13 +19,13 @@ import (
 )
 
 // awaitMissing runs a command until it lists entries of exactly these kinds.
-func (s testCluster) awaitMissing(line, kinds string) (all []kctlmsg.MissingItem) {
+func (s testCluster) awaitMissing(line, kinds string) (all []kctlmsg.UnmirroredItem) {
 	s.t.Helper()
 	testkit.AwaitCostly(s.t, func() error {
 		out, printed, _ := s.Kctl(strings.Fields(line + " -o jsonl")...)
 		all = nil
 		for text := range strings.Lines(out) {
-			var row struct{ Missing []kctlmsg.MissingItem }
+			var row struct{ Missing []kctlmsg.UnmirroredItem }
 			s.must(json.Unmarshal([]byte(text), &row))
 			all = append(all, row.Missing...)
 		}
@@ -41,7 +41,7 @@ func (s testCluster) awaitMissing(line, kinds string) (all []kctlmsg.MissingItem
 	return all
 }
 
-func (s testCluster) runCommands(missing []kctlmsg.MissingItem) {
+func (s testCluster) runCommands(missing []kctlmsg.UnmirroredItem) {
 	s.t.Helper()
 	for _, m := range missing {
 		filled := strings.NewReplacer("USER", "alice", "GROUPS", "nightly").Replace(m.Command)
@@ -76,7 +76,7 @@ func TestUnmirroredPermissionsAndTopicsAreReported(t *testing.T) {
 	source.kctl("acl create --allow * --op read --topic pay --topic __connect")
 	source.kctl("acl create --deny RedpandaRole:interns --op describe-configs --topic pay")
 	source.kctl("acl create --allow shop-app --op read --topic shop.*")
-	create := "mirror create old --from " + managedkafka.Start(t, source.Broker(1).Addr, managedkafka.Aiven).Addr
+	create := "mirror create old --from " + managedkafka.StartProxy(t, source.Broker(1).Addr, managedkafka.Aiven).Addr
 	const kinds = "permissions acls acls topics"
 	here.awaitMissing(create+" --dry-run", kinds)
 	here.kctl(create)
@@ -89,7 +89,7 @@ func TestUnmirroredGroupsAndSchemasAreReported(t *testing.T) {
 	source, here := startCluster(t, 1), startCluster(t, 1, quickMirror)
 	source.kctl("topic create pay unread -p 1")
 	source.writeBytes("unread", "\x00binary")
-	proxy := managedkafka.Start(t, source.Broker(1).Addr, managedkafka.Service{})
+	proxy := managedkafka.StartProxy(t, source.Broker(1).Addr, managedkafka.Service{})
 	create := "mirror create old --from " + proxy.Addr
 	here.awaitMissing(create+" --dry-run", "")
 
@@ -133,7 +133,7 @@ func TestCutoverWaitsWhileFinishedJobsWouldRunAgain(t *testing.T) {
 	worker.Close()
 
 	const jobs = `"workers" would receive about 3 already processed records`
-	here.await("mirror create old --from "+managedkafka.Start(t, source.Broker(1).Addr, managedkafka.Service{}).Addr, "")
+	here.await("mirror create old --from "+managedkafka.StartProxy(t, source.Broker(1).Addr, managedkafka.Service{}).Addr, "")
 	here.await("mirror verify old", jobs)
 	here.await("mirror status old", jobs)
 	for line, want := range map[string]int{"failover old --dry-run": 0, "cutover old --keep-records": 7} {

@@ -19,8 +19,8 @@ func TestBrokerGrowsIntoAClusterWithThreeReplicas(t *testing.T) {
 	s.awaitNoFindings() // without the flag, the doctor requires none of this
 	s.ApplyDoctorFixWith("small-cluster", func(f proc.Finding) {
 		s.requireText(f.Fix, "add 2 brokers with --join")
-		s.Add(2).Start()
-		s.Add(3).Start()
+		s.AddBroker(2).Start()
+		s.AddBroker(3).Start()
 		s.AwaitHealth()
 	})
 	s.kctl("partition reassign -r 2 --wait --yes -- -a.b")
@@ -114,7 +114,7 @@ func TestFixesMakeTheClusterTolerateARackFailure(t *testing.T) {
 	s.write("-a.b", "a")
 	s.ApplyDoctorFixWith("rack-holds-quorum", func(f proc.Finding) {
 		s.requireText(f.Fix, "at least three racks")
-		s.Add(4, "broker.rack=c").Start()
+		s.AddBroker(4, "broker.rack=c").Start()
 		s.AwaitHealth() // not before the voters are spread
 		s.requireText(s.kctl("cluster raft list -o go={{.broker}}={{.role}}"), "4=voter")
 	})
@@ -136,13 +136,13 @@ func TestClusterGrowsFromOneBrokerIntoThreeZones(t *testing.T) {
 	const read = "consume -g g -s start -n 1 -- -a.b"
 	s.await(read, "a")
 	s.awaitNoFindings()
-	s.Add(2, "broker.rack=a").Start()
-	s.Add(3, "broker.rack=a").Start()
+	s.AddBroker(2, "broker.rack=a").Start()
+	s.AddBroker(3, "broker.rack=a").Start()
 	s.AwaitHealth()
 	s.ApplyDoctorFix("single-replica")
 	s.await("partition list --internal -o go={{.isr|len}} __consumer_offsets", "3")
-	s.Add(4, "broker.rack=b").Start()
-	s.Add(5, "broker.rack=c").Start()
+	s.AddBroker(4, "broker.rack=b").Start()
+	s.AddBroker(5, "broker.rack=c").Start()
 	s.AwaitHealth()
 
 	plain, _, _ := s.Kctl("doctor", "-o", "go={{.id}} {{.subject}}")

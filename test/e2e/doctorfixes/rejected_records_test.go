@@ -14,7 +14,7 @@ func TestRejectedRecordsAreAcceptedAfterTheFix(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startCluster(t, 1)
 	s.kctl("topic create t -c max.message.bytes=1000")
-	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(s.BootstrapServers()...), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	s.must(err)
 	defer cl.Close()
 	write := func() error {

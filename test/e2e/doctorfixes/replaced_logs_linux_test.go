@@ -64,7 +64,7 @@ func TestReplacedLogThatFillsADiskIsReportedFirst(t *testing.T) {
 
 func TestReplacedLogThatIsTheLastCopyIsKeptAlsoByThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	s := startCluster(t, 3, "log.cleaner.backoff.ms=50")
 	s.missTombstone(5)
 	leader, follower := s.Broker(1), s.Broker(2)

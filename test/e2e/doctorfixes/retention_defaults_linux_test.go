@@ -54,7 +54,7 @@ func TestShorterDefaultRetentionCanBeRolledOutOnFullDisks(t *testing.T) {
 	}
 	for id := 1; id <= 3; id++ {
 		s.restart(id, "log.retention.hours=24")
-		s.EndGracePeriod()
+		s.EndRetentionGracePeriod()
 		b := s.Broker(id)
 		b.Await("become ready", func() bool { status, _ := b.Readyz(); return status == http.StatusOK })
 		if id < 3 {
@@ -72,7 +72,7 @@ func TestShorterDefaultRetentionCanBeRolledOutOnFullDisks(t *testing.T) {
 func TestClusterDefaultOverridesAddedBrokerWithoutRetention(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startOnSmallDisks(t, 3, "log.retention.bytes=4194304")
-	added := s.Add(4)
+	added := s.AddBroker(4)
 	added.Start()
 	s.AwaitFinding("settings-differ")
 	added.Stop()

@@ -22,7 +22,7 @@ var quickShares = []string{
 // releases the jobs that have the prefix failing.
 func (s testCluster) work(group string, n int, failing string) string {
 	s.t.Helper()
-	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.ShareGroup(group), kgo.ConsumeTopics("jobs"),
+	cl, err := kgo.NewClient(kgo.SeedBrokers(s.BootstrapServers()...), kgo.ShareGroup(group), kgo.ConsumeTopics("jobs"),
 		kgo.FetchMaxWait(20*time.Millisecond))
 	s.must(err)
 	defer cl.Close()

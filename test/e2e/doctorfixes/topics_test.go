@@ -66,7 +66,7 @@ func TestNewBrokerGetsItsShareOfReplicas(t *testing.T) {
 	s := startCluster(t, 1)
 	s.kctl("topic create t -p 12")
 	s.write("t", "a b")
-	s.Add(2).Start()
+	s.AddBroker(2).Start()
 	s.AwaitHealth()
 	s.ApplyDoctorFix("unbalanced")
 	s.awaitNoFindings("single-replica")

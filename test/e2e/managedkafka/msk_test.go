@@ -18,7 +18,7 @@ func TestConnectionRateLimitIsWaitedOut(t *testing.T) {
 	m := startMigration(t, services[0])
 	m.iam.SetRateLimit(0)
 	m.wantMatch(m.sh(atMSK+"msk topic list --timeout 4s || echo status $?"), "(?s)Too many connects.*status 6")
-	if n := m.iam.Rejected(); n > 12 {
+	if n := m.iam.RateLimitedAttempts(); n > 12 {
 		t.Errorf("%d logins in one command", n)
 	}
 	m.iam.SetRateLimit(1)

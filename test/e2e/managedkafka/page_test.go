@@ -210,7 +210,7 @@ func startMigration(t *testing.T, s service) *migration {
 		s.imitation.IAM, saslAddr = m.iam, m.source.Addr
 		authFlag = "sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;"
 	}
-	managedAddr := managedkafka.Start(t, saslAddr, s.imitation).Addr
+	managedAddr := managedkafka.StartProxy(t, saslAddr, s.imitation).Addr
 	m.karst.AddSettings("karst.mirror.aws.allowed.hosts=" + managedAddr)
 	m.source.Start()
 	m.karst.Start()

@@ -67,7 +67,7 @@ func TestClusterPage(t *testing.T) {
 func TestClusterPageAdoptsARelease(t *testing.T) {
 	p := newPackageSite(t)
 	defer p.showJournals()
-	p.makeOldPackage(proc.PreviousRelease(t))
+	p.makeOldPackage(proc.PreviousReleaseBinary(t))
 	byHand, err := os.ReadFile("testdata/site/manual-setup.sh")
 	p.check(err)
 	p.sh("RECEIVER=http://" + receiver + "\n" + string(byHand))
@@ -238,7 +238,7 @@ func (p *packageSite) startLoad() {
 		(set +e; numbers | kcat -F kcat.conf -P -E -t kcat -X enable.idempotence=true; echo $? >status) &>kcat.log &`)
 	seeds := &proc.Cluster{Brokers: []*proc.Broker{{Addr: "k1:9092"}, {Addr: "k2:9092"}, {Addr: "k3:9092"}}}
 	p.load = e2ekit.Drive(p.t, seeds, "load", 6, 20, p.authOptions("admin")...)
-	p.read = e2ekit.FollowInGroup(p.t, "load", append(p.authOptions("admin"), kgo.SeedBrokers(seeds.Bootstrap()...))...)
+	p.read = e2ekit.FollowInGroup(p.t, "load", append(p.authOptions("admin"), kgo.SeedBrokers(seeds.BootstrapServers()...))...)
 	p.load.AwaitAcks(20)
 }
 
@@ -246,7 +246,7 @@ func (p *packageSite) checkRecords() {
 	p.load.AwaitAcks(20)
 	p.load.Verify("k1:9092")
 	p.load.RequireNoErrors()
-	p.read(p.load.Acknowledged())
+	p.read(p.load.AcknowledgedCount())
 	p.t.Logf("longest time without an acknowledgement: %s", p.load.LongestStall())
 	p.t.Log("records of kcat: ", p.sh(`touch stop; until [ -s status ]; do sleep 0.1; done
 		[ $(<status) = 0 ] || { cat kcat.log; exit 1; }

@@ -175,13 +175,13 @@ func TestSecuringARunningCluster(t *testing.T) {
 			move("https", "k1", "k2", "k3")
 		case strings.Contains(block, "roll listeners=SASL_SSL"):
 			finish()
-			read(d.Acknowledged())
+			read(d.AcknowledgedCount())
 			d, finish = s.load("secure", "9094", s.authOptions("admin")...)
 			read = e2ekit.FollowInGroup(t, "secure", append(s.authOptions("admin"), kgo.SeedBrokers("k1:9094", "k2:9094"))...)
 		}
 	})
 	finish()
-	read(d.Acknowledged())
+	read(d.AcknowledgedCount())
 	if c, err := s.dial(e2ekit.Within(t), "tcp", "k1:9092"); err == nil {
 		t.Errorf("the plain listener is still open: %v", c.Close())
 	}

@@ -299,7 +299,7 @@ func TestSlowRebuildOfACompactedLogFinishes(t *testing.T) {
 
 func TestDoctorFindsReplicasThatDivergedUnderARelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	a := newAbsentReplica(t, proc.Release(t, "0.2.0"))
+	a := newAbsentReplica(t, proc.ReleaseBinary(t, "0.2.0"))
 	a.missEverything()
 	a.c.Broker(3).Start()
 	a.c.AwaitHealth()

@@ -58,16 +58,16 @@ func newAgedCluster(t *testing.T, released string, settings ...string) *agedClus
 	cl := e2ekit.Client(t, c.Broker(1).Addr, kgo.ManualFlushing(), kgo.UnknownTopicRetries(-1))
 	a := &agedCluster{
 		absentReplica: &absentReplica{T: t, c: c, cl: cl, topics: []string{agedWhole, agedTrimmed, agedTable, agedTxns}},
-		admin:         kadm.NewClient(cl), load: e2ekit.NewLoad(t, c.Bootstrap(), 0, kgo.UnknownTopicRetries(-1)),
+		admin:         kadm.NewClient(cl), load: e2ekit.NewLoad(t, c.BootstrapServers(), 0, kgo.UnknownTopicRetries(-1)),
 	}
-	a.open = a.load.NewProducer(t.Context(), a.load.NewProcess(),
+	a.open = a.load.NewProducer(t.Context(), a.load.NewProcessID(),
 		kgo.TransactionalID("aged"), kgo.TransactionTimeout(15*time.Minute))
 	for round, replicas := range eachLeads {
 		a.lead(replicas...)
 		a.writeBatches(round)
 		a.must(a.open.Write(e2ekit.Within(t), &kgo.Record{Topic: agedTxns}))
 		if round < 2 {
-			a.must(a.open.End(e2ekit.Within(t), round == 0))
+			a.must(a.open.EndTransaction(e2ekit.Within(t), round == 0))
 		}
 	}
 	testkit.Await(t, func() error {
@@ -184,6 +184,6 @@ func (a *agedCluster) end() {
 	a.Helper()
 	a.check()
 	a.must(a.open.Write(e2ekit.Within(a.T), &kgo.Record{Topic: agedTxns}))
-	a.must(a.open.End(e2ekit.Within(a.T), true))
-	a.load.Verify(a.c.Bootstrap()...)
+	a.must(a.open.EndTransaction(e2ekit.Within(a.T), true))
+	a.load.Verify(a.c.BootstrapServers()...)
 }

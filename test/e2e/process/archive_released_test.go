@@ -18,7 +18,7 @@ func TestStoreOfAReleaseIsContinuedAndRestored(t *testing.T) {
 }
 
 func continueAndRestoreStore(t *testing.T, version string) {
-	released := proc.Release(t, version)
+	released := proc.ReleaseBinary(t, version)
 	settings := []string{
 		"karst.store=file://" + t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"remote.log.manager.task.interval.ms=50", "log.retention.check.interval.ms=100",

@@ -44,7 +44,7 @@ func newBalanceCluster(t *testing.T, brokers int, settings ...string) *balanceCl
 // grow starts more brokers.
 func (g *balanceCluster) grow(ids ...int) {
 	for _, id := range ids {
-		g.Add(id, g.settings...)
+		g.AddBroker(id, g.settings...)
 	}
 	g.Start()
 }
@@ -278,7 +278,7 @@ func (g *balanceCluster) startTxnLoad(topic string, partitions int32, strict boo
 		cancel()
 		reading.Wait()
 		reader.Close()
-		h, logs := load.History(), workload.Logs{}
+		h, logs := load.History(), workload.PartitionLogs{}
 		logs.Add(t, slices.Concat(read...)...)
 		h.Final = logs
 		workload.CheckHistory(t, h)

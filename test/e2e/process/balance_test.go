@@ -297,7 +297,7 @@ func TestThrottledReassignmentsNeedAlterAndAreAudited(t *testing.T) {
 		t.Fatal(err)
 	}
 	traffic := func(cl *kgo.Client) (map[string]int64, error) {
-		a, err := kctlmsg.DescribeBalance.Call(e2ekit.Within(t), cl.SeedBrokers()[0], kctlmsg.BalanceRequest{Inputs: true})
+		a, err := kctlmsg.DescribeBalance.Call(e2ekit.Within(t), cl.SeedBrokers()[0], kctlmsg.DescribeBalanceRequest{Inputs: true})
 		return a.Traffic, err
 	}
 	testkit.Eventually(t, "root sees traffic", func() bool {

@@ -30,7 +30,7 @@ func TestFollowerBehindRetentionReportsNoLoss(t *testing.T) {
 		"deleted": slices.Concat(deleted, followed), "deleted-led": slices.Concat(deleted, led),
 		"tiered": slices.Concat(tiered, followed), "tiered-led": slices.Concat(tiered, led),
 	}
-	cl := e2ekit.Client(t, "", kgo.SeedBrokers(c.Bootstrap()[:2]...), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	cl := e2ekit.Client(t, "", kgo.SeedBrokers(c.BootstrapServers()[:2]...), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	for name, settings := range topics {
 		proc.AwaitKctl(t, c, "done", append([]string{"topic", "create", name}, settings...)...)
 		e2ekit.Produce(t, cl, name, 0, 1, 100)

@@ -26,14 +26,14 @@ var allMistakes = flag.Bool("all-mistakes", false, "whether TestCertificateRotat
 type rotationCluster struct {
 	*proc.Cluster
 	t             *testing.T
-	root, issuing *certstest.Pair
+	root, issuing *certstest.KeyPair
 	hosts         []net.IP
 	seeds, urls   []string
 	files         [3]map[string]string // the key stores by listener, and "ca" of the cluster port
 	good          map[string]string    // their first contents
 }
 
-func (r *rotationCluster) issue(ca *certstest.Pair, edits ...func(*x509.Certificate)) *certstest.Pair {
+func (r *rotationCluster) issue(ca *certstest.KeyPair, edits ...func(*x509.Certificate)) *certstest.KeyPair {
 	return ca.Issue("broker", slices.Insert(edits, 0, func(c *x509.Certificate) { c.IPAddresses = r.hosts })...)
 }
 
@@ -58,12 +58,12 @@ func startRotationCluster(t *testing.T) *rotationCluster {
 	for i, b := range r.Brokers {
 		files := map[string]string{}
 		for name, content := range r.good {
-			files[name] = certstest.File(t, content)
+			files[name] = certstest.WriteTempFile(t, content)
 		}
 		r.files[i] = files
 		b.EncryptPeers(files["cluster"], files["ca"])
 		b.AddSettings("ssl.keystore.location="+files["SSL"], "listener.name.http.ssl.keystore.location="+files["http"],
-			"ssl.truststore.location="+certstest.File(t, r.root.CertPEM))
+			"ssl.truststore.location="+certstest.WriteTempFile(t, r.root.CertPEM))
 	}
 	r.Start()
 	r.AwaitHealth()
@@ -74,7 +74,7 @@ func startRotationCluster(t *testing.T) *rotationCluster {
 func (r *rotationCluster) put(names, content string, brokers ...int) {
 	for _, id := range brokers {
 		for name := range strings.FieldsSeq(names) {
-			certstest.Swap(r.t, r.files[id-1][name], content)
+			certstest.ReplaceViaSymlink(r.t, r.files[id-1][name], content)
 		}
 	}
 }
@@ -123,11 +123,11 @@ func (r *rotationCluster) mistakes() []certMistake {
 	binary := string(certstest.Must(pkcs12.Modern.Encode(leaf.Key, leaf.Cert, nil, "")))
 	return []certMistake{
 		{all, leaf.KeyStore(), "intermediate certificate"},
-		{all, with(certstest.OnlyUsage(x509.ExtKeyUsageClientAuth)), "serverAuth"},
-		{"cluster", with(certstest.OnlyUsage(x509.ExtKeyUsageServerAuth)), "clientAuth"},
+		{all, with(certstest.WithOnlyKeyUsage(x509.ExtKeyUsageClientAuth)), "serverAuth"},
+		{"cluster", with(certstest.WithOnlyKeyUsage(x509.ExtKeyUsageServerAuth)), "clientAuth"},
 		{all, with(certstest.ValidDays(-9, -1)), `"CN=broker" expired`},
 		{all, with(certstest.ValidDays(1, 9)), "not valid before"},
-		{all, leaf.KeyStore(r.root.Certify(ca.Key, "issuing", certstest.AsCA, certstest.ValidDays(-9, -1))), `issuing" expired`},
+		{all, leaf.KeyStore(r.root.IssueForKey(ca.Key, "issuing", certstest.AsCA, certstest.ValidDays(-9, -1))), `issuing" expired`},
 		{all, ca.Issue("broker").KeyStore(ca), "does not cover 127."},
 		{all, other.KeyPEM + leaf.CertPEM + ca.CertPEM, "does not match"},
 		{all, leaf.KeyStore() + ca.CertPEM[:200], "no END line"},
@@ -171,7 +171,7 @@ func TestCertificateRotationMistakes(t *testing.T) {
 	}
 	d.Verify(r.seeds[0])
 	d.RequireNoErrors()
-	read(d.Acknowledged())
+	read(d.AcknowledgedCount())
 }
 
 func (r *rotationCluster) tryWhatCannotBeRejected() {
@@ -181,17 +181,17 @@ func (r *rotationCluster) tryWhatCannotBeRejected() {
 	r.fixCertificateOutage("unknown authority")
 
 	r.Broker(3).Stop()
-	r.put("cluster", r.issue(r.root, certstest.OnlyUsage(x509.ExtKeyUsageServerAuth)).KeyStore(), 3)
-	r.Broker(3).Launch()
+	r.put("cluster", r.issue(r.root, certstest.WithOnlyKeyUsage(x509.ExtKeyUsageServerAuth)).KeyStore(), 3)
+	r.Broker(3).StartWithoutWaiting()
 	r.fixCertificateOutage("clientAuth")
 
 	end := time.Now().Add(30 * time.Second)
-	ending := (*certstest.Pair)(nil).Certify(r.root.Key, "root", certstest.AsCA,
+	ending := (*certstest.KeyPair)(nil).IssueForKey(r.root.Key, "root", certstest.AsCA,
 		func(c *x509.Certificate) { c.NotAfter = end })
 	r.put("ca", ending.CertPEM, 1, 2, 3)
 	r.awaitFindingsWithCause("certificate-expired", `its CA "CN=root"`, 3)
 	r.Broker(3).Kill()
-	r.Broker(3).Launch()
+	r.Broker(3).StartWithoutWaiting()
 	r.fixCertificateOutage("expired")
 }
 

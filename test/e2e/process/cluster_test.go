@@ -111,11 +111,11 @@ func TestBootstrapAndJoin(t *testing.T) {
 	first := c.Broker(1)
 	first.SetFlags("--bootstrap")
 	first.Start()
-	c.Add(0)
+	c.AddBroker(0)
 	c.Start()
 	c.AwaitHealth()
 	e2ekit.RequireText(t, c.MustKctl("cluster", "status"), "brokers 2/2 alive", "a two-broker cluster has only one voter")
-	c.Add(0)
+	c.AddBroker(0)
 	c.Start()
 	testkit.Eventually(t, "there are three voters", func() bool { return voters(t, c) == 3 })
 	if ids := clusterIDs(t, c); len(ids) != 1 {
@@ -152,7 +152,7 @@ func TestOneClusterFormsDespiteKillsDuringBootstrap(t *testing.T) {
 				if b.Running() {
 					b.Kill()
 				} else {
-					b.Launch()
+					b.StartWithoutWaiting()
 				}
 				time.Sleep(time.Duration(rand.IntN(150)) * time.Millisecond) // varies the step at which they are killed
 			}
@@ -206,7 +206,7 @@ func TestKillOfEveryRole(t *testing.T) {
 		}
 	}
 	d.RequireNoErrors()
-	d.Verify(c.Bootstrap()[0])
+	d.Verify(c.BootstrapServers()[0])
 }
 
 // TestStoppedBrokerIsReplaced suspends the leader's process, which keeps its connections open, for
@@ -228,7 +228,7 @@ func TestStoppedBrokerIsReplaced(t *testing.T) {
 		c.AwaitHealth()
 	}
 	d.RequireNoErrors()
-	d.Verify(c.Bootstrap()[0])
+	d.Verify(c.BootstrapServers()[0])
 }
 
 // TestRollingRestartShowsNoErrors stops and starts each broker in turn under load.
@@ -245,7 +245,7 @@ func TestRollingRestartShowsNoErrors(t *testing.T) {
 		}
 	}
 	d.RequireNoErrors()
-	d.Verify(c.Bootstrap()[0])
+	d.Verify(c.BootstrapServers()[0])
 }
 
 // TestBrokersRejoinAtNewAddresses restarts brokers at new addresses, as happens with containers:
@@ -259,7 +259,7 @@ func TestBrokersRejoinAtNewAddresses(t *testing.T) {
 	b.Start()
 	c.AwaitHealth()
 	d.AwaitAcks(100)
-	d.Verify(c.Bootstrap()[0])
+	d.Verify(c.BootstrapServers()[0])
 	for _, b := range c.Brokers {
 		b.Kill()
 		b.AllocateAddrs()
@@ -269,7 +269,7 @@ func TestBrokersRejoinAtNewAddresses(t *testing.T) {
 	}
 	c.Start()
 	c.AwaitHealth()
-	d.Verify(c.Bootstrap()[0])
+	d.Verify(c.BootstrapServers()[0])
 }
 
 // TestBrokerWithALostDiskRejoinsEmpty restarts a broker with an empty disk under its old id.
@@ -307,7 +307,7 @@ func TestStartupErrorsExplainWhatToDo(t *testing.T) {
 	another := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--bootstrap", "--join", c.GossipSeeds()}})
 	e2ekit.RequireText(t, another.ExpectStartFailure(), "already exists", "omit --bootstrap")
 
-	second := c.Add(0)
+	second := c.AddBroker(0)
 	second.Start()
 	second.Stop()
 	second.SetFlags("--join", other.GossipSeeds())
@@ -343,8 +343,8 @@ func TestSingleBrokerGrowsIntoACluster(t *testing.T) {
 
 	c.Broker(1).SetFlags("--bootstrap")
 	c.Broker(1).Start()
-	c.Add(0)
-	c.Add(0)
+	c.AddBroker(0)
+	c.AddBroker(0)
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("partition", "reassign", "t", "-r", "3", "--yes")
@@ -360,7 +360,7 @@ func TestSingleBrokerGrowsIntoACluster(t *testing.T) {
 func TestLostQuorumIsRecovered(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
-	d.Verify(c.Bootstrap()[0])
+	d.Verify(c.BootstrapServers()[0])
 	survivor := c.Broker(3)
 	for _, b := range c.Brokers {
 		b.Kill()
@@ -399,7 +399,7 @@ func indexOf(c *proc.Cluster, b *proc.Broker) int {
 func TestDecommissionedBrokerHasNoReplicasAndExits(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
-	fourth := c.Add(0)
+	fourth := c.AddBroker(0)
 	fourth.Start()
 	c.AwaitHealth()
 	c.MustKctl("broker", "drain", "2")
@@ -407,7 +407,7 @@ func TestDecommissionedBrokerHasNoReplicasAndExits(t *testing.T) {
 	d.AwaitAcks(200)
 	e2ekit.RequireText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 	select {
-	case <-c.Broker(2).Ended():
+	case <-c.Broker(2).Exited():
 	case <-time.After(time.Minute):
 		t.Error("the broker's process goes on")
 	}

@@ -47,18 +47,18 @@ func TestInterBrokerTrafficIsProtected(t *testing.T) {
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "t")
-	e2ekit.Produce(t, e2ekit.Client(t, c.Bootstrap()[0]), "t", 0, 50, 10)
+	e2ekit.Produce(t, e2ekit.Client(t, c.BootstrapServers()[0]), "t", 0, 50, 10)
 
 	// With the gossip key but no certificate, a broker discovers the cluster and gets no further.
 	outsider := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--join", c.GossipSeeds(), "--gossip-key", file("gossip.key")}})
-	outsider.Launch()
+	outsider.StartWithoutWaiting()
 	outsider.Await("say what it waits for", func() bool {
 		_, printedText := outsider.Readyz()
 		return strings.Contains(printedText, "did not respond")
 	})
 	// Without the key, it discovers nothing.
 	deaf := proc.New(t, proc.Options{Clustered: true, Flags: []string{"--join", c.GossipSeeds()}})
-	deaf.Launch()
+	deaf.StartWithoutWaiting()
 	deaf.Await("say what it waits for", func() bool {
 		_, printedText := deaf.Readyz()
 		return strings.Contains(printedText, "cannot join a cluster through the --join addresses")

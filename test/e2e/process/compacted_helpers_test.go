@@ -251,7 +251,7 @@ func batchesOf(t *testing.T, addr, topic string) (all []batch.Batch) {
 		if len(p.RecordBatches) == 0 {
 			return all
 		}
-		for b, rest, err := batch.Next(p.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
+		for b, rest, err := batch.SplitFirst(p.RecordBatches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 			all, next = append(all, b), b.NextOffset()
 		}
 	}

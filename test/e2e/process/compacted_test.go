@@ -32,7 +32,7 @@ import (
 // The release's cleaner leaves a marker that its own coordinator cannot load.
 func TestGroupsLoadFromAnEmptiedMarkerOfTheRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	b := proc.New(t, proc.Options{Binary: proc.Release(t, "0.3.0"), Settings: slices.Concat(eagerCleaner,
+	b := proc.New(t, proc.Options{Binary: proc.ReleaseBinary(t, "0.3.0"), Settings: slices.Concat(eagerCleaner,
 		[]string{"producer.id.expiration.ms=1000", "log.retention.check.interval.ms=100"})})
 	b.Start()
 	h := newCompactionHistory(t, b.Addr)
@@ -119,7 +119,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 	run("restore", readAsRestore)
 
 	// A follower replicates the logs. It then has only their batches to recover its state from.
-	second := c.Add(2, settings...)
+	second := c.AddBroker(2, settings...)
 	second.Start()
 	c.MustKctl("partition", "reassign", "--all", "--to", "2", "--yes", "--wait", "--timeout", "60s")
 	for _, lose := range []string{"", "*.snapshot", "*index"} {
@@ -138,7 +138,7 @@ func readCompacted(t *testing.T, c *proc.Cluster, logs string) {
 	cl := e2ekit.Client(t, second.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
 	_, end := e2ekit.Offsets(t, cl, "t")
 	testkit.Eventually(t, "the batches have left the disk", func() bool {
-		a, err := kctlmsg.DescribeArchive.Call(e2ekit.Within(t), cl.Broker(2), kctlmsg.ArchiveRequest{Topic: "t"})
+		a, err := kctlmsg.DescribeArchive.Call(e2ekit.Within(t), cl.Broker(2), kctlmsg.DescribeArchiveRequest{Topic: "t"})
 		return err == nil && len(a.Topics) == 1 && a.Topics[0].LedPartitions == 1 && a.Topics[0].Partitions[0].LocalStart >= end
 	})
 	readAsConsumer(t, second)
@@ -342,11 +342,11 @@ func readAsShareConsumer(t *testing.T, b *proc.Broker) {
 func nextTimestamp(t *testing.T, addr, topic string, from int64) time.Time {
 	cl := e2ekit.Client(t, addr)
 	defer cl.Close()
-	logs, err := logread.Leaders(e2ekit.Within(t), ops.Client{Kafka: cl, Timeout: time.Minute}, topic)
+	logs, err := logread.PartitionLeaders(e2ekit.Within(t), ops.Client{Kafka: cl, Timeout: time.Minute}, topic)
 	if err != nil {
 		t.Fatal(err)
 	}
-	reader := logread.Reader{Send: logread.Retrying(cl), Committed: true, MaxBytes: 1 << 20}
+	reader := logread.Reader{Send: logread.TransportWithRetries(cl), Committed: true, MaxBytes: 1 << 20}
 	for {
 		f, err := reader.Fetch(e2ekit.Within(t), logs[0], from)
 		if err != nil {

@@ -60,7 +60,7 @@ func (s degradedReplica) stopAll() {
 // broker 2 leave the ISR. Broker 2 would then be elected as an ISR member, and no loss would be
 // reported.
 func (s degradedReplica) startOlderOneLast() {
-	s.Broker(1).Launch()
+	s.Broker(1).StartWithoutWaiting()
 	s.Broker(2).Start()
 	s.Broker(1).Await("serve", s.Broker(1).ReportedReady)
 	s.Broker(3).Start()
@@ -197,7 +197,7 @@ func TestRepairedFollowerIsRebuilt(t *testing.T) {
 }
 
 func TestLateReplicaQuarantinesItsRecordsAlsoUnderThePreviousRelease(t *testing.T) {
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	s := newDegradedReplica(t, "3,1")
 	s.write("t", "precious")
 	s.leaveAlone(1)
@@ -231,7 +231,7 @@ func TestUncleanElectionReplacesALeaderThatCannotServe(t *testing.T) {
 	s.leaveAlone(1)
 	s.Broker(3).Stop()
 	s.MustShell(fmt.Sprintf("cd '%s' && rm t-0/*.log && mkdir t-0/00000000000000000000.log", s.logDir()))
-	s.Broker(3).Launch()
+	s.Broker(3).StartWithoutWaiting()
 	s.Broker(1).Start()
 	s.AwaitFinding("replicas-offline")
 	s.requireOutput("partition elect --unclean --all --yes", 0, "done")
@@ -293,7 +293,7 @@ func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 	values := "a b"
 	for _, repairs := range []int{0, 2} {
 		rotten := fmt.Sprint("rotten", repairs)
-		s.Broker(3).AwaitJournal(func() { s.write("first", "c") })
+		s.Broker(3).AwaitJournalInUse(func() { s.write("first", "c") })
 		s.write("t", rotten, "d")
 		values += " " + rotten + " d"
 		s.Broker(3).Kill()

@@ -30,7 +30,7 @@ import (
 // Then all their disks are lost. `make interop` runs this on a real S3 server.
 func TestRestoreAfterAllDisksAreLost(t *testing.T) {
 	testkit.SlowParallel(t)
-	s3 := s3test.StartReal(t)
+	s3 := s3test.StartSeaweedFSOrFake(t)
 	old := startBank(t, s3, 3, true)
 	old.setUp()
 	load := startTransfers(old)
@@ -58,7 +58,7 @@ func TestRestoreAfterAllDisksAreLost(t *testing.T) {
 
 	drill := startBank(t, s3, 1, false)
 	for _, p := range backups[:len(backups)-1] {
-		drill.kctl("backup", "restore", "--from", s3.Settings()["karst.store"], "--point", p.name)
+		drill.kctl("backup", "restore", "--from", s3.BrokerSettings()["karst.store"], "--point", p.name)
 		drill.verify(p)
 		admin := kadm.NewClient(drill.client("root"))
 		deleted, err := admin.DeleteTopics(e2ekit.Within(t), bankTopics...)
@@ -85,7 +85,7 @@ func startBank(t *testing.T, s3 *s3test.Server, n int, owns bool) bank {
 		"karst.backup.interval.ms=0", "karst.store.piece.bytes=2048", "karst.store.block.bytes=512",
 		"remote.log.manager.task.interval.ms=100", "log.retention.check.interval.ms=200", "log.cleaner.backoff.ms=100",
 		fmt.Sprint("karst.backup=", owns))
-	for name, value := range s3.Settings() {
+	for name, value := range s3.BrokerSettings() {
 		if owns || name != "karst.store" {
 			settings = append(settings, name+"="+value)
 		}
@@ -105,7 +105,7 @@ func startBank(t *testing.T, s3 *s3test.Server, n int, owns bool) bank {
 
 func (b bank) options(user string, opts ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
-		kgo.SeedBrokers(b.Bootstrap()...), account(user), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
+		kgo.SeedBrokers(b.BootstrapServers()...), account(user), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
 		kgo.RetryTimeout(time.Minute), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 		kgo.MetadataMinAge(50 * time.Millisecond), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
 		kgo.FetchMaxWait(50 * time.Millisecond), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
@@ -118,7 +118,7 @@ func (b bank) client(user string, opts ...kgo.Opt) *kgo.Client {
 
 func (b bank) command(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(b.t.Context(), proc.Binary(b.t), args...)
-	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(b.Bootstrap(), ","), "KCTL_TIMEOUT=60s",
+	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(b.BootstrapServers(), ","), "KCTL_TIMEOUT=60s",
 		"KCTL_SECURITY_PROTOCOL=SASL_PLAINTEXT", "KCTL_SASL_MECHANISM=SCRAM-SHA-512", "KCTL_SASL_USERNAME=root",
 		"KCTL_SASL_PASSWORD=root-secret")
 	return cmd
@@ -138,7 +138,7 @@ func (b bank) awaitArchiveStatus(what string, ok func(kctlmsg.ArchiveStatus) boo
 	defer cl.Close()
 	testkit.Eventually(b.t, what, func() bool {
 		for _, seed := range cl.SeedBrokers() {
-			a, err := kctlmsg.DescribeArchive.Call(e2ekit.Within(b.t), seed, kctlmsg.ArchiveRequest{})
+			a, err := kctlmsg.DescribeArchive.Call(e2ekit.Within(b.t), seed, kctlmsg.DescribeArchiveRequest{})
 			if err == nil && a.Backups != nil && ok(a) {
 				controller = b.Broker(int(a.Broker))
 			}
@@ -214,8 +214,8 @@ func (b bank) takeOverUnderKills() {
 	turns := make(chan struct{})
 	release := sync.OnceFunc(func() { close(turns) })
 	defer release()
-	b.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
-		if r.Op == objstore.Get && strings.HasSuffix(r.Name, ".piece") {
+	b.s3.SetFaultFunc(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op == objstore.OpGet && strings.HasSuffix(r.Name, ".piece") {
 			f.Hold = turns
 		}
 		return f

@@ -32,7 +32,7 @@ func TestMajorityStartsWithoutItsSeedBroker(t *testing.T) {
 			}
 		}
 		for _, b := range brokers {
-			b.Launch()
+			b.StartWithoutWaiting()
 		}
 		for _, b := range brokers {
 			b.Await("serve clients", b.ReportedReady)

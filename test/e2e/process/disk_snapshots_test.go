@@ -22,9 +22,9 @@ func (s testCluster) recoverFrom(snapshot string) {
 	s.t.Helper()
 	b := s.Broker(1)
 	b.Kill()
-	b.Restore(snapshot, ".")
+	b.RestoreDataDir(snapshot, ".")
 	b.Reboot()
-	s.Recover(b).Start()
+	s.RecoverMetadata(b).Start()
 }
 
 // requireStrayLog checks that partition 0 has a stray log with the values, which is kept until an
@@ -57,14 +57,14 @@ func TestIntactBrokerRejectsAMajorityWithOlderMetadata(t *testing.T) {
 	s.awaitVoters()
 	behind, intact, restored := s.Broker(1), s.Broker(2), s.Broker(3)
 	restored.Stop()
-	snapshot := restored.Snapshot()
+	snapshot := restored.SnapshotDataDir()
 	restored.Start()
 	behind.Stop()
 	s.createOnBrokers("forgotten", "2,3")
 	restored.Stop()
 	intact.Kill()
-	restored.Restore(snapshot, ".")
-	behind.Launch()
+	restored.RestoreDataDir(snapshot, ".")
+	behind.StartWithoutWaiting()
 	restored.Start()
 	behind.Await("serve clients", behind.ReportedReady)
 	s.createOnBrokers("meanwhile", "1,3")
@@ -74,7 +74,7 @@ func TestIntactBrokerRejectsAMajorityWithOlderMetadata(t *testing.T) {
 
 	restored.Stop()
 	behind.Kill()
-	s.Recover(behind, restored)
+	s.RecoverMetadata(behind, restored)
 	s.Start()
 	s.awaitVoters()
 	s.AwaitFinding("records-lost")
@@ -87,17 +87,17 @@ func TestSingleBrokerRejectsMetadataThatIsOlderThanItsLogs(t *testing.T) {
 	b := s.Broker(1)
 	s.createOnBrokers("known", "1")
 	s.commitOne("known", "c")
-	snapshot := b.Snapshot()
+	snapshot := b.SnapshotDataDir()
 	s.commitOne("known", "d")
 	s.requireValues("known", "a b c d")
 	s.createOnBrokers("forgotten", "1")
 	b.Stop()
-	b.Restore(snapshot, "raft")
+	b.RestoreDataDir(snapshot, "raft")
 	for range 2 {
 		e2ekit.RequireText(t, b.ExpectStartFailure(), "metadata has gone back", "kctl cluster recover")
 	}
 
-	s.Recover(b).Start()
+	s.RecoverMetadata(b).Start()
 	s.commitOne("known", "e")
 	s.requireValues("known", "a b c d e")
 	s.AwaitFinding("records-lost")
@@ -107,20 +107,20 @@ func TestSingleBrokerRejectsMetadataThatIsOlderThanItsLogs(t *testing.T) {
 // The release gets the directory straight from the recovery, and again after a run of this version.
 func TestPreviousReleaseServesARecoveredDirectory(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	s := testCluster{t: t, Cluster: proc.NewCluster(t, 1)}
 	b := s.Broker(1)
 	b.SetBinary(released)
 	b.Start()
 	s.createOnBrokers("t", "1")
 	s.commitOne("t", "c")
-	snapshot := b.Snapshot()
+	snapshot := b.SnapshotDataDir()
 	s.commitOne("t", "d")
 	want := "a b c d"
 	s.requireValues("t", want)
 	b.Stop()
-	b.Restore(snapshot, "raft")
-	s.Recover(b)
+	b.RestoreDataDir(snapshot, "raft")
+	s.RecoverMetadata(b)
 	for i, binary := range []string{released, proc.Binary(t), released, proc.Binary(t)} {
 		b.SetBinary(binary)
 		b.Start()
@@ -145,7 +145,7 @@ func mirrored(t *testing.T) (source, standby testCluster) {
 
 func TestMirrorFollowsARecoveredSource(t *testing.T) {
 	source, standby := mirrored(t)
-	snapshot := source.Broker(1).Snapshot()
+	snapshot := source.Broker(1).SnapshotDataDir()
 	source.recoverFrom(snapshot)
 	source.commitOne("t", "lost")
 	source.requireValues("t", "a b lost")
@@ -170,7 +170,7 @@ func TestMirrorFollowsARecoveredSource(t *testing.T) {
 
 func TestRecoveredStandbyResumesMirroring(t *testing.T) {
 	source, standby := mirrored(t)
-	snapshot := standby.Broker(1).Snapshot()
+	snapshot := standby.Broker(1).SnapshotDataDir()
 	source.commitOne("t", "c")
 	standby.awaitEqual("old")
 	standby.recoverFrom(snapshot)
@@ -200,7 +200,7 @@ func TestRecoveriesNeverReuseASchemaID(t *testing.T) {
 		given[id.FindString(reply)] = true
 	}
 	register()
-	snapshot := b.Snapshot()
+	snapshot := b.SnapshotDataDir()
 	register()
 	for range 2 {
 		s.recoverFrom(snapshot)

@@ -49,7 +49,7 @@ func rewriteLastRecord(t *testing.T, segment, from, to string) {
 	e2ekit.NoError(t, err)
 	content = bytes.Replace(content, []byte(from), []byte(to), 1)
 	var last batch.Batch
-	for b, rest, err := batch.Next(content); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(content); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		last = b
 	}
 	const crcAt = 17

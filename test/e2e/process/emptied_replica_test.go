@@ -78,7 +78,7 @@ func (a oldRecords) expectAllOnThird() {
 }
 
 func TestUpgradeRepairsAnEmptiedReplica(t *testing.T) {
-	released := proc.Release(t, "0.5.0") // the last release whose followers apply retention independently
+	released := proc.ReleaseBinary(t, "0.5.0") // the last release whose followers apply retention independently
 	t.Parallel()
 	for name, run := range map[string]func(oldRecords){
 		"it is a follower": func(a oldRecords) {
@@ -107,7 +107,7 @@ func TestUpgradeRepairsAnEmptiedReplica(t *testing.T) {
 }
 
 func TestTrimByAReleasePersistsOnANewDisk(t *testing.T) {
-	a := newOldRecords(t, proc.Release(t, "0.5.0")) // like Kafka, it records no agreed log start offset
+	a := newOldRecords(t, proc.ReleaseBinary(t, "0.5.0")) // like Kafka, it records no agreed log start offset
 	a.c.MustKctl("topic", "trim", "t", "--before-offset", "0:995", "--yes")
 	a.c.Upgrade()
 	a.c.AwaitHealth()

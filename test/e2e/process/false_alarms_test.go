@@ -82,7 +82,7 @@ func TestCrashOfAllBrokersLeavesNoStrayLog(t *testing.T) {
 	for _, b := range s.Brokers {
 		b.Kill()
 	}
-	s.Broker(1).Launch()
+	s.Broker(1).StartWithoutWaiting()
 	s.Broker(2).Start()
 	s.write("t", "d")
 	s.Broker(3).Start()

@@ -69,7 +69,7 @@ func TestManyGroupsStayStable(t *testing.T) {
 			m := &member{group: fmt.Sprint("group-", g)}
 			moved := func(context.Context, *kgo.Client, map[string][]int32) { m.moves.Add(1) }
 			// One poll in 500 ms and sessions like those of most clients.
-			m.client = e2ekit.Client(t, c.Brokers[g%3].Addr, kgo.SeedBrokers(c.Bootstrap()...), kgo.ConsumerGroup(m.group), kgo.ConsumeTopics("t"),
+			m.client = e2ekit.Client(t, c.Brokers[g%3].Addr, kgo.SeedBrokers(c.BootstrapServers()...), kgo.ConsumerGroup(m.group), kgo.ConsumeTopics("t"),
 				kgo.Balancers(kgo.RangeBalancer()), kgo.FetchMaxWait(500*time.Millisecond), kgo.AutoCommitInterval(time.Second),
 				kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.OnPartitionsAssigned(moved), kgo.OnPartitionsRevoked(moved), kgo.OnPartitionsLost(moved),
 				kgo.MetadataMinAge(time.Second))
@@ -80,7 +80,7 @@ func TestManyGroupsStayStable(t *testing.T) {
 	wg.Go(func() {
 		produceSteadily(ctx, e2ekit.Client(t, c.Brokers[0].Addr, kgo.RecordPartitioner(kgo.RoundRobinPartitioner())), *groupRate)
 	})
-	adm := kadm.NewClient(e2ekit.Client(t, c.Brokers[0].Addr, kgo.SeedBrokers(c.Bootstrap()...)))
+	adm := kadm.NewClient(e2ekit.Client(t, c.Brokers[0].Addr, kgo.SeedBrokers(c.BootstrapServers()...)))
 	testkit.Eventually(t, "every group is whole and stable", func() bool { return groupsAreStable(ctx, adm, *groupCount, *groupMembers) })
 	testkit.Eventually(t, "every member knows its place and has read", func() bool {
 		for _, m := range all {

@@ -161,8 +161,8 @@ func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
 	if n, _ := replicas(first.Addr); n != 1 {
 		t.Fatalf("the only broker has made %d replicas", n)
 	}
-	c.Add(2)
-	c.Add(3)
+	c.AddBroker(2)
+	c.AddBroker(3)
 	c.Start()
 	testkit.Eventually(t, "three replicas in sync", func() bool {
 		n, inSync := replicas(first.Addr)

@@ -35,8 +35,8 @@ func startMSK(t *testing.T) *mskSite {
 	source.Start()
 	s := &mskSite{t: t, iam: managedkafka.StartIAM(t), service: managedkafka.MSKServerless, dir: t.TempDir()}
 	s.service.IAM, s.direct = s.iam, " -b "+source.Addr
-	s.proxy = managedkafka.Start(t, source.Addr, s.service)
-	s.file = certstest.File(t, "bootstrap.servers="+s.proxy.Addr+`
+	s.proxy = managedkafka.StartProxy(t, source.Addr, s.service)
+	s.file = certstest.WriteTempFile(t, "bootstrap.servers="+s.proxy.Addr+`
 security.protocol=SASL_PLAINTEXT
 sasl.mechanism=AWS_MSK_IAM
 sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;
@@ -107,7 +107,7 @@ func TestMirrorAuthenticatesWithTheBrokersIAMRole(t *testing.T) {
 	here := " -b " + target.Addr
 	create := "mirror create msk --mirror-config " + s.file + here
 
-	other, misleading := managedkafka.Start(t, target.Addr, s.service), s.service
+	other, misleading := managedkafka.StartProxy(t, target.Addr, s.service), s.service
 	misleading.Edit = func(resp kmsg.Response) {
 		if r, ok := resp.(*kmsg.MetadataResponse); ok {
 			r.Brokers[0].Port = int32(netip.MustParseAddrPort(other.Addr).Port())
@@ -142,7 +142,7 @@ func TestMirrorAuthenticatesWithAnAccessKey(t *testing.T) {
 	create := "mirror create msk --mirror-config " + s.file + here
 	e2ekit.RequireText(t, s.preview(create), "karst.mirror.aws.allowed.hosts")
 
-	create += " -c sasl.username=" + managedkafka.AccessKey + " -c sasl.password=@" + certstest.File(t, managedkafka.SecretKey)
+	create += " -c sasl.username=" + managedkafka.AccessKey + " -c sasl.password=@" + certstest.WriteTempFile(t, managedkafka.SecretKey)
 	s.run(true, create)
 	s.run(true, "consume t -s start -n 1"+here)
 	shown := s.run(true, "mirror status msk -o json"+here) + target.Log()

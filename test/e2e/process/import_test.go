@@ -61,9 +61,9 @@ func TestImportResumesAfterKills(t *testing.T) {
 	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{Settings: []string{"log.dirs=" + e2ekit.Unpack(t, kafkaLogs)}, Flags: []string{"--import"}})
 	for runTime := 10 * time.Millisecond; ; runTime += runTime / 4 {
-		b.Launch()
+		b.StartWithoutWaiting()
 		select {
-		case <-b.Ended():
+		case <-b.Exited():
 			t.Fatal(b.Log())
 		case <-time.After(runTime):
 		}

@@ -25,7 +25,7 @@ func TestEmptyBrokerAtADeadBrokersAddressNeedsAnID(t *testing.T) {
 		b.SetFlags(append(flags, "--join", c.GossipSeeds())...)
 	}
 	empty()
-	b.Launch()
+	b.StartWithoutWaiting()
 	testkit.Eventually(t, "the empty broker has ended or joined", func() bool { return !b.Running() || b.ReportedReady() })
 	if b.Running() {
 		t.Fatalf("it has joined:\n%s", c.MustKctl("cluster", "members"))
@@ -40,7 +40,7 @@ func TestEmptyBrokerAtADeadBrokersAddressNeedsAnID(t *testing.T) {
 	empty()
 	b.Start()
 	proc.AwaitKctl(t, c, "broker 7 now uses the same address", "doctor", "--only", "broker-down", "-o", "json")
-	c.Add(0).Start() // at an address of its own, a broker still needs no id
+	c.AddBroker(0).Start() // at an address of its own, a broker still needs no id
 }
 
 func TestABrokerWithoutMetadataKeepsTheIdentityOfItsLogs(t *testing.T) {
@@ -54,7 +54,7 @@ func TestABrokerWithoutMetadataKeepsTheIdentityOfItsLogs(t *testing.T) {
 		b.Kill()
 		b.SetFlags("--bootstrap-expect", "3", "--join", c.GossipSeeds())
 	}
-	survivor := c.Recover(c.Broker(3))
+	survivor := c.RecoverMetadata(c.Broker(3))
 
 	// A failed startup must store nothing that prevents a correct one from working.
 	b := c.Broker(2)
@@ -102,7 +102,7 @@ func TestBrokerThatStartedStandaloneCanJoin(t *testing.T) {
 	c.Start()
 	dir := t.TempDir()
 	logDirs := "log.dirs=" + dir + "/a," + dir + "/b"
-	b := c.Add(2, logDirs)
+	b := c.AddBroker(2, logDirs)
 	config := filepath.Join(dir, "server.properties")
 	e2ekit.NoError(t, os.WriteFile(config, []byte("karst.data="+b.Data+"\n"+logDirs), 0o600))
 	forget := []string{"cluster", "recover", "--forget-cluster", "--config", config}

@@ -20,7 +20,7 @@ import (
 var largeGroupMembers = flag.Int("large-group", 3, "members of the large group, with 1 MB each")
 
 func requestOnce[A kmsg.Response](t *testing.T, c *proc.Cluster, req kmsg.Request) (a A, err error) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.RequestTimeoutOverhead(time.Minute))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(c.BootstrapServers()...), kgo.RequestTimeoutOverhead(time.Minute))
 	if err != nil {
 		return a, err
 	}

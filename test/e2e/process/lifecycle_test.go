@@ -95,7 +95,7 @@ func TestReadyOnlyWhenRecovered(t *testing.T) {
 	e2ekit.Produce(t, cl, "ready", 0, 100, 100)
 	b.Kill()
 
-	b.Launch()
+	b.StartWithoutWaiting()
 	waited, reasons := 0, ""
 	b.Await("be ready", func() bool {
 		status, body := b.Readyz()
@@ -147,7 +147,7 @@ func TestStartupWaitsForAnExitingProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.Launch()
+	b.StartWithoutWaiting()
 	b.Await("say that it waits", func() bool { return strings.Contains(b.Log(), "waiting for that process to exit") })
 	if err := dying.Close(); err != nil {
 		t.Fatal(err)
@@ -325,7 +325,7 @@ func TestSecondSignalAbortsASlowShutdown(t *testing.T) {
 	_ = p.Signal(syscall.SIGTERM)
 	_ = p.Signal(syscall.SIGTERM)
 	select {
-	case <-b.Ended():
+	case <-b.Exited():
 	case <-time.After(time.Minute):
 		t.Fatal("two signals did not end the broker")
 	}

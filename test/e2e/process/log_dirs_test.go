@@ -110,7 +110,7 @@ func TestLogDirsCanBeCordonedButNotAll(t *testing.T) {
 
 func TestLogDirsThatAReleaseHasAllCordonedStillServe(t *testing.T) {
 	c, _, _ := twoRelativeDirs(t)
-	released := proc.Release(t, "0.6.0") // the last release that allows cordoning all log directories
+	released := proc.ReleaseBinary(t, "0.6.0") // the last release that allows cordoning all log directories
 	c.SetBinary(released)
 	c.Start()
 	c.MustKctl("config", "set", "broker", "1", "cordoned.log.dirs=*")

@@ -29,11 +29,13 @@ func TestReassignmentThrottleOfATopicWithThousandsOfPartitions(t *testing.T) {
 			partitionops.ReassignmentFileEntry{Topic: "t", Partition: p, Replicas: []int32{2, 1}})
 	}
 	plan.Version, plan.Partitions[0].Replicas = 1, []int32{1, 3}
-	file := certstest.File(t, string(certstest.Must(json.Marshal(plan))))
+	file := certstest.WriteTempFile(t, string(certstest.Must(json.Marshal(plan))))
 	reassign := func(args ...string) {
 		tool("kafka-reassign-partitions", append(args, "--reassignment-json-file", file)...)
 	}
-	leaders := func() string { return c.MustKctl("config", "get", "topic", "t", partitionops.LeaderReplicas) }
+	leaders := func() string {
+		return c.MustKctl("config", "get", "topic", "t", partitionops.LeaderThrottledReplicasConfig)
+	}
 	for _, end := range []string{"--cancel", "--verify"} {
 		reassign("--execute", "--throttle", "1000000")
 		e2ekit.RequireText(t, leaders(), "*")

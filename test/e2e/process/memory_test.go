@@ -60,7 +60,7 @@ func runMemoryLoad(t *testing.T, kinds []string) {
 	}})
 	ca := certstest.NewCA("memory-clients")
 	pair := ca.Issue("broker")
-	b.AddSettings("ssl.keystore.location=" + certstest.File(t, pair.KeyPEM+pair.CertPEM))
+	b.AddSettings("ssl.keystore.location=" + certstest.WriteTempFile(t, pair.KeyPEM+pair.CertPEM))
 	host, _, _ := net.SplitHostPort(b.Addr)
 	secure := host + ":19094" // the broker has a loopback address of its own
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",SSL://" + secure

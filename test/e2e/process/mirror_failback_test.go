@@ -146,7 +146,7 @@ func TestMirrorFailbackToKarst(t *testing.T) {
 	away.mirror(0, "failover", "home", "--yes")
 	home.write("split", "stray")
 	away.write("split", "c", "d")
-	load.SwitchCluster(away.Bootstrap())
+	load.SwitchCluster(away.BootstrapServers())
 	load.Run(4)
 	away.commitAt("moved", 9)
 
@@ -165,7 +165,7 @@ func TestMirrorFailbackToKarst(t *testing.T) {
 	home.mirror(0, "cutover", "away")
 
 	requireSameRecords(t, home.committed("moved", 0), away.committed("moved", 0), true)
-	load.SwitchCluster(home.Bootstrap())
+	load.SwitchCluster(home.BootstrapServers())
 	load.Run(4) // the records are larger than the freeze allowed
 	home.checkTransactions(load, "moved", true)
 	home.write("split", "e")

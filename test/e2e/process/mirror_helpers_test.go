@@ -47,7 +47,7 @@ func startMirrorClusters(t *testing.T, sources, copies int, o proc.Options) (sou
 		c := proc.NewClusterOf(t, n, func(int) proc.Options { return o })
 		c.SetBinary(o.Binary)
 		for _, b := range c.Brokers {
-			b.Launch()
+			b.StartWithoutWaiting()
 		}
 		return testCluster{c, t, o.Binary, o.Env}
 	}
@@ -80,7 +80,7 @@ func (s testCluster) view() (kctlmsg.Cluster, bool) {
 	defer cl.Close()
 	time.Sleep(20 * time.Millisecond) // spaces the polls
 	for _, b := range cl.SeedBrokers() {
-		c, err := kctlmsg.DescribeCluster.Call(e2ekit.Within(s.t), b, kctlmsg.Empty{})
+		c, err := kctlmsg.DescribeCluster.Call(e2ekit.Within(s.t), b, kctlmsg.EmptyRequest{})
 		if err == nil && c.RespondingBroker == c.Controller {
 			return c, true
 		}
@@ -88,11 +88,11 @@ func (s testCluster) view() (kctlmsg.Cluster, bool) {
 	return kctlmsg.Cluster{}, false
 }
 
-func (s testCluster) address() string { return strings.Join(s.Bootstrap(), ",") }
+func (s testCluster) address() string { return strings.Join(s.BootstrapServers(), ",") }
 
 func (s testCluster) client(opts ...kgo.Opt) *kgo.Client {
 	return e2ekit.Client(s.t, "", append([]kgo.Opt{
-		kgo.SeedBrokers(s.Bootstrap()...), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1), kgo.ProducerLinger(0),
+		kgo.SeedBrokers(s.BootstrapServers()...), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1), kgo.ProducerLinger(0),
 		kgo.FetchMaxWait(100 * time.Millisecond),
 	}, opts...)...)
 }
@@ -263,16 +263,16 @@ func (s testCluster) groupOffset(topic string) int64 {
 }
 
 // transactor returns an application that writes transactions to the cluster.
-func (s testCluster) transactor(partitions int32, padding int, topics ...string) *workload.Transactor {
-	l := e2ekit.NewLoad(s.t, s.Bootstrap(), padding, kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
+func (s testCluster) transactor(partitions int32, padding int, topics ...string) *workload.TxnProducer {
+	l := e2ekit.NewLoad(s.t, s.BootstrapServers(), padding, kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
 		kgo.TransactionTimeout(time.Minute))
-	return &workload.Transactor{Load: l, Topics: topics, Partitions: partitions}
+	return &workload.TxnProducer{Load: l, Topics: topics, Partitions: partitions}
 }
 
 // checkTransactions compares this cluster's topic with the outcomes that an application received
 // from either cluster. A rollback assigns new offsets to records, so offsets are not compared after
 // one.
-func (s testCluster) checkTransactions(load *workload.Transactor, topic string, withOffsets bool) {
+func (s testCluster) checkTransactions(load *workload.TxnProducer, topic string, withOffsets bool) {
 	s.t.Helper()
 	h := load.History()
 	h.Writes = slices.DeleteFunc(h.Writes, func(w check.Write) bool { return w.Partition.Topic != topic })
@@ -281,6 +281,6 @@ func (s testCluster) checkTransactions(load *workload.Transactor, topic string, 
 			h.Writes[i].Offset = -1
 		}
 	}
-	h.Final = workload.New(s.t, s.Bootstrap(), load.Options...).Read(topic)
+	h.Final = workload.New(s.t, s.BootstrapServers(), load.Options...).ReadTopics(topic)
 	workload.CheckHistory(s.t, h)
 }

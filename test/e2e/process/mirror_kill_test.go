@@ -82,12 +82,12 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 	if got := local.groupOffset("orders"); got != 5 {
 		t.Errorf("the group is at %d, want 5", got)
 	}
-	load.SwitchCluster(local.Bootstrap())
+	load.SwitchCluster(local.BootstrapServers())
 	load.Run(12)
 	interrupted(300*time.Millisecond, "back", "old")
 	compare(false)
 	local.awaitEqual("old")
-	load.SwitchCluster(source.Bootstrap())
+	load.SwitchCluster(source.BootstrapServers())
 	load.Run(2)
 	source.checkTransactions(load, "orders", false)
 }
@@ -126,7 +126,7 @@ type mirrorSteps struct {
 	t             *testing.T
 	source, local testCluster
 	holds, victim string
-	load          *workload.Transactor
+	load          *workload.TxnProducer
 }
 
 // stepsLimit is the source's max.message.bytes. It makes the rollback take several batches.
@@ -208,7 +208,7 @@ func (s *mirrorSteps) checkCutover() {
 			s.t.Errorf("group %s is at %d, want 4", name, got)
 		}
 	}
-	s.load.SwitchCluster(s.local.Bootstrap())
+	s.load.SwitchCluster(s.local.BootstrapServers())
 	s.load.Run(12)
 	for _, name := range s.load.Topics {
 		here := s.local.committed(name, 0)

@@ -23,7 +23,7 @@ func (s testCluster) restartAs(binary string, between func()) {
 // A mirror of release 0.3.0 has not recorded what it mirrored.
 func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.Release(t, "0.3.0")
+	released := proc.ReleaseBinary(t, "0.3.0")
 	main, standby := startMirrorClusters(t, 1, 3, proc.Options{
 		Binary: released, Settings: []string{"authorizer.class.name=karst", "super.users=User:ANONYMOUS"},
 	})
@@ -65,7 +65,7 @@ func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 
 func TestMigrationContinuesThroughAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
-	released, current := proc.PreviousRelease(t), proc.Binary(t)
+	released, current := proc.PreviousReleaseBinary(t), proc.Binary(t)
 	source, here := startMirrorClusters(t, 1, 3, proc.Options{Binary: released})
 	source.topic("t", 1)
 	here.mirror(0, "create", "old", "--from", source.address())

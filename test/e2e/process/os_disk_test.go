@@ -59,7 +59,7 @@ func TestOSFullDiskRejectsWritesAndResumes(t *testing.T) {
 	e2ekit.Create(t, cl, "load", 1)
 	e2ekit.Produce(t, cl, "filler", 0, 1500, 10_000)
 	w := e2ekit.NewLoad(t, []string{b.Addr}, 5000, kgo.RetryTimeout(3*time.Minute))
-	w.Stream("load", 1, 0, kgo.MaxBufferedRecords(100))
+	w.StartProducer("load", 1, 0, kgo.MaxBufferedRecords(100))
 	rejected := func() bool { return produceOnce(t, b.Addr, "filler", e2ekit.Value(0, 10)) == kerr.KafkaStorageError }
 	testkit.Eventually(t, "KAFKA_STORAGE_ERROR", rejected)
 	if free := freeBytes(t, disk); free < 1<<20 {

@@ -19,7 +19,7 @@ func TestOSDoctorReportsAnOfflineDirectory(t *testing.T) {
 	cl := e2ekit.Client(t, c.Broker(1).Addr)
 	e2ekit.Produce(t, cl, "t", 0, 10, 20)
 	b := c.Broker(2)
-	b.AwaitJournal(func() { e2ekit.Produce(t, cl, "t", 0, 1, 20) })
+	b.AwaitJournalInUse(func() { e2ekit.Produce(t, cl, "t", 0, 1, 20) })
 	logs, s := b.LogDir(), failSyncs(t, b, "t")
 	e2ekit.Produce(t, cl, "t", 10, 20, 20)
 	b.Await("take the directory offline", func() bool { return strings.Contains(b.Log(), "input/output error") })

@@ -28,7 +28,7 @@ func TestOSStartupOnAFullDiskReportsWhatToFree(t *testing.T) {
 	if err := os.WriteFile(filler, make([]byte, 48<<20), 0o644); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatal(err)
 	}
-	b.Launch()
+	b.StartWithoutWaiting()
 	testkit.Eventually(t, "the broker says what to free", func() bool { return strings.Contains(b.Log(), "free 16 MiB") })
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestOSStartupThatCannotCreateAFileReportsWhatToFree(t *testing.T) {
 			if err = errors.Join(err, syscall.Mount("", disk, "", syscall.MS_REMOUNT, limit)); err != nil {
 				t.Fatal(err)
 			}
-			b.Launch()
+			b.StartWithoutWaiting()
 			testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.ReportedReady() || !b.Running() })
 			if served = b.ReportedReady(); !served && !strings.Contains(b.Log(), "free 16 MiB") {
 				t.Errorf("restart %v, %d spare files:\n%s", restart, spare, b.Log())
@@ -100,7 +100,7 @@ func TestOSCompatImageFollowsOnlySymlinksOwnedByRoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := proc.New(t, proc.Options{Data: link, Env: []string{"KARST_IMAGE=compat"}})
-		b.Launch()
+		b.StartWithoutWaiting()
 		testkit.Eventually(t, "the broker serves or has exited", func() bool { return b.ReportedReady() || !b.Running() })
 		b.Kill()
 		var st syscall.Stat_t

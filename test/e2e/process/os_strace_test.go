@@ -191,7 +191,7 @@ func failSyncOfARecord(t *testing.T, size int) {
 	e2ekit.Create(t, cl, "synced", 1)
 	w := dial(t, b.Addr)
 	acked := uint64(0)
-	b.AwaitJournal(func() {
+	b.AwaitJournalInUse(func() {
 		e2ekit.NoError(t, w.produce("synced", oneRecord(e2ekit.Value(acked, 100))))
 		acked++
 	})
@@ -261,7 +261,7 @@ func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
 		t.Error("a topic whose record could not be synced was acknowledged")
 	}
 	select {
-	case <-b.Ended():
+	case <-b.Exited():
 	case <-time.After(time.Minute):
 		t.Fatal("the process goes on although its metadata log cannot be synced")
 	}

@@ -48,7 +48,7 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 	e2ekit.Create(t, cl, "wide", partitions)
 	if synced {
 		e2ekit.Create(t, cl, "first", 1)
-		b.AwaitJournal(func() { e2ekit.NoError(t, cl.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: "first"}).FirstErr()) })
+		b.AwaitJournalInUse(func() { e2ekit.NoError(t, cl.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: "first"}).FirstErr()) })
 	}
 	write := func(n uint64) {
 		records := make([]*kgo.Record, partitions)

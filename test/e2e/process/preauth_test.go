@@ -81,7 +81,7 @@ func TestUnauthenticatedConnectionsOnEveryPortBlockNoClient(t *testing.T) {
 			target.Await("read the strangers", func() bool { return sample() && s.sent.Load() >= int64(*unauthenticatedCount*2/3) })
 			if port.name == "cluster" || port.name == "gossip" {
 				c.Broker(3).Stop()
-				c.Broker(3).Launch()
+				c.Broker(3).StartWithoutWaiting()
 				c.Broker(3).Await("rejoin", func() bool { return sample() && c.Broker(3).ReportedReady() })
 				c.AwaitHealth()
 			}
@@ -117,7 +117,7 @@ func startProtectedCluster(t *testing.T) (c *proc.Cluster, secure [2]string, tru
 	pair, b := ca.Issue("broker"), c.Broker(1)
 	secure = [2]string{hosts[0].String() + ":19093", hosts[0].String() + ":19094"} // the address is its own
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",SASL_PLAINTEXT://" + secure[0] + ",SASL_SSL://" + secure[1]
-	b.AddSettings("ssl.keystore.location="+certstest.File(t, pair.KeyPEM+pair.CertPEM), "sasl.enabled.mechanisms=PLAIN")
+	b.AddSettings("ssl.keystore.location="+certstest.WriteTempFile(t, pair.KeyPEM+pair.CertPEM), "sasl.enabled.mechanisms=PLAIN")
 	for _, listener := range []string{"sasl_plaintext", "sasl_ssl"} {
 		b.AddSettings("listener.name." + listener + ".plain.sasl.jaas.config=" +
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";`)

@@ -36,7 +36,7 @@ func startWorkQueue(b *testing.B, binary, settings string) *workQueue {
 }
 
 func (q *workQueue) client(opts ...kgo.Opt) *kgo.Client {
-	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(q.Bootstrap()...))...)
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(q.BootstrapServers()...))...)
 	if err != nil {
 		q.b.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func BenchmarkQueueWithDelayedJobs(b *testing.B) {
 
 func BenchmarkQueueWithoutDelaysAgainstTheRelease(b *testing.B) {
 	const jobs = 3_000_000
-	for name, binary := range map[string]string{proc.PreviousVersion: proc.PreviousRelease(b), "now": proc.Binary(b)} {
+	for name, binary := range map[string]string{proc.PreviousVersion: proc.PreviousReleaseBinary(b), "now": proc.Binary(b)} {
 		b.Run(name, func(b *testing.B) {
 			q := startWorkQueue(b, binary, "")
 			q.startWorkers(0)

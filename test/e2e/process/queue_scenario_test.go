@@ -137,7 +137,7 @@ func (s *queueScenario) begin(down bool) {
 }
 
 func (s *queueScenario) producer(opts ...kgo.Opt) *kgo.Client {
-	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.Bootstrap()...), kgo.DefaultProduceTopic("jobs"),
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.BootstrapServers()...), kgo.DefaultProduceTopic("jobs"),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(100*time.Millisecond))...)
 	s.must(err)
 	return cl
@@ -182,7 +182,7 @@ func (s *queueScenario) startWorker() {
 	kctl, err := filepath.Abs(proc.Binary(s.t))
 	s.must(err)
 	w := exec.Command(kctl, "share-group", "work", "g", "--topic", "jobs", "--", "sh", "-c", scenarioProgram)
-	w.Env = append(w.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(s.Bootstrap(), ","))
+	w.Env = append(w.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(s.BootstrapServers(), ","))
 	w.Dir, w.Stdout, w.Stderr, w.SysProcAttr = s.dir, printedText, printedText, &syscall.SysProcAttr{Setpgid: true}
 	s.must(w.Start())
 	s.workers = append(s.workers, w)

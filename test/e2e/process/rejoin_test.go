@@ -15,7 +15,7 @@ import (
 
 func raftServerOf(t *testing.T, b *proc.Broker) string {
 	t.Helper()
-	s, _, err := quorum.ReadServer(filepath.Join(b.Data, "raft"))
+	s, _, err := quorum.ReadServerIdentity(filepath.Join(b.Data, "raft"))
 	e2ekit.NoError(t, err)
 	return s.ID
 }
@@ -71,11 +71,11 @@ func TestOriginalDiskRejoinsAfterAFailedStartup(t *testing.T) {
 
 func TestOriginalDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
-	old := s.Add(4)
+	old := s.AddBroker(4)
 	old.Start()
 	old.Stop()
 	server := raftServerOf(t, old)
-	next := s.Add(4)
+	next := s.AddBroker(4)
 	next.Start()
 	e2ekit.RequireText(t, old.ExpectStartFailure(), "another process is running as broker 4")
 	s.AwaitHealth()

@@ -17,7 +17,7 @@ const upgradeTogether = "stop all brokers and upgrade them together"
 func eachRejectedRelease(t *testing.T, test func(s testCluster, released string)) {
 	for _, version := range []string{"0.1.0", "0.5.0"} {
 		t.Run(version, func(t *testing.T) {
-			released := proc.Release(t, version)
+			released := proc.ReleaseBinary(t, version)
 			s := testCluster{t: t, Cluster: proc.NewCluster(t, 3)}
 			s.ExpectNoLoss()
 			s.SetBinary(released)
@@ -36,7 +36,7 @@ func TestRollingUpgradeFromAnOldReleaseIsRejected(t *testing.T) {
 		b := s.Broker(3)
 		b.Stop()
 		b.SetBinary(proc.Binary(s.t))
-		b.Launch()
+		b.StartWithoutWaiting()
 		b.Await("say what to do", func() bool {
 			status, reason := b.Readyz()
 			return status == http.StatusServiceUnavailable && strings.Contains(reason, upgradeTogether) &&
@@ -67,7 +67,7 @@ func TestReturningBrokerOfAnOldReleaseJoinsAfterItsUpgrade(t *testing.T) {
 		s.write("t", "b")
 		proc.AwaitKctl(s.t, s.Cluster, "\ncluster level 6", "cluster", "status")
 
-		late.Launch()
+		late.StartWithoutWaiting()
 		testkit.Eventually(s.t, "the old broker is rejected", func() bool {
 			return strings.Contains(upgraded[0].Log()+upgraded[1].Log(), upgradeTogether)
 		})

@@ -127,7 +127,7 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 func (a *agedCluster) checkRestored(s testCluster) {
 	a.Helper()
 	restored := &agedCluster{
-		absentReplica: a.absentReplica, admin: kadm.NewClient(s.client()), load: e2ekit.NewLoad(a.T, s.Bootstrap(), 0),
+		absentReplica: a.absentReplica, admin: kadm.NewClient(s.client()), load: e2ekit.NewLoad(a.T, s.BootstrapServers(), 0),
 	}
 	want, got := maps.Clone(a.want), restored.look()
 	for _, found := range []map[string]string{want, got} {
@@ -164,7 +164,7 @@ func (r *releasedCluster) addSASLListener() {
 }
 
 func (r *releasedCluster) createUser() {
-	r.MustKctl("user", "create", "ann", "--password-file", certstest.File(r.t, "ann-secret"))
+	r.MustKctl("user", "create", "ann", "--password-file", certstest.WriteTempFile(r.t, "ann-secret"))
 	r.MustKctl("acl", "create", "--allow", "ann", "--op", "read", "--topic", agedWhole)
 	r.MustKctl("quota", "set", "--user", "ann", "producer_byte_rate=1234567")
 }

@@ -21,7 +21,7 @@ func TestFollowerThatRefetchesRestoredRecordsReportsNoLoss(t *testing.T) {
 	for _, b := range c.Brokers {
 		b.Kill()
 	}
-	c.Recover(c.Brokers...).Start() // gives the topic high leader epochs
+	c.RecoverMetadata(c.Brokers...).Start() // gives the topic high leader epochs
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("store", "claim", "--yes")

@@ -34,7 +34,7 @@ func writeAged(t *testing.T, cl *kgo.Client, topic string, age time.Duration) {
 func awaitKept(t *testing.T, c *proc.Cluster, cl *kgo.Client, topic string, want int64) {
 	t.Helper()
 	testkit.AwaitCostly(t, func() error {
-		c.EndGracePeriod()
+		c.EndRetentionGracePeriod()
 		starts, err := kadm.NewClient(cl).ListStartOffsets(e2ekit.Within(t), topic)
 		ends, again := kadm.NewClient(cl).ListEndOffsets(e2ekit.Within(t), topic)
 		var n int64
@@ -85,7 +85,7 @@ func TestBrokerWithoutItsRetentionSettingDeletesNothing(t *testing.T) {
 		b.Stop()
 	}
 	c.Broker(2).AddSettings("log.retention.hours=168")
-	c.Broker(2).Launch()
+	c.Broker(2).StartWithoutWaiting()
 	b.Start()
 	requireRetention(t, c, b.Addr, 3)
 	plan := c.MustShell("kctl config set broker default log.retention.ms=7d --dry-run")

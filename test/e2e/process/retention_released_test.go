@@ -40,7 +40,7 @@ func (s testCluster) awaitRetention(topic string) {
 
 func TestPreviousReleaseObeysTheGuardsOfAMirrorTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	main, standby := startMirrorClusters(t, 1, 1, proc.Options{Settings: []string{
 		promptRetention, "log.initial.task.delay.ms=0", "mirror.metadata.refresh.interval.ms=100",
 	}})
@@ -80,7 +80,7 @@ func TestPreviousReleaseObeysTheGuardsOfAMirrorTopic(t *testing.T) {
 
 func TestPreviousReleaseObeysTheRetentionOfARestore(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	s := testCluster{t: t, Cluster: proc.NewCluster(t, 1, promptRetention, "log.initial.task.delay.ms=0",
 		"karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")}
 	s.awaitAllUp()

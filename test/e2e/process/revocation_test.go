@@ -158,17 +158,17 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 func TestBrokerWithARevokedCertificateIsDisconnected(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, ca := proc.NewCluster(t, 3), certstest.NewCA("cluster")
-	lists := certstest.File(t, ca.CRL(time.Now()))
-	var last *certstest.Pair
+	lists := certstest.WriteTempFile(t, ca.CRL(time.Now()))
+	var last *certstest.KeyPair
 	for _, b := range c.Brokers {
 		host, _, _ := net.SplitHostPort(b.Cluster)
 		last = ca.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
-		b.AddSettings("karst.cluster.tls.crl="+lists, "karst.cluster.tls.ca="+certstest.File(t, ca.CertPEM),
-			"karst.cluster.tls.cert="+certstest.File(t, last.CertPEM), "karst.cluster.tls.key="+certstest.File(t, last.KeyPEM))
+		b.AddSettings("karst.cluster.tls.crl="+lists, "karst.cluster.tls.ca="+certstest.WriteTempFile(t, ca.CertPEM),
+			"karst.cluster.tls.cert="+certstest.WriteTempFile(t, last.CertPEM), "karst.cluster.tls.key="+certstest.WriteTempFile(t, last.KeyPEM))
 	}
 	c.Start()
 	c.AwaitHealth()
-	certstest.Swap(t, lists, ca.CRL(time.Now(), last))
+	certstest.ReplaceViaSymlink(t, lists, ca.CRL(time.Now(), last))
 	proc.AwaitKctl(t, c, "brokers 2/3 alive", "cluster", "status", "-b", c.Broker(1).Addr)
 	testkit.Eventually(t, "a broker names the cause", func() bool {
 		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "the certificate is revoked")

@@ -26,8 +26,8 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "plain", "secure", "-p", "3", "-r", "3")
-	d, read := e2ekit.Drive(t, c, "plain", 3, 300), e2ekit.FollowInGroup(t, "plain", kgo.SeedBrokers(c.Bootstrap()...))
-	cl := e2ekit.Client(t, "", kgo.SeedBrokers(c.Bootstrap()...))
+	d, read := e2ekit.Drive(t, c, "plain", 3, 300), e2ekit.FollowInGroup(t, "plain", kgo.SeedBrokers(c.BootstrapServers()...))
+	cl := e2ekit.Client(t, "", kgo.SeedBrokers(c.BootstrapServers()...))
 	roll := func(change func(b *proc.Broker, host string)) {
 		t.Helper()
 		for _, b := range c.Brokers {
@@ -41,14 +41,14 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	}
 
 	brokerCA, clientCA := certstest.NewCA("brokers"), certstest.NewCA("listeners")
-	issue := func(ca *certstest.Pair, host string) *certstest.Pair {
+	issue := func(ca *certstest.KeyPair, host string) *certstest.KeyPair {
 		return ca.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
 	}
-	gossipKey := certstest.File(t, base64.StdEncoding.EncodeToString([]byte("0123456789abcdef")))
+	gossipKey := certstest.WriteTempFile(t, base64.StdEncoding.EncodeToString([]byte("0123456789abcdef")))
 	roll(func(b *proc.Broker, host string) {
 		p := issue(brokerCA, host)
-		b.AddSettings("karst.cluster.tls=allow", "karst.gossip.key.file="+gossipKey, "karst.cluster.tls.ca="+certstest.File(t, brokerCA.CertPEM),
-			"karst.cluster.tls.cert="+certstest.File(t, p.CertPEM), "karst.cluster.tls.key="+certstest.File(t, p.KeyPEM))
+		b.AddSettings("karst.cluster.tls=allow", "karst.gossip.key.file="+gossipKey, "karst.cluster.tls.ca="+certstest.WriteTempFile(t, brokerCA.CertPEM),
+			"karst.cluster.tls.cert="+certstest.WriteTempFile(t, p.CertPEM), "karst.cluster.tls.key="+certstest.WriteTempFile(t, p.KeyPEM))
 	})
 	roll(func(b *proc.Broker, _ string) { b.AddSettings("karst.cluster.tls=require") })
 
@@ -56,7 +56,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	var seeds []string
 	roll(func(b *proc.Broker, host string) {
 		p := issue(clientCA, host)
-		b.AddSettings("ssl.keystore.location=" + certstest.File(t, p.KeyPEM+p.CertPEM))
+		b.AddSettings("ssl.keystore.location=" + certstest.WriteTempFile(t, p.KeyPEM+p.CertPEM))
 		b.Listeners, seeds = "PLAINTEXT://"+b.Addr+",SASL_SSL://"+host+port, append(seeds, host+port)
 	})
 	user := kadm.UpsertSCRAM{User: "app", Password: "secret", Mechanism: kadm.ScramSha512, Iterations: 4096}
@@ -69,9 +69,9 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 		testkit.Eventually(t, seed+" knows the user", func() bool { return cl.Ping(e2ekit.Within(t)) == nil })
 	}
 	cl.Close()
-	d.Verify(c.Bootstrap()[0])
+	d.Verify(c.BootstrapServers()[0])
 	d.RequireNoErrors()
-	read(d.Acknowledged())
+	read(d.AcknowledgedCount())
 
 	login = append(login, kgo.SeedBrokers(seeds...))
 	d, read = e2ekit.Drive(t, c, "secure", 3, 300, login...), e2ekit.FollowInGroup(t, "secure", login...)
@@ -79,7 +79,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	roll(func(b *proc.Broker, host string) { b.Listeners = "SASL_SSL://" + host + port })
 	d.Verify(seeds[0])
 	d.RequireNoErrors()
-	read(d.Acknowledged())
+	read(d.AcknowledgedCount())
 	if e2ekit.Client(t, seeds[0]).Ping(e2ekit.Within(t)) == nil {
 		t.Error("a client without TLS is served")
 	}

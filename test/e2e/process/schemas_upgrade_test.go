@@ -116,8 +116,8 @@ func TestRegistryTopicGainsReplicasAsBrokersJoin(t *testing.T) {
 	c := proc.NewCluster(t, 1)
 	c.Start()
 	e2ekit.AwaitRegistry(t, c.Broker(1), http.StatusOK, "POST", "/subjects/s/versions", `{"schema":"\"int\""}`)
-	c.Add(2).Start()
-	c.Add(3).Start()
+	c.AddBroker(2).Start()
+	c.AddBroker(3).Start()
 	admin := kadm.NewClient(e2ekit.Client(t, c.Broker(1).Addr))
 	testkit.Eventually(t, "three replicas are in sync, and two must be", func() bool {
 		topics, err := admin.ListTopics(e2ekit.Within(t), "_schemas")

@@ -203,7 +203,7 @@ func (s *service) catchUp() {
 	s.stepAt(s.otherSite, "wait until the mirror %s has caught up", s.mirrorName())
 	testkit.AwaitCostly(s.t, func() error {
 		if s.smallStandby { // the model expects retention to delete the history
-			s.otherSite.EndGracePeriod()
+			s.otherSite.EndRetentionGracePeriod()
 		}
 		_, err := mirrorJSON[struct{}](s.otherSite, "status", s.mirrorName(), "--wait", "--timeout", "10s")
 		if err != nil {

@@ -68,12 +68,12 @@ func TestKafkaQuorumVotersFormOneCluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	brokers := kafkaBrokers(t, 4, 3, "")
 	first := brokers[0]
-	first.Launch()
+	first.StartWithoutWaiting()
 	first.Await("it says what it waits for", func() bool { return strings.Contains(first.Log(), "1 of the 3 brokers") })
 	startAll := func() {
 		for _, b := range brokers {
 			if !b.Running() {
-				b.Launch()
+				b.StartWithoutWaiting()
 			}
 		}
 		for _, b := range brokers {
@@ -127,7 +127,7 @@ func TestKafkaQuorumVotersFormOneCluster(t *testing.T) {
 // The released binary ignored the voters. Its data keeps its cluster of one.
 func TestReleasedDataIsNotMergedByVoters(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := kafkaBrokers(t, 3, 3, proc.Release(t, "0.1.0"))[0]
+	old := kafkaBrokers(t, 3, 3, proc.ReleaseBinary(t, "0.1.0"))[0]
 	old.Start()
 	produceTopic(t, old.Addr, "t", 10)
 	old.Stop()

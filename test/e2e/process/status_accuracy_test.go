@@ -51,7 +51,7 @@ func TestStatusIsAccurateDuringFailures(t *testing.T) {
 	w.awaitNoQuorum(dead, mute)
 	c.Start()
 	w.awaitHealthy(3)
-	d.Verify(c.Bootstrap()[0])
+	d.Verify(c.BootstrapServers()[0])
 }
 
 // awaitHealthy waits until kctl reports the cluster as healthy, and checks that it is.

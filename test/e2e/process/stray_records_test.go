@@ -47,8 +47,8 @@ func TestRecordsAreRecoveredFromAStrayLog(t *testing.T) {
 	add(1, nil, []byte("aborted"))
 	add(2, nil, []byte("open"))
 	want = append(want, add(3, nil, []byte("committed")))
-	put(batch.EndTxnMarker(batch.Marker{ProducerID: 1}))
-	put(batch.EndTxnMarker(batch.Marker{ProducerID: 3, Commit: true}))
+	put(batch.EndTxnMarker(batch.TxnMarker{ProducerID: 1}))
+	put(batch.EndTxnMarker(batch.TxnMarker{ProducerID: 3, Commit: true}))
 
 	dir := filepath.Join(t.TempDir(), "log", "orders-0."+strings.Repeat("0", 32)+"-stray")
 	page, err := os.ReadFile("../../../docs/operations.md")

@@ -20,7 +20,7 @@ func awaitStrays(t *testing.T, b *proc.Broker, want ...string) {
 	t.Helper()
 	testkit.Eventually(t, "the strays are "+strings.Join(want, ", "), func() bool {
 		found, err := filepath.Glob(filepath.Join(b.Data, "log", "*-stray"))
-		found = slices.DeleteFunc(found, func(path string) bool { return files.IsRetained(filepath.Base(path)) })
+		found = slices.DeleteFunc(found, func(path string) bool { return files.IsRetainedDirName(filepath.Base(path)) })
 		for i, path := range found {
 			found[i], _, _ = strings.Cut(filepath.Base(path), ".")
 		}

@@ -116,7 +116,7 @@ func killAtEachStep(t *testing.T, c *proc.Cluster, holds, victim string) {
 	}
 	release(t, holds)
 	for _, b := range victims {
-		b.Launch()
+		b.StartWithoutWaiting()
 	}
 	for _, d := range drives {
 		d.resolve(victim != "leader")

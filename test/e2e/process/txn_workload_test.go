@@ -32,7 +32,7 @@ var quickCleaner = []string{"log.cleaner.backoff.ms=50"}
 // txnWorkload writes transactions to an append-only topic. Each of them also sets and deletes keys
 // in a compacted topic, the table. None may fail.
 type txnWorkload struct {
-	*workload.Transactor
+	*workload.TxnProducer
 	t *testing.T
 }
 
@@ -49,7 +49,7 @@ func newTxnWorkload(t *testing.T, seeds []string) *txnWorkload {
 	if err := errors.Join(journal, table); err != nil {
 		t.Fatal(err)
 	}
-	return &txnWorkload{t: t, Transactor: &workload.Transactor{
+	return &txnWorkload{t: t, TxnProducer: &workload.TxnProducer{
 		Load: l, Topics: []string{journalTopic}, Partitions: journalPartitions, ExtraRecords: tableRows,
 	}}
 }
@@ -84,7 +84,7 @@ func applyRows(table map[string]string, rows []*kgo.Record) {
 
 func (l *txnWorkload) transact(more ...*kgo.Record) (committed bool) {
 	l.t.Helper()
-	committed, err := l.Next(more...)
+	committed, err := l.RunOneTxn(more...)
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func (l *txnWorkload) transact(more ...*kgo.Record) (committed bool) {
 // awaitRemoval commits a tombstone, and keeps writing until compaction has removed it.
 func (l *txnWorkload) awaitRemoval() {
 	l.t.Helper()
-	key := fmt.Sprint("gone-", l.Acknowledged())
+	key := fmt.Sprint("gone-", l.AcknowledgedCount())
 	for !l.transact(&kgo.Record{Topic: tableTopic, Key: []byte(key)}) {
 	}
 	testkit.Eventually(l.t, "compaction removes a tombstone", func() bool {
@@ -111,7 +111,7 @@ func (l *txnWorkload) check() {
 	committed, release := l.Suspend()
 	defer release()
 	l.RequireNoErrors()
-	workload.CheckHistory(l.t, l.ReadBack())
+	workload.CheckHistory(l.t, l.HistoryWithFinalLogs())
 	want := map[string]string{}
 	for _, n := range committed {
 		applyRows(want, tableRows(n))

@@ -21,7 +21,7 @@ func TestBrokerReportsThatTheLeaderCannotReachIt(t *testing.T) {
 	b.Kill()
 	b.AllocateAddrs()
 	b.AddSettings("karst.cluster.advertise=" + old.Addr().String())
-	b.Launch()
+	b.StartWithoutWaiting()
 	b.Await("name the cause", func() bool {
 		_, reason := b.Readyz()
 		return strings.Contains(reason, "cannot reach this broker; check that "+old.Addr().String())

@@ -30,7 +30,7 @@ func beginUpgrade(t *testing.T, released string) *upgrade {
 	aged := newAgedCluster(t, released)
 	c := aged.c
 	c.MustKctl("topic", "create", "t", "trimmed", "-p", "3", "-r", "3")
-	u := &upgrade{t: t, c: c, aged: aged, plain: e2ekit.Drive(t, c, "t", 3, 300), txns: newTxnWorkload(t, c.Bootstrap())}
+	u := &upgrade{t: t, c: c, aged: aged, plain: e2ekit.Drive(t, c, "t", 3, 300), txns: newTxnWorkload(t, c.BootstrapServers())}
 	u.trimmed = e2ekit.Drive(t, c, "trimmed", 3, 50)
 	u.txns.Start()
 	u.progress()
@@ -85,7 +85,7 @@ func (u *upgrade) removeTombstones() {
 func (u *upgrade) end() {
 	u.t.Helper()
 	u.plain.RequireNoErrors()
-	u.plain.Verify(u.c.Bootstrap()[0])
+	u.plain.Verify(u.c.BootstrapServers()[0])
 	u.txns.Stop()
 	u.txns.check()
 	u.aged.end()
@@ -94,7 +94,7 @@ func (u *upgrade) end() {
 // The rollback begins with a broker that was killed, and must first shut down cleanly.
 func TestRollingUpgradeAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, current := proc.PreviousRelease(t), proc.Binary(t)
+	old, current := proc.PreviousReleaseBinary(t), proc.Binary(t)
 	u := beginUpgrade(t, old)
 	for id := 1; id <= 3; id++ {
 		u.restart(id, current)
@@ -116,7 +116,7 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 // adds to it.
 func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := proc.PreviousRelease(t)
+	old := proc.PreviousReleaseBinary(t)
 	const each = 300
 	current := proc.Binary(t)
 	b := proc.New(t, proc.Options{Settings: append([]string{"offsets.topic.num.partitions=2", "log.cleaner.delete.retention.ms=1"}, quickCleaner...)})

@@ -60,7 +60,7 @@ func (w *workerCluster) addTo(partition, jobs int) {
 func (w *workerCluster) worker(program ...string) *exec.Cmd {
 	log, err := os.OpenFile(filepath.Join(w.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	w.check(err)
-	args := strings.Fields("share-group work workers --topic jobs -b " + strings.Join(w.Bootstrap(), ",") + " --")
+	args := strings.Fields("share-group work workers --topic jobs -b " + strings.Join(w.BootstrapServers(), ",") + " --")
 	cmd := exec.CommandContext(w.t.Context(), proc.Binary(w.t), append(args, program...)...)
 	cmd.Dir, cmd.Stderr = w.dir, log
 	w.check(cmd.Start())

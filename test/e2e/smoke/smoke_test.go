@@ -42,7 +42,7 @@ func formCluster(t *testing.T) *testCluster {
 }
 
 func (s *testCluster) connect(opts ...kgo.Opt) *kgo.Client {
-	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.Bootstrap()...), kgo.MetadataMinAge(50*time.Millisecond),
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.BootstrapServers()...), kgo.MetadataMinAge(50*time.Millisecond),
 		kgo.RequestRetries(500), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }))...)
 	if err != nil {
 		s.Fatal(err)

@@ -17,7 +17,7 @@ import (
 func (s *testCluster) restartUnreadable(topic string) {
 	s.stop()
 	s.breakDiskIf(func(op vfs.Op) bool {
-		return op.Kind == vfs.Read && strings.Contains(op.Path, topic) &&
+		return op.Kind == vfs.OpRead && strings.Contains(op.Path, topic) &&
 			strings.Contains(string(debug.Stack()), "commitlog.(*Slice)")
 	})
 	s.boot()
@@ -120,7 +120,7 @@ func markerIsNotWritten(s *testCluster) {
 
 func schemasDoNotLoad(s *testCluster) {
 	s.start(1)
-	s.MustKctl("schema", "register", "t-value", "-f", certstest.File(s.T, `{"type":"string"}`), "--type", "avro")
+	s.MustKctl("schema", "register", "t-value", "-f", certstest.WriteTempFile(s.T, `{"type":"string"}`), "--type", "avro")
 	s.restartUnreadable("_schemas")
 	s.Kctl("schema", "list", "--timeout", "3s")
 	s.awaitFailure("_schemas-0", stopped)
@@ -133,7 +133,7 @@ func schemasDoNotLoad(s *testCluster) {
 
 func registryFillsUp(s *testCluster) {
 	s.start(1, "karst.memory.limit=128MiB") // the registry gets 5.3 MiB
-	large := certstest.File(s.T, `{"type":"fixed","name":"f","size":1,"doc":"`+strings.Repeat("x", 900<<10)+`"}`)
+	large := certstest.WriteTempFile(s.T, `{"type":"fixed","name":"f","size":1,"doc":"`+strings.Repeat("x", 900<<10)+`"}`)
 	for _, subject := range []string{"a", "b", "c", "d", "largest"} {
 		s.MustKctl("schema", "register", subject, "-f", large, "--type", "avro")
 	}

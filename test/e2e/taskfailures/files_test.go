@@ -31,15 +31,15 @@ func auditLogCannotBeWritten(s *testCluster) {
 // restores it.
 func (s *testCluster) failsWhileBroken(path, content, cause string) {
 	s.Helper()
-	certstest.Swap(s.T, path, "-nonsense-")
+	certstest.ReplaceViaSymlink(s.T, path, "-nonsense-")
 	s.awaitFailure(cause, working)
-	certstest.Swap(s.T, path, content)
+	certstest.ReplaceViaSymlink(s.T, path, content)
 	s.awaitRecovery()
 }
 
 func renewalIsRejected(s *testCluster) {
 	pair := certstest.NewCA("ca").Issue("broker")
-	path := certstest.File(s.T, pair.KeyPEM+pair.CertPEM)
+	path := certstest.WriteTempFile(s.T, pair.KeyPEM+pair.CertPEM)
 	s.start(1, "listeners=PLAINTEXT://{addr},SSL://{spare}", "ssl.keystore.location="+path)
 	s.failsWhileBroken(path, pair.KeyPEM+pair.CertPEM, "SSL")
 }
@@ -47,7 +47,7 @@ func renewalIsRejected(s *testCluster) {
 func keySetIsBroken(s *testCluster) {
 	key := jose.JSONWebKey{Key: certstest.NewCA("issuer").Key.Public(), KeyID: "1"}
 	keys := string(certstest.Must(json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{key}})))
-	path := certstest.File(s.T, keys)
+	path := certstest.WriteTempFile(s.T, keys)
 	s.start(1, "listeners=PLAINTEXT://{addr},SASL_PLAINTEXT://{spare}", "sasl.enabled.mechanisms=OAUTHBEARER",
 		"sasl.oauthbearer.jwks.endpoint.url=file://"+path, "sasl.oauthbearer.expected.issuer=issuer",
 		"sasl.oauthbearer.expected.audience=karst")
@@ -56,7 +56,7 @@ func keySetIsBroken(s *testCluster) {
 
 func gossipKeyIsBroken(s *testCluster) {
 	key := base64.StdEncoding.EncodeToString(make([]byte, 32))
-	path := certstest.File(s.T, key)
+	path := certstest.WriteTempFile(s.T, key)
 	s.start(2, "karst.gossip.key.file="+path)
 	s.failsWhileBroken(path, key, "karst.gossip.key.file")
 }

@@ -46,7 +46,7 @@ func (s *testCluster) start(n int, extra ...string) {
 		"group.initial.rebalance.delay.ms=0", "log.retention.check.interval.ms=100", "log.cleaner.backoff.ms=100",
 		"replica.high.watermark.checkpoint.interval.ms=200", "karst.disk.reserve=1MiB",
 	}, extra...)
-	s.nodes = testcluster.Start(s.T, n, testcluster.Logs(s.Output()), func(b *testcluster.Broker) {
+	s.nodes = testcluster.Start(s.T, n, testcluster.WithLogWriter(s.Output()), func(b *testcluster.Broker) {
 		at := s.Broker(b.ID)
 		b.Data, b.Addr, b.Settings = at.Data, at.Addr, []string{"karst.http.addr=" + at.HTTP}
 		places := strings.NewReplacer("{data}", at.Data, "{addr}", at.Addr, "{spare}", at.Cluster)
@@ -79,7 +79,7 @@ func (s *testCluster) must(err error) {
 const errDisk = syscall.EMFILE
 
 // breakDisk fails the last broker's operations of one kind on the paths that contain text.
-func (s *testCluster) breakDisk(kind vfs.Kind, text string) {
+func (s *testCluster) breakDisk(kind vfs.OpKind, text string) {
 	s.breakDiskIf(func(op vfs.Op) bool { return op.Kind == kind && strings.Contains(op.Path, text) })
 }
 
@@ -107,7 +107,7 @@ func (s *testCluster) timeoutContext() context.Context {
 func (s *testCluster) client(opts ...kgo.Opt) *kgo.Client {
 	s.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(s.Bootstrap()...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ProducerLinger(0),
+		kgo.SeedBrokers(s.BootstrapServers()...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ProducerLinger(0),
 		kgo.FetchMaxWait(200 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
 		kgo.RequestRetries(1000), kgo.RetryTimeout(2 * time.Minute), kgo.UnknownTopicRetries(-1),

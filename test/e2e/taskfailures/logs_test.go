@@ -38,7 +38,7 @@ func syncFails(s *testCluster) {
 	s.start(1)
 	s.createTopic("t", "segment.ms=1", "karst.durability=cache") // otherwise the producer waits for the sync
 	s.segments("t", 1)
-	s.breakDisk(vfs.SyncDir, "/t-0")
+	s.breakDisk(vfs.OpSyncDir, "/t-0")
 	s.segments("t", 3)
 	s.failsUntilDiskIsRepaired(stopped)
 }
@@ -46,21 +46,21 @@ func syncFails(s *testCluster) {
 func checkpointIsNotWritten(s *testCluster) {
 	s.start(1)
 	s.createTopic("t")
-	s.breakDisk(vfs.Create, "replication-offset-checkpoint")
+	s.breakDisk(vfs.OpCreate, "replication-offset-checkpoint")
 	s.produce("t", "a")
 	s.failsUntilDiskIsRepaired(working)
 }
 
 func historyIsNotWritten(s *testCluster) {
 	s.start(1)
-	s.breakDisk(vfs.Write, "karst.events")
+	s.breakDisk(vfs.OpWrite, "karst.events")
 	s.createTopic("t")
 	s.failsUntilDiskIsRepaired(working)
 }
 
 func compactionFails(s *testCluster) {
 	s.start(1)
-	s.breakDisk(vfs.Create, ".cleaned")
+	s.breakDisk(vfs.OpCreate, ".cleaned")
 	s.createTopic("t", "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0.01")
 	s.segments("t", 4)
 	s.failsUntilDiskIsRepaired(working)
@@ -70,7 +70,7 @@ func segmentIsNotDeleted(s *testCluster) {
 	s.start(1)
 	s.createTopic("t", "segment.ms=1")
 	s.segments("t", 3)
-	s.breakDisk(vfs.Create, "/t-0/karst")
+	s.breakDisk(vfs.OpCreate, "/t-0/karst")
 	s.MustKctl("config", "set", "topic", "t", "retention.bytes=1")
 	s.failsUntilDiskIsRepaired(working)
 }
@@ -79,7 +79,7 @@ func segmentIsNotUnlinked(s *testCluster) {
 	s.start(1)
 	s.createTopic("t", "segment.ms=1", "file.delete.delay.ms=1")
 	s.segments("t", 3)
-	s.breakDisk(vfs.Remove, ".deleted")
+	s.breakDisk(vfs.OpRemove, ".deleted")
 	s.MustKctl("config", "set", "topic", "t", "retention.bytes=1")
 	s.failsUntilDiskIsRepaired(working)
 }
@@ -88,7 +88,7 @@ func scrubberCannotRead(s *testCluster) {
 	s.start(1, "karst.scrub.interval.ms=1000")
 	s.createTopic("t", "segment.ms=1")
 	s.segments("t", 3)
-	s.breakDisk(vfs.Read, "/t-0/00000000000000000000.log")
+	s.breakDisk(vfs.OpRead, "/t-0/00000000000000000000.log")
 	s.failsUntilDiskIsRepaired(working)
 }
 
@@ -98,7 +98,7 @@ func (s *testCluster) restartWithout(segment int) {
 	s.segments("t", 3)
 	s.produce("t", "last")
 	s.stop()
-	s.breakDisk(vfs.Open, fmt.Sprintf("/t-0/%020d.log", segment))
+	s.breakDisk(vfs.OpOpen, fmt.Sprintf("/t-0/%020d.log", segment))
 	s.boot()
 }
 
@@ -133,7 +133,7 @@ func TestLogThatCannotBeLoadedIsAFinding(t *testing.T) {
 
 func (s *testCluster) breakAppends(topic string) {
 	s.breakDiskIf(func(op vfs.Op) bool {
-		return op.Kind == vfs.Write && strings.Contains(op.Path, "/"+topic+"-0/") && strings.HasSuffix(op.Path, ".log")
+		return op.Kind == vfs.OpWrite && strings.Contains(op.Path, "/"+topic+"-0/") && strings.HasSuffix(op.Path, ".log")
 	})
 }
 
@@ -173,7 +173,7 @@ func logCannotChangeDirectory(s *testCluster) {
 		_, err := admin.AlterBrokerReplicaLogDirs(s.timeoutContext(), 1, req)
 		s.must(err)
 	}
-	s.breakDisk(vfs.Mkdir, "-future")
+	s.breakDisk(vfs.OpMkdir, "-future")
 	move()
 	s.awaitFailure(errDisk.Error(), working)
 	s.repairDisk()

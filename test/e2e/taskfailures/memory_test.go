@@ -14,7 +14,7 @@ import (
 
 func TestMemoryOverTheLimitIsReported(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=64MiB"), part: taskhealth.Memory}
+	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=64MiB"), part: taskhealth.KindMemory}
 	s.Start()
 	const partitions = 100
 	s.MustKctl("topic", "create", "t", "-p", fmt.Sprint(partitions))

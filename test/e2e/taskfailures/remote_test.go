@@ -17,7 +17,7 @@ func (s *testCluster) startWithStore(extra ...string) *s3test.Server {
 	all := []string{
 		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=100", "karst.backup.interval.ms=0",
 	}
-	for name, value := range store.Settings() {
+	for name, value := range store.BrokerSettings() {
 		all = append(all, name+"="+value)
 	}
 	s.start(1, append(all, extra...)...)
@@ -39,11 +39,11 @@ func (s *testCluster) reportedOnlyBy(id string) {
 func uploadFails(s *testCluster) {
 	store := s.startWithStore()
 	s.createTopic("t", "remote.storage.enable=true", "segment.ms=1")
-	store.SetFault(denied, objstore.Put)
+	store.SetFault(denied, objstore.OpPut)
 	s.segments("t", 3)
 	s.awaitFailure("t-0", working)
 	s.reportedOnlyBy("upload-failing")
-	store.SetFaults(nil)
+	store.SetFaultFunc(nil)
 	s.awaitRecovery()
 }
 
@@ -58,8 +58,8 @@ func archiveCannotBeRead(s *testCluster) {
 		start, _ := starts.Lookup("t", 0)
 		return testkit.ErrorUnless(err == nil && start.Offset > 0, "the first record is still local: %v", err)
 	})
-	store.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
-		if r.Op == objstore.Get && r.Name != "owner" {
+	store.SetFaultFunc(func(r objstoretest.Request) objstoretest.Fault {
+		if r.Op == objstore.OpGet && r.Name != "owner" {
 			return denied
 		}
 		return objstoretest.Fault{}
@@ -72,49 +72,49 @@ func archiveCannotBeRead(s *testCluster) {
 	}()
 	s.Cleanup(func() { <-read })
 	s.awaitFailure("t-0", working)
-	store.SetFaults(nil)
+	store.SetFaultFunc(nil)
 	s.awaitRecovery()
 }
 
 func backupFails(s *testCluster) {
 	store := s.startWithStore("karst.backup=true", "karst.backup.interval.ms=1000")
 	s.createTopic("t")
-	store.SetFault(denied, objstore.Put)
+	store.SetFault(denied, objstore.OpPut)
 	s.awaitFailure("backups are not completing", working)
 	s.reportedOnlyBy("backup-failing")
-	store.SetFaults(nil)
+	store.SetFaultFunc(nil)
 	s.awaitRecovery()
 }
 
 func requestedBackupFails(s *testCluster) {
 	store := s.startWithStore("karst.backup=true")
 	s.createTopic("t")
-	store.SetFault(denied, objstore.Put)
+	store.SetFault(denied, objstore.OpPut)
 	if _, _, status := s.Kctl("backup", "create"); status == 0 {
 		s.Fatal("the backup has succeeded")
 	}
 	s.awaitFailure("backups are not completing", working)
-	store.SetFaults(nil)
+	store.SetFaultFunc(nil)
 	s.MustKctl("backup", "create")
 	s.awaitRecovery()
 }
 
 func bucketIsLocked(s *testCluster) {
 	store := s.startWithStore()
-	store.SetFault(denied, objstore.Put)
+	store.SetFault(denied, objstore.OpPut)
 	s.stop() // a new controller writes its heartbeat immediately
 	s.boot()
 	s.awaitFailure("cannot write its heartbeat", working)
-	store.SetFaults(nil)
+	store.SetFaultFunc(nil)
 	s.awaitRecovery()
 }
 
 func garbageCollectionFails(s *testCluster) {
 	store := s.startWithStore("karst.store.sweep.interval.ms=500")
-	store.SetFault(denied, objstore.List)
+	store.SetFault(denied, objstore.OpList)
 	s.awaitFailure("cannot be deleted from the object store", working)
 	s.reportedOnlyBy("sweep-failing")
-	store.SetFaults(nil)
+	store.SetFaultFunc(nil)
 	s.awaitRecovery()
 }
 

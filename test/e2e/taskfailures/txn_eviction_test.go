@@ -50,7 +50,7 @@ func commitOne(ctx context.Context, cl *kgo.Client, records ...*kgo.Record) erro
 
 func TestIdleTransactionalIDsAreEvicted(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=128MiB"), part: taskhealth.TxnIDs}
+	s := &testCluster{T: t, Cluster: proc.NewCluster(t, 1, "karst.memory.limit=128MiB"), part: taskhealth.KindTxnIDEviction}
 	s.Start()
 	s.createTopic("t")
 	quiet := s.client(kgo.TransactionalID("quiet"))
@@ -127,7 +127,7 @@ func TestExactlyOnceDuringEviction(t *testing.T) {
 	awaitDrops := func() *proc.Broker {
 		id, _ := proc.DescribeQuorum(t, func(r kmsg.Request) (kmsg.Response, error) { return numbers.Request(ctx, r) })
 		for _, name := range []string{"karst_txn_dropped_ids_total", "karst_txn_dropped_producers_total"} {
-			before, until := s.Broker(id).Metric(name), time.Now().Add(3*txn.MinIdleTime)
+			before, until := s.Broker(id).Metric(name), time.Now().Add(3*txn.MinIdleBeforeEviction)
 			for s.Broker(id).Metric(name) == before && timeutil.Sleep(ctx.Done(), time.Second) {
 				if time.Now().After(until) || t.Failed() {
 					t.Fatalf("%s stays at %v", name, before)
@@ -152,8 +152,8 @@ func TestExactlyOnceDuringEviction(t *testing.T) {
 			s.RunFixCommands(f)
 		}
 	}
-	s.part = taskhealth.Producers
-	for until := time.Now().Add(3 * txn.MinIdleTime); s.metric("karst_background_failures") > 0; time.Sleep(time.Second) {
+	s.part = taskhealth.KindProducerEviction
+	for until := time.Now().Add(3 * txn.MinIdleBeforeEviction); s.metric("karst_background_failures") > 0; time.Sleep(time.Second) {
 		if time.Now().After(until) {
 			t.Fatalf("the advice does not end the finding: %+v", found)
 		}
@@ -177,7 +177,7 @@ func (s *testCluster) churnTransactionalIDs(ctx context.Context, partitions int3
 // copyNumbers is the exactly-once application. Its transactional id has the same prefix as the
 // neighbour's.
 func (s *testCluster) copyNumbers(ctx context.Context) {
-	app, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.Bootstrap()...), kgo.TransactionalID("job-live"),
+	app, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(s.BootstrapServers()...), kgo.TransactionalID("job-live"),
 		kgo.ConsumerGroup("app"), kgo.ConsumeTopics("in"))
 	if err != nil {
 		s.Error(err)

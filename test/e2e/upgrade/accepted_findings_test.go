@@ -9,7 +9,7 @@ import (
 
 func TestAcceptedFindingsSurviveAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := proc.PreviousRelease(t)
+	old := proc.PreviousReleaseBinary(t)
 	c := proc.NewCluster(t, 3)
 	c.Broker(1).SetBinary(old)
 	c.Broker(2).SetBinary(old)

@@ -77,7 +77,7 @@ var addedKeys = regexp.MustCompile(`(?s),\s+"writers":.*?"group_details": (\[\]|
 
 func TestMutatingCommandsKeepTheExitStatusAndJSONOfThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	source := karsttest.Start(t, karsttest.Topic("clicks", 1), karsttest.Topic("views", 1)).Bootstrap()[0]
 	old, current := scriptedKctl(t, released), scriptedKctl(t, proc.Binary(t))
 	for line := range strings.SplitSeq(strings.ReplaceAll(changeScript, "SOURCE", source), "\n") {

@@ -23,7 +23,7 @@ import (
 func releasedBroker(t *testing.T, settings ...string) (*proc.Cluster, *proc.Broker) {
 	t.Helper()
 	c := proc.NewCluster(t, 1, settings...)
-	c.SetBinary(proc.Release(t, "0.2.0"))
+	c.SetBinary(proc.ReleaseBinary(t, "0.2.0"))
 	c.Broker(1).SetFlags("--bootstrap")
 	return c, c.Broker(1)
 }

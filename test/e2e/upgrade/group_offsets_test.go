@@ -12,7 +12,7 @@ import (
 
 func TestGroupsOfAReleaseGetOffsetsForNewPartitions(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.Release(t, "0.5.0")
+	released := proc.ReleaseBinary(t, "0.5.0")
 	c := proc.NewCluster(t, 1, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	b := c.Broker(1)
 	has := func(group, want string) {
@@ -27,7 +27,7 @@ func TestGroupsOfAReleaseGetOffsetsForNewPartitions(t *testing.T) {
 	c.MustShell("kctl topic create t -p 1 && seq 9 | kctl produce t && echo t,0,4 | kctl group import stopped --yes")
 	c.MustShell("kctl topic add-partitions t --to 2 --yes")
 	c.MustShell("echo old | kctl produce t -p 1") // a live reset would give an empty partition an offset
-	member, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.ConsumerGroup("running"), kgo.ConsumeTopics("t"),
+	member, err := kgo.NewClient(kgo.SeedBrokers(c.BootstrapServers()...), kgo.ConsumerGroup("running"), kgo.ConsumeTopics("t"),
 		kgo.DisableAutoCommit())
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 func TestGroupsOfAReleaseKeepTheirLostRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
-	c.SetBinary(proc.Release(t, "0.6.0"))
+	c.SetBinary(proc.ReleaseBinary(t, "0.6.0"))
 	c.Start()
 	c.MustKctl("topic", "create", "t", "-p", "1")
 	producer := e2ekit.PlainClient(t, c)

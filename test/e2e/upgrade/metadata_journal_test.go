@@ -63,7 +63,7 @@ func requireJournalRejected(t *testing.T, b *proc.Broker, released string) {
 
 func TestPreviousReleaseRejectsTheMetadataJournalUntilACleanShutdown(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	awaitMetadataJournal(b)
@@ -82,7 +82,7 @@ func TestPreviousReleaseRejectsTheMetadataJournalUntilACleanShutdown(t *testing.
 
 func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.PreviousRelease(t)
+	released := proc.PreviousReleaseBinary(t)
 	c := proc.NewCluster(t, 3)
 	c.Start()
 	for _, b := range c.Brokers {
@@ -93,7 +93,7 @@ func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
 	e2ekit.Produce(t, cl, "newest", 0, 10, 10)
 	c.MustKctl("topic", "create", "busy", "--partitions", "1")
 	for _, b := range c.Brokers {
-		b.AwaitJournal(func() { e2ekit.Produce(t, cl, "busy", 0, 1, 10) })
+		b.AwaitJournalInUse(func() { e2ekit.Produce(t, cl, "busy", 0, 1, 10) })
 	}
 	c.Kill()
 	for _, b := range c.Brokers {
@@ -102,7 +102,7 @@ func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
 
 	for _, b := range c.Brokers { // one at a time, so that none has a quorum
 		from := len(b.Log())
-		b.Launch()
+		b.StartWithoutWaiting()
 		b.Await("wait for a quorum", func() bool { return strings.Contains(b.Log()[from:], "broker is not ready yet") })
 		b.Stop()
 	}

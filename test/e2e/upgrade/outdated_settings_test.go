@@ -10,7 +10,7 @@ import (
 
 func TestSettingsOfAReleaseKeepTheirMeaning(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := proc.Release(t, "0.1.0")
+	old := proc.ReleaseBinary(t, "0.1.0")
 	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Settings: []string{"log.retention.ms=6M"}} })
 	b := c.Broker(1)
 	if printedText := b.ExpectStartFailure(); !strings.Contains(printedText, "cannot form a new cluster with these settings") || !strings.Contains(printedText, "180d") {

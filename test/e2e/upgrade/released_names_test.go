@@ -18,7 +18,7 @@ import (
 // Scripts and dashboards written for the previous release depend on its names.
 func TestReleasedNamesStillExist(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, current := namesOf(t, proc.PreviousRelease(t)), namesOf(t, proc.Binary(t))
+	old, current := namesOf(t, proc.PreviousReleaseBinary(t)), namesOf(t, proc.Binary(t))
 	page, err := os.ReadFile("../../../docs/findings.md") // generated from the current checks
 	e2ekit.NoError(t, err)
 	for _, m := range findingRow.FindAllStringSubmatch(string(page), -1) {

@@ -21,7 +21,7 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 			testkit.SkipOrFail(t, "%v", err)
 		}
 	}
-	released := proc.Release(t, "0.3.0")
+	released := proc.ReleaseBinary(t, "0.3.0")
 	c := proc.NewCluster(t, 1)
 	c.SetBinary(released)
 	c.Start()

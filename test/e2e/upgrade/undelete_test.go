@@ -11,7 +11,7 @@ import (
 
 func TestDeletedTopicsSurviveAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, current := proc.PreviousRelease(t), proc.Binary(t)
+	old, current := proc.PreviousReleaseBinary(t), proc.Binary(t)
 	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=3")
 	for _, b := range c.Brokers { // the commands are those of this build
 		b.SetBinary(old)

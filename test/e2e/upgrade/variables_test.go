@@ -77,7 +77,7 @@ func TestUpgradeKeepsTheValuesOfKafkaVariables(t *testing.T) {
 		"0.4.0":              {literalValues, literalValues},
 		proc.PreviousVersion: {kafkaValues, literalValues},
 	} {
-		t.Run(version, func(t *testing.T) { upgradeKafkaVariables(t, proc.Release(t, version), values) })
+		t.Run(version, func(t *testing.T) { upgradeKafkaVariables(t, proc.ReleaseBinary(t, version), values) })
 	}
 }
 
@@ -134,5 +134,5 @@ func upgradeKafkaVariables(t *testing.T, released string, values []staticValues)
 			t.Errorf("%s records the interpretation %q, %v", b.Data, got, err)
 		}
 	}
-	run(proc.PreviousRelease(t))
+	run(proc.PreviousReleaseBinary(t))
 }

@@ -34,7 +34,7 @@ type backup struct {
 
 func (s *testCluster) openBackup(name string) backup {
 	s.T.Helper()
-	parsed, err := backupstore.ParseName(name)
+	parsed, err := backupstore.ParseBackupName(name)
 	s.Must(err)
 	p, err := backupstore.Read(s.Ctx(), s.store, parsed)
 	s.Must(err)
@@ -54,7 +54,7 @@ func (b backup) committed(topic string, partition int32) (records []backedUpReco
 		return nil, 0
 	}
 	id := metadata.PartitionID{Topic: t.ID, Partition: partition}
-	cut, _ := b.RangeOf(id)
+	cut, _ := b.PartitionRange(id)
 	open, epochs := map[int64][]backedUpRecord{}, map[int64]int16{}
 	b.eachBatch(cut, func(next batch.Batch) {
 		producer := next.ProducerID()
@@ -73,7 +73,7 @@ func (b backup) committed(topic string, partition int32) (records []backedUpReco
 		}
 	})
 	for producer, left := range open {
-		if b.ShouldCommit(id, producer, epochs[producer]) {
+		if b.ShouldCommitOpenTxn(id, producer, epochs[producer]) {
 			records = append(records, left...)
 		}
 	}
@@ -85,20 +85,20 @@ func (b backup) eachBatch(cut archive.BackupRange, each func(batch.Batch)) {
 	if cut.Start == cut.End {
 		return
 	}
-	ctx, p := b.Ctx(), storereader.Partition{Store: b.store, ID: cut.PartitionID}
-	c, err := p.Catalog(ctx, cut.Pointer.Catalog)
+	ctx, p := b.Ctx(), storereader.PartitionReader{Store: b.store, ID: cut.PartitionID}
+	c, err := p.ReadCatalog(ctx, cut.Pointer.Catalog)
 	b.Must(err)
 	if c.End != cut.End {
 		b.T.Fatalf("the catalog ends at %d, and the cut is at %d", c.End, cut.End)
 	}
-	for cursor := p.Open(c, cut.Start); ; {
+	for cursor := p.OpenCursor(c, cut.Start); ; {
 		batches, err := cursor.Next(ctx)
 		if errors.Is(err, io.EOF) {
 			return
 		}
 		for b.Must(err); len(batches) > 0; {
 			var next batch.Batch
-			next, batches, err = batch.Next(batches)
+			next, batches, err = batch.SplitFirst(batches)
 			b.Must(err)
 			each(next)
 		}
@@ -196,8 +196,8 @@ func (b backup) checkTable() (records int, end int64) {
 // Garbage collection runs throughout, and in the end the store must contain only the last backup.
 func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, testcluster.Set("karst.store.sweep.interval.ms=200"),
-		testcluster.Set("log.cleaner.backoff.ms=10"))
+	s := startCluster(t, 1, testcluster.WithSettings("karst.store.sweep.interval.ms=200"),
+		testcluster.WithSettings("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
 		"delete.retention.ms=0", "karst.backup=true")
 	s.CreateTopic("dropped", 1, "karst.backup=true")
@@ -243,8 +243,8 @@ func TestBackupsOfACompactedTopicAreConsistentAndGCLeavesNoGarbage(t *testing.T)
 
 // objects returns the sorted keys that the backup lists.
 func (b backup) objects() (keys []string) {
-	for id, p := range b.Pointers() {
-		c, err := storereader.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), p.Catalog)
+	for id, p := range b.ArchivePointers() {
+		c, err := storereader.PartitionReader{Store: b.store, ID: id}.ReadCatalog(b.Ctx(), p.Catalog)
 		b.Must(err)
 		keys = append(keys, archive.CatalogKey(id, p.Catalog))
 		for _, dataObject := range c.DataObjects {
@@ -257,13 +257,13 @@ func (b backup) objects() (keys []string) {
 
 func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 	t.Parallel()
-	backedUp := testcluster.Set("karst.backup=true")
+	backedUp := testcluster.WithSettings("karst.backup=true")
 	first := startCluster(t, 1, backedUp)
 	first.CreateTopic("t", 1)
 	first.fill("t", 0, 0, 30)
 	savedBackup, objects := first.createCompleteBackup().Name, first.list("")
 
-	second := startClusterOn(t, first.where, 1, backedUp, testcluster.Set("karst.store.sweep.interval.ms=10"))
+	second := startClusterOn(t, first.where, 1, backedUp, testcluster.WithSettings("karst.store.sweep.interval.ms=10"))
 	second.CreateTopic("t", 1)
 	second.fill("t", 0, 0, 30)
 	_, create := callController(second, kctlmsg.CreateBackup, kctlmsg.CreateBackupRequest{Ticket: "a"})
@@ -289,7 +289,7 @@ func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 func TestRecoveredClusterRegainsTieredRecordsByClaimingTheStore(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir, old := t.TempDir(), filepath.Join(t.TempDir(), "raft")
-	s := startCluster(t, 1, testcluster.OnDisk(dir), testcluster.Set("karst.store.sweep.interval.ms=100"))
+	s := startCluster(t, 1, testcluster.OnDisk(dir), testcluster.WithSettings("karst.store.sweep.interval.ms=100"))
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)
 	s.awaitTiered("t", 0, 40)

@@ -180,10 +180,10 @@ func (b backup) checkCopiedTransfers(group string) {
 // with exactly-once semantics.
 func TestBackupsHaveWholeTransactionsEvenIfTheControllerStops(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 3, testcluster.Set("karst.backup=true"),
-		testcluster.Set("group.initial.rebalance.delay.ms=0"),
-		testcluster.Set("karst.store.upload.interval.ms=3600000"),
-		testcluster.Set("karst.store.piece.bytes=1048576"))
+	s := startCluster(t, 3, testcluster.WithSettings("karst.backup=true"),
+		testcluster.WithSettings("group.initial.rebalance.delay.ms=0"),
+		testcluster.WithSettings("karst.store.upload.interval.ms=3600000"),
+		testcluster.WithSettings("karst.store.piece.bytes=1048576"))
 	s.CreateTopic("transfers", transferPartitions)
 	old := kversion.Stable()
 	old.SetMaxKeyVersion(kmsg.Produce.Int16(), 10)
@@ -250,8 +250,8 @@ func (s *testCluster) stopControllerDuringBackup() {
 	controller := s.controller()
 	uploading, stopped := make(chan struct{}), make(chan struct{})
 	arrived := sync.OnceFunc(func() { close(uploading) })
-	s.s3.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
-		if q.Op == objstore.Put && strings.HasSuffix(q.Name, ".piece") {
+	s.s3.SetFaultFunc(func(q objstoretest.Request) (f objstoretest.Fault) {
+		if q.Op == objstore.OpPut && strings.HasSuffix(q.Name, ".piece") {
 			arrived()
 			f.Hold, f.Late = stopped, true
 		}
@@ -268,5 +268,5 @@ func (s *testCluster) stopControllerDuringBackup() {
 	})
 	controller.Stop()
 	close(stopped)
-	s.s3.SetFaults(nil)
+	s.s3.SetFaultFunc(nil)
 }

@@ -29,9 +29,9 @@ func TestStartupWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testkit.SlowParallel(t)
 			var shift atomic.Int64
-			s := startCluster(t, 1, testcluster.OnDisk(t.TempDir()), testcluster.Set("karst.backup=true"),
-				testcluster.Set("karst.store.sweep.interval.ms=100"),
-				testcluster.Clock(func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }))
+			s := startCluster(t, 1, testcluster.OnDisk(t.TempDir()), testcluster.WithSettings("karst.backup=true"),
+				testcluster.WithSettings("karst.store.sweep.interval.ms=100"),
+				testcluster.WithClock(func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }))
 			s.CreateTopic("tiered", 1, tiered, keepsNone)
 			s.CreateTopic("late", 1, tiered, "remote.copy.lag.ms=3600000", "karst.backup=false")
 			s.fill("tiered", 0, 0, 50)
@@ -42,7 +42,7 @@ func TestStartupWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
 			s.Brokers[0].Stop()
 			shift.Store(int64(off))
 			s.Brokers[0].Restart()
-			s.Connect()
+			s.ReconnectClients()
 			s.awaitOwner()
 			s.AlterConfigs("late", "remote.copy.lag.ms=0", "remote.copy.lag.bytes=0")
 			s.awaitArchived("late", 0, 50)

@@ -34,14 +34,14 @@ import (
 // operator returns the client that kctl uses.
 func (s *testCluster) operator() *archiveops.Client {
 	return &archiveops.Client{
-		Kafka: s.Client, Admin: s.Admin, Timeout: testcluster.Timeout, Now: time.Now, Warn: s.T.Logf,
+		Kafka: s.Client, Admin: s.Admin, Timeout: testcluster.RequestTimeout, Now: time.Now, Warn: s.T.Logf,
 	}
 }
 
 // startWithAuth starts a broker that requires authentication. The cluster's client is the super
 // user.
 func startWithAuth(t *testing.T, where map[string]string, pairs ...string) *testCluster {
-	s := startClusterOn(t, where, 1, restorable(testcluster.Set(append(pairs,
+	s := startClusterOn(t, where, 1, restorable(testcluster.WithSettings(append(pairs,
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"karst.admin.user=root", "karst.admin.password=root-secret", "delegation.token.secret.key=key",
@@ -101,7 +101,7 @@ func TestRestoredTokenAuthenticatesAndEveryChangeIsAudited(t *testing.T) {
 func TestSupportBundleHasNoObjectStoreSecrets(t *testing.T) {
 	t.Parallel()
 	key := strings.Repeat("5e", 32)
-	s := startCluster(t, 1, restorable(testcluster.Set("karst.store.key="+key))...)
+	s := startCluster(t, 1, restorable(testcluster.WithSettings("karst.store.key="+key))...)
 	s.where["karst.store.key"] = key
 	s.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied})
 	s.CreateTopic("t", 1, tiered)
@@ -111,12 +111,12 @@ func TestSupportBundleHasNoObjectStoreSecrets(t *testing.T) {
 		return testkit.ErrorUnless(strings.Contains(status, objstore.ErrDenied.Error()), "the status is %s", status)
 	})
 
-	c, bundle := s.operator(), &ops.Bundle{}
-	cluster, err := c.Survey(s.Ctx())
+	c, bundle := s.operator(), &ops.DiagnosticsBundle{}
+	cluster, err := c.SurveyCluster(s.Ctx())
 	s.Must(err)
-	snapshot, err := c.Gather(s.Ctx(), cluster, health.Checks())
+	snapshot, err := c.GatherHealthSnapshot(s.Ctx(), cluster, health.Checks())
 	s.Must(err)
-	c.BundleCluster(s.Ctx(), bundle, snapshot)
+	c.AddClusterToBundle(s.Ctx(), bundle, snapshot)
 	var packed bytes.Buffer
 	s.Must(bundle.Write(&packed, time.Now()))
 	r, err := gzip.NewReader(&packed)
@@ -137,13 +137,13 @@ func TestRestoreFromAReadOnlyStore(t *testing.T) {
 	old.fill("t", 0, 0, 30)
 	old.createCompleteBackup()
 	old.loseCluster()
-	old.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put, objstore.Delete)
+	old.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.OpPut, objstore.OpDelete)
 
 	from := old.where["karst.store"]
 	delete(old.where, "karst.store")
 	var opts []testcluster.Option
 	for name, value := range old.where {
-		opts = append(opts, testcluster.Set(name+"="+value))
+		opts = append(opts, testcluster.WithSettings(name+"="+value))
 	}
 	s := startClusterOn(t, nil, 1, opts...)
 	s.restore(kctlmsg.RestoreRequest{From: from})
@@ -175,12 +175,12 @@ func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 	chmod(0o500)
 	defer chmod(0o700)
 
-	store, err := config.StoreOf(old.where)
+	store, err := config.ParseObjectStore(old.where)
 	old.Must(err)
-	direct, err := archiveops.OpenDirect(store, nil)
+	direct, err := archiveops.OpenDirectBackupReader(store, nil)
 	old.Must(err)
 	defer direct.Close()
-	v, err := archiveops.Verify(old.Ctx(), direct, kctlmsg.VerifyBackupRequest{Deep: true}, func(archiveops.Progress) {})
+	v, err := archiveops.VerifyBackup(old.Ctx(), direct, kctlmsg.VerifyBackupRequest{Deep: true}, func(archiveops.Progress) {})
 	if err != nil || v.Objects == 0 || len(v.Problems) > 0 {
 		t.Errorf("verified %+v, %v", v, err)
 	}
@@ -211,7 +211,7 @@ func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 	testkit.SlowParallel(t)
 	const recordBytes = 5 << 19
-	s := startClusterOn(t, directory(t), 1, restorable(testcluster.Set("karst.memory.limit=128MiB",
+	s := startClusterOn(t, directory(t), 1, restorable(testcluster.WithSettings("karst.memory.limit=128MiB",
 		"karst.store.piece.bytes=67108864", "karst.store.block.bytes=1048576", "karst.scrub.interval.ms=1000",
 		"karst.scrub.bytes.per.second=1000000000", "message.max.bytes=4000000"))...)
 	s.CreateTopic("t", 1, tiered, keepsNone, "segment.bytes=4000000")
@@ -228,7 +228,7 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 		scrubbed := s.Metric(0, "karst_storage_scrubbed_bytes_total", "")
 		return testkit.ErrorUnless(scrubbed > 2*recordBytes, "nothing is scrubbed")
 	})
-	logs, err := kctlmsg.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.Empty{})
+	logs, err := kctlmsg.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.EmptyRequest{})
 	s.Must(err)
 	if len(logs.Logs) > 0 {
 		t.Errorf("the scrubber has found %+v", logs.Logs)
@@ -245,13 +245,13 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 // data object is uploaded.
 func TestFrequentDeleteRecordsDoesNotPreventCompleteBackups(t *testing.T) {
 	t.Parallel()
-	s := startCluster(t, 1, restorable(testcluster.Set("karst.store.upload.interval.ms=3600000"))...)
+	s := startCluster(t, 1, restorable(testcluster.WithSettings("karst.store.upload.interval.ms=3600000"))...)
 	s.CreateTopic("repartition", 1, "retention.ms=-1")
 	s.Produce("repartition", 0, "first")
 	var purging sync.WaitGroup
 	ctx, app := s.Ctx(), s.NewClient() // the cluster's client waits for the backup
-	s.s3.SetFaults(func(q objstoretest.Request) (none objstoretest.Fault) {
-		if q.Op != objstore.Put || !strings.HasSuffix(q.Name, ".piece") {
+	s.s3.SetFaultFunc(func(q objstoretest.Request) (none objstoretest.Fault) {
+		if q.Op != objstore.OpPut || !strings.HasSuffix(q.Name, ".piece") {
 			return none
 		}
 		purging.Go(func() {
@@ -267,7 +267,7 @@ func TestFrequentDeleteRecordsDoesNotPreventCompleteBackups(t *testing.T) {
 		return objstoretest.Fault{Delay: 100 * time.Millisecond} // for the request to arrive
 	})
 	savedBackup := s.createCompleteBackup()
-	s.s3.SetFaults(nil)
+	s.s3.SetFaultFunc(nil)
 	purging.Wait()
 	if records, _ := s.openBackup(savedBackup.Name).committed("repartition", 0); len(records) == 0 {
 		t.Error("the backup has no record")

@@ -38,8 +38,8 @@ type testCluster struct {
 func startCluster(t *testing.T, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
 	server := s3test.Start(t)
-	s := startClusterOn(t, server.Settings(), n, opts...)
-	s.s3, s.store = server, server.Store(nil)
+	s := startClusterOn(t, server.BrokerSettings(), n, opts...)
+	s.s3, s.store = server, server.DirectClient(nil)
 	s.awaitOwner()
 	return s
 }
@@ -66,7 +66,7 @@ func startClusterOn(t *testing.T, where map[string]string, n int, opts ...testcl
 	if where != nil {
 		s.store = s3test.Open(t, where)
 	}
-	s.Cluster = testcluster.Start(t, n, testcluster.Loopback, testcluster.Lightweight, testcluster.Set(all...), testcluster.Combine(opts...))
+	s.Cluster = testcluster.Start(t, n, testcluster.WithLoopbackPort, testcluster.Lightweight, testcluster.WithSettings(all...), testcluster.CombineOptions(opts...))
 	return s
 }
 
@@ -143,11 +143,11 @@ func (s *testCluster) awaitOffset(topic string, partition int32, timestamp, want
 // describe returns the status of each running broker. With a topic, it has that topic's partitions.
 func (s *testCluster) describe(topic string) (all []kctlmsg.ArchiveStatus) {
 	s.T.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), testcluster.RequestTimeout)
 	defer cancel()
-	for _, i := range s.Running() {
+	for _, i := range s.RunningBrokers() {
 		s.Eventually(func() error { // a restart has closed the connection
-			a, err := kctlmsg.DescribeArchive.Call(ctx, s.Client.SeedBrokers()[i], kctlmsg.ArchiveRequest{Topic: topic})
+			a, err := kctlmsg.DescribeArchive.Call(ctx, s.Client.SeedBrokers()[i], kctlmsg.DescribeArchiveRequest{Topic: topic})
 			if err == nil {
 				all = append(all, a)
 			}

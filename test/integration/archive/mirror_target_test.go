@@ -19,7 +19,7 @@ func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startClusterOn(t, nil, 1)
 	s := startClusterOn(t, directory(t), 1, testcluster.OnDisk(t.TempDir()),
-		testcluster.Set("mirror.metadata.refresh.interval.ms=100"))
+		testcluster.WithSettings("mirror.metadata.refresh.interval.ms=100"))
 	source.CreateTopic("t", 1)
 	source.fill("t", 0, 0, 10)
 	s.mirror(source)
@@ -71,7 +71,7 @@ func TestFailbackKeepsTheArchivedHistory(t *testing.T) {
 			main.fill("t", 0, 0, 52)
 			standby.mirror(main)
 			standby.awaitOffset("t", 0, logEnd, 52)
-			standby.changeMirror(kctlmsg.MirrorFailover)
+			standby.changeMirror(kctlmsg.MirrorActionFailover)
 			main.Produce("t", 0, "never copied")
 			main.AlterConfigs("t", append(settings, "karst.backup=true")...)
 			main.awaitArchived("t", 0, 53)
@@ -83,7 +83,7 @@ func TestFailbackKeepsTheArchivedHistory(t *testing.T) {
 			standby.Must(errors.Join(err, trimmed.Error()))
 
 			main.mirror(standby)
-			if l := main.changeMirror(kctlmsg.MirrorRecover).Losses[0]; l.From != 52 || l.To != 53 || l.FromScratch {
+			if l := main.changeMirror(kctlmsg.MirrorActionRecover).Losses[0]; l.From != 52 || l.To != 53 || l.FromScratch {
 				t.Fatalf("the recovery removes %+v", l)
 			}
 			main.awaitArchived("t", 0, 60)

@@ -23,7 +23,7 @@ func TestAbortedRecordsStayHiddenWhenTheMarkerIsManyObjectsLater(t *testing.T) {
 	s := startReadCluster(t, 3)
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.reassignTo("t", 2)
-	producer := s.NewClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*testcluster.Timeout))
+	producer := s.NewClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*testcluster.RequestTimeout))
 	s.Must(producer.BeginTransaction())
 	s.Must(producer.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 	s.fill("t", 0, 1, 200)
@@ -32,10 +32,10 @@ func TestAbortedRecordsStayHiddenWhenTheMarkerIsManyObjectsLater(t *testing.T) {
 	s.fill("t", 0, 200, 300)
 	s.awaitTiered("t", 0, 300) // before its first upload, a broker lists the backups to check its key
 	var requests atomic.Int32
-	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
-		if r.Op == objstore.Get && strings.HasSuffix(r.Name, ".piece") {
+	s.s3.SetFaultFunc(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op == objstore.OpGet && strings.HasSuffix(r.Name, ".piece") {
 			requests.Add(1)
-		} else if r.Op == objstore.List && strings.HasPrefix(r.Name, archive.BackupsPrefix) {
+		} else if r.Op == objstore.OpList && strings.HasPrefix(r.Name, archive.BackupsPrefix) {
 			f.Err = objstoretest.ErrUnavailable // or a new controller would then read a sample of the data objects
 		}
 		return f
@@ -74,5 +74,5 @@ func (s readCluster) reassignTo(topic string, broker int32) {
 		moved := p.Leader == broker && slices.Equal(p.Replicas, []int32{broker})
 		return testkit.ErrorUnless(err == nil && moved, "the partition is %+v: %v", p, err)
 	})
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 }

@@ -23,7 +23,7 @@ type readCluster struct {
 }
 
 func startReadCluster(t *testing.T, n int, pairs ...string) readCluster {
-	return readCluster{testCluster: startCluster(t, n, testcluster.Set(pairs...))}.sub(t)
+	return readCluster{testCluster: startCluster(t, n, testcluster.WithSettings(pairs...))}.sub(t)
 }
 
 // sub returns the cluster for use in a subtest, with its own connection.
@@ -61,13 +61,13 @@ func (s readCluster) keepFrom(topic string, end int64) {
 // blockObjectReads makes reads of the topics' objects hang until release is called.
 func (s readCluster) blockObjectReads() (release func()) {
 	hold := make(chan struct{})
-	s.s3.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
+	s.s3.SetFaultFunc(func(r objstoretest.Request) objstoretest.Fault {
 		if r.Op == "get" && strings.HasSuffix(r.Name, ".piece") {
 			return objstoretest.Fault{Hold: hold}
 		}
 		return objstoretest.Fault{}
 	})
-	s.T.Cleanup(func() { s.s3.SetFaults(nil) })
+	s.T.Cleanup(func() { s.s3.SetFaultFunc(nil) })
 	return func() { close(hold) }
 }
 
@@ -75,7 +75,7 @@ func (s readCluster) blockObjectReads() (release func()) {
 // longer than the test.
 func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
 	q := kmsg.NewPtrFetchRequest()
-	q.MinBytes, q.MaxWaitMillis = 1, int32(2*testcluster.Timeout/time.Millisecond)
+	q.MinBytes, q.MaxWaitMillis = 1, int32(2*testcluster.RequestTimeout/time.Millisecond)
 	for _, topic := range topics {
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.FetchOffset, p.PartitionMaxBytes = offset, 1<<20
@@ -96,7 +96,7 @@ func (s readCluster) fetch(q *kmsg.FetchRequest) (all []kmsg.FetchResponseTopicP
 
 // spanOf returns the offset range in a response, or 0, 0 if it has no records.
 func spanOf(p kmsg.FetchResponseTopicPartition) (first, end int64) {
-	for b, rest, err := batch.Next(p.RecordBatches); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(p.RecordBatches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		if end == 0 {
 			first = b.BaseOffset()
 		}

@@ -46,7 +46,7 @@ func TestSlowStoreDelaysOnlyArchivedRecords(t *testing.T) {
 	s.equal(s.lookUp(search).ErrorCode, kerr.RequestTimedOut.Code)
 
 	// A connection's next request is served while a timestamp lookup waits.
-	search.Version, search.TimeoutMillis = 10, int32(testcluster.Timeout/time.Millisecond)
+	search.Version, search.TimeoutMillis = 10, int32(testcluster.RequestTimeout/time.Millisecond)
 	create := kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{
 		{Topic: "next", NumPartitions: 1, ReplicationFactor: 1},
 	}, TimeoutMillis: 60_000}
@@ -99,7 +99,7 @@ func TestCorruptOrMissingDataObjectIsAStorageErrorUntilRestored(t *testing.T) {
 	s.Must(err)
 	consumer := s.NewClient(kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
 
-	s.Must(s.store.Put(s.Ctx(), name, objstore.Bytes([]byte(strings.Replace(string(whole), "000", "001", 1)))))
+	s.Must(s.store.Put(s.Ctx(), name, objstore.BytesBody([]byte(strings.Replace(string(whole), "000", "001", 1)))))
 	s.equal(s.fetch(fetchOf(0, "t"))[0].ErrorCode, kerr.KafkaStorageError.Code)
 	s.Must(s.store.Delete(s.Ctx(), name))
 	s.equal(s.lookUp(lookupOf("t", 0)).ErrorCode, kerr.KafkaStorageError.Code)
@@ -108,7 +108,7 @@ func TestCorruptOrMissingDataObjectIsAStorageErrorUntilRestored(t *testing.T) {
 	s.awaitMetric("karst_archive_read_failures_total", "", func(n float64) bool { return n > failures })
 	s.fill("t", 0, 10, 15) // the partition is not offline
 
-	s.Must(s.store.Put(s.Ctx(), name, objstore.Bytes(whole)))
+	s.Must(s.store.Put(s.Ctx(), name, objstore.BytesBody(whole)))
 	s.pollFilled(consumer, 15)
 }
 

@@ -27,7 +27,7 @@ func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	sharedCluster := startReadCluster(t, 1, "karst.store.cache.bytes=65536", "karst.console=true", "karst.http.addr=127.0.0.1:0",
 		"share.coordinator.state.topic.num.partitions=1", "errors.deadletterqueue.auto.create.topics.enable=true")
-	sharedCluster.s3.SetFault(objstoretest.Fault{Delay: 5 * time.Millisecond}, objstore.Get)
+	sharedCluster.s3.SetFault(objstoretest.Fault{Delay: 5 * time.Millisecond}, objstore.OpGet)
 	for _, c := range []struct {
 		name string
 		read func(readCluster, string)
@@ -49,7 +49,7 @@ func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 
 func (s readCluster) consumerInASession(topic string) {
 	s.tier(topic, 200, 220)
-	c := s.NewClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*testcluster.Timeout), kgo.FetchMaxPartitionBytes(1500))
+	c := s.NewClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*testcluster.RequestTimeout), kgo.FetchMaxPartitionBytes(1500))
 	s.pollFilled(c, 220)
 }
 
@@ -142,7 +142,7 @@ func (s readCluster) searchesByTime(topic string) {
 func (s readCluster) abortedTransactions(topic string) {
 	s.CreateTopic(topic, 1, tiered, keepsNone)
 	begin := func(id string) *kgo.Client {
-		c := s.NewClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*testcluster.Timeout))
+		c := s.NewClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*testcluster.RequestTimeout))
 		s.Must(c.BeginTransaction())
 		s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: topic, Value: []byte(id)}).FirstErr())
 		return c
@@ -193,7 +193,7 @@ func (s readCluster) shareGroupWithDeadLetters(topic string) {
 	s.tier(topic, 60, 70)
 	s.tier("filler", 300, 300)
 
-	worker := s.NewClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*testcluster.Timeout))
+	worker := s.NewClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*testcluster.RequestTimeout))
 	seen := map[int64]bool{}
 	for ctx := s.Ctx(); len(seen) < 70; {
 		fetches := worker.PollFetches(ctx)
@@ -250,7 +250,7 @@ func (s readCluster) consolePages(topic string) {
 func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadCluster(t, 1, "log.cleaner.backoff.ms=10")
-	target := startClusterOn(t, nil, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=100"))
+	target := startClusterOn(t, nil, 1, testcluster.WithSettings("mirror.metadata.refresh.interval.ms=100"))
 	s.CreateTopic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	for i := range 9 {
 		s.Produce("t", 0, []string{"a", "b", "b", "b", "c", "d", "d", "b", "e"}[i])
@@ -276,7 +276,7 @@ func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 	})
 	s.equal(target.Read("t", 0, len(want)), want)
 
-	change(kctlmsg.MirrorPause)
+	change(kctlmsg.MirrorActionPause)
 	s.AlterConfigs("t", "cleanup.policy=delete")
 	s.AlterConfigs("t", tiered, keepsNone)
 	s.awaitTiered("t", 0, 9)
@@ -294,7 +294,7 @@ func TestConsumersAndMirrorsSkipTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 		s.awaitMetric("karst_archive_read_misses_total", "", func(n float64) bool { return n >= before+more })
 	}
 	release := s.blockObjectReads()
-	change(kctlmsg.MirrorResume)
+	change(kctlmsg.MirrorActionResume)
 	awaitMisses(1)
 	s.Produce("t", 0, "g") // a fetch session returns a partition only if it has changed
 	awaitMisses(10)        // two per empty fetch; by then the mirror has fetched the partition alone

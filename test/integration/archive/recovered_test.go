@@ -46,7 +46,7 @@ func TestClusterRecoveredFromAnOldDiskSnapshot(t *testing.T) {
 	s = startClusterOn(t, where, 1, testcluster.OnDisk(saved))
 	s.Produce("orders", 0, "new")
 	s.Eventually(func() error {
-		a, err := kctlmsg.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.Empty{})
+		a, err := kctlmsg.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.EmptyRequest{})
 		if len(a.Logs) != 1 || !strings.Contains(a.Logs[0].Reason, "kctl store claim") {
 			return fmt.Errorf("the tiered partition does not wait for the claim: %+v, %v", a, err)
 		}

@@ -38,7 +38,7 @@ func (s *testCluster) createBackup() kctlmsg.Backup {
 func (b backup) dataObjectsOf(topic string) map[string]archive.DataObject {
 	t, _ := b.Image.Topic(topic)
 	id, dataObjects := metadata.PartitionID{Topic: t.ID}, map[string]archive.DataObject{}
-	c, err := storereader.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), b.Pointer(id).Catalog)
+	c, err := storereader.PartitionReader{Store: b.store, ID: id}.ReadCatalog(b.Ctx(), b.ArchivePointer(id).Catalog)
 	b.Must(err)
 	for _, p := range c.DataObjects {
 		dataObjects[archive.DataObjectKey(id, p.Name)] = p
@@ -56,9 +56,9 @@ func (s *testCluster) corruptObject(key string, deletes bool) (undo func()) {
 	} else {
 		changed := slices.Clone(object)
 		changed[len(changed)/2] ^= 1
-		s.Must(s.store.Put(s.Ctx(), key, objstore.Bytes(changed)))
+		s.Must(s.store.Put(s.Ctx(), key, objstore.BytesBody(changed)))
 	}
-	return func() { s.Must(s.store.Put(s.Ctx(), key, objstore.Bytes(object))) }
+	return func() { s.Must(s.store.Put(s.Ctx(), key, objstore.BytesBody(object))) }
 }
 
 // awaitLoss waits until the doctor reports a critical finding that begins with the text, and no
@@ -81,7 +81,7 @@ func missingRangeText(topic string, start, end int64) string {
 
 func TestNextBackupIsIntactOrReportsTheLossOfAnyObject(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, testcluster.Set("log.cleaner.backoff.ms=10"))
+	s := startCluster(t, 1, testcluster.WithSettings("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("old", 1, tiered, keepsNone)
 	s.CreateTopic("txn", 1, "karst.backup=true")
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
@@ -158,7 +158,7 @@ func TestLossFoundByAConsumerSurvivesAControllerChange(t *testing.T) {
 	}
 	s.checkFilled("old", 0, 0, 5)
 	s.Eventually(func() error {
-		q := kctlmsg.VerifyBackupRequest{Backup: archive.FormatName(first.Name), Deep: true}
+		q := kctlmsg.VerifyBackupRequest{Backup: archive.FormatObjectName(first.Name), Deep: true}
 		a, err := callController(s, kctlmsg.VerifyBackup, q)
 		return testkit.ErrorUnless(err == nil && a.Next == "" && len(a.Problems) == 0, "%+v, %v", a, err)
 	})
@@ -167,10 +167,10 @@ func TestLossFoundByAConsumerSurvivesAControllerChange(t *testing.T) {
 	settings := map[string]*string{"remote.storage.enable": new("true"), "local.retention.ms": new("1")}
 	_, err := s.Admin.CreateTopic(s.Ctx(), 1, 1, settings, "unread")
 	s.Must(err)
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 	s.fill("unread", 0, 0, 1)
 	s.awaitTiered("unread", 0, 1)
-	_, err = callController(s, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: archive.FormatName(first.Name)})
+	_, err = callController(s, kctlmsg.DeleteBackup, kctlmsg.DeleteBackupRequest{Backup: archive.FormatObjectName(first.Name)})
 	s.Must(err)
 	for key := range s.openBackup(s.createCompleteBackup().Name).dataObjectsOf("unread") {
 		s.corruptObject(key, false)
@@ -204,7 +204,7 @@ func TestRepairAfterATakeoverUsesNoAbandonedRecords(t *testing.T) {
 	write(a, 1, func(offset int64) string { return valueAt(-offset) })
 	a.loseCluster()
 	s := a.successor(1, restorable()...)
-	s.restore(kctlmsg.RestoreRequest{TakeOver: true, Backup: archive.FormatName(shared.Name)})
+	s.restore(kctlmsg.RestoreRequest{TakeOver: true, Backup: archive.FormatObjectName(shared.Name)})
 	last := write(s, 1, valueAt)
 
 	wantSound := func(after string) {
@@ -273,8 +273,8 @@ func TestRepairAfterATakeoverUsesNoAbandonedRecords(t *testing.T) {
 // A lifecycle rule that expires objects by age deletes the oldest ones, whatever they contain.
 func TestDeletionsByALifecycleRuleAreDetectedAndRepaired(t *testing.T) {
 	testkit.SlowParallel(t)
-	server := s3test.StartReal(t)
-	s := startClusterOn(t, server.Settings(), 1, testcluster.Set("karst.store.sweep.interval.ms=500"))
+	server := s3test.StartSeaweedFSOrFake(t)
+	s := startClusterOn(t, server.BrokerSettings(), 1, testcluster.WithSettings("karst.store.sweep.interval.ms=500"))
 	s.awaitOwner()
 	s.CreateTopic("old", 1, tiered, keepsNone)
 	s.CreateTopic("t", 2, "karst.backup=true")
@@ -294,7 +294,7 @@ func TestDeletionsByALifecycleRuleAreDetectedAndRepaired(t *testing.T) {
 	s.dropBelow("old", 0, 5)
 	s.awaitOwner()
 	next := s.openBackup(s.createCompleteBackup().Name)
-	s.verifyBackup(archive.FormatName(next.Name))
+	s.verifyBackup(archive.FormatObjectName(next.Name))
 	for partition, want := range []int{10, 5} {
 		if records, _ := next.committed("t", int32(partition)); len(records) != want {
 			t.Errorf("the backup has %d records of t-%d, want %d", len(records), partition, want)

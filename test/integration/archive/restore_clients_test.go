@@ -57,7 +57,7 @@ func (s *testCluster) joinStreams(member string) {
 func TestGroupsReplaceTheirOldMembersAfterATakeover(t *testing.T) {
 	testkit.SlowParallel(t)
 	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
-	old := startClusterOn(t, directory(t), 1, restorable(testcluster.Set(quick...))...)
+	old := startClusterOn(t, directory(t), 1, restorable(testcluster.WithSettings(quick...))...)
 	old.CreateTopic("t", 1)
 	old.Produce("t", 0, "a", "b")
 	old.commitOffset("consumers", "t", 1)
@@ -71,7 +71,7 @@ func TestGroupsReplaceTheirOldMembersAfterATakeover(t *testing.T) {
 		quick = append(quick, kind+"min.heartbeat.interval.ms=50", kind+"heartbeat.interval.ms=50",
 			kind+"min.session.timeout.ms=300", kind+"session.timeout.ms=300")
 	}
-	s := old.successor(1, restorable(testcluster.Set(quick...))...)
+	s := old.successor(1, restorable(testcluster.WithSettings(quick...))...)
 	s.restore(kctlmsg.RestoreRequest{TakeOver: true})
 	s.joinConsumers("new")
 	s.joinStreams("new")

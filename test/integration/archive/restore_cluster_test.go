@@ -45,7 +45,7 @@ func (s *testCluster) loseCluster() {
 // imageAt returns the metadata image in a backup.
 func (s *testCluster) imageAt(p kctlmsg.Backup) *metadata.Image {
 	s.T.Helper()
-	name, _ := archive.ParseName(p.Name)
+	name, _ := archive.ParseObjectName(p.Name)
 	savedBackup, err := backupstore.Read(s.Ctx(), s.store, name)
 	s.Must(err)
 	return savedBackup.Image
@@ -73,7 +73,7 @@ func (s *testCluster) addUser(name, password string) {
 
 func TestTakeoverRestoresAWholeCluster(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startCluster(t, 1, restorable(testcluster.Set("log.retention.hours=-1"))...)
+	old := startCluster(t, 1, restorable(testcluster.WithSettings("log.retention.hours=-1"))...)
 	old.CreateTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("scratch", 1, "karst.backup=false")
@@ -110,7 +110,7 @@ func TestTakeoverRestoresAWholeCluster(t *testing.T) {
 	hot, cold := old.detailOf("hot"), old.idOf("cold")
 	old.loseCluster()
 
-	s := old.successor(3, restorable(testcluster.Set("offsets.topic.num.partitions=3"))...)
+	s := old.successor(3, restorable(testcluster.WithSettings("offsets.topic.num.partitions=3"))...)
 	s.addUser("root", "new")
 	s.AlterConfigs("", "message.max.bytes=4321")
 	s.CreateTopic("early", 1)
@@ -195,8 +195,8 @@ func TestRestoreOfABackupOlderThanRetention(t *testing.T) {
 	old.loseCluster()
 	objects := old.list("")
 
-	s := startClusterOn(t, nil, 1, testcluster.Clock(func() time.Time { return time.Now().Add(age) }),
-		testcluster.Set("offsets.retention.check.interval.ms=20"))
+	s := startClusterOn(t, nil, 1, testcluster.WithClock(func() time.Time { return time.Now().Add(age) }),
+		testcluster.WithSettings("offsets.retention.check.interval.ms=20"))
 	s.wantRestoreRejected(kctlmsg.RestoreRequest{}, "has no object store")
 	s.wantNote(s.restore(kctlmsg.RestoreRequest{From: old.where["karst.store"]}).Notes, "added to retention.ms")
 	if ms, _ := strconv.ParseInt(s.settingOf("t", "retention.ms"), 10, 64); ms < (age + time.Hour).Milliseconds() {
@@ -269,9 +269,9 @@ func TestTakeoverFailsOnAMissingDataObject(t *testing.T) {
 		plan, err := s.startRestore(kctlmsg.RestoreRequest{TakeOver: true})
 		s.Must(err)
 		s.wantNote(s.restoreEnds(plan.ID, kctlmsg.RestoreFailed).Errors, dataObjects[topic])
-		return plan.ID, func() { s.Must(s.store.Put(s.Ctx(), dataObjects[topic], objstore.Bytes(whole))) }
+		return plan.ID, func() { s.Must(s.store.Put(s.Ctx(), dataObjects[topic], objstore.BytesBody(whole))) }
 	}
-	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) { // so it fails as the store's owner
+	s.s3.SetFaultFunc(func(r objstoretest.Request) (f objstoretest.Fault) { // so it fails as the store's owner
 		if strings.HasSuffix(r.Name, ".catalog") && !s.isTakenOver() {
 			f.Err = objstoretest.ErrUnavailable
 		}
@@ -323,7 +323,7 @@ func (s *testCluster) isTakenOver() bool {
 // backups expire.
 func TestTakeoverFromAnOlderBackupSurvivesGC(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startCluster(t, 1, restorable(testcluster.Set("karst.backup.retention.ms=1"))...)
+	old := startCluster(t, 1, restorable(testcluster.WithSettings("karst.backup.retention.ms=1"))...)
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("hot", 1)
 	old.fill("cold", 0, 0, 50)
@@ -335,8 +335,8 @@ func TestTakeoverFromAnOlderBackupSurvivesGC(t *testing.T) {
 	old.createCompleteBackup()
 	dataObjects := old.dataObjectsOf(old.idOf("cold"), 0)
 
-	s := old.successor(1, restorable(testcluster.Set("karst.store.sweep.interval.ms=20"),
-		testcluster.Set("karst.backup.retention.ms=2000"))...)
+	s := old.successor(1, restorable(testcluster.WithSettings("karst.store.sweep.interval.ms=20"),
+		testcluster.WithSettings("karst.backup.retention.ms=2000"))...)
 	release := s.blockReads(old.idOf("hot"), 0, 0)
 	plan, err := s.startRestore(kctlmsg.RestoreRequest{TakeOver: true, Backup: first.Name})
 	s.Must(err)

@@ -23,10 +23,10 @@ func TestTieredTopicIsTieredAgainWhileItIsRestored(t *testing.T) {
 	old.createCompleteBackup()
 	old.loseCluster()
 
-	s := startCluster(t, 1, testcluster.Set("log.retention.check.interval.ms=3600000"),
-		testcluster.Set("karst.store.upload.interval.ms=3600000"))
+	s := startCluster(t, 1, testcluster.WithSettings("log.retention.check.interval.ms=3600000"),
+		testcluster.WithSettings("karst.store.upload.interval.ms=3600000"))
 	hold := make(chan struct{})
-	s.s3.SetFault(objstoretest.Fault{Hold: hold}, objstore.Put)
+	s.s3.SetFault(objstoretest.Fault{Hold: hold}, objstore.OpPut)
 	plan, err := s.startRestore(kctlmsg.RestoreRequest{From: old.where["karst.store"]})
 	s.Must(err)
 	if got := plan.Topics[0]; got.CopyBytes-got.TieredBytes != 4096 {

@@ -30,8 +30,8 @@ import (
 // quickly.
 func restorable(more ...testcluster.Option) []testcluster.Option {
 	return append([]testcluster.Option{
-		testcluster.Set("karst.backup=true", "group.initial.rebalance.delay.ms=0"),
-		testcluster.Set("share.coordinator.state.topic.num.partitions=2"),
+		testcluster.WithSettings("karst.backup=true", "group.initial.rebalance.delay.ms=0"),
+		testcluster.WithSettings("share.coordinator.state.topic.num.partitions=2"),
 	}, more...)
 }
 
@@ -61,8 +61,8 @@ func callController[Q any, A interface{ AsFailure() kctlmsg.Failure }](s *testCl
 ) (a A, err error) {
 	s.T.Helper()
 	s.Eventually(func() error {
-		for _, i := range s.Running() {
-			ctx, cancel := context.WithTimeout(context.Background(), testcluster.Timeout)
+		for _, i := range s.RunningBrokers() {
+			ctx, cancel := context.WithTimeout(context.Background(), testcluster.RequestTimeout)
 			a, err = m.Call(ctx, s.Client.SeedBrokers()[i], q)
 			cancel()
 			if err != nil {
@@ -109,7 +109,7 @@ func (s *testCluster) restoreEnds(id, state string) kctlmsg.RestoreStatus {
 	if r.State != state {
 		s.T.Fatalf("the restore has ended as %+v, want %s", r, state)
 	}
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 	s.Client.ForceMetadataRefresh()
 	return r
 }
@@ -141,7 +141,7 @@ func (s *testCluster) wantNote(notes []kctlmsg.Note, words string) {
 // last only a moment.
 func (s *testCluster) editBackup(name string, commands func(*metadata.Image) []metadata.Command) {
 	s.T.Helper()
-	parsed, _ := archive.ParseName(name)
+	parsed, _ := archive.ParseObjectName(name)
 	p, err := backupstore.Read(s.Ctx(), s.store, parsed)
 	s.Must(err)
 	for _, c := range commands(p.Image) {
@@ -150,7 +150,7 @@ func (s *testCluster) editBackup(name string, commands func(*metadata.Image) []m
 	}
 	object, err := p.Encode()
 	s.Must(err)
-	s.Must(s.store.Put(s.Ctx(), archive.BackupKey(parsed), objstore.Bytes(object)))
+	s.Must(s.store.Put(s.Ctx(), archive.BackupKey(parsed), objstore.BytesBody(object)))
 }
 
 // decideCommit makes a backup look as if it had been taken between a commit decision and its
@@ -227,8 +227,8 @@ func (s *testCluster) blockReads(topic uuid.UUID, partition int32, few int) (rel
 	hold := make(chan struct{})
 	var mu sync.Mutex
 	var asked []string
-	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
-		if r.Op != objstore.Get || !strings.Contains(r.Name, prefix) || !strings.HasSuffix(r.Name, ".piece") {
+	s.s3.SetFaultFunc(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op != objstore.OpGet || !strings.Contains(r.Name, prefix) || !strings.HasSuffix(r.Name, ".piece") {
 			return f
 		}
 		mu.Lock()

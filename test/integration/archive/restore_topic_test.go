@@ -31,7 +31,7 @@ func (s *testCluster) dropTopic(topic string) {
 	_, err := s.Admin.DeleteTopic(s.Ctx(), topic)
 	s.Must(err)
 	s.Client.PurgeTopicsFromProducing(topic) // it would insist on the old topic id
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 }
 
 func (s *testCluster) dropBelow(topic string, partition int32, offset int64) {
@@ -65,7 +65,7 @@ func TestRestoreBringsBackADeletedTopic(t *testing.T) {
 	}
 	s.restore(kctlmsg.RestoreRequest{Topic: "orders"})
 	s.wantRestoreRejected(kctlmsg.RestoreRequest{Topic: "orders"}, "created by the last restore")
-	s.Connect() // the old client keeps the old id
+	s.ReconnectClients() // the old client keeps the old id
 	if s.idOf("orders") == old || len(s.detailOf("orders").Partitions[2].Replicas) != 3 {
 		t.Errorf("the topic has its old id, or too few replicas: %+v", s.detailOf("orders"))
 	}
@@ -98,8 +98,8 @@ func (s *testCluster) restoreAcrossAnElection(q kctlmsg.RestoreRequest) {
 	s.T.Helper()
 	hold := make(chan struct{})
 	var first sync.Map // data object by partition
-	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
-		if r.Op == objstore.Get && strings.HasSuffix(r.Name, ".piece") {
+	s.s3.SetFaultFunc(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op == objstore.OpGet && strings.HasSuffix(r.Name, ".piece") {
 			if dataObject, _ := first.LoadOrStore(path.Dir(r.Name), r.Name); dataObject != r.Name {
 				f.Hold = hold
 			}
@@ -124,7 +124,7 @@ func (s *testCluster) restoreAcrossAnElection(q kctlmsg.RestoreRequest) {
 // The subtests share a broker, which runs one restore at a time.
 func TestRestoreOfATopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, restorable(testcluster.Set("log.cleaner.backoff.ms=20"))...)
+	s := startCluster(t, 1, restorable(testcluster.WithSettings("log.cleaner.backoff.ms=20"))...)
 	for _, c := range []struct {
 		name string
 		run  func(*testCluster)
@@ -390,7 +390,7 @@ func restoreNamesTheBadObject(s *testCluster) {
 		return plan.ID
 	}
 
-	s.Must(s.store.Put(s.Ctx(), dataObject, objstore.Bytes(flipped)))
+	s.Must(s.store.Put(s.Ctx(), dataObject, objstore.BytesBody(flipped)))
 	cancelled, err := callController(s, kctlmsg.CancelRestore, kctlmsg.CancelRestoreRequest{ID: fails()})
 	s.Must(err)
 	if !slices.Equal(cancelled.Topics, []string{"frail-2"}) {
@@ -406,8 +406,8 @@ func restoreNamesTheBadObject(s *testCluster) {
 	id := fails()
 
 	// A store outage does not fail the restore, which resumes after the repair.
-	s.Must(s.store.Put(s.Ctx(), dataObject, objstore.Bytes(whole)))
-	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
+	s.Must(s.store.Put(s.Ctx(), dataObject, objstore.BytesBody(whole)))
+	s.s3.SetFaultFunc(func(r objstoretest.Request) (f objstoretest.Fault) {
 		if strings.HasSuffix(r.Name, dataObject) {
 			f.Err = objstoretest.ErrUnavailable
 		}
@@ -418,7 +418,7 @@ func restoreNamesTheBadObject(s *testCluster) {
 	s.awaitRestore("the outage", func(r kctlmsg.RestoreStatus) bool {
 		return r.State == kctlmsg.RestoreRunning && len(r.Errors) > 0
 	})
-	s.s3.SetFaults(nil)
+	s.s3.SetFaultFunc(nil)
 	s.restoreEnds(id, kctlmsg.RestoreDone)
 	s.checkFilled("frail-2", 0, 0, 10)
 

@@ -22,7 +22,7 @@ import (
 // storeCheck returns the steps of the first broker's check that did not succeed.
 func (s *testCluster) storeCheck() string {
 	s.T.Helper()
-	a, err := kctlmsg.CheckStore.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.Empty{})
+	a, err := kctlmsg.CheckObjectStore.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.EmptyRequest{})
 	s.Must(err)
 	var failed []string
 	for _, step := range a.Steps {
@@ -43,7 +43,7 @@ func (s *testCluster) storeCheck() string {
 
 func TestStoreCheckReportsWhatIsMissing(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, testcluster.Set("karst.store.timeout.ms=1000"))
+	s := startCluster(t, 1, testcluster.WithSettings("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered)
 	s.Produce("clicks", 0, "a")
 	s.awaitArchived("clicks", 0, 1)
@@ -58,8 +58,8 @@ func TestStoreCheckReportsWhatIsMissing(t *testing.T) {
 	}
 	wantReported("")
 	for op, want := range map[objstore.Op]string{
-		objstore.Put: "put needs s3:PutObject; get is skipped", objstore.List: "list needs s3:ListBucket",
-		objstore.Get: "get needs s3:GetObject", objstore.Delete: "delete needs s3:DeleteObject",
+		objstore.OpPut: "put needs s3:PutObject; get is skipped", objstore.OpList: "list needs s3:ListBucket",
+		objstore.OpGet: "get needs s3:GetObject", objstore.OpDelete: "delete needs s3:DeleteObject",
 	} {
 		s.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, op)
 		wantReported(want)
@@ -68,9 +68,9 @@ func TestStoreCheckReportsWhatIsMissing(t *testing.T) {
 	if got := s.storeCheck(); !strings.Contains(got, "did not respond within 1s; get is skipped") {
 		t.Errorf("with a silent store, the check says %q", got)
 	}
-	s.s3.SetFaults(nil)
+	s.s3.SetFaultFunc(nil)
 	wantReported("")
-	if left := s.list(objstore.CheckDir); len(left) > 0 {
+	if left := s.list(objstore.AccessCheckDir); len(left) > 0 {
 		t.Errorf("the checks have left %v", left)
 	}
 	s.Must(s.store.Delete(s.Ctx(), append(s.list("topics/"), "owner")...)) // as in a directory that is not shared
@@ -146,7 +146,7 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		}
 		p := a.Backups[len(a.Backups)-1] // its retention counts from the end of its uploads
 		lasts := time.Duration(p.ExpiresMs-p.TimeMs) * time.Millisecond
-		if lasts.Round(2*testcluster.Timeout) != 3*time.Hour {
+		if lasts.Round(2*testcluster.RequestTimeout) != 3*time.Hour {
 			return fmt.Errorf("the last backup is %+v", p)
 		}
 		return nil
@@ -157,12 +157,12 @@ func TestStoreConfiguredByPluginSettingsSurvivesARestart(t *testing.T) {
 	testkit.SlowParallel(t)
 	server, dir := s3test.Start(t), testcluster.OnDisk(t.TempDir())
 	start := func() *testCluster {
-		opts := []testcluster.Option{dir, testcluster.Set("remote.log.storage.system.enable=true")}
+		opts := []testcluster.Option{dir, testcluster.WithSettings("remote.log.storage.system.enable=true")}
 		for name, value := range testcluster.ParseSettings(
 			"storage.s3.bucket.name="+s3test.Bucket, "key.prefix=karst/", "storage.s3.endpoint.url="+server.Endpoint,
 			"storage.s3.region=us-east-1", "storage.aws.access.key.id=a", "storage.aws.secret.access.key=s",
 		) {
-			opts = append(opts, testcluster.Set("rsm.config."+name+"="+value))
+			opts = append(opts, testcluster.WithSettings("rsm.config."+name+"="+value))
 		}
 		return startClusterOn(t, nil, 1, opts...)
 	}
@@ -223,7 +223,7 @@ func TestDirectoryCopiedIntoABucketCanBeRestored(t *testing.T) {
 	old.createCompleteBackup()
 	old.Brokers[0].Stop()
 
-	server, files := s3test.StartReal(t), map[string][]byte{".tmp/leftover": []byte("half")}
+	server, files := s3test.StartSeaweedFSOrFake(t), map[string][]byte{".tmp/leftover": []byte("half")}
 	old.Must(fs.WalkDir(os.DirFS(root), ".", func(name string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() {
 			files[name], err = os.ReadFile(filepath.Join(root, name))
@@ -234,14 +234,14 @@ func TestDirectoryCopiedIntoABucketCanBeRestored(t *testing.T) {
 		return err
 	}))
 	for name, content := range files {
-		server.SetRaw(name, content)
+		server.SetRawObject(name, content)
 	}
 	startWithKey := func(key string) *testCluster {
-		where := server.Settings()
+		where := server.BrokerSettings()
 		where["karst.store.key"] = key
 		return startClusterOn(t, where, 1)
 	}
-	for key, want := range map[string]error{"": objstore.ErrNoKey, strings.Repeat("02", 32): objstore.ErrWrongKey} {
+	for key, want := range map[string]error{"": objstore.ErrNoEncryptionKey, strings.Repeat("02", 32): objstore.ErrWrongEncryptionKey} {
 		s := startWithKey(key)
 		if err := s.takeOverAll(); !strings.Contains(fmt.Sprint(err), want.Error()) {
 			t.Errorf("a restore: %v; want %v", err, want)
@@ -257,7 +257,7 @@ func TestDirectoryCopiedIntoABucketCanBeRestored(t *testing.T) {
 		for name, content := range files {
 			if strings.HasSuffix(name, ".piece") {
 				content[len(content)/2] ^= 1
-				server.SetRaw(name, content)
+				server.SetRawObject(name, content)
 			}
 		}
 	}

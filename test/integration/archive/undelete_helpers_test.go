@@ -19,19 +19,19 @@ import (
 // startWithoutStore starts n brokers that have no object store, and can be killed and restarted.
 func startWithoutStore(t *testing.T, n int, opts ...testcluster.Option) *testCluster {
 	t.Helper()
-	quickGroups := testcluster.Set("offsets.topic.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
+	quickGroups := testcluster.WithSettings("offsets.topic.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
 		"group.initial.rebalance.delay.ms=0")
-	return &testCluster{Cluster: testcluster.Start(t, n, quickGroups, testcluster.Combine(opts...))}
+	return &testCluster{Cluster: testcluster.Start(t, n, quickGroups, testcluster.CombineOptions(opts...))}
 }
 
 // deletedTopics lists the deleted topics, once all running brokers respond.
 func (s *testCluster) deletedTopics(names ...string) (list kctlmsg.DeletedTopics) {
 	s.T.Helper()
 	s.Eventually(func() (err error) {
-		if list, err = callController(s, kctlmsg.ListDeleted, kctlmsg.ListDeletedRequest{Topics: names}); err != nil {
+		if list, err = callController(s, kctlmsg.ListDeletedTopics, kctlmsg.ListDeletedTopicsRequest{Topics: names}); err != nil {
 			return err
 		}
-		return testkit.ErrorUnless(len(list.Unresponsive) <= len(s.Brokers)-len(s.Running()), "%q", list.Unresponsive)
+		return testkit.ErrorUnless(len(list.Unresponsive) <= len(s.Brokers)-len(s.RunningBrokers()), "%q", list.Unresponsive)
 	})
 	return list
 }
@@ -64,7 +64,7 @@ func (s *testCluster) startUndelete(q kctlmsg.UndeleteRequest) (kctlmsg.RestoreP
 	if q.Topic.ID == "" {
 		q.Topic = s.deletedTopic(q.Topic.Name)
 	}
-	a, err := callController(s, kctlmsg.Undelete, q)
+	a, err := callController(s, kctlmsg.UndeleteTopic, q)
 	return a.RestorePlan, err
 }
 
@@ -115,7 +115,7 @@ func filesOn(b *testcluster.Broker) (paths []string) {
 func retainedSegments(b *testcluster.Broker, prefix string) (paths []string) {
 	for _, path := range filesOn(b) {
 		dir := filepath.Base(filepath.Dir(path))
-		if files.IsRetained(dir) && strings.HasPrefix(dir, prefix) && strings.HasSuffix(path, files.SuffixLog) {
+		if files.IsRetainedDirName(dir) && strings.HasPrefix(dir, prefix) && strings.HasSuffix(path, files.SuffixLog) {
 			paths = append(paths, path)
 		}
 	}

@@ -62,7 +62,7 @@ func TestUndeleteAfterAllBrokersWereKilledAndOneStaysDown(t *testing.T) {
 
 func TestUndeleteUnderAnotherNameLeavesTheRecreatedTopicAlone(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 1, testcluster.Topic("orders", 2))
+	s := startWithoutStore(t, 1, testcluster.WithTopic("orders", 2))
 	s.fill("orders", 0, 0, 20)
 	s.commitOffset("billing", "orders", 12)
 	s.dropTopic("orders")
@@ -87,7 +87,7 @@ func TestUndeleteUnderAnotherNameLeavesTheRecreatedTopicAlone(t *testing.T) {
 // The consumer would skip the records that it has not read if its offset were missing for a moment.
 func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 3, testcluster.Topic("orders", 1))
+	s := startWithoutStore(t, 3, testcluster.WithTopic("orders", 1))
 	s.fill("orders", 0, 0, 100)
 	s.commitOffset("billing", "orders", 40)
 	s.dropTopic("orders")
@@ -105,7 +105,7 @@ func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 	defer release()
 	for _, b := range s.Brokers {
 		b.FaultyFS.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Write && strings.Contains(op.Path, "/orders-0/0") && strings.HasSuffix(op.Path, ".log") {
+			if op.Kind == vfs.OpWrite && strings.Contains(op.Path, "/orders-0/0") && strings.HasSuffix(op.Path, ".log") {
 				<-hold
 			}
 			return nil
@@ -143,7 +143,7 @@ func TestRunningConsumerContinuesAfterAnUndelete(t *testing.T) {
 // A consumer that knows topics only by name would continue at its position in the other topic.
 func TestUndeleteWaitsForTheConsumersOfARecreatedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 1, testcluster.Topic("orders", 1))
+	s := startWithoutStore(t, 1, testcluster.WithTopic("orders", 1))
 	s.fill("orders", 0, 0, 100)
 	s.dropTopic("orders")
 	q := kctlmsg.UndeleteRequest{ID: "first", Topic: s.deletedTopic("orders")}
@@ -154,8 +154,8 @@ func TestUndeleteWaitsForTheConsumersOfARecreatedTopic(t *testing.T) {
 	s.Must(consumer.PollFetches(s.Ctx()).Err())
 	s.dropTopic("orders")
 	s.Eventually(func() error {
-		a, err := kctlmsg.Undelete.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
-		if !a.Busy() {
+		a, err := kctlmsg.UndeleteTopic.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
+		if !a.InProgress() {
 			t.Fatalf("the restore has not waited: %+v, %v", a, err)
 		}
 		return testkit.ErrorUnless(strings.Contains(a.Waiting, "waiting for consumers"), "the restore is %s", a.Waiting)
@@ -167,7 +167,7 @@ func TestUndeleteWaitsForTheConsumersOfARecreatedTopic(t *testing.T) {
 
 func TestUndeleteEndsTheTransactionsThatWereOpen(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 3, testcluster.Topic("orders", 1))
+	s := startWithoutStore(t, 3, testcluster.WithTopic("orders", 1))
 	begin := func(value string) *kgo.Client {
 		c := s.NewClient(kgo.TransactionalID(value), kgo.TransactionTimeout(10*time.Minute))
 		s.Must(c.BeginTransaction())
@@ -197,8 +197,8 @@ func TestUndeleteEndsTheTransactionsThatWereOpen(t *testing.T) {
 
 func TestUndeleteRestoresACompactedTopicWithItsGaps(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 3, testcluster.Set("log.cleaner.backoff.ms=20"),
-		testcluster.Topic("state", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"))
+	s := startWithoutStore(t, 3, testcluster.WithSettings("log.cleaner.backoff.ms=20"),
+		testcluster.WithTopic("state", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"))
 	s.Produce("state", 0, "a", "b", "a", "a", "c")
 	s.Eventually(func() error {
 		s.Produce("state", 0, "z")
@@ -216,7 +216,7 @@ func TestUndeleteRestoresACompactedTopicWithItsGaps(t *testing.T) {
 
 func TestUndeleteChecksEveryLogBeforeItChangesAnything(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 3, testcluster.Topic("one", 1), testcluster.Topic("all", 2))
+	s := startWithoutStore(t, 3, testcluster.WithTopic("one", 1), testcluster.WithTopic("all", 2))
 	s.fill("one", 0, 0, 50)
 	s.fill("all", 0, 0, 50)
 	s.fill("all", 1, 0, 50)
@@ -243,7 +243,7 @@ func TestUndeleteChecksEveryLogBeforeItChangesAnything(t *testing.T) {
 
 func TestUndeleteDoesNotTrustAReplicaThatWasOutOfSync(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 3, testcluster.Topic("orders", 1))
+	s := startWithoutStore(t, 3, testcluster.WithTopic("orders", 1))
 	s.fill("orders", 0, 0, 10)
 	behind := s.Brokers[2]
 	behind.Stop()
@@ -265,7 +265,7 @@ func TestUndeleteDoesNotTrustAReplicaThatWasOutOfSync(t *testing.T) {
 
 func TestUndeleteOfATieredTopicPointsToTheStore(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, testcluster.Set("karst.store.sweep.interval.ms=200"))
+	s := startCluster(t, 1, testcluster.WithSettings("karst.store.sweep.interval.ms=200"))
 	s.CreateTopic("local", 1, tiered)
 	s.CreateTopic("remote", 1, tiered, keepsNone)
 	s.fill("local", 0, 0, 50)
@@ -288,7 +288,7 @@ func TestUndeleteOfATieredTopicPointsToTheStore(t *testing.T) {
 
 func TestDeletedTopicExpires(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 1, testcluster.Topic("old", 1), testcluster.Topic("new", 1))
+	s := startWithoutStore(t, 1, testcluster.WithTopic("old", 1), testcluster.WithTopic("new", 1))
 	s.Produce("old", 0, "a")
 	s.Produce("new", 0, "a")
 	s.dropTopic("old")
@@ -304,12 +304,12 @@ func TestDeletedTopicExpires(t *testing.T) {
 
 func TestEmptyTopicsAreNotRetained(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 3, testcluster.Topic("replicated", 2), testcluster.Topic("trimmed", 1))
+	s := startWithoutStore(t, 3, testcluster.WithTopic("replicated", 2), testcluster.WithTopic("trimmed", 1))
 	for _, topic := range []string{"spread", "sparse"} {
 		_, err := s.Admin.CreateTopic(s.Ctx(), 3, 1, nil, topic)
 		s.Must(err)
 	}
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 	s.Produce("sparse", 0, "a")
 	s.Produce("trimmed", 0, "a")
 	s.dropBelow("trimmed", 0, 1)
@@ -349,8 +349,8 @@ func (l noDiskWarnings) Write(line []byte) (int, error) {
 
 func TestDeletedTopicsAreEvictedBeforeAWriteFails(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startWithoutStore(t, 1, testcluster.Logs(noDiskWarnings{t}), func(b *testcluster.Broker) { b.Disk.SetCapacity(200 << 20) },
-		testcluster.Topic("first", 1), testcluster.Topic("second", 1), testcluster.Topic("live", 1))
+	s := startWithoutStore(t, 1, testcluster.WithLogWriter(noDiskWarnings{t}), func(b *testcluster.Broker) { b.Disk.SetCapacity(200 << 20) },
+		testcluster.WithTopic("first", 1), testcluster.WithTopic("second", 1), testcluster.WithTopic("live", 1))
 	s.write("first", 30)
 	s.dropTopic("first")
 	s.write("second", 70)
@@ -366,7 +366,7 @@ func TestDeletedTopicsAreEvictedBeforeAWriteFails(t *testing.T) {
 func TestPurgeLeavesNoRecordOnAnyDisk(t *testing.T) {
 	testkit.SlowParallel(t)
 	const secret = "a personal detail"
-	s := startWithoutStore(t, 3, testcluster.Topic("people", 4), testcluster.Topic("other", 1))
+	s := startWithoutStore(t, 3, testcluster.WithTopic("people", 4), testcluster.WithTopic("other", 1))
 	for i := range int32(40) {
 		s.Produce("people", i%4, fmt.Sprint(secret, i))
 	}
@@ -375,7 +375,7 @@ func TestPurgeLeavesNoRecordOnAnyDisk(t *testing.T) {
 	s.dropTopic("other")
 	people := s.deletedTopic("people")
 	purge := func(ref kctlmsg.TopicRef) (kctlmsg.PurgeResponse, error) {
-		return callController(s, kctlmsg.Purge, kctlmsg.PurgeRequest{Topics: []kctlmsg.TopicRef{ref}})
+		return callController(s, kctlmsg.PurgeDeletedTopics, kctlmsg.PurgeRequest{Topics: []kctlmsg.TopicRef{ref}})
 	}
 
 	if a, _ := purge(kctlmsg.TopicRef{Name: "other", ID: people.ID}); len(a.Unresponsive) != 3 {
@@ -392,7 +392,7 @@ func TestPurgeLeavesNoRecordOnAnyDisk(t *testing.T) {
 	if a, err := purge(people); err != nil || len(a.Unresponsive) != 1 || len(s.filesWith(secret)) == 0 {
 		t.Errorf("a purge while a broker is down: %+v, %v", a, err)
 	}
-	grace, err := callController(s, kctlmsg.ListDeleted, kctlmsg.ListDeletedRequest{GraceOnly: true})
+	grace, err := callController(s, kctlmsg.ListDeletedTopics, kctlmsg.ListDeletedTopicsRequest{GraceOnly: true})
 	if err != nil || len(grace.Unresponsive) > 0 || len(grace.Topics) > 0 {
 		t.Errorf("a request for the grace period has asked the other brokers: %+v, %v", grace, err)
 	}

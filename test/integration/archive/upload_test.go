@@ -20,7 +20,9 @@ import (
 	"github.com/karstlog/karst/test/internal/testcluster"
 )
 
-func frequentGC() testcluster.Option { return testcluster.Set("karst.store.sweep.interval.ms=100") }
+func frequentGC() testcluster.Option {
+	return testcluster.WithSettings("karst.store.sweep.interval.ms=100")
+}
 
 // awaitNoGarbage waits until topics/ contains only one catalog of that many bytes and its data
 // objects. With 0 bytes it may also be empty.
@@ -32,8 +34,8 @@ func (s *testCluster) awaitNoGarbage(bytes int64) {
 		var want []string
 		var sum int64
 		if i := slices.IndexFunc(names, func(n string) bool { return strings.HasSuffix(n, ".catalog") }); i >= 0 {
-			key, _ := archive.ParseKey(names[i])
-			c, err := storereader.Partition{Store: s.store, ID: key.Partition}.Catalog(ctx, key.Name)
+			key, _ := archive.ParseObjectKey(names[i])
+			c, err := storereader.PartitionReader{Store: s.store, ID: key.Partition}.ReadCatalog(ctx, key.Name)
 			if err != nil {
 				return err
 			}
@@ -74,8 +76,8 @@ func TestLateUploadsOfAStoppedLeaderLeaveNoGarbage(t *testing.T) {
 
 	var first atomic.Bool
 	held, release := make(chan string, 1), make(chan struct{})
-	s.s3.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
-		if r.Op == objstore.Put && strings.HasSuffix(r.Name, ".catalog") && !first.Swap(true) {
+	s.s3.SetFaultFunc(func(r objstoretest.Request) objstoretest.Fault {
+		if r.Op == objstore.OpPut && strings.HasSuffix(r.Name, ".catalog") && !first.Swap(true) {
 			held <- r.Name
 			return objstoretest.Fault{Hold: release, Late: true}
 		}
@@ -90,8 +92,8 @@ func TestLateUploadsOfAStoppedLeaderLeaveNoGarbage(t *testing.T) {
 
 	// Garbage collection must wait, or it could delete the late catalog before the test has seen
 	// it.
-	s.s3.SetFaults(func(r objstoretest.Request) (f objstoretest.Fault) {
-		if r.Op != objstore.Get {
+	s.s3.SetFaultFunc(func(r objstoretest.Request) (f objstoretest.Fault) {
+		if r.Op != objstore.OpGet {
 			f.Err = objstoretest.ErrUnavailable
 		}
 		return f
@@ -101,16 +103,16 @@ func TestLateUploadsOfAStoppedLeaderLeaveNoGarbage(t *testing.T) {
 	s.Eventually(func() error {
 		return testkit.ErrorUnless(slices.Contains(s.list(archive.TopicsPrefix), late), "it has not landed")
 	})
-	s.s3.SetFaults(nil)
+	s.s3.SetFaultFunc(nil)
 	s.awaitNoGarbage(bytes)
 	s.checkFilled("clicks", 0, 0, 200)
 }
 
 func TestProducersContinueWhileUploadsFail(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, testcluster.Set("karst.store.timeout.ms=1000"))
+	s := startCluster(t, 1, testcluster.WithSettings("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
-	s.s3.SetFault(objstoretest.Fault{Hold: make(chan struct{})}, objstore.Put)
+	s.s3.SetFault(objstoretest.Fault{Hold: make(chan struct{})}, objstore.OpPut)
 	s.fill("clicks", 0, 0, 100)
 	s.await("clicks", 0, "a lag", func(p kctlmsg.ArchivedPartition) bool { return p.LagMs > 200 && p.LagBytes > 20_000 })
 	s.s3.SetFault(objstoretest.Fault{Err: objstore.ErrDenied})
@@ -120,7 +122,7 @@ func TestProducersContinueWhileUploadsFail(t *testing.T) {
 	s.fill("clicks", 0, 100, 150)
 	s.checkFilled("clicks", 0, 0, 150)
 
-	s.s3.SetFaults(nil)
+	s.s3.SetFaultFunc(nil)
 	s.await("clicks", 0, "the end of the lag", func(p kctlmsg.ArchivedPartition) bool {
 		return p.LocalStart == 150 && p.UploadStatus == kctlmsg.UploadStatus{}
 	})
@@ -130,11 +132,11 @@ func TestProducersContinueWhileUploadsFail(t *testing.T) {
 func TestUploadRateLimitChangesAtRunTime(t *testing.T) {
 	testkit.SlowParallel(t)
 	const rate = "remote.log.manager.copy.max.bytes.per.second"
-	s := startCluster(t, 1, testcluster.Set(rate+"=1")) // one data object passes, and the next takes an hour
+	s := startCluster(t, 1, testcluster.WithSettings(rate+"=1")) // one data object passes, and the next takes an hour
 	s.CreateTopic("clicks", 1, tiered)
 	s.fill("clicks", 0, 0, 100)
 	s.await("clicks", 0, "a lag", func(p kctlmsg.ArchivedPartition) bool { return p.LagMs > 300 })
-	if written := s.s3.Bytes(objstore.Put); written > 10_000 {
+	if written := s.s3.BytesTransferred(objstore.OpPut); written > 10_000 {
 		t.Errorf("%d bytes were written at one a second", written)
 	}
 	s.AlterConfigs("", rate+"=100000000")
@@ -143,7 +145,7 @@ func TestUploadRateLimitChangesAtRunTime(t *testing.T) {
 
 func TestDeletedRecordsAreRemovedFromTheStore(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, frequentGC(), testcluster.Set("karst.backup.retention.ms=1000"))
+	s := startCluster(t, 1, frequentGC(), testcluster.WithSettings("karst.backup.retention.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 200)
 	s.awaitTiered("clicks", 0, 200)
@@ -192,8 +194,8 @@ func inTurn[F ~func(T), T any](options ...F) F {
 func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 	testkit.SlowParallel(t)
 	where, elsewhere := directory(t), t.TempDir()
-	shared := testcluster.Set("karst.store=" + where["karst.store"])
-	own := testcluster.Set("karst.store=file://" + elsewhere)
+	shared := testcluster.WithSettings("karst.store=" + where["karst.store"])
+	own := testcluster.WithSettings("karst.store=file://" + elsewhere)
 	s := startClusterOn(t, where, 2, inTurn(shared, own))
 	s.CreateTopic("clicks", 2, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 50)
@@ -229,7 +231,7 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 
 func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, testcluster.Set("log.cleaner.backoff.ms=20"))
+	s := startCluster(t, 1, testcluster.WithSettings("log.cleaner.backoff.ms=20"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	var want []string
 	for i := range 60 { // only every seventh key stays

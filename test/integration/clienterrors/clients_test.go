@@ -91,8 +91,8 @@ func TestTransactionalIDLimitFailsTheHealthCheck(t *testing.T) {
 		if api.Key != kmsg.InitProducerID.Int16() {
 			return api
 		}
-		return protocol.Route(api.Min, api.Max, func(c *protocol.Call, _ *kmsg.InitProducerIDRequest) {
-			c.Reply(&kmsg.InitProducerIDResponse{ErrorCode: c.ExplainError("", 42, &metadata.PreconditionError{Reason: "the limit"})})
+		return protocol.NewAPI(api.Min, api.Max, func(c *protocol.Call, _ *kmsg.InitProducerIDRequest) {
+			c.Reply(&kmsg.InitProducerIDResponse{ErrorCode: c.RecordErrorReason("", 42, &metadata.PreconditionError{Reason: "the limit"})})
 		})
 	})
 	id := "flink-"

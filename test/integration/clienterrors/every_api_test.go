@@ -36,7 +36,7 @@ func failForVictim(api protocol.API) protocol.API {
 			serve(c)
 			return
 		}
-		code, resp := c.ExplainError("", unknownErrorCode, errors.New(reasonFor(api.Key))), kmsg.ResponseForKey(api.Key)
+		code, resp := c.RecordErrorReason("", unknownErrorCode, errors.New(reasonFor(api.Key))), kmsg.ResponseForKey(api.Key)
 		setError(reflect.ValueOf(resp).Elem())
 		switch resp := resp.(type) {
 		case *kmsg.ProduceResponse:

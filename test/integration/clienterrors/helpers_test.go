@@ -30,8 +30,8 @@ type testCluster struct {
 
 func start(t *testing.T, wrap func(protocol.API) protocol.API, sets ...string) *testCluster {
 	t.Helper()
-	c := testcluster.Start(t, 1, testcluster.Loopback, testcluster.Lightweight, testcluster.WrapAPI(wrap),
-		testcluster.Set("karst.http.addr=127.0.0.1:0", "karst.findings.interval.ms=100"), testcluster.Set(sets...))
+	c := testcluster.Start(t, 1, testcluster.WithLoopbackPort, testcluster.Lightweight, testcluster.WrapAPI(wrap),
+		testcluster.WithSettings("karst.http.addr=127.0.0.1:0", "karst.findings.interval.ms=100"), testcluster.WithSettings(sets...))
 	return &testCluster{Cluster: c, addr: c.Brokers[0].Addr, http: c.Brokers[0].Node().HTTPAddr().String()}
 }
 

@@ -414,7 +414,7 @@ func (w *rawClient) records(types ...int16) {
 	const topic = "__consumer_offsets"
 	ends, err := kadm.NewClient(w.client).ListEndOffsets(w.t.Context(), topic)
 	check(w.t, err)
-	cl, newest := w.dial(kgo.ConsumeTopics(topic), kgo.KeepControlRecords()), map[group.Key]string{}
+	cl, newest := w.dial(kgo.ConsumeTopics(topic), kgo.KeepControlRecords()), map[group.RecordKey]string{}
 	defer cl.Close()
 	for next := int64(0); next < ends[topic][0].Offset; {
 		fetches := cl.PollFetches(w.t.Context())
@@ -424,9 +424,9 @@ func (w *rawClient) records(types ...int16) {
 			decoded, _ := group.DecodeRecord(raw.Key, raw.Value) // fails for transaction markers
 			if r, ok := decoded.(*group.MembershipRecord); ok && r.Group == w.group && (types == nil || slices.Contains(types, r.Type)) {
 				line := ownTag.ReplaceAllString(fmt.Sprintf("record %d %x %x", r.Type, raw.Key, raw.Value), "${1}01$2")
-				newest[r.Key] = varying.ReplaceAllString(line, "$1$2...$3")
+				newest[r.RecordKey] = varying.ReplaceAllString(line, "$1$2...$3")
 				if r.Tombstone() {
-					delete(newest, r.Key)
+					delete(newest, r.RecordKey)
 				}
 			}
 		}

@@ -36,7 +36,7 @@ func withBothProtocols(t *testing.T, brokers int, run func(*testCluster)) {
 			s.Cluster = testcluster.Start(t, brokers, testcluster.Lightweight, testcluster.OnDisk(s.dir))
 			_, err := s.Admin.CreateTopic(s.Ctx(), 3, 1, nil, "t")
 			s.Must(err)
-			s.AwaitImage()
+			s.AwaitLatestMetadata()
 			run(s)
 		})
 	}
@@ -136,7 +136,7 @@ func TestRecoveryEndsTransactionsAccordingToOtherBrokersMarkers(t *testing.T) {
 	withBothProtocols(t, 3, func(s *testCluster) {
 		p := s.write(s.producer("x"), "committed")
 		undecided := s.write(s.producer("y"), "undecided")
-		s.AwaitImage()
+		s.AwaitLatestMetadata()
 		restore := s.snapshot(filepath.Join(s.dir, "1"))
 		s.commit(p)
 		s.write(p, "unknown")

@@ -16,7 +16,7 @@ import (
 
 // startSiteWithACLs starts a broker with an authorizer, on which every client is a super user.
 func startSiteWithACLs(t *testing.T) *site {
-	return startSite(t, 1, testcluster.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS",
+	return startSite(t, 1, testcluster.WithSettings("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS",
 		"offsets.topic.num.partitions=1"))
 }
 
@@ -36,8 +36,8 @@ func TestRevocationsSurviveAFailback(t *testing.T) {
 	main.setQuota(kadm.AlterClientQuotaOp{Value: 1000})
 	standby.create("main", main)
 	standby.awaitAccess("alice", "bob", "carol", "dave", "1000")
-	standby.change("main", kctlmsg.MirrorFailover)
-	standby.awaitState("main", kctlmsg.StateStopped)
+	standby.change("main", kctlmsg.MirrorActionFailover)
+	standby.awaitState("main", kctlmsg.MirrorStateStopped)
 
 	main.revoke(readersOfT("carol")) // these two changes were never mirrored
 	main.grant(readersOfT("late"))
@@ -52,12 +52,12 @@ func TestRevocationsSurviveAFailback(t *testing.T) {
 	standby.grant(readersOfT("alice"))
 	main.awaitAccess("alice", "bob", "dave", "late", "2000")
 	standby.revoke(readersOfT("dave"))
-	main.change("standby", kctlmsg.MirrorCutover)
-	main.awaitState("standby", kctlmsg.StateStopped)
+	main.change("standby", kctlmsg.MirrorActionCutover)
+	main.awaitState("standby", kctlmsg.MirrorStateStopped)
 	main.awaitAccess("alice", "bob", "late", "2000")
 
-	main.change("standby", kctlmsg.MirrorDelete)
-	standby.change("main", kctlmsg.MirrorDelete)
+	main.change("standby", kctlmsg.MirrorActionDelete)
+	standby.change("main", kctlmsg.MirrorActionDelete)
 	main.revoke(readersOfT("alice"))
 	standby.create("main", main)
 	standby.awaitAccess("bob", "late", "2000")
@@ -73,11 +73,11 @@ func TestRevocationsPersistBetweenTwoActiveSites(t *testing.T) {
 	west.create("east", east)
 	east.grant(readersOfT("a", "b"))
 	west.awaitAccess("a", "b")
-	west.change("east", kctlmsg.MirrorPause) // so east polls while west still has the mirrored ACL
+	west.change("east", kctlmsg.MirrorActionPause) // so east polls while west still has the mirrored ACL
 	east.revoke(readersOfT("a"))
 	west.grant(readersOfT("c"))
 	east.awaitAccess("b", "c")
-	west.change("east", kctlmsg.MirrorResume)
+	west.change("east", kctlmsg.MirrorActionResume)
 	west.awaitAccess("b", "c")
 }
 
@@ -110,8 +110,8 @@ func TestMirrorOfOneTopicGrantsAccessToNothingElse(t *testing.T) {
 	if !slices.Equal(names, []string{"prices", "shop"}) {
 		t.Errorf("there are ACLs for %q", names)
 	}
-	here.change("p", kctlmsg.MirrorFailover)
-	if notesText := fmt.Sprint(here.change("p", kctlmsg.MirrorDelete).Notes); !strings.Contains(notesText, "2 ACLs") {
+	here.change("p", kctlmsg.MirrorActionFailover)
+	if notesText := fmt.Sprint(here.change("p", kctlmsg.MirrorActionDelete).Notes); !strings.Contains(notesText, "2 ACLs") {
 		t.Errorf("the deletion says %s", notesText)
 	}
 }

@@ -39,11 +39,11 @@ func mentions(notes []kctlmsg.MirrorNote, text string) bool {
 
 func TestCutoverMirrorsWhatIsAddedToTheSourceWhileItWaits(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, testcluster.Topic("orders", 1, "max.message.bytes=5000"))
+	old := startSite(t, 1, testcluster.WithTopic("orders", 1, "max.message.bytes=5000"))
 	// The mirror does not poll the source periodically here, so the cutover must find the new
 	// topics and partitions.
-	here := startSite(t, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=3600000"),
-		testcluster.Set("mirror.num.replica.fetchers=3"))
+	here := startSite(t, 1, testcluster.WithSettings("mirror.metadata.refresh.interval.ms=3600000"),
+		testcluster.WithSettings("mirror.num.replica.fetchers=3"))
 	old.Produce("orders", 0, "a", "b")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 2)
@@ -54,7 +54,7 @@ func TestCutoverMirrorsWhatIsAddedToTheSourceWhileItWaits(t *testing.T) {
 	holder := old.NewClient(kgo.TransactionalID("holds the cut-over up"), kgo.TransactionTimeout(10*time.Minute))
 	old.Must(holder.BeginTransaction())
 	old.Must(holder.ProduceSync(old.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("c")}).FirstErr())
-	here.Must(here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorCutover, Freeze: true}).Err())
+	here.Must(here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionCutover, Freeze: true}).Err())
 	here.await("old", "the transaction", func(m kctlmsg.Mirror) bool { return mentions(m.Waiting, "is still open on the source") })
 	_, err := old.Admin.CreateTopic(old.Ctx(), 1, 1, nil, "late")
 	old.Must(err)
@@ -65,7 +65,7 @@ func TestCutoverMirrorsWhatIsAddedToTheSourceWhileItWaits(t *testing.T) {
 	old.Must(old.NewClient().ProduceSync(old.Ctx(), second).FirstErr())
 	old.Must(holder.EndTransaction(old.Ctx(), kgo.TryCommit))
 
-	m := here.awaitState("old", kctlmsg.StateStopped)
+	m := here.awaitState("old", kctlmsg.MirrorStateStopped)
 	if orders := topicOf(m, "orders"); !slices.Equal(orders.Ends, []int64{4, 1}) || orders.MaxBytesBeforeFreeze != "5000" {
 		t.Errorf("orders: %+v", orders)
 	}
@@ -84,49 +84,49 @@ func TestCutoverMirrorsWhatIsAddedToTheSourceWhileItWaits(t *testing.T) {
 
 func TestCutoverTimesOutAndReportsAnOpenTransaction(t *testing.T) {
 	t.Parallel()
-	old, here := startSite(t, 1, testcluster.Topic("orders", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, testcluster.WithTopic("orders", 1)), startSite(t, 1)
 	here.create("old", old)
 	open := old.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	old.Must(open.BeginTransaction())
 	old.Must(open.ProduceSync(old.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("undecided")}).FirstErr())
 	old.Produce("orders", 0, "after")
-	here.change("old", kctlmsg.MirrorCutover)
+	here.change("old", kctlmsg.MirrorActionCutover)
 	here.await("old", "the transaction", func(m kctlmsg.Mirror) bool { return mentions(m.Waiting, "is still open on the source") })
 
-	here.Must(here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorCutover, TimeoutMs: 1}).Err())
-	if m := here.awaitState("old", kctlmsg.StateMirroring); !mentions(m.Waiting, "orders-0: a transaction that started at offset") {
+	here.Must(here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionCutover, TimeoutMs: 1}).Err())
+	if m := here.awaitState("old", kctlmsg.MirrorStateMirroring); !mentions(m.Waiting, "orders-0: a transaction that started at offset") {
 		t.Fatalf("after the timeout: %+v", m.Waiting)
 	}
 	old.Produce("orders", 0, "still copied")
 	here.awaitEnd("old", "orders", 0, 3)
 
 	old.Brokers[0].Stop()
-	losses := here.change("old", kctlmsg.MirrorFailover).Losses
+	losses := here.change("old", kctlmsg.MirrorActionFailover).Losses
 	if len(losses) != 1 || losses[0].LagRecords != 0 || len(losses[0].Aborted) != 1 || losses[0].Aborted[0].Start != 0 {
 		t.Errorf("the failover reports %+v", losses)
 	}
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 	here.wantRecords("orders", 0, "1:after", "2:still copied")
-	here.change("old", kctlmsg.MirrorDelete)
+	here.change("old", kctlmsg.MirrorActionDelete)
 	here.Must(here.produceError("orders"))
 }
 
 func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, here := startSite(t, 1, testcluster.Topic("moves", 1), testcluster.Topic("stays", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, testcluster.WithTopic("moves", 1), testcluster.WithTopic("stays", 1)), startSite(t, 1)
 	old.Produce("moves", 0, "a")
 	here.create("old", old)
-	q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorCutover, Topics: []string{"moves,mvoes"}}
+	q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionCutover, Topics: []string{"moves,mvoes"}}
 	if rejection := here.try(q); !strings.Contains(rejection.Reason, `no topic that matches "mvoes"`) {
 		t.Fatalf("a misspelt topic: %+v", rejection)
 	}
-	here.change("old", kctlmsg.MirrorCutover, "moves")
-	here.await("old", "the stop", func(m kctlmsg.Mirror) bool { return topicOf(m, "moves").State == kctlmsg.StateStopped })
+	here.change("old", kctlmsg.MirrorActionCutover, "moves")
+	here.await("old", "the stop", func(m kctlmsg.Mirror) bool { return topicOf(m, "moves").State == kctlmsg.MirrorStateStopped })
 	old.Produce("moves", 0, "late", "later")
 	old.Produce("stays", 0, "b")
 	here.await("old", "late writes", func(m kctlmsg.Mirror) bool { return topicOf(m, "moves").LateRecords == 2 })
 	here.awaitEnd("old", "stays", 0, 1)
-	if rejection := here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorDelete}); rejection.Err() == nil {
+	if rejection := here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionDelete}); rejection.Err() == nil {
 		t.Error("a mirror that still copies was deleted")
 	}
 }
@@ -135,19 +135,19 @@ func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 // frozen the source.
 func TestFreezeIsLiftedWhenACutoverTimesOut(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, testcluster.Topic("own", 1, "max.message.bytes=5000"), testcluster.Topic("plain", 1))
-	here := startSite(t, 1, testcluster.Set("offset.metadata.max.bytes=2"))
+	old := startSite(t, 1, testcluster.WithTopic("own", 1, "max.message.bytes=5000"), testcluster.WithTopic("plain", 1))
+	here := startSite(t, 1, testcluster.WithSettings("offset.metadata.max.bytes=2"))
 	old.Produce("own", 0, "a")
 	old.commitAt("wordy", "own", 1)
 	here.create("old", old)
-	q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorCutover, Freeze: true}
+	q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionCutover, Freeze: true}
 	here.Must(here.try(q).Err())
 	old.awaitSetting("own", "max.message.bytes", "78")
 	old.awaitSetting("plain", "max.message.bytes", "78")
 	q.TimeoutMs = 1
 	here.Must(here.try(q).Err())
 	here.await("old", "the thaw", func(m kctlmsg.Mirror) bool {
-		return m.State == kctlmsg.StateMirroring && !topicOf(m, "own").Frozen && !topicOf(m, "plain").Frozen
+		return m.State == kctlmsg.MirrorStateMirroring && !topicOf(m, "own").Frozen && !topicOf(m, "plain").Frozen
 	})
 	for _, s := range []*site{old, here} {
 		s.awaitSetting("own", "max.message.bytes", "5000")
@@ -158,25 +158,25 @@ func TestFreezeIsLiftedWhenACutoverTimesOut(t *testing.T) {
 // The group keeps its members until the test releases them, so the first cutover cannot finish.
 func TestCutoverContinuesUnderANewController(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, here := startSite(t, 1, testcluster.Topic("orders", 3)), startSite(t, 3)
+	old, here := startSite(t, 1, testcluster.WithTopic("orders", 3)), startSite(t, 3)
 	old.Produce("orders", 0, "a")
 	reader := old.NewClient(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
 	old.Must(reader.PollRecords(old.Ctx(), 1).Err())
 	old.Must(reader.CommitUncommittedOffsets(old.Ctx()))
 	here.create("old", old)
-	here.change("old", kctlmsg.MirrorCutover)
+	here.change("old", kctlmsg.MirrorActionCutover)
 	here.await("old", "the group", func(m kctlmsg.Mirror) bool { return mentions(m.Waiting, "billing") })
 
 	var c kctlmsg.Cluster
 	here.Eventually(func() (err error) {
-		if c, err = kctlmsg.DescribeCluster.Call(here.Ctx(), here.Client, kctlmsg.Empty{}); c.Controller < 1 {
+		if c, err = kctlmsg.DescribeCluster.Call(here.Ctx(), here.Client, kctlmsg.EmptyRequest{}); c.Controller < 1 {
 			return fmt.Errorf("no controller: %w", err)
 		}
 		return nil
 	})
 	here.takeDown(c.Controller)
 	reader.Close()
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 	here.Produce("orders", 0, "b")
 	here.Eventually(func() error {
 		offsets, err := groupoffsets.Fetch(here.Ctx(), here.Admin, "billing")
@@ -191,7 +191,7 @@ func TestCutoverOfAThousandPartitions(t *testing.T) {
 	if !*timed {
 		t.Skip("it measures time: pass -timed")
 	}
-	old, here := startSite(t, 1), startSite(t, 3, testcluster.Set("mirror.metadata.refresh.interval.ms=10000"))
+	old, here := startSite(t, 1), startSite(t, 3, testcluster.WithSettings("mirror.metadata.refresh.interval.ms=10000"))
 	var records []*kgo.Record
 	for i := range 1000 {
 		topic := fmt.Sprint("t", i/20)
@@ -205,7 +205,7 @@ func TestCutoverOfAThousandPartitions(t *testing.T) {
 	here.create("old", old)
 	here.await("old", "the copy", func(m kctlmsg.Mirror) bool { return m.Records == 1000 && m.LagRecords == 0 })
 	began := time.Now()
-	here.Must(here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorCutover, Freeze: true}).Err())
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.Must(here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionCutover, Freeze: true}).Err())
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 	t.Logf("it took %v; the goal is 5 s", time.Since(began))
 }

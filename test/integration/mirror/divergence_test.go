@@ -28,7 +28,7 @@ func (s *site) produceBatch(topic string, values ...string) {
 func (s *site) wantRecovery(topic, reason string, from, to int64) {
 	s.T.Helper()
 	s.awaitFailure(topic, reason)
-	losses := s.change("old", kctlmsg.MirrorRecover, topic).Losses
+	losses := s.change("old", kctlmsg.MirrorActionRecover, topic).Losses
 	if len(losses) != 1 || losses[0].From != from || losses[0].To != to {
 		s.T.Errorf("%s loses %+v, want the offsets from %d up to %d", topic, losses, from, to)
 	}
@@ -46,12 +46,12 @@ func TestFailbackFindsADivergenceThatTheStandbyHasTrimmed(t *testing.T) {
 	main.Must(open.BeginTransaction())
 	main.Must(open.ProduceSync(main.Ctx(), &kgo.Record{Topic: "txn", Value: []byte("aborted")}).FirstErr())
 	standby.create("main", main)
-	standby.change("main", kctlmsg.MirrorCutover, "late")
+	standby.change("main", kctlmsg.MirrorActionCutover, "late")
 	standby.await("main", "the copy", func(m kctlmsg.Mirror) bool {
-		return m.Records == 16 && topicOf(m, "late").State == kctlmsg.StateStopped
+		return m.Records == 16 && topicOf(m, "late").State == kctlmsg.MirrorStateStopped
 	})
-	standby.end("main", kctlmsg.MirrorFailover, "")
-	standby.change("main", kctlmsg.MirrorDelete)
+	standby.end("main", kctlmsg.MirrorActionFailover, "")
+	standby.change("main", kctlmsg.MirrorActionDelete)
 
 	main.Must(open.EndTransaction(main.Ctx(), kgo.TryCommit))
 	main.awaitOffsets("txn", 0, 5)
@@ -71,7 +71,7 @@ func TestFailbackFindsADivergenceThatTheStandbyHasTrimmed(t *testing.T) {
 	main.wantRecovery("txn", "from offset 4", 4, 5)
 	main.wantRecovery("txn", "marker of the transaction", 3, 4)
 	main.awaitFirst("inside", "9 missed offsets", func(p kctlmsg.MirrorPartition) bool { return p.Missed == 9 })
-	main.end("old", kctlmsg.MirrorCutover, "")
+	main.end("old", kctlmsg.MirrorActionCutover, "")
 	for topic, to := range trimmedTo {
 		if got := main.Records(topic, 0, 4); got[2].Offset != 2 || got[3].Offset != to {
 			t.Errorf("%s goes from offset %d to %d, want from 2 to %d", topic, got[2].Offset, got[3].Offset, to)

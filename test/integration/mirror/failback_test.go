@@ -15,11 +15,11 @@ import (
 )
 
 // end ends a mirror with a cutover or a failover, and waits until its topics accept writes.
-func (s *site) end(name string, action kctlmsg.MirrorAction, deletions kctlmsg.DeletionsChoice) kctlmsg.ChangeMirrorResponse {
+func (s *site) end(name string, action kctlmsg.MirrorAction, deletions kctlmsg.PendingDeletionPolicy) kctlmsg.ChangeMirrorResponse {
 	s.T.Helper()
 	reply := s.try(kctlmsg.ChangeMirrorRequest{Name: name, Action: action, Deletions: deletions})
 	s.Must(reply.Err())
-	s.awaitState(name, kctlmsg.StateStopped)
+	s.awaitState(name, kctlmsg.MirrorStateStopped)
 	return reply
 }
 
@@ -33,22 +33,22 @@ func (s *site) deleteTopic(topic string) {
 
 func TestFailbackRestoresRecordsThatAFailoverPreserved(t *testing.T) {
 	testkit.SlowParallel(t)
-	main, standby := startSite(t, 1, testcluster.Topic("all", 1), testcluster.Topic("part", 1)), startSite(t, 1)
+	main, standby := startSite(t, 1, testcluster.WithTopic("all", 1), testcluster.WithTopic("part", 1)), startSite(t, 1)
 	standby.create("main", main)
 	for topic, to := range map[string]int64{"all": 3, "part": 1} {
 		main.Produce(topic, 0, "a", "b", "c")
 		standby.awaitEnd("main", topic, 0, 3)
 		main.trim(topic, to)
 	}
-	standby.end("main", kctlmsg.MirrorFailover, "")
+	standby.end("main", kctlmsg.MirrorActionFailover, "")
 
 	main.create("standby", standby)
 	main.await("standby", "the older records", func(m kctlmsg.Mirror) bool { return m.LagRecords == 4 })
 	main.awaitOffsets("part", 1, 3)
-	main.change("standby", kctlmsg.MirrorRecover)
+	main.change("standby", kctlmsg.MirrorActionRecover)
 	main.await("standby", "no lag", func(m kctlmsg.Mirror) bool { return m.LagRecords == 0 })
 	main.wantRecords("all", 0, "0:a", "1:b", "2:c")
-	main.end("standby", kctlmsg.MirrorCutover, "")
+	main.end("standby", kctlmsg.MirrorActionCutover, "")
 	main.wantRecords("part", 0, "0:a", "1:b", "2:c")
 }
 
@@ -60,8 +60,8 @@ func TestFailbackRestoresAValueCompactedAwayByADiscardedOne(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cleaner := map[bool]string{true: "log.cleaner.backoff.ms=5", false: "log.cleaner.backoff.ms=3600000"}
-			main := startSite(t, 1, testcluster.Set(cleaner[leaderCompacts]))
-			standby := startSite(t, 1, testcluster.Set(cleaner[false]))
+			main := startSite(t, 1, testcluster.WithSettings(cleaner[leaderCompacts]))
+			standby := startSite(t, 1, testcluster.WithSettings(cleaner[false]))
 			main.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=50", "min.cleanable.dirty.ratio=0")
 			stamp := time.Now()
 			put := func(s *site, key string) {
@@ -73,7 +73,7 @@ func TestFailbackRestoresAValueCompactedAwayByADiscardedOne(t *testing.T) {
 			put(main, "other")
 			standby.create("main", main)
 			standby.awaitEnd("main", "table", 0, 2)
-			standby.end("main", kctlmsg.MirrorFailover, "")
+			standby.end("main", kctlmsg.MirrorActionFailover, "")
 			standby.AlterConfigs("table", "cleanup.policy=delete")
 			put(standby, "end")
 			put(main, "k")
@@ -84,7 +84,7 @@ func TestFailbackRestoresAValueCompactedAwayByADiscardedOne(t *testing.T) {
 			}
 
 			main.create("old", standby)
-			main.awaitState("old", kctlmsg.StateFailed)
+			main.awaitState("old", kctlmsg.MirrorStateFailed)
 			loss := main.recoverOne()
 			main.awaitEnd("old", "table", 0, 3)
 			if keys := main.keysBelow("table"); keys != "k other" || !loss.FromScratch {
@@ -96,16 +96,16 @@ func TestFailbackRestoresAValueCompactedAwayByADiscardedOne(t *testing.T) {
 
 func TestFailbackAbortsTheTransactionsThatTheFailoverAborted(t *testing.T) {
 	testkit.SlowParallel(t)
-	main, standby := startSite(t, 1, testcluster.Topic("orders", 1)), startSite(t, 1)
+	main, standby := startSite(t, 1, testcluster.WithTopic("orders", 1)), startSite(t, 1)
 	open := main.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	main.Must(open.BeginTransaction())
 	main.Must(open.ProduceSync(main.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("aborted")}).FirstErr())
 	standby.create("main", main)
 	standby.awaitEnd("main", "orders", 0, 1)
-	standby.end("main", kctlmsg.MirrorFailover, "")
+	standby.end("main", kctlmsg.MirrorActionFailover, "")
 
 	main.create("standby", standby)
-	main.end("standby", kctlmsg.MirrorCutover, "")
+	main.end("standby", kctlmsg.MirrorActionCutover, "")
 	if err := open.EndTransaction(main.Ctx(), kgo.TryCommit); err == nil {
 		t.Error("the producer has committed a transaction whose record is aborted")
 	}
@@ -113,11 +113,11 @@ func TestFailbackAbortsTheTransactionsThatTheFailoverAborted(t *testing.T) {
 
 func TestFailbackOfATopicWithMorePartitionsWorksAfterTheSuggestedFix(t *testing.T) {
 	testkit.SlowParallel(t)
-	main, standby := startSite(t, 1, testcluster.Topic("orders", 1)), startSite(t, 1)
+	main, standby := startSite(t, 1, testcluster.WithTopic("orders", 1)), startSite(t, 1)
 	main.Produce("orders", 0, "a")
 	standby.create("main", main)
 	standby.awaitEnd("main", "orders", 0, 1)
-	standby.end("main", kctlmsg.MirrorFailover, "")
+	standby.end("main", kctlmsg.MirrorActionFailover, "")
 	_, err := main.Admin.UpdatePartitions(main.Ctx(), 2, "orders")
 	main.Must(err)
 
@@ -128,13 +128,13 @@ func TestFailbackOfATopicWithMorePartitionsWorksAfterTheSuggestedFix(t *testing.
 	_, err = standby.Admin.UpdatePartitions(standby.Ctx(), 2, "orders")
 	standby.Must(err)
 	main.create("standby", standby)
-	main.end("standby", kctlmsg.MirrorCutover, "")
+	main.end("standby", kctlmsg.MirrorActionCutover, "")
 	main.wantRecords("orders", 0, "0:a")
 }
 
 func TestFailbackKeepsTheHistoryOfThePrimary(t *testing.T) {
 	testkit.SlowParallel(t)
-	quick := testcluster.Set("log.retention.check.interval.ms=50")
+	quick := testcluster.WithSettings("log.retention.check.interval.ms=50")
 	main, standby := startSite(t, 1, quick), startSite(t, 1, quick)
 	main.CreateTopic("ledger", 1, "retention.ms=-1")
 	main.produceYearOld("ledger")
@@ -146,14 +146,14 @@ func TestFailbackKeepsTheHistoryOfThePrimary(t *testing.T) {
 	standby.awaitOffsets("ledger", 1, 1)
 	main.Produce("ledger", 0, "new")
 	standby.awaitEnd("main", "ledger", 0, 2)
-	if notes := standby.end("main", kctlmsg.MirrorCutover, "").Notes; !mentions(notes, "is missing the source's offsets") {
+	if notes := standby.end("main", kctlmsg.MirrorActionCutover, "").Notes; !mentions(notes, "is missing the source's offsets") {
 		t.Errorf("the cut-over to the standby says %+v", notes)
 	}
 
 	if plan := main.create("standby", standby); !mentions(plan.Skipped, "keeps the longer retention") {
 		t.Errorf("the plan says %+v", plan.Skipped)
 	}
-	reply := main.end("standby", kctlmsg.MirrorCutover, kctlmsg.DeleteAll)
+	reply := main.end("standby", kctlmsg.MirrorActionCutover, kctlmsg.PendingDeletionApply)
 	if len(reply.Deletions) > 0 || !mentions(reply.Notes, "retains offsets from 0 up to 1") {
 		t.Errorf("the cut-over says %+v", reply)
 	}
@@ -164,7 +164,7 @@ func TestFailbackKeepsTheHistoryOfThePrimary(t *testing.T) {
 
 func TestCutoverListsDeletionsAndEmptiesNothingWithoutConfirmation(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Topic("emptied", 1), testcluster.Topic("trimmed", 1))
+	source := startSite(t, 1, testcluster.WithTopic("emptied", 1), testcluster.WithTopic("trimmed", 1))
 	keeps, follows := startSite(t, 1), startSite(t, 1)
 	for _, local := range []*site{keeps, follows} {
 		local.create("old", source)
@@ -182,14 +182,14 @@ func TestCutoverListsDeletionsAndEmptiesNothingWithoutConfirmation(t *testing.T)
 		{Topic: "trimmed", Setting: "retention.ms", Value: "3600000", Partition: -1},
 		{Topic: "trimmed", To: 1},
 	}
-	rejected := follows.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorCutover})
+	rejected := follows.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionCutover})
 	if !strings.Contains(rejected.Reason, "--yes") || !slices.Equal(rejected.Deletions, want) {
 		t.Fatalf("%+v", rejected)
 	}
-	follows.end("old", kctlmsg.MirrorCutover, kctlmsg.DeleteAll)
+	follows.end("old", kctlmsg.MirrorActionCutover, kctlmsg.PendingDeletionApply)
 	follows.awaitOffsets("emptied", 2, 2)
 	follows.awaitSetting("trimmed", "retention.ms", "3600000")
-	keeps.end("old", kctlmsg.MirrorCutover, kctlmsg.DeleteNothing)
+	keeps.end("old", kctlmsg.MirrorActionCutover, kctlmsg.PendingDeletionDiscard)
 	keeps.wantRecords("emptied", 0, "0:a", "1:b")
 	keeps.awaitSetting("trimmed", "retention.ms", "604800000")
 
@@ -201,8 +201,8 @@ func TestCutoverListsDeletionsAndEmptiesNothingWithoutConfirmation(t *testing.T)
 
 func TestCutoverWaitsForRecordsCoveredByARaisedRetention(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Set("log.retention.check.interval.ms=3600000"), testcluster.Topic("t", 1))
-	local := startSite(t, 1, testcluster.Set("log.retention.check.interval.ms=50"))
+	source := startSite(t, 1, testcluster.WithSettings("log.retention.check.interval.ms=3600000"), testcluster.WithTopic("t", 1))
+	local := startSite(t, 1, testcluster.WithSettings("log.retention.check.interval.ms=50"))
 	source.produceYearOld("t")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 1)
@@ -210,37 +210,37 @@ func TestCutoverWaitsForRecordsCoveredByARaisedRetention(t *testing.T) {
 	local.awaitOffsets("t", 1, 1)
 	source.AlterConfigs("t", "retention.ms=-1")
 	local.awaitSetting("t", "retention.ms", "-1")
-	local.change("old", kctlmsg.MirrorCutover)
+	local.change("old", kctlmsg.MirrorActionCutover)
 	local.await("old", "the reason to wait", func(m kctlmsg.Mirror) bool {
 		return m.LagRecords == 1 && mentions(m.Waiting, "kctl mirror recover old")
 	})
-	local.change("old", kctlmsg.MirrorRecover)
-	local.awaitState("old", kctlmsg.StateStopped)
+	local.change("old", kctlmsg.MirrorActionRecover)
+	local.awaitState("old", kctlmsg.MirrorStateStopped)
 	local.wantRecords("t", 0, "0:old")
 }
 
 func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	main, standby := startSite(t, 1, testcluster.Topic("deleted", 1), testcluster.Topic("replaced", 1)), startSite(t, 1)
+	main, standby := startSite(t, 1, testcluster.WithTopic("deleted", 1), testcluster.WithTopic("replaced", 1)), startSite(t, 1)
 	main.Produce("replaced", 0, "a", "b")
 	main.commitAt("g", "replaced", 2)
 	main.AlterConfigs("replaced", "min.insync.replicas=1")
 	standby.create("main", main)
-	standby.end("main", kctlmsg.MirrorCutover, "")
-	standby.change("main", kctlmsg.MirrorDelete) // the topics' origins remain after the mirror is deleted
+	standby.end("main", kctlmsg.MirrorActionCutover, "")
+	standby.change("main", kctlmsg.MirrorActionDelete) // the topics' origins remain after the mirror is deleted
 	standby.deleteTopic("deleted")
 	standby.deleteTopic("replaced")
 	standby.CreateTopic("replaced", 1)
 	standby.Produce("replaced", 0, "x", "y", "z")
 
 	main.create("standby", standby)
-	reply := main.try(kctlmsg.ChangeMirrorRequest{Name: "standby", Action: kctlmsg.MirrorCutover})
+	reply := main.try(kctlmsg.ChangeMirrorRequest{Name: "standby", Action: kctlmsg.MirrorActionCutover})
 	if reply.Err() == nil {
 		t.Fatalf("the cut-over keeps deleted topics: %+v", reply)
 	}
 	main.deleteTopic("deleted")
-	main.change("standby", kctlmsg.MirrorRecover)
-	main.end("standby", kctlmsg.MirrorCutover, "")
+	main.change("standby", kctlmsg.MirrorActionRecover)
+	main.end("standby", kctlmsg.MirrorActionCutover, "")
 	main.wantRecords("replaced", 0, "0:x", "1:y", "2:z")
 	if now := topicOf(main.status("standby"), "replaced"); now.ID != now.SourceID {
 		t.Errorf("the sites have different ids: %+v", now)
@@ -253,7 +253,7 @@ func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 
 func TestTopicsAreNotMirroredBackToTheirOrigin(t *testing.T) {
 	t.Parallel()
-	east, west := startSite(t, 1, testcluster.Topic("e", 1)), startSite(t, 1, testcluster.Topic("w", 1))
+	east, west := startSite(t, 1, testcluster.WithTopic("e", 1)), startSite(t, 1, testcluster.WithTopic("w", 1))
 	west.create("east", east)
 	west.awaitEnd("east", "e", 0, 0)
 	if plan := east.create("west", west); len(plan.Topics) != 1 || !mentions(plan.Skipped, "still mirroring them") {

@@ -69,7 +69,7 @@ func (s *site) awaitFirst(topic, what string, ok func(kctlmsg.MirrorPartition) b
 func (s *site) awaitFailure(topic, reason string) kctlmsg.MirrorPartition {
 	s.T.Helper()
 	return s.awaitFirst(topic, "the failure: "+reason, func(p kctlmsg.MirrorPartition) bool {
-		return p.State == kctlmsg.StateFailed && strings.Contains(p.Error, reason) && p.HighWatermark >= 0
+		return p.State == kctlmsg.MirrorStateFailed && strings.Contains(p.Error, reason) && p.HighWatermark >= 0
 	})
 }
 
@@ -78,7 +78,7 @@ func (s *site) recoverOne() (loss kctlmsg.MirrorLoss) {
 	s.T.Helper()
 	s.Eventually(func() error { // the request is rejected during a leader change
 		reply, err := kctlmsg.ChangeMirror.Call(s.Ctx(), s.Client,
-			kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorRecover})
+			kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionRecover})
 		if err = cmp.Or(err, reply.Err()); err != nil || len(reply.Losses) != 1 {
 			return fmt.Errorf("losses %+v: %v", reply.Losses, err)
 		}
@@ -123,7 +123,7 @@ func (s *site) awaitKnown(topic string, known bool) {
 
 func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, testcluster.Topic("empty", 1)), startSite(t, 3)
+	source, local := startSite(t, 1, testcluster.WithTopic("empty", 1)), startSite(t, 3)
 	source.Produce("empty", 0, slices.Repeat([]string{"gone"}, 1000)...)
 	source.trim("empty", 1000)
 	local.create("old", source)
@@ -138,8 +138,8 @@ func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 
 func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Topic("t", 1))
-	local := startSite(t, 3, testcluster.Set("karst.mirror.delete.delay.ms=0"))
+	source := startSite(t, 1, testcluster.WithTopic("t", 1))
+	local := startSite(t, 3, testcluster.WithSettings("karst.mirror.delete.delay.ms=0"))
 	source.Produce("t", 0, "a", "b", "c", "d")
 	local.create("old", source)
 	leader := topicOf(local.awaitEnd("old", "t", 0, 4), "t").Partitions[0].Leader
@@ -153,22 +153,22 @@ func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
 
 func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Topic("kept", 1))
-	local := startSite(t, 1, testcluster.Set("karst.mirror.delete.delay.ms=0"))
+	source := startSite(t, 1, testcluster.WithTopic("kept", 1))
+	local := startSite(t, 1, testcluster.WithSettings("karst.mirror.delete.delay.ms=0"))
 	source.Produce("kept", 0, "a", "b")
 	local.create("old", source, "topic.properties.exclude=retention.*")
 	local.awaitEnd("old", "kept", 0, 2)
 	source.trim("kept", 2)
 	source.Produce("kept", 0, "c")
 	local.awaitEnd("old", "kept", 0, 3)
-	local.change("old", kctlmsg.MirrorCutover)
-	local.awaitState("old", kctlmsg.StateStopped)
+	local.change("old", kctlmsg.MirrorActionCutover)
+	local.awaitState("old", kctlmsg.MirrorStateStopped)
 	local.wantRecords("kept", 0, "0:a", "1:b", "2:c")
 }
 
 func TestPendingLogStartSurvivesALeaderChange(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, testcluster.Topic("cut", 1), testcluster.Topic("t", 1)), startSite(t, 3)
+	source, local := startSite(t, 1, testcluster.WithTopic("cut", 1), testcluster.WithTopic("t", 1)), startSite(t, 3)
 	local.create("old", source)
 	for _, topic := range []string{"cut", "t"} {
 		source.Produce(topic, 0, "a", "b", "c")
@@ -189,10 +189,10 @@ func TestPendingLogStartSurvivesALeaderChange(t *testing.T) {
 	local.await("old", fmt.Sprintf("%+v to be pending", before.Pending), func(m kctlmsg.Mirror) bool {
 		return slices.Equal(topicOf(m, "t").Pending, before.Pending)
 	})
-	local.change("old", kctlmsg.MirrorFailover, "t")
-	local.change("old", kctlmsg.MirrorCutover, "cut")
+	local.change("old", kctlmsg.MirrorActionFailover, "t")
+	local.change("old", kctlmsg.MirrorActionCutover, "cut")
 	local.await("old", "the cut-over", func(m kctlmsg.Mirror) bool {
-		return topicOf(m, "cut").State == kctlmsg.StateStopped
+		return topicOf(m, "cut").State == kctlmsg.MirrorStateStopped
 	})
 	local.wantRecords("cut", 0, "2:c")
 	local.wantRecords("t", 0, "0:a", "1:b", "2:c", "3:d")
@@ -200,8 +200,8 @@ func TestPendingLogStartSurvivesALeaderChange(t *testing.T) {
 
 func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Topic("t", 1))
-	local := startSite(t, 1, testcluster.Set("karst.mirror.delete.delay.ms=300"))
+	source := startSite(t, 1, testcluster.WithTopic("t", 1))
+	local := startSite(t, 1, testcluster.WithSettings("karst.mirror.delete.delay.ms=300"))
 	source.Produce("t", 0, "a", "b")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 2)
@@ -212,19 +212,19 @@ func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
 
 func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
 	t.Parallel()
-	source, local := startSite(t, 1, testcluster.Topic("t", 1)), startSite(t, 1, testcluster.OnDisk(t.TempDir()))
+	source, local := startSite(t, 1, testcluster.WithTopic("t", 1)), startSite(t, 1, testcluster.OnDisk(t.TempDir()))
 	source.Produce("t", 0, "a")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 1)
-	local.change("old", kctlmsg.MirrorPause)
+	local.change("old", kctlmsg.MirrorActionPause)
 	local.Brokers[0].Restart() // no fetch is in flight afterwards
-	local.awaitState("old", kctlmsg.StatePaused)
+	local.awaitState("old", kctlmsg.MirrorStatePaused)
 	source.Produce("t", 0, "b", "c", "d")
 	source.trim("t", 3)
 	if m := local.status("old"); m.LagRecords != -1 {
 		t.Errorf("the lag of a paused mirror is %d, want unknown", m.LagRecords)
 	}
-	local.change("old", kctlmsg.MirrorResume)
+	local.change("old", kctlmsg.MirrorActionResume)
 	local.awaitFirst("t", "2 missed records", func(p kctlmsg.MirrorPartition) bool { return p.Missed == 2 })
 	local.wantRecords("t", 0, "0:a", "3:d")
 }
@@ -281,8 +281,8 @@ func TestUncleanElectionAtTheSourceFailsTheMirrorUntilRecover(t *testing.T) {
 
 func TestDeletedSourceTopicLeavesTheMirrorTopicIntact(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Topic("deleted", 1), testcluster.Topic("replaced", 1))
-	local := startSite(t, 1, testcluster.Set("karst.mirror.delete.delay.ms=0"))
+	source := startSite(t, 1, testcluster.WithTopic("deleted", 1), testcluster.WithTopic("replaced", 1))
+	local := startSite(t, 1, testcluster.WithSettings("karst.mirror.delete.delay.ms=0"))
 	local.create("old", source)
 	for _, topic := range []string{"deleted", "replaced"} {
 		source.Produce(topic, 0, "a", "b")
@@ -316,7 +316,7 @@ func (s *site) onlyBroker() int32 {
 
 func TestThrottleLimitsMirroringUntilItIsLifted(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, testcluster.Topic("t", 1)), startSite(t, 1)
+	source, local := startSite(t, 1, testcluster.WithTopic("t", 1)), startSite(t, 1)
 	const batches, rate = 24, "mirror.replication.throttled.rate"
 	for range batches { // more than one large fetch
 		r := &kgo.Record{Topic: "t", Value: make([]byte, 300<<10)}
@@ -337,7 +337,7 @@ func TestThrottleLimitsMirroringUntilItIsLifted(t *testing.T) {
 
 func TestLagIsUnknownUntilTheSourceResponds(t *testing.T) {
 	t.Parallel()
-	source := startSite(t, 1, testcluster.Topic("t", 1), testcluster.OnDisk(t.TempDir()))
+	source := startSite(t, 1, testcluster.WithTopic("t", 1), testcluster.OnDisk(t.TempDir()))
 	local := startSite(t, 1, testcluster.OnDisk(t.TempDir()))
 	source.Produce("t", 0, "a")
 	local.create("old", source)
@@ -345,7 +345,7 @@ func TestLagIsUnknownUntilTheSourceResponds(t *testing.T) {
 	startSource := source.takeDown(1)
 	local.Brokers[0].Restart()
 	p := local.awaitFirst("t", "an error", func(p kctlmsg.MirrorPartition) bool { return p.Error != "" })
-	if p.LagRecords != -1 || p.LagMs != -1 || p.State != kctlmsg.StateMirroring {
+	if p.LagRecords != -1 || p.LagMs != -1 || p.State != kctlmsg.MirrorStateMirroring {
 		t.Errorf("%+v", p)
 	}
 	startSource()

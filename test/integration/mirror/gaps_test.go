@@ -19,9 +19,9 @@ import (
 // pauseAndRestart pauses the mirror "old" so that no fetch is in flight afterwards.
 func (s *site) pauseAndRestart() {
 	s.T.Helper()
-	s.change("old", kctlmsg.MirrorPause)
+	s.change("old", kctlmsg.MirrorActionPause)
 	s.Brokers[0].Restart()
-	s.awaitState("old", kctlmsg.StatePaused)
+	s.awaitState("old", kctlmsg.MirrorStatePaused)
 }
 
 // keysBelow returns the keys of the records that partition 0 has below the key "end".
@@ -44,7 +44,7 @@ func (s *site) keysBelow(topic string) string {
 
 func TestMissedTombstoneFailsTheMirrorUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Set("log.cleaner.backoff.ms=50"))
+	source := startSite(t, 1, testcluster.WithSettings("log.cleaner.backoff.ms=50"))
 	local := startSite(t, 1, testcluster.OnDisk(t.TempDir()))
 	put := func(topic, key string, value []byte) {
 		t.Helper()
@@ -75,13 +75,13 @@ func TestMissedTombstoneFailsTheMirrorUntilRecover(t *testing.T) {
 		})
 		source.AlterConfigs(topic, "delete.retention.ms=86400000")
 	}
-	local.change("old", kctlmsg.MirrorResume)
+	local.change("old", kctlmsg.MirrorActionResume)
 	local.awaitFailure("deleted", "deleted the key of offset 1")
 	if loss := local.recoverOne(); loss.Topic != "deleted" || !loss.FromScratch {
 		t.Errorf("%+v", loss)
 	}
-	local.change("old", kctlmsg.MirrorCutover)
-	local.awaitState("old", kctlmsg.StateStopped)
+	local.change("old", kctlmsg.MirrorActionCutover)
+	local.awaitState("old", kctlmsg.MirrorStateStopped)
 	if got := local.keysBelow("deleted"); got != "kept" {
 		t.Errorf("the copy has the keys %q", got)
 	}
@@ -89,7 +89,7 @@ func TestMissedTombstoneFailsTheMirrorUntilRecover(t *testing.T) {
 
 func TestTrimmedMarkerFailsTheMirrorUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Topic("ended", 1), testcluster.Topic("open", 1))
+	source := startSite(t, 1, testcluster.WithTopic("ended", 1), testcluster.WithTopic("open", 1))
 	local := startSite(t, 1, testcluster.OnDisk(t.TempDir()))
 	begin := func(topic string) *kgo.Client {
 		source.Produce(topic, 0, "before")
@@ -111,14 +111,14 @@ func TestTrimmedMarkerFailsTheMirrorUntilRecover(t *testing.T) {
 	source.Must(ended.BeginTransaction())
 	source.Must(ended.ProduceSync(source.Ctx(), kgo.StringRecord("second")).FirstErr())
 	source.Must(ended.EndTransaction(source.Ctx(), kgo.TryCommit))
-	local.change("old", kctlmsg.MirrorResume)
+	local.change("old", kctlmsg.MirrorActionResume)
 
 	const reason = "unknown whether that transaction was committed or aborted"
 	local.awaitFailure("ended", reason)
 	local.awaitEnd("old", "open", 0, 3)
 	source.Must(open.EndTransaction(source.Ctx(), kgo.TryCommit))
 	local.awaitEnd("old", "open", 0, 4)
-	planned := local.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorFailover, DryRun: true})
+	planned := local.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionFailover, DryRun: true})
 	if l := planned.Losses[0]; len(l.Aborted) != 1 || !strings.Contains(l.Reason, reason) {
 		t.Errorf("a failover lists %+v", l)
 	}
@@ -131,8 +131,8 @@ func TestTrimmedMarkerFailsTheMirrorUntilRecover(t *testing.T) {
 
 func TestMirrorTopicCompactsOnlyWhatTheSourceCompacts(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, testcluster.Set("log.cleaner.backoff.ms=3600000"))
-	local := startSite(t, 3, testcluster.Set("log.cleaner.backoff.ms=5", "mirror.metadata.refresh.interval.ms=1000"))
+	source := startSite(t, 1, testcluster.WithSettings("log.cleaner.backoff.ms=3600000"))
+	local := startSite(t, 3, testcluster.WithSettings("log.cleaner.backoff.ms=5", "mirror.metadata.refresh.interval.ms=1000"))
 	for _, topic := range []string{"kept", "compacted"} {
 		source.CreateTopic(topic, 1, "cleanup.policy=compact", "segment.ms=50", "min.cleanable.dirty.ratio=0")
 	}

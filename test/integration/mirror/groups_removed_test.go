@@ -82,15 +82,15 @@ func (s *site) awaitShareStart(group, topic string, want int64) {
 }
 
 var smallGroupTopics = []testcluster.Option{
-	testcluster.Set("share.coordinator.state.topic.num.partitions=1"),
-	testcluster.Set("offsets.topic.num.partitions=3"),
-	testcluster.Set("group.share.min.heartbeat.interval.ms=100"),
-	testcluster.Set("group.share.heartbeat.interval.ms=100"),
+	testcluster.WithSettings("share.coordinator.state.topic.num.partitions=1"),
+	testcluster.WithSettings("offsets.topic.num.partitions=3"),
+	testcluster.WithSettings("group.share.min.heartbeat.interval.ms=100"),
+	testcluster.WithSettings("group.share.heartbeat.interval.ms=100"),
 }
 
 func TestDeletionsOfEveryGroupTypeAreMirrored(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, append(smallGroupTopics, testcluster.Topic("t", 1))...)
+	old := startSite(t, 1, append(smallGroupTopics, testcluster.WithTopic("t", 1))...)
 	here := startSite(t, 3, smallGroupTopics...)
 	old.Produce("t", 0, tenValues...)
 	for _, group := range []string{"a", "b", "c", "reused"} { // on every coordinator
@@ -131,7 +131,7 @@ func TestDeletionsOfEveryGroupTypeAreMirrored(t *testing.T) {
 
 func TestFailbackMirrorsTheGroupsOfTheLiveSite(t *testing.T) {
 	testkit.SlowParallel(t)
-	main := startSite(t, 1, append(smallGroupTopics, testcluster.Topic("t", 1))...)
+	main := startSite(t, 1, append(smallGroupTopics, testcluster.WithTopic("t", 1))...)
 	standby := startSite(t, 1, smallGroupTopics...)
 	main.Produce("t", 0, tenValues...)
 	main.commitAt("app", "t", 8)
@@ -144,8 +144,8 @@ func TestFailbackMirrorsTheGroupsOfTheLiveSite(t *testing.T) {
 	standby.awaitShareStart("queue", "t", 9) // the first share group can take more rounds than the probe group
 	standby.awaitShareStart("deleted queue", "t", 9)
 	standby.awaitGroupRound(main, "t")
-	standby.change("main", kctlmsg.MirrorFailover)
-	standby.awaitState("main", kctlmsg.StateStopped)
+	standby.change("main", kctlmsg.MirrorActionFailover)
+	standby.awaitState("main", kctlmsg.MirrorStateStopped)
 
 	main.Produce("t", 0, "lost", "lost", "lost")
 	main.commitAt("app", "t", 13)
@@ -158,11 +158,11 @@ func TestFailbackMirrorsTheGroupsOfTheLiveSite(t *testing.T) {
 	standby.setIsolation("deleted queue", "")
 
 	main.create("standby", standby)
-	main.await("standby", "the failure", func(m kctlmsg.Mirror) bool { return m.State == kctlmsg.StateFailed })
-	main.change("standby", kctlmsg.MirrorRecover)
+	main.await("standby", "the failure", func(m kctlmsg.Mirror) bool { return m.State == kctlmsg.MirrorStateFailed })
+	main.change("standby", kctlmsg.MirrorActionRecover)
 	main.wantCommittedOffset("never copied", "t", 10) // a failover may follow immediately
-	main.change("standby", kctlmsg.MirrorCutover)
-	m := main.awaitState("standby", kctlmsg.StateStopped)
+	main.change("standby", kctlmsg.MirrorActionCutover)
+	m := main.awaitState("standby", kctlmsg.MirrorStateStopped)
 	main.wantCommittedOffset("app", "t", 12)
 	main.wantCommittedOffset("deleted", "t", -1)
 	main.wantCommittedOffset("never copied", "t", 10)
@@ -176,8 +176,8 @@ func TestFailbackMirrorsTheGroupsOfTheLiveSite(t *testing.T) {
 
 func TestTwoActiveSitesMirrorNoGroupSettingBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	east := startSite(t, 1, append(smallGroupTopics, testcluster.Topic("e", 1))...)
-	west := startSite(t, 1, append(smallGroupTopics, testcluster.Topic("w", 1))...)
+	east := startSite(t, 1, append(smallGroupTopics, testcluster.WithTopic("e", 1))...)
+	west := startSite(t, 1, append(smallGroupTopics, testcluster.WithTopic("w", 1))...)
 	east.Produce("e", 0, tenValues...)
 	west.Produce("w", 0, tenValues...)
 	east.commitAt("g", "e", 1)
@@ -187,13 +187,13 @@ func TestTwoActiveSitesMirrorNoGroupSettingBack(t *testing.T) {
 	west.awaitIsolation("g", "read_committed")
 	west.awaitCommittedOffset("g", "e", 1)
 
-	west.change("east", kctlmsg.MirrorPause) // so that west still has the old values
+	west.change("east", kctlmsg.MirrorActionPause) // so that west still has the old values
 	east.setIsolation("g", "")
 	east.deleteGroup("g")
 	east.awaitGroupRound(west, "w")
 	east.awaitIsolation("g", "")
 	east.wantCommittedOffset("g", "e", -1)
-	west.change("east", kctlmsg.MirrorResume)
+	west.change("east", kctlmsg.MirrorActionResume)
 	west.awaitUnlisted("g")
 	east.awaitGroupRound(west, "w")
 	east.awaitIsolation("g", "")

@@ -111,9 +111,9 @@ func notesMention(notes []kctlmsg.MirrorNote, group, text string) bool {
 
 func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, testcluster.Topic("t", 1), testcluster.Topic("other", 1), testcluster.Topic("private", 1))
-	here := startSite(t, 3, testcluster.Set("offsets.topic.num.partitions=3"),
-		testcluster.Set("group.initial.rebalance.delay.ms=0"))
+	old := startSite(t, 1, testcluster.WithTopic("t", 1), testcluster.WithTopic("other", 1), testcluster.WithTopic("private", 1))
+	here := startSite(t, 3, testcluster.WithSettings("offsets.topic.num.partitions=3"),
+		testcluster.WithSettings("group.initial.rebalance.delay.ms=0"))
 	old.Produce("t", 0, tenValues...)
 	old.Produce("other", 0, tenValues...)
 	for _, group := range []string{"a", "b", "c", "moved", "test-1"} { // on every coordinator
@@ -133,12 +133,12 @@ func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	here.awaitCommittedOffset("ahead", "t", 12)
 
 	// A paused mirror sees no changes, and new settings clear its record of what it has seen.
-	here.change("old", kctlmsg.MirrorPause)
+	here.change("old", kctlmsg.MirrorActionPause)
 	old.commitAt("a", "t", 1)
 	here.Must(here.try(kctlmsg.ChangeMirrorRequest{
-		Name: "old", Action: kctlmsg.MirrorAlter, Settings: testcluster.ParseSettings("groups.exclude=test-.*,nobody"),
+		Name: "old", Action: kctlmsg.MirrorActionAlter, Settings: testcluster.ParseSettings("groups.exclude=test-.*,nobody"),
 	}).Err())
-	here.change("old", kctlmsg.MirrorResume)
+	here.change("old", kctlmsg.MirrorActionResume)
 	here.awaitCommittedOffset("a", "t", 1)
 
 	reader, values := here.member("moved", "t", 4)
@@ -156,10 +156,10 @@ func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 	here.await("old", "a note", func(m kctlmsg.Mirror) bool { return notesMention(m.Skipped, "moved", "stays at offset 8") })
 
 	old.commitAt("b", "t", 6) // the final round must mirror it
-	here.change("old", kctlmsg.MirrorCutover, "t")
+	here.change("old", kctlmsg.MirrorActionCutover, "t")
 	here.await("old", "the advice", func(m kctlmsg.Mirror) bool { return notesMention(m.Waiting, "moved", "start them") })
 	here.member("moved", "t", 1)
-	here.await("old", "the cut-over", func(m kctlmsg.Mirror) bool { return topicOf(m, "t").State == kctlmsg.StateStopped })
+	here.await("old", "the cut-over", func(m kctlmsg.Mirror) bool { return topicOf(m, "t").State == kctlmsg.MirrorStateStopped })
 	here.wantCommittedOffset("b", "t", 6)
 	here.wantCommittedOffset("moved", "t", 8)
 	old.commitAt("b", "t", 9)
@@ -171,8 +171,8 @@ func TestGroupOffsetsAreMirroredExceptForLocalConsumers(t *testing.T) {
 
 func TestMirrorHasCaughtUpOnlyWithTheOffsetsOfItsGroups(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, append(smallGroupTopics, testcluster.Topic("t", 1))...)
-	hourly := testcluster.Set("mirror.metadata.refresh.interval.ms=3600000")
+	old := startSite(t, 1, append(smallGroupTopics, testcluster.WithTopic("t", 1))...)
+	hourly := testcluster.WithSettings("mirror.metadata.refresh.interval.ms=3600000")
 	here := startSite(t, 1, append(smallGroupTopics, hourly)...)
 	old.Produce("t", 0, tenValues...)
 	old.commitAt("app", "t", 4)
@@ -188,9 +188,9 @@ func TestMirrorHasCaughtUpOnlyWithTheOffsetsOfItsGroups(t *testing.T) {
 	}
 	here.create("old", old)
 	wantOffsets()
-	here.change("old", kctlmsg.MirrorFailover, "t")
+	here.change("old", kctlmsg.MirrorActionFailover, "t")
 	here.deleteTopic("t")
-	here.change("old", kctlmsg.MirrorResume)
+	here.change("old", kctlmsg.MirrorActionResume)
 	wantOffsets()
 }
 
@@ -257,16 +257,16 @@ func (s *site) shareBeat(epoch int32) {
 
 func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	testkit.SlowParallel(t)
-	small := testcluster.Set("share.coordinator.state.topic.num.partitions=1")
-	prompt := testcluster.Set("group.initial.rebalance.delay.ms=0")
+	small := testcluster.WithSettings("share.coordinator.state.topic.num.partitions=1")
+	prompt := testcluster.WithSettings("group.initial.rebalance.delay.ms=0")
 	// The members below send no heartbeats.
 	patient := []testcluster.Option{small, prompt}
 	for _, kind := range []string{"consumer", "share", "streams"} {
-		patient = append(patient, testcluster.Set("group."+kind+".session.timeout.ms=60000"))
+		patient = append(patient, testcluster.WithSettings("group."+kind+".session.timeout.ms=60000"))
 	}
-	old := startSite(t, 1, append(patient, testcluster.Topic("t", 1), testcluster.Topic("other", 1))...)
-	here := startSite(t, 1, small, prompt, testcluster.Set("group.share.min.heartbeat.interval.ms=100"),
-		testcluster.Set("group.share.heartbeat.interval.ms=100"))
+	old := startSite(t, 1, append(patient, testcluster.WithTopic("t", 1), testcluster.WithTopic("other", 1))...)
+	here := startSite(t, 1, small, prompt, testcluster.WithSettings("group.share.min.heartbeat.interval.ms=100"),
+		testcluster.WithSettings("group.share.heartbeat.interval.ms=100"))
 	old.Produce("t", 0, tenValues...)
 	old.Produce("other", 0, "x")
 	classic, _ := old.member("classic", "t", 3)
@@ -277,7 +277,7 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 		beat(0)
 	}
 	here.create("old", old, "topics.include=t", "groups.exclude=excluded")
-	here.change("old", kctlmsg.MirrorCutover)
+	here.change("old", kctlmsg.MirrorActionCutover)
 	m := here.await("old", "four groups", func(m kctlmsg.Mirror) bool {
 		return !slices.ContainsFunc([]string{"classic", "consumer", "streams", "share"}, func(group string) bool {
 			return !notesMention(m.Waiting, group, "still has active members")
@@ -295,7 +295,7 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	old.startShareGroupAt("share", "t", 8)
 	old.Eventually(func() error { return classic.CommitUncommittedOffsets(old.Ctx()) })
 	classic.Close()
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 
 	here.wantCommittedOffset("consumer", "t", 5)
 	here.wantCommittedOffset("streams", "t", 6)
@@ -310,37 +310,37 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 
 func TestCutoverWaitsForAnOffsetThatCannotBeMirrored(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, testcluster.Topic("t", 1))
-	here := startSite(t, 1, testcluster.Set("offset.metadata.max.bytes=2"))
+	old := startSite(t, 1, testcluster.WithTopic("t", 1))
+	here := startSite(t, 1, testcluster.WithSettings("offset.metadata.max.bytes=2"))
 	old.Produce("t", 0, "a")
 	old.commitAt("wordy", "t", 1)
 	here.create("old", old)
-	here.change("old", kctlmsg.MirrorCutover)
+	here.change("old", kctlmsg.MirrorActionCutover)
 	here.await("old", "the refusal", func(m kctlmsg.Mirror) bool {
 		return notesMention(m.Waiting, "wordy", "increase offset.metadata.max.bytes")
 	})
 	_, err := old.Admin.DeleteGroup(old.Ctx(), "wordy")
 	old.Must(err)
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 }
 
 func TestCutoverWaitsForAGroupThatReadsAnotherLocalTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, testcluster.Topic("t", 1))
-	here := startSite(t, 1, testcluster.Topic("moved", 1), testcluster.Set("group.initial.rebalance.delay.ms=0"))
+	old := startSite(t, 1, testcluster.WithTopic("t", 1))
+	here := startSite(t, 1, testcluster.WithTopic("moved", 1), testcluster.WithSettings("group.initial.rebalance.delay.ms=0"))
 	here.Produce("moved", 0, "m")
 	reader, _ := here.member("both", "moved", 1)
 	old.Produce("t", 0, tenValues...)
 	old.commitAt("both", "t", 4)
 	here.create("old", old)
-	here.change("old", kctlmsg.MirrorCutover)
+	here.change("old", kctlmsg.MirrorActionCutover)
 	m := here.await("old", "the outcome", func(m kctlmsg.Mirror) bool {
-		return m.State == kctlmsg.StateStopped || notesMention(m.Waiting, "both", "stop its consumers in this cluster")
+		return m.State == kctlmsg.MirrorStateStopped || notesMention(m.Waiting, "both", "stop its consumers in this cluster")
 	})
-	if m.State == kctlmsg.StateStopped {
+	if m.State == kctlmsg.MirrorStateStopped {
 		t.Fatal("the cut-over has ended without the group's offset")
 	}
 	reader.Close()
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 	here.wantCommittedOffset("both", "t", 4)
 }

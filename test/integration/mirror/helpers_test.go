@@ -17,8 +17,8 @@ type site struct{ testcluster.Cluster }
 // settings.
 func startSite(t *testing.T, n int, opts ...testcluster.Option) *site {
 	t.Helper()
-	often := testcluster.Set("mirror.metadata.refresh.interval.ms=200")
-	return &site{testcluster.Start(t, n, testcluster.Loopback, testcluster.Lightweight, often, testcluster.Combine(opts...))}
+	often := testcluster.WithSettings("mirror.metadata.refresh.interval.ms=200")
+	return &site{testcluster.Start(t, n, testcluster.WithLoopbackPort, testcluster.Lightweight, often, testcluster.CombineOptions(opts...))}
 }
 
 // address is the value of bootstrap.servers for a mirror of this site.
@@ -59,7 +59,7 @@ func (s *site) change(name string, action kctlmsg.MirrorAction, topics ...string
 // await returns the first status of a mirror, with all partitions, for which ok holds.
 func (s *site) await(name, what string, ok func(kctlmsg.Mirror) bool) (m kctlmsg.Mirror) {
 	s.T.Helper()
-	q := kctlmsg.MirrorsRequest{Name: name, Partitions: true}
+	q := kctlmsg.DescribeMirrorsRequest{Name: name, Partitions: true}
 	s.Eventually(func() error {
 		a, err := kctlmsg.DescribeMirrors.Call(s.Ctx(), s.Client, q)
 		if err != nil || a.Err() != nil {

@@ -39,9 +39,9 @@ func (s *site) awaitPages(path string, texts ...string) (all string) {
 // The console's doctor runs the operations of `kctl doctor` and `kctl cluster health`.
 func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, testcluster.Topic("kept", 1), testcluster.Topic("lost", 1))
-	here := startSite(t, 1, testcluster.Set("karst.console=true"),
-		testcluster.Set("karst.http.addr=127.0.0.1:0"))
+	old := startSite(t, 1, testcluster.WithTopic("kept", 1), testcluster.WithTopic("lost", 1))
+	here := startSite(t, 1, testcluster.WithSettings("karst.console=true"),
+		testcluster.WithSettings("karst.http.addr=127.0.0.1:0"))
 	if text := here.awaitPages("/metrics", "karst_ready 1"); strings.Contains(text, "karst_mirror_") {
 		t.Error("a cluster without mirrors has their metrics")
 	}
@@ -54,7 +54,7 @@ func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
 
 	_, err := old.Admin.DeleteTopic(old.Ctx(), "lost")
 	old.Must(err)
-	here.awaitState("old", kctlmsg.StateFailed)
+	here.awaitState("old", kctlmsg.MirrorStateFailed)
 	text := here.awaitPages("/metrics", `karst_mirror_failed_partitions{mirror="old",topic="lost"} 1`)
 	if strings.Contains(text, `karst_mirror_lag_records{mirror="old",topic="lost"}`) {
 		t.Error("an unknown lag has a value")
@@ -63,7 +63,7 @@ func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
 		here.awaitPages(path, "mirror-failed", "kctl mirror recover old")
 	}
 	here.awaitPages("/mirrors?mirror=old&format=json&table=topics", `"lag":null`)
-	here.change("old", kctlmsg.MirrorFailover)
+	here.change("old", kctlmsg.MirrorActionFailover)
 	here.awaitPages("/mirrors?format=json", `"findings":[]`, `"state":"STOPPED"`, `"copied":null`)
 	here.awaitPages("/mirrors?mirror=other", "Mirror &#34;other&#34; does not exist")
 }

@@ -91,7 +91,7 @@ func (s *site) recordsFrom(topic string, from kgo.Offset, n int) (got []*kgo.Rec
 
 func TestLocalProducersWithTheSourcesProducerIDsLoseNothing(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, testcluster.Topic("orders", 1), testcluster.Topic("other", 1))
+	old := startSite(t, 1, testcluster.WithTopic("orders", 1), testcluster.WithTopic("other", 1))
 	here := startSite(t, 3)
 	var ids []int64
 	var want []string
@@ -103,8 +103,8 @@ func TestLocalProducersWithTheSourcesProducerIDsLoseNothing(t *testing.T) {
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 4)
 	here.awaitEnd("old", "other", 0, 1)
-	here.change("old", kctlmsg.MirrorFailover)
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.change("old", kctlmsg.MirrorActionFailover)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 
 	write := func(id int64, value string) {
 		here.produceFirstAs(id, "orders", value)
@@ -144,7 +144,7 @@ func TestLocalProducersWithTheSourcesProducerIDsLoseNothing(t *testing.T) {
 // far above that of the last cluster, which is mirroring it at the time.
 func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	t.Parallel()
-	first, middle, last := startSite(t, 1, testcluster.Topic("orders", 1)), startSite(t, 1), startSite(t, 1)
+	first, middle, last := startSite(t, 1, testcluster.WithTopic("orders", 1)), startSite(t, 1), startSite(t, 1)
 	first.Produce("orders", 0, "first")
 	middle.create("first", first)
 	middle.awaitEnd("first", "orders", 0, 1)
@@ -152,8 +152,8 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	first.Produce("orders", 0, "through both")
 	last.awaitEnd("middle", "orders", 0, 2)
 
-	middle.change("first", kctlmsg.MirrorFailover)
-	middle.awaitState("first", kctlmsg.StateStopped)
+	middle.change("first", kctlmsg.MirrorActionFailover)
+	middle.awaitState("first", kctlmsg.MirrorStateStopped)
 	middle.Produce("orders", 0, "middle")
 	last.awaitEnd("middle", "orders", 0, 3)
 	source, own := middle.freshMetadata("orders").Partitions[0], last.freshMetadata("orders").Partitions[0]
@@ -161,8 +161,8 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 		t.Errorf("the copy is at epoch %d, and its source at %d", own.LeaderEpoch, source.LeaderEpoch)
 	}
 
-	last.change("middle", kctlmsg.MirrorFailover)
-	last.awaitState("middle", kctlmsg.StateStopped)
+	last.change("middle", kctlmsg.MirrorActionFailover)
+	last.awaitState("middle", kctlmsg.MirrorStateStopped)
 	last.Produce("orders", 0, "last")
 	start := kgo.NewOffset().At(0)
 	copied := last.recordsFrom("orders", start, 4)
@@ -182,7 +182,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 
 func TestMirroredTransactionStaysOpenUntilTheFailover(t *testing.T) {
 	t.Parallel()
-	old, here := startSite(t, 1, testcluster.Topic("orders", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, testcluster.WithTopic("orders", 1)), startSite(t, 1)
 	open := old.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	old.Must(open.BeginTransaction())
 	old.Must(open.ProduceSync(old.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("undecided")}).FirstErr())
@@ -192,7 +192,7 @@ func TestMirroredTransactionStaysOpenUntilTheFailover(t *testing.T) {
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 2)
 
-	logs, err := kctlmsg.DescribeLogs.Call(here.Ctx(), here.Client, kctlmsg.Empty{})
+	logs, err := kctlmsg.DescribeLogs.Call(here.Ctx(), here.Client, kctlmsg.EmptyRequest{})
 	if err != nil || len(logs.Hanging) > 0 {
 		t.Errorf("hanging transactions: %+v, %v", logs.Hanging, err)
 	}
@@ -219,8 +219,8 @@ func TestMirroredTransactionStaysOpenUntilTheFailover(t *testing.T) {
 	old.Produce("orders", 0, "at the offset that the marker did not take")
 	here.awaitEnd("old", "orders", 0, 3)
 
-	here.change("old", kctlmsg.MirrorFailover)
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.change("old", kctlmsg.MirrorActionFailover)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 	here.Produce("orders", 0, "local")
 	want := []string{"1:after", "2:at the offset that the marker did not take", "5:local"} // after two markers
 	if got := here.Read("orders", 0, 3); !slices.Equal(got, want) {

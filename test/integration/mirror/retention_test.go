@@ -27,19 +27,19 @@ func (s *site) awaitStarts(topic string, start int64) {
 // offsets must see the change, although no further record is written.
 func TestLogStartsThatRetentionHasRaisedAreReported(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, testcluster.Topic("brief", expiringPartitions, "retention.ms=4000"), testcluster.Topic("held", 1))
-	here := startSite(t, 3, testcluster.Set("log.retention.check.interval.ms=500"))
+	old := startSite(t, 1, testcluster.WithTopic("brief", expiringPartitions, "retention.ms=4000"), testcluster.WithTopic("held", 1))
+	here := startSite(t, 3, testcluster.WithSettings("log.retention.check.interval.ms=500"))
 	here.create("old", old)
 	holder := old.NewClient(kgo.TransactionalID("holds the cut-over up"), kgo.TransactionTimeout(10*time.Minute))
 	old.Must(holder.BeginTransaction())
 	old.Must(holder.ProduceSync(old.Ctx(), &kgo.Record{Topic: "held", Value: []byte("open")}).FirstErr())
-	here.change("old", kctlmsg.MirrorCutover)
+	here.change("old", kctlmsg.MirrorActionCutover)
 	for p := range int32(expiringPartitions) {
 		old.Produce("brief", p, "a")
 	}
 	here.awaitStarts("brief", 1)
 	old.Must(holder.EndTransaction(old.Ctx(), kgo.TryCommit))
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 
 	ends := kadm.Offsets{}
 	for p := range int32(expiringPartitions) {

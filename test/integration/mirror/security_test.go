@@ -40,7 +40,7 @@ type securedSource struct {
 func startSecuredSource(t *testing.T) securedSource {
 	ca := certstest.NewCA("ca")
 	server, client := ca.Issue("broker"), ca.Issue("client")
-	opts := testcluster.Set(
+	opts := testcluster.WithSettings(
 		"listener.security.protocol.map=PLAINTEXT:SASL_SSL", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
 		"listener.name.plaintext.plain.sasl.jaas.config="+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root";`,
@@ -48,14 +48,14 @@ func startSecuredSource(t *testing.T) securedSource {
 		"ssl.truststore.certificates="+ca.CertPEM, "listener.name.plaintext.ssl.client.auth=required",
 		"authorizer.class.name="+authorizer, "super.users=User:root", "offsets.topic.num.partitions=1",
 	)
-	s := securedSource{site: &site{testcluster.Start(t, 1, testcluster.Loopback, testcluster.Lightweight, opts)}}
+	s := securedSource{site: &site{testcluster.Start(t, 1, testcluster.WithLoopbackPort, testcluster.Lightweight, opts)}}
 	s.auth = clientauth.Settings{
-		clientauth.Bootstrap: s.address(), clientauth.Protocol: "SASL_SSL", clientauth.Mechanism: "PLAIN", clientauth.Username: "root",
-		clientauth.Password: "root", clientauth.TrustedCAs: ca.CertPEM, clientauth.Chain: client.CertPEM, clientauth.Key: client.KeyPEM,
+		clientauth.SettingBootstrapServers: s.address(), clientauth.SettingSecurityProtocol: "SASL_SSL", clientauth.SettingSASLMechanism: "PLAIN", clientauth.SettingUsername: "root",
+		clientauth.SettingPassword: "root", clientauth.SettingTrustedCAs: ca.CertPEM, clientauth.SettingCertificateChain: client.CertPEM, clientauth.SettingPrivateKey: client.KeyPEM,
 	}
 	s.AuthOptions = certstest.Must(s.auth.Options())
-	s.Connect()
-	s.auth[clientauth.Mechanism], s.auth[clientauth.Username], s.auth[clientauth.Password] = "SCRAM-SHA-512", "mirror", mirrorPassword
+	s.ReconnectClients()
+	s.auth[clientauth.SettingSASLMechanism], s.auth[clientauth.SettingUsername], s.auth[clientauth.SettingPassword] = "SCRAM-SHA-512", "mirror", mirrorPassword
 	user := kadm.UpsertSCRAM{User: "mirror", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: mirrorPassword}
 	s.Eventually(func() error {
 		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil, []kadm.UpsertSCRAM{user})
@@ -128,8 +128,8 @@ func (s *site) awaitAccess(want ...string) {
 func TestMirrorOfASecuredSource(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, audit := startSecuredSource(t), filepath.Join(t.TempDir(), "audit.log")
-	here := startSite(t, 1, testcluster.Set("karst.mirror.key="+mirrorKey, "karst.audit.log="+audit),
-		testcluster.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS"))
+	here := startSite(t, 1, testcluster.WithSettings("karst.mirror.key="+mirrorKey, "karst.audit.log="+audit),
+		testcluster.WithSettings("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS"))
 	old.grant(allowing("alice", kadm.OpRead).Topics("t"))
 	old.grant(allowing("bob", kadm.OpRead).Topics("t"))
 	old.setQuota(kadm.AlterClientQuotaOp{Value: 1000})
@@ -147,15 +147,15 @@ func TestMirrorOfASecuredSource(t *testing.T) {
 		t.Fatal(got)
 	}
 	missesGroups := func(m kctlmsg.Mirror) bool {
-		o := mirror.Obstacles(m, 0)
+		o := mirror.CatchUpBlockers(m, 0)
 		return len(o) == 1 && strings.Contains(o[0].Reason, "does not have Describe on groups")
 	}
 	here.await("old", "the obstacle of hidden groups", missesGroups)
-	here.change("old", kctlmsg.MirrorCutover)
+	here.change("old", kctlmsg.MirrorActionCutover)
 	here.await("old", "the right on groups", func(m kctlmsg.Mirror) bool {
 		return notesMention(m.Waiting, "", "Describe on group *")
 	})
-	here.change("old", kctlmsg.MirrorCancel)
+	here.change("old", kctlmsg.MirrorActionCancel)
 
 	onCluster := allowing("mirror", kadm.OpDescribe, kadm.OpDescribeConfigs).Clusters()
 	old.grant(onCluster)
@@ -167,7 +167,7 @@ func TestMirrorOfASecuredSource(t *testing.T) {
 	here.awaitAccess("alice", "bob", "mirror", "1000")
 	here.await("old", "the counts", func(m kctlmsg.Mirror) bool {
 		return len(m.MissingPermissions) == 0 && m.Groups == 1 && m.ACLs == 7 && m.Quotas == 1 &&
-			slices.Equal(m.UsersToCreate, []string{"alice", "bob", "mirror"}) && len(mirror.Obstacles(m, 0)) == 0
+			slices.Equal(m.UsersToCreate, []string{"alice", "bob", "mirror"}) && len(mirror.CatchUpBlockers(m, 0)) == 0
 	})
 
 	old.revoke(onCluster) // a source that reveals nothing revokes nothing
@@ -191,8 +191,8 @@ func TestMirrorOfASecuredSource(t *testing.T) {
 		return fmt.Errorf("the audit log lacks the revocation: %v\n%s", err, text)
 	})
 
-	here.change("old", kctlmsg.MirrorCutover)
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.change("old", kctlmsg.MirrorActionCutover)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 	here.awaitAccess("bob", "mirror")
 }
 
@@ -215,7 +215,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	shown := map[string][]byte{}
 	show := func(reply any) { shown[fmt.Sprint("answer ", len(shown))] = certstest.Must(json.Marshal(reply)) }
 	start := func(key string) *site {
-		return startSite(t, 1, testcluster.OnDisk(dir), testcluster.Logs(log), testcluster.Set("karst.mirror.key="+key,
+		return startSite(t, 1, testcluster.OnDisk(dir), testcluster.WithLogWriter(log), testcluster.WithSettings("karst.mirror.key="+key,
 			"karst.audit.log="+filepath.Join(dir, "audit.log"), "offsets.topic.num.partitions=1"))
 	}
 	wantRejected := func(reply any, f kctlmsg.Failure, want string) {
@@ -239,7 +239,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	wantRejected(plan, plan.Failure, "do not read files")
 	show(here.awaitEnd("old", "t", 0, 2))
 	for _, change := range []string{"bootstrap.servers=" + here.address(), "security.protocol=SASL_PLAINTEXT"} {
-		q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorAlter, Settings: testcluster.ParseSettings(change)}
+		q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionAlter, Settings: testcluster.ParseSettings(change)}
 		reply := here.try(q)
 		wantRejected(reply, reply.Failure, "specify sasl.password and ssl.keystore.key again")
 	}
@@ -252,7 +252,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 		return strings.Contains(m.SourceError, "karst.mirror.key")
 	}))
 	old.Produce("t", 0, "c")
-	again := here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorAlter, Settings: old.auth})
+	again := here.try(kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionAlter, Settings: old.auth})
 	here.Must(again.Err())
 	show(again)
 	show(here.awaitEnd("old", "t", 0, 3))
@@ -270,7 +270,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	}) || len(log.text) == 0 {
 		t.Fatal("the search does not reach the metadata log and the broker's log")
 	}
-	keyLine := strings.Split(old.auth[clientauth.Key], "\n")[1]
+	keyLine := strings.Split(old.auth[clientauth.SettingPrivateKey], "\n")[1]
 	encoded := base64.StdEncoding.EncodeToString([]byte(mirrorPassword))[:36] // without the padded end
 	for where, text := range shown {
 		for _, secret := range []string{mirrorPassword, encoded, keyLine, mirrorKey} {

@@ -20,10 +20,10 @@ func TestBrokerFetchesTokensOnlyFromAllowedURLs(t *testing.T) {
 		http.Redirect(w, r, inner.URL, http.StatusFound)
 	}))
 	defer issuer.Close()
-	old := startSite(t, 1, testcluster.Set("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
+	old := startSite(t, 1, testcluster.WithSettings("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
 		"sasl.enabled.mechanisms=OAUTHBEARER", "karst.sasl.oauthbearer.unsecured=true"))
-	here := startSite(t, 1, testcluster.Set("karst.mirror.key="+mirrorKey),
-		testcluster.Set("karst.sasl.oauthbearer.allowed.urls="+issuer.URL+"/token"))
+	here := startSite(t, 1, testcluster.WithSettings("karst.mirror.key="+mirrorKey),
+		testcluster.WithSettings("karst.sasl.oauthbearer.allowed.urls="+issuer.URL+"/token"))
 	preview := func(url string) string {
 		return here.tryCreate("old", old, true, "security.protocol=SASL_PLAINTEXT", "sasl.mechanism=OAUTHBEARER",
 			"sasl.oauthbearer.token.endpoint.url="+url, "sasl.oauthbearer.client.id=c",

@@ -40,7 +40,7 @@ func (s *site) awaitRetention() {
 		s.produceYearOld(topic)
 		s.Eventually(func() error {
 			for _, b := range s.Brokers {
-				s.Must(backdate.EndGracePeriod(b.Disk, "/"))
+				s.Must(backdate.SegmentsPastGracePeriod(b.Disk, "/"))
 			}
 			starts, err := s.Admin.ListStartOffsets(s.Ctx(), topic)
 			if o, _ := starts.Lookup(topic, 0); o.Offset != 1 {
@@ -59,8 +59,8 @@ func (s *site) produceYearOld(topic string) {
 
 func TestMirrorTopicInheritsTheSourcesDefaultRetention(t *testing.T) {
 	t.Parallel()
-	old := startSite(t, 1, testcluster.Set("log.retention.hours=-1"), testcluster.Topic("ledger", 1))
-	here := startSite(t, 1, testcluster.Set("log.retention.check.interval.ms=50"))
+	old := startSite(t, 1, testcluster.WithSettings("log.retention.hours=-1"), testcluster.WithTopic("ledger", 1))
+	here := startSite(t, 1, testcluster.WithSettings("log.retention.check.interval.ms=50"))
 	old.produceYearOld("ledger")
 	here.create("old", old)
 	here.awaitEnd("old", "ledger", 0, 1)
@@ -76,16 +76,16 @@ func TestMirrorTopicInheritsTheSourcesDefaultRetention(t *testing.T) {
 	here.awaitRetention()
 	here.wantRecords("ledger", 0, "0:old")
 
-	here.change("old", kctlmsg.MirrorFailover)
-	here.awaitState("old", kctlmsg.StateStopped)
+	here.change("old", kctlmsg.MirrorActionFailover)
+	here.awaitState("old", kctlmsg.MirrorStateStopped)
 	here.awaitRetention()
 	here.wantRecords("ledger", 0, "0:old")
 }
 
 func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 	t.Parallel()
-	old := startSite(t, 1, testcluster.Topic("orders", 2), testcluster.Topic("taken", 1))
-	here := startSite(t, 1, testcluster.Topic("taken", 1))
+	old := startSite(t, 1, testcluster.WithTopic("orders", 2), testcluster.WithTopic("taken", 1))
+	here := startSite(t, 1, testcluster.WithTopic("taken", 1))
 	old.Produce("orders", 1, "a", "b", "c")
 	here.create("empty", old, "topics.include=^$")
 
@@ -117,12 +117,12 @@ func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 			t.Errorf("got %q, want %q", plan.Reason, want)
 		}
 	}
-	all, err := kctlmsg.DescribeMirrors.Call(here.Ctx(), here.Client, kctlmsg.MirrorsRequest{})
+	all, err := kctlmsg.DescribeMirrors.Call(here.Ctx(), here.Client, kctlmsg.DescribeMirrorsRequest{})
 	if err != nil || len(all.Mirrors) != 1 || len(all.Mirrors[0].Topics) != 0 || all.Mirrors[0].Address != here.address() {
 		t.Fatalf("after dry runs and refusals: %+v, %v", all, err)
 	}
 
-	alter := kctlmsg.ChangeMirrorRequest{Name: "empty", Action: kctlmsg.MirrorAlter}
+	alter := kctlmsg.ChangeMirrorRequest{Name: "empty", Action: kctlmsg.MirrorActionAlter}
 	alter.Settings = testcluster.ParseSettings("bootstrap.servers=" + here.address())
 	if rejection := here.try(alter); !strings.Contains(rejection.Reason, "but the mirror's source cluster is") {
 		t.Errorf("the address of another cluster: %+v", rejection)
@@ -132,7 +132,7 @@ func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 		t.Errorf("more topics: %+v", reply)
 	}
 	here.awaitEnd("empty", "orders", 1, 3)
-	rejection := here.try(kctlmsg.ChangeMirrorRequest{Name: "empty", Action: kctlmsg.MirrorCutover})
+	rejection := here.try(kctlmsg.ChangeMirrorRequest{Name: "empty", Action: kctlmsg.MirrorActionCutover})
 	if !strings.Contains(rejection.Reason, "topic taken cannot be copied") {
 		t.Errorf("a cut-over that would leave a topic behind: %+v", rejection)
 	}
@@ -140,7 +140,7 @@ func TestCreateReportsWhatItMirrorsAndRejectsTheRest(t *testing.T) {
 
 func TestMirrorPicksUpNewTopicsAndRecreatesADeletedMirrorTopic(t *testing.T) {
 	t.Parallel()
-	old, here := startSite(t, 1, testcluster.Topic("orders", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, testcluster.WithTopic("orders", 1)), startSite(t, 1)
 	old.Produce("orders", 0, "a")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 1)
@@ -160,14 +160,14 @@ func TestMirrorPicksUpNewTopicsAndRecreatesADeletedMirrorTopic(t *testing.T) {
 
 func TestReverseMirrorFetchesOnlyMissingRecords(t *testing.T) {
 	t.Parallel()
-	first, second := startSite(t, 1, testcluster.Topic("equal", 1), testcluster.Topic("ahead", 1)), startSite(t, 1)
+	first, second := startSite(t, 1, testcluster.WithTopic("equal", 1), testcluster.WithTopic("ahead", 1)), startSite(t, 1)
 	first.Produce("equal", 0, "a")
 	first.Produce("ahead", 0, "a")
 	second.create("there", first)
 	second.awaitEnd("there", "equal", 0, 1)
 	second.awaitEnd("there", "ahead", 0, 1)
-	second.change("there", kctlmsg.MirrorFailover)
-	second.awaitState("there", kctlmsg.StateStopped)
+	second.change("there", kctlmsg.MirrorActionFailover)
+	second.awaitState("there", kctlmsg.MirrorStateStopped)
 	first.Produce("ahead", 0, "only at the first site")
 	first.AlterConfigs("equal", "max.message.bytes=78") // as a freeze leaves it
 	second.Produce("equal", 0, "b")
@@ -178,20 +178,20 @@ func TestReverseMirrorFetchesOnlyMissingRecords(t *testing.T) {
 	}
 	first.await("back", "the divergence", func(m kctlmsg.Mirror) bool {
 		ahead := topicOf(m, "ahead")
-		return ahead.State == kctlmsg.StateFailed && ahead.Partitions[0].HighWatermark == 2
+		return ahead.State == kctlmsg.MirrorStateFailed && ahead.Partitions[0].HighWatermark == 2
 	})
 	first.wantRecords("ahead", 0, "0:a", "1:only at the first site")
 	if err := first.produceError("ahead"); !errors.Is(err, kerr.PolicyViolation) {
 		t.Errorf("a write to the adopted topic: %v", err)
 	}
-	if lost := first.change("back", kctlmsg.MirrorRecover).Losses; len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
+	if lost := first.change("back", kctlmsg.MirrorActionRecover).Losses; len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
 		t.Errorf("recover: %+v", lost)
 	}
 	second.Produce("ahead", 0, "c")
 	first.awaitEnd("back", "ahead", 0, 3)
 	first.awaitEnd("back", "equal", 0, 2)
-	first.change("back", kctlmsg.MirrorFailover)
-	first.awaitState("back", kctlmsg.StateStopped)
+	first.change("back", kctlmsg.MirrorActionFailover)
+	first.awaitState("back", kctlmsg.MirrorStateStopped)
 	first.Must(first.produceError("equal"))
 	first.wantRecords("ahead", 0, "0:a", "1:b", "2:c")
 	first.wantRecords("equal", 0, "0:a", "1:b")

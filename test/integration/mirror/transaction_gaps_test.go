@@ -19,16 +19,16 @@ func TestOffsetGapsFromTransactionsCauseNoRereads(t *testing.T) {
 	for policy, rereads := range map[string]float64{"delete": 0, "compact": 2} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
-			source := startSite(t, 1, testcluster.Topic("t", 1, "cleanup.policy="+policy))
+			source := startSite(t, 1, testcluster.WithTopic("t", 1, "cleanup.policy="+policy))
 			local := startSite(t, 1, testcluster.OnDisk(t.TempDir()))
-			proxy := managedkafka.Start(t, source.address(), managedkafka.Redpanda)
+			proxy := managedkafka.StartProxy(t, source.address(), managedkafka.Redpanda)
 			p := source.NewClient(kgo.TransactionalID("app"), kgo.DefaultProduceTopic("t"),
 				kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))
 			var end, counted int64
 			transact := func(n, size int) {
 				for range n {
 					source.Must(p.BeginTransaction())
-					for _, value := range [][]byte{[]byte(managedkafka.HiddenBatch), make([]byte, size)} {
+					for _, value := range [][]byte{[]byte(managedkafka.HiddenBatchContent), make([]byte, size)} {
 						source.Must(p.ProduceSync(source.Ctx(), kgo.KeySliceRecord([]byte(rand.Text()), value)).FirstErr())
 					}
 					source.Must(p.EndTransaction(source.Ctx(), kgo.TryCommit))
@@ -59,7 +59,7 @@ func TestOffsetGapsFromTransactionsCauseNoRereads(t *testing.T) {
 			wantReads("following transactions", rereads)
 			local.pauseAndRestart()
 			transact(3, 10)
-			local.change("old", kctlmsg.MirrorResume)
+			local.change("old", kctlmsg.MirrorActionResume)
 			wantReads("a restart", rereads)
 		})
 	}

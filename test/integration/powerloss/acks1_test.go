@@ -35,7 +35,7 @@ func TestAcks1WriteIsVisibleToTheNextRequest(t *testing.T) {
 			s.create("t", synced)
 			s.produce("t", "a")
 			s.Brokers[0].FaultyFS.SetHook(func(op vfs.Op) *vfs.Fault {
-				if op.Kind == vfs.Sync {
+				if op.Kind == vfs.OpSync {
 					time.Sleep(100 * time.Millisecond) // a slow disk
 				}
 				return nil

@@ -39,7 +39,7 @@ func (s *testCluster) awaitArchived(topic string, end int64, tiered bool) {
 	}
 	testkit.Eventually(s, fmt.Sprint(topic, " is archived up to ", end), func() bool {
 		return slices.ContainsFunc(cl.SeedBrokers(), func(b *kgo.Broker) bool {
-			a, err := kctlmsg.DescribeArchive.Call(s.Context(), b, kctlmsg.ArchiveRequest{Topic: topic})
+			a, err := kctlmsg.DescribeArchive.Call(s.Context(), b, kctlmsg.DescribeArchiveRequest{Topic: topic})
 			return err == nil && len(a.Topics) > 0 && slices.ContainsFunc(a.Topics[0].Partitions, done)
 		})
 	})

@@ -26,7 +26,7 @@ func TestAutoBalanceRelievesAFullDisk(t *testing.T) {
 		if err != nil || m.Controller < 0 {
 			return false
 		}
-		b, err := kctlmsg.DescribeBalance.Call(s.Ctx(), asker.Broker(int(m.Controller)), kctlmsg.BalanceRequest{})
+		b, err := kctlmsg.DescribeBalance.Call(s.Ctx(), asker.Broker(int(m.Controller)), kctlmsg.DescribeBalanceRequest{})
 		return err == nil && b.Cause == cause
 	}
 	atRest := func() bool { return causeIs("") }

@@ -56,7 +56,7 @@ func TestBrokerLeadsAfterAPowerLossOnlyIfItsRecordsWereSynced(t *testing.T) {
 			s := newCluster(t, 3, c.static...)
 			follower, leader := s.Brokers[0], s.Brokers[1]
 			s.createOn("t", []int32{2, 1}, "unclean.leader.election.enable=false", "min.insync.replicas=2")
-			s.AwaitImage()
+			s.AwaitLatestMetadata()
 			c.atFirst(s)
 			s.AwaitInSync()
 			s.produce("t", "a", "b")
@@ -98,7 +98,7 @@ func (s *testCluster) setBrokerDurability(id int32, value string) {
 	results, err := s.Admin.AlterBrokerConfigs(s.Ctx(), change, id)
 	s.Must(err)
 	s.Must(results[0].Err)
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 }
 
 func (s *testCluster) awaitFenced(b *testcluster.Broker) {
@@ -113,13 +113,13 @@ func (s *testCluster) awaitFenced(b *testcluster.Broker) {
 		}
 		return err == nil
 	})
-	s.AwaitImage()
+	s.AwaitLatestMetadata()
 }
 
 func (s *testCluster) awaitStoredAsSynced(b *testcluster.Broker, topic string) {
 	s.Helper()
 	testkit.Eventually(s, "the topic is stored as synced", func() bool {
-		var stored durability.Topics
+		var stored durability.SyncedTopics
 		text, _, _ := vfs.ReadFile(b.Disk, filepath.Join(b.Data, "synced-topics.json"))
 		return json.Unmarshal(text, &stored) == nil && stored.Contains(topic)
 	})

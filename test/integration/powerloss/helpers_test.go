@@ -53,14 +53,16 @@ func onEachSize(t *testing.T, test func(*testCluster), extra ...string) {
 func newCluster(t *testing.T, n int, extra ...string) *testCluster {
 	s := &testCluster{T: t}
 	s.mayLose.Store(slices.Contains(extra, allCached))
-	return s.open(n, testcluster.Set(extra...))
+	return s.open(n, testcluster.WithSettings(extra...))
 }
 
 // newSource starts a broker that a mirror can reach.
-func newSource(t *testing.T) *testCluster { return (&testCluster{T: t}).open(1, testcluster.Loopback) }
+func newSource(t *testing.T) *testCluster {
+	return (&testCluster{T: t}).open(1, testcluster.WithLoopbackPort)
+}
 
 func (s *testCluster) open(n int, more testcluster.Option) *testCluster {
-	s.Cluster = testcluster.Start(s.T, n, testcluster.Logs(brokerLog{s}), testcluster.Set(
+	s.Cluster = testcluster.Start(s.T, n, testcluster.WithLogWriter(brokerLog{s}), testcluster.WithSettings(
 		"karst.flush.interval.ms=3600000", "group.initial.rebalance.delay.ms=0",
 		"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
 	), more)
@@ -71,7 +73,7 @@ func (s *testCluster) open(n int, more testcluster.Option) *testCluster {
 func (s *testCluster) start() {
 	s.Helper()
 	s.StartBrokers(s.Brokers...)
-	s.Connect()
+	s.ReconnectClients()
 	s.AwaitBrokers()
 }
 
@@ -90,7 +92,7 @@ func (l brokerLog) Write(line []byte) (int, error) {
 func (s *testCluster) cutPower(brokers ...*testcluster.Broker) {
 	s.Kill(brokers...)
 	for _, b := range brokers {
-		b.Disk.LoseUnsynced()
+		b.Disk.LoseUnsyncedData()
 	}
 }
 

@@ -81,7 +81,7 @@ func slowPartitionsSurvive(s *testCluster, durability string) {
 		}
 		s.cutAllPower()
 		for i, m := range s.Brokers {
-			if entries, err := m.Disk.ReadDir(m.Data + "/log"); err != nil || !dirstate.HasJournalList(entries) {
+			if entries, err := m.Disk.ReadDir(m.Data + "/log"); err != nil || !dirstate.HasJournalFileList(entries) {
 				s.Fatalf("broker %d has no journal: %v", i+1, err)
 			}
 		}

@@ -60,7 +60,7 @@ func TestMirroredDataSurvivesPowerLoss(t *testing.T) {
 			return source.admin().CommitAllOffsets(s.Ctx(), "g", offsets) == nil
 		})
 		s.awaitEnd("failed", 3)
-		endings := map[string]kctlmsg.MirrorAction{"moved": kctlmsg.MirrorCutover, "failed": kctlmsg.MirrorFailover}
+		endings := map[string]kctlmsg.MirrorAction{"moved": kctlmsg.MirrorActionCutover, "failed": kctlmsg.MirrorActionFailover}
 		for topic, action := range endings {
 			q := kctlmsg.ChangeMirrorRequest{Name: "old", Action: action, Topics: []string{topic}, TimeoutMs: 60_000}
 			_, err := s.mirrors().EndMirroring(s.Ctx(), q, func(kctlmsg.Mirror) {})

@@ -32,7 +32,7 @@ func TestTrimAtCutoverSurvivesPowerLoss(t *testing.T) {
 		s.Must(err)
 		s.Must(deleted.Error())
 
-		cutover := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorCutover, TimeoutMs: 60_000}
+		cutover := kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionCutover, TimeoutMs: 60_000}
 		_, err = mirrors.EndMirroring(s.Ctx(), cutover, func(kctlmsg.Mirror) {})
 		s.Must(err)
 		s.powerCycle()

@@ -55,7 +55,7 @@ func TestRestoreSurvivesPowerLoss(t *testing.T) {
 			x.write("open")
 			old.commit(x.name, "hot", 1, -1) // of the group that wantOffset asks for
 			testkit.Eventually(t, "a complete backup", func() bool {
-				a, err := old.archives().Create(old.Ctx(), false, func(archiveops.Progress) {})
+				a, err := old.archives().CreateBackup(old.Ctx(), false, func(archiveops.Progress) {})
 				return err == nil && !a.Backup.Partial
 			})
 			url := strings.TrimPrefix(settings[0], "karst.store=")
@@ -76,7 +76,7 @@ func TestRestoreSurvivesPowerLoss(t *testing.T) {
 			s.poll(s.NewClient(kgo.ConsumeTopics("early")), "b")
 			s.powerCycle()
 			unblock()
-			_, err := s.archives().FollowRestore(s.Ctx(), plan.ID, func(archiveops.Progress) {})
+			_, err := s.archives().WaitForRestore(s.Ctx(), plan.ID, func(archiveops.Progress) {})
 			s.Must(err)
 			s.powerCycle()
 

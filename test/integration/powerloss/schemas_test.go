@@ -14,7 +14,7 @@ func (s *testCluster) registry(method, uri, body string) (respBody string) {
 	cl := s.NewClient()
 	defer cl.Close()
 	testkit.Eventually(s, "the registry answers", func() bool {
-		a, err := kctlmsg.Schemas.Call(s.Ctx(), cl, kctlmsg.SchemaRequest{Method: method, URI: uri, Body: []byte(body)})
+		a, err := kctlmsg.CallSchemaRegistry.Call(s.Ctx(), cl, kctlmsg.SchemaRegistryRequest{Method: method, URI: uri, Body: []byte(body)})
 		respBody = string(a.Body)
 		return err == nil && a.Status < 500
 	})

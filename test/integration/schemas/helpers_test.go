@@ -39,10 +39,10 @@ func startSecuredCluster(t *testing.T, n int, users []string, opts ...testcluste
 	for _, name := range users {
 		jaas += fmt.Sprintf(" user_%s=%q", name, name)
 	}
-	return start(t, n, authOptions("root"), testcluster.Set(
+	return start(t, n, authOptions("root"), testcluster.WithSettings(
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
 		"listener.name.plaintext.plain.sasl.jaas.config="+jaas+";", "authorizer.class.name=karst", "super.users=User:root",
-	), testcluster.Combine(opts...))
+	), testcluster.CombineOptions(opts...))
 }
 
 func authOptions(user string) []kgo.Opt {
@@ -51,10 +51,10 @@ func authOptions(user string) []kgo.Opt {
 
 func start(t *testing.T, n int, auth []kgo.Opt, opts ...testcluster.Option) *testCluster {
 	t.Helper()
-	s := &testCluster{Cluster: testcluster.Start(t, n, testcluster.Loopback, testcluster.Lightweight, testcluster.Set("karst.console=false"), testcluster.Combine(opts...))}
+	s := &testCluster{Cluster: testcluster.Start(t, n, testcluster.WithLoopbackPort, testcluster.Lightweight, testcluster.WithSettings("karst.console=false"), testcluster.CombineOptions(opts...))}
 	if auth != nil {
 		s.AuthOptions = auth
-		s.Connect()
+		s.ReconnectClients()
 	}
 	for i := range s.Brokers {
 		s.at(i).awaitRegistry()
@@ -73,7 +73,7 @@ func (s *testCluster) with(t *testing.T) *testCluster {
 func (s *testCluster) as(user string) *testCluster {
 	other := *s
 	other.AuthOptions = authOptions(user)
-	other.Connect()
+	other.ReconnectClients()
 	return &other
 }
 
@@ -104,9 +104,9 @@ func (s *testCluster) grant(user, topic string, ops ...kadm.ACLOperation) {
 // call sends one request to the registry's API as kctl does. It retries after a closed connection.
 func (s *testCluster) call(method, uri, body string) (status int, reply string) {
 	s.T.Helper()
-	q, ctx := kctlmsg.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}, s.Ctx()
+	q, ctx := kctlmsg.SchemaRegistryRequest{Method: method, URI: uri, Body: []byte(body)}, s.Ctx()
 	s.Eventually(func() error {
-		a, err := kctlmsg.Schemas.Call(ctx, s.Client.SeedBrokers()[s.via], q)
+		a, err := kctlmsg.CallSchemaRegistry.Call(ctx, s.Client.SeedBrokers()[s.via], q)
 		status, reply = a.Status, string(a.Body)
 		return err
 	})

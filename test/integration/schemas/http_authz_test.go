@@ -178,7 +178,7 @@ func TestHTTPPortsRejectCrossOriginPagesAndProxies(t *testing.T) {
 	own := s.httpClient()
 	path := own.newTopic("t", 1)
 	main, registry := own, own
-	_, addr := s.Brokers[0].Node().APIAddrs()
+	_, addr := s.Brokers[0].Node().RESTAndRegistryAddrs()
 	main.base, registry.base = "http://"+s.Brokers[0].Node().HTTPAddr().String(), "http://"+addr.String()
 	schema := registration("", `"string"`)
 	for _, p := range []struct {
@@ -217,7 +217,7 @@ func TestHTTPPortsRejectCrossOriginPagesAndProxies(t *testing.T) {
 	main.expect("GET /registry", "", 200, "{}")
 	main.expect("GET /v3/clusters", "", 404)
 
-	forwarded := startCluster(t, 1, testcluster.Set("karst.http.addr=127.0.0.1:0", "karst.console=false"))
+	forwarded := startCluster(t, 1, testcluster.WithSettings("karst.http.addr=127.0.0.1:0", "karst.console=false"))
 	main.base = "http://" + forwarded.Brokers[0].Node().HTTPAddr().String()
 	main.expect("GET /registry/subjects", "", 403, "karst.registry.addr")
 }
@@ -226,10 +226,10 @@ func TestHTTPPortsAuthenticateByCertificate(t *testing.T) {
 	testkit.SlowParallel(t)
 	ca := certstest.NewCA("ca")
 	server, user := ca.Issue("broker"), ca.Issue("ann")
-	s := startSecuredCluster(t, 1, nil, testcluster.Set("karst.http.addr=127.0.0.1:0",
+	s := startSecuredCluster(t, 1, nil, testcluster.WithSettings("karst.http.addr=127.0.0.1:0",
 		"karst.rest.addr=https://127.0.0.1:0", "karst.registry.addr=https://127.0.0.1:0",
-		"listener.name.http.ssl.keystore.location="+certstest.File(t, server.KeyPEM+server.CertPEM),
-		"listener.name.http.ssl.truststore.location="+certstest.File(t, ca.CertPEM),
+		"listener.name.http.ssl.keystore.location="+certstest.WriteTempFile(t, server.KeyPEM+server.CertPEM),
+		"listener.name.http.ssl.truststore.location="+certstest.WriteTempFile(t, ca.CertPEM),
 		"listener.name.http.ssl.client.auth=requested"))
 	s.CreateTopic("t", 1)
 	s.grant("CN=ann", "t", kadm.OpWrite)
@@ -241,7 +241,7 @@ func TestHTTPPortsAuthenticateByCertificate(t *testing.T) {
 		c.agent.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: ca.Pool(), Certificates: certificates}
 		return c
 	}
-	rest, registry := s.Brokers[0].Node().APIAddrs()
+	rest, registry := s.Brokers[0].Node().RESTAndRegistryAddrs()
 	at(rest, pair).expect("POST /v1/topics/t/records", "v", 200)
 	at(rest, pair).expect("GET /v1/topics/t/records", "", 403, "User:CN=ann")
 	at(rest).expect("POST /v1/topics/t/records", "v", 401)

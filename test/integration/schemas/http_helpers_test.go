@@ -23,7 +23,7 @@ const ndjson = "application/x-ndjson"
 
 // withREST opens the port of the HTTP API, and sets "name=value".
 func withREST(pairs ...string) testcluster.Option {
-	return testcluster.Set(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
+	return testcluster.WithSettings(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
 }
 
 // httpClient is an HTTP client of one broker. It validates every response from /v1 against the
@@ -36,10 +36,10 @@ type httpClient struct {
 }
 
 func (s *testCluster) httpClient() httpClient {
-	addr, _ := s.Brokers[s.via].Node().APIAddrs()
+	addr, _ := s.Brokers[s.via].Node().RESTAndRegistryAddrs()
 	// A client that sends a rejected body without waiting may get a connection reset instead of the
 	// response.
-	transport := &http.Transport{ExpectContinueTimeout: testcluster.Timeout}
+	transport := &http.Transport{ExpectContinueTimeout: testcluster.RequestTimeout}
 	c := httpClient{testCluster: s, base: "http://" + addr.String(), agent: &http.Client{Transport: transport}}
 	s.T.Cleanup(c.agent.CloseIdleConnections)
 	return c

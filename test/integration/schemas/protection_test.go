@@ -27,7 +27,7 @@ func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
 	app := root.as("app")
 	alter := func(topic string, replace bool, op kadm.IncrementalOp, value *string) error {
 		send := app.Admin.AlterTopicConfigs
-		changes := []kadm.AlterConfig{{Op: op, Name: config.RegistryOwner, Value: value}}
+		changes := []kadm.AlterConfig{{Op: op, Name: config.RegistryOwnerKey, Value: value}}
 		if replace {
 			send = app.Admin.AlterTopicConfigsState
 			changes = append(changes, kadm.AlterConfig{Name: "cleanup.policy", Value: new("compact")})
@@ -47,7 +47,7 @@ func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
 	}
 	root.Must(alter(schemasTopic, true, kadm.SetConfig, new("true"))) // as a tool that writes back what it has read
 	root.Must(alter("plain", true, kadm.SetConfig, new("false")))
-	if own := root.ownSettings(schemasTopic); own[config.RegistryOwner] != "true" {
+	if own := root.ownSettings(schemasTopic); own[config.RegistryOwnerKey] != "true" {
 		t.Errorf("the registry's topic has %v", own)
 	}
 	root.grant("app", "", kadm.OpAlter)
@@ -56,7 +56,7 @@ func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
 
 func TestFullRegistryReservesSpaceForOtherUsers(t *testing.T) {
 	t.Parallel()
-	root := startSecuredCluster(t, 1, []string{"app"}, testcluster.Set("karst.memory.limit=128MiB"))
+	root := startSecuredCluster(t, 1, []string{"app"}, testcluster.WithSettings("karst.memory.limit=128MiB"))
 	root.grant("app", "t", kadm.OpWrite)
 	app := root.as("app")
 	large := fmt.Sprintf(`{"schema":"\"int\"","metadata":{"properties":{"a":%q}}}`, strings.Repeat("x", 1000<<10))

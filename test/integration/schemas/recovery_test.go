@@ -84,7 +84,7 @@ func (s *testCluster) failBackAsStandby(successor *testCluster, lost int32) {
 		Name: "new", Settings: map[string]string{"bootstrap.servers": successor.Addresses()[0]},
 	})
 	s.Eventually(func() error { // it has an effect once the partition has failed
-		q := kctlmsg.ChangeMirrorRequest{Name: "new", Action: kctlmsg.MirrorRecover}
+		q := kctlmsg.ChangeMirrorRequest{Name: "new", Action: kctlmsg.MirrorActionRecover}
 		a, err := kctlmsg.ChangeMirror.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
 		subjects := s.ok("GET", "/subjects", "")
 		return testkit.ErrorUnless(strings.Contains(subjects, "again"), "recover says %v %v", a.Err(), err)
@@ -106,10 +106,10 @@ func (s *testCluster) adopt() {
 
 func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 	testkit.SlowParallel(t)
-	for _, action := range []kctlmsg.MirrorAction{kctlmsg.MirrorCutover, kctlmsg.MirrorFailover} {
+	for _, action := range []kctlmsg.MirrorAction{kctlmsg.MirrorActionCutover, kctlmsg.MirrorActionFailover} {
 		t.Run(string(action), func(t *testing.T) {
 			t.Parallel()
-			old, here := startCluster(t, 1), startCluster(t, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=200"))
+			old, here := startCluster(t, 1), startCluster(t, 1, testcluster.WithSettings("mirror.metadata.refresh.interval.ms=200"))
 			texts, highest := old.registerHistory()
 			old.CreateTopic("t", 1, "confluent.value.schema.validation=true")
 			here.mirror(old)
@@ -118,7 +118,7 @@ func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 			here.wantError("POST", "/subjects/late/versions", body, state.CodeNotPermitted, "kctl schema adopt")
 			here.wantError("POST", kctlmsg.RegistryTopicPath, "", state.CodeNotPermitted, "while mirror")
 
-			freeze := action == kctlmsg.MirrorCutover
+			freeze := action == kctlmsg.MirrorActionCutover
 			callUntilAccepted(here, kctlmsg.ChangeMirror, kctlmsg.ChangeMirrorRequest{Name: "old", Action: action, Freeze: freeze})
 			here.adopt()
 			if freeze {
@@ -140,11 +140,11 @@ func TestSchemaIDsSurviveTheEndOfAMirror(t *testing.T) {
 // The source's registry is an idempotent producer, so the end of the mirror leaves a marker.
 func TestFailoverSkipsIDsThatAnotherRegistryMayHaveAssigned(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, here := startCluster(t, 1), startCluster(t, 1, testcluster.Set("mirror.metadata.refresh.interval.ms=200"))
+	old, here := startCluster(t, 1), startCluster(t, 1, testcluster.WithSettings("mirror.metadata.refresh.interval.ms=200"))
 	old.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	old.Must(old.writeForeign("a", 1, avroRecord("a")))
 	here.mirror(old)
-	callUntilAccepted(here, kctlmsg.ChangeMirror, kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorFailover})
+	callUntilAccepted(here, kctlmsg.ChangeMirror, kctlmsg.ChangeMirrorRequest{Name: "old", Action: kctlmsg.MirrorActionFailover})
 	here.adopt()
 	if id := here.register("b", "", avroRecord("b")); id != 10_002 {
 		t.Errorf("the id after 1 is %d", id)
@@ -152,7 +152,7 @@ func TestFailoverSkipsIDsThatAnotherRegistryMayHaveAssigned(t *testing.T) {
 }
 
 func startWithStore(t *testing.T, dir string, pairs ...string) *testCluster {
-	return startCluster(t, 1, testcluster.Set(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
+	return startCluster(t, 1, testcluster.WithSettings(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
 		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=20")...))
 }
 
@@ -175,7 +175,7 @@ func (s *testCluster) restore(q kctlmsg.RestoreRequest) string {
 	q.ID = rand.Text()
 	plan := callUntilAccepted(s, kctlmsg.StartRestore, q)
 	s.Eventually(func() error {
-		a, err := kctlmsg.DescribeArchive.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.ArchiveRequest{})
+		a, err := kctlmsg.DescribeArchive.Call(s.Ctx(), s.Client.SeedBrokers()[0], kctlmsg.DescribeArchiveRequest{})
 		done := err == nil && a.Restore != nil && a.Restore.ID == plan.ID && a.Restore.State == kctlmsg.RestoreDone
 		return testkit.ErrorUnless(done, "the restore is %+v (%v)", a.Restore, err)
 	})
@@ -199,7 +199,7 @@ func TestSchemaIDsSurviveARestore(t *testing.T) {
 	}
 	write()
 	other := old.at(0)
-	other.Connect()
+	other.ReconnectClients()
 	var backup sync.WaitGroup
 	var done atomic.Bool
 	backup.Go(func() {

@@ -20,7 +20,7 @@ import (
 func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "audit.log")
-	root := startSecuredCluster(t, 1, []string{"app"}, testcluster.Set("karst.audit.log="+log))
+	root := startSecuredCluster(t, 1, []string{"app"}, testcluster.WithSettings("karst.audit.log="+log))
 	app := root.as("app")
 	body := registration("", avroRecord("own"))
 
@@ -73,7 +73,7 @@ func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 				continue
 			}
 			got := strings.Join([]string{
-				string(e.Kind), string(state.JSON(e.Allowed)), e.Principal, e.Operation, e.Resource, e.Detail,
+				string(e.Kind), string(state.EncodeJSON(e.Allowed)), e.Principal, e.Operation, e.Resource, e.Detail,
 			}, " ")
 			want = slices.DeleteFunc(want, func(w string) bool { return strings.HasPrefix(got, w) })
 		}

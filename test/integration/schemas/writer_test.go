@@ -159,9 +159,9 @@ func TestLeaderlessRegistryServesKnownIDsAndNeverReturnsNotFound(t *testing.T) {
 		calls.Go(func() {
 			own := s.NewClient() // a connection serves one call at a time
 			defer own.Close()
-			var a kctlmsg.SchemaResponse
+			var a kctlmsg.SchemaRegistryResponse
 			s.Eventually(func() (err error) {
-				a, err = kctlmsg.Schemas.Call(s.Ctx(), own.SeedBrokers()[s.via], kctlmsg.SchemaRequest{Method: "GET", URI: uri})
+				a, err = kctlmsg.CallSchemaRegistry.Call(s.Ctx(), own.SeedBrokers()[s.via], kctlmsg.SchemaRegistryRequest{Method: "GET", URI: uri})
 				return err
 			})
 			if !strings.Contains(string(a.Body), "50003") {
@@ -177,7 +177,7 @@ func TestLeaderlessRegistryServesKnownIDsAndNeverReturnsNotFound(t *testing.T) {
 
 func TestClientsCannotCorruptTheRegistryTopic(t *testing.T) {
 	t.Parallel()
-	s := startCluster(t, 1, testcluster.Set("karst.registry.topic=ids"))
+	s := startCluster(t, 1, testcluster.WithSettings("karst.registry.topic=ids"))
 	id := s.register("s", "", avroRecord("a"))
 	want := func(what string, err, code error) {
 		t.Helper()
@@ -232,7 +232,7 @@ func (s *testCluster) writeForeign(subject string, id int32, text string) error 
 func (s *testCluster) joinAsRegistry() (leave func()) {
 	c := s.NewClient(kgo.ConsumerGroup("schema-registry"), kgo.GroupProtocol("sr"), kgo.ConsumeTopics(schemasTopic),
 		kgo.DisableAutoCommit())
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), testcluster.RequestTimeout)
 	defer cancel()
 	s.Must(c.PollFetches(ctx).Err())
 	return c.Close
@@ -285,7 +285,7 @@ func TestTopicOfAnotherRegistryIsReadOnlyUntilAdopted(t *testing.T) {
 	texts[9], texts[10] = avroRecord("c"), avroRecord("d")
 	s.at(2).ok("DELETE", kctlmsg.RegistryTopicPath, "")
 	writeIsRejected()
-	s.Connect()
+	s.ReconnectClients()
 	s.Must(s.writeForeign("d-value", 10, texts[10]))
 	s.wantSchemas(texts)
 }
@@ -327,12 +327,12 @@ func (s *testCluster) tombstones(last string) (n int) {
 // A broker that has missed a tombstone of `_schemas` reads the topic again from the start.
 func TestCompactionChangesNoResponse(t *testing.T) {
 	testkit.SlowParallel(t)
-	compactHistory(startCluster(t, 3, testcluster.Set("log.cleaner.backoff.ms=20")), 1, func() {})
+	compactHistory(startCluster(t, 3, testcluster.WithSettings("log.cleaner.backoff.ms=20")), 1, func() {})
 }
 
 func TestCompactionAndRestartChangeNoResponse(t *testing.T) {
 	t.Parallel()
-	s := startCluster(t, 1, testcluster.Set("log.cleaner.backoff.ms=20"), testcluster.OnDisk(t.TempDir()))
+	s := startCluster(t, 1, testcluster.WithSettings("log.cleaner.backoff.ms=20"), testcluster.OnDisk(t.TempDir()))
 	compactHistory(s, 2, s.Brokers[0].Restart)
 }
 
@@ -392,7 +392,7 @@ func compactHistory(s *testCluster, seed uint64, afterwards func()) {
 
 func TestFullRegistryRejectsNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startCluster(t, 1, testcluster.Set("karst.memory.limit=128MiB"))
+	s := startCluster(t, 1, testcluster.WithSettings("karst.memory.limit=128MiB"))
 	large := func(size int) string { return `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}` }
 	s.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	for i := range 6 { // nearly all that fits; to register them would take several times as long

@@ -64,8 +64,8 @@ type Device struct {
 	id     int
 }
 
-// Add attaches a device that is filled with zeros, until the test ends.
-func (s *Server) Add(o Options) *Device {
+// AddDevice attaches a device that is filled with zeros, until the test ends.
+func (s *Server) AddDevice(o Options) *Device {
 	s.t.Helper()
 	d := &Device{server: s}
 	s.call("Add", o, &d.id)
@@ -88,8 +88,8 @@ func (d *Device) configure(name, value string) {
 	s.t.Cleanup(func() { s.must(os.WriteFile(path, before, 0)) })
 }
 
-// Limit sets the speed of each of the server's devices.
-func (s *Server) Limit(l Limits) { s.call("Limit", l, nil) }
+// SetSpeedLimits sets the speed of each of the server's devices.
+func (s *Server) SetSpeedLimits(l SpeedLimits) { s.call("Limit", l, nil) }
 
 func (s *Server) call(method string, args, reply any) {
 	s.t.Helper()

@@ -25,13 +25,13 @@ type Disk struct {
 // AddDisk mounts an empty disk until the test ends.
 func (s *Server) AddDisk(size int64) *Disk {
 	s.t.Helper()
-	d := &Disk{s.t.TempDir(), s.Add(Options{Size: size, SectorSize: SectorSize, WriteCache: true})}
+	d := &Disk{s.t.TempDir(), s.AddDevice(Options{Size: size, SectorSize: SectorSize, WriteCache: true})}
 	// The checksum of the superblock would span two sectors, of which only one might survive.
 	s.run("mkfs.ext4", "-q", "-b", "4096", "-m", "0", "-J", "size=16", "-O", "^metadata_csum",
 		"-E", "nodiscard,assume_storage_prezeroed=1", d.Path)
 	d.mount()
 	s.t.Cleanup(func() {
-		s.EndFailures()
+		s.CancelPowerLossAndUnblockIO()
 		s.must(unix.Unmount(d.Dir, unix.MNT_DETACH))
 	})
 	return d
@@ -46,29 +46,31 @@ func ids(disks []*Disk) (ids []int) {
 	return ids
 }
 
-// Fail makes the disks lose power now, unless they already have.
-func (s *Server) Fail(disks ...*Disk) { s.call("Fail", ids(disks), nil) }
+// LosePower makes the disks lose power now, unless they already have.
+func (s *Server) LosePower(disks ...*Disk) { s.call("Fail", ids(disks), nil) }
 
-// Arm makes all these disks lose power at a flush of the first one.
-func (s *Server) Arm(at Trigger, disks ...*Disk) { s.call("Arm", Failure{ids(disks), at}, nil) }
+// SchedulePowerLoss makes all these disks lose power at a flush of the first one.
+func (s *Server) SchedulePowerLoss(at FlushTrigger, disks ...*Disk) {
+	s.call("Arm", PowerFailure{ids(disks), at}, nil)
+}
 
-// Disarm cancels Arm, unless power has already failed.
-func (s *Server) Disarm() { s.call("Disarm", none{}, nil) }
+// CancelPowerLoss cancels Arm, unless power has already failed.
+func (s *Server) CancelPowerLoss() { s.call("Disarm", none{}, nil) }
 
-// EndFailures is Disarm, and Release for every disk.
-func (s *Server) EndFailures() { s.call("EndFailures", none{}, nil) }
+// CancelPowerLossAndUnblockIO is Disarm, and Release for every disk.
+func (s *Server) CancelPowerLossAndUnblockIO() { s.call("EndFailures", none{}, nil) }
 
-// Failed reports whether the disk has lost power.
-func (d *Disk) Failed() (failed bool) {
+// HasLostPower reports whether the disk has lost power.
+func (d *Disk) HasLostPower() (failed bool) {
 	d.server.call("Failed", d.id, &failed)
 	return failed
 }
 
-// Release lets the requests to a failed disk complete. Restore discards what they write.
-func (d *Disk) Release() { d.server.call("Release", d.id, nil) }
+// UnblockIO lets the requests to a failed disk complete. Restore discards what they write.
+func (d *Disk) UnblockIO() { d.server.call("Release", d.id, nil) }
 
-// Restore ends a power failure. The page cache is lost, and so is a part of the write cache.
-func (d *Disk) Restore(l LossOptions) (tornSectors TornSectors) {
+// RestorePower ends a power failure. The page cache is lost, and so is a part of the write cache.
+func (d *Disk) RestorePower(l SectorLossOptions) (tornSectors TornSectors) {
 	s := d.server
 	s.t.Helper()
 	testkit.Await(s.t, func() error { return unix.Unmount(d.Dir, 0) })

@@ -25,22 +25,22 @@ func TestPowerFailureTearsOnlyWhatIsNotSynced(t *testing.T) {
 	path := filepath.Join(d.Dir, "file")
 	f, err := wal.Open(vfs.OS(), path)
 	s.must(err)
-	s.must(wal.Zero(f, 0, 3*wal.BlockSize))
+	s.must(wal.FillWithZeros(f, 0, 3*wal.BlockSize))
 	s.must(vfs.OS().SyncDir(d.Dir))
 	var w wal.Writer
 	commit := bytes.Repeat([]byte{1}, wal.BlockSize-SectorSize)
-	write := func(block int64) error { return w.Commit(f, wal.Place{Pos: block * wal.BlockSize}, commit) }
+	write := func(block int64) error { return w.Commit(f, wal.CommitPosition{Pos: block * wal.BlockSize}, commit) }
 
 	extents, done := d.Extents(path), make(chan error)
-	s.Arm(Trigger{Sectors: 2, Extents: extents, Skip: 1}, d)
+	s.SchedulePowerLoss(FlushTrigger{Sectors: 2, Extents: extents, Skip: 1}, d)
 	s.must(write(0))
 	go func() { done <- write(1) }()
-	testkit.Eventually(t, "power fails", d.Failed)
-	d.Release()
+	testkit.Eventually(t, "power fails", d.HasLostPower)
+	d.UnblockIO()
 	s.must(<-done)
 	s.must(write(2))
 	s.must(f.Close())
-	tornSectors := d.Restore(LossOptions{Tear: extents})
+	tornSectors := d.RestorePower(SectorLossOptions{Tear: extents})
 
 	data, err := os.ReadFile(path)
 	s.must(err)

@@ -2,14 +2,14 @@ package blockdev
 
 // This file has the server's side of a power failure.
 
-// Failure is a power failure that begins at a flush, before the flush has any effect.
-type Failure struct {
+// PowerFailure is a power failure that begins at a flush, before the flush has any effect.
+type PowerFailure struct {
 	Devices []int // the devices that fail; a flush of the first triggers the failure
-	Trigger
+	FlushTrigger
 }
 
-// Trigger selects a flush. The zero value selects the next one.
-type Trigger struct {
+// FlushTrigger selects a flush. The zero value selects the next one.
+type FlushTrigger struct {
 	// A flush qualifies if it would make at least this many sectors of data in Extents durable.
 	Sectors int
 	Extents []Extent
@@ -19,10 +19,10 @@ type Trigger struct {
 // PowerRestore is the end of a device's power failure.
 type PowerRestore struct {
 	Device int
-	LossOptions
+	SectorLossOptions
 }
 
-func (s *devices) Arm(f Failure, _ *none) error {
+func (s *devices) Arm(f PowerFailure, _ *none) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.armed = &f
@@ -92,6 +92,6 @@ func (s *devices) EndFailures(none, *none) error {
 func (s *devices) Restore(r PowerRestore, d *TornSectors) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	*d = s.files[r.Device].medium.restore(r.LossOptions)
+	*d = s.files[r.Device].medium.restore(r.SectorLossOptions)
 	return nil
 }

@@ -98,20 +98,20 @@ func (m *medium) volatileData(in []Extent) (indexes []int) {
 
 func (m *medium) fail() { m.failed, m.reached = true, len(m.volatile) }
 
-// LossOptions determines which volatile sectors survive a power failure.
-type LossOptions struct {
+// SectorLossOptions determines which volatile sectors survive a power failure.
+type SectorLossOptions struct {
 	Seed uint64
 	Keep float64 // the probability that a sector survives
 	// Tear selects data of which at least one sector survives and one is lost, if two are volatile.
 	Tear []Extent
 }
 
-// TornSectors counts the volatile sectors with data in LossOptions.Tear that survived and that were
+// TornSectors counts the volatile sectors with data in SectorLossOptions.Tear that survived and that were
 // lost.
 type TornSectors struct{ Kept, Lost int }
 
 // restore ends a power failure. It undoes all volatile writes, and repeats those that survive.
-func (m *medium) restore(l LossOptions) (d TornSectors) {
+func (m *medium) restore(l SectorLossOptions) (d TornSectors) {
 	for _, c := range slices.Backward(m.volatile) {
 		m.pages.write(c.before[:], c.at)
 	}

@@ -49,9 +49,9 @@ func serve(dir string) error {
 	return unix.Unmount(dir, unix.MNT_DETACH)
 }
 
-// Limits are the limits of a cloud volume. It serves requests in their order of arrival, and has no
+// SpeedLimits are the limits of a cloud volume. It serves requests in their order of arrival, and has no
 // burst credits. The zero value has no limits.
-type Limits struct {
+type SpeedLimits struct {
 	Bytes, Requests float64 // per second
 	Latency         time.Duration
 }
@@ -63,8 +63,8 @@ type devices struct {
 	mu      sync.Mutex // also guards the files
 	changed sync.Cond  // signals that the state of a file has changed
 	files   []*file
-	limits  Limits
-	armed   *Failure
+	limits  SpeedLimits
+	armed   *PowerFailure
 }
 
 type none = struct{}
@@ -78,7 +78,7 @@ func (s *devices) Add(o Options, id *int) error {
 	return nil
 }
 
-func (s *devices) Limit(l Limits, _ *none) error {
+func (s *devices) Limit(l SpeedLimits, _ *none) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.limits = l
@@ -98,7 +98,7 @@ type file struct {
 // admit waits for a request's turn, and returns with the lock held.
 func (f *file) admit(size int) {
 	f.mu.Lock()
-	if l := f.limits; l != (Limits{}) {
+	if l := f.limits; l != (SpeedLimits{}) {
 		now := time.Now()
 		queued := max(0, f.free.Sub(now))
 		f.free = now.Add(queued + time.Duration(max(float64(size)/l.Bytes, 1/l.Requests)*float64(time.Second)))

@@ -6,7 +6,7 @@ import "slices"
 // lose nothing, even with acks=1. It requires History.Final.
 func All(h History) []Anomaly {
 	never := func(Write) bool { return false }
-	return slices.Concat(Durability(h, DurabilityOptions{MayLose: never}), Order(h), Illegal(Transactions(h)), offsetGaps(h))
+	return slices.Concat(Durability(h, DurabilityOptions{MayLose: never}), Order(h), IllegalAnomalies(Transactions(h)), offsetGaps(h))
 }
 
 // offsetGaps finds unused offsets. It skips partitions with transactions, whose markers and aborted
@@ -23,7 +23,7 @@ func offsetGaps(h History) []Anomaly {
 		next := int64(0)
 		for _, e := range h.Final[p] {
 			if e.Offset != next && !transactional[p] {
-				r.add(OffsetGap, p, "offset %d follows %d", e.Offset, next-1)
+				r.add(AnomalyOffsetGap, p, "offset %d follows %d", e.Offset, next-1)
 			}
 			next = e.Offset + 1
 		}

@@ -19,7 +19,7 @@ var (
 // wrote is an acknowledged, idempotent write with acks=all to pa.
 func wrote(value, offset int64, change ...func(*Write)) Write {
 	w := Write{
-		Process: 1, Seq: value, Value: value, Partition: pa, Offset: offset, Outcome: OK, Acks: -1, Idempotent: true,
+		Process: 1, Seq: value, Value: value, Partition: pa, Offset: offset, Outcome: OutcomeOK, Acks: -1, Idempotent: true,
 		Invoke: time.Duration(value) * time.Second, Complete: time.Duration(value)*time.Second + time.Millisecond,
 	}
 	for _, f := range change {
@@ -38,11 +38,11 @@ func until(s int64) func(*Write) {
 }
 
 // final is a log whose values have the offsets 0, 1, 2 ...; -1 leaves one out.
-func final(values ...int64) []Entry {
-	var es []Entry
+func final(values ...int64) []LogEntry {
+	var es []LogEntry
 	for i, v := range values {
 		if v >= 0 {
-			es = append(es, Entry{Offset: int64(i), Value: v})
+			es = append(es, LogEntry{Offset: int64(i), Value: v})
 		}
 	}
 	return es
@@ -63,8 +63,8 @@ func saw(seq, offset, value int64, change ...func(*Read)) Read {
 func inTxn(txn int64) func(*Read)  { return func(x *Read) { x.Txn = txn } }
 func from(p Partition) func(*Read) { return func(x *Read) { x.Partition = p } }
 
-func observed(b Bound, p Partition, offset int64, at time.Duration) Observation {
-	return Observation{Bound: b, Partition: p, Offset: offset, Invoke: at - time.Millisecond, Complete: at}
+func observed(b OffsetBound, p Partition, offset int64, at time.Duration) BoundObservation {
+	return BoundObservation{Bound: b, Partition: p, Offset: offset, Invoke: at - time.Millisecond, Complete: at}
 }
 
 func ended(id int64, o Outcome, commit bool) Txn {
@@ -76,7 +76,7 @@ func decided(t Txn, s int64) Txn {
 	return t
 }
 
-func logs(a, b []Entry) map[Partition][]Entry { return map[Partition][]Entry{pa: a, pb: b} }
+func logs(a, b []LogEntry) map[Partition][]LogEntry { return map[Partition][]LogEntry{pa: a, pb: b} }
 
 func durability(h History) []Anomaly { return Durability(h, DurabilityOptions{}) }
 
@@ -85,7 +85,7 @@ func stage(h History) []Anomaly {
 }
 
 func live(h History) []Anomaly {
-	return Liveness(h, LivenessOptions{Faults: []Fault{{"kill", 10 * time.Second, 20 * time.Second}}, Grace: 10 * time.Second, MaxLatency: 30 * time.Second})
+	return Liveness(h, LivenessOptions{Faults: []FaultPeriod{{"kill", 10 * time.Second, 20 * time.Second}}, Grace: 10 * time.Second, MaxLatency: 30 * time.Second})
 }
 
 // TestCheckersDetectEachAnomaly runs each checker on the smallest history that has one anomaly, and
@@ -94,280 +94,280 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		checker func(History) []Anomaly
-		kind    Kind
+		kind    AnomalyKind
 		bad     History
 		good    History
 	}{
 		{
-			"an acknowledged record is gone", durability, Lost,
+			"an acknowledged record is gone", durability, AnomalyLost,
 			History{Writes: []Write{wrote(1, 0), wrote(2, 1)}, Final: logs(final(1), nil)},
-			History{Writes: []Write{wrote(1, 0), wrote(2, -1, outcome(Unknown))}, Final: logs(final(1), nil)},
+			History{Writes: []Write{wrote(1, 0), wrote(2, -1, outcome(OutcomeUnknown))}, Final: logs(final(1), nil)},
 		},
 		{
-			"acks=1 promises less", durability, Lost,
+			"acks=1 promises less", durability, AnomalyLost,
 			History{Writes: []Write{wrote(1, 0, acks(-1))}, Final: logs(nil, nil)},
 			History{Writes: []Write{wrote(1, 0, acks(1))}, Final: logs(nil, nil)},
 		},
 		{
-			"a record lies elsewhere than told", durability, Misplaced,
+			"a record lies elsewhere than told", durability, AnomalyMisplaced,
 			History{Writes: []Write{wrote(1, 1), wrote(2, 1)}, Final: logs(final(1, 2), nil)},
 			History{Writes: []Write{wrote(1, 0), wrote(2, 1)}, Final: logs(final(1, 2), nil)},
 		},
 		{
-			"what was refused is there", durability, FailedWriteVisible,
-			History{Writes: []Write{wrote(1, -1, outcome(Failed))}, Final: logs(final(1), nil)},
-			History{Writes: []Write{wrote(1, -1, outcome(Unknown))}, Final: logs(final(1), nil)},
+			"what was refused is there", durability, AnomalyFailedWriteVisible,
+			History{Writes: []Write{wrote(1, -1, outcome(OutcomeFailed))}, Final: logs(final(1), nil)},
+			History{Writes: []Write{wrote(1, -1, outcome(OutcomeUnknown))}, Final: logs(final(1), nil)},
 		},
 		{
-			"what nobody sent is there", durability, Phantom,
+			"what nobody sent is there", durability, AnomalyPhantom,
 			History{Writes: []Write{wrote(1, 0)}, Final: logs(final(1, 7), nil)},
-			History{Writes: []Write{wrote(1, 0), wrote(7, -1, outcome(Unknown))}, Final: logs(final(1, 7), nil)},
+			History{Writes: []Write{wrote(1, 0), wrote(7, -1, outcome(OutcomeUnknown))}, Final: logs(final(1, 7), nil)},
 		},
 		{
-			"a record of another partition", durability, Phantom,
+			"a record of another partition", durability, AnomalyPhantom,
 			History{Writes: []Write{wrote(1, 0, to(pb))}, Final: logs(final(1), final(1))},
 			History{Writes: []Write{wrote(1, 0, to(pb))}, Final: logs(nil, final(1))},
 		},
 		{
-			"a payload is damaged", durability, Corrupt,
+			"a payload is damaged", durability, AnomalyCorrupt,
 			History{Reads: []Read{saw(1, 0, 0, func(x *Read) { x.Corrupt = true })}},
 			History{Writes: []Write{wrote(1, 0)}, Reads: []Read{saw(1, 0, 1)}, Final: logs(final(1), nil)},
 		},
 		{
-			"an offset held two records", Order, ConflictingValues,
+			"an offset held two records", Order, AnomalyConflictingValues,
 			History{Reads: []Read{saw(1, 0, 1)}, Final: logs(final(2), nil)},
 			History{Reads: []Read{saw(1, 0, 2)}, Final: logs(final(2), nil)},
 		},
 		{
-			"an idempotent record twice", Order, Duplicate,
+			"an idempotent record twice", Order, AnomalyDuplicate,
 			History{Writes: []Write{wrote(1, 0)}, Final: logs(final(1, 1), nil)},
 			History{Writes: []Write{wrote(1, 0, plain)}, Final: logs(final(1, 1), nil)},
 		},
 		{
-			"idempotent records out of order", Order, Reordered,
+			"idempotent records out of order", Order, AnomalyReordered,
 			History{Writes: []Write{wrote(1, 1), wrote(2, 0)}, Final: logs(final(2, 1), nil)},
 			History{Writes: []Write{wrote(1, 1, func(w *Write) { w.Process = 2 }), wrote(2, 0)}, Final: logs(final(2, 1), nil)},
 		},
 		{
-			"a session passed over a record", Order, Skipped,
+			"a session passed over a record", Order, AnomalySkipped,
 			History{Reads: []Read{saw(1, 0, 1), saw(2, 2, 3)}, Final: logs(final(1, 2, 3), nil)},
 			History{Reads: []Read{saw(1, 0, 1), saw(2, 2, 3)}, Final: logs(final(1, -1, 3), nil)},
 		},
 		{
-			"a session went backwards", Order, NonMonotonicRead,
+			"a session went backwards", Order, AnomalyNonMonotonicRead,
 			History{Reads: []Read{saw(1, 1, 2), saw(2, 1, 2)}, Final: logs(final(1, 2), nil)},
 			History{Reads: []Read{saw(1, 1, 2), saw(2, 1, 2, func(x *Read) { x.Session = 2 })}, Final: logs(final(1, 2), nil)},
 		},
 		{
-			"the high watermark went back", Order, BoundRegressed,
-			History{Observations: []Observation{observed(HighWatermark, pa, 5, time.Second), observed(HighWatermark, pa, 4, 2*time.Second)}},
-			History{Observations: []Observation{ // concurrent requests: either response may be the older one
-				observed(HighWatermark, pa, 5, time.Second), {0, HighWatermark, pa, 4, 999 * time.Millisecond, 2 * time.Second},
+			"the high watermark went back", Order, AnomalyBoundRegressed,
+			History{Observations: []BoundObservation{observed(BoundHighWatermark, pa, 5, time.Second), observed(BoundHighWatermark, pa, 4, 2*time.Second)}},
+			History{Observations: []BoundObservation{ // concurrent requests: either response may be the older one
+				observed(BoundHighWatermark, pa, 5, time.Second), {0, BoundHighWatermark, pa, 4, 999 * time.Millisecond, 2 * time.Second},
 			}},
 		},
 		{
-			"replicas differ below the high watermark", Order, Diverged,
+			"replicas differ below the high watermark", Order, AnomalyDiverged,
 			History{Dumps: []ReplicaDump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 2, final(1, 3)}}},
 			History{Dumps: []ReplicaDump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 1, final(1, 3)}}},
 		},
 		{
-			"a replica lacks a committed record", Order, Diverged,
+			"a replica lacks a committed record", Order, AnomalyDiverged,
 			History{Dumps: []ReplicaDump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 0, 2, final(1)}}},
 			History{Dumps: []ReplicaDump{{1, pa, 0, 2, final(1, 2)}, {2, pa, 1, 2, final(-1, 2)}}},
 		},
 		{
-			"an aborted record was read", Transactions, AbortedRead,
-			History{Txns: []Txn{ended(1, OK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1)}},
-			History{Txns: []Txn{ended(1, OK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1, func(x *Read) { x.Committed = false })}},
+			"an aborted record was read", Transactions, AnomalyAbortedRead,
+			History{Txns: []Txn{ended(1, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1)}},
+			History{Txns: []Txn{ended(1, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1, func(x *Read) { x.Committed = false })}},
 		},
 		{
-			"a fenced transaction's record is there in the end", Transactions, AbortedRead,
-			History{Txns: []Txn{ended(1, Failed, true)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(final(1), nil)},
-			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(final(1), nil)},
+			"a fenced transaction's record is there in the end", Transactions, AnomalyAbortedRead,
+			History{Txns: []Txn{ended(1, OutcomeFailed, true)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(final(1), nil)},
+			History{Txns: []Txn{ended(1, OutcomeUnknown, true)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(final(1), nil)},
 		},
 		{
-			"a part of a transaction was seen", Transactions, IntermediateRead,
+			"a part of a transaction was seen", Transactions, AnomalyIntermediateRead,
 			History{
-				Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(1))},
-				Observations: []Observation{observed(StableOffset, pa, 1, time.Second)}, Final: logs(final(1, 2), nil),
+				Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(1))},
+				Observations: []BoundObservation{observed(BoundStableOffset, pa, 1, time.Second)}, Final: logs(final(1, 2), nil),
 			},
 			History{
-				Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(1))},
-				Observations: []Observation{observed(StableOffset, pa, 0, time.Second), observed(StableOffset, pa, 2, time.Second)}, Final: logs(final(1, 2), nil),
-			},
-		},
-		{
-			"a part of a transaction was seen up to a plain record", Transactions, IntermediateRead,
-			History{
-				Txns: []Txn{ended(1, OK, true), ended(2, OK, false)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1), wrote(3, 2, in(1))},
-				Observations: []Observation{observed(StableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, 2, 3), nil),
-			},
-			History{
-				Txns: []Txn{ended(1, OK, true), ended(2, OK, false)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 2, in(1))},
-				Observations: []Observation{observed(StableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, -1, 3), nil),
+				Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(1))},
+				Observations: []BoundObservation{observed(BoundStableOffset, pa, 0, time.Second), observed(BoundStableOffset, pa, 2, time.Second)}, Final: logs(final(1, 2), nil),
 			},
 		},
 		{
-			"a part of a transaction was seen up to the middle of another", Transactions, IntermediateRead,
+			"a part of a transaction was seen up to a plain record", Transactions, AnomalyIntermediateRead,
 			History{
-				Txns:         []Txn{ended(1, OK, true), ended(2, Unknown, true)},
+				Txns: []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1), wrote(3, 2, in(1))},
+				Observations: []BoundObservation{observed(BoundStableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, 2, 3), nil),
+			},
+			History{
+				Txns: []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 2, in(1))},
+				Observations: []BoundObservation{observed(BoundStableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, -1, 3), nil),
+			},
+		},
+		{
+			"a part of a transaction was seen up to the middle of another", Transactions, AnomalyIntermediateRead,
+			History{
+				Txns:         []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeUnknown, true)},
 				Writes:       []Write{wrote(4, 0, in(2)), wrote(1, 1, in(1)), wrote(2, 2, in(2)), wrote(3, 3, in(1))},
-				Observations: []Observation{observed(StableOffset, pa, 2, 2*time.Second)}, Final: logs(final(4, 1, 2, 3), nil),
+				Observations: []BoundObservation{observed(BoundStableOffset, pa, 2, 2*time.Second)}, Final: logs(final(4, 1, 2, 3), nil),
 			},
 			History{
-				Txns:         []Txn{ended(1, OK, true), ended(2, Unknown, true)},
-				Writes:       []Write{wrote(4, 0, in(2)), wrote(1, 1, in(1)), wrote(2, -1, in(2), outcome(Unknown)), wrote(3, 3, in(1))},
-				Observations: []Observation{observed(StableOffset, pa, 2, 2*time.Second)}, Final: logs(final(4, 1, -1, 3), nil),
+				Txns:         []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeUnknown, true)},
+				Writes:       []Write{wrote(4, 0, in(2)), wrote(1, 1, in(1)), wrote(2, -1, in(2), outcome(OutcomeUnknown)), wrote(3, 3, in(1))},
+				Observations: []BoundObservation{observed(BoundStableOffset, pa, 2, 2*time.Second)}, Final: logs(final(4, 1, -1, 3), nil),
 			},
 		},
 		{
-			"two transactions read each other", Transactions, CyclicFlow,
+			"two transactions read each other", Transactions, AnomalyCyclicFlow,
 			History{
-				Txns: []Txn{ended(1, OK, true), ended(2, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(2), to(pb))},
+				Txns: []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(2), to(pb))},
 				Reads: []Read{saw(1, 0, 1, inTxn(2)), saw(2, 0, 2, inTxn(1), from(pb))}, Final: logs(final(1), final(2)),
 			},
 			History{
-				Txns: []Txn{ended(1, OK, true), ended(2, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(2), to(pb))},
+				Txns: []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(2), to(pb))},
 				Reads: []Read{saw(1, 0, 1, inTxn(2)), saw(2, 0, 2, inTxn(3), from(pb))}, Final: logs(final(1), final(2)),
 			},
 		},
 		{
-			"a read of what is not begun", Transactions, CyclicFlow,
+			"a read of what is not begun", Transactions, AnomalyCyclicFlow,
 			History{
-				Txns: []Txn{ended(5, OK, true)}, Writes: []Write{wrote(1, 0, in(5))}, Final: logs(final(1), nil),
+				Txns: []Txn{ended(5, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(5))}, Final: logs(final(1), nil),
 				Reads: []Read{saw(1, 0, 1, func(x *Read) { x.Complete = 4 * time.Second })},
 			},
 			History{
-				Txns: []Txn{ended(5, OK, true)}, Writes: []Write{wrote(1, 0, in(5))}, Final: logs(final(1), nil),
+				Txns: []Txn{ended(5, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(5))}, Final: logs(final(1), nil),
 				Reads: []Read{saw(1, 0, 1, func(x *Read) { x.Complete = 6 * time.Second })},
 			},
 		},
 		{
-			"three transactions read each other in a circle", Transactions, CyclicFlow,
+			"three transactions read each other in a circle", Transactions, AnomalyCyclicFlow,
 			History{
-				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true), ended(3, Unknown, true)},
+				Txns:   []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, true), ended(3, OutcomeUnknown, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 0, in(3), to(pb))},
 				Reads:  []Read{saw(1, 0, 1, inTxn(2)), saw(2, 1, 2, inTxn(3)), saw(3, 0, 3, inTxn(1), from(pb))},
 				Final:  logs(final(1, 2), final(3)),
 			},
 			History{
-				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true), ended(3, Unknown, true)},
+				Txns:   []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, true), ended(3, OutcomeUnknown, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 0, in(3), to(pb))},
 				Reads:  []Read{saw(1, 0, 1, inTxn(2)), saw(2, 1, 2, inTxn(3)), saw(3, 0, 1, inTxn(3), from(pa))},
 				Final:  logs(final(1, 2), final(3)),
 			},
 		},
 		{
-			"a read of what nobody had asked to commit", Transactions, IntermediateRead,
+			"a read of what nobody had asked to commit", Transactions, AnomalyIntermediateRead,
 			History{
-				Txns: []Txn{decided(ended(1, Unknown, true), 1001)}, Writes: []Write{wrote(1, 0, in(1))},
+				Txns: []Txn{decided(ended(1, OutcomeUnknown, true), 1001)}, Writes: []Write{wrote(1, 0, in(1))},
 				Reads: []Read{saw(1, 0, 1)}, Final: logs(final(1), nil),
 			},
 			History{
-				Txns: []Txn{decided(ended(1, Unknown, true), 999)}, Writes: []Write{wrote(1, 0, in(1))},
+				Txns: []Txn{decided(ended(1, OutcomeUnknown, true), 999)}, Writes: []Write{wrote(1, 0, in(1))},
 				Reads: []Read{saw(1, 0, 1)}, Final: logs(final(1), nil),
 			},
 		},
 		{
-			"a read of a transaction whose abort was not answered", Transactions, AbortedRead,
-			History{Txns: []Txn{ended(1, Unknown, false)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1)}},
-			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1)}},
+			"a read of a transaction whose abort was not answered", Transactions, AnomalyAbortedRead,
+			History{Txns: []Txn{ended(1, OutcomeUnknown, false)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1)}},
+			History{Txns: []Txn{ended(1, OutcomeUnknown, true)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1)}},
 		},
 		{
-			"a later transaction lies before one that had ended", Transactions, RealTimeViolation,
+			"a later transaction lies before one that had ended", Transactions, AnomalyRealTimeViolation,
 			History{
-				Txns: []Txn{ended(1, OK, true), ended(3, OK, true)}, Writes: []Write{wrote(1, 1, in(1)), wrote(3, 0, in(3))},
+				Txns: []Txn{ended(1, OutcomeOK, true), ended(3, OutcomeOK, true)}, Writes: []Write{wrote(1, 1, in(1)), wrote(3, 0, in(3))},
 				Final: logs(final(3, 1), nil),
 			},
 			History{ // the first may have been committed after the second: its outcome is unknown
-				Txns: []Txn{ended(1, Unknown, true), ended(3, OK, true)}, Writes: []Write{wrote(1, 1, in(1)), wrote(3, 0, in(3))},
+				Txns: []Txn{ended(1, OutcomeUnknown, true), ended(3, OutcomeOK, true)}, Writes: []Write{wrote(1, 1, in(1)), wrote(3, 0, in(3))},
 				Final: logs(final(3, 1), nil),
 			},
 		},
 		{
-			"a circle of a read and a write", Transactions, MixedCycle,
+			"a circle of a read and a write", Transactions, AnomalyMixedCycle,
 			History{
-				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true)},
+				Txns:   []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(2), to(pb)), wrote(3, 1, in(1), to(pb))},
 				Reads:  []Read{saw(1, 0, 1, inTxn(2))}, Final: logs(final(1), final(2, 3)),
 			},
 			History{
-				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true)},
+				Txns:   []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2), to(pb)), wrote(3, 0, in(1), to(pb))},
 				Reads:  []Read{saw(1, 0, 1, inTxn(2))}, Final: logs(final(1), final(3, 2)),
 			},
 		},
 		{
-			"writes in different order", Transactions, WriteCycle,
+			"writes in different order", Transactions, AnomalyWriteCycle,
 			History{
-				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true)},
+				Txns:   []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 0, in(2), to(pb)), wrote(4, 1, in(1), to(pb))},
 				Final:  logs(final(1, 2), final(3, 4)),
 			},
 			History{
-				Txns:   []Txn{ended(1, OK, true), ended(2, OK, true)},
+				Txns:   []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, true)},
 				Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 1, in(2), to(pb)), wrote(4, 0, in(1), to(pb))},
 				Final:  logs(final(1, 2), final(4, 3)),
 			},
 		},
 		{
-			"a committed transaction lacks a record", Transactions, PartialTransaction,
-			History{Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
-			History{Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), final(2))},
+			"a committed transaction lacks a record", Transactions, AnomalyPartialTransaction,
+			History{Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
+			History{Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), final(2))},
 		},
 		{
-			"half of an undecided transaction", Transactions, PartialTransaction,
-			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
-			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(nil, nil)},
+			"half of an undecided transaction", Transactions, AnomalyPartialTransaction,
+			History{Txns: []Txn{ended(1, OutcomeUnknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
+			History{Txns: []Txn{ended(1, OutcomeUnknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(nil, nil)},
 		},
 		{
-			"a transaction is open for ever", Transactions, OpenTransaction,
+			"a transaction is open for ever", Transactions, AnomalyOpenTransaction,
 			History{Open: []OpenTxn{{pa, 7, 3}}},
 			History{},
 		},
 		{
-			"an acknowledged record of a committed transaction", durability, Lost,
-			History{Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(nil, nil)},
-			History{Txns: []Txn{ended(1, OK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(nil, nil)},
+			"an acknowledged record of a committed transaction", durability, AnomalyLost,
+			History{Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(nil, nil)},
+			History{Txns: []Txn{ended(1, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(nil, nil)},
 		},
 		{
-			"an input has no output", stage, NotProcessed,
+			"an input has no output", stage, AnomalyNotProcessed,
 			History{Final: logs(final(1, 2), final(101))},
 			History{Final: logs(final(1, 2), final(101, -1, 102))},
 		},
 		{
-			"an input has two outputs", stage, ProcessedTwice,
+			"an input has two outputs", stage, AnomalyProcessedTwice,
 			History{Final: logs(final(1, 2), final(101, 102, 101))},
 			History{Final: logs(final(1, 2), final(101, 102))},
 		},
 		{
-			"outputs out of order", stage, Reordered,
+			"outputs out of order", stage, AnomalyReordered,
 			History{Final: logs(final(1, 2), final(102, 101))},
 			History{Final: logs(final(1, 2), final(101, 102))},
 		},
 		{
-			"outputs without their offsets", stage, OffsetsDiffer,
+			"outputs without their offsets", stage, AnomalyOffsetsDiffer,
 			History{Final: logs(final(1, 2, 3), final(101, 102, 103))},
 			History{Final: logs(final(1, 2), final(101, 102))},
 		},
 		{
-			"no write succeeds after a fault", live, Stuck,
+			"no write succeeds after a fault", live, AnomalyStuck,
 			History{Writes: []Write{wrote(9, 0), wrote(10, 1, until(31))}, End: 31 * time.Second},
 			History{Writes: []Write{wrote(9, 0), wrote(10, 1, until(30))}, End: 31 * time.Second},
 		},
 		{
-			"nobody tried", live, Stuck,
-			History{Writes: []Write{wrote(9, 0), wrote(29, 1), wrote(30, -1, outcome(Unknown))}, End: 45 * time.Second},
+			"nobody tried", live, AnomalyStuck,
+			History{Writes: []Write{wrote(9, 0), wrote(29, 1), wrote(30, -1, outcome(OutcomeUnknown))}, End: 45 * time.Second},
 			History{Writes: []Write{wrote(9, 0), wrote(29, 1)}, End: 45 * time.Second},
 		},
 		{
-			"a request hangs", live, Stuck,
+			"a request hangs", live, AnomalyStuck,
 			History{Writes: []Write{wrote(9, 0, until(40)), wrote(25, 1), wrote(32, 2)}, End: 40 * time.Second},
 			History{Writes: []Write{wrote(9, 0, until(39)), wrote(25, 1), wrote(32, 2)}, End: 40 * time.Second},
 		},
 	} {
 		t.Run(strings.ReplaceAll(c.name, " ", "_"), func(t *testing.T) {
-			if found := c.checker(c.bad); len(OfKind(found, c.kind)) == 0 {
+			if found := c.checker(c.bad); len(AnomaliesOfKind(found, c.kind)) == 0 {
 				t.Errorf("bad history: no %q in %v", c.kind, found)
 			}
 			if found := c.checker(c.good); len(found) > 0 {
@@ -379,22 +379,22 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 
 // In Kafka's model, the writes of concurrent transactions may be in any order.
 func TestIllegalAllowsWriteCycles(t *testing.T) {
-	all := []Anomaly{{Kind: WriteCycle}, {Kind: CyclicFlow}, {Kind: MixedCycle}, {Kind: RealTimeViolation}}
-	if d := cmp.Diff([]Anomaly{all[1], all[3]}, Illegal(all)); d != "" {
+	all := []Anomaly{{Kind: AnomalyWriteCycle}, {Kind: AnomalyCyclicFlow}, {Kind: AnomalyMixedCycle}, {Kind: AnomalyRealTimeViolation}}
+	if d := cmp.Diff([]Anomaly{all[1], all[3]}, IllegalAnomalies(all)); d != "" {
 		t.Error(d)
 	}
 }
 
-// The failover measurements are based on Gaps.
+// The failover measurements are based on AvailabilityGaps.
 func TestGapsAreMeasuredFromTheFirstAttempt(t *testing.T) {
 	h := History{Writes: []Write{wrote(1, 0), wrote(5, 1), wrote(6, 2, to(pb))}, End: 7 * time.Second}
 	ms := time.Millisecond
-	want := []Gap{
+	want := []AvailabilityGap{
 		{pa, time.Second, time.Second + ms},
 		{pa, 5 * time.Second, 5*time.Second + ms},
 		{pb, 6 * time.Second, 6*time.Second + ms},
 	}
-	if d := cmp.Diff(want, Gaps(h)); d != "" {
+	if d := cmp.Diff(want, AvailabilityGaps(h)); d != "" {
 		t.Error(d)
 	}
 }
@@ -404,38 +404,38 @@ func TestHistoryFileRoundTrips(t *testing.T) {
 	var file bytes.Buffer
 	r := NewRecorder(&file)
 	w := wrote(1, 0)
-	r.Write(wrote(1, -1, outcome(Unknown)))
+	r.Write(wrote(1, -1, outcome(OutcomeUnknown)))
 	r.Write(w)
 	r.Read(saw(1, 0, 1))
-	r.Observation(observed(HighWatermark, pa, 1, time.Second))
-	r.Txn(ended(1, OK, true))
+	r.ObserveBound(observed(BoundHighWatermark, pa, 1, time.Second))
+	r.Txn(ended(1, OutcomeOK, true))
 	want, err := r.History()
 	if err != nil || len(want.Writes) != 1 {
 		t.Fatalf("%v, %v", want, err)
 	}
 	fmt.Fprint(&file, `{"write":{"proc`)
-	got, err := Load(&file)
+	got, err := LoadHistory(&file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
-	if _, err := Load(strings.NewReader("{\n{}\n")); err == nil {
+	if _, err := LoadHistory(strings.NewReader("{\n{}\n")); err == nil {
 		t.Error("a broken line in the middle is no error")
 	}
 }
 
 func TestPayloadCorruptionIsDetected(t *testing.T) {
 	for v := range int64(300) {
-		p := Payload(v << 20)
-		if got, err := Value(p); err != nil || got != v<<20 {
+		p := EncodePayload(v << 20)
+		if got, err := DecodePayload(p); err != nil || got != v<<20 {
 			t.Fatalf("%d: %d, %v", v<<20, got, err)
 		}
 		for i := range p {
 			bad := slices.Clone(p)
 			bad[i] ^= 4
-			if _, err := Value(bad); err == nil {
+			if _, err := DecodePayload(bad); err == nil {
 				t.Fatalf("%d: byte %d changed unnoticed", v<<20, i)
 			}
 		}

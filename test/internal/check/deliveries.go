@@ -2,9 +2,9 @@ package check
 
 import "time"
 
-// Reader describes a consumer application that keeps up with a topic. All its instances appear as
+// ConsumerSpec describes a consumer application that keeps up with a topic. All its instances appear as
 // one process in the history.
-type Reader struct {
+type ConsumerSpec struct {
 	Name    string
 	Process int
 	Topic   string
@@ -20,7 +20,7 @@ type Reader struct {
 
 // Deliveries checks that each reader received the records that it should have. It does not need
 // History.Final, so it also suits topics that delete records.
-func Deliveries(h History, readers ...Reader) []Anomaly {
+func Deliveries(h History, readers ...ConsumerSpec) []Anomaly {
 	type delivery struct {
 		process int
 		value   int64
@@ -37,18 +37,18 @@ func Deliveries(h History, readers ...Reader) []Anomaly {
 	for _, c := range readers {
 		for _, w := range h.Writes {
 			uncommitted := w.Txn != 0 && (txns[w.Txn] == nil || !txns[w.Txn].committed())
-			if w.Partition.Topic != c.Topic || w.Outcome != OK || uncommitted {
+			if w.Partition.Topic != c.Topic || w.Outcome != OutcomeOK || uncommitted {
 				continue
 			}
 			at, given := first[delivery{c.Process, w.Value}]
 			switch {
 			case given && w.Complete < c.StartedAtEnd:
-				r.add(Replayed, w.Partition, "%s began at %s, and got offset %d of %s", c.Name, c.StartedAtEnd, w.Offset, w.Complete)
+				r.add(AnomalyReplayed, w.Partition, "%s began at %s, and got offset %d of %s", c.Name, c.StartedAtEnd, w.Offset, w.Complete)
 			case w.Invoke < c.From, c.To > 0 && w.Complete >= c.To:
 			case !given:
-				r.add(Missed, w.Partition, "%s never got offset %d of %s", c.Name, w.Offset, w.Complete)
+				r.add(AnomalyMissed, w.Partition, "%s never got offset %d of %s", c.Name, w.Offset, w.Complete)
 			case c.MaxDelay > 0 && at-w.Complete > c.MaxDelay:
-				r.add(Stuck, w.Partition, "%s got offset %d of %s only at %s", c.Name, w.Offset, w.Complete, at)
+				r.add(AnomalyStuck, w.Partition, "%s got offset %d of %s only at %s", c.Name, w.Offset, w.Complete, at)
 			}
 		}
 	}

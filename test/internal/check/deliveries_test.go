@@ -8,7 +8,7 @@ import (
 
 func wantKinds(t *testing.T, name string, found []Anomaly, want string) {
 	t.Helper()
-	var got []Kind
+	var got []AnomalyKind
 	for _, a := range found {
 		got = append(got, a.Kind)
 	}
@@ -20,29 +20,29 @@ func wantKinds(t *testing.T, name string, found []Anomaly, want string) {
 func TestDeliveriesDetectsMissedLateAndReplayedRecords(t *testing.T) {
 	p := Partition{Topic: "t"}
 	writes := []Write{
-		{Value: 1, Partition: p, Invoke: 10, Complete: 11, Outcome: OK},
-		{Value: 2, Partition: p, Invoke: 20, Complete: 21, Outcome: OK, Txn: 1},
-		{Value: 3, Partition: p, Invoke: 20, Complete: 21, Outcome: OK, Txn: 2},
-		{Value: 4, Partition: p, Invoke: 20, Complete: 21, Outcome: Unknown},
-		{Value: 5, Partition: Partition{Topic: "other"}, Invoke: 20, Complete: 21, Outcome: OK},
+		{Value: 1, Partition: p, Invoke: 10, Complete: 11, Outcome: OutcomeOK},
+		{Value: 2, Partition: p, Invoke: 20, Complete: 21, Outcome: OutcomeOK, Txn: 1},
+		{Value: 3, Partition: p, Invoke: 20, Complete: 21, Outcome: OutcomeOK, Txn: 2},
+		{Value: 4, Partition: p, Invoke: 20, Complete: 21, Outcome: OutcomeUnknown},
+		{Value: 5, Partition: Partition{Topic: "other"}, Invoke: 20, Complete: 21, Outcome: OutcomeOK},
 	}
 	for _, c := range []struct {
 		name   string
-		reader Reader
+		reader ConsumerSpec
 		given  []int64 // to process 0, at 30, 31 and so on
 		want   string
 	}{
-		{"all", Reader{}, []int64{1, 2}, ""},
-		{"a plain record is missing", Reader{}, []int64{2}, "missed"},
-		{"a committed record is missing", Reader{}, []int64{1}, "missed"},
-		{"another reader got them", Reader{Process: 1}, []int64{1, 2}, "missed missed"},
-		{"it came later", Reader{StartedAtEnd: 12, From: 15}, []int64{2}, ""},
-		{"it left earlier", Reader{To: 15}, []int64{1}, ""},
-		{"an older record", Reader{StartedAtEnd: 12, From: 15}, []int64{1, 2}, "replayed"},
-		{"late", Reader{MaxDelay: 18}, []int64{1, 2}, "stuck"},
-		{"only a repeat is late", Reader{MaxDelay: 19}, []int64{1, 2, 1}, ""},
+		{"all", ConsumerSpec{}, []int64{1, 2}, ""},
+		{"a plain record is missing", ConsumerSpec{}, []int64{2}, "missed"},
+		{"a committed record is missing", ConsumerSpec{}, []int64{1}, "missed"},
+		{"another reader got them", ConsumerSpec{Process: 1}, []int64{1, 2}, "missed missed"},
+		{"it came later", ConsumerSpec{StartedAtEnd: 12, From: 15}, []int64{2}, ""},
+		{"it left earlier", ConsumerSpec{To: 15}, []int64{1}, ""},
+		{"an older record", ConsumerSpec{StartedAtEnd: 12, From: 15}, []int64{1, 2}, "replayed"},
+		{"late", ConsumerSpec{MaxDelay: 18}, []int64{1, 2}, "stuck"},
+		{"only a repeat is late", ConsumerSpec{MaxDelay: 19}, []int64{1, 2, 1}, ""},
 	} {
-		h := History{Writes: writes, Txns: []Txn{{ID: 1, Commit: true, Outcome: OK}, {ID: 2, Outcome: OK}}}
+		h := History{Writes: writes, Txns: []Txn{{ID: 1, Commit: true, Outcome: OutcomeOK}, {ID: 2, Outcome: OutcomeOK}}}
 		for i, value := range c.given {
 			h.Reads = append(h.Reads, Read{Partition: p, Value: value, Complete: time.Duration(30 + i)})
 		}

@@ -20,11 +20,11 @@ import (
 // Outcome is what a client knows about an operation.
 type Outcome string
 
-// The outcomes. Time-outs, lost connections, NOT_ENOUGH_REPLICAS_AFTER_APPEND and REQUEST_TIMED_OUT are Unknown.
+// The outcomes. Time-outs, lost connections, NOT_ENOUGH_REPLICAS_AFTER_APPEND and REQUEST_TIMED_OUT are OutcomeUnknown.
 const (
-	OK      Outcome = "ok"
-	Failed  Outcome = "fail" // nothing happened, and nothing will
-	Unknown Outcome = "unknown"
+	OutcomeOK      Outcome = "ok"
+	OutcomeFailed  Outcome = "fail" // nothing happened, and nothing will
+	OutcomeUnknown Outcome = "unknown"
 )
 
 // Partition names a partition; the topic's id keeps a recreated topic apart from its predecessor.
@@ -39,61 +39,61 @@ func (p Partition) compare(o Partition) int {
 	return cmp.Or(cmp.Compare(p.Topic, o.Topic), cmp.Compare(p.Index, o.Index))
 }
 
-// Kind names an anomaly.
-type Kind string
+// AnomalyKind names an anomaly.
+type AnomalyKind string
 
 // The anomalies of single records.
 const (
-	Lost               Kind = "lost"      // acknowledged and in no log
-	Misplaced          Kind = "misplaced" // acknowledged at an offset that holds something else
-	FailedWriteVisible Kind = "undead"    // definitely rejected, but read
-	Phantom            Kind = "invented"  // read, and never sent
-	Corrupt            Kind = "damaged"   // the payload does not match its checksum
+	AnomalyLost               AnomalyKind = "lost"      // acknowledged and in no log
+	AnomalyMisplaced          AnomalyKind = "misplaced" // acknowledged at an offset that holds something else
+	AnomalyFailedWriteVisible AnomalyKind = "undead"    // definitely rejected, but read
+	AnomalyPhantom            AnomalyKind = "invented"  // read, and never sent
+	AnomalyCorrupt            AnomalyKind = "damaged"   // the payload does not match its checksum
 )
 
 // The anomalies of order.
 const (
-	ConflictingValues Kind = "two values" // one offset, two records
-	Duplicate         Kind = "duplicate"  // a record of an idempotent producer twice
-	Reordered         Kind = "reordered"  // records of an idempotent producer out of order
-	OffsetGap         Kind = "hole"       // a log skips an offset
-	Skipped           Kind = "skipped"    // a session skipped a record
-	NonMonotonicRead  Kind = "backwards"  // a session received an offset at or below an earlier one
-	BoundRegressed    Kind = "went back"  // the high watermark, stable offset or log start decreased
-	Diverged          Kind = "diverged"   // replicas differ below the high watermark
+	AnomalyConflictingValues AnomalyKind = "two values" // one offset, two records
+	AnomalyDuplicate         AnomalyKind = "duplicate"  // a record of an idempotent producer twice
+	AnomalyReordered         AnomalyKind = "reordered"  // records of an idempotent producer out of order
+	AnomalyOffsetGap         AnomalyKind = "hole"       // a log skips an offset
+	AnomalySkipped           AnomalyKind = "skipped"    // a session skipped a record
+	AnomalyNonMonotonicRead  AnomalyKind = "backwards"  // a session received an offset at or below an earlier one
+	AnomalyBoundRegressed    AnomalyKind = "went back"  // the high watermark, stable offset or log start decreased
+	AnomalyDiverged          AnomalyKind = "diverged"   // replicas differ below the high watermark
 )
 
 // The anomalies of transactions, after Adya and Elle.
 const (
-	AbortedRead        Kind = "G1a"             // a record of an aborted transaction was read
-	IntermediateRead   Kind = "G1b"             // a reader saw a part of what a transaction wrote to one partition
-	CyclicFlow         Kind = "G1c"             // a cycle of write-read dependencies
-	WriteCycle         Kind = "G0"              // two transactions wrote in different order to two partitions; legal in Kafka's model
-	MixedCycle         Kind = "G1c with writes" // a cycle of reads and of the order of writes; legal like WriteCycle
-	RealTimeViolation  Kind = "overtaken"       // records precede those of a transaction that had ended earlier; never legal
-	PartialTransaction Kind = "torn"            // only a part of a transaction is in the final logs
-	OpenTransaction    Kind = "open"            // still undecided after the workload has ended
+	AnomalyAbortedRead        AnomalyKind = "G1a"             // a record of an aborted transaction was read
+	AnomalyIntermediateRead   AnomalyKind = "G1b"             // a reader saw a part of what a transaction wrote to one partition
+	AnomalyCyclicFlow         AnomalyKind = "G1c"             // a cycle of write-read dependencies
+	AnomalyWriteCycle         AnomalyKind = "G0"              // two transactions wrote in different order to two partitions; legal in Kafka's model
+	AnomalyMixedCycle         AnomalyKind = "G1c with writes" // a cycle of reads and of the order of writes; legal like AnomalyWriteCycle
+	AnomalyRealTimeViolation  AnomalyKind = "overtaken"       // records precede those of a transaction that had ended earlier; never legal
+	AnomalyPartialTransaction AnomalyKind = "torn"            // only a part of a transaction is in the final logs
+	AnomalyOpenTransaction    AnomalyKind = "open"            // still undecided after the workload has ended
 )
 
 // The anomalies of pipelines and of progress.
 const (
-	NotProcessed   Kind = "not processed"
-	ProcessedTwice Kind = "processed twice"
-	OffsetsDiffer  Kind = "offsets differ"
-	Stuck          Kind = "stuck"
+	AnomalyNotProcessed   AnomalyKind = "not processed"
+	AnomalyProcessedTwice AnomalyKind = "processed twice"
+	AnomalyOffsetsDiffer  AnomalyKind = "offsets differ"
+	AnomalyStuck          AnomalyKind = "stuck"
 )
 
 // The anomalies of readers and of retention.
 const (
-	Missed      Kind = "missed"   // a reader that keeps up did not receive a record
-	Replayed    Kind = "replayed" // a reader that starts at the end received an older record
-	Overdue     Kind = "overdue"  // a record is still there long after it has expired
-	Resurrected Kind = "returned" // a deleted record, or the value of a deleted key, is there again
+	AnomalyMissed      AnomalyKind = "missed"   // a reader that keeps up did not receive a record
+	AnomalyReplayed    AnomalyKind = "replayed" // a reader that starts at the end received an older record
+	AnomalyOverdue     AnomalyKind = "overdue"  // a record is still there long after it has expired
+	AnomalyResurrected AnomalyKind = "returned" // a deleted record, or the value of a deleted key, is there again
 )
 
 // Anomaly is one violated guarantee.
 type Anomaly struct {
-	Kind      Kind
+	Kind      AnomalyKind
 	Partition Partition
 	Text      string
 	// Age is the time from a lost record's acknowledgement to the end of the history.
@@ -105,11 +105,11 @@ func (a Anomaly) String() string { return fmt.Sprintf("%s %s: %s", a.Kind, a.Par
 // report collects anomalies.
 type report []Anomaly
 
-func (r *report) add(k Kind, p Partition, format string, args ...any) {
+func (r *report) add(k AnomalyKind, p Partition, format string, args ...any) {
 	*r = append(*r, Anomaly{Kind: k, Partition: p, Text: fmt.Sprintf(format, args...)})
 }
 
-// OfKind selects the anomalies of some kinds.
-func OfKind(as []Anomaly, kinds ...Kind) []Anomaly {
+// AnomaliesOfKind selects the anomalies of some kinds.
+func AnomaliesOfKind(as []Anomaly, kinds ...AnomalyKind) []Anomaly {
 	return slices.DeleteFunc(slices.Clone(as), func(a Anomaly) bool { return !slices.Contains(kinds, a.Kind) })
 }

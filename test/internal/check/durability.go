@@ -39,18 +39,18 @@ func Durability(h History, o DurabilityOptions) []Anomaly {
 		}
 	}
 	for _, w := range h.Writes {
-		if w.Outcome == OK {
+		if w.Outcome == OutcomeOK {
 			undecided := w.Txn != 0 && (txns[w.Txn] == nil || !txns[w.Txn].committed())
 			r.checkAcked(w, lookup{at, present}, undecided && !present[w.Value] || mayLose(w), h.End)
 		}
 	}
 	for _, x := range h.Reads {
 		if x.Corrupt {
-			r.add(Corrupt, x.Partition, "offset %d, read by %d", x.Offset, x.Process)
+			r.add(AnomalyCorrupt, x.Partition, "offset %d, read by %d", x.Offset, x.Process)
 			continue
 		}
 		if !present[x.Value] {
-			r.checkSource(sent, x.Partition, Entry{Offset: x.Offset, Value: x.Value})
+			r.checkSource(sent, x.Partition, LogEntry{Offset: x.Offset, Value: x.Value})
 		}
 	}
 	return r
@@ -67,14 +67,14 @@ type lookup struct {
 }
 
 // checkSource checks that a record in a log was sent to that partition, and was not rejected.
-func (r *report) checkSource(sent map[int64]*Write, p Partition, e Entry) {
+func (r *report) checkSource(sent map[int64]*Write, p Partition, e LogEntry) {
 	switch w := sent[e.Value]; {
 	case w == nil:
-		r.add(Phantom, p, "value %d at %d was never sent", e.Value, e.Offset)
+		r.add(AnomalyPhantom, p, "value %d at %d was never sent", e.Value, e.Offset)
 	case w.Partition != p:
-		r.add(Phantom, p, "value %d at %d was sent to %s", e.Value, e.Offset, w.Partition)
-	case w.Outcome == Failed:
-		r.add(FailedWriteVisible, p, "value %d of producer %d is at %d although it was refused", e.Value, w.Process, e.Offset)
+		r.add(AnomalyPhantom, p, "value %d at %d was sent to %s", e.Value, e.Offset, w.Partition)
+	case w.Outcome == OutcomeFailed:
+		r.add(AnomalyFailedWriteVisible, p, "value %d of producer %d is at %d although it was refused", e.Value, w.Process, e.Offset)
 	}
 }
 
@@ -86,9 +86,9 @@ func (r *report) checkAcked(w Write, l lookup, excused bool, end time.Duration) 
 	switch {
 	case !l.present[w.Value]:
 		text := fmt.Sprintf("value %d of producer %d, acknowledged at %d after %s", w.Value, w.Process, w.Offset, w.Complete)
-		*r = append(*r, Anomaly{Kind: Lost, Partition: w.Partition, Text: text, Age: end - w.Complete})
+		*r = append(*r, Anomaly{Kind: AnomalyLost, Partition: w.Partition, Text: text, Age: end - w.Complete})
 	case w.Offset >= 0 && (!occupied || other != w.Value):
-		r.add(Misplaced, w.Partition, "value %d was acknowledged at %d, which holds %d", w.Value, w.Offset, other)
+		r.add(AnomalyMisplaced, w.Partition, "value %d was acknowledged at %d, which holds %d", w.Value, w.Offset, other)
 	}
 }
 

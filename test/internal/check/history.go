@@ -43,29 +43,29 @@ type Read struct {
 	Complete  time.Duration `json:"complete"`
 }
 
-// Bound identifies one of the boundary offsets of a partition that clients can see.
-type Bound string
+// OffsetBound identifies one of the boundary offsets of a partition that clients can see.
+type OffsetBound string
 
 // The bounds. A client must never see one of them decrease.
 const (
-	HighWatermark Bound = "hw"
-	StableOffset  Bound = "lso"
-	LogStart      Bound = "start"
+	BoundHighWatermark OffsetBound = "hw"
+	BoundStableOffset  OffsetBound = "lso"
+	BoundLogStart      OffsetBound = "start"
 )
 
-// Observation is the value of a bound that a client has seen. Bounds never decrease for one
+// BoundObservation is the value of a bound that a client has seen. Bounds never decrease for one
 // process, because it ignores leaders that are older than the newest one that it knows (KIP-320).
-type Observation struct {
+type BoundObservation struct {
 	Process   int           `json:"process"`
-	Bound     Bound         `json:"bound"`
+	Bound     OffsetBound   `json:"bound"`
 	Partition Partition     `json:"partition"`
 	Offset    int64         `json:"offset"`
 	Invoke    time.Duration `json:"invoke"`
 	Complete  time.Duration `json:"complete"`
 }
 
-// Entry is one record of a log: what the checkers compare between replicas, and what the final reader found.
-type Entry struct {
+// LogEntry is one record of a log: what the checkers compare between replicas, and what the final reader found.
+type LogEntry struct {
 	Offset int64
 	Value  int64
 	Epoch  int32 // leader epoch; -1 if unknown
@@ -77,7 +77,7 @@ type ReplicaDump struct {
 	Partition     Partition
 	Start         int64
 	HighWatermark int64
-	Entries       []Entry
+	Entries       []LogEntry
 }
 
 // Txn is how a transaction ended, as its producer knows it. Its writes and reads refer to it by ID.
@@ -91,10 +91,10 @@ type Txn struct {
 	Outcome  Outcome       `json:"outcome"` // Failed: it was aborted, whatever was requested
 }
 
-func (t *Txn) committed() bool { return t.Outcome == OK && t.Commit }
+func (t *Txn) committed() bool { return t.Outcome == OutcomeOK && t.Commit }
 
 // aborted reports whether t certainly did not commit. Only its producer can request a commit.
-func (t *Txn) aborted() bool { return t.Outcome == Failed || !t.Commit }
+func (t *Txn) aborted() bool { return t.Outcome == OutcomeFailed || !t.Commit }
 
 // OpenTxn is a transaction that is still open in a partition.
 type OpenTxn struct {
@@ -108,11 +108,11 @@ type OpenTxn struct {
 type History struct {
 	Writes       []Write
 	Reads        []Read
-	Observations []Observation
+	Observations []BoundObservation
 	Dumps        []ReplicaDump
 	Txns         []Txn
 	Open         []OpenTxn // after the workload had ended
-	Final        map[Partition][]Entry
+	Final        map[Partition][]LogEntry
 	End          time.Duration // when the history was closed
 }
 
@@ -135,10 +135,10 @@ type opKey struct {
 
 // line is one line of a history file.
 type line struct {
-	Write       *Write       `json:"write,omitempty"`
-	Read        *Read        `json:"read,omitempty"`
-	Observation *Observation `json:"sight,omitempty"`
-	Txn         *Txn         `json:"txn,omitempty"`
+	Write       *Write            `json:"write,omitempty"`
+	Read        *Read             `json:"read,omitempty"`
+	Observation *BoundObservation `json:"sight,omitempty"`
+	Txn         *Txn              `json:"txn,omitempty"`
 }
 
 // NewRecorder returns a recorder that appends to out; nil keeps the history in memory only.
@@ -148,7 +148,7 @@ func NewRecorder(out io.Writer) *Recorder {
 	return r
 }
 
-// Write adds a write. Call it before sending (Outcome Unknown), and again with the outcome.
+// Write adds a write. Call it before sending (Outcome OutcomeUnknown), and again with the outcome.
 func (r *Recorder) Write(w Write) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -164,8 +164,8 @@ func (r *Recorder) Read(x Read) {
 	r.putLocked(line{Read: &x})
 }
 
-// Observation adds a bound that a client observed.
-func (r *Recorder) Observation(s Observation) {
+// ObserveBound adds a bound that a client observed.
+func (r *Recorder) ObserveBound(s BoundObservation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.history.Observations = append(r.mu.history.Observations, s)
@@ -207,8 +207,8 @@ func sortedWrites(m map[opKey]Write) []Write {
 	})
 }
 
-// Load reads a history file. A last line that was cut off is ignored.
-func Load(in io.Reader) (History, error) {
+// LoadHistory reads a history file. A last line that was cut off is ignored.
+func LoadHistory(in io.Reader) (History, error) {
 	r := NewRecorder(nil)
 	s := bufio.NewScanner(in)
 	s.Buffer(nil, 16<<20)
@@ -228,7 +228,7 @@ func Load(in io.Reader) (History, error) {
 		case l.Read != nil:
 			r.Read(*l.Read)
 		case l.Observation != nil:
-			r.Observation(*l.Observation)
+			r.ObserveBound(*l.Observation)
 		case l.Txn != nil:
 			r.Txn(*l.Txn)
 		}

@@ -30,7 +30,7 @@ func (r *report) oneValue(h History) {
 		if !ok {
 			first[recordLocation{p, offset}] = value
 		} else if old != value {
-			r.add(ConflictingValues, p, "offset %d held %d and %d", offset, old, value)
+			r.add(AnomalyConflictingValues, p, "offset %d held %d and %d", offset, old, value)
 		}
 	}
 	for _, p := range partitionsOf(h.Final) {
@@ -67,14 +67,14 @@ func (r *report) producerOrder(h History) {
 			}
 			if before, twice := seen[e.Value]; twice {
 				if w.Idempotent {
-					r.add(Duplicate, p, "value %d of producer %d at %d and %d", e.Value, w.Process, before, e.Offset)
+					r.add(AnomalyDuplicate, p, "value %d of producer %d at %d and %d", e.Value, w.Process, before, e.Offset)
 				}
 				continue
 			}
 			seen[e.Value] = e.Offset
 			k := producerKey{w.Process, p}
 			if prev := last[k]; prev != nil && prev.Seq > w.Seq {
-				r.add(Reordered, p, "value %d of producer %d at %d comes after %d, which was sent later", e.Value, w.Process, e.Offset, prev.Value)
+				r.add(AnomalyReordered, p, "value %d of producer %d at %d comes after %d, which was sent later", e.Value, w.Process, e.Offset, prev.Value)
 			}
 			last[k] = w
 		}
@@ -92,11 +92,11 @@ func (r *report) sessions(h History) {
 		k := sessionKey{x.Process, x.Session, x.Partition}
 		prev, began := last[k]
 		if began && x.Offset <= prev {
-			r.add(NonMonotonicRead, x.Partition, "session %d of %d was given %d after %d", x.Session, x.Process, x.Offset, prev)
+			r.add(AnomalyNonMonotonicRead, x.Partition, "session %d of %d was given %d after %d", x.Session, x.Process, x.Offset, prev)
 		}
 		if began && x.Offset > prev+1 {
 			if e, ok := between(h.Final[x.Partition], prev+1, x.Offset); ok {
-				r.add(Skipped, x.Partition, "session %d of %d went from %d to %d past value %d", x.Session, x.Process, prev, x.Offset, e.Value)
+				r.add(AnomalySkipped, x.Partition, "session %d of %d went from %d to %d past value %d", x.Session, x.Process, prev, x.Offset, e.Value)
 			}
 		}
 		last[k] = max(prev, x.Offset)
@@ -110,23 +110,23 @@ func inProgramOrder(reads []Read) []Read {
 }
 
 // between finds an entry in [from, before).
-func between(es []Entry, from, before int64) (Entry, bool) {
-	i, _ := slices.BinarySearchFunc(es, from, func(e Entry, offset int64) int { return cmp.Compare(e.Offset, offset) })
+func between(es []LogEntry, from, before int64) (LogEntry, bool) {
+	i, _ := slices.BinarySearchFunc(es, from, func(e LogEntry, offset int64) int { return cmp.Compare(e.Offset, offset) })
 	if i < len(es) && es[i].Offset < before {
 		return es[i], true
 	}
-	return Entry{}, false
+	return LogEntry{}, false
 }
 
 type boundKey struct {
 	process   int
-	bound     Bound
+	bound     OffsetBound
 	partition Partition
 }
 
 // bounds checks that no response is lower than one received before its request was sent.
 func (r *report) bounds(h History) {
-	byKey := map[boundKey][]Observation{}
+	byKey := map[boundKey][]BoundObservation{}
 	var keys []boundKey
 	for _, s := range h.Observations {
 		k := boundKey{s.Process, s.Bound, s.Partition}
@@ -137,9 +137,9 @@ func (r *report) bounds(h History) {
 	}
 	for _, k := range keys {
 		asked := byKey[k]
-		completed := slices.SortedStableFunc(slices.Values(asked), func(a, b Observation) int { return cmp.Compare(a.Complete, b.Complete) })
-		slices.SortStableFunc(asked, func(a, b Observation) int { return cmp.Compare(a.Invoke, b.Invoke) })
-		n, high := 0, Observation{Offset: -1}
+		completed := slices.SortedStableFunc(slices.Values(asked), func(a, b BoundObservation) int { return cmp.Compare(a.Complete, b.Complete) })
+		slices.SortStableFunc(asked, func(a, b BoundObservation) int { return cmp.Compare(a.Invoke, b.Invoke) })
+		n, high := 0, BoundObservation{Offset: -1}
 		for _, s := range asked {
 			for ; n < len(completed) && completed[n].Complete < s.Invoke; n++ {
 				if completed[n].Offset > high.Offset {
@@ -147,7 +147,7 @@ func (r *report) bounds(h History) {
 				}
 			}
 			if s.Offset < high.Offset {
-				r.add(BoundRegressed, k.partition, "%s %d, asked at %s, was %d at %s", k.bound, s.Offset, s.Invoke, high.Offset, high.Complete)
+				r.add(AnomalyBoundRegressed, k.partition, "%s %d, asked at %s, was %d at %s", k.bound, s.Offset, s.Invoke, high.Offset, high.Complete)
 			}
 		}
 	}
@@ -175,11 +175,11 @@ func (r *report) pair(a, b ReplicaDump) {
 	for i := range max(len(as), len(bs)) {
 		switch {
 		case i >= len(as):
-			r.add(Diverged, a.Partition, "broker %d has %+v, broker %d has nothing there", b.Broker, bs[i], a.Broker)
+			r.add(AnomalyDiverged, a.Partition, "broker %d has %+v, broker %d has nothing there", b.Broker, bs[i], a.Broker)
 		case i >= len(bs):
-			r.add(Diverged, a.Partition, "broker %d has %+v, broker %d has nothing there", a.Broker, as[i], b.Broker)
+			r.add(AnomalyDiverged, a.Partition, "broker %d has %+v, broker %d has nothing there", a.Broker, as[i], b.Broker)
 		case as[i] != bs[i]:
-			r.add(Diverged, a.Partition, "broker %d has %+v, broker %d has %+v", a.Broker, as[i], b.Broker, bs[i])
+			r.add(AnomalyDiverged, a.Partition, "broker %d has %+v, broker %d has %+v", a.Broker, as[i], b.Broker, bs[i])
 		default:
 			continue
 		}
@@ -187,8 +187,8 @@ func (r *report) pair(a, b ReplicaDump) {
 	}
 }
 
-func within(es []Entry, start, end int64) []Entry {
-	byOffset := func(e Entry, offset int64) int { return cmp.Compare(e.Offset, offset) }
+func within(es []LogEntry, start, end int64) []LogEntry {
+	byOffset := func(e LogEntry, offset int64) int { return cmp.Compare(e.Offset, offset) }
 	i, _ := slices.BinarySearchFunc(es, start, byOffset)
 	j, _ := slices.BinarySearchFunc(es, end, byOffset)
 	return es[min(i, j):j]

@@ -26,15 +26,15 @@ func Pipeline(h History, s PipelineStage) []Anomaly {
 			in := s.Source(e.Value)
 			source, known := from[in]
 			if !known {
-				r.add(Phantom, p, "output %d at %d has no input", e.Value, e.Offset)
+				r.add(AnomalyPhantom, p, "output %d at %d has no input", e.Value, e.Offset)
 				continue
 			}
 			if times[in]++; times[in] > 1 {
-				r.add(ProcessedTwice, p, "input %d of %s has output %d at %d too", in, source.partition, e.Value, e.Offset)
+				r.add(AnomalyProcessedTwice, p, "input %d of %s has output %d at %d too", in, source.partition, e.Value, e.Offset)
 				continue
 			}
 			if prev, ok := last[source.partition]; ok && source.offset < prev {
-				r.add(Reordered, p, "output %d at %d is of offset %d of %s, the one before of %d", e.Value, e.Offset, source.offset, source.partition, prev)
+				r.add(AnomalyReordered, p, "output %d at %d is of offset %d of %s, the one before of %d", e.Value, e.Offset, source.offset, source.partition, prev)
 			}
 			last[source.partition] = source.offset
 		}
@@ -44,11 +44,11 @@ func Pipeline(h History, s PipelineStage) []Anomaly {
 		for _, e := range h.Final[p] {
 			end = e.Offset + 1
 			if times[e.Value] == 0 {
-				r.add(NotProcessed, p, "input %d at %d", e.Value, e.Offset)
+				r.add(AnomalyNotProcessed, p, "input %d at %d", e.Value, e.Offset)
 			}
 		}
 		if at := s.Offsets[p]; at < end {
-			r.add(OffsetsDiffer, p, "committed offset %d, end %d", at, end)
+			r.add(AnomalyOffsetsDiffer, p, "committed offset %d, end %d", at, end)
 		}
 	}
 	return r

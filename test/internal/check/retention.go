@@ -2,9 +2,9 @@ package check
 
 import "time"
 
-// Retention models when retention, compaction and trims may and must delete the records of one
+// RetentionModel models when retention, compaction and trims may and must delete the records of one
 // partition. Unlike a History, it uses the brokers' wall clock.
-type Retention struct {
+type RetentionModel struct {
 	Partition Partition
 	Compacted bool
 	// Period is retention.ms, or delete.retention.ms if the partition is compacted.
@@ -25,7 +25,7 @@ type retained struct {
 }
 
 // AddWrite adds a record that was acknowledged at now. Records must be added in offset order.
-func (t *Retention) AddWrite(now time.Time, offset int64, stamp time.Time, key string, tombstone bool) {
+func (t *RetentionModel) AddWrite(now time.Time, offset int64, stamp time.Time, key string, tombstone bool) {
 	x := &retained{offset: offset, key: key}
 	t.records = append(t.records, x)
 	if !t.Compacted {
@@ -46,19 +46,19 @@ func (t *Retention) AddWrite(now time.Time, offset int64, stamp time.Time, key s
 }
 
 // gracePeriod is how long a record must stay after it was written, whatever its timestamp.
-func (t *Retention) gracePeriod() time.Duration { return min(t.Period, 24*time.Hour) }
+func (t *RetentionModel) gracePeriod() time.Duration { return min(t.Period, 24*time.Hour) }
 
 // AddTrim records that the deletion of the records below an offset was acknowledged.
-func (t *Retention) AddTrim(below int64) {
+func (t *RetentionModel) AddTrim(below int64) {
 	for _, x := range t.records {
 		x.gone = x.gone || x.offset < below
 	}
 }
 
-// AddRebuild records that a new replica has fetched the partition. That replica's active segment is
+// AddReplicaRebuild records that a new replica has fetched the partition. That replica's active segment is
 // as new as the replica, so the records that still wait for compaction get their slack again. The
 // replica also has its own grace period.
-func (t *Retention) AddRebuild(now time.Time) {
+func (t *RetentionModel) AddReplicaRebuild(now time.Time) {
 	for _, x := range t.records {
 		if t.Compacted && x.deleteBy.After(now) {
 			x.deleteBy = x.deleteBy.Add(t.Slack)
@@ -72,19 +72,19 @@ func (t *Retention) AddRebuild(now time.Time) {
 //
 // Each replica compacts independently, so another leader may return a superseded value again. That
 // value counts as resurrected only if the record that superseded it is gone.
-func (t *Retention) CheckOffsets(now time.Time, offsets map[int64]bool) []Anomaly {
+func (t *RetentionModel) CheckOffsets(now time.Time, offsets map[int64]bool) []Anomaly {
 	var r report
 	for _, x := range t.records {
 		there := offsets[x.offset]
 		switch {
 		case there && x.gone && !t.Compacted:
-			r.add(Resurrected, t.Partition, "offset %d had been deleted", x.offset)
+			r.add(AnomalyResurrected, t.Partition, "offset %d had been deleted", x.offset)
 		case there && t.Compacted && !offsets[t.newest[x.key].offset]:
-			r.add(Resurrected, t.Partition, "offset %d has outlived the last record of the key %s", x.offset, x.key)
+			r.add(AnomalyResurrected, t.Partition, "offset %d has outlived the last record of the key %s", x.offset, x.key)
 		case there && !x.deleteBy.IsZero() && now.After(x.deleteBy):
-			r.add(Overdue, t.Partition, "offset %d expired %s ago", x.offset, now.Sub(x.deletableAt))
+			r.add(AnomalyOverdue, t.Partition, "offset %d expired %s ago", x.offset, now.Sub(x.deletableAt))
 		case !there && !x.gone && (x.deletableAt.IsZero() || now.Before(x.deletableAt)):
-			r.add(Lost, t.Partition, "offset %d is gone before its time", x.offset)
+			r.add(AnomalyLost, t.Partition, "offset %d is gone before its time", x.offset)
 		}
 		x.gone = x.gone || !there
 	}

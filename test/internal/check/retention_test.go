@@ -28,7 +28,7 @@ func TestRetentionDetectsEarlyLateAndUndoneDeletions(t *testing.T) {
 		{"the tombstone stays", true, 0, 121, [][]int64{{1, 2}}, "overdue"},
 		{"the tombstone has gone first", true, 0, 101, [][]int64{{0, 1}}, "returned lost"},
 	} {
-		r, now := Retention{Compacted: c.compacted, Period: 10 * time.Second, Slack: 5 * time.Second}, time.Unix(100, 0)
+		r, now := RetentionModel{Compacted: c.compacted, Period: 10 * time.Second, Slack: 5 * time.Second}, time.Unix(100, 0)
 		r.AddWrite(now, 0, time.Unix(1, 0), "deleted", false)
 		r.AddWrite(now, 1, now, "kept", false)
 		r.AddWrite(now, 2, now, "deleted", true)
@@ -46,10 +46,10 @@ func TestRetentionDetectsEarlyLateAndUndoneDeletions(t *testing.T) {
 }
 
 func TestRebuiltReplicaMayCompactLater(t *testing.T) {
-	r, now := Retention{Compacted: true, Slack: 5 * time.Second}, time.Unix(100, 0)
+	r, now := RetentionModel{Compacted: true, Slack: 5 * time.Second}, time.Unix(100, 0)
 	r.AddWrite(now, 0, now, "k", false)
 	r.AddWrite(now, 1, now, "k", false)
-	r.AddRebuild(time.Unix(104, 0))
+	r.AddReplicaRebuild(time.Unix(104, 0))
 	both := map[int64]bool{0: true, 1: true}
 	wantKinds(t, "in time", r.CheckOffsets(time.Unix(110, 0), both), "")
 	wantKinds(t, "too late", r.CheckOffsets(time.Unix(111, 0), both), "overdue")

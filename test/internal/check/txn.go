@@ -10,8 +10,8 @@ import (
 // offsets of a partition are its version order, so no order has to be inferred. It requires
 // History.Final, read with read_committed.
 //
-// WriteCycle and MixedCycle are legal in Kafka's model, in which the transactions of several
-// producers interleave in a partition, so Illegal omits them. RealTimeViolation, a write cycle that
+// AnomalyWriteCycle and AnomalyMixedCycle are legal in Kafka's model, in which the transactions of several
+// producers interleave in a partition, so IllegalAnomalies omits them. AnomalyRealTimeViolation, a write cycle that
 // includes a real-time edge, is never legal.
 func Transactions(h History) []Anomaly {
 	g := newTxnGraph(h)
@@ -22,18 +22,18 @@ func Transactions(h History) []Anomaly {
 	g.prematureReads(&r)
 	g.realTimeOrder(&r)
 	flows, order := g.readDependencies(), g.writeOrder()
-	g.cycles(&r, CyclicFlow, flows)
-	g.cycles(&r, WriteCycle, order)
+	g.cycles(&r, AnomalyCyclicFlow, flows)
+	g.cycles(&r, AnomalyWriteCycle, order)
 	g.mixedCycles(&r, flows, order)
 	for _, o := range h.Open {
-		r.add(OpenTransaction, o.Partition, "producer %d has a transaction open since offset %d", o.ProducerID, o.First)
+		r.add(AnomalyOpenTransaction, o.Partition, "producer %d has a transaction open since offset %d", o.ProducerID, o.First)
 	}
 	return r
 }
 
-// Illegal selects what Kafka's model does not allow.
-func Illegal(as []Anomaly) []Anomaly {
-	return slices.DeleteFunc(slices.Clone(as), func(a Anomaly) bool { return a.Kind == WriteCycle || a.Kind == MixedCycle })
+// IllegalAnomalies selects what Kafka's model does not allow.
+func IllegalAnomalies(as []Anomaly) []Anomaly {
+	return slices.DeleteFunc(slices.Clone(as), func(a Anomaly) bool { return a.Kind == AnomalyWriteCycle || a.Kind == AnomalyMixedCycle })
 }
 
 func (h *History) txnsByID() map[int64]*Txn {
@@ -50,11 +50,11 @@ type txnGraph struct {
 	txns   map[int64]*Txn
 	writer map[int64]*Write   // by value
 	writes map[int64][]*Write // by transaction
-	at     map[int64]Entry    // in Final, by value
+	at     map[int64]LogEntry // in Final, by value
 }
 
 func newTxnGraph(h History) *txnGraph {
-	g := &txnGraph{h: h, txns: h.txnsByID(), writer: map[int64]*Write{}, writes: map[int64][]*Write{}, at: map[int64]Entry{}}
+	g := &txnGraph{h: h, txns: h.txnsByID(), writer: map[int64]*Write{}, writes: map[int64][]*Write{}, at: map[int64]LogEntry{}}
 	for i := range h.Writes {
 		if w := &h.Writes[i]; w.Txn != 0 {
 			g.writer[w.Value] = w
@@ -77,13 +77,13 @@ func (g *txnGraph) isAborted(id int64) bool { return g.txns[id] != nil && g.txns
 func (g *txnGraph) aborted(r *report) {
 	for _, x := range g.h.Reads {
 		if w := g.writer[x.Value]; w != nil && x.Committed && !x.Corrupt && g.isAborted(w.Txn) {
-			r.add(AbortedRead, x.Partition, "value %d at %d of transaction %d, read by %d", x.Value, x.Offset, w.Txn, x.Process)
+			r.add(AnomalyAbortedRead, x.Partition, "value %d at %d of transaction %d, read by %d", x.Value, x.Offset, w.Txn, x.Process)
 		}
 	}
 	for _, id := range g.ids() {
 		for _, w := range g.writes[id] {
 			if e, ok := g.at[w.Value]; ok && g.isAborted(id) {
-				r.add(AbortedRead, w.Partition, "value %d at %d of transaction %d is there in the end", w.Value, e.Offset, id)
+				r.add(AnomalyAbortedRead, w.Partition, "value %d at %d of transaction %d is there in the end", w.Value, e.Offset, id)
 			}
 		}
 	}
@@ -102,16 +102,16 @@ func (g *txnGraph) atomicity(r *report) {
 		for _, w := range g.writes[id] {
 			if _, ok := g.at[w.Value]; ok {
 				there = w
-			} else if w.Outcome == OK || committed && w.Outcome == Unknown {
+			} else if w.Outcome == OutcomeOK || committed && w.Outcome == OutcomeUnknown {
 				missing = w
 			}
 		}
 		switch {
 		case missing == nil:
 		case committed:
-			r.add(PartialTransaction, missing.Partition, "transaction %d was committed without value %d", id, missing.Value)
+			r.add(AnomalyPartialTransaction, missing.Partition, "transaction %d was committed without value %d", id, missing.Value)
 		case there != nil:
-			r.add(PartialTransaction, missing.Partition, "transaction %d has value %d in %s, and value %d is missing", id, there.Value, there.Partition, missing.Value)
+			r.add(AnomalyPartialTransaction, missing.Partition, "transaction %d has value %d in %s, and value %d is missing", id, there.Value, there.Partition, missing.Value)
 		}
 	}
 }
@@ -149,12 +149,12 @@ func (g *txnGraph) intermediate(r *report) {
 	spans := g.spans()
 	begins := g.acknowledgedAt()
 	for _, s := range g.h.Observations {
-		if s.Bound != StableOffset {
+		if s.Bound != BoundStableOffset {
 			continue
 		}
 		for _, t := range spans[s.Partition] {
 			if t.first < s.Offset && s.Offset <= t.last && !g.mayBeHeldAt(begins, s, t.id) {
-				r.add(IntermediateRead, s.Partition, "the stable offset was %d inside transaction %d, %d to %d", s.Offset, t.id, t.first, t.last)
+				r.add(AnomalyIntermediateRead, s.Partition, "the stable offset was %d inside transaction %d, %d to %d", s.Offset, t.id, t.first, t.last)
 			}
 		}
 	}
@@ -165,7 +165,7 @@ func (g *txnGraph) intermediate(r *report) {
 func (g *txnGraph) acknowledgedAt() map[recordLocation]*Write {
 	out := map[recordLocation]*Write{}
 	for i := range g.h.Writes {
-		if w := &g.h.Writes[i]; w.Outcome == OK {
+		if w := &g.h.Writes[i]; w.Outcome == OutcomeOK {
 			out[recordLocation{w.Partition, w.Offset}] = w
 		}
 	}
@@ -174,13 +174,13 @@ func (g *txnGraph) acknowledgedAt() map[recordLocation]*Write {
 
 // mayBeHeldAt reports whether a transaction other than id may begin at a stable offset. An EndTxn response proves nothing, because
 // the markers follow it. An unacknowledged record may belong to any transaction.
-func (g *txnGraph) mayBeHeldAt(at map[recordLocation]*Write, s Observation, id int64) bool {
+func (g *txnGraph) mayBeHeldAt(at map[recordLocation]*Write, s BoundObservation, id int64) bool {
 	w := at[recordLocation{s.Partition, s.Offset}]
 	if w == nil {
 		return true
 	}
 	return w.Txn != id && w.Txn != 0 && !slices.ContainsFunc(g.writes[w.Txn], func(o *Write) bool {
-		return o.Partition == s.Partition && o.Outcome == OK && o.Offset < s.Offset
+		return o.Partition == s.Partition && o.Outcome == OutcomeOK && o.Offset < s.Offset
 	})
 }
 
@@ -194,9 +194,9 @@ func (g *txnGraph) prematureReads(r *report) {
 		switch t := g.txns[w.Txn]; {
 		case t == nil:
 		case t.Invoke > x.Complete:
-			r.add(CyclicFlow, x.Partition, "value %d was read at %s, transaction %d began at %s", x.Value, x.Complete, w.Txn, t.Invoke)
+			r.add(AnomalyCyclicFlow, x.Partition, "value %d was read at %s, transaction %d began at %s", x.Value, x.Complete, w.Txn, t.Invoke)
 		case t.Decide > x.Complete:
-			r.add(IntermediateRead, x.Partition, "value %d was read at %s, transaction %d was asked to end at %s", x.Value, x.Complete, w.Txn, t.Decide)
+			r.add(AnomalyIntermediateRead, x.Partition, "value %d was read at %s, transaction %d was asked to end at %s", x.Value, x.Complete, w.Txn, t.Decide)
 		}
 	}
 }
@@ -246,7 +246,7 @@ func (g *txnGraph) realTimeOrder(r *report) {
 			}
 			t := g.txns[w.Txn]
 			if newest != nil && t.committed() && newest.Invoke > t.Complete {
-				r.add(RealTimeViolation, p, "value %d at %d of transaction %d, which ended at %s, comes after transaction %d, which began at %s",
+				r.add(AnomalyRealTimeViolation, p, "value %d at %d of transaction %d, which ended at %s, comes after transaction %d, which began at %s",
 					e.Value, e.Offset, t.ID, t.Complete, newest.ID, newest.Invoke)
 			}
 			if newest == nil || t.Invoke > newest.Invoke {
@@ -269,12 +269,12 @@ func (g *txnGraph) mixedCycles(r *report, flows, order edges) {
 			return slices.ContainsFunc(flows[v], func(w int64) bool { return slices.Contains(c, w) })
 		})
 		if len(c) > 1 && flow {
-			r.add(MixedCycle, Partition{}, "transactions %v", c)
+			r.add(AnomalyMixedCycle, Partition{}, "transactions %v", c)
 		}
 	}
 }
 
-func (g *txnGraph) cycles(r *report, k Kind, e edges) {
+func (g *txnGraph) cycles(r *report, k AnomalyKind, e edges) {
 	for _, c := range components(e) {
 		if len(c) > 1 {
 			r.add(k, Partition{}, "transactions %v", c)

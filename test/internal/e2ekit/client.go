@@ -36,7 +36,7 @@ func Client(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 // PlainClient returns a client of all brokers that has the default retry settings and does not
 // compress.
 func PlainClient(t *testing.T, c *proc.Cluster, opts ...kgo.Opt) *kgo.Client {
-	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(c.Bootstrap()...),
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(c.BootstrapServers()...),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
 	NoError(t, err)
 	t.Cleanup(cl.Close)
@@ -144,9 +144,9 @@ func AwaitRegistry(t *testing.T, b *proc.Broker, status int, method, uri, body s
 	t.Helper()
 	cl := Client(t, b.Addr, kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
 	defer cl.Close()
-	q := kctlmsg.SchemaRequest{Method: method, URI: uri, Body: []byte(body)}
+	q := kctlmsg.SchemaRegistryRequest{Method: method, URI: uri, Body: []byte(body)}
 	for ctx := Within(t); ; time.Sleep(20 * time.Millisecond) {
-		a, err := kctlmsg.Schemas.Call(ctx, cl.SeedBrokers()[0], q)
+		a, err := kctlmsg.CallSchemaRegistry.Call(ctx, cl.SeedBrokers()[0], q)
 		if a.Status == status {
 			return string(a.Body)
 		} else if ctx.Err() != nil || a.Status != 0 && a.Status < 500 {

@@ -58,8 +58,8 @@ func NewLoad(t *testing.T, seeds []string, padding int, opts ...kgo.Opt) *worklo
 func Drive(t *testing.T, c *proc.Cluster, topic string, partitions int32, perSecond int,
 	opts ...kgo.Opt,
 ) *workload.Load {
-	l := NewLoad(t, c.Bootstrap(), 20, opts...)
-	l.Stream(topic, partitions, time.Second/time.Duration(perSecond), kgo.RecordDeliveryTimeout(2*time.Minute),
+	l := NewLoad(t, c.BootstrapServers(), 20, opts...)
+	l.StartProducer(topic, partitions, time.Second/time.Duration(perSecond), kgo.RecordDeliveryTimeout(2*time.Minute),
 		kgo.MaxBufferedRecords(1<<20))
 	return l
 }

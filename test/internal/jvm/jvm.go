@@ -21,15 +21,15 @@ func Command(t testing.TB, variable string, args ...string) *exec.Cmd {
 	}, args...)...)
 }
 
-// FormatKafka prepares the log directories that a file of properties names.
-func FormatKafka(t testing.TB, config string) {
+// FormatKafkaStorage prepares the log directories that a file of properties names.
+func FormatKafkaStorage(t testing.TB, config string) {
 	cmd := Command(t, "KAFKA_JARS", "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", cmd, err, out)
 	}
 }
 
-// Kafka returns the command of a broker.
-func Kafka(t testing.TB, config string) *exec.Cmd {
+// KafkaCommand returns the command of a broker.
+func KafkaCommand(t testing.TB, config string) *exec.Cmd {
 	return Command(t, "KAFKA_JARS", "-Xms1g", "-Xmx1g", "kafka.Kafka", config)
 }

@@ -54,9 +54,9 @@ func (n *Network) SetExtraDelay(from, to string, d time.Duration) {
 	n.extraDelay[[2]netip.Addr{netip.MustParseAddr(from), netip.MustParseAddr(to)}] = d
 }
 
-// SetCut cuts or restores the link between two machines. While it is cut, stream data is held back
+// SetLinkDown cuts or restores the link between two machines. While it is cut, stream data is held back
 // and datagrams are lost.
-func (n *Network) SetCut(a, b string, cut bool) {
+func (n *Network) SetLinkDown(a, b string, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	x, y := netip.MustParseAddr(a), netip.MustParseAddr(b)
@@ -75,8 +75,8 @@ type Process struct {
 	dead bool
 }
 
-// Process returns a new process on the machine with that address.
-func (n *Network) Process(ip string) *Process { return &Process{n: n, ip: netip.MustParseAddr(ip)} }
+// NewProcess returns a new process on the machine with that address.
+func (n *Network) NewProcess(ip string) *Process { return &Process{n: n, ip: netip.MustParseAddr(ip)} }
 
 // Kill closes all sockets of the processes atomically, and prevents them from opening new ones.
 func (n *Network) Kill(processes ...*Process) {

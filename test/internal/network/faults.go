@@ -13,11 +13,11 @@ type Fault string
 
 // The faults without a parameter.
 const (
-	Drop     Fault = "drop"
-	WrongMTU Fault = "ip length > 1400 drop"
-	// DropOutgoing drops the TCP connections that the sender has opened, which it recognizes by
+	FaultDropAll  Fault = "drop"
+	FaultWrongMTU Fault = "ip length > 1400 drop"
+	// FaultDropOutgoing drops the TCP connections that the sender has opened, which it recognizes by
 	// their ephemeral ports.
-	DropOutgoing Fault = "tcp sport >= 32768 drop"
+	FaultDropOutgoing Fault = "tcp sport >= 32768 drop"
 )
 
 // DropPort drops packets to a TCP port.
@@ -33,14 +33,14 @@ func DropPercent(percent int) Fault {
 	return Fault(fmt.Sprintf("numgen random mod 100 < %d drop", percent))
 }
 
-// OneWay applies the fault to what some hosts send to others.
-func (f Fault) OneWay(t testing.TB, from, to []int) {
+// ApplyOneWay applies the fault to what some hosts send to others.
+func (f Fault) ApplyOneWay(t testing.TB, from, to []int) {
 	t.Helper()
 	runInHub(t, "nft", f.rules(from, to))
 }
 
-// Between applies the fault in both directions.
-func (f Fault) Between(t testing.TB, a, b []int) {
+// ApplyBetween applies the fault in both directions.
+func (f Fault) ApplyBetween(t testing.TB, a, b []int) {
 	t.Helper()
 	runInHub(t, "nft", f.rules(a, b)+f.rules(b, a))
 }
@@ -70,30 +70,30 @@ func matchDestination(hosts ...int) string {
 // CutOneWay drops the packets from one host to another.
 func CutOneWay(t testing.TB, from, to int) {
 	t.Helper()
-	Drop.OneWay(t, []int{from}, []int{to})
+	FaultDropAll.ApplyOneWay(t, []int{from}, []int{to})
 }
 
 // Partition drops all packets between two sets of hosts.
 func Partition(t testing.TB, a, b []int) {
 	t.Helper()
 	if len(a) > 0 && len(b) > 0 {
-		Drop.Between(t, a, b)
+		FaultDropAll.ApplyBetween(t, a, b)
 	}
 }
 
-// CutClients drops all packets between the hosts and the hub, where the clients run.
-func CutClients(t testing.TB, hosts ...int) {
+// IsolateFromClients drops all packets between the hosts and the hub, where the clients run.
+func IsolateFromClients(t testing.TB, hosts ...int) {
 	t.Helper()
 	rules := ""
 	for _, host := range hosts {
-		rules += ingress(port(host), port(host), 0, "ip daddr "+Hub+" drop") + fmt.Sprintf("add table bridge %[1]s; "+
+		rules += ingress(port(host), port(host), 0, "ip daddr "+HubAddress+" drop") + fmt.Sprintf("add table bridge %[1]s; "+
 			"add chain bridge %[1]s leaving { type filter hook output priority 0; }; "+
 			"add rule bridge %[1]s leaving %[2]s drop; ", port(host), matchDestination(host))
 	}
 	runInHub(t, "nft", rules)
 }
 
-// Heal removes the faults on the packets that these hosts send, and undoes CutClients for them.
+// Heal removes the faults on the packets that these hosts send, and undoes IsolateFromClients for them.
 // Without hosts, it removes all faults.
 func Heal(t testing.TB, hosts ...int) {
 	t.Helper()

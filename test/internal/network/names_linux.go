@@ -46,7 +46,7 @@ func setLine(t testing.TB, name, address string) {
 // mountEmptyOver mounts an empty file over another. Only the hub and its children see that, because ip has
 // given the hub a mount namespace.
 func mountEmptyOver(t testing.TB, path string) *os.File {
-	if !InHub() {
+	if !InHubNamespace() {
 		t.Fatal("names need a hub")
 	}
 	f, err := os.Create(filepath.Join(t.TempDir(), "cover"))

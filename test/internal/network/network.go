@@ -21,17 +21,17 @@ import (
 // hubVariable has the prefix of the namespaces' names once the tests run in the hub.
 const hubVariable = "KARST_TEST_HUB"
 
-// hub is that prefix. Main or OpenHub sets it.
+// hub is that prefix. Main or CreateHubNamespace sets it.
 var hub = os.Getenv(hubVariable)
 
-// Hub is the address at which the hosts reach the test's own servers.
-const Hub = "10.89.0.100"
+// HubAddress is the address at which the hosts reach the test's own servers.
+const HubAddress = "10.89.0.100"
 
 // Main is proc.Main inside a hub with the hosts 1 to n. It creates the namespaces, runs the test
 // binary again in the hub, and deletes the namespaces. Without root, it runs the tests in the
 // current namespace.
 func Main(m *testing.M, hosts int) int {
-	if InHub() || os.Geteuid() != 0 {
+	if InHubNamespace() || os.Geteuid() != 0 {
 		return proc.Main(m)
 	}
 	defer teardown()
@@ -49,10 +49,10 @@ func Main(m *testing.M, hosts int) int {
 	return 0
 }
 
-// OpenHub creates a hub until the test ends, for a test binary whose other tests need the machine's
+// CreateHubNamespace creates a hub until the test ends, for a test binary whose other tests need the machine's
 // own network and mounts. The test stays outside the hub, and its clients connect with Dial from
 // host 0.
-func OpenHub(t testing.TB) {
+func CreateHubNamespace(t testing.TB) {
 	t.Helper()
 	if hub != "" {
 		t.Fatal("there is a hub already")
@@ -61,11 +61,11 @@ func OpenHub(t testing.TB) {
 	must(t, build(0))
 }
 
-// InHub reports whether the test runs in a hub.
-func InHub() bool { return os.Getenv(hubVariable) != "" }
+// InHubNamespace reports whether the test runs in a hub.
+func InHubNamespace() bool { return os.Getenv(hubVariable) != "" }
 
-// OptionsFor returns the options of a broker that runs on a host.
-func OptionsFor(host int) proc.Options {
+// BrokerOptionsForHost returns the options of a broker that runs on a host.
+func BrokerOptionsForHost(host int) proc.Options {
 	return proc.Options{Namespace: namespace(host), Host: address(host)}
 }
 
@@ -111,7 +111,7 @@ func build(hosts int) error {
 	in := "-n " + namespace(0)
 	// Without a hardware address of its own, a bridge changes it as ports come and go.
 	err := ip("netns add "+namespace(0), in+" link set lo up",
-		in+" link add bridge0 address 02:00:00:00:00:01 up type bridge", in+" addr add "+Hub+"/16 dev bridge0")
+		in+" link add bridge0 address 02:00:00:00:00:01 up type bridge", in+" addr add "+HubAddress+"/16 dev bridge0")
 	for i := 1; i <= hosts && err == nil; i++ {
 		err = buildHost(i)
 	}
@@ -152,7 +152,7 @@ func runInHub(t testing.TB, args ...string) {
 
 // Command returns a command that runs on a host.
 func Command(host int, args ...string) *exec.Cmd {
-	return exec.Command("ip", append([]string{"netns", "exec", OptionsFor(host).Namespace}, args...)...)
+	return exec.Command("ip", append([]string{"netns", "exec", BrokerOptionsForHost(host).Namespace}, args...)...)
 }
 
 func run(cmd *exec.Cmd) error {

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Markdown formats a table, whose first line is the header.
-func Markdown(lines [][]string) string {
+// FormatTable formats a table, whose first line is the header.
+func FormatTable(lines [][]string) string {
 	var text strings.Builder
 	for i, line := range lines {
 		text.WriteString(strings.ReplaceAll("| "+strings.Join(line, " | ")+" |\n", "  ", " "))
@@ -21,8 +21,8 @@ func Markdown(lines [][]string) string {
 	return text.String()
 }
 
-// Rewrite replaces the text of a block in a file.
-func Rewrite(path, name, text string) error {
+// ReplaceBlock replaces the text of a block in a file.
+func ReplaceBlock(path, name, text string) error {
 	page, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -34,30 +34,30 @@ func Rewrite(path, name, text string) error {
 	return os.WriteFile(path, []byte(changed), 0o644)
 }
 
-// EndMarker closes a block.
-const EndMarker = "<!-- /compare -->\n"
+// BlockEndMarker closes a block.
+const BlockEndMarker = "<!-- /compare -->\n"
 
-// StartMarker returns the line that opens the named block.
-func StartMarker(name string) string { return "<!-- compare:" + name + " -->\n" }
+// BlockStartMarker returns the line that opens the named block.
+func BlockStartMarker(name string) string { return "<!-- compare:" + name + " -->\n" }
 
 // replaceBlock appends the block to the page if it does not exist yet, so that no measurement is
 // lost.
 func replaceBlock(page, name, text string) (string, error) {
-	before, rest, found := strings.Cut(page, StartMarker(name))
+	before, rest, found := strings.Cut(page, BlockStartMarker(name))
 	if !found {
-		before, rest = page+"\n", EndMarker
+		before, rest = page+"\n", BlockEndMarker
 	}
-	old, after, closed := strings.Cut(rest, EndMarker)
+	old, after, closed := strings.Cut(rest, BlockEndMarker)
 	if !closed || strings.Contains(old, "<!-- compare:") {
 		return "", errors.New("its end marker is missing")
 	}
-	return before + StartMarker(name) + "\n" + text + "\n" + EndMarker + after, nil
+	return before + BlockStartMarker(name) + "\n" + text + "\n" + BlockEndMarker + after, nil
 }
 
-// Table returns the cells of a block's table, as Markdown takes them.
-func Table(page, name string) (lines [][]string) {
-	_, block, _ := strings.Cut(page, StartMarker(name))
-	block, _, _ = strings.Cut(block, EndMarker)
+// ParseTable returns the cells of a block's table, as FormatTable takes them.
+func ParseTable(page, name string) (lines [][]string) {
+	_, block, _ := strings.Cut(page, BlockStartMarker(name))
+	block, _, _ = strings.Cut(block, BlockEndMarker)
 	for line := range strings.Lines(block) {
 		if !strings.HasPrefix(line, "| ") {
 			continue

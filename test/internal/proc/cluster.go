@@ -53,8 +53,8 @@ func (c *Cluster) GossipSeeds() string {
 	return strings.Join(seeds, ",")
 }
 
-// Bootstrap returns the bootstrap servers for clients.
-func (c *Cluster) Bootstrap() []string {
+// BootstrapServers returns the bootstrap servers for clients.
+func (c *Cluster) BootstrapServers() []string {
 	var addrs []string
 	for _, b := range c.Brokers {
 		addrs = append(addrs, b.Addr)
@@ -62,9 +62,9 @@ func (c *Cluster) Bootstrap() []string {
 	return addrs
 }
 
-// Add creates one more broker, which joins the existing ones when it is started. With id 0, the
+// AddBroker creates one more broker, which joins the existing ones when it is started. With id 0, the
 // cluster assigns the id.
-func (c *Cluster) Add(id int, settings ...string) *Broker {
+func (c *Cluster) AddBroker(id int, settings ...string) *Broker {
 	c.t.Helper()
 	b := New(c.t, Options{Clustered: true, Settings: settings})
 	flags := []string{"--join", c.GossipSeeds()}
@@ -82,7 +82,7 @@ func (c *Cluster) Start() {
 	var started []*Broker
 	for _, b := range c.Brokers {
 		if !b.Running() {
-			b.Launch()
+			b.StartWithoutWaiting()
 			started = append(started, b)
 		}
 	}
@@ -117,7 +117,7 @@ func (c *Cluster) Broker(id int) *Broker { return c.Brokers[id-1] }
 func (c *Cluster) Kctl(args ...string) (stdout, stderr string, status int) {
 	c.t.Helper()
 	cmd := exec.Command(cmp.Or(c.kctl, Binary(c.t)), args...)
-	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.Bootstrap(), ","))
+	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.BootstrapServers(), ","))
 	var out, output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &output
 	err := cmd.Run()

@@ -18,9 +18,9 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// Snapshot copies the data directory as it is at one moment, and returns the path of the copy. A
+// SnapshotDataDir copies the data directory as it is at one moment, and returns the path of the copy. A
 // running broker is paused meanwhile.
-func (b *Broker) Snapshot() string {
+func (b *Broker) SnapshotDataDir() string {
 	b.t.Helper()
 	if b.Running() {
 		b.Signal(syscall.SIGSTOP)
@@ -35,8 +35,8 @@ func (b *Broker) Snapshot() string {
 	return snapshot
 }
 
-// Restore replaces one directory of a stopped broker's data with that of a snapshot; "." is all.
-func (b *Broker) Restore(snapshot, dir string) {
+// RestoreDataDir replaces one directory of a stopped broker's data with that of a snapshot; "." is all.
+func (b *Broker) RestoreDataDir(snapshot, dir string) {
 	b.t.Helper()
 	b.replace(filepath.Join(b.Data, dir), filepath.Join(snapshot, dir))
 }
@@ -67,7 +67,7 @@ func (b *Broker) LogDir() string {
 func (b *Broker) Reboot() {
 	b.t.Helper()
 	dir := b.LogDir()
-	run, err := dirstate.ReadStart(vfs.OS(), dir)
+	run, err := dirstate.ReadStartupRecord(vfs.OS(), dir)
 	if run == nil {
 		b.t.Fatalf("%s records no run: %v", dir, err)
 	}
@@ -89,10 +89,10 @@ func (b *Broker) DetectedMetadataRollback() bool {
 
 var lastEntry = regexp.MustCompile(`entry\s+(\d+)`)
 
-// Recover follows the manual's recovery procedure for a stopped cluster. It recovers the candidate
+// RecoverMetadata follows the manual's recovery procedure for a stopped cluster. It recovers the candidate
 // with the highest entry number, and returns it. Every other broker loses its metadata and keeps
 // its logs.
-func (c *Cluster) Recover(candidates ...*Broker) (survivor *Broker) {
+func (c *Cluster) RecoverMetadata(candidates ...*Broker) (survivor *Broker) {
 	c.t.Helper()
 	highest := -1
 	for _, b := range candidates {
@@ -118,8 +118,8 @@ func (c *Cluster) Recover(candidates ...*Broker) (survivor *Broker) {
 	return survivor
 }
 
-// EndGracePeriod applies backdate.EndGracePeriod to the broker's data directory, or to its log.dirs.
-func (b *Broker) EndGracePeriod() (err error) {
+// EndRetentionGracePeriod applies backdate.SegmentsPastGracePeriod to the broker's data directory, or to its log.dirs.
+func (b *Broker) EndRetentionGracePeriod() (err error) {
 	dirs := b.Data
 	for _, s := range b.o.Settings {
 		if value, ok := strings.CutPrefix(s, "log.dirs="); ok {
@@ -127,24 +127,24 @@ func (b *Broker) EndGracePeriod() (err error) {
 		}
 	}
 	for dir := range strings.SplitSeq(dirs, ",") {
-		err = errors.Join(err, backdate.EndGracePeriod(vfs.OS(), dir))
+		err = errors.Join(err, backdate.SegmentsPastGracePeriod(vfs.OS(), dir))
 	}
 	return err
 }
 
-// EndGracePeriod calls Broker.EndGracePeriod for every broker.
-func (c *Cluster) EndGracePeriod() {
+// EndRetentionGracePeriod calls Broker.EndRetentionGracePeriod for every broker.
+func (c *Cluster) EndRetentionGracePeriod() {
 	c.t.Helper()
 	for _, b := range c.Brokers {
-		if err := b.EndGracePeriod(); err != nil {
+		if err := b.EndRetentionGracePeriod(); err != nil {
 			c.t.Fatal(err)
 		}
 	}
 }
 
-// AwaitJournal calls write, which produces a record to this broker, until the journal of its log
+// AwaitJournalInUse calls write, which produces a record to this broker, until the journal of its log
 // directory is in use. A broker prepares the journal only after the first record.
-func (b *Broker) AwaitJournal(write func()) {
+func (b *Broker) AwaitJournalInUse(write func()) {
 	b.Await("use its journal", func() bool {
 		write()
 		return b.Metric("karst_storage_journal_bytes") > 0

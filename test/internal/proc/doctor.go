@@ -137,7 +137,7 @@ func (c *Cluster) MustShell(line string) string {
 	}
 	cmd := exec.Command("/bin/sh", "-c", line)
 	cmd.Dir = bin // no command may depend on the working directory
-	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.Bootstrap(), ","),
+	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.BootstrapServers(), ","),
 		"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 	out, err := cmd.CombinedOutput()
 	if err != nil && strings.Contains(string(out), "needs a confirmation") && !strings.HasSuffix(line, " --yes") {

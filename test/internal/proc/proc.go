@@ -246,7 +246,7 @@ func (b *Broker) AddEnv(variables ...string) { b.o.Env = slices.Concat(b.o.Env, 
 // pem has the broker's key and certificate, and the file authority has the CA certificate.
 func (b *Broker) EncryptPeers(pem, authority string) {
 	b.AddSettings("karst.cluster.tls.cert="+pem, "karst.cluster.tls.key="+pem, "karst.cluster.tls.ca="+authority,
-		"karst.gossip.key.file="+certstest.File(b.t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
+		"karst.gossip.key.file="+certstest.WriteTempFile(b.t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
 }
 
 // SetFlags replaces the additional flags of `kctl serve`. They apply when the broker is next
@@ -277,8 +277,8 @@ func (b *Broker) Running() bool {
 // ReportedReady reports whether the current process has logged that it serves clients.
 func (b *Broker) ReportedReady() bool { return strings.Contains(b.Log()[b.logStart:], "ready in") }
 
-// Launch starts the process and does not wait until it serves.
-func (b *Broker) Launch() {
+// StartWithoutWaiting starts the process and does not wait until it serves.
+func (b *Broker) StartWithoutWaiting() {
 	b.t.Helper()
 	cmd := b.Command()
 	cmd.Stdout, cmd.Stderr = b.log, b.log
@@ -298,7 +298,7 @@ func (b *Broker) Launch() {
 func (b *Broker) Start() time.Duration {
 	b.t.Helper()
 	began := time.Now()
-	b.Launch()
+	b.StartWithoutWaiting()
 	b.Await("serve clients", b.ReportedReady)
 	return time.Since(began)
 }
@@ -322,8 +322,8 @@ func (b *Broker) Await(what string, ok func() bool) {
 // PID is the process's id.
 func (b *Broker) PID() int { return b.run.cmd.Process.Pid }
 
-// Ended is closed when the process has ended.
-func (b *Broker) Ended() <-chan struct{} { return b.run.ended }
+// Exited is closed when the process has ended.
+func (b *Broker) Exited() <-chan struct{} { return b.run.ended }
 
 // Kill sends SIGKILL and waits for the process to exit. It does nothing if the broker is not
 // running.

@@ -65,12 +65,12 @@ func newRelease(version, commit string, level int) release {
 	})}
 }
 
-// Release returns the path of the kctl of a released version, such as "0.6.0". scripts/released.sh
+// ReleaseBinary returns the path of the kctl of a released version, such as "0.6.0". scripts/released.sh
 // builds the binary, which takes minutes, so the test is a slow one.
 //
 // With NEWEST_RELEASE_ONLY=1, a test that asks for any release but the previous one is skipped. It
 // runs in `make test-releases`, which selects tests by name.
-func Release(t testing.TB, version string) string {
+func ReleaseBinary(t testing.TB, version string) string {
 	t.Helper()
 	if name, _, _ := strings.Cut(t.Name(), "/"); !strings.Contains(name, "Release") && !strings.Contains(name, "Upgrade") {
 		t.Fatal("the name of a test that runs a release must contain Release or Upgrade")
@@ -92,16 +92,16 @@ func Release(t testing.TB, version string) string {
 	return path
 }
 
-// PreviousRelease returns the path of the kctl of PreviousVersion.
-func PreviousRelease(t testing.TB) string {
+// PreviousReleaseBinary returns the path of the kctl of PreviousVersion.
+func PreviousReleaseBinary(t testing.TB) string {
 	t.Helper()
-	return Release(t, PreviousVersion)
+	return ReleaseBinary(t, PreviousVersion)
 }
 
 // EachRelease runs a subtest with the kctl and the cluster level of each release.
 func EachRelease(t *testing.T, test func(t *testing.T, released string, level int)) {
 	for _, r := range releases {
-		t.Run(r.version, func(t *testing.T) { test(t, Release(t, r.version), r.level) })
+		t.Run(r.version, func(t *testing.T) { test(t, ReleaseBinary(t, r.version), r.level) })
 	}
 }
 

@@ -42,7 +42,7 @@ type run struct {
 func (w *world) newBroker(id int, opts []Option) *Broker {
 	b := &Broker{ID: id, Addr: hostOf(id) + ":9092", world: w, options: node.Options{Wall: w.Wall}}
 	b.ReplaceDisk()
-	Combine(opts...)(b)
+	CombineOptions(opts...)(b)
 	return b
 }
 
@@ -55,7 +55,7 @@ func (b *Broker) ReplaceDisk() {
 
 func (b *Broker) mount() {
 	b.FaultyFS = vfs.NewFaulty(b.Disk)
-	b.FaultyFS.Record() // by default it would keep a list of all changes
+	b.FaultyFS.RecordOps() // by default it would keep a list of all changes
 }
 
 func (b *Broker) allSettings() (pairs []string) {
@@ -86,7 +86,7 @@ func (b *Broker) launch() {
 	if b.options.InMemory && b.run.Load() != nil {
 		t.Fatal("a Light broker has lost its metadata log, and restarts only with OnDisk")
 	}
-	o, process := b.options, b.world.net.Process(hostOf(b.ID))
+	o, process := b.options, b.world.net.NewProcess(hostOf(b.ID))
 	o.Config, o.Static, o.Net = loaded.Broker, loaded.Static, sockets{process}
 	if b.Disk != nil {
 		o.FS = b.FaultyFS
@@ -118,7 +118,7 @@ func (w *world) StartBrokers(brokers ...*Broker) {
 		case <-b.Node().Ready():
 		case <-b.run.Load().ended:
 			w.t.FailNow()
-		case <-time.After(Timeout):
+		case <-time.After(RequestTimeout):
 			w.t.Fatalf("broker %d is not ready", b.ID)
 		}
 	}
@@ -159,7 +159,7 @@ func (b *Broker) TryStop() error {
 	select {
 	case <-r.ended:
 		return r.err
-	case <-time.After(Timeout):
+	case <-time.After(RequestTimeout):
 		return errors.New("it still runs")
 	}
 }
@@ -172,7 +172,7 @@ func (b *Broker) Restart() {
 }
 
 // Kill stops the brokers at the same moment, like kill -9. To simulate a power loss, call PowerLoss
-// or LoseUnsynced on their disks afterwards.
+// or LoseUnsyncedData on their disks afterwards.
 //
 // Goroutines cannot be killed, so the brokers still run their shutdown. Their disks stall and their
 // sockets close first, so that they can neither sync their logs nor transfer their leaderships.

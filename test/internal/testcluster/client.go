@@ -13,15 +13,15 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// Timeout bounds each request. It is generous, for overloaded machines.
-const Timeout = time.Minute
+// RequestTimeout bounds each request. It is generous, for overloaded machines.
+const RequestTimeout = time.Minute
 
-// Connect replaces Client and Admin with new clients. The old ones stay open until the test ends.
-func (c *Cluster) Connect() {
+// ReconnectClients replaces Client and Admin with new clients. The old ones stay open until the test ends.
+func (c *Cluster) ReconnectClients() {
 	c.T.Helper()
 	c.Client = c.NewClient()
 	c.Admin = kadm.NewClient(c.Client)
-	c.Admin.SetTimeoutMillis(int32(Timeout.Milliseconds()))
+	c.Admin.SetTimeoutMillis(int32(RequestTimeout.Milliseconds()))
 }
 
 // Addresses returns the brokers' addresses for clients, in the order of Brokers.
@@ -49,7 +49,7 @@ func (c *Cluster) ClientOptions(opts ...kgo.Opt) []kgo.Opt {
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(10 * time.Millisecond),
 		kgo.UnknownTopicRetries(-1), kgo.FetchMaxWait(100 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
-		kgo.RequestRetries(3000), kgo.RetryTimeout(Timeout), kgo.RequestTimeoutOverhead(Timeout),
+		kgo.RequestRetries(3000), kgo.RetryTimeout(RequestTimeout), kgo.RequestTimeoutOverhead(RequestTimeout),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0),
 	}, c.DialOptions(), c.AuthOptions, opts)
 }
@@ -70,9 +70,9 @@ func (c *Cluster) Must(err error) {
 	}
 }
 
-// Ctx returns a context that ends after Timeout.
+// Ctx returns a context that ends after RequestTimeout.
 func (c *Cluster) Ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), RequestTimeout)
 	c.T.Cleanup(cancel)
 	return ctx
 }
@@ -83,8 +83,8 @@ func (c *Cluster) Eventually(check func() error) {
 	testkit.Await(c.T, check)
 }
 
-// Running returns the indexes in Brokers of the brokers that were not stopped.
-func (c *Cluster) Running() (indexes []int) {
+// RunningBrokers returns the indexes in Brokers of the brokers that were not stopped.
+func (c *Cluster) RunningBrokers() (indexes []int) {
 	for i, b := range c.Brokers {
 		if b.Running() {
 			indexes = append(indexes, i)
@@ -113,21 +113,21 @@ func (c *Cluster) Metric(broker int, name, label string) (sum float64) {
 	return sum
 }
 
-// AwaitImage waits until every running broker has applied the newest metadata image that any of
+// AwaitLatestMetadata waits until every running broker has applied the newest metadata image that any of
 // them has. A broker acknowledges a change of a topic or a setting only after it has applied the
 // change itself, so a single broker needs no wait.
-func (c *Cluster) AwaitImage() {
+func (c *Cluster) AwaitLatestMetadata() {
 	c.T.Helper()
 	if len(c.Brokers) == 1 {
 		return
 	}
 	imageOf := func(broker int) float64 { return c.Metric(broker, "karst_quorum_image_index", "") }
 	newest := 0.0
-	for _, i := range c.Running() {
+	for _, i := range c.RunningBrokers() {
 		newest = max(newest, imageOf(i))
 	}
 	ctx := c.Ctx()
-	for _, i := range c.Running() {
+	for _, i := range c.RunningBrokers() {
 		c.Eventually(func() error {
 			if imageOf(i) < newest {
 				return fmt.Errorf("broker %d lacks image %v", i+1, newest)

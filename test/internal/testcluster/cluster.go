@@ -6,7 +6,7 @@
 // in a real directory, because bbolt needs one. It is always synced, so a power loss would not
 // affect it.
 //
-// The brokers use the real clock, except inside RunInBubble, which needs the build tag
+// The brokers use the real clock, except inside RunOnVirtualClock, which needs the build tag
 // virtualclock. AdvanceWallClock shifts their wall clocks in both cases.
 package testcluster
 
@@ -34,7 +34,7 @@ type Cluster struct {
 	Brokers     []*Broker    // broker n is at n-1
 	Client      *kgo.Client  // produces to the partition that each record names
 	Admin       *kadm.Client // wraps Client
-	AuthOptions []kgo.Opt    // SASL and TLS options, for Connect and NewClient
+	AuthOptions []kgo.Opt    // SASL and TLS options, for ReconnectClients and NewClient
 	*world
 }
 
@@ -52,14 +52,14 @@ type world struct {
 func Start(t *testing.T, n int, opts ...Option) Cluster {
 	t.Helper()
 	c := Cluster{T: t, world: &world{t: t, size: n, net: memnet.New(latency)}}
-	c.clients = c.net.Process(clientHost)
+	c.clients = c.net.NewProcess(clientHost)
 	for id := 1; id <= n; id++ {
 		b := c.newBroker(id, opts)
 		c.Brokers = append(c.Brokers, b)
 		t.Cleanup(b.Stop)
 		c.StartBrokers(b)
 	}
-	c.Connect()
+	c.ReconnectClients()
 	if n > 1 {
 		c.AwaitBrokers()
 	}
@@ -124,7 +124,7 @@ func (c *Cluster) AwaitPartitions(ok func(kmsg.MetadataResponseTopicPartition) b
 func (c *Cluster) awaitEach(check func(*kgo.Broker, *kmsg.MetadataResponse) error) {
 	c.T.Helper()
 	for _, b := range c.Client.SeedBrokers() {
-		testkit.Poll(c.T, 300*time.Millisecond, 2*Timeout, func() error {
+		testkit.Poll(c.T, 300*time.Millisecond, 2*RequestTimeout, func() error {
 			m, err := kmsg.NewPtrMetadataRequest().RequestWith(c.T.Context(), b)
 			if err != nil {
 				return err

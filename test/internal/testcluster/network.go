@@ -32,7 +32,7 @@ func (s sockets) networkOf(addr string) vnet.Net {
 	if inMemory(addr) {
 		return s.Process
 	}
-	return vnet.OrOS(nil)
+	return vnet.OrRealNetwork(nil)
 }
 
 func (s sockets) Listen(network, addr string) (net.Listener, error) {
@@ -56,7 +56,7 @@ func (b *Broker) DelayTo(delay time.Duration, brokers ...*Broker) {
 func (b *Broker) Isolate() (heal func()) {
 	set := func(cut bool) {
 		for id := 1; id <= b.world.size; id++ {
-			b.world.net.SetCut(hostOf(b.ID), hostOf(id), cut && id != b.ID)
+			b.world.net.SetLinkDown(hostOf(b.ID), hostOf(id), cut && id != b.ID)
 		}
 	}
 	set(true)

@@ -17,13 +17,13 @@ import (
 // Option configures each broker before it is first started.
 type Option func(*Broker)
 
-// Set gives the brokers settings, as "name=value" pairs.
-func Set(pairs ...string) Option {
+// WithSettings gives the brokers settings, as "name=value" pairs.
+func WithSettings(pairs ...string) Option {
 	return func(b *Broker) { b.Settings = append(b.Settings, pairs...) }
 }
 
-// Combine returns an option that applies all of opts.
-func Combine(opts ...Option) Option {
+// CombineOptions returns an option that applies all of opts.
+func CombineOptions(opts ...Option) Option {
 	return func(b *Broker) {
 		for _, opt := range opts {
 			opt(b)
@@ -41,9 +41,9 @@ func ParseSettings(pairs ...string) map[string]string {
 	return values
 }
 
-// Loopback serves clients on a real port, which kctl, a mirror and external programs need. A real
+// WithLoopbackPort serves clients on a real port, which kctl, a mirror and external programs need. A real
 // socket stops the virtual clock.
-func Loopback(b *Broker) { b.Addr = testkit.ReserveAddr(b.world.t, "127.0.0.1") }
+func WithLoopbackPort(b *Broker) { b.Addr = testkit.ReserveAddr(b.world.t, "127.0.0.1") }
 
 // Lightweight is for tests of features rather than of faults. It keeps the metadata log in memory
 // too, and groups have no initial rebalance delay.
@@ -70,16 +70,16 @@ type topic struct {
 	pairs      []string
 }
 
-// Topic makes Start create a topic with CreateTopic.
-func Topic(name string, partitions int32, pairs ...string) Option {
+// WithTopic makes Start create a topic with CreateTopic.
+func WithTopic(name string, partitions int32, pairs ...string) Option {
 	return func(b *Broker) { b.topics = append(b.topics, topic{name, partitions, pairs}) }
 }
 
-// Clock replaces the brokers' wall clock. AdvanceWallClock has no effect on the replacement.
-func Clock(now func() time.Time) Option { return func(b *Broker) { b.options.Wall = now } }
+// WithClock replaces the brokers' wall clock. AdvanceWallClock has no effect on the replacement.
+func WithClock(now func() time.Time) Option { return func(b *Broker) { b.options.Wall = now } }
 
-// Logs writes each line of the brokers' logs to w.
-func Logs(w io.Writer) Option {
+// WithLogWriter writes each line of the brokers' logs to w.
+func WithLogWriter(w io.Writer) Option {
 	handler := slog.NewTextHandler(w, nil)
 	return func(b *Broker) { b.options.Logger = slog.New(handler).With("broker", b.ID) }
 }
@@ -89,8 +89,8 @@ func WrapAPI(wrap func(protocol.API) protocol.API) Option {
 	return func(b *Broker) { b.options.WrapAPI = wrap }
 }
 
-// Webhook serves the brokers' alert webhook on the in-memory network.
-func Webhook(h http.Handler) Option {
+// WithWebhook serves the brokers' alert webhook on the in-memory network.
+func WithWebhook(h http.Handler) Option {
 	const addr = clientHost + ":8080"
 	return func(b *Broker) {
 		b.Settings = append(b.Settings, "karst.notify.url=http://"+addr)

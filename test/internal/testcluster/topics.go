@@ -20,7 +20,7 @@ func (c *Cluster) CreateTopic(topic string, partitions int32, pairs ...string) {
 	if err != nil {
 		c.T.Fatalf("create %s: %v: %s", topic, err, created.ErrMessage)
 	}
-	c.AwaitImage()
+	c.AwaitLatestMetadata()
 }
 
 // AlterConfigs sets each "name=value" and deletes each "name", for a topic, or for all brokers if topic is
@@ -54,7 +54,7 @@ func (c *Cluster) TryAlterConfigs(topic string, pairs ...string) (err error) {
 	if a := responses[0]; a.Err != nil {
 		return fmt.Errorf("set %v: %w: %s", pairs, a.Err, a.ErrMessage)
 	}
-	c.AwaitImage()
+	c.AwaitLatestMetadata()
 	return nil
 }
 

@@ -44,7 +44,7 @@ func (p *Producer) InTransaction() bool { return p.txn.ID != 0 }
 // unless one is open.
 func (p *Producer) Write(ctx context.Context, records ...*kgo.Record) error {
 	if p.transactional && !p.InTransaction() {
-		p.txn = check.Txn{ID: p.load.ids.Add(1), Process: p.sender.Process, Invoke: p.load.Now(), Outcome: check.Unknown}
+		p.txn = check.Txn{ID: p.load.ids.Add(1), Process: p.sender.Process, Invoke: p.load.Now(), Outcome: check.OutcomeUnknown}
 		p.sender.Txn = p.txn.ID
 		if err := p.client.BeginTransaction(); err != nil {
 			return err
@@ -57,13 +57,13 @@ func (p *Producer) Write(ctx context.Context, records ...*kgo.Record) error {
 	return responses.Err()
 }
 
-// End commits or aborts the open transaction.
-func (p *Producer) End(ctx context.Context, commit bool) error {
+// EndTransaction commits or aborts the open transaction.
+func (p *Producer) EndTransaction(ctx context.Context, commit bool) error {
 	defer p.recordTxn()
 	p.txn.Commit, p.txn.Decide = commit, p.load.Now()
 	err := p.client.EndTransaction(ctx, kgo.TransactionEndTry(commit))
 	if err == nil {
-		p.txn.Outcome = check.OK
+		p.txn.Outcome = check.OutcomeOK
 	}
 	return err
 }
@@ -82,11 +82,11 @@ func (p *Producer) recordTxn() {
 	}
 }
 
-// Stream starts a producer that writes to the partitions of a topic in turn, until the load stops.
+// StartProducer starts a producer that writes to the partitions of a topic in turn, until the load stops.
 // interval is the time between two records. With 0, only the client's buffer limits the rate.
-func (l *Load) Stream(topic string, partitions int32, interval time.Duration, options ...kgo.Opt) {
+func (l *Load) StartProducer(topic string, partitions int32, interval time.Duration, options ...kgo.Opt) {
 	test := l.T.Context()
-	p := l.NewProducer(test, l.NewProcess(), options...)
+	p := l.NewProducer(test, l.NewProcessID(), options...)
 	l.Go(func(ctx context.Context) {
 		defer p.Close()
 		due := time.Tick(interval)

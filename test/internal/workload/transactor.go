@@ -13,10 +13,10 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// Transactor writes numbered transactions, and aborts every third. Each has a record for every
+// TxnProducer writes numbered transactions, and aborts every third. Each has a record for every
 // partition of its topics, with one of seven keys, and with the number as its header. After an
 // error it continues with a new producer, whose records must follow those of the old one.
-type Transactor struct {
+type TxnProducer struct {
 	*Load
 	Topics     []string
 	Partitions int32
@@ -33,15 +33,15 @@ type Transactor struct {
 	committed []int
 }
 
-// Next runs one transaction, and reports whether it is committed. The records in more are treated
+// RunOneTxn runs one transaction, and reports whether it is committed. The records in more are treated
 // like those from ExtraRecords.
-func (x *Transactor) Next(more ...*kgo.Record) (committed bool, err error) {
+func (x *TxnProducer) RunOneTxn(more ...*kgo.Record) (committed bool, err error) {
 	x.turn.Lock()
 	defer x.turn.Unlock()
 	n, commit := x.begun, x.begun%3 != 1
 	x.begun++
 	if n == 0 {
-		x.process = x.NewProcess()
+		x.process = x.NewProcessID()
 	}
 	if x.producer == nil {
 		x.producer = x.NewProducer(x.T.Context(), x.process, kgo.TransactionalID("load-"+x.Topics[0]))
@@ -61,7 +61,7 @@ func (x *Transactor) Next(more ...*kgo.Record) (committed bool, err error) {
 	return commit, nil
 }
 
-func (x *Transactor) transact(n int, more []*kgo.Record, commit bool) error {
+func (x *TxnProducer) transact(n int, more []*kgo.Record, commit bool) error {
 	ctx, cancel := context.WithTimeout(x.T.Context(), 2*time.Minute)
 	defer cancel()
 	var records []*kgo.Record
@@ -79,10 +79,10 @@ func (x *Transactor) transact(n int, more []*kgo.Record, commit bool) error {
 	if err := x.producer.client.ProduceSync(ctx, more...).FirstErr(); err != nil {
 		return err
 	}
-	return x.producer.End(ctx, commit)
+	return x.producer.EndTransaction(ctx, commit)
 }
 
-func (x *Transactor) dropProducer() {
+func (x *TxnProducer) dropProducer() {
 	if x.producer != nil {
 		x.producer.Close()
 		x.producer = nil
@@ -90,7 +90,7 @@ func (x *Transactor) dropProducer() {
 }
 
 // SwitchCluster sends the next transactions to another cluster.
-func (x *Transactor) SwitchCluster(seeds []string) {
+func (x *TxnProducer) SwitchCluster(seeds []string) {
 	x.turn.Lock()
 	defer x.turn.Unlock()
 	x.dropProducer()
@@ -99,11 +99,11 @@ func (x *Transactor) SwitchCluster(seeds []string) {
 
 // Run retries until n transactions have ended without an error. No transaction is open when it
 // returns.
-func (x *Transactor) Run(n int) {
+func (x *TxnProducer) Run(n int) {
 	x.T.Helper()
 	testkit.Await(x.T, func() error {
 		for ; n > 0; n-- {
-			if _, err := x.Next(); err != nil {
+			if _, err := x.RunOneTxn(); err != nil {
 				return err
 			}
 		}
@@ -112,18 +112,18 @@ func (x *Transactor) Run(n int) {
 }
 
 // Start runs one transaction, and then more in the background until the load stops.
-func (x *Transactor) Start() {
+func (x *TxnProducer) Start() {
 	x.T.Helper()
 	x.Run(1)
 	x.Go(func(ctx context.Context) {
 		for timeutil.Sleep(ctx.Done(), 50*time.Millisecond) {
-			_, _ = x.Next() // the history has the outcome
+			_, _ = x.RunOneTxn() // the history has the outcome
 		}
 	})
 }
 
 // AwaitCommits waits until that many more transactions are committed.
-func (x *Transactor) AwaitCommits(n int64) {
+func (x *TxnProducer) AwaitCommits(n int64) {
 	x.T.Helper()
 	goal := x.commits.Load() + n
 	testkit.Await(x.T, func() error {
@@ -133,7 +133,7 @@ func (x *Transactor) AwaitCommits(n int64) {
 
 // Suspend blocks the next transaction until release is called. It returns the numbers of the
 // committed transactions.
-func (x *Transactor) Suspend() (committed []int, release func()) {
+func (x *TxnProducer) Suspend() (committed []int, release func()) {
 	x.turn.Lock()
 	return x.committed, x.turn.Unlock
 }

@@ -17,28 +17,28 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// Logs are the contents of partitions, as read by a read_committed consumer.
-type Logs map[check.Partition][]check.Entry
+// PartitionLogs are the contents of partitions, as read by a read_committed consumer.
+type PartitionLogs map[check.Partition][]check.LogEntry
 
 // Add appends records. A corrupt record fails the test.
-func (logs Logs) Add(t testing.TB, records ...*kgo.Record) {
+func (logs PartitionLogs) Add(t testing.TB, records ...*kgo.Record) {
 	for _, r := range records {
 		p := check.Partition{Topic: r.Topic, Index: r.Partition}
-		value, err := check.Value(r.Value)
+		value, err := check.DecodePayload(r.Value)
 		if err != nil {
 			t.Fatalf("%s at %d: %v", p, r.Offset, err)
 		}
-		logs[p] = append(logs[p], check.Entry{Offset: r.Offset, Value: value, Epoch: r.LeaderEpoch})
+		logs[p] = append(logs[p], check.LogEntry{Offset: r.Offset, Value: value, Epoch: r.LeaderEpoch})
 	}
 }
 
-// Read reads topics to their ends with a new client, which waits until no transaction is open.
-func (l *Load) Read(topics ...string) Logs {
+// ReadTopics reads topics to their ends with a new client, which waits until no transaction is open.
+func (l *Load) ReadTopics(topics ...string) PartitionLogs {
 	l.T.Helper()
 	cl := l.Client(kgo.ConsumeTopics(topics...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.KeepControlRecords(), kgo.FetchMaxWait(100*time.Millisecond))
 	defer cl.Close()
-	logs, next := Logs{}, map[check.Partition]int64{}
+	logs, next := PartitionLogs{}, map[check.Partition]int64{}
 	for ends := l.ends(cl, topics); !reached(next, ends); {
 		records, err := l.poll(cl)
 		if err != nil {
@@ -104,14 +104,14 @@ func (l *Load) History() check.History {
 	return h
 }
 
-// ReadBack returns the history with the logs of all topics that were written to.
-func (l *Load) ReadBack() check.History {
+// HistoryWithFinalLogs returns the history with the logs of all topics that were written to.
+func (l *Load) HistoryWithFinalLogs() check.History {
 	l.T.Helper()
 	h, topics := l.History(), map[string]bool{}
 	for _, w := range h.Writes {
 		topics[w.Partition.Topic] = true
 	}
-	h.Final = l.Read(slices.Collect(maps.Keys(topics))...)
+	h.Final = l.ReadTopics(slices.Collect(maps.Keys(topics))...)
 	return h
 }
 
@@ -121,14 +121,14 @@ func (l *Load) Verify(seeds ...string) {
 	l.T.Helper()
 	l.Stop()
 	l.Seeds = seeds
-	CheckHistory(l.T, l.ReadBack())
+	CheckHistory(l.T, l.HistoryWithFinalLogs())
 }
 
 // CheckHistory fails the test if check.All finds an anomaly, or if no write was acknowledged.
 func CheckHistory(t testing.TB, h check.History) {
 	t.Helper()
 	ReportAnomalies(t, check.All(h))
-	if !slices.ContainsFunc(h.Writes, func(w check.Write) bool { return w.Outcome == check.OK }) {
+	if !slices.ContainsFunc(h.Writes, func(w check.Write) bool { return w.Outcome == check.OutcomeOK }) {
 		t.Error("nothing was acknowledged: the load did not run")
 	}
 	t.Logf("%d records, %d transactions and %d reads are judged", len(h.Writes), len(h.Txns), len(h.Reads))

@@ -1,7 +1,7 @@
 // Package workload produces records to the brokers of a test, records the outcome of each write,
 // and passes that history to package check. Every record has a unique number as its value.
 //
-// Load.Stream writes without waiting for responses, a Transactor writes whole transactions, and a
+// Load.StartProducer writes without waiting for responses, a TxnProducer writes whole transactions, and a
 // Producer performs single operations. Load.Verify reads the topics back and checks them.
 package workload
 
@@ -46,7 +46,7 @@ type Load struct {
 // New returns a load without clients. It stops when the test ends.
 func New(t testing.TB, seeds []string, options ...kgo.Opt) *Load {
 	l := &Load{
-		T: t, Seeds: seeds, Options: options, Payload: check.Payload, Recorder: check.NewRecorder(nil), Began: time.Now(),
+		T: t, Seeds: seeds, Options: options, Payload: check.EncodePayload, Recorder: check.NewRecorder(nil), Began: time.Now(),
 	}
 	l.stopped, l.stop = context.WithCancel(t.Context())
 	t.Cleanup(l.Stop)
@@ -56,8 +56,8 @@ func New(t testing.TB, seeds []string, options ...kgo.Opt) *Load {
 // Now is the clock of the history.
 func (l *Load) Now() time.Duration { return time.Since(l.Began) }
 
-// NewProcess returns the number under which one more client appears in the history.
-func (l *Load) NewProcess() int { return int(l.ids.Add(1)) }
+// NewProcessID returns the number under which one more client appears in the history.
+func (l *Load) NewProcessID() int { return int(l.ids.Add(1)) }
 
 // Client returns a client that produces without lingering, to the partition that a record names.
 // The caller closes it. Invalid options cause a panic instead of a test failure, because any
@@ -86,13 +86,13 @@ func (l *Load) Stop() {
 // the producer and its guarantees.
 func (l *Load) Send(ctx context.Context, cl *kgo.Client, w check.Write, r *kgo.Record, done func(*kgo.Record, error)) {
 	w.Value, w.Partition = l.ids.Add(1), check.Partition{Topic: r.Topic, Index: r.Partition}
-	w.Seq, w.Invoke, w.Outcome, w.Offset = w.Value, l.Now(), check.Unknown, -1
+	w.Seq, w.Invoke, w.Outcome, w.Offset = w.Value, l.Now(), check.OutcomeUnknown, -1
 	l.Recorder.Write(w)
 	r.Value = l.Payload(w.Value)
 	cl.Produce(ctx, r, func(r *kgo.Record, err error) {
 		w.Complete = l.Now()
 		if err == nil {
-			w.Outcome, w.Offset = check.OK, r.Offset
+			w.Outcome, w.Offset = check.OutcomeOK, r.Offset
 			l.recordAck()
 		} else {
 			l.recordFailure(fmt.Errorf("value %d for %s: %w", w.Value, w.Partition, err))
@@ -121,8 +121,8 @@ func (l *Load) firstFailure() error {
 	return l.mu.failure
 }
 
-// Acknowledged counts the records that were acknowledged so far.
-func (l *Load) Acknowledged() int {
+// AcknowledgedCount counts the records that were acknowledged so far.
+func (l *Load) AcknowledgedCount() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.acknowledged
@@ -143,9 +143,9 @@ func (l *Load) LongestStall() time.Duration {
 // AwaitAcks waits until that many more records are acknowledged.
 func (l *Load) AwaitAcks(records int) {
 	l.T.Helper()
-	goal := l.Acknowledged() + records
+	goal := l.AcknowledgedCount() + records
 	testkit.Await(l.T, func() error {
-		return testkit.ErrorUnless(l.Acknowledged() >= goal, "the writes stall; the first error: %v", l.firstFailure())
+		return testkit.ErrorUnless(l.AcknowledgedCount() >= goal, "the writes stall; the first error: %v", l.firstFailure())
 	})
 }
 

@@ -1,10 +1,10 @@
 // Package admin connects kctl's commands to a cluster.
 //
 // [LoadProperties] merges the client properties from the profile, the client file, the environment
-// and the command line. [ChooseTarget] selects the bootstrap addresses. [Connect] and [Open] then
+// and the command line. [ChooseTargetCluster] selects the bootstrap addresses. [Connect] and [Open] then
 // set up TLS and SASL and return a [Client], which embeds the ops.Client that implements the
 // operations. A project's .kctl.yaml may use only the secrets in its own directory; see
-// [UntrustedFile].
+// [UntrustedProfileFile].
 //
 // The package also has the flags and argument parsers that several commands share.
 package admin
@@ -34,9 +34,9 @@ import (
 	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
-const DefaultBootstrap = "localhost:9092"
+const DefaultBootstrapServer = "localhost:9092"
 
-func Flags() []cli.Flag {
+func ConnectionFlags() []cli.Flag {
 	const where = "Connection"
 	return []cli.Flag{
 		&cli.StringSliceFlag{
@@ -69,8 +69,8 @@ type Client struct {
 	Props   *Properties
 	opts    []kgo.Opt
 	dialer  *dialer
-	profile string              // the profile that selected this cluster, if any
-	split   health.SplitCluster // set if the seeds belonged to different clusters at connect time
+	profile string                   // the profile that selected this cluster, if any
+	split   health.ClusterIDMismatch // set if the seeds belonged to different clusters at connect time
 	// warnIfStale is called by Close. It is nil if the command needs no such warning.
 	warnIfStale func()
 
@@ -88,8 +88,8 @@ type connectOptions struct {
 	writes            bool
 }
 
-// With adds franz-go options to this client, but not to the clients derived from it.
-func With(opts ...kgo.Opt) Option {
+// WithKgoOptions adds franz-go options to this client, but not to the clients derived from it.
+func WithKgoOptions(opts ...kgo.Opt) Option {
 	return func(o *connectOptions) { o.extra = append(o.extra, opts...) }
 }
 
@@ -103,9 +103,9 @@ func WithoutBrokers(o *connectOptions) { o.noPing, o.noBrokers = true, true }
 // the cluster has no controller. It is for commands that report these problems in their own result.
 func WithoutClusterWarnings(o *connectOptions) { o.noClusterWarnings = true }
 
-// ForWriting is the Option for commands that write records or offsets. At a terminal they first
+// WithProfileNotice is the Option for commands that write records or offsets. At a terminal they first
 // print which profile they use, as all mutating commands do.
-func ForWriting(o *connectOptions) { o.writes = true }
+func WithProfileNotice(o *connectOptions) { o.writes = true }
 
 // Connect opens a client from the command's connection flags and checks that a broker responds.
 //
@@ -143,7 +143,7 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 	}
 	if !o.noBrokers && !o.noClusterWarnings {
 		l.warnIfStale = sync.OnceFunc(func() {
-			if text := l.StaleWarning(c.Context); text != "" {
+			if text := l.StaleMetadataWarning(c.Context); text != "" {
 				l.Warn("%s", text)
 				s.NoController.Store(true)
 			}
@@ -198,7 +198,7 @@ func (l *Client) chooseSeeds(ctx context.Context, o connectOptions) []string {
 	if !o.noPing {
 		seeds = l.responsiveSeeds(ctx)
 	}
-	if l.split = l.DetectSplit(ctx); l.split == nil {
+	if l.split = l.DetectSplitCluster(ctx); l.split == nil {
 		return seeds
 	}
 	if !o.noClusterWarnings {
@@ -275,7 +275,7 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 		return nil, err
 	}
 	l.Timeout = min(l.Timeout, MaxTimeout)
-	target, err := ChooseTarget(s, c, l.Props)
+	target, err := ChooseTargetCluster(s, c, l.Props)
 	if err != nil {
 		return nil, err
 	}
@@ -353,21 +353,21 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 
 func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Properties, err error) {
 	p := &Properties{Values: map[string]string{}, getenv: s.Getenv, interrupt: s.Interrupt, profile: profile}
-	p.untrusted, p.origins, p.session = profile.Untrusted, map[string][]ui.Origin{}, s
+	p.untrusted, p.origins, p.session = profile.Untrusted, map[string][]ui.ValueOrigin{}, s
 	for _, name := range slices.Sorted(maps.Keys(p.profile.Properties)) {
-		p.Values[PropertyName(name)] = p.profile.Properties[name]
+		p.Values[CanonicalPropertyName(name)] = p.profile.Properties[name]
 	}
-	if p.file, err = CommandConfig(s, c); err != nil {
+	if p.file, err = ReadCommandConfig(s, c); err != nil {
 		return nil, err
 	}
-	set := func(name, value string, from ...ui.Origin) { p.Values[name], p.origins[name] = value, from }
+	set := func(name, value string, from ...ui.ValueOrigin) { p.Values[name], p.origins[name] = value, from }
 	for name, value := range p.file {
-		set(name, value, s.OriginsOf(clientFileName(s, c), name)...)
+		set(name, value, s.PropertyOrigins(clientFileName(s, c), name)...)
 	}
 	for _, name := range append(slices.Sorted(maps.Keys(propertyAliases)), PropertyNames()...) {
 		variable := "KCTL_" + strings.ToUpper(strings.ReplaceAll(name, ".", "_"))
 		if v := s.Getenv(variable); v != "" {
-			set(PropertyName(name), v, ui.FromVariable(variable))
+			set(CanonicalPropertyName(name), v, ui.EnvVarOrigin(variable))
 		}
 	}
 	for _, x := range c.StringSlice("property") {
@@ -375,14 +375,14 @@ func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Propert
 		if !ok {
 			return nil, exit.Usagef("-X: expected KEY=VALUE") // the text may be a password
 		}
-		if !isKnownProperty(PropertyName(key)) {
+		if !isKnownProperty(CanonicalPropertyName(key)) {
 			return nil, exit.Usagef("-X: unknown client property %s%s", key, exit.DidYouMean(key, PropertyNames()))
 		}
 		if ops.LooksSecret(key) && !isReference(value) {
 			s.WarnOnce("a password on the command line is visible to other users of this machine; use %s=@FILE or %s=env:NAME",
 				key, key)
 		}
-		set(PropertyName(key), value, ui.FromCommandLine)
+		set(CanonicalPropertyName(key), value, ui.CommandLineOrigin)
 	}
 	normalize(p.Values)
 	p.addJVMTrust()

@@ -42,17 +42,17 @@ var propertyAliases = map[string]string{
 	"sasl.oauthbearer.client.credentials.client.secret": "sasl.oauthbearer.client.secret",
 }
 
-// PropertyName returns the name under which kctl reads a property. kcat allows the prefix "topic.".
-func PropertyName(written string) string {
-	if rest, ok := strings.CutPrefix(written, "topic."); ok && isKnownProperty(PropertyName(rest)) {
-		return PropertyName(rest)
+// CanonicalPropertyName returns the name under which kctl reads a property. kcat allows the prefix "topic.".
+func CanonicalPropertyName(written string) string {
+	if rest, ok := strings.CutPrefix(written, "topic."); ok && isKnownProperty(CanonicalPropertyName(rest)) {
+		return CanonicalPropertyName(rest)
 	}
 	return cmp.Or(propertyAliases[written], written)
 }
 
 // IsClientProperty reports whether some client has a property of this name.
 func IsClientProperty(written string) bool {
-	return isKnownProperty(PropertyName(strings.ToLower(written)))
+	return isKnownProperty(CanonicalPropertyName(strings.ToLower(written)))
 }
 
 func isKnownProperty(name string) bool {
@@ -68,19 +68,19 @@ func isLibrdkafkaOnly(name string) bool {
 	}, strings.ToLower(name))
 }
 
-// CommandConfig returns the properties of --command-config.
-func CommandConfig(s *ui.Session, c *cli.Context) (map[string]string, error) {
-	return ReadClientFile(s, clientFileName(s, c))
+// ReadCommandConfig returns the properties of --command-config.
+func ReadCommandConfig(s *ui.Session, c *cli.Context) (map[string]string, error) {
+	return ReadClientConfigFile(s, clientFileName(s, c))
 }
 
 func clientFileName(s *ui.Session, c *cli.Context) string {
 	return cmp.Or(c.String("command-config"), s.Getenv("KCTL_COMMAND_CONFIG"))
 }
 
-// ReadClientFile returns the properties in a client's configuration file, with aliases replaced by
-// the names that PropertyName gives. An empty file name gives no properties. The file is read only
+// ReadClientConfigFile returns the properties in a client's configuration file, with aliases replaced by
+// the names that CanonicalPropertyName gives. An empty file name gives no properties. The file is read only
 // once, since it may be a pipe.
-func ReadClientFile(s *ui.Session, file string) (map[string]string, error) {
+func ReadClientConfigFile(s *ui.Session, file string) (map[string]string, error) {
 	if file != "" && s.ClientFile == nil {
 		text, err := s.ReadText(file)
 		if err != nil {
@@ -94,42 +94,42 @@ func ReadClientFile(s *ui.Session, file string) (map[string]string, error) {
 }
 
 func parseClientFile(s *ui.Session, file, text string) (map[string]string, error) {
-	lines, err := ParseClientLines(text)
+	lines, err := ParseClientConfig(text)
 	if err != nil {
 		return nil, err
 	}
-	return ResolveClientLines(s, file, lines)
+	return ResolveClientConfig(s, file, lines)
 }
 
-// ParseClientLines parses the configuration file of a Java client or of librdkafka.
-func ParseClientLines(text string) ([]properties.Property, error) {
-	lines, err := properties.ParseMixed(text, isLibrdkafkaOnly)
+// ParseClientConfig parses the configuration file of a Java client or of librdkafka.
+func ParseClientConfig(text string) ([]properties.Property, error) {
+	lines, err := properties.ParseJavaOrLibrdkafka(text, isLibrdkafkaOnly)
 	if err != nil {
 		return nil, err
 	}
 	// Java and librdkafka treat backslashes differently. A password property that both know is
 	// parsed in the syntax that the file's other properties suggest.
 	if slices.ContainsFunc(lines, func(l properties.Property) bool { return isLibrdkafkaOnly(l.Name) }) {
-		lines, _ = properties.ParseMixed(text, func(name string) bool { // cannot fail if the first parse did not
+		lines, _ = properties.ParseJavaOrLibrdkafka(text, func(name string) bool { // cannot fail if the first parse did not
 			return isLibrdkafkaOnly(name) || strings.HasSuffix(name, ".password")
 		})
 	}
 	return lines, nil
 }
 
-// ResolveClientLines returns the properties in a file's lines, keyed by PropertyName, with
+// ResolveClientConfig returns the properties in a file's lines, keyed by CanonicalPropertyName, with
 // references to config providers resolved. It warns of unknown properties.
-func ResolveClientLines(s *ui.Session, file string, lines []properties.Property) (map[string]string, error) {
+func ResolveClientConfig(s *ui.Session, file string, lines []properties.Property) (map[string]string, error) {
 	values, ownName := map[string]string{}, map[string]bool{}
-	for _, l := range properties.Mask(lines, func(name string) bool {
-		return isKnownProperty(PropertyName(strings.ToLower(name))) && !properties.NameIncludesSecret(name)
+	for _, l := range properties.MaskPossibleSecrets(lines, func(name string) bool {
+		return isKnownProperty(CanonicalPropertyName(strings.ToLower(name))) && !properties.NameIncludesSecret(name)
 	}) {
-		name, value := PropertyName(strings.ToLower(l.Name)), l.Value
+		name, value := CanonicalPropertyName(strings.ToLower(l.Name)), l.Value
 		isAlias := name != strings.ToLower(l.Name)
 		ownName[name] = ownName[name] || !isAlias
 		switch {
 		case l.Masked:
-			s.Warn("%s: %s: %s", file, l.Name, properties.MaskedAdvice)
+			s.Warn("%s: %s: %s", file, l.Name, properties.MaskedPropertyHint)
 			continue
 		case holdsMisplacedSecret(name, value):
 			return nil, fmt.Errorf(`line %d: the value of %s appears to contain a secret from another property; `+

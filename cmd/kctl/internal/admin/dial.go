@@ -76,7 +76,7 @@ func (d *dialer) connect(ctx context.Context, network, addr string) (net.Conn, e
 	if d.tls == nil {
 		return d.plain.DialContext(ctx, network, addr)
 	}
-	secure := tls.Dialer{NetDialer: &d.plain, Config: clientauth.ForBroker(d.tls, addr)}
+	secure := tls.Dialer{NetDialer: &d.plain, Config: clientauth.TLSConfigForBroker(d.tls, addr)}
 	return secure.DialContext(ctx, network, addr)
 }
 

@@ -23,12 +23,12 @@ func (p *Properties) addIAM(auth clientauth.Settings, jaas map[string]string) er
 			if jaas[name] == "" {
 				return exit.Usagef("the JAAS option awsProfileName is empty")
 			}
-			auth[clientauth.AWSProfile] = jaas[name]
+			auth[clientauth.SettingAWSProfile] = jaas[name]
 		case "awsDebugCreds", "awsMaxRetries", "awsMaxBackOffTimeMs":
 			p.warnf("the JAAS option %s has no effect", name)
 		default:
 			return &exit.Error{
-				Status: exit.Usage, Text: "the JAAS option " + ui.Printable(name) + " is not supported with " + clientauth.IAM,
+				Status: exit.Usage, Text: "the JAAS option " + ui.EscapeControlChars(name) + " is not supported with " + clientauth.MechanismAWSIAM,
 				Advice: "remove the option. kctl can authenticate with the machine's IAM role, an AWS profile " +
 					"(awsProfileName), or an access key (sasl.username and sasl.password). To assume another " +
 					"role, use credential_process in an AWS profile",
@@ -41,10 +41,10 @@ func (p *Properties) addIAM(auth clientauth.Settings, jaas map[string]string) er
 // iam returns the IAM mechanism for kctl's own connections. It fetches the first credentials
 // immediately, so that a failure is reported here and not hidden in the client's retries.
 func (p *Properties) iam(auth clientauth.Settings) (sasl.Mechanism, error) {
-	if err := p.untrusted.CheckAWSKeys(auth); err != nil {
+	if err := p.untrusted.CheckAWSKeysAllowed(auth); err != nil {
 		return nil, err
 	}
-	if auth.UsesOwnAWSKeys() && auth[clientauth.AWSProfile] == "" {
+	if auth.UsesProcessAWSCredentials() && auth[clientauth.SettingAWSProfile] == "" {
 		for _, name := range []string{"aws.accessKeyId", "aws.profile"} {
 			if p.systemProperties()[name] != "" {
 				return nil, exit.Usagef("the JVM system property %s is not supported; use the AWS_* environment variables",
@@ -52,14 +52,14 @@ func (p *Properties) iam(auth clientauth.Settings) (sasl.Mechanism, error) {
 			}
 		}
 		if p.getenv("AWS_ACCESS_KEY_ID") == "" { // never fall back from a failing profile to the machine's role
-			auth[clientauth.AWSProfile] = p.getenv("AWS_PROFILE")
+			auth[clientauth.SettingAWSProfile] = p.getenv("AWS_PROFILE")
 		}
 	}
 	keys, err := auth.AWSKeys()
 	if err != nil {
 		return nil, asUsage(err)
 	}
-	ctx := awskeys.WithWarnings(context.Background(), func(text string) { p.warnf("%s", text) })
+	ctx := awskeys.WithWarningHandler(context.Background(), func(text string) { p.warnf("%s", text) })
 	if _, err := keys(ctx); err != nil {
 		return nil, &exit.Error{
 			Status: exit.Denied, Err: err,
@@ -69,11 +69,11 @@ func (p *Properties) iam(auth clientauth.Settings) (sasl.Mechanism, error) {
 	return keys, nil
 }
 
-// CheckAWSKeys is CheckSecret for IAM authentication, for which kctl may have to use this machine's
+// CheckAWSKeysAllowed is CheckSecretAllowed for IAM authentication, for which kctl may have to use this machine's
 // AWS credentials.
-func (f UntrustedFile) CheckAWSKeys(auth clientauth.Settings) error {
-	if !auth.UsesOwnAWSKeys() {
+func (f UntrustedProfileFile) CheckAWSKeysAllowed(auth clientauth.Settings) error {
+	if !auth.UsesProcessAWSCredentials() {
 		return nil
 	}
-	return f.CheckSecret("the IAM credential", ui.Origin{Name: "the AWS credentials of this machine"})
+	return f.CheckSecretAllowed("the IAM credential", ui.ValueOrigin{Name: "the AWS credentials of this machine"})
 }

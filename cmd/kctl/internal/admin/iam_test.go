@@ -12,7 +12,7 @@ import (
 
 func TestAuthenticationWorksOrReportsUnsupportedSettings(t *testing.T) {
 	managedkafka.StartIAM(t).SetEnv(t)
-	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t,
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.WriteTempFile(t,
 		"[keys]\naws_access_key_id=A\naws_secret_access_key=hunter2\n[assumed]\nrole_arn=r\n"))
 	const (
 		module  = "software.amazon.msk.auth.iam.IAMLoginModule required"
@@ -21,7 +21,7 @@ func TestAuthenticationWorksOrReportsUnsupportedSettings(t *testing.T) {
 		oauth   = "OAUTHBEARER\nsasl.jaas.config=a.OAuthBearerLoginModule required;\nsasl.login.callback.handler.class="
 	)
 	jaasFile := func(line string) string {
-		return "KAFKA_OPTS=-Djava.security.auth.login.config=" + certstest.File(t, "KafkaClient {"+line+";};")
+		return "KAFKA_OPTS=-Djava.security.auth.login.config=" + certstest.WriteTempFile(t, "KafkaClient {"+line+";};")
 	}
 	for _, tt := range []struct {
 		file, variable string
@@ -46,7 +46,7 @@ func TestAuthenticationWorksOrReportsUnsupportedSettings(t *testing.T) {
 		{oauth + "com.google.cloud.hosted.kafka.auth.GcpLoginCallbackHandler", "", exit.Usage, "GcpLogin mechanism=PLAIN"},
 		{oauth + "com.acme.Tokens\nsasl.oauthbearer.token=hunter2", "", exit.OK, "com.acme.Tokens"},
 	} {
-		file := certstest.File(t, "security.protocol=SASL_SSL\nsasl.mechanism="+tt.file)
+		file := certstest.WriteTempFile(t, "security.protocol=SASL_SSL\nsasl.mechanism="+tt.file)
 		name, value, _ := strings.Cut(tt.variable, "=")
 		_, said, status := resolveOnly.Run(t, map[string]string{name: value}, "settle -b a.invalid:1 --command-config "+file)
 		ok := status == tt.status && !strings.Contains(said, "hunter2") && (tt.words != "" || !strings.Contains(said, "warn"))
@@ -78,7 +78,7 @@ func TestUntrustedFileCannotUseAWSCredentials(t *testing.T) {
 func TestAdviceForAMissingRegionNamesIt(t *testing.T) {
 	managedkafka.StartIAM(t).SetEnv(t)
 	t.Setenv("AWS_REGION", "")
-	keys, err := clientauth.Settings{clientauth.Username: "AKIA1", clientauth.Password: "hunter2"}.AWSKeys()
+	keys, err := clientauth.Settings{clientauth.SettingUsername: "AKIA1", clientauth.SettingPassword: "hunter2"}.AWSKeys()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,7 +48,7 @@ func (p *Properties) systemProperties() map[string]string {
 
 // jaasFileModule returns the login module of the JVM's JAAS file, or none if there is no such file.
 // Unless a system property names the file, it is ~/.java.login.config, as in Java.
-func (p *Properties) jaasFileModule(mechanism string) (m sasl.Module, _ error) {
+func (p *Properties) jaasFileModule(mechanism string) (m sasl.JAASModule, _ error) {
 	system := p.systemProperties()
 	location, named := system["java.security.auth.login.config"]
 	file, err := sasl.ExpandJAAS(strings.TrimPrefix(location, "="), system)
@@ -58,27 +58,27 @@ func (p *Properties) jaasFileModule(mechanism string) (m sasl.Module, _ error) {
 			return m, nil
 		}
 	}
-	var origins []ui.Origin
+	var origins []ui.ValueOrigin
 	if err == nil {
 		m, origins, err = readClientSection(sasl.JAASPath(file), mechanism, system)
 	}
 	if err != nil {
 		return m, exit.Usagef("JAAS file %s: %s", file, err)
 	}
-	return m, p.untrusted.CheckSecret("the JAAS credential", origins...)
+	return m, p.untrusted.CheckSecretAllowed("the JAAS credential", origins...)
 }
 
-func readClientSection(file, mechanism string, system map[string]string) (sasl.Module, []ui.Origin, error) {
+func readClientSection(file, mechanism string, system map[string]string) (sasl.JAASModule, []ui.ValueOrigin, error) {
 	text, err := os.ReadFile(file)
 	if err == nil {
-		text, err = textfile.Decode(text)
+		text, err = textfile.DecodeText(text)
 	}
 	if err != nil {
-		return sasl.Module{}, nil, err
+		return sasl.JAASModule{}, nil, err
 	}
 	sections, err := sasl.ParseJAASFile(string(text))
 	if err != nil {
-		return sasl.Module{}, nil, err
+		return sasl.JAASModule{}, nil, err
 	}
 	var others []string
 	for _, m := range sections["KafkaClient"] {
@@ -86,13 +86,13 @@ func readClientSection(file, mechanism string, system map[string]string) (sasl.M
 			others = append(others, m.Class)
 			continue
 		}
-		origins := []ui.Origin{ui.FromFile(file)}
+		origins := []ui.ValueOrigin{ui.FileOrigin(file)}
 		for name, value := range m.Options {
 			if m.Options[name], err = sasl.ExpandJAAS(value, system); err != nil {
-				return sasl.Module{}, nil, fmt.Errorf("line %d: %s: %w", m.Lines[name], name, err)
+				return sasl.JAASModule{}, nil, fmt.Errorf("line %d: %s: %w", m.Lines[name], name, err)
 			}
 			if m.Options[name] != value {
-				origins = append(origins, ui.Origin{Name: "a JVM system property"})
+				origins = append(origins, ui.ValueOrigin{Name: "a JVM system property"})
 			}
 		}
 		return m, origins, nil
@@ -101,15 +101,15 @@ func readClientSection(file, mechanism string, system map[string]string) (sasl.M
 	if classes := strings.Join(others, " and "); classes != "" {
 		err = fmt.Errorf("%w, only %s; %s", err, classes, authAdvice(mechanism, classes))
 	}
-	return sasl.Module{}, nil, err
+	return sasl.JAASModule{}, nil, err
 }
 
-func servesMechanism(m sasl.Module, mechanism string) bool {
+func servesMechanism(m sasl.JAASModule, mechanism string) bool {
 	isBearer := strings.HasSuffix(m.Class, ".OAuthBearerLoginModule")
 	switch mechanism {
 	case "OAUTHBEARER":
 		return isBearer
-	case clientauth.IAM:
+	case clientauth.MechanismAWSIAM:
 		return simpleName(m.Class) == "IAMLoginModule"
 	}
 	// As in Java, the user name comes from the first login module that has one, for both PLAIN and

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// LockoutFlag is for a command that calls RunAccessChange.
-func LockoutFlag() cli.Flag {
+// AllowLockoutFlag is for a command that calls RunAccessChange.
+func AllowLockoutFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "allow-lockout", Usage: "with --yes, proceed even if no administrator would remain"}
 }
 
@@ -23,10 +23,10 @@ func LockoutFlag() cli.Flag {
 func (l *Client) RunAccessChange(c *cli.Context, ch ops.Change, change ops.AccessChange) (string, error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
-	lockout := l.ConfirmLockout(ctx, &ch, change, l.ConfiguredCaller)
-	if lockout != "" && cmdline.IsUnattended(l.Session, c) && !c.Bool("allow-lockout") {
-		return ops.Failed, &exit.Error{
-			Status: exit.Precondition, Text: lockout, Err: ops.ErrNotApproved,
+	lockout := l.ConfirmLockout(ctx, &ch, change, l.ConfiguredSASLUser)
+	if lockout != "" && cmdline.RunsWithoutPrompt(l.Session, c) && !c.Bool("allow-lockout") {
+		return ops.ChangeFailed, &exit.Error{
+			Status: exit.PreconditionFailed, Text: lockout, Err: ops.ErrNotApproved,
 			Advice: "first add another administrator with `kctl acl create --allow NAME --role admin`, or add " +
 				"--allow-lockout --yes",
 		}
@@ -34,13 +34,13 @@ func (l *Client) RunAccessChange(c *cli.Context, ch ops.Change, change ops.Acces
 	return l.Run(c, ch)
 }
 
-// ConfiguredCaller returns the SASL user of the client's own settings. It is for brokers without an
+// ConfiguredSASLUser returns the SASL user of the client's own settings. It is for brokers without an
 // authorizer, which do not report who the caller is. It returns nil for a delegation token, whose
 // owner is unknown.
-func (l *Client) ConfiguredCaller() *kctlmsg.Caller {
-	settings, err := l.Props.ResolveSettings()
-	if err != nil || strings.EqualFold(settings[clientauth.TokenAuth], "true") {
+func (l *Client) ConfiguredSASLUser() *kctlmsg.Caller {
+	settings, err := l.Props.ResolveSecuritySettings()
+	if err != nil || strings.EqualFold(settings[clientauth.SettingDelegationTokenAuth], "true") {
 		return nil
 	}
-	return &kctlmsg.Caller{Principal: "User:" + settings[clientauth.Username]}
+	return &kctlmsg.Caller{Principal: "User:" + settings[clientauth.SettingUsername]}
 }

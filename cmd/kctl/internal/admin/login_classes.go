@@ -43,7 +43,7 @@ func simpleName(class string) string { return class[strings.LastIndex(class, "."
 // classes are known.
 func (p *Properties) checkClasses(mechanism, module string, incomplete error) error {
 	known := kafkaClasses
-	if mechanism == clientauth.IAM {
+	if mechanism == clientauth.MechanismAWSIAM {
 		known = iamClasses
 	}
 	classes := []string{module}
@@ -60,8 +60,8 @@ func (p *Properties) checkClasses(mechanism, module string, incomplete error) er
 	switch {
 	case incomplete != nil:
 		text = fmt.Sprintf("%s, and without that class, %s", text, incomplete)
-	case mechanism == clientauth.IAM:
-		text += " for " + clientauth.IAM
+	case mechanism == clientauth.MechanismAWSIAM:
+		text += " for " + clientauth.MechanismAWSIAM
 	default:
 		p.warnf("%s; authenticating with the remaining client properties only", text)
 		return nil
@@ -71,13 +71,13 @@ func (p *Properties) checkClasses(mechanism, module string, incomplete error) er
 
 func authAdvice(mechanism, classes string) string {
 	switch {
-	case mechanism == clientauth.IAM || strings.Contains(classes, "amazon.msk."):
+	case mechanism == clientauth.MechanismAWSIAM || strings.Contains(classes, "amazon.msk."):
 		return "remove the callback handler classes, and use sasl.mechanism=AWS_MSK_IAM and " +
 			"sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;"
 	case strings.Contains(classes, "google.cloud."):
 		return "use sasl.mechanism=PLAIN, with the service account's email address as sasl.username and its " +
 			"base64-encoded key file as sasl.password"
 	}
-	return "use PLAIN or SCRAM with sasl.username and sasl.password, or OAUTHBEARER with " + clientauth.TokenEndpoint +
-		" or " + clientauth.Token
+	return "use PLAIN or SCRAM with sasl.username and sasl.password, or OAUTHBEARER with " + clientauth.SettingTokenEndpoint +
+		" or " + clientauth.SettingOAuthToken
 }

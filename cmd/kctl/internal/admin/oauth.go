@@ -16,25 +16,25 @@ import (
 // addOAuth adds the OAuth token, or the settings for obtaining one, from properties in the style of
 // Kafka's Java client or of librdkafka.
 func (p *Properties) addOAuth(auth clientauth.Settings, jaas map[string]string) (err error) {
-	addRenamed(auth, clientauth.ExtensionPrefix, jaas, "extension_")
+	addRenamed(auth, clientauth.OAuthExtensionPrefix, jaas, "extension_")
 	if reference := p.tokenReference(); reference != "" {
-		if auth[clientauth.Token], err = p.resolveSecret(clientauth.Token, reference); auth[clientauth.Token] == "" {
+		if auth[clientauth.SettingOAuthToken], err = p.resolveSecret(clientauth.SettingOAuthToken, reference); auth[clientauth.SettingOAuthToken] == "" {
 			return cmp.Or(err, exit.Usagef("sasl.oauthbearer.token is empty"))
 		}
 		return nil
 	}
-	if p.Values[clientauth.TokenEndpoint] == "" {
-		addRenamed(auth, clientauth.ClaimPrefix, jaas, "unsecuredLoginStringClaim_")
+	if p.Values[clientauth.SettingTokenEndpoint] == "" {
+		addRenamed(auth, clientauth.OAuthClaimPrefix, jaas, "unsecuredLoginStringClaim_")
 		return nil
 	}
-	secret, err := p.secret(clientauth.ClientSecret)
+	secret, err := p.secret(clientauth.SettingOAuthClientSecret)
 	if err != nil {
 		return err
 	}
-	auth[clientauth.TokenEndpoint] = p.Values[clientauth.TokenEndpoint]
-	auth[clientauth.ClientID] = cmp.Or(p.Values[clientauth.ClientID], jaas["clientId"])
-	auth[clientauth.ClientSecret] = cmp.Or(secret, jaas["clientSecret"])
-	auth[clientauth.Scope] = cmp.Or(p.Values[clientauth.Scope], jaas["scope"])
+	auth[clientauth.SettingTokenEndpoint] = p.Values[clientauth.SettingTokenEndpoint]
+	auth[clientauth.SettingOAuthClientID] = cmp.Or(p.Values[clientauth.SettingOAuthClientID], jaas["clientId"])
+	auth[clientauth.SettingOAuthClientSecret] = cmp.Or(secret, jaas["clientSecret"])
+	auth[clientauth.SettingOAuthScope] = cmp.Or(p.Values[clientauth.SettingOAuthScope], jaas["scope"])
 	// As in Java, the issuer's trust store is named inside the JAAS line.
 	trust, err := (&Properties{Values: jaas, getenv: p.getenv, untrusted: p.untrusted}).resolveTLS()
 	addRenamed(auth, clientauth.OAuthPrefix, trust, "")
@@ -53,17 +53,17 @@ func addRenamed(to clientauth.Settings, toPrefix string, options map[string]stri
 // tokenReference returns the configured OAuth token, given literally, as @FILE or as env:NAME. It
 // is empty if the properties configure no such fixed token.
 func (p *Properties) tokenReference() string {
-	if file, ok := strings.CutPrefix(p.Values[clientauth.TokenEndpoint], "file:"); ok {
-		return cmp.Or(p.Values[clientauth.Token], "@"+strings.TrimPrefix(file, "//"))
+	if file, ok := strings.CutPrefix(p.Values[clientauth.SettingTokenEndpoint], "file:"); ok {
+		return cmp.Or(p.Values[clientauth.SettingOAuthToken], "@"+strings.TrimPrefix(file, "//"))
 	}
-	return p.Values[clientauth.Token]
+	return p.Values[clientauth.SettingOAuthToken]
 }
 
 // oauthBearer returns the OAUTHBEARER mechanism. It fetches the first token immediately, so that a
 // failure is reported here and not hidden in the client's retries.
 func (p *Properties) oauthBearer(auth clientauth.Settings) (sasl.Mechanism, error) {
-	if first := auth[clientauth.Token]; first != "" {
-		return auth.Bearer(p.storedTokens(first)), nil
+	if first := auth[clientauth.SettingOAuthToken]; first != "" {
+		return auth.OAuthBearerMechanism(p.storedTokens(first)), nil
 	}
 	tokens, err := auth.TokenSource()
 	if err != nil {
@@ -71,7 +71,7 @@ func (p *Properties) oauthBearer(auth clientauth.Settings) (sasl.Mechanism, erro
 	}
 	tokens = withAdvice(tokens)
 	_, err = tokens(context.Background())
-	return auth.Bearer(tokens), err
+	return auth.OAuthBearerMechanism(tokens), err
 }
 
 // storedTokens returns a source of OAuth tokens that rereads the configured token for each
@@ -81,7 +81,7 @@ func (p *Properties) storedTokens(first string) clientauth.TokenSource {
 	var last atomic.Pointer[string]
 	last.Store(&first)
 	return func(context.Context) (string, error) {
-		if token, _ := p.resolveSecret(clientauth.Token, p.tokenReference()); token != "" {
+		if token, _ := p.resolveSecret(clientauth.SettingOAuthToken, p.tokenReference()); token != "" {
 			last.Store(&token)
 		}
 		return *last.Load(), nil
@@ -98,7 +98,7 @@ func withAdvice(tokens clientauth.TokenSource) clientauth.TokenSource {
 			}
 		}
 		if err != nil {
-			return "", &exit.Error{Text: "cannot obtain an OAuth token", Err: err, Advice: "check " + clientauth.TokenEndpoint}
+			return "", &exit.Error{Text: "cannot obtain an OAuth token", Err: err, Advice: "check " + clientauth.SettingTokenEndpoint}
 		}
 		return token, nil
 	}

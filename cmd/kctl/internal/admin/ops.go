@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/internal/ops/partitionops"
 )
 
-// Ops returns the client for package ops, whose operations kctl shares with the console.
-func (l *Client) Ops() ops.Client { return l.Client }
+// OpsClient returns the client for package ops, whose operations kctl shares with the console.
+func (l *Client) OpsClient() ops.Client { return l.Client }
 
 // Run is cmdline.RunChange for this cluster.
 func (l *Client) Run(c *cli.Context, ch ops.Change) (status string, err error) {
@@ -38,10 +38,10 @@ func (l *Client) MatchingTopics(ctx context.Context, names []string, regex strin
 	return slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return !re.MatchString(*t.Topic) }), err
 }
 
-// TakeSnapshot collects the cluster's status from its brokers. On failure, the error includes an
+// CollectClusterStatus collects the cluster's status from its brokers. On failure, the error includes an
 // exit status and advice.
-func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
-	sn, err := l.Ops().Survey(ctx)
+func CollectClusterStatus(ctx context.Context, l *Client) (health.Cluster, error) {
+	sn, err := l.OpsClient().SurveyCluster(ctx)
 	noResponse, ok := errors.AsType[*ops.NoResponseError](err)
 	if !ok {
 		return sn, err
@@ -58,8 +58,8 @@ func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
 	}
 }
 
-// PrintStoreStatus prints a one-line status of tiering and backups, if the cluster has an object store.
-func (l *Client) PrintStoreStatus(s *health.Snapshot) {
+// PrintObjectStoreStatus prints a one-line status of tiering and backups, if the cluster has an object store.
+func (l *Client) PrintObjectStoreStatus(s *health.Snapshot) {
 	if line := s.Archive.Summary(s.Taken); line != "" {
 		l.Session.Info("%s", line)
 	}
@@ -69,10 +69,10 @@ func (l *Client) PrintStoreStatus(s *health.Snapshot) {
 // exists as long as it is registered.
 func (l *Client) RequireBrokers(ctx context.Context, ids ...int32) error {
 	live, err := l.Brokers(ctx)
-	if ids = partitionops.Without(ids, live); err != nil || len(ids) == 0 {
+	if ids = partitionops.ExcludeBrokers(ids, live); err != nil || len(ids) == 0 {
 		return err
 	}
-	sn, _ := l.Optionally().Survey(ctx) // Apache Kafka shows only its live brokers
+	sn, _ := l.BestEffort().SurveyCluster(ctx) // Apache Kafka shows only its live brokers
 	if i := slices.IndexFunc(ids, func(id int32) bool { return !sn.IsRegistered(id) }); i >= 0 {
 		return UnknownBrokerError(ids[i])
 	}

@@ -14,11 +14,11 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// ParseResource parses a leading "topic orders", "broker 1" or "broker default", and returns the
+// ParseConfigResource parses a leading "topic orders", "broker 1" or "broker default", and returns the
 // remaining arguments.
-func ParseResource(args []string) (ops.Resource, []string, error) {
+func ParseConfigResource(args []string) (ops.ConfigResource, []string, error) {
 	if len(args) < 2 {
-		return ops.Resource{}, nil, exit.Usagef("missing resource; expected %s", ResourceUsage)
+		return ops.ConfigResource{}, nil, exit.Usagef("missing resource; expected %s", ConfigResourceUsage)
 	}
 	var words []string
 	for _, k := range ops.ResourceKinds {
@@ -26,7 +26,7 @@ func ParseResource(args []string) (ops.Resource, []string, error) {
 		if args[0] != k.Word && args[0] != k.Word+"s" {
 			continue
 		}
-		r := ops.Resource{Kind: k.Kind, Name: args[1]}
+		r := ops.ConfigResource{Kind: k.Kind, Name: args[1]}
 		if k.Kind == kmsg.ConfigResourceTypeBroker {
 			if r.Name == "default" {
 				r.Name = ""
@@ -36,11 +36,11 @@ func ParseResource(args []string) (ops.Resource, []string, error) {
 		}
 		return r, args[2:], nil
 	}
-	return ops.Resource{}, nil, exit.Usagef("unknown resource type %q; expected %s%s",
-		args[0], ResourceUsage, exit.DidYouMean(args[0], words))
+	return ops.ConfigResource{}, nil, exit.Usagef("unknown resource type %q; expected %s%s",
+		args[0], ConfigResourceUsage, exit.DidYouMean(args[0], words))
 }
 
-const ResourceUsage = "topic NAME | broker ID | broker default | group NAME | client-metrics NAME"
+const ConfigResourceUsage = "topic NAME | broker ID | broker default | group NAME | client-metrics NAME"
 
 // ParsePartitions parses a list such as "0,2-4" into sorted partition numbers. An empty string
 // selects all partitions.
@@ -87,7 +87,7 @@ func ParseTopicPartitions(given []string) (map[string][]int32, error) {
 	return out, nil
 }
 
-func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
+func NewTopicFromFlags(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
 	t := kmsg.NewCreateTopicsRequestTopic()
 	t.NumPartitions, t.ReplicationFactor = -1, -1
 	for _, f := range []struct {
@@ -113,10 +113,10 @@ func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
 	if len(t.ReplicaAssignment) > 0 && (t.NumPartitions != -1 || t.ReplicationFactor != -1) {
 		return t, exit.Usagef("--assignments sets the partition count and the replication factor; omit -p and -r")
 	}
-	pairs, err := cmdline.ConfigPairs(c.StringSlice("config"))
+	pairs, err := cmdline.ParseConfigPairs(c.StringSlice("config"))
 	for _, m := range pairs {
 		cfg := kmsg.NewCreateTopicsRequestTopicConfig()
-		v := ops.ConfigText(config.ScopeTopic, m.Key, m.Value.(string))
+		v := ops.ToKafkaConfigValue(config.ScopeTopic, m.Key, m.Value.(string))
 		cfg.Name, cfg.Value = m.Key, &v
 		t.Configs = append(t.Configs, cfg)
 	}

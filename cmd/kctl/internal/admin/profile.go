@@ -25,11 +25,11 @@ type Profiles struct {
 
 // Profile holds the addresses and client properties for one cluster.
 type Profile struct {
-	Bootstrap  []string          `yaml:"bootstrap"`
-	Properties map[string]string `yaml:"properties,omitempty"`
-	File       string            `yaml:"-"` // the file that defines the profile
-	Name       string            `yaml:"-"`
-	Untrusted  UntrustedFile     `yaml:"-"` // File, unless the user has specified or trusted it
+	Bootstrap  []string             `yaml:"bootstrap"`
+	Properties map[string]string    `yaml:"properties,omitempty"`
+	File       string               `yaml:"-"` // the file that defines the profile
+	Name       string               `yaml:"-"`
+	Untrusted  UntrustedProfileFile `yaml:"-"` // File, unless the user has specified or trusted it
 }
 
 // UserProfilesPath returns the path of the user's profiles file, to which changes are written.
@@ -58,7 +58,7 @@ func ProjectProfilesPath(s *ui.Session) string {
 			if !fileowner.OwnedByOtherUser(file) || isTrusted(s, file) {
 				return file
 			}
-			s.WarnOnce("ignoring %s because it is owned by another user; %s", file, UntrustedFile(file).howToTrust())
+			s.WarnOnce("ignoring %s because it is owned by another user; %s", file, UntrustedProfileFile(file).howToTrust())
 		}
 		if _, err := os.Stat(filepath.Join(dir, ".git")); err == nil || filepath.Dir(dir) == dir {
 			return ""
@@ -77,10 +77,10 @@ func ReadProfiles(path string) (*Profiles, error) {
 	if err != nil {
 		return nil, exit.Usagef("%s", err)
 	}
-	if b, err = textfile.Decode(b); err != nil {
+	if b, err = textfile.DecodeText(b); err != nil {
 		return nil, ui.InputError(path, err)
 	}
-	documents, err := textfile.YAML[Profiles](b)
+	documents, err := textfile.DecodeYAMLDocuments[Profiles](b)
 	if err != nil {
 		return nil, ui.InputError(path, err)
 	}
@@ -140,8 +140,8 @@ func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) 
 		if found, ok := p.Profiles[cmp.Or(name, p.Current)]; ok {
 			found.Name, found.File = cmp.Or(name, p.Current), f
 			if p != edited && !isTrusted(s, f) {
-				found.Untrusted = UntrustedFile(f)
-				WarnIfShadowed(s, f, name, found.Name)
+				found.Untrusted = UntrustedProfileFile(f)
+				WarnIfProfileShadowed(s, f, name, found.Name)
 			}
 			return found, nil
 		}
@@ -153,9 +153,9 @@ func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) 
 	return Profile{}, nil
 }
 
-// WarnIfShadowed warns if an untrusted project file overrides one of the user's own profiles with
+// WarnIfProfileShadowed warns if an untrusted project file overrides one of the user's own profiles with
 // the given names. An empty name means the current profile.
-func WarnIfShadowed(s *ui.Session, project string, names ...string) {
+func WarnIfProfileShadowed(s *ui.Session, project string, names ...string) {
 	file, _ := UserProfilesPath(s) // an empty path yields no profiles
 	own, err := ReadProfiles(file)
 	if err != nil || isTrusted(s, project) {
@@ -164,7 +164,7 @@ func WarnIfShadowed(s *ui.Session, project string, names ...string) {
 	for _, name := range names {
 		name = cmp.Or(name, own.Current)
 		if _, hidden := own.Profiles[name]; hidden {
-			s.WarnOnce("%s overrides your own profile %s; %s", project, name, UntrustedFile(project).howToTrust())
+			s.WarnOnce("%s overrides your own profile %s; %s", project, name, UntrustedProfileFile(project).howToTrust())
 		}
 	}
 }

@@ -23,11 +23,11 @@ type Properties struct {
 	Values    map[string]string
 	getenv    func(string) string
 	interrupt <-chan struct{}
-	profile   Profile                // the source of some of the values
-	file      map[string]string      // the values from --command-config
-	untrusted UntrustedFile          // the untrusted file that configures the connection, if any
-	origins   map[string][]ui.Origin // sources of the values that are not from the profile
-	session   *ui.Session            // gets the warnings; may be nil
+	profile   Profile                     // the source of some of the values
+	file      map[string]string           // the values from --command-config
+	untrusted UntrustedProfileFile        // the untrusted file that configures the connection, if any
+	origins   map[string][]ui.ValueOrigin // sources of the values that are not from the profile
+	session   *ui.Session                 // gets the warnings; may be nil
 }
 
 // option converts a property's value to client options. It is nil for properties that are read elsewhere.
@@ -117,8 +117,8 @@ const setupTimeout = "socket.connection.setup.timeout.ms"
 func (p *Properties) protocol() string { return clientauth.Settings(p.Values).SecurityProtocol() }
 
 // NewProperties wraps properties that do not come from the connection flags, such as a mirror's.
-func NewProperties(s *ui.Session, values map[string]string, origins map[string][]ui.Origin,
-	found UntrustedFile,
+func NewProperties(s *ui.Session, values map[string]string, origins map[string][]ui.ValueOrigin,
+	found UntrustedProfileFile,
 ) *Properties {
 	normalize(values)
 	return &Properties{
@@ -127,11 +127,11 @@ func NewProperties(s *ui.Session, values map[string]string, origins map[string][
 	}
 }
 
-// ResolveSettings returns the security protocol and the TLS and SASL settings as literal values
+// ResolveSecuritySettings returns the security protocol and the TLS and SASL settings as literal values
 // that a broker can use. It reads the key stores, JAAS text, files and environment variables that
 // the properties refer to. The result has no bootstrap address.
-func (p *Properties) ResolveSettings() (clientauth.Settings, error) {
-	plain := clientauth.Settings{clientauth.Protocol: p.protocol()}
+func (p *Properties) ResolveSecuritySettings() (clientauth.Settings, error) {
+	plain := clientauth.Settings{clientauth.SettingSecurityProtocol: p.protocol()}
 	withTLS, withSASL, err := plain.UsesTLSAndSASL()
 	if err != nil {
 		return nil, asUsage(err)
@@ -184,8 +184,8 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch auth[clientauth.Mechanism] {
-	case clientauth.IAM:
+	switch auth[clientauth.SettingSASLMechanism] {
+	case clientauth.MechanismAWSIAM:
 		m, err := p.iam(auth)
 		return kgo.SASL(m), err
 	case "OAUTHBEARER":
@@ -199,8 +199,8 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 // resolveSASL collects the SASL settings and credentials from the sasl.* properties and from JAAS,
 // and validates them.
 func (p *Properties) resolveSASL() (clientauth.Settings, error) {
-	mechanism := strings.ToUpper(p.Values[clientauth.Mechanism])
-	auth := clientauth.Settings{clientauth.Protocol: p.protocol(), clientauth.Mechanism: mechanism}
+	mechanism := strings.ToUpper(p.Values[clientauth.SettingSASLMechanism])
+	auth := clientauth.Settings{clientauth.SettingSecurityProtocol: p.protocol(), clientauth.SettingSASLMechanism: mechanism}
 	if err := auth.CheckMechanism(); err != nil {
 		return nil, asUsage(err)
 	}
@@ -217,7 +217,7 @@ func (p *Properties) resolveSASL() (clientauth.Settings, error) {
 		return nil, err
 	}
 	jaas, malformed := jaasModule(line)
-	if malformed != nil && (user == "" || password == "" || mechanism == clientauth.IAM) {
+	if malformed != nil && (user == "" || password == "" || mechanism == clientauth.MechanismAWSIAM) {
 		return nil, malformed
 	}
 	if p.Values["sasl.jaas.config"] == "" && user == "" && p.needsJAASFile(mechanism) {
@@ -228,8 +228,8 @@ func (p *Properties) resolveSASL() (clientauth.Settings, error) {
 	switch mechanism {
 	case "OAUTHBEARER":
 		err = p.addOAuth(auth, jaas.Options)
-	case clientauth.IAM:
-		auth[clientauth.Username], auth[clientauth.Password] = user, password
+	case clientauth.MechanismAWSIAM:
+		auth[clientauth.SettingUsername], auth[clientauth.SettingPassword] = user, password
 		err = p.addIAM(auth, jaas.Options)
 	default:
 		user, password = cmp.Or(user, jaas.Options["username"]), cmp.Or(password, jaas.Options["password"])
@@ -237,8 +237,8 @@ func (p *Properties) resolveSASL() (clientauth.Settings, error) {
 			return nil, p.checkClasses(mechanism, jaas.Class,
 				exit.Usagef("sasl.jaas.config requires both username=... and password=..."))
 		}
-		auth[clientauth.Username], auth[clientauth.Password] = user, password
-		auth[clientauth.TokenAuth] = cmp.Or(p.Values[clientauth.TokenAuth], jaas.Options["tokenauth"])
+		auth[clientauth.SettingUsername], auth[clientauth.SettingPassword] = user, password
+		auth[clientauth.SettingDelegationTokenAuth] = cmp.Or(p.Values[clientauth.SettingDelegationTokenAuth], jaas.Options["tokenauth"])
 	}
 	if err != nil {
 		return nil, err
@@ -250,7 +250,7 @@ func (p *Properties) resolveSASL() (clientauth.Settings, error) {
 // needsJAASFile reports whether the credentials for a mechanism must be looked up in the JVM's JAAS
 // file. That is unnecessary if the properties specify how to get an OAuth token.
 func (p *Properties) needsJAASFile(mechanism string) bool {
-	return mechanism != "OAUTHBEARER" || p.tokenReference()+p.Values[clientauth.ClientID] == ""
+	return mechanism != "OAUTHBEARER" || p.tokenReference()+p.Values[clientauth.SettingOAuthClientID] == ""
 }
 
 func (p *Properties) warnf(format string, args ...any) {
@@ -276,13 +276,13 @@ func (p *Properties) resolveSecret(name, v string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if b, err = textfile.Decode(b); err != nil {
+		if b, err = textfile.DecodeText(b); err != nil {
 			return "", exit.Usagef("%s: %s", name, err)
 		}
 		return strings.TrimRight(string(b), "\r\n"), nil
 	}
 	if env, ok := strings.CutPrefix(v, "env:"); ok {
-		if err := p.checkSecret(name, ui.FromVariable(env)); err != nil {
+		if err := p.checkSecret(name, ui.EnvVarOrigin(env)); err != nil {
 			return "", err
 		}
 		if v = p.getenv(env); v == "" {
@@ -290,7 +290,7 @@ func (p *Properties) resolveSecret(name, v string) (string, error) {
 		}
 		return v, nil
 	}
-	if name == clientauth.Username { // a literal user name is not a secret
+	if name == clientauth.SettingUsername { // a literal user name is not a secret
 		return v, nil
 	}
 	return p.literal(name)

@@ -139,7 +139,7 @@ func TestCAPropertiesBehaveAsInJavaAndLibrdkafka(t *testing.T) {
 		{"ssl.truststore.location", "../../../../internal/security/certs/testdata/java/chain.p12", 1},
 	} {
 		s, err := (&Properties{Values: map[string]string{c.name: c.value, "ssl.truststore.password": "secret"}}).resolveTLS()
-		if n := strings.Count(s[clientauth.TrustedCAs], "BEGIN"); err != nil || n != c.certificates {
+		if n := strings.Count(s[clientauth.SettingTrustedCAs], "BEGIN"); err != nil || n != c.certificates {
 			t.Errorf("%s=%s: %d certificates, %v", c.name, c.value, n, err)
 		}
 	}

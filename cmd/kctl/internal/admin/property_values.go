@@ -34,7 +34,7 @@ func normalize(values map[string]string) {
 		switch name {
 		case "acks", "compression.type", "isolation.level":
 			values[name] = word
-		case "enable.idempotence", clientauth.Verification:
+		case "enable.idempotence", clientauth.SettingCertVerification:
 			if on, err := strconv.ParseBool(word); err == nil {
 				values[name] = strconv.FormatBool(on)
 			}
@@ -128,14 +128,14 @@ func fetchSizeOption(v string) ([]kgo.Opt, error) {
 
 // trustProperties specify the certificate authorities (CAs) that a client trusts. If none is set,
 // it trusts the system's CAs.
-var trustProperties = []string{clientauth.TrustedCAs, "ssl.ca.location", "ssl.truststore.location"}
+var trustProperties = []string{clientauth.SettingTrustedCAs, "ssl.ca.location", "ssl.truststore.location"}
 
 // CheckEmptyProperties rejects client properties with an empty value, if the default that would
 // apply instead is less safe. An empty ssl.endpoint.identification.algorithm is allowed, because
 // that is how Java clients disable hostname verification.
 func CheckEmptyProperties(values map[string]string) error {
 	hasValue := func(name string) bool { return strings.TrimSpace(values[name]) != "" }
-	names := []string{clientauth.Protocol, "isolation.level"}
+	names := []string{clientauth.SettingSecurityProtocol, "isolation.level"}
 	if withTLS, _, _ := clientauth.Settings(values).UsesTLSAndSASL(); withTLS && !slices.ContainsFunc(trustProperties, hasValue) {
 		names = append(names, trustProperties...)
 	}

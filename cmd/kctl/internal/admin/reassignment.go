@@ -22,9 +22,9 @@ func ThrottleFlag() cli.Flag {
 	}
 }
 
-// PrintPlan writes each broker's load before and after a reassignment plan, and the amount of data
+// PrintReassignmentPlan writes each broker's load before and after a reassignment plan, and the amount of data
 // to copy, to stderr.
-func PrintPlan(s *ui.Session, p kctlmsg.RebalancePlan, rate partitionops.EffectiveThrottle) {
+func PrintReassignmentPlan(s *ui.Session, p kctlmsg.RebalancePlan, rate partitionops.EffectiveThrottle) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "BROKER\tREPLICAS\tLEADERS\tBYTES\tINCOMING")
@@ -83,7 +83,7 @@ func (b *ReassignmentProgress) Show(done, all int, bytesLeft func() (left int64,
 		b.next = b.s.Now().Add(10 * time.Second)
 		return
 	}
-	fmt.Fprintf(b.s.Stderr, "\r%s\x1b[K", line[:min(len(line), max(b.s.Width()-1, width))])
+	fmt.Fprintf(b.s.Stderr, "\r%s\x1b[K", line[:min(len(line), max(b.s.TerminalWidth()-1, width))])
 	b.next, b.shown = b.s.Now().Add(time.Second), true
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/ops/schemaops"
 )
 
-// RegistryFlag returns the flag that gives the address of a schema registry.
-func RegistryFlag() cli.Flag {
+// SchemaRegistryFlag returns the flag that gives the address of a schema registry.
+func SchemaRegistryFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name: "registry", Category: "Connection",
 		Usage: "`URL`: external schema registry to use; include USER:PASSWORD@ if it requires authentication " +
@@ -19,12 +19,12 @@ func RegistryFlag() cli.Flag {
 	}
 }
 
-// Registry returns a client of the schema registry that the command names. It sends no request.
-func (l *Client) Registry(c *cli.Context) (*schemaops.Client, error) {
+// SchemaRegistryClient returns a client of the schema registry that the command names. It sends no request.
+func (l *Client) SchemaRegistryClient(c *cli.Context) (*schemaops.Client, error) {
 	address := c.String("registry")
 	if !c.IsSet("registry") {
 		if address = l.Session.Getenv("KCTL_REGISTRY"); address == "" {
-			return schemaops.New(l.Ops()), nil
+			return schemaops.New(l.OpsClient()), nil
 		}
 	}
 	if u, err := url.Parse(address); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {

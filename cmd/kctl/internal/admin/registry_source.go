@@ -42,15 +42,15 @@ func isTLSProperty(name string) bool {
 // registryProperty returns a property's name without the prefix, and whether a registry's client
 // has that property.
 func registryProperty(written string) (name string, known bool) {
-	name = PropertyName(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(written)), registryPrefix))
+	name = CanonicalPropertyName(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(written)), registryPrefix))
 	return name, isTLSProperty(name) || bearerHeaders[name] != "" ||
 		slices.Contains([]string{registryURL, basicUserInfo, basicSource, bearerToken, bearerSource}, name)
 }
 
-// RegistrySource returns the address and credentials of an external schema registry. In order of
+// ExternalSchemaRegistry returns the address and credentials of an external schema registry. In order of
 // increasing precedence, they come from a client file, from KEY=VALUE pairs and from a URL.
 // Profiles are not used, so the credentials for the brokers never reach that registry.
-func RegistrySource(s *ui.Session, file string, pairs []string, address string) (from schemaops.Source, _ error) {
+func ExternalSchemaRegistry(s *ui.Session, file string, pairs []string, address string) (from schemaops.SourceRegistry, _ error) {
 	values, err := readRegistryFile(s, file)
 	if err != nil {
 		return from, err
@@ -75,8 +75,8 @@ func RegistrySource(s *ui.Session, file string, pairs []string, address string) 
 
 // registryAt returns the source for a list of URLs. It reads each file only once, since the file
 // may be a pipe.
-func (p *Properties) registryAt(list string) (from schemaops.Source, _ error) {
-	p.Values[clientauth.Protocol] = "SSL"
+func (p *Properties) registryAt(list string) (from schemaops.SourceRegistry, _ error) {
+	p.Values[clientauth.SettingSecurityProtocol] = "SSL"
 	basic, basicErr := p.secret(basicUserInfo)
 	token, tokenErr := p.secret(bearerToken)
 	secure, tlsErr := p.TLSConfig()
@@ -97,7 +97,7 @@ func (p *Properties) registryAt(list string) (from schemaops.Source, _ error) {
 		if err != nil || !more {
 			return from, err
 		}
-		list, at.Next = "http"+rest, new(schemaops.Source)
+		list, at.Next = "http"+rest, new(schemaops.SourceRegistry)
 	}
 }
 
@@ -112,19 +112,19 @@ func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	lines, err := ParseClientLines(string(text))
+	lines, err := ParseClientConfig(string(text))
 	if err != nil {
 		return nil, ui.InputError(file, err)
 	}
 	all := map[string]string{}
-	for _, l := range append(DefaultProviders(lines), lines...) {
-		all[PropertyName(l.Name)] = strings.TrimRight(l.Value, " \t")
+	for _, l := range append(DefaultConfigProviders(lines), lines...) {
+		all[CanonicalPropertyName(l.Name)] = strings.TrimRight(l.Value, " \t")
 	}
 	resolver := configprovider.Resolver{Settings: all, Getenv: s.Getenv, ReadFile: s.ReadText}
 	for _, written := range slices.Sorted(maps.Keys(all)) {
 		name, known := registryProperty(written)
 		_, overridden := all[registryPrefix+written]
-		if !known || overridden || isTLSProperty(written) && all[clientauth.Bootstrap] != "" {
+		if !known || overridden || isTLSProperty(written) && all[clientauth.SettingBootstrapServers] != "" {
 			continue
 		}
 		result, err := resolver.Resolve(all[written])

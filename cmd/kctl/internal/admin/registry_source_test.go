@@ -11,7 +11,7 @@ import (
 
 func TestSourceRegistryCredentials(t *testing.T) {
 	const address, basic, brokers = "https://r.invalid", "Basic dTpjYW5hcnk=", "bootstrap.servers=k:1\n"
-	ca := certstest.File(t, certstest.NewCA("ca").CertPEM)
+	ca := certstest.WriteTempFile(t, certstest.NewCA("ca").CertPEM)
 	for _, tt := range []struct{ file, pairs, address, want string }{
 		{address: "https://u:canary@r.invalid", want: address + " map[Authorization:[" + basic},
 		{file: "schema.registry.url=" + address + ",https://s.invalid", want: address + " map[] false"},
@@ -20,7 +20,7 @@ func TestSourceRegistryCredentials(t *testing.T) {
 		{file: "basic.auth.user.info=a:b", pairs: "basic.auth.user.info=env:LOGIN", address: address, want: basic},
 		{pairs: "basic.auth.user.info=u:canary", address: address, want: "visible to other users"},
 		{
-			pairs: "bearer.auth.logical.cluster=c bearer.auth.token=@" + certstest.File(t, "t\n"), address: address,
+			pairs: "bearer.auth.logical.cluster=c bearer.auth.token=@" + certstest.WriteTempFile(t, "t\n"), address: address,
 			want: "[Bearer t] Target-Sr-Cluster:[c]",
 		},
 		{file: "ssl.ca.location=" + ca, address: address, want: "map[] true"},
@@ -38,8 +38,8 @@ func TestSourceRegistryCredentials(t *testing.T) {
 		{address: "u:canary@r.invalid", want: "must be a URL"},
 		{address: address + "/contexts/.a", want: "all contexts"},
 	} {
-		s, _, warnings := clitest.Session("", map[string]string{"LOGIN": "u:canary"})
-		from, err := RegistrySource(s, certstest.File(t, tt.file), strings.Fields(tt.pairs), tt.address)
+		s, _, warnings := clitest.NewSession("", map[string]string{"LOGIN": "u:canary"})
+		from, err := ExternalSchemaRegistry(s, certstest.WriteTempFile(t, tt.file), strings.Fields(tt.pairs), tt.address)
 		got := fmt.Sprint(err, warnings)
 		if err == nil {
 			got = fmt.Sprint(from.URL, from.AuthHeader, from.TLS.RootCAs != nil, warnings)

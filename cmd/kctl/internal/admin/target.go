@@ -13,24 +13,24 @@ import (
 	"github.com/karstlog/karst/internal/security/clientauth"
 )
 
-// Target is the cluster that a command acts on.
-type Target struct {
+// TargetCluster is the cluster that a command acts on.
+type TargetCluster struct {
 	Seeds  []string
 	Source string // describes where the seeds come from
 	// Profile is the selected profile. It is zero if the seeds do not belong to that profile.
 	Profile Profile
 	// untrusted is the untrusted file that provided the seeds or a TLS or SASL setting, if any.
-	untrusted UntrustedFile
+	untrusted UntrustedProfileFile
 }
 
-func (t Target) String() string {
+func (t TargetCluster) String() string {
 	return fmt.Sprintf("the cluster at %s (%s)", strings.Join(t.Seeds, ","), t.Source)
 }
 
-// ChooseTarget selects the cluster from the flags, environment variables, client properties and
+// ChooseTargetCluster selects the cluster from the flags, environment variables, client properties and
 // profile. It warns if the environment overrides the selected profile, because that is not visible
 // on the command line.
-func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) {
+func ChooseTargetCluster(s *ui.Session, c *cli.Context, p *Properties) (TargetCluster, error) {
 	type source struct {
 		name, seeds string
 		unseen      bool
@@ -42,7 +42,7 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 	if property.seeds != "" && property.seeds == p.profile.Properties[property.name] {
 		profile.seeds, property = property.seeds, source{}
 	}
-	chosen := source{name: "the default", seeds: DefaultBootstrap}
+	chosen := source{name: "the default", seeds: DefaultBootstrapServer}
 	others := []source{variable("KCTL_BOOTSTRAP_SERVER"), variable("KCTL_BOOTSTRAP_SERVERS"), property}
 	other := slices.IndexFunc(others, func(s source) bool { return s.seeds != "" })
 	switch given := c.StringSlice("bootstrap-server"); {
@@ -54,13 +54,13 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 		chosen = others[other]
 	default:
 		if err := checkFileAddress(clientFileName(s, c), p.file); err != nil && p.Values["bootstrap.servers"] == "" {
-			return Target{}, err
+			return TargetCluster{}, err
 		}
 		if profile.seeds != "" {
 			chosen = profile
 		}
 	}
-	t, own := Target{Seeds: clientauth.Seeds(chosen.seeds), Source: chosen.name}, clientauth.Seeds(profile.seeds)
+	t, own := TargetCluster{Seeds: clientauth.SplitBootstrapServers(chosen.seeds), Source: chosen.name}, clientauth.SplitBootstrapServers(profile.seeds)
 	// If the profile sets its address under a librdkafka alias, the address appears to come from
 	// the property.
 	ofProfile := chosen.name == profile.name || chosen == property && p.origins[property.name] == nil
@@ -88,12 +88,12 @@ func CurrentProfile(s *ui.Session, edited *Profiles) Profile {
 	if err == nil {
 		p, err = mergeProperties(s, noFlags, profile)
 	}
-	t := Target{Profile: profile}
+	t := TargetCluster{Profile: profile}
 	if err == nil {
-		t, err = ChooseTarget(s, noFlags, p)
+		t, err = ChooseTargetCluster(s, noFlags, p)
 	}
 	if err != nil {
-		s.Warn("commands will fail: %s", exit.Text(err))
+		s.Warn("commands will fail: %s", exit.ErrorText(err))
 	}
 	return t.Profile
 }

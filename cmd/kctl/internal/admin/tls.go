@@ -37,9 +37,9 @@ func (p *Properties) resolveTLS() (clientauth.Settings, error) {
 			return nil, exit.Usagef("%s=%s: expected PEM, JKS or PKCS12", kind, t)
 		}
 	}
-	s := clientauth.Settings{clientauth.ServerName: p.Values[clientauth.ServerName], clientauth.Verification: p.Values[clientauth.Verification]}
-	if algorithm, set := p.Values[clientauth.HostCheck]; set {
-		s[clientauth.HostCheck] = cmp.Or(algorithm, clientauth.NoHostCheck) // in Java and librdkafka, empty disables the check
+	s := clientauth.Settings{clientauth.SettingTLSServerName: p.Values[clientauth.SettingTLSServerName], clientauth.SettingCertVerification: p.Values[clientauth.SettingCertVerification]}
+	if algorithm, set := p.Values[clientauth.SettingHostnameCheck]; set {
+		s[clientauth.SettingHostnameCheck] = cmp.Or(algorithm, clientauth.HostnameCheckNone) // in Java and librdkafka, empty disables the check
 	}
 	return s, cmp.Or(p.addTrustStore(s), p.addCertificate(s))
 }
@@ -115,7 +115,7 @@ func (p *Properties) readStore(inline string, files ...string) (data []byte, fro
 
 func (p *Properties) readStoreFile(name, path string) ([]byte, error) {
 	data, err := p.readFile(name, path)
-	if text, err := textfile.Decode(data); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {
+	if text, err := textfile.DecodeText(data); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {
 		data = text
 	}
 	return data, err

@@ -15,19 +15,19 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// UntrustedFile is the path of a .kctl.yaml that kctl has discovered, and that the user has not
+// UntrustedProfileFile is the path of a .kctl.yaml that kctl has discovered, and that the user has not
 // declared trusted. It is empty if no such file affects the connection.
 //
 // The file may have come with a cloned repository. It can choose the address, turn TLS off, and
 // specify any file or variable as the password. A connection that it configures may therefore use
-// only the secrets in the file's own directory. Every authentication method calls CheckSecret when
+// only the secrets in the file's own directory. Every authentication method calls CheckSecretAllowed when
 // it reads a secret, so a secret that is set but not used causes no error. Trust stores and the
 // passwords of key and trust stores need no check, because they are never sent to a peer.
-type UntrustedFile string
+type UntrustedProfileFile string
 
-// CheckSecret returns an error unless a connection that f configures may use a secret with these
+// CheckSecretAllowed returns an error unless a connection that f configures may use a secret with these
 // origins.
-func (f UntrustedFile) CheckSecret(secret string, origins ...ui.Origin) error {
+func (f UntrustedProfileFile) CheckSecretAllowed(secret string, origins ...ui.ValueOrigin) error {
 	for _, o := range origins {
 		if f != "" && (!o.IsFile || !f.contains(o.Name)) {
 			return &exit.Error{
@@ -40,13 +40,13 @@ func (f UntrustedFile) CheckSecret(secret string, origins ...ui.Origin) error {
 	return nil
 }
 
-func (f UntrustedFile) howToTrust() string {
+func (f UntrustedProfileFile) howToTrust() string {
 	return "if you trust the file, set KCTL_TRUST=" + humanize.ShellQuote(string(f))
 }
 
 // contains reports whether a path leads to a file in f's directory or below. That excludes .git, where
 // git keeps the user's access tokens.
-func (f UntrustedFile) contains(path string) bool {
+func (f UntrustedProfileFile) contains(path string) bool {
 	if !filepath.IsAbs(path) {
 		here, err := os.Getwd()
 		if err != nil {
@@ -72,14 +72,14 @@ func isTrusted(s *ui.Session, file string) bool {
 		})
 }
 
-// UntrustedFileInUse returns the untrusted file that configures a command's connection, if any. It
+// UntrustedProfileFileInUse returns the untrusted file that configures a command's connection, if any. It
 // does not connect.
-func UntrustedFileInUse(s *ui.Session, c *cli.Context) (UntrustedFile, error) {
+func UntrustedProfileFileInUse(s *ui.Session, c *cli.Context) (UntrustedProfileFile, error) {
 	p, err := LoadProperties(s, c)
 	if err != nil {
 		return "", err
 	}
-	t, err := ChooseTarget(s, c, p)
+	t, err := ChooseTargetCluster(s, c, p)
 	return t.untrusted, err
 }
 
@@ -87,7 +87,7 @@ func UntrustedFileInUse(s *ui.Session, c *cli.Context) (UntrustedFile, error) {
 // for example a token endpoint, can leak a secret even if the user has chosen the brokers.
 func (p *Properties) profileSetsSecurity() bool {
 	for written := range p.profile.Properties {
-		if name := PropertyName(written); name != clientauth.Bootstrap && clientauth.IsSetting(name) && p.origins[name] == nil {
+		if name := CanonicalPropertyName(written); name != clientauth.SettingBootstrapServers && clientauth.IsConnectionSetting(name) && p.origins[name] == nil {
 			return true
 		}
 	}
@@ -105,19 +105,19 @@ func (p *Properties) literal(name string) (string, error) {
 	return p.Values[name], nil
 }
 
-// checkSecret is CheckSecret for a property. It allows the properties that only serve to verify the
+// checkSecret is CheckSecretAllowed for a property. It allows the properties that only serve to verify the
 // broker or to open a key store.
-func (p *Properties) checkSecret(name string, origins ...ui.Origin) error {
+func (p *Properties) checkSecret(name string, origins ...ui.ValueOrigin) error {
 	if slices.Contains(trustProperties, name) || strings.HasPrefix(name, "ssl.") && strings.HasSuffix(name, ".password") {
 		return nil
 	}
-	return p.untrusted.CheckSecret(name, origins...)
+	return p.untrusted.CheckSecretAllowed(name, origins...)
 }
 
 // readFile reads the file that a property names.
 func (p *Properties) readFile(name, file string) ([]byte, error) {
 	if _, err := os.Stat(file); err == nil { // otherwise the read reports the error
-		if err := p.checkSecret(name, ui.FromFile(file)); err != nil {
+		if err := p.checkSecret(name, ui.FileOrigin(file)); err != nil {
 			return nil, err
 		}
 	}

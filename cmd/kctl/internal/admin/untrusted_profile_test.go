@@ -17,8 +17,8 @@ import (
 
 // resolveOnly is a command that resolves the settings and secrets of a connection, but does not
 // connect.
-var resolveOnly = clitest.Tree(func(s *ui.Session) *cli.Command {
-	return &cli.Command{Name: "settle", Flags: Flags(), Action: func(c *cli.Context) error {
+var resolveOnly = clitest.CommandTree(func(s *ui.Session) *cli.Command {
+	return &cli.Command{Name: "settle", Flags: ConnectionFlags(), Action: func(c *cli.Context) error {
 		l, err := clientFromFlags(s, c)
 		if err == nil {
 			s.Info("%s", l.ClusterLabel)

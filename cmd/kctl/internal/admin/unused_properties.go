@@ -44,7 +44,7 @@ func UnusedPropertyWarnings(inv cmdline.Invocation) (warnings []string) {
 	given := map[string]string{}
 	for _, f := range inv.Flags {
 		written, value, ok := strings.Cut(strings.TrimSpace(f.Value), "=")
-		name := PropertyName(written)
+		name := CanonicalPropertyName(written)
 		if f.Name != "property" || !ok || !isKnownProperty(name) { // mergeProperties rejects an invalid one
 			continue
 		}
@@ -65,20 +65,20 @@ func UnusedPropertyWarnings(inv cmdline.Invocation) (warnings []string) {
 // whyUnused returns the text that follows "has no effect" in a warning, or "" if the property has
 // an effect.
 func whyUnused(inv cmdline.Invocation, name string) string {
-	command, flag := strings.Join(inv.Names(), " "), flagOfProperty[name]
+	command, flag := strings.Join(inv.CommandNames(), " "), flagOfProperty[name]
 	among := func(list string) bool { return slices.Contains(strings.Fields(list), name) }
 	_, honoured := ClientProperties[name]
 	if among(ProducerProperties) || among(ConsumerProperties) {
 		honoured = among(roleProperties[command])
 	}
 	switch {
-	case honoured && inv.Value(flag) != "":
+	case honoured && inv.FlagValue(flag) != "":
 		return "with --" + flag
 	case honoured, command == "profile add" && (among(ProducerProperties) || among(ConsumerProperties)):
 		return ""
 	case command == "share-group work" && among("isolation.level auto.offset.reset"):
 		return "on kctl share-group work; set share." + name + " on the group instead, with `kctl config set group`"
-	case roleProperties[command] != "" && cmdline.FindFlag(inv.Leaf().Flags, flag) != nil:
+	case roleProperties[command] != "" && cmdline.FindFlag(inv.LeafCommand().Flags, flag) != nil:
 		return "on kctl " + command + "; use --" + flag
 	}
 	return "on kctl " + command
@@ -91,7 +91,7 @@ func (l *Client) warnOfUnusedSecurity(given []string) {
 	withTLS, withSASL, _ := clientauth.Settings(l.Props.Values).UsesTLSAndSASL() // already validated when the options were built
 	for _, pair := range given {
 		written, _, _ := strings.Cut(pair, "=")
-		name := PropertyName(written)
+		name := CanonicalPropertyName(written)
 		_, known := ClientProperties[name]
 		if known && (!withTLS && strings.Contains(name, "ssl.") || !withSASL && strings.HasPrefix(name, "sasl.")) {
 			l.Warn("the property %s has no effect with security.protocol=%s", name, l.Props.protocol())

@@ -11,8 +11,8 @@ import (
 
 func TestUnusedPropertiesAreReported(t *testing.T) {
 	tree := []*cli.Command{
-		{Name: "produce", Flags: append(Flags(), &cli.StringFlag{Name: "acks"})},
-		{Name: "consume", Flags: append(Flags(), &cli.StringFlag{Name: "group"})},
+		{Name: "produce", Flags: append(ConnectionFlags(), &cli.StringFlag{Name: "acks"})},
+		{Name: "consume", Flags: append(ConnectionFlags(), &cli.StringFlag{Name: "group"})},
 	}
 	for line, want := range map[string]string{
 		"produce -X acks=1 -X client.id=a -X client.id=a": "",

@@ -84,10 +84,10 @@ const manifestHelp = "Creates and updates topics, settings, users, ACLs and quot
 
 // Command is `kctl apply`.
 func Command(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name:  "apply",
 		Usage: "apply topics, settings, users, ACLs and quotas from manifest files",
-		Description: cmdline.Describe(manifestHelp,
+		Description: cmdline.BuildDescription(manifestHelp,
 			"kctl apply -f cluster.yaml --dry-run",
 			"kctl apply -f cluster.yaml --prune"),
 		Flags: cmdline.JoinFlags([]cli.Flag{
@@ -101,9 +101,9 @@ func Command(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "prune-access", Usage: "like --prune, but also remove all users, ACLs and quotas " +
 				"that are not in the files"},
 			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with status 11 if a dry run finds changes to make"},
-			admin.LockoutFlag(), cmdline.NoWaitFlag(),
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, stepColumns(), apply),
+			admin.AllowLockoutFlag(), cmdline.NoWaitFlag(),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, stepColumns(), apply),
 	})
 }
 
@@ -117,7 +117,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		return nil, err
 	}
 	defer l.Close()
-	p := &plan{cluster: cluster{l.Ops(), c.Context}, want: want, prune: c.Bool("prune") || c.Bool("prune-access")}
+	p := &plan{cluster: cluster{l.OpsClient(), c.Context}, want: want, prune: c.Bool("prune") || c.Bool("prune-access")}
 	if err := p.findUsers(); err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		p.Warn("nothing is pruned in this run, because a user in the files cannot be created")
 	}
 	if p.prune && c.Bool("prune-access") {
-		if p.surplus, err = p.findSurplus(l.ConfiguredCaller); err != nil {
+		if p.surplus, err = p.findSurplus(l.ConfiguredSASLUser); err != nil {
 			return nil, err
 		}
 	}
@@ -147,11 +147,11 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 	err = exit.Join(p.missing, err)
 	for i, s := range p.steps {
 		p.steps[i].status = s.stage.statusOf(s)
-		if p.steps[i].status == ops.Failed {
-			err = cmp.Or(err, exit.Wrap(s.resource, operr.ErrNoResult))
+		if p.steps[i].status == ops.ChangeFailed {
+			err = cmp.Or(err, exit.Wrap(s.resource, operr.ErrMissingFromResponse))
 		}
 	}
-	if err == nil && status == ops.Planned && c.Bool("detailed-exitcode") {
+	if err == nil && status == ops.ChangePlanned && c.Bool("detailed-exitcode") {
 		err = &exit.Error{Status: exit.ChangesPending, Text: humanize.Count(len(p.steps), "change")}
 	}
 	return p.steps, err

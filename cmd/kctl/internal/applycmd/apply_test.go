@@ -17,7 +17,7 @@ import (
 
 func TestManifestListBecomesCommaSeparatedValue(t *testing.T) {
 	const text = "topics: [{name: t, configs: {cleanup.policy: [compact, delete]}}]\n---\ntopics: [{name: u}]"
-	s, _, _ := clitest.Session(text, nil)
+	s, _, _ := clitest.NewSession(text, nil)
 	m, err := readManifests(s, "-")
 	if err != nil || len(m.topics) != 2 || m.settings[ops.TopicResource("t")]["cleanup.policy"] != "compact,delete" {
 		t.Errorf("%+v, %v", m, err)
@@ -46,7 +46,7 @@ func TestInvalidManifestsAreRejected(t *testing.T) {
 		"quotas: [{user: a, set: {produce: }}]":           "greater than 0",
 		"quotas: [{user: a}]":                             "set is missing",
 	} {
-		s, _, _ := clitest.Session(text, nil)
+		s, _, _ := clitest.NewSession(text, nil)
 		_, err := readManifests(s, "-")
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v, want %q", text, err, want)
@@ -56,7 +56,7 @@ func TestInvalidManifestsAreRejected(t *testing.T) {
 
 func TestAPasswordKeepsItsLineBreakWithAWarning(t *testing.T) {
 	for password, warns := range map[string]bool{"hush\n": true, "hush\r": true, "hush": false} {
-		s, _, stderr := clitest.Session(`users: [{name: app, password: "env:P"}]`, map[string]string{"P": password})
+		s, _, stderr := clitest.NewSession(`users: [{name: app, password: "env:P"}]`, map[string]string{"P": password})
 		w, err := readManifests(s, "-")
 		if err != nil || w.passwords["app"] != password || strings.Contains(stderr.String(), "line break") != warns {
 			t.Errorf("%q: %+v, %v, %s", password, w, err, stderr)
@@ -66,7 +66,7 @@ func TestAPasswordKeepsItsLineBreakWithAWarning(t *testing.T) {
 
 func mustRead(t *testing.T, content string) *desiredState {
 	t.Helper()
-	s, _, _ := clitest.Session(content, nil)
+	s, _, _ := clitest.NewSession(content, nil)
 	w, err := readManifests(s, "-")
 	if err != nil {
 		t.Fatalf("%v in\n%s", err, content)
@@ -90,7 +90,7 @@ func TestManifestDirectoriesAreMergedAndConflictsReported(t *testing.T) {
 			t.Fatal("cannot write", name)
 		}
 	}
-	s, _, _ := clitest.Session("", nil)
+	s, _, _ := clitest.NewSession("", nil)
 	if w, err := readManifests(s, "all", "./all/a.yaml"); err != nil || len(w.topics) != 1 || w.passwords["u"] != "secret" {
 		t.Errorf("%+v, %v", w, err)
 	}
@@ -196,7 +196,7 @@ func TestRejectedACLStopsRemainingAccessChanges(t *testing.T) {
 		{Change: ending(os.ErrInvalid), access: true},
 		{Change: ending(nil), access: true},
 	}}
-	if err := p.run(t.Context(), ops.Runner{}); err == nil || p.stages[1].status != ops.Done || p.stages[3].status != "" {
+	if err := p.run(t.Context(), ops.ChangeRunner{}); err == nil || p.stages[1].status != ops.ChangeDone || p.stages[3].status != "" {
 		t.Errorf("%v; before the refusal %q, after it %q", err, p.stages[1].status, p.stages[3].status)
 	}
 }

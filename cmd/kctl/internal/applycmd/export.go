@@ -28,10 +28,10 @@ import (
 
 // ExportCommand is `kctl export`.
 func ExportCommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:  "export",
 		Usage: "export topics, settings, users, ACLs and quotas as a manifest for kctl apply",
-		Description: cmdline.Describe("Prints the cluster's topics, settings, users, ACLs and quotas as a YAML "+
+		Description: cmdline.BuildDescription("Prints the cluster's topics, settings, users, ACLs and quotas as a YAML "+
 			"manifest that kctl apply can read.\n\n"+
 			"Secrets are never exported. Users have no password, and secret settings are listed by name only, in the "+
 			"keep field.\n\n"+
@@ -39,7 +39,7 @@ func ExportCommand(s *ui.Session) *cli.Command {
 			"see is reported in warnings and in comments at the top of the file.",
 			"kctl export > exported.yaml",
 			"kctl export | kctl apply -f - --prune --dry-run"),
-		Flags:  admin.Flags(),
+		Flags:  admin.ConnectionFlags(),
 		Action: func(c *cli.Context) error { return export(s, c) },
 	})
 }
@@ -57,7 +57,7 @@ func export(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer l.Close()
-	e := &exporter{cluster: cluster{l.Ops(), c.Context}}
+	e := &exporter{cluster: cluster{l.OpsClient(), c.Context}}
 	for _, section := range []struct {
 		name string
 		add  func(context.Context) error
@@ -76,7 +76,7 @@ func export(s *ui.Session, c *cli.Context) error {
 		}
 	}
 	for _, omission := range e.omissions {
-		s.Warn("not exported: %s", ui.OneLine(omission))
+		s.Warn("not exported: %s", ui.EscapeToOneLine(omission))
 		fmt.Fprintf(s.Out, "# Not exported: %q\n", omission)
 	}
 	return output.EncodeYAML(s.Out, e.m)
@@ -95,7 +95,7 @@ func (e *exporter) omitIfDenied(what string, err error) error {
 // settingsOf returns the manifest entry for a resource's settings. It returns false if the resource
 // must be omitted because its settings cannot be read: an entry without them would make --prune
 // remove them.
-func (e *exporter) settingsOf(r ops.Resource) (manifestConfig, bool, error) {
+func (e *exporter) settingsOf(r ops.ConfigResource) (manifestConfig, bool, error) {
 	own, err := e.explicitSettings(r)
 	c := manifestConfig{Resource: exactString(r.String()), Set: map[string]yaml.Node{}}
 	for _, key := range slices.Sorted(maps.Keys(own)) {
@@ -110,7 +110,7 @@ func (e *exporter) settingsOf(r ops.Resource) (manifestConfig, bool, error) {
 }
 
 func (e *exporter) addTopics(ctx context.Context) error {
-	whole, unknown := e.Optionally().Survey(ctx)
+	whole, unknown := e.BestEffort().SurveyCluster(ctx)
 	states, err := e.topicStates()
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (e *exporter) addTopics(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !ok || c.Set[config.RegistryOwner].Value == "true" {
+		if !ok || c.Set[config.RegistryOwnerKey].Value == "true" {
 			continue
 		}
 		e.m.Topics = append(e.m.Topics, manifestTopic{name, t.partitions, int16(t.replicas), c.Set})
@@ -144,12 +144,12 @@ func (e *exporter) addTopics(ctx context.Context) error {
 
 // otherResources lists the resources other than topics that can have settings: brokers, groups and
 // client metrics subscriptions.
-func (e *exporter) otherResources(ctx context.Context) ([]ops.Resource, error) {
+func (e *exporter) otherResources(ctx context.Context) ([]ops.ConfigResource, error) {
 	live, err := e.Brokers(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all := []ops.Resource{ops.BrokerDefaults()}
+	all := []ops.ConfigResource{ops.BrokerDefaults()}
 	for _, id := range live {
 		all = append(all, ops.BrokerResource(id))
 	}
@@ -163,7 +163,7 @@ func (e *exporter) otherResources(ctx context.Context) ([]ops.Resource, error) {
 		return all, ctx.Err()
 	}
 	for _, listed := range resp.ConfigResources {
-		r := ops.Resource{Kind: kmsg.ConfigResourceType(listed.Type), Name: listed.Name}
+		r := ops.ConfigResource{Kind: kmsg.ConfigResourceType(listed.Type), Name: listed.Name}
 		if r.Kind != kmsg.ConfigResourceTypeBroker {
 			all = append(all, r)
 		} else if !slices.Contains(all, r) {
@@ -178,7 +178,7 @@ func (e *exporter) addConfigs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(all, func(a, b ops.Resource) int { return cmp.Compare(a.String(), b.String()) })
+	slices.SortFunc(all, func(a, b ops.ConfigResource) int { return cmp.Compare(a.String(), b.String()) })
 	for _, r := range all {
 		c, _, err := e.settingsOf(r)
 		if err != nil {

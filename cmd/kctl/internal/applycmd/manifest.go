@@ -49,9 +49,9 @@ type manifestConfig struct {
 // otherwise, with --prune, one entry would remove the settings of another.
 type desiredState struct {
 	topics    []manifestTopic
-	resources []ops.Resource // the keys of settings, in the order of the files
-	settings  map[ops.Resource]map[string]string
-	keptKeys  map[ops.Resource][]string
+	resources []ops.ConfigResource // the keys of settings, in the order of the files
+	settings  map[ops.ConfigResource]map[string]string
+	keptKeys  map[ops.ConfigResource][]string
 	passwords map[string]string    // by user; empty leaves the password unchanged
 	acls      ops.ACLs             // nil if no manifest has the section
 	quotas    map[string]ops.Quota // by entityKey; nil if no manifest has the section
@@ -75,7 +75,7 @@ func readManifests(s *ui.Session, paths ...string) (*desiredState, error) {
 		return nil, exit.Usagef("missing -f FILE")
 	}
 	r := &manifestReader{s: s, visited: map[string]bool{}, definitions: map[string]definition{}}
-	r.settings, r.keptKeys = map[ops.Resource]map[string]string{}, map[ops.Resource][]string{}
+	r.settings, r.keptKeys = map[ops.ConfigResource]map[string]string{}, map[ops.ConfigResource][]string{}
 	r.passwords = map[string]string{}
 	for _, path := range paths {
 		before := r.files
@@ -124,7 +124,7 @@ func (r *manifestReader) readFile(file string) error {
 	if err != nil {
 		return err
 	}
-	documents, err := textfile.YAML[manifest](content)
+	documents, err := textfile.DecodeYAMLDocuments[manifest](content)
 	if err != nil && bytes.Contains(content, []byte(": @")) {
 		err = fmt.Errorf("%w; put @FILE in quotes", err)
 	}
@@ -134,7 +134,7 @@ func (r *manifestReader) readFile(file string) error {
 		err = cmp.Or(err, r.add(m))
 	}
 	if err == nil && entries == 0 {
-		r.s.Warn("%s does not define any topics, settings, users, ACLs or quotas", ui.InputName(file))
+		r.s.Warn("%s does not define any topics, settings, users, ACLs or quotas", ui.InputDisplayName(file))
 	}
 	return ui.InputError(file, err)
 }
@@ -164,7 +164,7 @@ func addEach[T any](section string, entries []T, add func(T) error) error {
 func (r *manifestReader) define(what, value string) error {
 	if first, twice := r.definitions[what]; twice && first.value != value {
 		return fmt.Errorf("%s is defined twice with different values; the other definition is in %s",
-			what, ui.InputName(first.file))
+			what, ui.InputDisplayName(first.file))
 	}
 	r.definitions[what] = definition{r.file, value}
 	return nil
@@ -176,7 +176,7 @@ func (r *manifestReader) addTopic(t manifestTopic) error {
 	case t.Name == "":
 		return errors.New("every topic must have a name")
 	case twice:
-		return fmt.Errorf("topic names must be unique, but %q is also defined in %s", t.Name, ui.InputName(first.file))
+		return fmt.Errorf("topic names must be unique, but %q is also defined in %s", t.Name, ui.InputDisplayName(first.file))
 	case t.Partitions < 0 || t.ReplicationFactor < 0:
 		return fmt.Errorf("%s: partitions and replication_factor must be at least 1", resource)
 	}
@@ -186,15 +186,15 @@ func (r *manifestReader) addTopic(t manifestTopic) error {
 
 func (r *manifestReader) addConfig(c manifestConfig) error {
 	kind, name, _ := strings.Cut(string(c.Resource), " ")
-	resource, _, err := admin.ParseResource([]string{strings.ToLower(kind), name})
+	resource, _, err := admin.ParseConfigResource([]string{strings.ToLower(kind), name})
 	if err != nil {
-		return fmt.Errorf("resource %q: expected %s", c.Resource, admin.ResourceUsage)
+		return fmt.Errorf("resource %q: expected %s", c.Resource, admin.ConfigResourceUsage)
 	}
 	r.keptKeys[resource] = append(r.keptKeys[resource], c.Keep...)
 	return r.addSettings(resource, c.Set)
 }
 
-func (r *manifestReader) addSettings(of ops.Resource, values map[string]yaml.Node) error {
+func (r *manifestReader) addSettings(of ops.ConfigResource, values map[string]yaml.Node) error {
 	if r.settings[of] == nil {
 		r.settings[of], r.resources = map[string]string{}, append(r.resources, of)
 	}
@@ -205,13 +205,13 @@ func (r *manifestReader) addSettings(of ops.Resource, values map[string]yaml.Nod
 				`or omit the setting and use --prune to unset it`, of, key)
 		}
 		value := strings.Join(list, ",")
-		if err := config.CheckAmbiguous(key, value); err != nil {
+		if err := config.CheckAmbiguousDuration(key, value); err != nil {
 			return fmt.Errorf("%s: %w", of, err)
 		}
-		if err := r.define(of.String()+": "+key, ops.Canonical(of.Scope(), key, value)); err != nil {
+		if err := r.define(of.String()+": "+key, ops.CanonicalConfigValue(of.Scope(), key, value)); err != nil {
 			return err
 		}
-		r.settings[of][key] = ops.ConfigText(of.Scope(), key, value)
+		r.settings[of][key] = ops.ToKafkaConfigValue(of.Scope(), key, value)
 	}
 	return nil
 }

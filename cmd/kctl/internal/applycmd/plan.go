@@ -36,9 +36,9 @@ type plan struct {
 	missing error
 
 	steps   []step
-	changes []ops.Alteration // of settings
-	stages  []*stage         // in execution order
-	risks   []string         // losses caused by the stages in combination
+	changes []ops.ConfigAlteration // of settings
+	stages  []*stage               // in execution order
+	risks   []string               // losses caused by the stages in combination
 	// accessChange summarizes the stages that change users and ACLs.
 	accessChange ops.AccessChange
 }
@@ -57,7 +57,7 @@ type stage struct {
 
 func (p *stage) statusOf(s step) string {
 	if p.status == "" || p.accepted != nil && !p.accepted(s) {
-		return ops.Failed
+		return ops.ChangeFailed
 	}
 	return p.status
 }
@@ -67,7 +67,7 @@ func (p *stage) statusOf(s step) string {
 func (p *plan) prunedRecords(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
-	return configops.ImpliedLosses(ctx, p.Client, p.changes, func(a ops.Alteration) bool {
+	return configops.DescribeIndirectDataLoss(ctx, p.Client, p.changes, func(a ops.ConfigAlteration) bool {
 		_, stated := p.want.settings[a.Resource][a.Key]
 		return stated
 	})
@@ -76,8 +76,8 @@ func (p *plan) prunedRecords(ctx context.Context) []string {
 // change combines all stages into one change. For data loss that follows from a value in the files,
 // a script gets a warning and does not need --yes.
 func (p *plan) change(noWait bool) ops.Change {
-	all := ops.ValidatedChange(func(ctx context.Context, dry bool) error {
-		return p.run(ctx, ops.Runner{DryRun: dry, NoWait: noWait, Timeout: p.Timeout})
+	all := ops.ChangeWithDryRun(func(ctx context.Context, dry bool) error {
+		return p.run(ctx, ops.ChangeRunner{DryRun: dry, NoWait: noWait, Timeout: p.Timeout})
 	}, func(context.Context) error { return nil }) // each stage has been confirmed
 	all.Losses, all.ApprovalWord, all.Explicit, all.NoTimeout = p.losses, cmp.Or(p.stages[0].ApprovalWord, "delete"), true, true
 	all.ImpliedLosses = p.prunedRecords
@@ -106,7 +106,7 @@ func (p *plan) losses(ctx context.Context) (all []string, _ error) {
 // run runs the stages in order, and confirms each before it starts the next: a new topic must get
 // the new defaults, and the last stages may remove the caller's own access. It waits only once for
 // a lagging broker, and skips the remaining stages if the cluster stops responding.
-func (p *plan) run(ctx context.Context, r ops.Runner) error {
+func (p *plan) run(ctx context.Context, r ops.ChangeRunner) error {
 	var accessFailed, lagging, unresponsive bool
 	made := 0
 	err := exit.ForEach(p.stages, func(x *stage) (err error) {
@@ -115,13 +115,13 @@ func (p *plan) run(ctx context.Context, r ops.Runner) error {
 		}
 		x.Losses = nil // the user has seen them
 		x.status, err = r.Run(ctx, x.Change)
-		if x.status == ops.Unconfirmed || x.status == ops.Done && lagging {
-			x.status, lagging, r.NoWait = ops.Unconfirmed, true, true
+		if x.status == ops.ChangeUnconfirmed || x.status == ops.ChangeDone && lagging {
+			x.status, lagging, r.NoWait = ops.ChangeUnconfirmed, true, true
 		}
-		if x.status != ops.Failed {
+		if x.status != ops.ChangeFailed {
 			made++
 		}
-		unresponsive = ctx.Err() != nil || x.status == ops.Failed && errors.Is(err, context.DeadlineExceeded)
+		unresponsive = ctx.Err() != nil || x.status == ops.ChangeFailed && errors.Is(err, context.DeadlineExceeded)
 		if x.access && err != nil {
 			accessFailed = true
 			return exit.Wrap("stopped applying ACL and user changes", err)

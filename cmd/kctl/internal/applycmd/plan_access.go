@@ -119,7 +119,7 @@ func (p *plan) planAccess() error {
 	if err != nil && p.want.acls != nil {
 		return exit.Wrap("ACLs", err)
 	}
-	r, caller := p.want.compareACLs(have), p.Caller(ctx)
+	r, caller := p.want.compareACLs(have), p.CallerIdentity(ctx)
 	switch {
 	case p.surplus != nil:
 		r.Remove = p.surplus.acls
@@ -135,7 +135,7 @@ func (p *plan) planAccess() error {
 	// A missing user may be the admin who is meant to replace the caller.
 	if (p.surplus != nil || p.missing != nil) && r.LocksOut(caller) {
 		return &exit.Error{
-			Status: exit.Precondition, Text: "the ACLs in the files would lock you out",
+			Status: exit.PreconditionFailed, Text: "the ACLs in the files would lock you out",
 			Advice: "add an ACL to the files that allows " + caller.Principal + " to alter the cluster",
 		}
 	}

@@ -95,7 +95,7 @@ func quotaPrincipal(q ops.Quota) string {
 func (p *plan) warnOfUnmentioned() {
 	ctx, cancel := p.withTimeout()
 	defer cancel()
-	have, err := listAccess(ctx, p.Optionally())
+	have, err := listAccess(ctx, p.BestEffort())
 	if err != nil {
 		p.Warn("cannot check for users, ACLs and quotas that no file mentions: %s", operr.Text(err))
 	}
@@ -124,7 +124,7 @@ func (p *plan) warnOfUnmentioned() {
 	}
 }
 
-// findSurplus returns what --prune-access removes. self is admin.Client.ConfiguredCaller.
+// findSurplus returns what --prune-access removes. self is admin.Client.ConfiguredSASLUser.
 func (p *plan) findSurplus(self func() *kctlmsg.Caller) (*surplus, error) {
 	ctx, cancel := p.withTimeout()
 	defer cancel()
@@ -144,13 +144,13 @@ func (p *plan) findSurplus(self func() *kctlmsg.Caller) (*surplus, error) {
 	case len(principals) == 0:
 		return s, nil
 	}
-	caller, superUsers := p.Caller(ctx), []string(nil)
+	caller, superUsers := p.CallerIdentity(ctx), []string(nil)
 	if have.acls == nil {
 		caller = self()
 	}
 	if caller == nil {
 		return nil, &exit.Error{
-			Status: exit.Precondition,
+			Status: exit.PreconditionFailed,
 			Text:   "the brokers did not report your principal, so --prune-access could remove your own access",
 			Advice: "use --prune instead, which reports the principals that are not in the files. Then remove their " +
 				"access with `kctl user delete` and `kctl acl delete`",
@@ -198,7 +198,7 @@ func (p *plan) protectAdmins(s *surplus, have accessState, caller *kctlmsg.Calle
 		p.protect(s, "the files define no other admin who is known to have credentials", before...)
 	}
 	r.Remove = s.acls
-	for _, b := range r.NeededBy(caller) {
+	for _, b := range r.RemovedACLsNeededBy(caller) {
 		p.Warn("%q keeps an ACL that is not in the files, because your own access depends on it: %s", b.Principal, b)
 		s.acls = slices.DeleteFunc(s.acls, func(other acl.Binding) bool { return other == b })
 	}

@@ -34,11 +34,11 @@ func (c cluster) topicStates() (map[string]topicState, error) {
 	if err != nil {
 		return nil, err
 	}
-	reassignments, states := partitionops.KnownReassignments(ctx, c.Client), map[string]topicState{}
+	reassignments, states := partitionops.ListReassignmentsOrWarn(ctx, c.Client), map[string]topicState{}
 	for i, t := range topics {
 		s := topicState{partitions: int32(len(t.Partitions)), internal: t.IsInternal}
-		for _, p := range partitionops.WithReassignments(partitionops.PartitionsIn(topics[i:i+1]), reassignments) {
-			s.replicas = cmp.Or(s.replicas, len(p.Target()))
+		for _, p := range partitionops.WithReassignments(partitionops.RowsFromMetadata(topics[i:i+1]), reassignments) {
+			s.replicas = cmp.Or(s.replicas, len(p.TargetReplicas()))
 		}
 		states[*t.Topic] = s
 	}
@@ -47,12 +47,12 @@ func (c cluster) topicStates() (map[string]topicState, error) {
 
 // explicitSettings returns the settings that are set on the resource itself, and not inherited. The
 // value of a secret is nil.
-func (c cluster) explicitSettings(r ops.Resource) (map[string]*string, error) {
+func (c cluster) explicitSettings(r ops.ConfigResource) (map[string]*string, error) {
 	ctx, cancel := c.withTimeout()
 	defer cancel()
 	rows, err := c.ConfigRows(ctx, r, nil)
 	own := map[string]*string{}
-	for _, row := range ops.ChangedOnly(rows) {
+	for _, row := range ops.OverriddenConfigRows(rows) {
 		if !metadata.IsLevelSetting(row.Key) {
 			own[row.Key] = row.Value
 		}
@@ -60,7 +60,7 @@ func (c cluster) explicitSettings(r ops.Resource) (map[string]*string, error) {
 	return own, err
 }
 
-func isTopic(r ops.Resource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }
+func isTopic(r ops.ConfigResource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }
 
 // topicPlan gathers the requests for topics and settings.
 type topicPlan struct {
@@ -83,7 +83,7 @@ func (p *plan) planTopicsAndSettings() error {
 	for _, topic := range p.want.topics {
 		listed[topic.Name] = true
 	}
-	var defaults, unlisted []ops.Resource
+	var defaults, unlisted []ops.ConfigResource
 	for _, r := range p.want.resources {
 		if !isTopic(r) {
 			defaults = append(defaults, r) // they come first, because they decide what a topic inherits
@@ -126,11 +126,11 @@ func (p *topicPlan) planTopic(t manifestTopic) error {
 	case old.partitions == 0:
 		return exit.Wrap(r.String(), kerr.LeaderNotAvailable)
 	case t.Partitions > 0 && t.Partitions < old.partitions:
-		return &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf(
+		return &exit.Error{Status: exit.PreconditionFailed, Text: fmt.Sprintf(
 			"%s has %d partitions, but the file specifies %d; partitions cannot be removed", r, old.partitions, t.Partitions)}
 	case t.ReplicationFactor > 0 && int(t.ReplicationFactor) != old.replicas:
 		return &exit.Error{
-			Status: exit.Precondition,
+			Status: exit.PreconditionFailed,
 			Text: fmt.Sprintf("%s has %s, but the file specifies %d",
 				r, humanize.Count(old.replicas, "replica"), t.ReplicationFactor),
 			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", humanize.ShellQuote(t.Name), t.ReplicationFactor),
@@ -145,7 +145,7 @@ func (p *topicPlan) planTopic(t manifestTopic) error {
 	return p.planSettings(r)
 }
 
-func (p *topicPlan) planSettings(r ops.Resource) error {
+func (p *topicPlan) planSettings(r ops.ConfigResource) error {
 	own, err := p.explicitSettings(r)
 	if err != nil {
 		return err
@@ -158,14 +158,14 @@ func (p *topicPlan) planSettings(r ops.Resource) error {
 	if len(pruned) > 0 && isTopic(r) {
 		ctx, cancel := p.withTimeout()
 		defer cancel()
-		chosen, err := configops.ValuesForOmitted(ctx, p.Client, r.Name, named)
+		chosen, err := configops.ConfigsKeptOnReplace(ctx, p.Client, r.Name, named)
 		if err != nil {
 			return err
 		}
 		maps.Copy(want, chosen)
 	}
 	for _, k := range slices.Sorted(maps.Keys(want)) {
-		if own[k] == nil || ops.Canonical(r.Scope(), k, *own[k]) != ops.Canonical(r.Scope(), k, want[k]) {
+		if own[k] == nil || ops.CanonicalConfigValue(r.Scope(), k, *own[k]) != ops.CanonicalConfigValue(r.Scope(), k, want[k]) {
 			p.alter("set", r.Set(want[k], k)[0], own)
 		}
 	}
@@ -177,9 +177,9 @@ func (p *topicPlan) planSettings(r ops.Resource) error {
 	return nil
 }
 
-func (p *topicPlan) alter(action string, a ops.Alteration, own map[string]*string) {
+func (p *topicPlan) alter(action string, a ops.ConfigAlteration, own map[string]*string) {
 	if value, set := own[a.Key]; set {
-		a.From = cmp.Or(value, new(ops.Hidden))
+		a.From = cmp.Or(value, new(ops.HiddenValue))
 	}
 	p.changes = append(p.changes, a)
 	p.steps = append(p.steps, step{
@@ -191,7 +191,7 @@ func (p *topicPlan) alter(action string, a ops.Alteration, own map[string]*strin
 func (p *topicPlan) addStages() {
 	if len(p.changes) > 0 {
 		accept := p.addStage(&p.altering)
-		p.altering.Change = configops.Change(p.Client, p.changes, func(accepted []ops.Alteration) {
+		p.altering.Change = configops.AlterConfigsChange(p.Client, p.changes, func(accepted []ops.ConfigAlteration) {
 			for _, a := range accepted {
 				accept(a.Resource)
 			}
@@ -207,14 +207,14 @@ func (p *topicPlan) addStages() {
 
 // addStage adds a stage in which the brokers accept or reject each resource individually. The
 // returned function marks a resource as accepted.
-func (p *topicPlan) addStage(x *stage) (accept func(ops.Resource)) {
+func (p *topicPlan) addStage(x *stage) (accept func(ops.ConfigResource)) {
 	accepted := map[string]bool{}
 	x.accepted = func(s step) bool { return accepted[s.resource] }
 	p.stages = append(p.stages, x)
-	return func(r ops.Resource) { accepted[r.String()] = true }
+	return func(r ops.ConfigResource) { accepted[r.String()] = true }
 }
 
-func (c cluster) outcomeHandler(accept func(ops.Resource)) func(ops.TopicOutcome) error {
+func (c cluster) outcomeHandler(accept func(ops.ConfigResource)) func(ops.TopicOutcome) error {
 	return func(t ops.TopicOutcome) error {
 		if errors.Is(t.Err, kerr.TopicAlreadyExists) {
 			return c.explainExisting(t)

@@ -36,7 +36,9 @@ func Command(s *ui.Session) *cli.Command {
 	}
 }
 
-func flags(own ...cli.Flag) []cli.Flag { return cmdline.JoinFlags(own, output.Flags(), admin.Flags()) }
+func flags(own ...cli.Flag) []cli.Flag {
+	return cmdline.JoinFlags(own, output.Flags(), admin.ConnectionFlags())
+}
 
 // withCluster runs do with a client of the cluster.
 func withCluster[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T, error),
@@ -50,7 +52,7 @@ func withCluster[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (
 			return none, err
 		}
 		defer l.Close()
-		cluster, err := archiveops.Open(l.Ops())
+		cluster, err := archiveops.Open(l.OpsClient())
 		if err != nil {
 			return none, err
 		}
@@ -92,7 +94,7 @@ func runChange(s *ui.Session, c *cli.Context, cluster *archiveops.Client, ch ops
 }
 
 func progressPrinter(s *ui.Session) func(archiveops.Progress) {
-	report := s.Progress()
+	report := s.ProgressPrinter()
 	return func(p archiveops.Progress) { report(p.String()) }
 }
 
@@ -108,7 +110,7 @@ func noteTexts(notes []kctlmsg.Note) []string {
 func printNotes(s *ui.Session, notes []kctlmsg.Note) {
 	const most = 20
 	for _, n := range notes[:min(len(notes), most)] {
-		s.Info("%s", ui.Printable(n.Text))
+		s.Info("%s", ui.EscapeControlChars(n.Text))
 	}
 	if len(notes) > most {
 		s.Info("and %d more; use -o json to list all", len(notes)-most)
@@ -148,14 +150,14 @@ func withBackups[T any](do func(*ui.Session, *cli.Context, archiveops.BackupRead
 		if err := checkArguments(c); err != nil {
 			return none, err
 		}
-		loaded, err := launch.LoadBroker(s, configload.Options{
+		loaded, err := launch.LoadBrokerConfig(s, configload.Options{
 			Flags: map[string]string{"karst.store": c.String("from")}, Sets: c.StringSlice("set"), File: c.String("config"),
 			Environ: os.Environ(), Embedded: true,
 		})
 		if err != nil {
 			return none, err
 		}
-		store, err := archiveops.OpenDirect(loaded.Broker.Store, func(text string) { s.Warn("%s", text) })
+		store, err := archiveops.OpenDirectBackupReader(loaded.Broker.Store, func(text string) { s.Warn("%s", text) })
 		if err != nil {
 			return none, err
 		}

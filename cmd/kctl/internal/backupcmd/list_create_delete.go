@@ -99,14 +99,14 @@ func expiryText(p kctlmsg.Backup, now time.Time) string {
 }
 
 func listCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "list", Usage: "list the backups, oldest first",
-		Description: cmdline.Describe("Lists the backups in the object store.\n\n"+
+		Description: cmdline.BuildDescription("Lists the backups in the object store.\n\n"+
 			"With --from, kctl reads the object store directly, so no cluster is required.\n\n"+
 			"Exits with 10 if a backup cannot be read.",
 			"kctl backup list", "kctl backup list --from file:///mnt/karst -o json"),
 		Flags:  flags(fromFlags()...),
-		Action: output.ListAction(s, backupColumns(s), withBackups(listBackups)),
+		Action: output.PrintListAction(s, backupColumns(s), withBackups(listBackups)),
 	})
 }
 
@@ -127,14 +127,14 @@ func listBackups(s *ui.Session, c *cli.Context, from archiveops.BackupReader) ([
 }
 
 func createCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "create", Usage: "create a backup now, and wait until it is in the object store",
-		Description: cmdline.Describe("Backs up all topics that have karst.backup=true. Any objects that are missing "+
+		Description: cmdline.BuildDescription("Backs up all topics that have karst.backup=true. Any objects that are missing "+
 			"from the object store are first uploaded again.\n\n"+
 			"Exits with 7 if the backup is only partial. Ctrl-C does not stop the backup.",
 			"kctl backup create", "kctl backup create --keep"),
 		Flags:  flags(&cli.BoolFlag{Name: "keep", Usage: "retain the backup and its records until you delete it"}),
-		Action: output.ListAction(s, backupColumns(s), withCluster(create)),
+		Action: output.PrintListAction(s, backupColumns(s), withCluster(create)),
 	})
 }
 
@@ -161,38 +161,38 @@ func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) er
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "delete", Usage: "delete a backup before it expires", ArgsUsage: "NAME",
-		Description: cmdline.Describe("Deletes a backup. The next garbage collection run deletes the records that "+
+		Description: cmdline.BuildDescription("Deletes a backup. The next garbage collection run deletes the records that "+
 			"are no longer needed by any topic or other backup.",
 			`kctl backup delete "$BACKUP" --dry-run`, `kctl backup delete "$BACKUP"`),
 		Flags:  flags(),
-		Action: output.ListAction(s, backupColumns(s), withCluster(deleteBackup)),
+		Action: output.PrintListAction(s, backupColumns(s), withCluster(deleteBackup)),
 	})
 }
 
 func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]kctlmsg.Backup, error) {
-	p, err := cluster.Delete(c.Context, c.Args().First(), true)
+	p, err := cluster.DeleteBackup(c.Context, c.Args().First(), true)
 	if err != nil {
 		return nil, err
 	}
 	p.Lagging = slices.DeleteFunc(p.Lagging, func(n kctlmsg.Note) bool {
 		if n.Topic != "" {
-			s.Warn("%s", ui.Printable(n.Text))
+			s.Warn("%s", ui.EscapeControlChars(n.Text))
 		}
 		return n.Topic != ""
 	})
 	status, err := runChange(s, c, cluster, ops.Change{
 		Losses: ops.KnownLosses(describeBackup(p, s.Now()) + " will no longer be restorable"), ApprovalWord: "delete",
 		Apply: func(ctx context.Context) error {
-			_, err := cluster.Delete(ctx, p.Name, false)
+			_, err := cluster.DeleteBackup(ctx, p.Name, false)
 			return err
 		},
 	})
 	if err != nil {
 		return nil, err
 	}
-	if status == ops.Done {
+	if status == ops.ChangeDone {
 		s.Info("the backup was deleted")
 	}
 	return []kctlmsg.Backup{p}, nil

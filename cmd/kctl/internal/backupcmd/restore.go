@@ -21,9 +21,9 @@ import (
 )
 
 func restoreCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "restore", Usage: "restore a topic or the whole cluster from a backup",
-		Description: cmdline.Describe("Restores from the newest complete backup, unless you select another one. A "+
+		Description: cmdline.BuildDescription("Restores from the newest complete backup, unless you select another one. A "+
 			"restore never overwrites data: a topic must be restored under an unused name, and a whole-cluster "+
 			"restore requires a cluster without topics.\n\n"+
 			"The restore runs on the brokers, so Ctrl-C does not stop it. Run the same command again, or use "+
@@ -55,7 +55,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "force", Usage: "restore even if there does not appear to be enough disk space"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "start the restore and return immediately; kctl backup status " +
 				"shows the result"}),
-		Action: output.ReportAction(s, restoreColumns(), restore, printRestored),
+		Action: output.PrintReportAction(s, restoreColumns(), restore, printRestored),
 	})
 }
 
@@ -189,14 +189,14 @@ func runRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q kct
 	}
 	ch.Apply = ch.Apply.Then(ops.ProgressStep(showPlan)) // a backup may have been made meanwhile
 	status, err := runChange(s, c, cluster, ch)
-	if status == ops.Failed {
+	if status == ops.ChangeFailed {
 		return nil, err
 	}
 	noteIfInterrupted(s, err)
 	r := &restoreResult{RestorePlan: job.Plan, status: status}
 	newNotes := slices.DeleteFunc(job.LastStatus.Notes, func(n kctlmsg.Note) bool { return slices.Contains(r.Notes, n) })
-	if status == ops.Planned {
-		newNotes = append(newNotes, archiveops.UncheckedNote(shown, q.From))
+	if status == ops.ChangePlanned {
+		newNotes = append(newNotes, archiveops.RestoreLimitationsNote(shown, q.From))
 	}
 	printNotes(s, newNotes)
 	r.Notes = append(r.Notes, newNotes...)
@@ -221,7 +221,7 @@ func printPlan(s *ui.Session, p kctlmsg.RestorePlan) {
 }
 
 func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (kctlmsg.RestoreStatus, error) {
-	ended, err := cluster.FollowRestore(c.Context, id, progressPrinter(s))
+	ended, err := cluster.WaitForRestore(c.Context, id, progressPrinter(s))
 	noteIfInterrupted(s, err)
 	return ended, err
 }
@@ -234,12 +234,12 @@ func noteIfInterrupted(s *ui.Session, err error) {
 }
 
 func cancelCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "cancel", Usage: "cancel a running or failed restore, and delete the topics that it created",
-		Description: cmdline.Describe("Cancels the current restore and deletes the topics that the restore created. "+
+		Description: cmdline.BuildDescription("Cancels the current restore and deletes the topics that the restore created. "+
 			"The backup is not changed.", "kctl backup cancel --dry-run", "kctl backup cancel"),
 		Flags:  flags(),
-		Action: output.ListAction(s, cancelColumns(), withCluster(cancelRestore)),
+		Action: output.PrintListAction(s, cancelColumns(), withCluster(cancelRestore)),
 	})
 }
 

@@ -20,15 +20,15 @@ import (
 )
 
 func statusCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"},
 		Usage: "show the age of the last good backup and the status of the last restore",
-		Description: cmdline.Describe("Shows the backup and restore status, and any `kctl doctor` findings about the "+
+		Description: cmdline.BuildDescription("Shows the backup and restore status, and any `kctl doctor` findings about the "+
 			"object store.\n\n"+
 			"Exits with 10 if a finding is critical. With --wait, the exit status reflects the result of the restore.",
 			"kctl backup status", "kctl backup status --wait -o json"),
 		Flags:  flags(&cli.BoolFlag{Name: "wait", Usage: "follow the last restore until it finishes"}),
-		Action: output.ReportAction(s, statusColumns(s), withCluster(backupStatus), nil),
+		Action: output.PrintReportAction(s, statusColumns(s), withCluster(backupStatus), nil),
 	})
 }
 
@@ -51,7 +51,7 @@ func statusColumns(s *ui.Session) []output.Column[health.ArchiveReports] {
 		}
 	}
 	return []output.Column[status]{
-		{Key: "store", Doc: "URL of the object store", Value: func(a status) any { return output.NilIfEmpty(a.Store()) }},
+		{Key: "store", Doc: "URL of the object store", Value: func(a status) any { return output.NilIfEmpty(a.StoreURL()) }},
 		{
 			Key: "enabled", Head: "-", Doc: "whether any topic is backed up; null if unknown",
 			Value: ofBackups(func(b *kctlmsg.BackupStatus) any { return b.Enabled }),
@@ -60,7 +60,7 @@ func statusColumns(s *ui.Session) []output.Column[health.ArchiveReports] {
 			Key: "interval_ms", Head: "BACKUPS", Doc: "backup interval in milliseconds; 0 if backups are created " +
 				"only on demand",
 			Value: ofBackups(func(b *kctlmsg.BackupStatus) any { return b.IntervalMs }),
-			Text:  func(a status) string { return archiveops.ScheduleText(a.Backups()) },
+			Text:  func(a status) string { return archiveops.BackupScheduleText(a.Backups()) },
 		},
 		{
 			Key: "last_good_time", Head: "LAST GOOD",
@@ -106,16 +106,16 @@ func encryptionObject(e *kctlmsg.EncryptionStatus) any {
 	if e == nil {
 		return nil
 	}
-	count := func(n kctlmsg.ObjectCount) output.Object {
-		return output.Object{
+	count := func(n kctlmsg.ObjectCount) output.OrderedObject {
+		return output.OrderedObject{
 			{Key: "objects", Value: n.Objects}, {Key: "bytes", Value: n.Bytes}, {Key: "backups", Value: n.Backups},
 		}
 	}
-	keys := []output.Object{}
+	keys := []output.OrderedObject{}
 	for _, id := range slices.Sorted(maps.Keys(e.Keys)) {
-		keys = append(keys, append(output.Object{{Key: "id", Value: id}}, count(e.Keys[id])...))
+		keys = append(keys, append(output.OrderedObject{{Key: "id", Value: id}}, count(e.Keys[id])...))
 	}
-	return output.Object{
+	return output.OrderedObject{
 		{Key: "counted_time", Value: timeOrNull(e.CountedMs)},
 		{Key: "error", Value: output.NilIfEmpty(e.Error)},
 		{Key: "keys", Value: keys},
@@ -128,7 +128,7 @@ func restoreObject(r *kctlmsg.RestoreStatus, now time.Time) any {
 	if r == nil {
 		return nil
 	}
-	return output.Object{
+	return output.OrderedObject{
 		{Key: "state", Value: r.State},
 		{Key: "step", Value: output.NilIfEmpty(r.Step)},
 		{Key: "topic", Value: output.NilIfEmpty(r.Topic)},
@@ -136,8 +136,8 @@ func restoreObject(r *kctlmsg.RestoreStatus, now time.Time) any {
 		{Key: "started", Value: timeOrNull(r.StartedMs)},
 		{Key: "ended", Value: timeOrNull(r.EndedMs)},
 		{Key: "bytes", Value: r.Bytes},
-		{Key: "left_bytes", Value: output.NilIfUnknown(r.LeftBytes)},
-		{Key: "left_ms", Value: output.NilIfUnknown(archiveops.RestoreProgress(*r, now).LeftMs())},
+		{Key: "left_bytes", Value: output.NilIfNegative(r.LeftBytes)},
+		{Key: "left_ms", Value: output.NilIfNegative(archiveops.RestoreProgress(*r, now).RemainingMs())},
 		{Key: "errors", Value: noteTexts(r.Errors)},
 		{Key: "notes", Value: noteTexts(r.Notes)},
 		{Key: "lost", Value: output.EmptyIfNil(r.Lost)},
@@ -152,7 +152,7 @@ func restoreText(r *kctlmsg.RestoreStatus, now time.Time) string {
 	if r.Backup == "" {
 		source = "the retained logs"
 	}
-	text := fmt.Sprintf("%s from %s: %s", archiveops.RestoreSubject(*r), source, r.State)
+	text := fmt.Sprintf("%s from %s: %s", archiveops.RestoreDescription(*r), source, r.State)
 	if r.State == kctlmsg.RestoreRunning {
 		text += ", " + archiveops.RestoreProgress(*r, now).String()
 	} else if r.EndedMs > 0 {
@@ -171,7 +171,7 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 	}
 	r := status.Restore()
 	switch {
-	case r == nil && status.Store() == "":
+	case r == nil && status.StoreURL() == "":
 		return nil, archiveops.ErrNoStore
 	case r == nil && c.Bool("wait"):
 		return &status, &exit.Error{Status: exit.NotFound, Text: "found no restore to wait for; if a restore was " +
@@ -186,7 +186,7 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 			return nil, err
 		}
 		return &status, nil
-	case status.Backups() == nil && status.Store() != "":
+	case status.Backups() == nil && status.StoreURL() != "":
 		return &status, &exit.Error{
 			Status: exit.Timeout, Text: "cannot get the backup status: no controller has reported it",
 			Advice: "kctl doctor",
@@ -198,7 +198,7 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 // printFindings prints doctor's findings about the store, and fails if one is critical.
 func printFindings(s *ui.Session, status health.ArchiveReports) (err error) {
 	for _, f := range status.Findings(s.Now()) {
-		text := ui.Printable(f.Subject + ": " + f.Evidence)
+		text := ui.EscapeControlChars(f.Subject + ": " + f.Evidence)
 		if f.Severity == health.Critical && err == nil {
 			err = &exit.Error{Status: exit.Unhealthy, Text: text, Advice: f.Fix}
 		} else {
@@ -212,7 +212,7 @@ func printFindings(s *ui.Session, status health.ArchiveReports) (err error) {
 // has none.
 func statusOfStore(c *cli.Context, cluster *archiveops.Client) (health.ArchiveReports, error) {
 	status, err := cluster.Status(c.Context)
-	if err == nil && status.Store() == "" {
+	if err == nil && status.StoreURL() == "" {
 		err = archiveops.ErrNoStore
 	}
 	return status, err

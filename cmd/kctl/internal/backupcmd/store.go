@@ -24,29 +24,29 @@ func StoreCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "store", Usage: "manage the object store (bucket or directory) used for tiered storage and backups",
 		Subcommands: []*cli.Command{
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "status", Aliases: []string{"describe"},
 				Usage: "show the local size, archived size and upload lag of each topic",
-				Description: cmdline.Describe("Shows the object store usage of each topic, the encryption keys that "+
+				Description: cmdline.BuildDescription("Shows the object store usage of each topic, the encryption keys that "+
 					"the objects require, and any unencrypted data.\n\n"+
 					"Also prints any `kctl doctor` findings about the object store, and exits with 10 if a finding "+
 					"is critical.", "kctl store status", "kctl store status -o json"),
 				Flags:  flags(),
-				Action: output.ListAction(s, topicColumns(), withCluster(storeStatus)),
+				Action: output.PrintListAction(s, topicColumns(), withCluster(storeStatus)),
 			}),
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "check", Usage: "test access to the object store from every broker",
-				Description: cmdline.Describe("Each broker writes, reads, lists and deletes one small object, and "+
+				Description: cmdline.BuildDescription("Each broker writes, reads, lists and deletes one small object, and "+
 					"the output shows any missing permission. Exits with 10 if an operation fails or a broker does "+
 					"not respond.",
 					"kctl store check", "kctl store check -o json"),
 				Flags:  flags(),
-				Action: output.ListAction(s, checkColumns(), withCluster(checkStore)),
+				Action: output.PrintListAction(s, checkColumns(), withCluster(checkStore)),
 			}),
-			cmdline.Destructive.Command(&cli.Command{
+			cmdline.KindDestructive.Command(&cli.Command{
 				Name:  "claim",
 				Usage: "reclaim ownership of the cluster's object store after `kctl cluster recover`",
-				Description: cmdline.Describe("Makes this cluster the owner of its object store again. The cluster "+
+				Description: cmdline.BuildDescription("Makes this cluster the owner of its object store again. The cluster "+
 					"adopts the newest catalogs (the lists of each partition's objects) and resumes uploading.\n\n"+
 					"To let a new cluster take over the object store of a lost cluster, use `kctl backup restore "+
 					"--take-over` instead.",
@@ -56,7 +56,7 @@ func StoreCommand(s *ui.Session) *cli.Command {
 					Usage: "reclaim the object store after another cluster took it over; the other cluster loses its " +
 						"backups and tiered records",
 				}),
-				Action: output.ObjectAction(s, claimColumns(), withCluster(claimStore)),
+				Action: output.PrintObjectAction(s, claimColumns(), withCluster(claimStore)),
 			}),
 		},
 	}
@@ -78,12 +78,12 @@ func topicColumns() []output.Column[kctlmsg.ArchivedTopic] {
 		{
 			Key: "lag_ms", Head: "DUE FOR", Right: true, Doc: "how long an upload has been overdue, in milliseconds; " +
 				"null if unknown",
-			Value: func(t topic) any { return output.NilIfUnknown(t.LagMs) },
+			Value: func(t topic) any { return output.NilIfNegative(t.LagMs) },
 			Text: func(t topic) string {
 				if t.LagMs == 0 {
 					return ""
 				}
-				return output.OrUnknown(output.NilIfUnknown(t.LagMs), units.FormatDurationMillis)
+				return output.FormatOrUnknown(output.NilIfNegative(t.LagMs), units.FormatDurationMillis)
 			},
 		},
 		{Key: "error", Doc: "why an upload failed", Value: func(t topic) any { return output.NilIfEmpty(t.Error) }},
@@ -114,8 +114,8 @@ func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]k
 	}
 	s.Info("%s", status.Summary(s.Now()))
 	s.Info("%s", status.EncryptionText())
-	for _, line := range status.KeyLines() {
-		s.Info("%s", ui.Printable(line))
+	for _, line := range status.DescribeEncryptionKeys() {
+		s.Info("%s", ui.EscapeControlChars(line))
 	}
 	return status.Topics(), printFindings(s, status)
 }

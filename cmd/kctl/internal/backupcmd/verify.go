@@ -15,9 +15,9 @@ import (
 )
 
 func verifyCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "verify", Usage: "verify that a backup can be restored, without restoring it", ArgsUsage: "[NAME]",
-		Description: cmdline.Describe("Verifies the newest complete backup, or the backup that you specify. Checks "+
+		Description: cmdline.BuildDescription("Verifies the newest complete backup, or the backup that you specify. Checks "+
 			"the backup's catalogs (its lists of objects), and that every object exists and has the expected "+
 			"size.\n\n"+
 			"Exits with 10 if anything is missing or corrupt.\n\n"+
@@ -26,7 +26,7 @@ func verifyCommand(s *ui.Session) *cli.Command {
 		Flags: flags(append(fromFlags(),
 			&cli.BoolFlag{Name: "deep", Usage: "also read every batch and verify its checksum"},
 			&cli.BoolFlag{Name: "all", Usage: "verify all backups"})...),
-		Action: output.ListAction(s, verifyColumns(), withBackups(verify)),
+		Action: output.PrintListAction(s, verifyColumns(), withBackups(verify)),
 	})
 }
 
@@ -65,7 +65,7 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.BackupReader) (rows [
 			if n := len(rows) - 1; n >= 0 && listsAllCorruption(rows[n]) { // consecutive backups share most objects
 				q.After, q.CorruptObjects = rows[n].Backup.Name, rows[n].CorruptObjects
 			}
-			r, err = archiveops.Verify(c.Context, from, q, func(step archiveops.Progress) {
+			r, err = archiveops.VerifyBackup(c.Context, from, q, func(step archiveops.Progress) {
 				step.Step = fmt.Sprintf("verifying backup %d of %d", i+1, len(backups))
 				report(step)
 			})

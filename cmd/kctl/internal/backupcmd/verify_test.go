@@ -25,7 +25,7 @@ func (expiringBackups) List(context.Context) ([]kctlmsg.Backup, error) {
 
 func (e expiringBackups) VerifyStep(_ context.Context, q kctlmsg.VerifyBackupRequest) (kctlmsg.VerifyBackupResponse, error) {
 	if slices.Contains(e, q.Backup) {
-		return kctlmsg.VerifyBackupResponse{}, &operr.Error{Kind: operr.NotFound, Text: "no such backup"}
+		return kctlmsg.VerifyBackupResponse{}, &operr.Error{Kind: operr.KindNotFound, Text: "no such backup"}
 	}
 	return kctlmsg.VerifyBackupResponse{Backup: kctlmsg.Backup{Name: q.Backup}}, nil
 }

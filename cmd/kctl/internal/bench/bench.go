@@ -175,7 +175,7 @@ func benchAction(s *ui.Session, work func(*ui.Session, *cli.Context) (benchResul
 		}
 		p.Single = true
 		if p.Format == "schema" {
-			return output.PrintSchema(p, benchColumns())
+			return output.PrintJSONKeyDocs(p, benchColumns())
 		}
 		if err := cmdline.CheckArgCount(c, 1, 1, "topic"); err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 )
 
 func TestInvalidBenchmarkFlagsAreRejected(t *testing.T) {
-	clitest.Tree(Command).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(Command).ExpectUsageErrors(t, map[string]string{
 		"bench produce":                            "missing topic",
 		"bench produce t --size 0":                 "--size must be between",
 		"bench produce t --size 65M":               "--size must be between",

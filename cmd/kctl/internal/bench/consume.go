@@ -16,11 +16,11 @@ import (
 )
 
 func benchConsumeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "consume",
 		Usage:     "consume a topic as fast as possible",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Measures consumer throughput by reading the records that are currently in the "+
+		Description: cmdline.BuildDescription("Measures consumer throughput by reading the records that are currently in the "+
 			"topic, either once or repeatedly with --repeat.",
 			"kctl bench consume load",
 			"kctl bench consume load --clients 4 --duration 10s -o json",
@@ -32,7 +32,7 @@ func benchConsumeCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "isolation", Usage: "`LEVEL`: read_uncommitted (default) or read_committed"},
 			&cli.BoolFlag{Name: "raw", Usage: "parse only batch headers, to reduce kctl's own CPU usage"},
 			&cli.BoolFlag{Name: "repeat", Usage: "read the topic repeatedly until --duration has elapsed"},
-		}, windowFlags(), output.Flags(), admin.Flags()),
+		}, windowFlags(), output.Flags(), admin.ConnectionFlags()),
 		Action: benchAction(s, benchConsume),
 	})
 }
@@ -72,7 +72,7 @@ func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
 	if q.raw && q.isolation == kgo.ReadCommitted() {
 		return benchResult{}, exit.Usagef("--raw cannot be used with read_committed, because it also counts aborted records")
 	}
-	logs, err := l.Logs(c.Context, []string{c.Args().First()}, q.isolation)
+	logs, err := l.LogRanges(c.Context, []string{c.Args().First()}, q.isolation)
 	if err != nil {
 		return benchResult{}, err
 	}
@@ -124,16 +124,16 @@ func (q consumerOptions) repeatRead(ctx context.Context, m *meter, read func() e
 }
 
 func benchTailCommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "tail",
 		Usage:     "produce as fast as possible while a consumer tails the topic",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Produces records like `kctl bench produce`, and reports the produce latency. "+
+		Description: cmdline.BuildDescription("Produces records like `kctl bench produce`, and reports the produce latency. "+
 			"During the run, one consumer tails the topic. The reported record and byte counts are measured at that "+
 			"consumer.",
 			"kctl bench tail ping --create -p 6 --rate 10MiB/s",
 			"kctl bench tail ping --create --raw --rate 10MiB/s -o json"),
-		Flags:  cmdline.JoinFlags(producerFlags(), output.Flags(), admin.Flags()),
+		Flags:  cmdline.JoinFlags(producerFlags(), output.Flags(), admin.ConnectionFlags()),
 		Action: benchAction(s, benchTail),
 	})
 }
@@ -168,9 +168,9 @@ func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {
 // futureRanges returns, for each partition of a topic, an offset range that covers the records which
 // are yet to be written.
 func futureRanges(ctx context.Context, l *admin.Client, topic string) (ranges []recordio.OffsetRange, _ error) {
-	logs, err := l.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
+	logs, err := l.LogRanges(ctx, []string{topic}, kgo.ReadUncommitted())
 	for _, g := range logs {
-		ranges = append(ranges, recordio.OffsetRange{Log: g, From: g.End, End: recordio.NoEnd})
+		ranges = append(ranges, recordio.OffsetRange{Log: g, From: g.End, End: recordio.NoEndOffset})
 	}
 	return ranges, err
 }

@@ -21,15 +21,15 @@ import (
 )
 
 func benchE2ECommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "e2e",
 		Usage:     "measure end-to-end latency from producer to consumer",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Produces records at --rate (1000/s by default) while a consumer tails the "+
+		Description: cmdline.BuildDescription("Produces records at --rate (1000/s by default) while a consumer tails the "+
 			"topic. Records from other producers are not counted.",
 			"kctl bench e2e ping --create",
 			"kctl bench e2e ping --create --rate 100/s --size 100 --acks all -o json"),
-		Flags:  cmdline.JoinFlags(append(loadFlags(), recordsFlag()), output.Flags(), admin.Flags()),
+		Flags:  cmdline.JoinFlags(append(loadFlags(), recordsFlag()), output.Flags(), admin.ConnectionFlags()),
 		Action: benchAction(s, benchE2E),
 	})
 }
@@ -109,7 +109,7 @@ func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (tim
 		return 0, exit.Usagef("%s", err)
 	}
 	defer cl.Close()
-	g, err := recordio.NewGenerator("size=" + output.PlainText(r.q.size))
+	g, err := recordio.NewRandomRecordGenerator("size=" + output.PlainText(r.q.size))
 	if err != nil {
 		return 0, err
 	}

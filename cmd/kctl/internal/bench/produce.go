@@ -54,11 +54,11 @@ func producerFlags() []cli.Flag {
 }
 
 func benchProduceCommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "produce",
 		Usage:     "produce generated records as fast as possible or at a fixed rate",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Produces generated records, and reports throughput and latency.\n\n"+
+		Description: cmdline.BuildDescription("Produces generated records, and reports throughput and latency.\n\n"+
 			"Latency is measured from when a record is passed to the client until it is acknowledged, so at full "+
 			"speed it consists mostly of time in the client's buffer. With --transaction, latency is measured per "+
 			"transaction.\n\n"+
@@ -71,7 +71,7 @@ func benchProduceCommand(s *ui.Session) *cli.Command {
 			"kctl bench produce load --raw --rate 10MiB/s --warm-up 2s"),
 		Flags: cmdline.JoinFlags(append(producerFlags(), recordsFlag(),
 			&cli.IntFlag{Name: "transaction", Usage: "commit a transaction every `N` records"},
-		), output.Flags(), admin.Flags()),
+		), output.Flags(), admin.ConnectionFlags()),
 		Action: benchAction(s, benchProduce),
 	})
 }
@@ -136,7 +136,7 @@ func parseSize(c *cli.Context, flag string, otherwise int64) (int64, error) {
 // recordsPerClient returns one client's share of the total that --records gives.
 func (q load) recordsPerClient(client int) int64 {
 	if q.records == 0 {
-		return recordio.NoEnd
+		return recordio.NoEndOffset
 	}
 	return (q.records + int64(q.clients-1-client)) / int64(q.clients)
 }
@@ -175,12 +175,12 @@ func producers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []wor
 		return rawProducers(c, l, q, m)
 	}
 	if q.batchSize == 0 {
-		q.batchSize = int64(recordio.BatchLimit(c.Context, l, q.topic, 1<<20))
+		q.batchSize = int64(recordio.TopicMaxBatchBytes(c.Context, l, q.topic, 1<<20))
 	}
 	opts = append(opts, kgo.ProducerBatchMaxBytes(int32(q.batchSize)), kgo.DefaultProduceTopic(q.topic))
 	for i := range q.clients {
 		p := &producer{load: q, m: m, left: q.recordsPerClient(i), limiter: recordio.NewRateLimiter(q.limit)}
-		if p.values, err = recordio.NewGenerator(fmt.Sprintf("size=%d seed=%d", q.size, i+1)); err != nil {
+		if p.values, err = recordio.NewRandomRecordGenerator(fmt.Sprintf("size=%d seed=%d", q.size, i+1)); err != nil {
 			return nil, err
 		}
 		workers = append(workers, func(ctx context.Context) error { return p.run(c.Context, ctx, l, opts) })
@@ -195,7 +195,7 @@ type producer struct {
 	m       *meter
 	left    int64
 	limiter *recordio.RateLimiter
-	values  *recordio.Generator
+	values  *recordio.RandomRecordGenerator
 }
 
 // next waits until the next record is due, and returns it. It returns nil when the run is over.
@@ -276,7 +276,7 @@ func sendContext(parent context.Context, q load, timeout time.Duration) (context
 
 // benchTopic ensures that the topic exists. remove deletes a topic made by --create and closes the client.
 func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), err error) {
-	if l, err = admin.Connect(s, c, admin.ForWriting); err != nil {
+	if l, err = admin.Connect(s, c, admin.WithProfileNotice); err != nil {
 		return nil, nil, err
 	}
 	topic := c.Args().First()
@@ -292,7 +292,7 @@ func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), 
 		}
 		return l, l.Close, nil
 	}
-	t, err := admin.NewTopic(c)
+	t, err := admin.NewTopicFromFlags(c)
 	if err == nil {
 		t.Topic = topic
 		err = ops.TopicErrors(l.CreateTopics(ctx, false, t))

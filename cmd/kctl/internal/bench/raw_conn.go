@@ -71,7 +71,7 @@ func withRawConn(ctx context.Context, l *admin.Client, addr string, use func(*ra
 	defer closeConn()
 	defer context.AfterFunc(ctx, closeConn)()
 	w := &rawConn{
-		conn: rawconn.Conn{Conn: conn, ClientID: id, MaxResponseBytes: recordio.MaxRecordsBytes}, timeout: l.Timeout,
+		conn: rawconn.Conn{Conn: conn, ClientID: id, MaxResponseBytes: recordio.MaxDecompressedBatchBytes}, timeout: l.Timeout,
 	}
 	var offered kmsg.ApiVersionsResponse
 	err = w.roundTrip(&kmsg.ApiVersionsRequest{}, &offered)

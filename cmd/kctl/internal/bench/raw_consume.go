@@ -72,7 +72,7 @@ func (q consumerOptions) fetchRanges(w *rawConn, limits *kgo.Client, from leader
 				}
 			}
 		}
-		if s := queue[0]; s.End != recordio.NoEnd && time.Since(progress) > w.timeout {
+		if s := queue[0]; s.End != recordio.NoEndOffset && time.Since(progress) > w.timeout {
 			return fmt.Errorf("the leader of partition %d returned no records at offset %d", s.Log.Partition, s.From)
 		}
 		// The partitions at the end of a full response got no records, so they come first next
@@ -89,8 +89,8 @@ func (q consumerOptions) fetchRanges(w *rawConn, limits *kgo.Client, from leader
 func countBatches(data []byte, s *recordio.OffsetRange, m *meter) error {
 	var records, bytes int64
 	for s.From < s.End {
-		b, rest, err := batch.Next(data)
-		if errors.Is(err, batch.ErrShort) {
+		b, rest, err := batch.SplitFirst(data)
+		if errors.Is(err, batch.ErrTruncated) {
 			break
 		} else if err != nil {
 			return err

@@ -69,7 +69,7 @@ func rawProducers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []
 // most limit bytes before compression.
 func prepareBatch(size, limit int64, codec batch.Codec) (batch.Batch, error) {
 	const framing = 12 // maximum overhead of a record, in bytes
-	values, err := recordio.NewGenerator(fmt.Sprint("size=", size))
+	values, err := recordio.NewRandomRecordGenerator(fmt.Sprint("size=", size))
 	if err != nil {
 		return nil, err
 	}

@@ -24,9 +24,9 @@ import (
 )
 
 func checkCertCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "cert", Usage: "verify certificates and check their expiry dates", ArgsUsage: "[FILE...]",
-		Description: cmdline.Describe("Verifies certificate files, or the certificates that the brokers present, and "+
+		Description: cmdline.BuildDescription("Verifies certificate files, or the certificates that the brokers present, and "+
 			"reports when the first one expires. The exit status is 0 for OK, 1 for warning, 2 for critical and 3 "+
 			"for unknown.\n\n"+
 			"Files can be PEM, JKS or PKCS12. For a keystore, the certificate chain is checked. For a truststore, "+
@@ -52,7 +52,7 @@ func checkCertCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "ca", Usage: "`FILE`: file with the CA certificates that the peers trust"},
 			&cli.StringFlag{Name: "password-file", Usage: "`FILE`: file that contains the password for the JKS or " +
 				"PKCS12 files"},
-		}, output.Flags(), admin.Flags()),
+		}, output.Flags(), admin.ConnectionFlags()),
 		Action: action(s, checkCert),
 	})
 }
@@ -84,7 +84,7 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 	now := s.Now()
 	for _, x := range all {
 		if now.Before(x.NotBefore) {
-			return r.report(s, Critical, fmt.Sprintf("%s is not valid before %s", x, x.NotBefore.Format(time.RFC3339)))
+			return r.report(s, ExitCritical, fmt.Sprintf("%s is not valid before %s", x, x.NotBefore.Format(time.RFC3339)))
 		}
 	}
 	byEnd := func(a, b sourcedCert) int { return a.NotAfter.Compare(b.NotAfter) }
@@ -99,19 +99,19 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 	left, status, verb := first.NotAfter.Sub(now), exit.OK, "expires"
 	switch {
 	case left < 0:
-		status, verb = Critical, "expired"
+		status, verb = ExitCritical, "expired"
 	case left < crit:
-		status = Critical
+		status = ExitCritical
 	case left < warn:
-		status = Warning
+		status = ExitWarning
 	}
-	r.values = output.Object{{Key: "days_left", Value: left.Hours() / 24}}
+	r.values = output.OrderedObject{{Key: "days_left", Value: left.Hours() / 24}}
 	problem := ""
 	for _, x := range all {
 		if x.chainErr != nil && left >= 0 {
-			status, problem = Critical, fmt.Sprintf("%s: %v; ", x.source, x.chainErr)
+			status, problem = ExitCritical, fmt.Sprintf("%s: %v; ", x.source, x.chainErr)
 		} else if x.warning != nil && problem == "" {
-			status, problem = max(status, Warning), fmt.Sprintf("%s: %v; ", x.source, x.warning)
+			status, problem = max(status, ExitWarning), fmt.Sprintf("%s: %v; ", x.source, x.warning)
 		}
 	}
 	return r.report(s, status, fmt.Sprintf("%s%s %s at %s | days_left=%.1f;%g:;%g:", problem,
@@ -157,8 +157,8 @@ func verifyFile(c *cli.Context, file, password string, now time.Time) (v certs.V
 		return v, err
 	}
 	isLeaf := func(x *x509.Certificate) bool { return !x.IsCA }
-	asked := role != certs.AnyRole || caFile != ""
-	switch presented, err := certs.ReadPresented(data, password); {
+	asked := role != certs.RoleAny || caFile != ""
+	switch presented, err := certs.ReadKeyStoreChain(data, password); {
 	case err == nil:
 		found = presented
 	case certs.IsKeyMismatch(err):
@@ -189,8 +189,8 @@ func readStore(c *cli.Context, file, password string) (data []byte, found []*x50
 // --for and --ca, or else from the file names that `kctl cluster certs` uses in a broker's
 // directory.
 func roleAndCAFile(c *cli.Context, file string) (role certs.Role, caFile string, err error) {
-	roles := map[string]certs.Role{"cluster": certs.ClusterPort, "listener": certs.Listener, "client": certs.Client}
-	role = certs.AnyRole
+	roles := map[string]certs.Role{"cluster": certs.RoleClusterPort, "listener": certs.RoleListener, "client": certs.RoleClient}
+	role = certs.RoleAny
 	for use, ca := range map[string]string{"cluster": "cluster-ca.pem", "listener": "ca.pem"} {
 		beside := filepath.Join(filepath.Dir(file), ca)
 		if _, err := os.Stat(beside); err == nil && filepath.Base(file) == use+".pem" {
@@ -216,10 +216,10 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		return nil, err
 	}
 	for _, addr := range l.Seeds {
-		conn, err := (&tls.Dialer{Config: clientauth.ForBroker(config, addr)}).DialContext(ctx, "tcp", addr)
+		conn, err := (&tls.Dialer{Config: clientauth.TLSConfigForBroker(config, addr)}).DialContext(ctx, "tcp", addr)
 		if errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(x509.CertificateInvalidError)) {
 			return nil, &exit.Error{
-				Status: Critical, Text: "CRITICAL: " + addr, Err: err, Advice: l.SecurityAdvice(err), CheckResult: true,
+				Status: ExitCritical, Text: "CRITICAL: " + addr, Err: err, Advice: l.SecurityAdvice(err), CheckResult: true,
 			}
 		}
 		if err != nil {
@@ -229,7 +229,7 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		conn.Close()
 		chain := state.PeerCertificates
 		if verified, err := clientauth.VerifyChains(config.RootCAs, chain); err == nil {
-			chain = certs.LongestLasting(verified) // includes the root
+			chain = certs.LatestExpiringChain(verified) // includes the root
 		}
 		for _, x := range chain {
 			all = append(all, sourcedCert{Certificate: x, source: addr, warnBefore: certs.Chain(chain).RenewalLeadTimeOf(x)})

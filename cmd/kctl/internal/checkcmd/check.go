@@ -27,8 +27,8 @@ import (
 	"github.com/karstlog/karst/internal/security/certs"
 )
 
-// Critical is the Nagios exit status of a failed check.
-const Critical = 2
+// ExitCritical is the Nagios exit status of a failed check.
+const ExitCritical = 2
 
 func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
@@ -39,10 +39,10 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func checkHealthCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:  "health",
 		Usage: "check whether a broker is ready for clients",
-		Description: cmdline.Describe("Queries a broker's /readyz endpoint and fails if the broker is not ready for "+
+		Description: cmdline.BuildDescription("Queries a broker's /readyz endpoint and fails if the broker is not ready for "+
 			"clients. Intended for a broker on the same machine or in the same container.\n\n"+
 			"The check also fails if the broker is ready but a different cluster responds at one of its join "+
 			"addresses.\n\n"+
@@ -74,12 +74,12 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 			reasons, err := probeReadiness(ctx, dialableAddr(addr), secure || roots != nil, roots)
 			if err != nil {
 				return &exit.Error{
-					Status: Critical, Text: "CRITICAL: no response", Err: err, CheckResult: true,
+					Status: ExitCritical, Text: "CRITICAL: no response", Err: err, CheckResult: true,
 					Advice: "make sure that the broker is running, and check --http-addr, --ca and --timeout",
 				}
 			}
 			if len(reasons) > 0 {
-				return r.report(s, Critical, strings.Join(reasons, "; "))
+				return r.report(s, ExitCritical, strings.Join(reasons, "; "))
 			}
 			return r.report(s, exit.OK, "ready for clients")
 		}),
@@ -136,10 +136,10 @@ func probeReadiness(ctx context.Context, addr string, secure bool, roots *x509.C
 type result struct {
 	status  int
 	message string
-	values  output.Object
+	values  output.OrderedObject
 }
 
-var statusNames = []string{exit.OK: "OK", Warning: "WARNING", Critical: "CRITICAL", Unknown: "UNKNOWN"}
+var statusNames = []string{exit.OK: "OK", ExitWarning: "WARNING", ExitCritical: "CRITICAL", ExitUnknown: "UNKNOWN"}
 
 // asCheckError gives the exit status UNKNOWN to an error that is not the result of a check. A usage
 // error would otherwise exit with 2, which means CRITICAL.
@@ -147,7 +147,7 @@ func asCheckError(err error) error {
 	if f, ok := errors.AsType[*exit.Error](err); err == nil || ok && f.CheckResult {
 		return err
 	}
-	return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err, CheckResult: true}
+	return &exit.Error{Status: ExitUnknown, Text: "UNKNOWN", Err: err, CheckResult: true}
 }
 
 // PrintFailure prints any error from `kctl check` as the result of the check, and returns an error
@@ -161,7 +161,7 @@ func PrintFailure(s *ui.Session, inv cmdline.Invocation, err error) error {
 			return err
 		}
 	}
-	_, _ = fmt.Fprintln(s.Out, ui.OneLine(exit.Text(err))) // the exit status matters more
+	_, _ = fmt.Fprintln(s.Out, ui.EscapeToOneLine(exit.ErrorText(err))) // the exit status matters more
 	return &exit.Error{Err: err, CheckResult: true, Printed: true}
 }
 
@@ -183,11 +183,11 @@ func action(s *ui.Session, check func(*ui.Session, *cli.Context, *result) error)
 	}
 	return func(c *cli.Context) error {
 		var failure error
-		err := output.TextAction(s, columns, func(s *ui.Session, c *cli.Context) (*result, error) {
+		err := output.PrintMessagesAction(s, columns, func(s *ui.Session, c *cli.Context) (*result, error) {
 			var r result
 			if failure = asCheckError(check(s, c, &r)); failure != nil {
 				status, _ := exit.Classify(failure)
-				r.status, r.message = min(status, Unknown), exit.Text(failure)
+				r.status, r.message = min(status, ExitUnknown), exit.ErrorText(failure)
 			}
 			return &r, nil
 		})(c)
@@ -201,6 +201,6 @@ func (r *result) report(s *ui.Session, status int, text string) error {
 	if status != exit.OK {
 		return &exit.Error{Status: status, Text: r.message, CheckResult: true}
 	}
-	_, err := fmt.Fprintln(s.Out, ui.OneLine(r.message))
+	_, err := fmt.Fprintln(s.Out, ui.EscapeToOneLine(r.message))
 	return err
 }

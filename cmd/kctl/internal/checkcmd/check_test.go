@@ -57,13 +57,13 @@ func TestFailedCheckIsNotReportedAsUsageError(t *testing.T) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = w.Write([]byte(body))
 		}))
-		_, stderr, status := clitest.Tree(Command).Run(t, nil, "check health --http-addr "+server.URL)
+		_, stderr, status := clitest.CommandTree(Command).Run(t, nil, "check health --http-addr "+server.URL)
 		server.Close()
-		if status != Critical || !strings.Contains(stderr, "CRITICAL") || strings.Contains(stderr, "--help") {
+		if status != ExitCritical || !strings.Contains(stderr, "CRITICAL") || strings.Contains(stderr, "--help") {
 			t.Errorf("%s: status %d, %s", body, status, stderr)
 		}
 	}
-	if _, advice := exit.Classify(new(result).report(nil, Critical, "it lags")); advice != "" {
+	if _, advice := exit.Classify(new(result).report(nil, ExitCritical, "it lags")); advice != "" {
 		t.Errorf("the advice for a critical figure is %q", advice)
 	}
 }

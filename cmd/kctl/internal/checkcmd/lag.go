@@ -18,16 +18,16 @@ import (
 
 // The other statuses of Nagios' convention.
 const (
-	Warning = 1
-	Unknown = 3
+	ExitWarning = 1
+	ExitUnknown = 3
 )
 
 func checkLagCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "lag",
 		Usage:     "check a group's consumer lag against thresholds",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("Compares a group's consumer lag with warning and critical thresholds. The "+
+		Description: cmdline.BuildDescription("Compares a group's consumer lag with warning and critical thresholds. The "+
 			"exit status is 0 for OK, 1 for warning, 2 for critical and 3 for unknown.\n\n"+
 			"The output includes Nagios performance data after a | character.\n\n"+
 			"The result is at least a warning if the PROGRESS column of `kctl group list` shows `lost` (records "+
@@ -40,7 +40,7 @@ func checkLagCommand(s *ui.Session) *cli.Command {
 			&cli.Int64Flag{Name: "crit", Usage: "report critical if the lag is at least `N` records"},
 			&cli.StringFlag{Name: "time-lag", Usage: "report critical if the time lag is at least `DURATION`, and " +
 				"warn at half that value"},
-		}, output.Flags(), admin.Flags()),
+		}, output.Flags(), admin.ConnectionFlags()),
 		Action: action(s, checkLag),
 	})
 }
@@ -62,31 +62,31 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	}
 	defer closeClient()
 	meter := groupops.LagMeter{TotalsOnly: true}
-	groups, err := meter.Groups(ctx, l.Ops(), c.Args().Slice())
+	groups, err := meter.MeasureGroups(ctx, l.OpsClient(), c.Args().Slice())
 	if err != nil {
 		return err
 	}
 	g := &groups[0]
-	warning := g.Uncertainty(limit > 0)
+	warning := g.DescribeLagUncertainty(limit > 0)
 	unknown := fmt.Errorf("group %s %s", g.ID, warning)
-	if g.DueLag() == nil {
+	if g.LagExcludingDelayed() == nil {
 		return unknown
 	}
-	lag, behind, age, measured := *g.DueLag(), 0.0, "an unknown time", "U" // U means unknown in Nagios
+	lag, behind, age, measured := *g.LagExcludingDelayed(), 0.0, "an unknown time", "U" // U means unknown in Nagios
 	if t := g.TimeLag(); t != nil {
 		behind, age, measured = *t, fmt.Sprintf("%.1fs", *t), fmt.Sprintf("%.3fs", *t)
 	}
 	status := exit.OK
 	if c.IsSet("warn") && lag >= c.Int64("warn") || limit > 0 && behind >= limit.Seconds()/2 {
-		status = Warning
+		status = ExitWarning
 	}
 	if c.IsSet("crit") && lag >= c.Int64("crit") || limit > 0 && behind >= limit.Seconds() {
-		status = Critical
+		status = ExitCritical
 	}
-	groupops.Explain(ctx, l.Ops(), groups)
+	groupops.FillDiagnoses(ctx, l.OpsClient(), groups)
 	state := strings.ToLower(g.State)
-	if loss := g.LossText(); loss != "" {
-		status, state = max(status, Warning), state+". "+loss
+	if loss := g.DescribeLostRecords(); loss != "" {
+		status, state = max(status, ExitWarning), state+". "+loss
 	}
 	if warning != "" && status == exit.OK {
 		return unknown
@@ -97,7 +97,7 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 		}
 		return ""
 	}
-	r.values = output.Object{{Key: "lag", Value: lag}, {Key: "time_lag_seconds", Value: g.TimeLag()}}
+	r.values = output.OrderedObject{{Key: "lag", Value: lag}, {Key: "time_lag_seconds", Value: g.TimeLag()}}
 	return r.report(s, status, fmt.Sprintf("%s is %d records and %s behind, %s | lag=%d;%s;%s time_lag=%s",
 		g.ID, lag, age, state, lag, bound("warn"), bound("crit"), measured))
 }

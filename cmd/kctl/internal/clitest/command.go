@@ -12,12 +12,12 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Tree builds the command of one package, as kctl's main does.
-type Tree func(*ui.Session) *cli.Command
+// CommandTree builds the command of one package, as kctl's main does.
+type CommandTree func(*ui.Session) *cli.Command
 
 // Run executes a command line, without "kctl", and returns both streams and the exit status.
-func (tree Tree) Run(t *testing.T, env map[string]string, line string) (stdout, stderr string, status int) {
-	s, out, errOut := Session("", env)
+func (tree CommandTree) Run(t *testing.T, env map[string]string, line string) (stdout, stderr string, status int) {
+	s, out, errOut := NewSession("", env)
 	inv, err := cmdline.Parse([]*cli.Command{tree(s)}, strings.Fields(line))
 	if err == nil {
 		err = inv.Validate()
@@ -29,13 +29,13 @@ func (tree Tree) Run(t *testing.T, env map[string]string, line string) (stdout, 
 	if err == nil {
 		err = cmdline.Run(c)
 	}
-	status = s.Exit(err)
+	status = s.ReportError(err)
 	return out.String(), errOut.String(), status
 }
 
 // ExpectUsageErrors checks that each command line fails with a usage error that contains the given
 // text, before kctl connects.
-func (tree Tree) ExpectUsageErrors(t *testing.T, lines map[string]string) {
+func (tree CommandTree) ExpectUsageErrors(t *testing.T, lines map[string]string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0") // never responds, so a command that connects times out
 	if err != nil {

@@ -1,5 +1,5 @@
 // Package clitest holds the fixtures that the tests of several kctl packages share: a [Session]
-// with captured output, and a [Tree] that runs the commands of one package.
+// with captured output, and a [CommandTree] that runs the commands of one package.
 package clitest
 
 import (
@@ -11,13 +11,13 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Session returns a session for a test, with the given stdin and environment and without a
+// NewSession returns a session for a test, with the given stdin and environment and without a
 // terminal.
-func Session(stdin string, env map[string]string) (s *ui.Session, out, errOut *bytes.Buffer) {
+func NewSession(stdin string, env map[string]string) (s *ui.Session, out, errOut *bytes.Buffer) {
 	out, errOut = &bytes.Buffer{}, &bytes.Buffer{}
 	return &ui.Session{
 		In: strings.NewReader(stdin), Out: bufio.NewWriter(out), Stderr: errOut,
 		Getenv: func(k string) string { return env[k] }, Now: time.Now,
-		Build: ui.Build{Version: "unknown", Commit: "unknown", Date: "unknown"},
+		Build: ui.BuildInfo{Version: "unknown", Commit: "unknown", Date: "unknown"},
 	}, out, errOut
 }

@@ -55,7 +55,7 @@ func readAuthority(base, name string, now time.Time) (*certAuthority, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(base + ".pem"); err == nil {
 			return nil, &exit.Error{
-				Status: exit.Precondition, Text: base + ".key is missing; kctl will not generate a new certificate " +
+				Status: exit.PreconditionFailed, Text: base + ".key is missing; kctl will not generate a new certificate " +
 					"authority (CA), because existing brokers and clients would not trust it",
 				Advice: "restore the key file, or create a new CA in a different --dir",
 			}

@@ -65,9 +65,9 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(r issuedRow) any { return r.status }},
 	}
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "certs", Usage: "create certificate authorities, and certificates for brokers and clients", ArgsUsage: "[HOST[,HOST...]...]",
-		Description: cmdline.Describe("Creates the TLS certificates for a cluster. Each argument describes one "+
+		Description: cmdline.BuildDescription("Creates the TLS certificates for a cluster. Each argument describes one "+
 			"broker and lists all host names and addresses that the broker advertises.\n\n"+
 			"The command creates a directory for each broker with its certificates, the gossip key and a "+
 			"server.properties file. Copy that directory to --install-dir on the broker's host. Brokers do not need "+
@@ -87,7 +87,7 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "client", Usage: "issue a client certificate for User:CN=`NAME`; repeatable"},
 			validFlag(),
 		}, output.Flags()),
-		Action: output.ListAction(s, cols, issueCerts),
+		Action: output.PrintListAction(s, cols, issueCerts),
 	})
 }
 
@@ -138,7 +138,7 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	if err = cmp.Or(err, checkAuthorities(c.String("dir"), now, lifetime)); err != nil {
 		return nil, err
 	}
-	brokers, clients, status := c.Args().Slice(), c.StringSlice("client"), ops.Planned
+	brokers, clients, status := c.Args().Slice(), c.StringSlice("client"), ops.ChangePlanned
 	for _, broker := range brokers {
 		host, _, _ := strings.Cut(broker, ",")
 		rows = append(rows, issuedRow{host, "broker", filepath.Join(root, host), now.Add(lifetime), status})
@@ -150,7 +150,7 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	noteNewAuthorities(s, root)
 	issued := 0
 	status, err = cmdline.RunChange(s, c, ops.Client{ClusterLabel: root}, ops.Change{Apply: func(context.Context) error {
-		s.Owners.Add(c.String("dir"))
+		s.Owners.TrackDirs(c.String("dir"))
 		is, err := openIssuer(c.String("dir"), now)
 		if err != nil {
 			return err
@@ -203,7 +203,7 @@ func checkAuthorities(dir string, now time.Time, lifetime time.Duration) error {
 	issued, _ := fs.Glob(os.DirFS(dir), "*/cluster.pem")
 	if _, err := os.Stat(filepath.Join(dir, clusterCAKey)); err != nil && len(issued) > 0 {
 		return &exit.Error{
-			Status: exit.Precondition, Text: dir + " contains certificates but not the private keys of their " +
+			Status: exit.PreconditionFailed, Text: dir + " contains certificates but not the private keys of their " +
 				"certificate authorities",
 			Advice: "run this command on the host that has ca.key and cluster-ca.key, or create new certificate " +
 				"authorities in a different --dir",

@@ -46,14 +46,14 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 // diskSpace sums up a broker's file systems. fullest is the used percentage of the fullest one.
-func diskSpace(r health.Member) (used, total, fullest int64) {
-	for _, d := range kctlmsg.Disks(r.Node.Dirs) {
+func diskSpace(r health.RegisteredBroker) (used, total, fullest int64) {
+	for _, d := range kctlmsg.GroupDirsByDisk(r.Node.Dirs) {
 		used, total, fullest = used+d.Total-d.Usable, total+d.Total, max(fullest, (d.Total-d.Usable)*100/d.Total)
 	}
 	return used, total, fullest
 }
 
-func diskText(r health.Member) string {
+func diskText(r health.RegisteredBroker) string {
 	used, total, fullest := diskSpace(r)
 	if total == 0 {
 		return "-"
@@ -74,50 +74,50 @@ func orDash(text string) string {
 
 // nodeColumns returns columns about brokers. `kctl cluster status`, `kctl cluster members` and
 // `kctl broker list` each choose their own by key.
-func nodeColumns(keys ...string) []output.Column[health.Member] {
-	all := []output.Column[health.Member]{
-		{Key: "id", Head: "ID", Right: true, Doc: "node ID", Value: func(r health.Member) any { return r.ID }},
-		{Key: "address", Doc: "address that clients connect to", Value: func(r health.Member) any { return r.Addr }},
+func nodeColumns(keys ...string) []output.Column[health.RegisteredBroker] {
+	all := []output.Column[health.RegisteredBroker]{
+		{Key: "id", Head: "ID", Right: true, Doc: "node ID", Value: func(r health.RegisteredBroker) any { return r.ID }},
+		{Key: "address", Doc: "address that clients connect to", Value: func(r health.RegisteredBroker) any { return r.Addr }},
 		{
 			Key: "cluster_address", Head: "CLUSTER ADDRESS", Doc: "address that other brokers connect to",
-			Value: func(r health.Member) any { return r.ClusterAddr }, Text: func(r health.Member) string { return orDash(r.ClusterAddr) },
+			Value: func(r health.RegisteredBroker) any { return r.ClusterAddr }, Text: func(r health.RegisteredBroker) string { return orDash(r.ClusterAddr) },
 		},
-		{Key: "rack", Doc: "broker.rack", Value: func(r health.Member) any { return r.Rack }, Text: func(r health.Member) string { return orDash(r.Rack) }},
+		{Key: "rack", Doc: "broker.rack", Value: func(r health.RegisteredBroker) any { return r.Rack }, Text: func(r health.RegisteredBroker) string { return orDash(r.Rack) }},
 		{
 			Key: "state", Doc: "alive, draining, fenced (leads no partitions and is hidden from clients), " +
 				"dead (fenced and not responding), or no answer (not responding, but not fenced)",
-			Value: func(r health.Member) any { return r.State },
+			Value: func(r health.RegisteredBroker) any { return r.State },
 		},
 		{
 			Key: "voter", Doc: "role in the metadata quorum: leader, voter or nonvoter",
-			Value: func(r health.Member) any { return r.Raft },
-			Text:  func(r health.Member) string { return orDash(r.Raft) },
+			Value: func(r health.RegisteredBroker) any { return r.Raft },
+			Text:  func(r health.RegisteredBroker) string { return orDash(r.Raft) },
 		},
 		{
 			Key: "gossip", Doc: "liveness according to gossip: alive or not seen",
-			Value: func(r health.Member) any { return r.Gossip },
+			Value: func(r health.RegisteredBroker) any { return r.Gossip },
 		},
-		output.StaleColumn("leaders", "", "number of partitions that the broker leads; if there is no controller, "+
+		output.StaleCountColumn("leaders", "", "number of partitions that the broker leads; if there is no controller, "+
 			"the count may be stale, and 0 is reported as null",
-			func(r health.Member) (int, bool) { return r.Leaders, r.Stale }),
+			func(r health.RegisteredBroker) (int, bool) { return r.Leaders, r.Stale }),
 		{
 			Key: "replicas", Right: true, Doc: "number of partition replicas on the broker",
-			Value: func(r health.Member) any { return r.Replicas },
+			Value: func(r health.RegisteredBroker) any { return r.Replicas },
 		},
-		output.StaleColumn("out_of_sync", "OUT OF SYNC",
+		output.StaleCountColumn("out_of_sync", "OUT OF SYNC",
 			"number of the broker's replicas that are not in the ISR; if there is no controller, the count may be "+
 				"stale, and 0 is reported as null",
-			func(r health.Member) (int, bool) { return r.OutOfSync, r.Stale }),
-		{Key: "disk", Doc: "disk usage of the file systems with the broker's logs", Value: func(r health.Member) any {
+			func(r health.RegisteredBroker) (int, bool) { return r.OutOfSync, r.Stale }),
+		{Key: "disk", Doc: "disk usage of the file systems with the broker's logs", Value: func(r health.RegisteredBroker) any {
 			used, total, fullest := diskSpace(r)
-			return output.Object{
+			return output.OrderedObject{
 				{Key: "used_bytes", Value: used}, {Key: "total_bytes", Value: total}, {Key: "fullest_percent", Value: fullest},
 			}
 		}, Text: diskText},
 		{
 			Key: "uptime_ms", Head: "UPTIME", Doc: "time since the broker started",
-			Value: func(r health.Member) any { return r.Node.UptimeMs },
-			Text: func(r health.Member) string {
+			Value: func(r health.RegisteredBroker) any { return r.Node.UptimeMs },
+			Text: func(r health.RegisteredBroker) string {
 				if !r.Responded {
 					return "-"
 				}
@@ -125,13 +125,13 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 			},
 		},
 		{
-			Key: "version", Doc: "software version of the broker", Value: func(r health.Member) any { return r.Node.Version },
-			Text: func(r health.Member) string { return orDash(r.Node.Version) },
+			Key: "version", Doc: "software version of the broker", Value: func(r health.RegisteredBroker) any { return r.Node.Version },
+			Text: func(r health.RegisteredBroker) string { return orDash(r.Node.Version) },
 		},
 		{
 			Key: "supported_level", Head: "LEVEL", Wide: true, Right: true,
 			Doc: "highest cluster level that the broker's version supports; null if the broker did not respond",
-			Value: func(r health.Member) any {
+			Value: func(r health.RegisteredBroker) any {
 				if !r.Responded {
 					return nil
 				}
@@ -140,17 +140,17 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 		},
 		{
 			Key: "cluster_level", Head: "-", Doc: "current cluster level; the same in every row",
-			Value: func(r health.Member) any { return r.ClusterLevel },
+			Value: func(r health.RegisteredBroker) any { return r.ClusterLevel },
 		},
 		{
 			Key: "bytes", Right: true, Doc: "total size of the broker's replicas; null if not reported",
-			Value: func(r health.Member) any {
+			Value: func(r health.RegisteredBroker) any {
 				if r.Node.LogBytes == nil {
 					return nil
 				}
 				return *r.Node.LogBytes
 			},
-			Text: func(r health.Member) string {
+			Text: func(r health.RegisteredBroker) string {
 				if r.Node.LogBytes == nil {
 					return "-"
 				}
@@ -160,7 +160,7 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 		{
 			Key: "impaired", Doc: "why the broker is impaired (running, but unable to work properly); no if it is " +
 				"not impaired; null if unknown",
-			Value: func(r health.Member) any {
+			Value: func(r health.RegisteredBroker) any {
 				if r.Impaired == nil {
 					return nil
 				}
@@ -171,7 +171,7 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 	if len(keys) == 0 {
 		return all
 	}
-	return slices.DeleteFunc(all, func(c output.Column[health.Member]) bool { return !slices.Contains(keys, c.Key) })
+	return slices.DeleteFunc(all, func(c output.Column[health.RegisteredBroker]) bool { return !slices.Contains(keys, c.Key) })
 }
 
 func snapshotOnce(s *ui.Session, c *cli.Context) (health.Cluster, error) {
@@ -183,24 +183,24 @@ func snapshotOnce(s *ui.Session, c *cli.Context) (health.Cluster, error) {
 		return health.Cluster{}, err
 	}
 	defer closeClient()
-	return admin.TakeSnapshot(ctx, l)
+	return admin.CollectClusterStatus(ctx, l)
 }
 
 func clusterMembersCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:        "members",
 		Usage:       "list the brokers with their state and load",
 		ArgsUsage:   "[ID...]",
-		Description: cmdline.Describe("", "kctl cluster members", "kctl cluster members 3 -o json"),
-		Flags:       cmdline.JoinFlags([]cli.Flag{idsBelowFlag()}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, nodeColumns(), func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
+		Description: cmdline.BuildDescription("", "kctl cluster members", "kctl cluster members 3 -o json"),
+		Flags:       cmdline.JoinFlags([]cli.Flag{idsBelowFlag()}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, nodeColumns(), func(s *ui.Session, c *cli.Context) ([]health.RegisteredBroker, error) {
 			return listMembers(s, c)
 		}),
 	})
 }
 
 // listMembers returns all brokers, or those with the given ids.
-func listMembers(s *ui.Session, c *cli.Context) ([]health.Member, error) {
+func listMembers(s *ui.Session, c *cli.Context) ([]health.RegisteredBroker, error) {
 	var ids []int32
 	for _, a := range c.Args().Slice() {
 		id, err := brokerID(a)
@@ -214,21 +214,21 @@ func listMembers(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 		return nil, err
 	}
 	defer closeClient()
-	sn, err := admin.TakeSnapshot(ctx, l)
+	sn, err := admin.CollectClusterStatus(ctx, l)
 	if err != nil {
 		return nil, err
 	}
 	if err := checkIDsBelow(c, sn); err != nil {
 		return nil, err
 	}
-	rows := sn.Members()
+	rows := sn.RegisteredBrokers()
 	for _, id := range ids {
-		if !slices.ContainsFunc(rows, func(r health.Member) bool { return r.ID == id }) {
+		if !slices.ContainsFunc(rows, func(r health.RegisteredBroker) bool { return r.ID == id }) {
 			return nil, admin.UnknownBrokerError(id)
 		}
 	}
 	if len(ids) > 0 {
-		rows = slices.DeleteFunc(rows, func(r health.Member) bool { return !slices.Contains(ids, r.ID) })
+		rows = slices.DeleteFunc(rows, func(r health.RegisteredBroker) bool { return !slices.Contains(ids, r.ID) })
 	}
 	return rows, nil
 }
@@ -258,7 +258,7 @@ func dialBroker(l *admin.Client, sn health.Cluster, id int32) (*kgo.Broker, func
 
 func noController() error {
 	return &exit.Error{
-		Status: exit.Precondition, Text: "the metadata quorum has no leader, so no changes can be made",
+		Status: exit.PreconditionFailed, Text: "the metadata quorum has no leader, so no changes can be made",
 		Advice: "check the voters with `kctl cluster raft list`; a majority of them must be running",
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 func TestRejectionIsClassifiedByErrorCode(t *testing.T) {
 	f := kctlmsg.Failure{Code: 42, Reason: "other words"}
-	if status, _ := exit.Classify(brokerops.ResponseError(nil, f)); status != exit.Precondition {
+	if status, _ := exit.Classify(brokerops.ResponseError(nil, f)); status != exit.PreconditionFailed {
 		t.Errorf("%+v: status %d", f, status)
 	}
 }

@@ -41,7 +41,7 @@ func printStranded(s *ui.Session, id int32, all []kctlmsg.StrandedReplica) {
 func outcomeIfAbandoned(r kctlmsg.StrandedReplica) (text string) {
 	switch {
 	case !r.Lost && len(r.AlsoDown) > 0:
-		return "loses this replica, and remains leaderless while waiting for " + health.BrokerList(r.AlsoDown)
+		return "loses this replica, and remains leaderless while waiting for " + health.FormatBrokerIDs(r.AlsoDown)
 	case !r.Lost:
 		return "keeps its records but has one replica fewer, because no other broker can host the replica"
 	case r.ArchiveEnd > max(0, r.LiveEnd):
@@ -58,7 +58,7 @@ func outcomeIfAbandoned(r kctlmsg.StrandedReplica) (text string) {
 	}
 	if len(r.AlsoDown) > 0 {
 		text += fmt.Sprintf(". The offline replicas on %s are also abandoned; if possible, bring them back "+
-			"online first", health.BrokerList(r.AlsoDown))
+			"online first", health.FormatBrokerIDs(r.AlsoDown))
 	}
 	return text
 }
@@ -86,7 +86,7 @@ func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, abandoned []kc
 	if err := s.Flush(); err != nil {
 		return err
 	}
-	all, progress, ctx := len(waiting), s.Progress(), c.Context
+	all, progress, ctx := len(waiting), s.ProgressPrinter(), c.Context
 	if c.IsSet("timeout") {
 		var cancel context.CancelFunc
 		ctx, cancel = l.WithTimeout(c)
@@ -94,9 +94,9 @@ func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, abandoned []kc
 	}
 	for {
 		var why error
-		waiting, why = partitionops.NotServing(ctx, l.Ops(), waiting)
+		waiting, why = partitionops.UnhealthyPartitions(ctx, l.OpsClient(), waiting)
 		if exit.IsDenied(why) {
-			s.Warn("cannot verify that the partitions with abandoned replicas are available: %s", exit.Text(why))
+			s.Warn("cannot verify that the partitions with abandoned replicas are available: %s", exit.ErrorText(why))
 			return nil
 		}
 		if len(waiting) == 0 {
@@ -104,7 +104,7 @@ func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, abandoned []kc
 				"replicas were lost\n", humanize.Count(all, "partition"))
 			return err
 		}
-		text := fmt.Sprintf("%d of %d partitions are not available yet (%s)", len(waiting), all, exit.Text(why))
+		text := fmt.Sprintf("%d of %d partitions are not available yet (%s)", len(waiting), all, exit.ErrorText(why))
 		progress(text + "; run `kctl doctor` to see why")
 		if !timeutil.Sleep(ctx.Done(), 200*time.Millisecond) {
 			return &exit.Error{

@@ -24,10 +24,10 @@ import (
 )
 
 func clusterHealthCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:  "health",
 		Usage: "check cluster health; exit with 0 if healthy, otherwise list the reasons and exit with 10",
-		Description: cmdline.Describe("Checks that every broker, disk and replica is working. With --wait, the check "+
+		Description: cmdline.BuildDescription("Checks that every broker, disk and replica is working. With --wait, the check "+
 			"is repeated until the cluster is healthy or --timeout expires (exit status 6).\n\n"+
 			"Other warnings from `kctl doctor` are also printed, but do not affect the exit status. Consumer groups "+
 			"are checked only if the cluster is healthy.\n\n"+
@@ -38,8 +38,8 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the cluster is healthy"},
 			&cli.IntFlag{Name: "brokers", Usage: "require at least `N` brokers to be alive and not draining", Value: 1},
-		}, output.Flags(), admin.Flags()),
-		Action: output.TextAction(s, healthColumns(), checkHealth),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintMessagesAction(s, healthColumns(), checkHealth),
 	})
 }
 
@@ -58,9 +58,9 @@ func healthColumns() []output.Column[healthResult] {
 			Key: "findings", Doc: "reasons why the cluster is unhealthy, and any other warnings; each has the fields " +
 				"severity, id, subject, evidence and fix",
 			Value: func(v healthResult) any {
-				all := []output.Object{}
+				all := []output.OrderedObject{}
 				for _, f := range v.findings {
-					all = append(all, output.Object{
+					all = append(all, output.OrderedObject{
 						{Key: "severity", Value: string(f.Severity)},
 						{Key: "id", Value: f.ID},
 						{Key: "subject", Value: f.Subject},
@@ -75,7 +75,7 @@ func healthColumns() []output.Column[healthResult] {
 			if v.err == nil {
 				return nil
 			}
-			return exit.Text(v.err)
+			return exit.ErrorText(v.err)
 		}},
 	}
 }
@@ -96,7 +96,7 @@ func checkHealth(s *ui.Session, c *cli.Context) (v *healthResult, err error) {
 
 func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client) (*healthResult, error) {
 	probe := func() *healthResult {
-		sn, err := admin.TakeSnapshot(ctx, l)
+		sn, err := admin.CollectClusterStatus(ctx, l)
 		v := &healthResult{err: err}
 		if err == nil {
 			v.findings = healthReasons(sn, c.Int("brokers"))
@@ -105,7 +105,7 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 				surveyed := time.Now()
 				v.findings = withOtherFindings(ctx, l, sn, v.findings, health.Checks())
 				if v.healthy && time.Since(surveyed) > time.Second {
-					sn, err = admin.TakeSnapshot(ctx, l)
+					sn, err = admin.CollectClusterStatus(ctx, l)
 					v.recheck(sn, cmp.Or(err, ctx.Err()), c.Int("brokers"))
 				}
 			} else if v.healthy {
@@ -189,14 +189,14 @@ func (v *healthResult) recheck(sn health.Cluster, err error, least int) {
 }
 
 func healthReasons(sn health.Cluster, least int) []health.Finding {
-	reasons, alive, draining := health.UnhealthyFindings(sn), sn.CountInState("alive"), sn.CountInState("draining")
+	reasons, alive, draining := health.UnhealthyFindings(sn), sn.CountBrokersInState("alive"), sn.CountBrokersInState("draining")
 	if alive >= least {
 		return reasons
 	}
 	evidence := fmt.Sprintf("%d of %d required brokers are alive", alive, least)
 	var fixes []string
-	members := sn.Members()
-	if i := slices.IndexFunc(members, func(m health.Member) bool { return m.State == "draining" }); i >= 0 {
+	members := sn.RegisteredBrokers()
+	if i := slices.IndexFunc(members, func(m health.RegisteredBroker) bool { return m.State == "draining" }); i >= 0 {
 		evidence = fmt.Sprintf("too few brokers are available: %d alive and %d draining, but %s must be alive and "+
 			"not draining",
 			alive, draining, humanize.Count(least, "broker"))
@@ -219,15 +219,15 @@ func findingsAfterWaiting(ctx context.Context, s *ui.Session, l *admin.Client, s
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	found := withOtherFindings(ctx, l, sn, nil, health.WithoutGroupChecks(health.Checks()))
-	isGap := func(f health.Finding) bool { return f.ID == health.NotCheckedID }
+	isGap := func(f health.Finding) bool { return f.ID == health.FindingIDNotChecked }
 	if ctx.Err() != nil { // a busy broker can miss this short deadline, which is not a fault
 		s.Info("some checks did not finish within a second, and consumer groups were not checked; run `kctl " +
 			"doctor`, which waits for all checks")
-		return slices.DeleteFunc(found, func(f health.Finding) bool { return isGap(f) || f.ID == health.BrokerSilentID })
+		return slices.DeleteFunc(found, func(f health.Finding) bool { return isGap(f) || f.ID == health.FindingIDBrokerSilent })
 	}
-	checks := slices.DeleteFunc(health.Checks(), func(c health.Check) bool { return c.Needs&health.PartGroups == 0 })
+	checks := slices.DeleteFunc(health.Checks(), func(c health.Check) bool { return c.Needs&health.SnapshotGroups == 0 })
 	var ofGroups []health.Finding
-	groups, err := l.Ops().Gather(ctx, sn, checks)
+	groups, err := l.OpsClient().GatherHealthSnapshot(ctx, sn, checks)
 	if err == nil {
 		ofGroups = slices.DeleteFunc(health.RunChecks(groups, checks), isInfo)
 	}
@@ -248,14 +248,14 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	}
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	whole, err := l.Ops().Gather(ctx, sn, checks)
+	whole, err := l.OpsClient().GatherHealthSnapshot(ctx, sn, checks)
 	if err != nil {
 		if len(reasons) == 0 {
 			reasons = slices.DeleteFunc(health.QuickCheck(sn, time.Now()), isInfo)
 		}
-		return append(reasons, ops.GapOf("topics, logs and the object store", err).Finding())
+		return append(reasons, ops.DataGapFromError("topics, logs and the object store", err).Finding())
 	}
-	l.PrintStoreStatus(whole)
+	l.PrintObjectStoreStatus(whole)
 	found := slices.DeleteFunc(health.RunChecks(whole, checks), isInfo)
 	others := slices.DeleteFunc(slices.Clone(reasons), func(r health.Finding) bool {
 		return slices.ContainsFunc(found, func(f health.Finding) bool { return f.ID == r.ID })
@@ -289,17 +289,17 @@ func printFindings(w io.Writer, width int, found []health.Finding) error {
 			text = f.Subject + ": " + text
 		}
 		indent := "  "
-		if f.IsNested() {
+		if f.IsListedUnderCause() {
 			indent = "    "
 		}
 		if width >= ui.UnlimitedWidth {
 			lines = append(lines, []string{indent + f.ID, text, f.Fix})
 			continue
 		}
-		fmt.Fprintln(w, ui.Wrap(indent+f.ID+"  ", text, width))
+		fmt.Fprintln(w, ui.WrapText(indent+f.ID+"  ", text, width))
 		if f.DisplayFix() != "" {
 			fmt.Fprintln(w, ui.WrapAdvice(indent+"  FIX  ", f.DisplayFix(), width))
 		}
 	}
-	return output.WriteLines(w, lines, make([]bool, 3))
+	return output.WriteAligned(w, lines, make([]bool, 3))
 }

@@ -46,7 +46,7 @@ func TestHealthWaitDoesNotReportTimedOutChecksAsFindings(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = unresponsive.Close() }() // nothing was written
-	tree := clitest.Tree(func(s *ui.Session) *cli.Command {
+	tree := clitest.CommandTree(func(s *ui.Session) *cli.Command {
 		command := clusterHealthCommand(s)
 		command.Action = func(c *cli.Context) error {
 			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)

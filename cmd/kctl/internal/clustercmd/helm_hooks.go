@@ -72,7 +72,7 @@ func checkIDsBelow(c *cli.Context, sn health.Cluster) error {
 	}
 	if sn.Controller < 0 {
 		return &exit.Error{
-			Status: exit.Precondition, Text: "cannot determine the cluster members because there is no controller",
+			Status: exit.PreconditionFailed, Text: "cannot determine the cluster members because there is no controller",
 			Advice: "start the missing brokers first",
 		}
 	}
@@ -84,7 +84,7 @@ func checkIDsBelow(c *cli.Context, sn health.Cluster) error {
 		return nil
 	}
 	return &exit.Error{
-		Status: exit.Precondition, Text: fmt.Sprintf("broker %d is still a member of the cluster", highest),
+		Status: exit.PreconditionFailed, Text: fmt.Sprintf("broker %d is still a member of the cluster", highest),
 		Advice: fmt.Sprintf("run `kctl cluster decommission %d` first", highest),
 	}
 }

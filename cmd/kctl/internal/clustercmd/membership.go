@@ -50,7 +50,7 @@ func withAnyBroker(change func(context.Context, *admin.Client, *cli.Context, *kg
 			return nil, err
 		}
 		defer closeClient()
-		sn, err := admin.TakeSnapshot(ctx, l)
+		sn, err := admin.CollectClusterStatus(ctx, l)
 		if err != nil {
 			return nil, err
 		}
@@ -71,11 +71,11 @@ func anyBrokerOf(l *admin.Client, sn health.Cluster) (*kgo.Broker, func(), error
 }
 
 func clusterDecommissionCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "decommission",
 		Usage:     "move all replicas off a broker, then remove it from the cluster",
 		ArgsUsage: "ID",
-		Description: cmdline.Describe("Reassigns all replicas of a broker to other brokers, and then removes the "+
+		Description: cmdline.BuildDescription("Reassigns all replicas of a broker to other brokers, and then removes the "+
 			"broker from the cluster. The broker process exits automatically after its removal.\n\n"+
 			"If the broker is alive and any replica cannot be moved, the command fails without changing anything.\n\n"+
 			"If the broker is dead, the command moves the replicas that it can and lists the rest. Use --give-up to "+
@@ -98,8 +98,8 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 				Name: "no-wait", Aliases: []string{"detach"},
 				Usage: "start the reassignments and return immediately; run the command again to finish and remove the broker",
 			},
-		}, output.Flags(), admin.Flags()),
-		Action: output.TextAction(s, brokerChangeColumns("replicas", "number of replicas remaining on the broker",
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintMessagesAction(s, brokerChangeColumns("replicas", "number of replicas remaining on the broker",
 			"done, planned (with --dry-run), started (with --no-wait), cancelled (with --cancel), unchanged (with "+
 				"--status), or unfinished (some replicas cannot be moved)"), decommission),
 	})
@@ -116,7 +116,7 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		return nil, err
 	}
 	defer closeClient()
-	sn, err := admin.TakeSnapshot(ctx, l)
+	sn, err := admin.CollectClusterStatus(ctx, l)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 	if c.Bool("status") || c.Bool("cancel") {
 		return showOrCancel(l, c, id, ask)
 	}
-	brokerops.WarnOfStraysAndLosses(ctx, l.Ops(), sn, id)
+	brokerops.WarnOfStrayLogsAndDataLoss(ctx, l.OpsClient(), sn, id)
 	p, err := ask(kctlmsg.DecommissionRequest{DryRun: true})
 	switch {
 	case err != nil:
@@ -144,12 +144,12 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		involved := func(m partitionops.PartitionReassignment) bool {
 			return slices.Contains(m.From, id) != slices.Contains(m.To, id)
 		}
-		admin.PrintPlan(s, *p.Plan, partitionops.EffectiveThrottleOf(ctx, l.Ops(), throttle, involved))
+		admin.PrintReassignmentPlan(s, *p.Plan, partitionops.EffectiveThrottleOf(ctx, l.OpsClient(), throttle, involved))
 	}
 	printStranded(s, id, p.Stranded)
 	e := &brokerops.Decommission{Broker: id, DecommissionProgress: p, Send: ask, Retriable: isTimeout, MayBeRemoved: !sn.IsRegistered(id)}
 	e.Remove = func(ctx context.Context, since kctlmsg.DecommissionProgress) error {
-		return removeBroker(ctx, l, kctlmsg.RemoveRequest{Broker: id, Since: &since})
+		return removeBroker(ctx, l, kctlmsg.RemoveBrokerRequest{Broker: id, Since: &since})
 	}
 	if c.Bool("give-up") {
 		e.Abandon = p.Stranded
@@ -174,17 +174,17 @@ func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.Decom
 		if err != nil {
 			return nil, err
 		}
-		return &brokerChange{id, p.Left, ops.Unchanged}, printRemainingReplicas(s, id, p)
+		return &brokerChange{id, p.Left, ops.ChangeUnchanged}, printRemainingReplicas(s, id, p)
 	}
 	var p kctlmsg.DecommissionProgress
-	status, err := l.Run(c, ops.ValidatedChange(func(_ context.Context, dry bool) (err error) {
+	status, err := l.Run(c, ops.ChangeWithDryRun(func(_ context.Context, dry bool) (err error) {
 		p, err = ask(kctlmsg.DecommissionRequest{Status: dry, Cancel: !dry})
 		return err
 	}, l.WaitForMetadata))
 	if err != nil {
 		return nil, err
 	}
-	if status == ops.Done && p.Left == 0 {
+	if status == ops.ChangeDone && p.Left == 0 {
 		s.Info("the broker has no replicas left, so it may be too late to cancel its removal; run `kctl cluster " +
 			"members` to check whether it is still in the cluster")
 	}
@@ -199,7 +199,7 @@ func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.D
 	s, id, planned := l.Session, e.Broker, *cmp.Or(e.Plan, &kctlmsg.RebalancePlan{})
 	bar := admin.NewReassignmentProgress(s, planned.Bytes)
 	e.Report = func() {
-		bar.Show(e.Total-e.Left, e.Total, func() (int64, bool) { return e.BytesLeft(c.Context, l.Ops(), planned) })
+		bar.Show(e.Total-e.Left, e.Total, func() (int64, bool) { return e.BytesLeft(c.Context, l.OpsClient(), planned) })
 	}
 	printRemoved := sync.OnceFunc(func() {
 		bar.End()
@@ -213,17 +213,17 @@ func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.D
 	}))
 	bar.End()
 	switch {
-	case status == ops.Planned && err == nil:
+	case status == ops.ChangePlanned && err == nil:
 		s.Info("broker %d can be decommissioned", id)
 		err = printRemainingReplicas(s, id, e.DecommissionProgress)
-	case status == ops.Planned:
-	case status == ops.Done || status == ops.Unconfirmed:
+	case status == ops.ChangePlanned:
+	case status == ops.ChangeDone || status == ops.ChangeUnconfirmed:
 		printRemoved()
 	case err == nil:
 		_, err = fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", e.Left-e.Stuck, id)
 	case e.Unfinished:
 		status = "unfinished"
-	case status == ops.Started && c.Err() != nil:
+	case status == ops.ChangeStarted && c.Err() != nil:
 		s.Info("the reassignments in progress will continue; run the same command again to finish the decommission, " +
 			"or use --cancel to cancel it")
 		return nil, err
@@ -257,8 +257,8 @@ func printRemainingReplicas(s *ui.Session, id int32, p kctlmsg.DecommissionProgr
 
 // removeBroker asks the controller to remove a broker. If that broker is the controller, it first
 // transfers the controller role to another broker.
-func removeBroker(ctx context.Context, l *admin.Client, q kctlmsg.RemoveRequest) error {
-	sn, err := admin.TakeSnapshot(ctx, l)
+func removeBroker(ctx context.Context, l *admin.Client, q kctlmsg.RemoveBrokerRequest) error {
+	sn, err := admin.CollectClusterStatus(ctx, l)
 	if err == nil && sn.Controller == q.Broker {
 		sn, err = transferController(ctx, l, sn)
 	}
@@ -270,19 +270,19 @@ func removeBroker(ctx context.Context, l *admin.Client, q kctlmsg.RemoveRequest)
 		return err
 	}
 	defer closeIt()
-	a, err := kctlmsg.Remove.Call(ctx, b, q)
+	a, err := kctlmsg.RemoveBroker.Call(ctx, b, q)
 	if a.Cancelled {
-		return brokerops.CancelledError(q.Broker, false)
+		return brokerops.DecommissionCancelledError(q.Broker, false)
 	}
 	return brokerops.ResponseError(err, a.Failure)
 }
 
 func clusterRemoveCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "remove",
 		Usage:     "remove a permanently lost broker from the cluster",
 		ArgsUsage: "ID",
-		Description: cmdline.Describe("Removes a broker that will not return. The command fails if partitions still "+
+		Description: cmdline.BuildDescription("Removes a broker that will not return. The command fails if partitions still "+
 			"have replicas on the broker. Use `kctl cluster decommission` to move the replicas, which also works for "+
 			"a dead broker.\n\n"+
 			"With --force, the broker is removed anyway, and its replicas remain assigned to it until you "+
@@ -291,8 +291,8 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 			"kctl cluster remove 3 --dry-run"),
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "force", Usage: "remove the broker even if partitions still have replicas on it"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.TextAction(s, brokerChangeColumns("replicas", "number of partitions that still have a replica "+
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintMessagesAction(s, brokerChangeColumns("replicas", "number of partitions that still have a replica "+
 			"assigned to the broker",
 			"done; planned with --dry-run"), withAnyBroker(runRemove)),
 	})
@@ -301,8 +301,8 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 func runRemove(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32,
 ) (*brokerChange, error) {
 	s := l.Session
-	q := kctlmsg.RemoveRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
-	a, err := kctlmsg.Remove.Call(ctx, b, q)
+	q := kctlmsg.RemoveBrokerRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
+	a, err := kctlmsg.RemoveBroker.Call(ctx, b, q)
 	if err = brokerops.ResponseError(err, a.Failure); err != nil {
 		return nil, err
 	}
@@ -317,7 +317,7 @@ func runRemove(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Brok
 	if err != nil {
 		return nil, err
 	}
-	if status == ops.Planned {
+	if status == ops.ChangePlanned {
 		_, err := fmt.Fprintf(s.Out, "would remove broker %d with %d replicas\n", id, a.Replicas)
 		return &brokerChange{id, a.Replicas, status}, err
 	}
@@ -331,10 +331,10 @@ func runRemove(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Brok
 }
 
 func clusterRecoverCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:  "recover",
 		Usage: "rebuild the metadata quorum from one broker's data after losing most voters or restoring disks",
-		Description: cmdline.Describe("Makes one stopped broker the only voter of the metadata quorum, using the "+
+		Description: cmdline.BuildDescription("Makes one stopped broker the only voter of the metadata quorum, using the "+
 			"metadata in its data directory. Metadata changes that only the lost voters had are discarded. The "+
 			"command shows the age of the remaining metadata.\n\n"+
 			"The metadata on all other brokers becomes invalid. On each of them, move raft/ and cluster.json out of "+
@@ -361,7 +361,7 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 			if c.Bool("forget-cluster") || c.IsSet("config") {
 				return forgetCluster(s, c, result)
 			}
-			s.Owners.Add(c.String("data"))
+			s.Owners.TrackDirs(c.String("data"))
 			if c.Bool("forget-promise") {
 				return cancelBootstrap(s, c, result)
 			}
@@ -430,7 +430,7 @@ func recoverQuorum(s *ui.Session, c *cli.Context, result *recoveryResult) error 
 			return err
 		},
 	})
-	if result.status != ops.Done {
+	if result.status != ops.ChangeDone {
 		return err
 	}
 	_, err = fmt.Fprintf(s.Out,
@@ -450,13 +450,13 @@ func forgetCluster(s *ui.Session, c *cli.Context, result *recoveryResult) error 
 	if c.IsSet("data") {
 		o.Flags = map[string]string{"karst.data": c.String("data")}
 	}
-	loaded, err := launch.LoadBroker(s, o)
+	loaded, err := launch.LoadBrokerConfig(s, o)
 	if err != nil {
 		return err
 	}
 	b := loaded.Broker
-	s.Owners.Add(b.Data)
-	s.Owners.Add(b.LogDirs...)
+	s.Owners.TrackDirs(b.Data)
+	s.Owners.TrackDirs(b.LogDirs...)
 	f, err := node.ResetCluster(b.Data, b.LogDirs, true)
 	if err != nil {
 		return err

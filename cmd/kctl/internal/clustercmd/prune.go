@@ -47,11 +47,11 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "path", Wide: true, Doc: "directory of the log on the broker", Value: func(r prunedLog) any { return r.Path }},
 	}
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "prune",
 		Usage:     "delete a broker's stray logs, optionally only for specific topics",
 		ArgsUsage: "ID [TOPIC...]",
-		Description: cmdline.Describe("Deletes stray logs, which are partition logs that are no longer assigned to "+
+		Description: cmdline.BuildDescription("Deletes stray logs, which are partition logs that are no longer assigned to "+
 			"the broker. A stray log may be the last copy of its records, so the command asks for confirmation. "+
 			"Assigned replicas are never deleted.\n\n"+
 			"A broker retains a stray log for one week, or deletes it sooner if it can verify that the log is not "+
@@ -62,8 +62,8 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "kept", Usage: "also delete protected stray logs: those with a karst.keep file, " +
 				"and the old log of a replica that is being rebuilt from the leader"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns, prune),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, columns, prune),
 	})
 }
 
@@ -80,7 +80,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 		return nil, err
 	}
 	defer closeClient()
-	sn, err := admin.TakeSnapshot(ctx, l)
+	sn, err := admin.CollectClusterStatus(ctx, l)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 		return nil, &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d did not respond",
 			id), Advice: "start the broker"}
 	}
-	all, err := requestPrune(ctx, b, id, kctlmsg.PruneRequest{})
+	all, err := requestPrune(ctx, b, id, kctlmsg.PruneStrayLogsRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 		},
 	})
 	for i, r := range rows {
-		if r.status == ops.Planned && status != ops.Planned {
+		if r.status == ops.ChangePlanned && status != ops.ChangePlanned {
 			rows[i].status = "deleted"
 			if err != nil && !slices.ContainsFunc(deleted, func(d kctlmsg.StrayLog) bool { return d.Path == r.Path }) {
 				rows[i].status = "failed"
@@ -127,15 +127,15 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	return rows, err
 }
 
-func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q kctlmsg.PruneRequest) ([]kctlmsg.StrayLog, error) {
-	a, err := kctlmsg.Prune.Call(ctx, b, q)
+func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q kctlmsg.PruneStrayLogsRequest) ([]kctlmsg.StrayLog, error) {
+	a, err := kctlmsg.PruneStrayLogs.Call(ctx, b, q)
 	return a.Strays, exit.Wrap(fmt.Sprint("broker ", id), brokerops.ResponseError(err, a.Failure))
 }
 
 // choosePruned selects the stray logs of the given topics or directories, or all if none is given.
 // It returns the rows to print, the request, and the losses that the user must confirm.
 func choosePruned(all []kctlmsg.StrayLog, topics []string, kept bool,
-) (rows []prunedLog, q kctlmsg.PruneRequest, losses []string) {
+) (rows []prunedLog, q kctlmsg.PruneStrayLogsRequest, losses []string) {
 	q.Kept = kept
 	for _, stray := range all {
 		switch {

@@ -61,22 +61,22 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 		Name:  "raft",
 		Usage: "inspect and manage the metadata (Raft) quorum",
 		Subcommands: []*cli.Command{
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name:        "list",
 				Usage:       "list the members of the metadata quorum",
-				Description: cmdline.Describe("", "kctl cluster raft list", "kctl cluster raft list -o json"),
-				Flags:       cmdline.JoinFlags(output.Flags(), admin.Flags()),
-				Action: output.ListAction(s, cols, func(s *ui.Session, c *cli.Context) ([]kctlmsg.RaftServer, error) {
+				Description: cmdline.BuildDescription("", "kctl cluster raft list", "kctl cluster raft list -o json"),
+				Flags:       cmdline.JoinFlags(output.Flags(), admin.ConnectionFlags()),
+				Action: output.PrintListAction(s, cols, func(s *ui.Session, c *cli.Context) ([]kctlmsg.RaftServer, error) {
 					sn, err := snapshotOnce(s, c)
 					return sn.Servers, err
 				}),
 			}),
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name:        "transfer",
 				Usage:       "transfer the controller role to another voter",
-				Description: cmdline.Describe("", "kctl cluster raft transfer", "kctl cluster raft transfer --timeout 5s"),
-				Flags:       cmdline.JoinFlags(output.Flags(), admin.Flags()),
-				Action:      output.TextAction(s, transferColumns(), raftTransfer),
+				Description: cmdline.BuildDescription("", "kctl cluster raft transfer", "kctl cluster raft transfer --timeout 5s"),
+				Flags:       cmdline.JoinFlags(output.Flags(), admin.ConnectionFlags()),
+				Action:      output.PrintMessagesAction(s, transferColumns(), raftTransfer),
 			}),
 		},
 	}
@@ -105,7 +105,7 @@ func raftTransfer(s *ui.Session, c *cli.Context) (*transfer, error) {
 		return nil, err
 	}
 	defer closeClient()
-	sn, err := admin.TakeSnapshot(ctx, l)
+	sn, err := admin.CollectClusterStatus(ctx, l)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func raftTransfer(s *ui.Session, c *cli.Context) (*transfer, error) {
 		return nil, noController()
 	}
 	if len(sn.Voters()) < 2 {
-		return nil, &exit.Error{Status: exit.Precondition, Text: "no other voter can become the controller"}
+		return nil, &exit.Error{Status: exit.PreconditionFailed, Text: "no other voter can become the controller"}
 	}
 	status, err := l.Run(c, ops.Change{Confirm: l.WaitForMetadata, Apply: func(ctx context.Context) (err error) {
 		sn, err = transferController(ctx, l, sn)
@@ -122,7 +122,7 @@ func raftTransfer(s *ui.Session, c *cli.Context) (*transfer, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case status == ops.Planned:
+	case status == ops.ChangePlanned:
 		fmt.Fprintf(s.Out, "would transfer the controller role from broker %d to another voter\n", sn.Controller)
 	default:
 		fmt.Fprintf(s.Out, "controller %d (term %d)\n", sn.Controller, sn.Term)
@@ -138,12 +138,12 @@ func transferController(ctx context.Context, l *admin.Client, before health.Clus
 		return before, err
 	}
 	defer closeIt()
-	a, err := kctlmsg.TransferRaft.Call(ctx, b, kctlmsg.Empty{})
+	a, err := kctlmsg.TransferRaftLeadership.Call(ctx, b, kctlmsg.EmptyRequest{})
 	if err = brokerops.ResponseError(err, a.Failure); err != nil {
 		return before, err
 	}
 	for {
-		sn, err := admin.TakeSnapshot(ctx, l)
+		sn, err := admin.CollectClusterStatus(ctx, l)
 		if err != nil || sn.Controller >= 0 && sn.Term > before.Term {
 			return sn, err
 		}

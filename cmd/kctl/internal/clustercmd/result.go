@@ -41,7 +41,7 @@ type recoveryResult struct {
 
 // recoverAction returns the action that runs do and prints the result that it has filled in.
 func recoverAction(s *ui.Session, do func(*cli.Context, *recoveryResult) error) cli.ActionFunc {
-	return output.TextAction(s, []output.Column[recoveryResult]{
+	return output.PrintMessagesAction(s, []output.Column[recoveryResult]{
 		{
 			Key: "voter", Doc: "the broker that becomes the only voter; null if no quorum is rebuilt",
 			Value: func(r recoveryResult) any { return r.voter },
@@ -79,7 +79,7 @@ func (r *recoveryResult) run(s *ui.Session, c *cli.Context, dir string, ch ops.C
 
 // textForStatus returns would for a dry run, and did otherwise.
 func textForStatus(status, would, did string) string {
-	if status == ops.Planned {
+	if status == ops.ChangePlanned {
 		return would
 	}
 	return did

@@ -24,10 +24,10 @@ import (
 )
 
 func clusterRotateCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "rotate", Usage: "rotate the inter-broker certificate authority (CA) or the gossip key without a restart",
 		ArgsUsage: "ca|gossip-key add|use|drop|check",
-		Description: cmdline.Describe("Rotates the CA or gossip key in three steps: add (brokers also accept the new "+
+		Description: cmdline.BuildDescription("Rotates the CA or gossip key in three steps: add (brokers also accept the new "+
 			"one), use (brokers switch to the new one) and drop (brokers reject the old one). Each step updates the "+
 			"broker directories that `kctl cluster certs` created. Copy these directories to the brokers after each "+
 			"step.\n\n"+
@@ -40,8 +40,8 @@ func clusterRotateCommand(s *ui.Session) *cli.Command {
 				"authorities and the certificates they issue"},
 			&cli.BoolFlag{Name: "force", Usage: "do not wait for the brokers to apply the previous step; a broker " +
 				"that falls two steps behind is disconnected from the cluster"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.TextAction(s, rotationColumns(), rotate),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintMessagesAction(s, rotationColumns(), rotate),
 	})
 }
 
@@ -78,12 +78,12 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 	case step == "check" && c.Bool("force"):
 		return nil, exit.Usagef("--force cannot be used with check, which must contact the brokers")
 	}
-	s.Owners.Add(dir)
+	s.Owners.TrackDirs(dir)
 	// A broker's own directory has a gossip key too.
 	_, err := readSecret(dir, clusterCAKey)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, &exit.Error{
-			Status: exit.Precondition, Text: dir + " does not contain " + clusterCAKey,
+			Status: exit.PreconditionFailed, Text: dir + " does not contain " + clusterCAKey,
 			Advice: "set --dir to the directory that `kctl cluster certs` created",
 		}
 	}
@@ -96,7 +96,7 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 	repeated := steps[(slices.Index(steps, step)+1)%3] == due
 	if step != "check" && step != due && !repeated {
 		return nil, &exit.Error{
-			Status: exit.Precondition, Text: "the rotation steps must run in order, and the next step is " + due,
+			Status: exit.PreconditionFailed, Text: "the rotation steps must run in order, and the next step is " + due,
 			Advice: "run " + command(due),
 		}
 	}
@@ -159,7 +159,7 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state sharedSecret, verify bool
 	defer closeClient()
 	var behind []string
 	for {
-		sn, err := admin.TakeSnapshot(ctx, l)
+		sn, err := admin.CollectClusterStatus(ctx, l)
 		switch {
 		case err != nil && (behind == nil || exit.IsDenied(err)):
 			return err
@@ -188,7 +188,7 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state sharedSecret, verify bool
 // faultyCertificates returns the problems that the brokers report with the certificate files of
 // their cluster ports.
 func faultyCertificates(sn health.Cluster) (reasons []string) {
-	for _, m := range sn.Members() {
+	for _, m := range sn.RegisteredBrokers() {
 		for _, c := range m.Node.Certificates {
 			switch {
 			case c.Listener != kctlmsg.ClusterListener:
@@ -208,7 +208,7 @@ func brokersMissingKeys(sn health.Cluster, ca bool, want kctlmsg.KeyRing) (reaso
 	if len(sn.Brokers) == 0 {
 		return []string{"no broker is registered"}
 	}
-	for _, m := range sn.Members() {
+	for _, m := range sn.RegisteredBrokers() {
 		var have kctlmsg.KeyRing
 		if keys := m.Node.Keys; keys != nil && ca {
 			have = keys.CA

@@ -140,11 +140,11 @@ func (s sharedSecret) verifyBrokerDirs(now time.Time) error {
 		path := filepath.Join(dir, "cluster.pem")
 		m, err := certs.Config{KeyStore: path, TrustStore: filepath.Join(dir, "cluster-ca.pem")}.Load()
 		if err == nil {
-			err = m.Verify(certs.ClusterPort, now).Fault
+			err = m.Verify(certs.RoleClusterPort, now).Fault
 		}
 		if err != nil {
 			return &exit.Error{
-				Status: exit.Precondition, Text: path + ": " + err.Error(),
+				Status: exit.PreconditionFailed, Text: path + ": " + err.Error(),
 				Advice: "reissue the certificate with `kctl cluster certs`, or move the directory elsewhere if its " +
 					"broker was decommissioned",
 			}

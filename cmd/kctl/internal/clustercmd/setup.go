@@ -62,10 +62,10 @@ func clusterSetupCommand(s *ui.Session) *cli.Command {
 		{Key: "path", Doc: "the directory to copy to the host", Value: func(b *hostPlan) any { return b.dir }},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(b *hostPlan) any { return b.status }},
 	}
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "setup", Usage: "generate all configuration files for a production cluster",
 		ArgsUsage: "[HOST[,NAME...]=ZONE...]",
-		Description: cmdline.Describe("Generates certificates, keys, the admin user, a kctl profile, and one "+
+		Description: cmdline.BuildDescription("Generates certificates, keys, the admin user, a kctl profile, and one "+
 			"directory per host with all the files that its broker needs. The command does not connect to any host. "+
 			"See docs/cluster.md for the full procedure.\n\n"+
 			"When you run the command again, it keeps the existing hosts and their broker IDs, adds any hosts that "+
@@ -83,7 +83,7 @@ func clusterSetupCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "remove", Usage: "delete the files of a decommissioned `HOST`; repeatable"},
 			validFlag(),
 		}, output.Flags()),
-		Action: output.ListAction(s, cols, setUpCluster),
+		Action: output.PrintListAction(s, cols, setUpCluster),
 	})
 }
 
@@ -103,7 +103,7 @@ func setUpCluster(s *ui.Session, c *cli.Context) ([]*hostPlan, error) {
 	for _, b := range u.brokers {
 		b.status = status
 	}
-	if status == ops.Done {
+	if status == ops.ChangeDone {
 		u.printNextSteps(c.String("dir"))
 	}
 	return u.brokers, nil
@@ -217,5 +217,5 @@ func (u *setup) printNextSteps(dir string) {
 func (u *setup) path(names ...string) string { return filepath.Join(u.dir, filepath.Join(names...)) }
 
 func preconditionError(text, advice string) error {
-	return &exit.Error{Status: exit.Precondition, Text: text, Advice: advice}
+	return &exit.Error{Status: exit.PreconditionFailed, Text: text, Advice: advice}
 }

@@ -75,7 +75,7 @@ func (u *setup) checkKey(name string) error {
 	}
 	text, err := u.s.ReadText(u.path(name))
 	if err == nil {
-		_, err = objstore.ParseKeys(string(text))
+		_, err = objstore.ParseEncryptionKeys(string(text))
 	}
 	return exit.Wrap(u.path(name), err)
 }
@@ -85,7 +85,7 @@ func (u *setup) checkKey(name string) error {
 // the new CAs for adopted ones. The hosts are added to the inventory once all secrets exist, and
 // before any secret is copied to a host's directory.
 func (u *setup) write() error {
-	u.s.Owners.Add(u.dir)
+	u.s.Owners.TrackDirs(u.dir)
 	if u.origin == newCluster {
 		if err := u.writeInventory(inventory{Profile: u.Profile}); err != nil {
 			return err

@@ -188,7 +188,7 @@ func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 func secretPlaceholders(shared map[string]string) (sets []string) {
 	for name, value := range shared {
 		o, _ := config.Lookup(config.ScopeBroker, name)
-		if o.Sensitive && shared[configprovider.Setting] != "" && strings.HasPrefix(value, "${") {
+		if o.Sensitive && shared[configprovider.ProvidersSetting] != "" && strings.HasPrefix(value, "${") {
 			sets = append(sets, name+"=https://secret.of.a.config.provider.invalid")
 		}
 	}

@@ -49,7 +49,7 @@ func (d workDir) files() map[string]string {
 }
 
 func (d workDir) try(line string) (stderr string, ok bool) {
-	out, stderr, status := clitest.Tree(Command).Run(d.T, map[string]string{"KCTL_CONFIG": "profiles"}, "cluster "+line)
+	out, stderr, status := clitest.CommandTree(Command).Run(d.T, map[string]string{"KCTL_CONFIG": "profiles"}, "cluster "+line)
 	if strings.Contains(out+stderr, "hunter2") {
 		d.Errorf("%s shows a secret: %s%s", line, out, stderr)
 	}

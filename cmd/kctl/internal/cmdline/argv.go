@@ -3,7 +3,7 @@
 //
 // Commands and flags are declared with package cli, but this package does the parsing. [Parse]
 // turns the arguments into an [Invocation], [Invocation.Validate] rejects input that would be
-// ignored or misread, and [Run] calls the command's action. Each command declares a [Kind], which
+// ignored or misread, and [Run] calls the command's action. Each command declares a [CommandKind], which
 // determines whether it has --dry-run and --yes; [RunChange] implements those flags. Errors for
 // unknown commands and flags suggest kctl's equivalent of the syntax of rpk, kcat and Kafka's
 // tools.
@@ -49,8 +49,8 @@ func (inv Invocation) Argv() []string {
 	return out
 }
 
-// Value returns the last value given for a flag, or "".
-func (inv Invocation) Value(name string) string {
+// FlagValue returns the last value given for a flag, or "".
+func (inv Invocation) FlagValue(name string) string {
 	for _, f := range slices.Backward(inv.Flags) {
 		if f.Name == name {
 			return f.Value
@@ -59,8 +59,8 @@ func (inv Invocation) Value(name string) string {
 	return ""
 }
 
-// Leaf returns the command to run, or nil if the command line names no command.
-func (inv Invocation) Leaf() *cli.Command {
+// LeafCommand returns the command to run, or nil if the command line names no command.
+func (inv Invocation) LeafCommand() *cli.Command {
 	if len(inv.Path) == 0 {
 		return nil
 	}
@@ -98,13 +98,13 @@ func tryParse(n Parser, assumed []cli.Flag) (Invocation, error) {
 	if n.Inv.help { // help takes precedence over errors
 		return n.Inv, nil
 	}
-	leaf := n.Inv.Leaf()
+	leaf := n.Inv.LeafCommand()
 	for i, g := range n.Inv.Flags {
 		var f cli.Flag
 		if leaf != nil {
 			f = FindFlag(leaf.Flags, g.Name)
 		}
-		if f == nil || i < len(n.early) && TakesValue(f) != n.early[i] {
+		if f == nil || i < len(n.early) && FlagTakesValue(f) != n.early[i] {
 			return n.Inv, unknownFlag(n.Inv, "--"+g.Name)
 		}
 		n.Inv.Flags[i].Name = f.Names()[0]
@@ -152,7 +152,7 @@ func (n *Parser) readWord(word string) error {
 		n.Inv.help = true
 		return nil
 	}
-	if slices.Contains(topLevelSynonyms, strings.Join(append(n.Inv.Names(), word), " ")) {
+	if slices.Contains(topLevelSynonyms, strings.Join(append(n.Inv.CommandNames(), word), " ")) {
 		n.Inv.Path, n.Candidates = nil, n.tree
 	}
 	if c := findCommand(n.Candidates, word); c != nil {
@@ -166,7 +166,7 @@ func (n *Parser) readWord(word string) error {
 	return unknownCommand(n.tree, n.Inv, word, n.Rest)
 }
 
-func (inv Invocation) Names() []string {
+func (inv Invocation) CommandNames() []string {
 	var names []string
 	for _, c := range inv.Path {
 		names = append(names, c.Name)
@@ -180,7 +180,7 @@ func (n *Parser) readFlag(word string) error {
 	name, value, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	f := n.LookupFlag(name)
 	if f == nil && !strings.HasPrefix(word, "--") && len(word) > 2 { // -n10, -Xkey=value
-		if short := n.LookupFlag(word[1:2]); short != nil && TakesValue(short) {
+		if short := n.LookupFlag(word[1:2]); short != nil && FlagTakesValue(short) {
 			f, name, value, given = short, word[1:2], word[2:], true
 		}
 	}
@@ -189,7 +189,7 @@ func (n *Parser) readFlag(word string) error {
 	}
 	switch {
 	case given:
-	case !TakesValue(f):
+	case !FlagTakesValue(f):
 		value = "true"
 	case len(n.Rest) == 0 && name == "e": // as in kcat
 		return exit.Usagef("flag -e requires a value%s", n.Inv.flagHint(name))
@@ -204,7 +204,7 @@ func (n *Parser) readFlag(word string) error {
 	if n.Candidates == nil {
 		name = f.Names()[0]
 	} else {
-		n.early = append(n.early, TakesValue(f))
+		n.early = append(n.early, FlagTakesValue(f))
 	}
 	n.Inv.Flags = append(n.Inv.Flags, FlagValue{name, value})
 	return nil
@@ -217,7 +217,7 @@ func (n *Parser) LookupFlag(name string) cli.Flag {
 		return nil
 	}
 	if n.Candidates == nil {
-		return FindFlag(n.Inv.Leaf().Flags, name)
+		return FindFlag(n.Inv.LeafCommand().Flags, name)
 	}
 	return cmp.Or(FindFlag(n.assumed, name), n.known()[false][name], n.known()[true][name])
 }
@@ -231,7 +231,7 @@ func FindFlag(flags []cli.Flag, name string) cli.Flag {
 	return nil
 }
 
-func TakesValue(f cli.Flag) bool {
+func FlagTakesValue(f cli.Flag) bool {
 	d, ok := f.(cli.DocGenerationFlag)
 	return ok && d.TakesValue()
 }
@@ -244,7 +244,7 @@ func namesOf(tree []*cli.Command) flagNames {
 	for _, c := range leafCommands(tree) {
 		for _, f := range c.Flags {
 			for _, name := range f.Names() {
-				names[TakesValue(f)][name] = f
+				names[FlagTakesValue(f)][name] = f
 			}
 		}
 	}
@@ -270,7 +270,7 @@ func isNumber(word string) bool {
 // ChooseColours decides separately for stdout and stderr whether to use colours. It checks --color,
 // then NO_COLOR (https://no-color.org), then whether the stream is a terminal.
 func ChooseColours(s *ui.Session, inv Invocation) {
-	switch inv.Value("color") {
+	switch inv.FlagValue("color") {
 	case "always":
 		s.Colours, s.OutColours = true, true
 	case "never":
@@ -281,11 +281,11 @@ func ChooseColours(s *ui.Session, inv Invocation) {
 	}
 }
 
-// WantsValue reports whether a word is a flag whose value is the next word.
-func (n *Parser) WantsValue(word string) bool {
+// FlagNeedsNextWord reports whether a word is a flag whose value is the next word.
+func (n *Parser) FlagNeedsNextWord(word string) bool {
 	if n.afterDashes || len(word) < 2 || word[0] != '-' || strings.Contains(word, "=") {
 		return false
 	}
 	f := n.LookupFlag(strings.TrimLeft(word, "-"))
-	return f != nil && TakesValue(f)
+	return f != nil && FlagTakesValue(f)
 }

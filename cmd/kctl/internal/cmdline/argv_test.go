@@ -51,25 +51,25 @@ func TestShortFormsAreExpanded(t *testing.T) {
 		"--version": "version", "explain 19": "explain error 19", "explain api 1": "explain api 1",
 		"explain retention.ms": "explain config retention.ms",
 	} {
-		if got := strings.Join(ExpandShortForms(strings.Fields(line)), " "); got != want {
+		if got := strings.Join(ExpandCommandShorthands(strings.Fields(line)), " "); got != want {
 			t.Errorf("%s: %s, want %s", line, got, want)
 		}
 	}
 }
 
 func TestSettingsKeepEverythingAfterTheFirstEqualsSign(t *testing.T) {
-	if got, err := ConfigPairs([]string{" a =b=c,d", "e="}); err != nil || fmt.Sprint(got) != "[{a b=c,d} {e }]" {
+	if got, err := ParseConfigPairs([]string{" a =b=c,d", "e="}); err != nil || fmt.Sprint(got) != "[{a b=c,d} {e }]" {
 		t.Error(got, err)
 	}
 	for _, bad := range []string{"a", "=1", "a=1 a=2", "retention.ms=6M"} {
-		if got, err := ConfigPairs(strings.Fields(bad)); err == nil {
+		if got, err := ParseConfigPairs(strings.Fields(bad)); err == nil {
 			t.Errorf("%s: %v", bad, got)
 		}
 	}
 }
 
 func TestSplitDescriptionReturnsExamples(t *testing.T) {
-	text, examples := SplitDescription(&cli.Command{Description: Describe("Does it.", "kctl a", "kctl b")})
+	text, examples := SplitDescription(&cli.Command{Description: BuildDescription("Does it.", "kctl a", "kctl b")})
 	if text != "Does it." || !slices.Equal(examples, []string{"kctl a", "kctl b"}) {
 		t.Errorf("%q, %q", text, examples)
 	}

@@ -11,8 +11,8 @@ import (
 // actions never read --dry-run or prompt for confirmation themselves. For a change to local files,
 // on needs only the field that describes the target.
 func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (string, error) {
-	byDefault := KindOf(c.Command) == DryRunByDefault && !c.Bool("yes")
-	r := ops.Runner{
+	byDefault := KindOf(c.Command) == KindDryRunByDefault && !c.Bool("yes")
+	r := ops.ChangeRunner{
 		DryRun:   c.Bool("dry-run") || byDefault,
 		Approved: c.Bool("yes") || ch.Explicit && !s.InTTY,
 		NoWait:   FindFlag(c.Command.Flags, "wait") != nil && !c.Bool("wait"),
@@ -23,9 +23,9 @@ func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (str
 		ShowLosses: func(losses []string) {
 			for _, loss := range losses {
 				if ch.Explicit {
-					s.Warn("%s", ui.OneLine(loss))
+					s.Warn("%s", ui.EscapeToOneLine(loss))
 				} else {
-					s.Info("impact: %s", ui.OneLine(loss))
+					s.Info("impact: %s", ui.EscapeToOneLine(loss))
 				}
 			}
 		},
@@ -38,19 +38,19 @@ func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (str
 	}
 	status, err := r.Run(c.Context, ch)
 	switch {
-	case status == ops.Planned && byDefault:
+	case status == ops.ChangePlanned && byDefault:
 		s.FinalNote = "dry run: nothing changed; add --yes to apply"
-	case status == ops.Planned:
-		s.NoteDryRun()
-	case status == ops.Started && err == nil:
+	case status == ops.ChangePlanned:
+		s.QueueDryRunNotice()
+	case status == ops.ChangeStarted && err == nil:
 		s.FinalNote = "not waiting for completion; the operation continues on the brokers"
-	case status == ops.Done && c.Bool("no-wait") && ch.Confirm != nil:
+	case status == ops.ChangeDone && c.Bool("no-wait") && ch.Confirm != nil:
 		s.FinalNote = "not waiting: the change is saved, but may not be visible on all brokers yet"
 	}
 	return status, err
 }
 
-// IsUnattended reports whether RunChange would attempt a change without prompting the user.
-func IsUnattended(s *ui.Session, c *cli.Context) bool {
+// RunsWithoutPrompt reports whether RunChange would attempt a change without prompting the user.
+func RunsWithoutPrompt(s *ui.Session, c *cli.Context) bool {
 	return !c.Bool("dry-run") && (c.Bool("yes") || !s.InTTY)
 }

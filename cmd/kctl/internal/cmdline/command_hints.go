@@ -9,10 +9,10 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// CommandHints maps words that people wrongly try as commands to the commands that they probably mean. A
+// CommandSuggestions maps words that people wrongly try as commands to the commands that they probably mean. A
 // word that is a subcommand elsewhere in the tree needs an entry only if another command should be
 // suggested first. A key of two words takes precedence over its first word.
-var CommandHints = map[string][]string{
+var CommandSuggestions = map[string][]string{
 	"status": {"cluster status"}, "health": {"cluster health", "doctor"}, "members": {"cluster members", "group members"},
 	"lag": {"group list --sort lag", "group describe GROUP"}, "consumer": {"group list", "consume TOPIC"},
 	"consumer-group": {"group list"}, "offset": {"group describe GROUP", "topic describe TOPIC --partitions"},
@@ -73,7 +73,7 @@ func alternatives(commands ...string) string {
 // far. The error suggests the command that was probably meant. rest holds the words that follow.
 func unknownCommand(tree []*cli.Command, inv Invocation, word string, rest []string) error {
 	level := tree
-	if leaf := inv.Leaf(); leaf != nil {
+	if leaf := inv.LeafCommand(); leaf != nil {
 		level = leaf.Subcommands
 	}
 	var names []string
@@ -84,28 +84,28 @@ func unknownCommand(tree []*cli.Command, inv Invocation, word string, rest []str
 	}
 	var meant []string
 	if len(rest) > 0 {
-		meant = CommandHints[word+" "+rest[0]]
+		meant = CommandSuggestions[word+" "+rest[0]]
 	}
 	if meant == nil {
-		meant = CommandHints[word]
+		meant = CommandSuggestions[word]
 	}
 	if meant == nil {
-		meant = CommandHints[strings.TrimSuffix(word, "s")]
+		meant = CommandSuggestions[strings.TrimSuffix(word, "s")]
 	}
 	if meant == nil {
 		meant = subcommandsNamed(tree, word)
 	}
-	if len(meant) > 2 && inv.Leaf() != nil { // a common subcommand that this command group does not have
+	if len(meant) > 2 && inv.LeafCommand() != nil { // a common subcommand that this command group does not have
 		meant = nil
 	}
 	hint, advice := exit.DidYouMean(word, names), ""
 	if len(meant) > 0 {
 		hint, advice = "", alternatives(meant...)
 	}
-	if hint == "" && inv.Leaf() != nil {
+	if hint == "" && inv.LeafCommand() != nil {
 		hint = "; available commands: " + strings.Join(names, ", ")
 	}
-	given := strings.Join(append(inv.Names(), word), " ")
+	given := strings.Join(append(inv.CommandNames(), word), " ")
 	return &exit.Error{Status: exit.Usage, Text: "unknown command " + strconv.Quote(given) + hint, Advice: advice}
 }
 

@@ -12,18 +12,18 @@ import (
 	"github.com/karstlog/karst/internal/util/spelling"
 )
 
-// UnneededPrefix begins the hint for a flag that requests what the command does by default.
-const UnneededPrefix = "omit it, because "
+// RedundantFlagHintPrefix begins the hint for a flag that requests what the command does by default.
+const RedundantFlagHintPrefix = "omit it, because "
 
-const shownByDefault = UnneededPrefix + "the output includes this by default"
+const shownByDefault = RedundantFlagHintPrefix + "the output includes this by default"
 
-// FlagHints lists flags of rpk, kcat and Kafka's tools, and what to use instead in kctl. The first
+// ForeignFlagHints lists flags of rpk, kcat and Kafka's tools, and what to use instead in kctl. The first
 // row that applies is used.
 //
 // Foreign is a space-separated list of the other tools' flag names. Suggestion is a flag, another
-// command, or UnneededPrefix followed by the reason. A row applies to the command in Command or, if
+// command, or RedundantFlagHintPrefix followed by the reason. A row applies to the command in Command or, if
 // that is empty, to every command that has the suggested flag.
-var FlagHints = []struct{ Command, Foreign, Suggestion string }{
+var ForeignFlagHints = []struct{ Command, Foreign, Suggestion string }{
 	{"topic list", "i", "--internal"},
 	{"topic list", "d detailed", "partition list"},
 	{"topic list", "t", "topic describe TOPIC"},
@@ -45,11 +45,11 @@ var FlagHints = []struct{ Command, Foreign, Suggestion string }{
 	{"produce", "schema-key-type", "--key-message"},
 	{"produce", "l", "--file"},
 	{"produce", "Z", "--tombstone"},
-	{"produce", "q", UnneededPrefix + "the summary is written to stderr, not to stdout"},
-	{"produce", "P", UnneededPrefix + "this command always produces"},
-	{"consume", "q", UnneededPrefix + "only the records are written to stdout"},
-	{"consume", "u", UnneededPrefix + "records are printed as soon as they are fetched"},
-	{"consume", "C", UnneededPrefix + "this command always consumes"},
+	{"produce", "q", RedundantFlagHintPrefix + "the summary is written to stderr, not to stdout"},
+	{"produce", "P", RedundantFlagHintPrefix + "this command always produces"},
+	{"consume", "q", RedundantFlagHintPrefix + "only the records are written to stdout"},
+	{"consume", "u", RedundantFlagHintPrefix + "records are printed as soon as they are fetched"},
+	{"consume", "C", RedundantFlagHintPrefix + "this command always consumes"},
 	{"consume", "offset", "--start"},
 	{"consume", "e", "--exit"},
 	{"consume", "G", "--group"},
@@ -113,10 +113,10 @@ var FlagHints = []struct{ Command, Foreign, Suggestion string }{
 	{"", "producer.config consumer.config F", "--command-config"},
 }
 
-// ValueHints lists values that rpk and kcat accept for a flag whose name kctl also has, and what to
-// use instead. Command and Suggestion are as in FlagHints. The errors never repeat the value, which
+// ForeignFlagValueHints lists values that rpk and kcat accept for a flag whose name kctl also has, and what to
+// use instead. Command and Suggestion are as in ForeignFlagHints. The errors never repeat the value, which
 // may be a password.
-var ValueHints = []struct {
+var ForeignFlagValueHints = []struct {
 	Command, Flag       string
 	Foreign             func() *regexp.Regexp
 	Problem, Suggestion string
@@ -156,17 +156,19 @@ const (
 // every hint that is not limited to one command applies.
 func (inv Invocation) hintApplies(in, own string) bool {
 	if in != "" {
-		return in == strings.Join(inv.Names(), " ")
+		return in == strings.Join(inv.CommandNames(), " ")
 	}
 	name, _, _ := strings.Cut(own[len("--"):], " ")
-	return !inv.hasVerb() || FindFlag(inv.Leaf().Flags, name) != nil
+	return !inv.hasVerb() || FindFlag(inv.LeafCommand().Flags, name) != nil
 }
 
-func (inv Invocation) hasVerb() bool { return inv.Leaf() != nil && len(inv.Leaf().Subcommands) == 0 }
+func (inv Invocation) hasVerb() bool {
+	return inv.LeafCommand() != nil && len(inv.LeafCommand().Subcommands) == 0
+}
 
 // flagHint returns a hint for a flag of another tool, to append to an error, or "".
 func (inv Invocation) flagHint(name string) string {
-	for _, g := range FlagHints {
+	for _, g := range ForeignFlagHints {
 		if slices.Contains(strings.Fields(g.Foreign), name) && inv.hintApplies(g.Command, g.Suggestion) {
 			return hintFor(g.Suggestion)
 		}
@@ -176,7 +178,7 @@ func (inv Invocation) flagHint(name string) string {
 
 func hintFor(own string) string {
 	switch {
-	case strings.HasPrefix(own, UnneededPrefix):
+	case strings.HasPrefix(own, RedundantFlagHintPrefix):
 		return "; " + own
 	case own[0] == '-':
 		return "; did you mean " + own + "?"
@@ -184,10 +186,10 @@ func hintFor(own string) string {
 	return "; did you mean " + alternatives(own) + "?"
 }
 
-// checkForeignValues rejects the values that are listed in ValueHints.
+// checkForeignValues rejects the values that are listed in ForeignFlagValueHints.
 func (inv Invocation) checkForeignValues() error {
 	for _, f := range inv.Flags {
-		for _, g := range ValueHints {
+		for _, g := range ForeignFlagValueHints {
 			if g.Flag == f.Name && inv.hintApplies(g.Command, g.Suggestion) && g.Foreign().MatchString(f.Value) {
 				return exit.Usagef("%s%s", g.Problem, hintFor(g.Suggestion))
 			}
@@ -197,12 +199,12 @@ func (inv Invocation) checkForeignValues() error {
 }
 
 func unknownFlag(inv Invocation, word string) error {
-	leaf, name := inv.Leaf(), strings.TrimLeft(word, "-")
+	leaf, name := inv.LeafCommand(), strings.TrimLeft(word, "-")
 	if !inv.hasVerb() {
 		err := &exit.Error{Status: exit.Usage, Text: "unknown flag " + word}
 		switch {
-		case CommandHints[word] != nil:
-			err.Advice = alternatives(CommandHints[word]...)
+		case CommandSuggestions[word] != nil:
+			err.Advice = alternatives(CommandSuggestions[word]...)
 		case leaf != nil && findCommand(leaf.Subcommands, name) != nil:
 			err.Text += "; did you mean " + leaf.Name + " " + name + "?"
 		default:
@@ -231,7 +233,7 @@ func similarFlags(leaf *cli.Command, name string) (similar []string) {
 	for _, f := range leaf.Flags {
 		for _, own := range f.Names() {
 			if len(own) > 1 && len(name) > 1 && (strings.HasPrefix(own, name) || sortedChars(own) == sortedChars(name) ||
-				spelling.Distance(name, own, maxTypos+1) <= maxTypos) {
+				spelling.EditDistance(name, own, maxTypos+1) <= maxTypos) {
 				similar = append(similar, "--"+own)
 			}
 		}

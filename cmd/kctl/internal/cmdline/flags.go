@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// ConfigPairs reads repeated -c KEY=VALUE.
-func ConfigPairs(given []string) ([]output.Field, error) {
+// ParseConfigPairs reads repeated -c KEY=VALUE.
+func ParseConfigPairs(given []string) ([]output.Field, error) {
 	var out []output.Field
 	for _, g := range given {
 		key, value, ok := strings.Cut(g, "=")
@@ -24,7 +24,7 @@ func ConfigPairs(given []string) ([]output.Field, error) {
 				return nil, exit.Usagef("%s is specified twice", key)
 			}
 		}
-		if err := config.CheckAmbiguous(key, value); err != nil {
+		if err := config.CheckAmbiguousDuration(key, value); err != nil {
 			return nil, exit.Usagef("%s", err)
 		}
 		out = append(out, output.Field{Key: key, Value: value})

@@ -18,10 +18,10 @@ const (
 	DetailsHeading  = "Details:"
 )
 
-// Describe builds a command's Description from a text and examples, each of which is one command
+// BuildDescription builds a command's Description from a text and examples, each of which is one command
 // line. Tests parse the examples. The help prints the first paragraph of text before the flags, and
 // the other paragraphs after the examples.
-func Describe(text string, examples ...string) string {
+func BuildDescription(text string, examples ...string) string {
 	var b strings.Builder
 	if text != "" {
 		b.WriteString(strings.TrimSpace(text) + "\n\n")
@@ -33,26 +33,26 @@ func Describe(text string, examples ...string) string {
 	return b.String()
 }
 
-// Help prints the help if it was requested or the subcommand is missing. done means that no command
+// PrintHelpIfNeeded prints the help if it was requested or the subcommand is missing. done means that no command
 // remains to run.
-func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err error) {
-	leaf := inv.Leaf()
+func PrintHelpIfNeeded(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err error) {
+	leaf := inv.LeafCommand()
 	switch {
 	case leaf == nil:
-		writeCommandTree(s.Out, tree, s.Width())
+		writeCommandTree(s.Out, tree, s.TerminalWidth())
 		return true, s.Flush()
 	case inv.help:
-		writeCommand(s.Out, inv.Names(), leaf, s.Width())
+		writeCommand(s.Out, inv.CommandNames(), leaf, s.TerminalWidth())
 		return true, s.Flush()
 	case len(leaf.Subcommands) > 0:
-		writeCommand(s.Stderr, inv.Names(), leaf, s.Width())
-		return true, exit.Usagef("%s requires a subcommand", strings.Join(inv.Names(), " "))
+		writeCommand(s.Stderr, inv.CommandNames(), leaf, s.TerminalWidth())
+		return true, exit.Usagef("%s requires a subcommand", strings.Join(inv.CommandNames(), " "))
 	}
 	return false, nil
 }
 
-// InCategory lists commands under a heading in the help. The help omits commands without a heading.
-func InCategory(heading string, commands ...*cli.Command) []*cli.Command {
+// WithHelpCategory lists commands under a heading in the help. The help omits commands without a heading.
+func WithHelpCategory(heading string, commands ...*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		c.Category = heading
 	}
@@ -60,7 +60,7 @@ func InCategory(heading string, commands ...*cli.Command) []*cli.Command {
 }
 
 func writeCommandTree(w io.Writer, tree []*cli.Command, width int) {
-	fmt.Fprintln(w, ui.Wrap("", "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\n"+
+	fmt.Fprintln(w, ui.WrapText("", "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\n"+
 		"Usage: kctl COMMAND [FLAGS] [ARGUMENTS] (flags may appear in any position)", width))
 	heading := ""
 	for _, c := range tree {
@@ -71,18 +71,18 @@ func writeCommandTree(w io.Writer, tree []*cli.Command, width int) {
 			heading = c.Category
 			fmt.Fprintf(w, "\n%s:\n", heading)
 		}
-		fmt.Fprintln(w, ui.Wrap(fmt.Sprintf("  %-13s", c.Name), c.Usage, width))
+		fmt.Fprintln(w, ui.WrapText(fmt.Sprintf("  %-13s", c.Name), c.Usage, width))
 	}
 	fmt.Fprintf(w, "\nKafka's tools:\n%s\n",
-		ui.Wrap("  ", "kafka-topics, kafka-configs and more; run `kctl kafka-tools` to list them", width))
-	fmt.Fprint(w, ui.Wrap("", "\nRun `kctl help COMMAND` for flags and examples, or `kctl explain error 3` to look "+
+		ui.WrapText("  ", "kafka-topics, kafka-configs and more; run `kctl kafka-tools` to list them", width))
+	fmt.Fprint(w, ui.WrapText("", "\nRun `kctl help COMMAND` for flags and examples, or `kctl explain error 3` to look "+
 		"up a Kafka error code.\nThe broker address comes from -b HOST:PORT, KCTL_BOOTSTRAP_SERVER or the current "+
 		"profile, in that order, and defaults to localhost:9092.\n", width))
 }
 
 func writeCommand(w io.Writer, path []string, c *cli.Command, width int) {
 	name := "kctl " + strings.Join(path, " ")
-	fmt.Fprintf(w, "%s\n\n", ui.Wrap("", name+": "+c.Usage, width))
+	fmt.Fprintf(w, "%s\n\n", ui.WrapText("", name+": "+c.Usage, width))
 	if len(c.Subcommands) > 0 {
 		fmt.Fprintf(w, "Usage: %s COMMAND\n\nCommands:\n", name)
 		var lines [][]string
@@ -92,11 +92,11 @@ func writeCommand(w io.Writer, path []string, c *cli.Command, width int) {
 		writeTerms(w, lines, width)
 		return
 	}
-	fmt.Fprintln(w, ui.Wrap("Usage: ", UsageLine(name, c), width))
+	fmt.Fprintln(w, ui.WrapText("Usage: ", UsageLine(name, c), width))
 	text, examples := SplitDescription(c)
 	summary, details := SplitSummary(text)
 	if summary != "" {
-		fmt.Fprintf(w, "\n%s\n", ui.Wrap("", summary, width))
+		fmt.Fprintf(w, "\n%s\n", ui.WrapText("", summary, width))
 	}
 	for _, g := range FlagGroups(c) {
 		fmt.Fprintf(w, "\n%s:\n", g.Title)
@@ -113,7 +113,7 @@ func writeCommand(w io.Writer, path []string, c *cli.Command, width int) {
 		}
 	}
 	if details != "" {
-		fmt.Fprintf(w, "\n%s\n%s\n", DetailsHeading, ui.Wrap("", details, width))
+		fmt.Fprintf(w, "\n%s\n%s\n", DetailsHeading, ui.WrapText("", details, width))
 	}
 }
 
@@ -131,7 +131,7 @@ func writeTerms(w io.Writer, pairs [][]string, width int) {
 			fmt.Fprintln(w, term)
 			term = ""
 		}
-		fmt.Fprintln(w, ui.Wrap(fmt.Sprintf("%-*s", margin, term), p[1], width))
+		fmt.Fprintln(w, ui.WrapText(fmt.Sprintf("%-*s", margin, term), p[1], width))
 	}
 }
 

@@ -17,7 +17,7 @@ func TestOnlyFirstParagraphPrecedesFlags(t *testing.T) {
 		var got strings.Builder
 		writeCommand(&got, []string{"try"}, &cli.Command{
 			Usage:       "try it",
-			Description: Describe(text, "kctl try --all"),
+			Description: BuildDescription(text, "kctl try --all"),
 			Flags:       []cli.Flag{&cli.BoolFlag{Name: "all", Usage: "everything"}},
 		}, 80)
 		if got.String() != want {

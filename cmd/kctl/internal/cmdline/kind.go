@@ -9,37 +9,39 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// Kind classifies a command by its effect on the cluster or on files.
+// CommandKind classifies a command by its effect on the cluster or on files.
 //
 // Every command declares its kind, which adds the flags that must be the same everywhere: --dry-run
 // and --yes if the command changes something, and the opposite of --wait or --no-wait if it lists
 // one of them. RunChange implements those flags. There are three kinds of change, not one, because
 // scripts rely on what each command does without --yes.
-type Kind string
+type CommandKind string
 
 const (
-	// ReadOnly is the kind of a command that changes nothing.
-	ReadOnly Kind = "reports"
-	// Mutating is the kind of a command that makes its change without asking for confirmation.
-	Mutating Kind = "changes"
-	// Destructive is the kind of a command that asks for confirmation before it destroys something,
+	// KindReadOnly is the kind of a command that changes nothing.
+	KindReadOnly CommandKind = "reports"
+	// KindMutating is the kind of a command that makes its change without asking for confirmation.
+	KindMutating CommandKind = "changes"
+	// KindDestructive is the kind of a command that asks for confirmation before it destroys something,
 	// unless --yes is given.
-	Destructive Kind = "asks"
-	// DryRunByDefault is the kind of a command that is a dry run unless --yes is given.
-	DryRunByDefault Kind = "plans"
-	// Special is the kind of a command with rules of its own, such as a server or a stream.
-	Special Kind = "special"
+	KindDestructive CommandKind = "asks"
+	// KindDryRunByDefault is the kind of a command that is a dry run unless --yes is given.
+	KindDryRunByDefault CommandKind = "plans"
+	// KindSpecial is the kind of a command with rules of its own, such as a server or a stream.
+	KindSpecial CommandKind = "special"
 )
 
 // KindOf returns the kind that a command has declared, or "". Package cli has no field for
 // application data, so the kind is stored in UsageText, which only cli's own help would read.
-func KindOf(c *cli.Command) Kind { return Kind(c.UsageText) }
+func KindOf(c *cli.Command) CommandKind { return CommandKind(c.UsageText) }
 
 // IsChange reports whether k is one of the three kinds of change.
-func (k Kind) IsChange() bool { return k == Mutating || k == Destructive || k == DryRunByDefault }
+func (k CommandKind) IsChange() bool {
+	return k == KindMutating || k == KindDestructive || k == KindDryRunByDefault
+}
 
 // Command declares c to be of this kind, and returns it. A flag that c already has keeps its text.
-func (k Kind) Command(c *cli.Command) *cli.Command {
+func (k CommandKind) Command(c *cli.Command) *cli.Command {
 	c.UsageText = string(k)
 	for _, f := range slices.Concat(k.changeFlags(), oppositeWaitFlag(c)) {
 		if FindFlag(c.Flags, f.Names()[0]) == nil {
@@ -49,13 +51,13 @@ func (k Kind) Command(c *cli.Command) *cli.Command {
 	return c
 }
 
-func (k Kind) changeFlags() []cli.Flag {
+func (k CommandKind) changeFlags() []cli.Flag {
 	dryRun := &cli.BoolFlag{Name: "dry-run", Usage: "show the planned changes without applying them"}
 	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}
 	switch k {
-	case ReadOnly, Special:
+	case KindReadOnly, KindSpecial:
 		return nil
-	case DryRunByDefault:
+	case KindDryRunByDefault:
 		dryRun.Usage, yes.Usage = dryRun.Usage+" (the default)", "apply the change"
 	}
 	return []cli.Flag{dryRun, yes}
@@ -84,10 +86,10 @@ func oppositeWaitFlag(c *cli.Command) []cli.Flag {
 // --no-wait is given it sets the other, so an action needs to read only the one that its command
 // lists.
 func reconcileFlags(c *cli.Context) error {
-	if KindOf(c.Command) == DryRunByDefault && c.Bool("yes") && c.Bool("dry-run") {
+	if KindOf(c.Command) == KindDryRunByDefault && c.Bool("yes") && c.Bool("dry-run") {
 		return exit.Usagef("--yes and --dry-run cannot be used together")
 	}
-	takesDuration := TakesValue(FindFlag(c.Command.Flags, "wait"))
+	takesDuration := FlagTakesValue(FindFlag(c.Command.Flags, "wait"))
 	switch wait, noWait := c.IsSet("wait"), c.IsSet("no-wait"); {
 	case wait && noWait && (takesDuration || c.Bool("wait") == c.Bool("no-wait")):
 		return exit.Usagef("--wait and --no-wait cannot be used together")

@@ -18,7 +18,7 @@ import (
 // usage errors. Completion and the Kafka-compatible tools also need a context without running a
 // command.
 func (inv Invocation) Context(ctx context.Context) (*cli.Context, error) {
-	leaf := inv.Leaf()
+	leaf := inv.LeafCommand()
 	set := flag.NewFlagSet(leaf.Name, flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	for _, f := range leaf.Flags {

@@ -29,8 +29,8 @@ func findCommand(level []*cli.Command, word string) *cli.Command {
 	return nil
 }
 
-// ExpandShortForms rewrites `--version`, `explain 19` and `explain retention.ms` to the commands they stand for.
-func ExpandShortForms(argv []string) []string {
+// ExpandCommandShorthands rewrites `--version`, `explain 19` and `explain retention.ms` to the commands they stand for.
+func ExpandCommandShorthands(argv []string) []string {
 	if len(argv) == 1 && slices.Contains([]string{"--version", "-version", "-v", "-V"}, argv[0]) {
 		return []string{"version"}
 	}
@@ -40,7 +40,7 @@ func ExpandShortForms(argv []string) []string {
 	_, notNumber := strconv.Atoi(argv[1])
 	_, isSetting := config.Lookup(config.ScopeBroker, argv[1])
 	switch {
-	case notNumber == nil || len(exit.LookupErrors(argv[1:2])) > 0:
+	case notNumber == nil || len(exit.LookupKafkaErrors(argv[1:2])) > 0:
 		return slices.Insert(slices.Clone(argv), 1, "error")
 	case isSetting || strings.Contains(argv[1], ".") && argv[1][0] != '-':
 		return slices.Insert(slices.Clone(argv), 1, "config")
@@ -51,7 +51,7 @@ func ExpandShortForms(argv []string) []string {
 // Validate rejects arguments for a command that takes none, a second --file, empty values, and
 // values that only another tool accepts.
 func (inv Invocation) Validate() error {
-	leaf := inv.Leaf()
+	leaf := inv.LeafCommand()
 	if leaf == nil || inv.help {
 		return nil
 	}
@@ -71,8 +71,8 @@ func (inv Invocation) Validate() error {
 // is given again later.
 func (inv Invocation) overriddenFlags() (dropped []FlagValue) {
 	for _, f := range inv.Flags {
-		list, ok := FindFlag(inv.Leaf().Flags, f.Name).(cli.DocGenerationSliceFlag)
-		if ok && list.IsSliceFlag() || f.Value == inv.Value(f.Name) {
+		list, ok := FindFlag(inv.LeafCommand().Flags, f.Name).(cli.DocGenerationSliceFlag)
+		if ok && list.IsSliceFlag() || f.Value == inv.FlagValue(f.Name) {
 			continue
 		}
 		dropped = append(dropped, f)
@@ -108,7 +108,7 @@ func (inv Invocation) hasProgram() bool {
 	if len(inv.Args) == 0 {
 		return false
 	}
-	at := slices.Index(strings.Fields(inv.Leaf().ArgsUsage), "PROGRAM")
+	at := slices.Index(strings.Fields(inv.LeafCommand().ArgsUsage), "PROGRAM")
 	return at >= 0 && at < len(inv.Args)
 }
 
@@ -135,7 +135,7 @@ func EmptyFlagError(name string) error {
 }
 
 func (inv Invocation) checkEmptyValues() error {
-	leaf, noun := inv.Leaf(), inv.Path[0].Name
+	leaf, noun := inv.LeafCommand(), inv.Path[0].Name
 	if noun == "serve" { // its flags are settings, and an upgrade must not stop a broker
 		return nil
 	}
@@ -149,7 +149,7 @@ func (inv Invocation) checkEmptyValues() error {
 		}
 	}
 	if i := slices.Index(inv.Args, ""); i >= 0 && noun != "group" { // Kafka has a group with the empty name
-		return exit.Usagef("argument %d of %s is empty", i+1, strings.Join(inv.Names(), " "))
+		return exit.Usagef("argument %d of %s is empty", i+1, strings.Join(inv.CommandNames(), " "))
 	}
 	return nil
 }

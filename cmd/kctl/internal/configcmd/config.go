@@ -37,12 +37,12 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func configGetCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "get",
 		Aliases:   []string{"describe"},
 		Usage:     "show settings and the source of each value",
-		ArgsUsage: admin.ResourceUsage + "  [KEY...]",
-		Description: cmdline.Describe("Shows the settings of a topic, broker, group or client metrics subscription, "+
+		ArgsUsage: admin.ConfigResourceUsage + "  [KEY...]",
+		Description: cmdline.BuildDescription("Shows the settings of a topic, broker, group or client metrics subscription, "+
 			"with the source of each value. Specify keys to show only those settings.",
 			"kctl config get topic orders",
 			"kctl config get topic orders retention.ms -o go='{{.value}}'",
@@ -51,13 +51,13 @@ func configGetCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "show all settings, whether explicitly set or not (the default)"},
 			&cli.BoolFlag{Name: "changed", Usage: "show only settings that are explicitly set"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, configview.ConfigColumns(), configGet),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, configview.ConfigColumns(), configGet),
 	})
 }
 
 func configGet(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
-	r, keys, err := admin.ParseResource(c.Args().Slice())
+	r, keys, err := admin.ParseConfigResource(c.Args().Slice())
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func configGet(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 
 // noSuchSetting returns the error for a key that is not among a resource's settings. The
 // cluster-wide broker default lists only the settings that are explicitly set on it.
-func noSuchSetting(r ops.Resource, key string) error {
+func noSuchSetting(r ops.ConfigResource, key string) error {
 	known := optionNames(r.Scope())
 	hint := exit.DidYouMean(key, known)
 	if slices.Contains(known, key) {
@@ -100,67 +100,67 @@ func noSuchSetting(r ops.Resource, key string) error {
 }
 
 func configSetCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name:      "set",
 		Usage:     "change settings",
-		ArgsUsage: admin.ResourceUsage + "  KEY=VALUE...",
-		Description: cmdline.Describe("Changes the specified settings of a topic, broker, group or client metrics "+
+		ArgsUsage: admin.ConfigResourceUsage + "  KEY=VALUE...",
+		Description: cmdline.BuildDescription("Changes the specified settings of a topic, broker, group or client metrics "+
 			"subscription, and leaves all other settings unchanged. Values may include units, such as 7d or 2MiB.",
 			"kctl config set topic orders retention.ms=7d max.message.bytes=2MiB",
 			"kctl config set broker default log.retention.ms=3d --dry-run",
 			"kctl config set broker 1 log.cleaner.threads=2"),
-		Flags:  cmdline.JoinFlags([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, configview.AlterationColumns(), configSet),
+		Flags:  cmdline.JoinFlags([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, configview.AlterationColumns(), configSet),
 	})
 }
 
-func configSet(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
-	r, args, err := admin.ParseResource(c.Args().Slice())
+func configSet(s *ui.Session, c *cli.Context) ([]ops.ConfigAlteration, error) {
+	r, args, err := admin.ParseConfigResource(c.Args().Slice())
 	if err != nil {
 		return nil, err
 	}
-	pairs, err := cmdline.ConfigPairs(args)
+	pairs, err := cmdline.ParseConfigPairs(args)
 	if err != nil {
 		return nil, err
 	}
 	if len(pairs) == 0 {
 		return nil, exit.Usagef("missing KEY=VALUE")
 	}
-	var changes []ops.Alteration
+	var changes []ops.ConfigAlteration
 	for _, p := range pairs {
-		v := ops.ConfigText(r.Scope(), p.Key, p.Value.(string))
-		changes = append(changes, ops.Alteration{Resource: r, Key: p.Key, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
+		v := ops.ToKafkaConfigValue(r.Scope(), p.Key, p.Value.(string))
+		changes = append(changes, ops.ConfigAlteration{Resource: r, Key: p.Key, To: &v, Op: kmsg.IncrementalAlterConfigOpSet})
 	}
-	return configview.Alter(s, c, changes)
+	return configview.AlterConfigs(s, c, changes)
 }
 
 func configUnsetCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name:      "unset",
 		Usage:     "reset settings to their defaults",
-		ArgsUsage: admin.ResourceUsage + "  KEY...",
-		Description: cmdline.Describe("Removes the specified settings from a topic, broker, group or client metrics "+
+		ArgsUsage: admin.ConfigResourceUsage + "  KEY...",
+		Description: cmdline.BuildDescription("Removes the specified settings from a topic, broker, group or client metrics "+
 			"subscription, so that the inherited or default values apply.",
 			"kctl config unset topic orders retention.ms",
 			"kctl config unset broker default log.retention.ms --dry-run"),
-		Flags:  cmdline.JoinFlags([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, configview.AlterationColumns(), configUnset),
+		Flags:  cmdline.JoinFlags([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, configview.AlterationColumns(), configUnset),
 	})
 }
 
-func configUnset(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
-	r, keys, err := admin.ParseResource(c.Args().Slice())
+func configUnset(s *ui.Session, c *cli.Context) ([]ops.ConfigAlteration, error) {
+	r, keys, err := admin.ParseConfigResource(c.Args().Slice())
 	if err != nil {
 		return nil, err
 	}
 	if len(keys) == 0 {
 		return nil, exit.Usagef("missing KEY")
 	}
-	var changes []ops.Alteration
+	var changes []ops.ConfigAlteration
 	for _, k := range keys {
-		changes = append(changes, ops.Alteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
+		changes = append(changes, ops.ConfigAlteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
 	}
-	return configview.Alter(s, c, changes)
+	return configview.AlterConfigs(s, c, changes)
 }
 
 func configListCommand(s *ui.Session) *cli.Command {
@@ -170,15 +170,15 @@ func configListCommand(s *ui.Session) *cli.Command {
 			Value: func(r ops.ConfigRow) any { return r.Resource.String() },
 		},
 	}, configview.ConfigColumns())
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:  "list",
 		Usage: "list all non-default settings in the cluster",
-		Description: cmdline.Describe("Lists every setting in the cluster that is explicitly set, with the resource "+
+		Description: cmdline.BuildDescription("Lists every setting in the cluster that is explicitly set, with the resource "+
 			"that it belongs to.",
 			"kctl config list",
 			"kctl config list -o jsonl"),
-		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, cols, configList),
+		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, cols, configList),
 	})
 }
 
@@ -196,10 +196,10 @@ func configList(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	req := ops.Resource{Kind: kmsg.ConfigResourceTypeBroker}.Describe(nil)
+	req := ops.ConfigResource{Kind: kmsg.ConfigResourceTypeBroker}.DescribeRequest(nil)
 	for _, t := range topics {
 		req.Resources = append(req.Resources,
-			ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
+			ops.ConfigResource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.DescribeRequest(nil).Resources...)
 	}
 	resp, err := req.RequestWith(ctx, l.Kafka)
 	if err != nil {
@@ -210,13 +210,13 @@ func configList(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 		return nil, err
 	}
 	for _, id := range ids {
-		rows, err := l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeBroker, Name: fmt.Sprint(id)}, nil)
+		rows, err := l.ConfigRows(ctx, ops.ConfigResource{Kind: kmsg.ConfigResourceTypeBroker, Name: fmt.Sprint(id)}, nil)
 		if err != nil {
 			return nil, err
 		}
 		out = append(out, rows...)
 	}
-	return ops.ChangedOnly(out), nil
+	return ops.OverriddenConfigRows(out), nil
 }
 
 func optionNames(scope config.Scope) []string {

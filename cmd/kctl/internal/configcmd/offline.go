@@ -53,17 +53,17 @@ func optionColumns() []output.Column[config.Option] {
 }
 
 func ExplainCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "explain",
 		Usage:     "describe settings without connecting to a cluster",
 		ArgsUsage: "[KEY...]",
-		Description: cmdline.Describe("Shows the description, default and valid values of each specified setting. "+
+		Description: cmdline.BuildDescription("Shows the description, default and valid values of each specified setting. "+
 			"Without a key, lists all settings known to this version of kctl.",
 			"kctl config explain retention.ms",
 			"kctl config explain -o wide",
 			"kctl config explain -o jsonl"),
 		Flags:  output.Flags(),
-		Action: s.Action(configExplain),
+		Action: s.BindAction(configExplain),
 	})
 }
 
@@ -73,7 +73,7 @@ func configExplain(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	if p.Format == "schema" {
-		return output.PrintSchema(p, optionColumns())
+		return output.PrintJSONKeyDocs(p, optionColumns())
 	}
 	if c.Args().Len() == 0 {
 		var all []config.Option
@@ -108,7 +108,7 @@ func configExplain(s *ui.Session, c *cli.Context) error {
 
 func suggestion(name string) string {
 	for _, scope := range config.Scopes() {
-		if near := config.Suggest(scope, name); near != "" {
+		if near := config.SuggestOptionName(scope, name); near != "" {
 			return "; did you mean " + near + "?"
 		}
 	}
@@ -132,9 +132,9 @@ func explainOption(s *ui.Session, o config.Option) {
 		fmt.Fprintf(s.Out, "  valid values   %s\n", o.Valid)
 	}
 	fmt.Fprintf(s.Out, "  update mode    %s\n", o.Update)
-	if o.Treatment != config.Honour {
+	if o.Treatment != config.SupportFull {
 		support := "no effect in Karst"
-		if o.Treatment == config.NotImplemented {
+		if o.Treatment == config.SupportNotImplemented {
 			support = "not yet supported by Karst"
 		}
 		fmt.Fprintf(s.Out, "  support        %s: %s\n", support, o.Reason)
@@ -145,30 +145,30 @@ func explainOption(s *ui.Session, o config.Option) {
 }
 
 func configValidateCommand(s *ui.Session) *cli.Command {
-	cols := []output.Column[configload.Entry]{
-		{Key: "key", Doc: "the setting", Value: func(e configload.Entry) any { return e.Name }},
-		{Key: "source", Doc: "file and line", Value: func(e configload.Entry) any { return e.Source }},
+	cols := []output.Column[configload.ClassifiedSetting]{
+		{Key: "key", Doc: "the setting", Value: func(e configload.ClassifiedSetting) any { return e.Name }},
+		{Key: "source", Doc: "file and line", Value: func(e configload.ClassifiedSetting) any { return e.Source }},
 		{
 			Key: "verdict", Doc: "how Karst treats the setting: honoured (takes effect), not yet (takes effect in a " +
 				"later version), no effect (accepted but ignored), unknown, or rejected",
-			Value: func(e configload.Entry) any { return e.Class.String() },
+			Value: func(e configload.ClassifiedSetting) any { return e.Class.String() },
 		},
 		{
 			Key: "value", Wide: true, Doc: "the configured value; secrets are hidden",
-			Value: func(e configload.Entry) any { return e.Value },
+			Value: func(e configload.ClassifiedSetting) any { return e.Value },
 		},
-		{Key: "reason", Doc: "why the setting has no effect or is invalid", Value: func(e configload.Entry) any {
+		{Key: "reason", Doc: "why the setting has no effect or is invalid", Value: func(e configload.ClassifiedSetting) any {
 			if e.Suggest != "" {
 				return strings.TrimPrefix(e.Reason+"; did you mean "+e.Suggest+"?", "; ")
 			}
 			return e.Reason
 		}},
 	}
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "validate",
 		Usage:     "validate a server.properties file without connecting to a cluster",
 		ArgsUsage: "FILE | -",
-		Description: cmdline.Describe("Reports whether each setting in the file is supported, has no effect in Karst "+
+		Description: cmdline.BuildDescription("Reports whether each setting in the file is supported, has no effect in Karst "+
 			"(and why), or is unknown. Exits with status 2 if the broker would not start with this file or, with "+
 			"--strict, if the file contains unknown settings.",
 			"kctl config validate server.properties",
@@ -176,11 +176,11 @@ func configValidateCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "strict", Usage: "treat unknown settings as errors"},
 		}, output.Flags()),
-		Action: output.ListAction(s, cols, configValidate),
+		Action: output.PrintListAction(s, cols, configValidate),
 	})
 }
 
-func configValidate(s *ui.Session, c *cli.Context) ([]configload.Entry, error) {
+func configValidate(s *ui.Session, c *cli.Context) ([]configload.ClassifiedSetting, error) {
 	if err := cmdline.CheckArgCount(c, 1, 1, "file"); err != nil {
 		return nil, err
 	}

@@ -35,7 +35,7 @@ func ConfigColumns() []output.Column[ops.ConfigRow] {
 			Key: "source",
 			Doc: "where the value comes from: default, static (a configuration file, environment variable or flag), " +
 				"dynamic-default (set for all brokers), or dynamic (set on this resource)",
-			Value: func(r ops.ConfigRow) any { return ops.SourceName(r.Source) },
+			Value: func(r ops.ConfigRow) any { return ops.ConfigSourceName(r.Source) },
 		},
 		{
 			Key: "read_only", Head: "READONLY", Doc: "whether changing the setting requires a restart",
@@ -48,58 +48,58 @@ func ConfigColumns() []output.Column[ops.ConfigRow] {
 	}
 }
 
-func AlterationColumns() []output.Column[ops.Alteration] {
+func AlterationColumns() []output.Column[ops.ConfigAlteration] {
 	show := func(v *string) string {
 		if v == nil {
 			return "(default)"
 		}
 		return *v
 	}
-	return []output.Column[ops.Alteration]{
+	return []output.Column[ops.ConfigAlteration]{
 		{
 			Key: "resource", Doc: "the resource that the setting belongs to",
-			Value: func(a ops.Alteration) any { return a.Resource.String() },
+			Value: func(a ops.ConfigAlteration) any { return a.Resource.String() },
 		},
-		{Key: "key", Doc: "name of the setting", Value: func(a ops.Alteration) any { return a.Key }},
+		{Key: "key", Doc: "name of the setting", Value: func(a ops.ConfigAlteration) any { return a.Key }},
 		{
 			Key: "from", Doc: "previous value; null if it was not set on this resource",
-			Value: func(a ops.Alteration) any { return a.From },
-			Text:  func(a ops.Alteration) string { return show(a.From) },
+			Value: func(a ops.ConfigAlteration) any { return a.From },
+			Text:  func(a ops.ConfigAlteration) string { return show(a.From) },
 		},
 		{
 			Key: "to", Doc: "new value; null if it is no longer set on this resource",
-			Value: func(a ops.Alteration) any { return a.Resource.DisplayValue(a.Key, a.To) },
-			Text:  func(a ops.Alteration) string { return show(a.Resource.DisplayValue(a.Key, a.To)) },
+			Value: func(a ops.ConfigAlteration) any { return a.Resource.DisplayValue(a.Key, a.To) },
+			Text:  func(a ops.ConfigAlteration) string { return show(a.Resource.DisplayValue(a.Key, a.To)) },
 		},
 		{
 			Key: "status", Doc: "done, planned (with --dry-run), unchanged (an unknown setting was unset), or " +
 				"unconfirmed (a broker has not reported the change)",
-			Value: func(a ops.Alteration) any { return a.Status },
+			Value: func(a ops.ConfigAlteration) any { return a.Status },
 		},
 	}
 }
 
-// Alter changes settings of one or more resources, and waits until the brokers show the new values.
-func Alter(s *ui.Session, c *cli.Context, changes []ops.Alteration) ([]ops.Alteration, error) {
+// AlterConfigs changes settings of one or more resources, and waits until the brokers show the new values.
+func AlterConfigs(s *ui.Session, c *cli.Context, changes []ops.ConfigAlteration) ([]ops.ConfigAlteration, error) {
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
-	seen := map[ops.Resource]bool{}
+	seen := map[ops.ConfigResource]bool{}
 	for _, a := range changes {
 		if !seen[a.Resource] {
 			seen[a.Resource] = true
-			if err := ops.FillPrevious(ctx, l.Ops(), a.Resource, changes); err != nil {
+			if err := ops.FillPreviousValues(ctx, l.OpsClient(), a.Resource, changes); err != nil {
 				return nil, err
 			}
 		}
 	}
-	var rows []ops.Alteration
-	status, err := l.Run(c, configops.Change(l.Ops(), changes, func(accepted []ops.Alteration) { rows = accepted }))
+	var rows []ops.ConfigAlteration
+	status, err := l.Run(c, configops.AlterConfigsChange(l.OpsClient(), changes, func(accepted []ops.ConfigAlteration) { rows = accepted }))
 	for i := range rows {
 		rows[i].Status = status
-		if rows[i].DeletesNothing() {
+		if rows[i].DeletesUnknownSetting() {
 			rows[i].Status = "unchanged"
 		}
 	}

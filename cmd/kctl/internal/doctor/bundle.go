@@ -43,21 +43,21 @@ func writeBundle(s *ui.Session, c *cli.Context) error {
 		return exit.Usagef("cannot write an archive to a terminal; specify a FILE, or redirect the output")
 	}
 
-	b := &ops.Bundle{}
-	ops.AddPart(b, "kctl.json", "version and platform of this kctl", struct {
-		ui.Build
+	b := &ops.DiagnosticsBundle{}
+	ops.AddBundlePart(b, "kctl.json", "version and platform of this kctl", struct {
+		ui.BuildInfo
 		Go, Platform string
 	}{s.Build, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH}, nil)
 	clusterErr := bundleCluster(s, c, b, chosen)
 	if clusterErr != nil { // its text may quote the client's settings
-		b.Missing = append(b.Missing, health.DataGap{
+		b.Missing = append(b.Missing, health.MissingInput{
 			What: "the cluster", Why: "no broker could be queried; see the output of `kctl doctor --bundle` for the " +
 				"reason",
 		})
 	}
 	if dir := c.String("data"); dir != "" {
 		files, err := listFiles(dir)
-		ops.AddPart(b, "files.json", "names, sizes and modes of the files in --data", files, err)
+		ops.AddBundlePart(b, "files.json", "names, sizes and modes of the files in --data", files, err)
 	}
 	if err := errors.Join(b.Write(out, s.Now()), finish()); err != nil {
 		return exit.Wrap(name+" is incomplete", err)
@@ -67,7 +67,7 @@ func writeBundle(s *ui.Session, c *cli.Context) error {
 	return exit.Wrap("the bundle contains no information from the cluster", clusterErr)
 }
 
-func bundleCluster(s *ui.Session, c *cli.Context, b *ops.Bundle, chosen checks) error {
+func bundleCluster(s *ui.Session, c *cli.Context, b *ops.DiagnosticsBundle, chosen checks) error {
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {
 		return err
@@ -77,12 +77,12 @@ func bundleCluster(s *ui.Session, c *cli.Context, b *ops.Bundle, chosen checks) 
 	if err != nil {
 		return err
 	}
-	found = slices.DeleteFunc(found, health.Finding.IsDenial)
+	found = slices.DeleteFunc(found, health.Finding.IsAuthorizationFailure)
 	for i, f := range found {
-		found[i] = health.WithoutUsers(f)
+		found[i] = health.RedactClientDetails(f)
 	}
-	ops.AddPart(b, "findings.json", "the findings of kctl doctor", found, ctx.Err())
-	l.Ops().BundleCluster(c.Context, b, snapshot)
+	ops.AddBundlePart(b, "findings.json", "the findings of kctl doctor", found, ctx.Err())
+	l.OpsClient().AddClusterToBundle(c.Context, b, snapshot)
 	return nil
 }
 

@@ -42,7 +42,7 @@ func findingColumns() []output.Column[health.Finding] {
 			Key: "id", Head: "FINDING", Doc: "finding ID, stable across releases",
 			Value: func(f health.Finding) any { return f.ID },
 			Text: func(f health.Finding) string {
-				if f.IsNested() {
+				if f.IsListedUnderCause() {
 					return "  " + f.ID
 				}
 				return f.ID
@@ -100,25 +100,25 @@ func productionChecks() checks {
 	}}
 }
 
-// Scope is what a check examines, which determines the flags that select it.
-type Scope int
+// CheckScope is what a check examines, which determines the flags that select it.
+type CheckScope int
 
 // The scopes, in the order of the manual.
 const (
-	ScopeCluster    Scope = iota
-	ScopeClient           // the cluster as seen from the machine where kctl runs
-	ScopeHost             // selected by --data
-	ScopeProduction       // selected by --production
+	ScopeCluster    CheckScope = iota
+	ScopeClient                // the cluster as seen from the machine where kctl runs
+	ScopeHost                  // selected by --data
+	ScopeProduction            // selected by --production
 )
 
 // CheckInfo describes one check, for the manual's list of findings.
 type CheckInfo struct {
 	ID, Doc string
-	Scope   Scope
+	Scope   CheckScope
 }
 
-// Catalog lists all checks. An id occurs twice if checks of two scopes report it.
-func Catalog() (entries []CheckInfo) {
+// AllChecks lists all checks. An id occurs twice if checks of two scopes report it.
+func AllChecks() (entries []CheckInfo) {
 	usual, production := defaultChecks(), productionChecks()
 	for _, c := range usual.cluster {
 		entries = append(entries, CheckInfo{c.ID, c.Doc, ScopeCluster})
@@ -141,7 +141,7 @@ func Catalog() (entries []CheckInfo) {
 
 // FindingIDs lists the ids of all findings.
 func FindingIDs() (ids []string) {
-	for _, e := range Catalog() {
+	for _, e := range AllChecks() {
 		ids = append(ids, e.ID)
 	}
 	return ids
@@ -162,16 +162,16 @@ type localEnv struct {
 // notChecked returns the finding for a local check that could not run. A missing file is expected,
 // because only Linux has /proc.
 func notChecked(what string, err error) []health.Finding {
-	gap := ops.GapOf(what, err)
+	gap := ops.DataGapFromError(what, err)
 	gap.Excused = gap.Excused || errors.Is(err, fs.ErrNotExist)
 	return []health.Finding{gap.Finding()}
 }
 
 func Command(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "doctor", ArgsUsage: "[FILE]",
 		Usage: "diagnose problems in a cluster or on a host, and suggest fixes",
-		Description: cmdline.Describe("Checks the cluster and prints each finding (a detected problem) with its "+
+		Description: cmdline.BuildDescription("Checks the cluster and prints each finding (a detected problem) with its "+
 			"evidence and a suggested fix. Exits with 10 if there is a critical finding, or a warning that has not "+
 			"been accepted with `kctl notify accept`.\n\nWith --data, it also checks whether this host is suitable "+
 			"for a broker. Host checks need no credentials. If the cluster cannot be queried, it is reported as not "+
@@ -195,7 +195,7 @@ func Command(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "production", Usage: "also check whether the cluster is ready for production"},
 			&cli.BoolFlag{Name: "bundle", Usage: "write a diagnostic archive for a bug report (default FILE: " +
 				"karst-bundle-TIME.tar.gz)"},
-		}, output.Flags(), admin.Flags()),
+		}, output.Flags(), admin.ConnectionFlags()),
 		Action: func(c *cli.Context) error {
 			if c.Bool("bundle") {
 				return writeBundle(s, c)
@@ -204,15 +204,15 @@ func Command(s *ui.Session) *cli.Command {
 				return exit.Usagef("unexpected argument %q: doctor accepts a FILE only with --bundle", c.Args().First())
 			}
 			if p, err := output.NewPrinter(s, c); err != nil || p.Format != "table" {
-				return output.ListAction(s, findingColumns(), runDoctor)(c)
+				return output.PrintListAction(s, findingColumns(), runDoctor)(c)
 			}
 			if ui.ReportWidth(s) == ui.UnlimitedWidth {
-				return output.ListAction(s, findingColumns(), runGrouped)(c)
+				return output.PrintListAction(s, findingColumns(), runGrouped)(c)
 			}
 			found, err := runGrouped(s, c)
 			for i, f := range found {
 				fmt.Fprint(s.Out, formatFinding(s, f))
-				if i+1 == len(found) || !found[i+1].IsNested() {
+				if i+1 == len(found) || !found[i+1].IsListedUnderCause() {
 					fmt.Fprintln(s.Out)
 				}
 			}
@@ -224,15 +224,15 @@ func Command(s *ui.Session) *cli.Command {
 // formatFinding formats a finding for a terminal.
 func formatFinding(s *ui.Session, f health.Finding) string {
 	width := ui.ReportWidth(s)
-	if f.IsNested() {
-		text := ui.Wrap("  EFFECT  ", f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n"
+	if f.IsListedUnderCause() {
+		text := ui.WrapText("  EFFECT  ", f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n"
 		if f.DisplayFix() != "" {
 			text += ui.WrapAdvice("          FIX  ", f.DisplayFix(), width) + "\n"
 		}
 		return text
 	}
 	label := f.Label()
-	text := ui.Wrap(fmt.Sprintf("%-10s", label), f.ID+"  "+f.Subject+"\n"+f.Evidence, width)
+	text := ui.WrapText(fmt.Sprintf("%-10s", label), f.ID+"  "+f.Subject+"\n"+f.Evidence, width)
 	return s.ColourByState(label, label) + strings.TrimPrefix(text, label) + "\n" +
 		ui.WrapAdvice("     FIX  ", f.Fix, width) + "\n"
 }
@@ -312,19 +312,19 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	}
 	if _, responded := snapshot.Nodes[snapshot.Controller]; len(snapshot.Nodes) > 0 && !responded {
 		here.outage = len(found) > 0 && found[0].Severity != health.Info
-	} else if responded && slices.ContainsFunc(found, health.Finding.IsNested) { // the seed broker may be partitioned away
+	} else if responded && slices.ContainsFunc(found, health.Finding.IsListedUnderCause) { // the seed broker may be partitioned away
 		here.controller = l.Kafka.Broker(int(snapshot.Controller))
 	}
 	if len(snapshot.Nodes) > 0 && snapshot.Controller < 0 { // the metadata then lists dead brokers too
 		here.brokers = slices.DeleteFunc(slices.Clone(here.brokers), func(l health.Listener) bool {
 			_, responded := snapshot.Nodes[l.Broker]
 			return !responded && slices.ContainsFunc(found, func(f health.Finding) bool {
-				return f.Subject == health.BrokerSubject(l.Broker)
+				return f.Subject == health.FindingSubjectForBroker(l.Broker)
 			})
 		})
 	}
 	found = k.addLocal(here, found)
-	snapshot.MarkAccepted(found)
+	snapshot.MarkAcceptedFindings(found)
 	health.SortFindings(found)
 	return snapshot, found, nil
 }
@@ -354,7 +354,7 @@ func (k checks) runWithoutCluster(s *ui.Session, c *cli.Context, cause error) ([
 	}
 	found := host.addLocal(&localEnv{dir: c.String("data")}, nil)
 	if host.count() < k.count() {
-		gap := health.DataGap{What: "the cluster", Why: exit.Text(cause)}.Finding()
+		gap := health.MissingInput{What: "the cluster", Why: exit.ErrorText(cause)}.Finding()
 		gap.Fix = "specify credentials and the address of a running broker. Alternatively, add --only host to check " +
 			"only this host, and check the cluster from another machine"
 		found = append(found, gap)
@@ -389,7 +389,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	if err != nil {
 		return chosen.runWithoutCluster(s, c, err)
 	}
-	l.PrintStoreStatus(snapshot)
+	l.PrintObjectStoreStatus(snapshot)
 	return found, chosen.reportSummary(ctx, s, c, found)
 }
 
@@ -416,7 +416,7 @@ func (k checks) reportSummary(ctx context.Context, s *ui.Session, c *cli.Context
 		s.Info("%s, no problems found, but not everything could be checked", humanize.Count(k.count(), "check"))
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness && !f.Accepted }):
 		s.Info("%s: the cluster is working, but `kctl doctor --security` reports problems", humanize.Count(k.count(), "check"))
-	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.IsDenial() && !f.Accepted }):
+	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.IsAuthorizationFailure() && !f.Accepted }):
 		s.Info("%s: the cluster is working, but some requests were denied", humanize.Count(k.count(), "check"))
 	default:
 		s.Info("%s, nothing to do", humanize.Count(k.count(), "check"))
@@ -432,28 +432,28 @@ func failsCommand(c *cli.Context, f health.Finding) bool {
 	production := c.Bool("production")
 	return f.Cause == "" && f.Severity != health.Info ||
 		(production || c.Bool("security")) && health.IsAboutSecurity(f.ID) && f.ID != "certificate-issuer-unknown" ||
-		production && f.ID == health.NotCheckedID
+		production && f.ID == health.FindingIDNotChecked
 }
 
 func isUnchecked(f health.Finding) bool {
-	return f.ID == health.NotCheckedID || f.ID == "check-yourself"
+	return f.ID == health.FindingIDNotChecked || f.ID == "check-yourself"
 }
 
 // gatherSnapshot gathers what the chosen checks of the cluster and of this machine need.
 func gatherSnapshot(ctx context.Context, l *admin.Client, checks []health.Check) (*health.Snapshot, error) {
-	cluster, snapshotErr := admin.TakeSnapshot(ctx, l)
+	cluster, snapshotErr := admin.CollectClusterStatus(ctx, l)
 	if exit.IsDenied(snapshotErr) {
 		return nil, snapshotErr // otherwise most checks would pass without data
 	}
-	listeners := health.Check{Needs: health.PartTopics}
-	s, err := l.Ops().Gather(ctx, cluster, append([]health.Check{listeners}, checks...))
+	listeners := health.Check{Needs: health.SnapshotTopics}
+	s, err := l.OpsClient().GatherHealthSnapshot(ctx, cluster, append([]health.Check{listeners}, checks...))
 	if err != nil {
 		return nil, err
 	}
 	if snapshotErr != nil && !operr.IsUnsupported(snapshotErr) { // these checks do not apply to Apache Kafka
-		s.Gaps = append(s.Gaps, ops.GapOf("the brokers, their logs and the quorum", snapshotErr))
+		s.Gaps = append(s.Gaps, ops.DataGapFromError("the brokers, their logs and the quorum", snapshotErr))
 	}
-	s.Gaps = append(s.Gaps, s.SelectionGaps(checks)...)
-	l.Ops().Recheck(ctx, s, checks)
+	s.Gaps = append(s.Gaps, s.MissingInputsFor(checks)...)
+	l.OpsClient().GatherRecheckSnapshot(ctx, s, checks)
 	return s, nil
 }

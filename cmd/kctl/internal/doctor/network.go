@@ -27,7 +27,7 @@ func checkReachable(x *localEnv) (out []health.Finding) {
 			continue
 		}
 		out = append(out, health.Finding{
-			Severity: health.Critical, Subject: health.BrokerSubject(b.Broker), Evidence: operr.Text(err),
+			Severity: health.Critical, Subject: health.FindingSubjectForBroker(b.Broker), Evidence: operr.Text(err),
 			Fix: "if the broker is running, set its advertised.listeners to an address that clients can reach, and " +
 				"open the port in the firewall",
 		})
@@ -49,7 +49,7 @@ func checkLoopback(x *localEnv) (out []health.Finding) {
 			continue
 		}
 		f := health.Finding{
-			Severity: health.Info, Subject: health.BrokerSubject(b.Broker),
+			Severity: health.Info, Subject: health.FindingSubjectForBroker(b.Broker),
 			Evidence: b.Host + " is reachable only from this machine",
 			Fix: fmt.Sprintf("to allow clients on other machines, set listeners to 0.0.0.0:%d, and set "+
 				"advertised.listeners to the host's name or address", b.Port),
@@ -124,7 +124,7 @@ func checkClockSkew(x *localEnv) (out []health.Finding) {
 				skew := max(before.Sub(at), at.Sub(after)) // distance from the request's time span
 				if skew > maxSkew {
 					out = append(out, health.Finding{
-						Severity: health.Warning, Subject: health.BrokerSubject(v.ReplicaID),
+						Severity: health.Warning, Subject: health.FindingSubjectForBroker(v.ReplicaID),
 						Evidence: fmt.Sprintf("the broker's clock differs by %s from this machine's clock",
 							skew.Round(time.Millisecond)),
 						Fix: "run chrony or ntpd on all machines, because retention and record timestamps " +

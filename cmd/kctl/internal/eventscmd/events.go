@@ -22,10 +22,10 @@ import (
 
 // Command returns `kctl events`.
 func Command(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:  "events",
 		Usage: "show the cluster's event history: findings, changes, broker startups and shutdowns",
-		Description: cmdline.Describe("Prints the cluster's event history, oldest first: findings (problems that the "+
+		Description: cmdline.BuildDescription("Prints the cluster's event history, oldest first: findings (problems that the "+
 			"brokers detected), administrative changes, and broker startups and shutdowns. By default, it covers the "+
 			"last 24 hours.\n\n"+
 			"Each broker retains its own events for 30 days. A warning is printed if part of the history is missing. "+
@@ -39,8 +39,8 @@ func Command(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "since", Value: "24h", Usage: "show events since `TIME`, which is either a date or " +
 				"an age such as 2h (default: 24h)"},
 			&cli.StringFlag{Name: "until", Usage: "show only events before `TIME`"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns(), list),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, columns(), list),
 	})
 }
 
@@ -67,7 +67,7 @@ func list(s *ui.Session, c *cli.Context) ([]row, error) {
 		return nil, err
 	}
 	defer closeClient()
-	history, err := l.Ops().Events(c.Context, since, until)
+	history, err := l.OpsClient().Events(c.Context, since, until)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (r row) line() string {
 }
 
 func (r row) label() string {
-	if r.Kind == kctlmsg.EventFindingBegan {
+	if r.Kind == kctlmsg.EventKindFindingBegan {
 		return r.Severity
 	}
 	return string(r.Kind)

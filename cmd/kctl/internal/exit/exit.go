@@ -20,16 +20,16 @@ import (
 
 // The exit statuses. Scripts depend on them; they never change their meaning.
 const (
-	OK           = 0
-	Failed       = 1
-	Usage        = 2
-	NotFound     = 3
-	Conflict     = 4 // already exists, or changed concurrently
-	Denied       = 5
-	Timeout      = 6 // too slow or unreachable
-	Precondition = 7 // something else has to be done first
-	Unhealthy    = 10
-	Interrupted  = 130
+	OK                 = 0
+	Failed             = 1
+	Usage              = 2
+	NotFound           = 3
+	Conflict           = 4 // already exists, or changed concurrently
+	Denied             = 5
+	Timeout            = 6 // too slow or unreachable
+	PreconditionFailed = 7 // something else has to be done first
+	Unhealthy          = 10
+	Interrupted        = 130
 )
 
 // Error is an error with an exit status and one line of advice for the user.
@@ -93,8 +93,8 @@ func ownStatus(err error) (status int, advice string) {
 }
 
 var kindStatuses = map[operr.Kind]int{
-	operr.Invalid: Usage, operr.NotFound: NotFound, operr.Conflict: Conflict, operr.Timeout: Timeout,
-	operr.Precondition: Precondition,
+	operr.KindInvalid: Usage, operr.KindNotFound: NotFound, operr.KindConflict: Conflict, operr.KindTimeout: Timeout,
+	operr.KindPrecondition: PreconditionFailed,
 }
 
 // unwrapFirst is like errors.Unwrap, but also returns the first of joined errors.
@@ -114,14 +114,14 @@ func ClassifyCause(err error) (status int, advice string) {
 	var op *net.OpError
 	switch {
 	case errors.As(err, &k):
-		c := Codes[k.Code]
+		c := KafkaErrorInfos[k.Code]
 		if c.status == 0 {
 			c.status = Failed
 		}
 		return c.status, c.Advice
 	case errors.Is(err, operr.ErrDenied):
 		return Denied, ""
-	case operr.IsTooLong(err):
+	case operr.IsStringTooLong(err):
 		return Usage, ""
 	case operr.IsNoController(err):
 		return Timeout, NoControllerAdvice
@@ -130,7 +130,7 @@ func ClassifyCause(err error) (status int, advice string) {
 	case errors.Is(err, context.DeadlineExceeded):
 		return Timeout, "increase --timeout, or check the broker log"
 	case errors.Is(err, syscall.EADDRINUSE):
-		return Precondition, "another process is using the port; find it with `ss -ltnp`, or choose other ports with " +
+		return PreconditionFailed, "another process is using the port; find it with `ss -ltnp`, or choose other ports with " +
 			"--listen, --http-addr, --cluster-addr and --gossip-addr"
 	case errors.As(err, &dns):
 		return Timeout, "the host name cannot be resolved from this machine; check -b and the broker's advertised.listeners"
@@ -144,14 +144,14 @@ func ClassifyCause(err error) (status int, advice string) {
 	return Failed, ""
 }
 
-// Code holds kctl's exit status and advice for a Kafka error code.
-type Code struct {
+// KafkaErrorInfo holds kctl's exit status and advice for a Kafka error code.
+type KafkaErrorInfo struct {
 	status int
 	Advice string
 }
 
-// Codes gives the exit status (failed when absent) and advice for Kafka's error codes.
-var Codes = map[int16]Code{
+// KafkaErrorInfos gives the exit status (failed when absent) and advice for Kafka's error codes.
+var KafkaErrorInfos = map[int16]KafkaErrorInfo{
 	1: {Failed, "the offset has been deleted or does not exist yet; run `kctl topic describe TOPIC --partitions` " +
 		"to see the start and end offsets"},
 	2: {Failed, "the batch was corrupted in transit or on disk; run `kctl storage verify --data DIR` to check the " +
@@ -167,9 +167,9 @@ var Codes = map[int16]Code{
 	17: {Usage, "the topic is internal, or its name is invalid; a name must consist of 1 to 249 ASCII letters, " +
 		"digits, '.', '_' or '-', and must not differ from an existing name only by '.' versus '_'"},
 	18: {Failed, "send smaller batches"},
-	19: {Precondition, "there are fewer in-sync replicas than min.insync.replicas; bring the missing brokers back " +
+	19: {PreconditionFailed, "there are fewer in-sync replicas than min.insync.replicas; bring the missing brokers back " +
 		"online, or lower min.insync.replicas"},
-	20: {Precondition, "bring the missing brokers back online, or lower min.insync.replicas; the record was " +
+	20: {PreconditionFailed, "bring the missing brokers back online, or lower min.insync.replicas; the record was " +
 		"written to the log, so a retry may duplicate it"},
 	29: {Denied, "the user is not authorized for this topic; an administrator can find out why with `kctl acl check " +
 		"USER OPERATION topic:NAME`"},
@@ -190,31 +190,31 @@ var Codes = map[int16]Code{
 	44: {Failed, "if the error gives no specific cause, run `kctl topic describe TOPIC` to check whether the " +
 		"topic is a read-only mirror topic, or ask an administrator whether karst.topic.protected lists it"},
 	45: {Failed, "a producer cannot continue after a gap in its sequence numbers; start a new producer"},
-	48: {Precondition, ""},
+	48: {PreconditionFailed, ""},
 	53: {Denied, "the user is not authorized for this transactional id; an administrator can find out why with " +
 		"`kctl acl check USER write txn-id:ID`"},
-	54: {Precondition, "to use ACLs, set authorizer.class.name on every broker"},
+	54: {PreconditionFailed, "to use ACLs, set authorizer.class.name on every broker"},
 	56: {Failed, "the broker's disk is full, has stalled or has failed; run `kctl doctor` for details"},
 	58: {Denied, "check the user name, the password and sasl.mechanism; the broker's audit log shows the cause"},
 	60: {Conflict, "wait for the current reassignment to complete"},
-	61: {Precondition, "set the same delegation.token.secret.key on every broker"},
+	61: {PreconditionFailed, "set the same delegation.token.secret.key on every broker"},
 	62: {NotFound, "run `kctl token list` to list the tokens"},
 	63: {Denied, "authenticate as the token's owner or as one of its renewers"},
 	64: {Denied, "to manage delegation tokens, authenticate with a password or a client certificate; OAuth " +
 		"authentication is also accepted unless the broker has karst.sasl.oauthbearer.groups.claim.name set"},
 	65: {Denied, "to create a token for another user, grant the permission with `kctl acl create --allow USER --op " +
 		"create-tokens --token-owner OWNER`"},
-	66: {Precondition, "create a new token"},
+	66: {PreconditionFailed, "create a new token"},
 	67: {Usage, "specify principals as User:NAME"},
-	68: {Precondition, "stop the group's members first"},
+	68: {PreconditionFailed, "stop the group's members first"},
 	69: {NotFound, ""},
 	72: {Failed, "the partition leader has no listener with the same name as the listener that this client " +
 		"connected to; check advertised.listeners"},
 	73:  {Failed, "set delete.topic.enable=true on the brokers"},
 	80:  {Failed, "start the preferred leader's broker, or try again when its replica has caught up"},
-	84:  {Precondition, ""},
+	84:  {PreconditionFailed, ""},
 	85:  {NotFound, ""},
-	86:  {Precondition, "first stop the group's consumers that are subscribed to the topic"},
+	86:  {PreconditionFailed, "first stop the group's consumers that are subscribed to the topic"},
 	87:  {Usage, invalidRecordAdvice},
 	89:  {Timeout, "wait, and run the command again; the quota limits the rate of topic changes"},
 	91:  {NotFound, ""},
@@ -224,8 +224,8 @@ var Codes = map[int16]Code{
 	117: {Usage, ""},
 }
 
-// Outcome returns the status to print for a change, given the error in the broker's response.
-func Outcome(err error, success string) string {
+// ChangeStatus returns the status to print for a change, given the error in the broker's response.
+func ChangeStatus(err error, success string) string {
 	if err != nil {
 		return "failed"
 	}
@@ -236,10 +236,10 @@ func Outcome(err error, success string) string {
 // make.
 const ChangesPending = 11
 
-// LookupErrors finds Kafka's errors by name or number. If no words are given, it returns all errors.
-func LookupErrors(words []string) []*kerr.Error {
+// LookupKafkaErrors finds Kafka's errors by name or number. If no words are given, it returns all errors.
+func LookupKafkaErrors(words []string) []*kerr.Error {
 	var found []*kerr.Error
-	for code := int16(-1); code < LastErrorCode; code++ {
+	for code := int16(-1); code < MaxKafkaErrorCode; code++ {
 		if e := kerr.TypedErrorForCode(code); e != nil && e.Code == code && (len(words) == 0 || matchesError(words, e)) {
 			found = append(found, e)
 		}
@@ -247,9 +247,9 @@ func LookupErrors(words []string) []*kerr.Error {
 	return found
 }
 
-// LastErrorCode is the upper bound for loops over all of Kafka's error codes, which are consecutive
+// MaxKafkaErrorCode is the upper bound for loops over all of Kafka's error codes, which are consecutive
 // numbers.
-const LastErrorCode = 200
+const MaxKafkaErrorCode = 200
 
 func matchesError(words []string, e *kerr.Error) bool {
 	for _, w := range words {
@@ -276,7 +276,7 @@ func Statuses() []struct {
 		{Conflict, "already exists"},
 		{Denied, "not authorized"},
 		{Timeout, "timed out, or the cluster is unreachable"},
-		{Precondition, "a precondition is not met"},
+		{PreconditionFailed, "a precondition is not met"},
 		{Unhealthy, "a check found a problem"},
 		{ChangesPending, "a dry run with --detailed-exitcode found changes to make"},
 		{Interrupted, "interrupted"},

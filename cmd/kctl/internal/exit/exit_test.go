@@ -12,7 +12,7 @@ import (
 )
 
 func TestOperationErrorsMapToExitStatuses(t *testing.T) {
-	missing := &operr.Error{Kind: operr.NotFound, Text: "gone", Advice: "look"}
+	missing := &operr.Error{Kind: operr.KindNotFound, Text: "gone", Advice: "look"}
 	for _, c := range []struct {
 		err    error
 		status int
@@ -20,9 +20,9 @@ func TestOperationErrorsMapToExitStatuses(t *testing.T) {
 	}{
 		{operr.Invalidf("no"), Usage, "--help"},
 		{Wrap("topic t", missing), NotFound, "look"},
-		{&operr.Error{Kind: operr.Conflict}, Conflict, ""},
-		{&operr.Error{Kind: operr.Timeout}, Timeout, ""},
-		{&operr.Error{Kind: operr.Precondition, Err: kerr.UnknownMemberID}, Precondition, ""},
+		{&operr.Error{Kind: operr.KindConflict}, Conflict, ""},
+		{&operr.Error{Kind: operr.KindTimeout}, Timeout, ""},
+		{&operr.Error{Kind: operr.KindPrecondition, Err: kerr.UnknownMemberID}, PreconditionFailed, ""},
 		{Wrap("all", Join(nil, missing, kerr.TopicAlreadyExists)), NotFound, "look"},
 		{Join(kerr.TopicAlreadyExists, missing), Conflict, "--if-not-exists"},
 		{&net.OpError{Op: "listen", Err: syscall.EADDRNOTAVAIL}, Timeout, "configuration of another host"},
@@ -36,7 +36,7 @@ func TestOperationErrorsMapToExitStatuses(t *testing.T) {
 
 func TestOpsAndCommandsClassifyDenialsAlike(t *testing.T) {
 	errs := []error{Wrap("login", &Error{Status: Denied}), &Error{Status: Usage}}
-	for _, k := range LookupErrors(nil) {
+	for _, k := range LookupKafkaErrors(nil) {
 		errs = append(errs, k)
 	}
 	for _, err := range errs {

@@ -8,8 +8,8 @@ import "github.com/karstlog/karst/internal/ops/operr"
 // Wrap is operr.Wrap.
 func Wrap(thing string, err error) error { return operr.Wrap(thing, err) }
 
-// Text is operr.Text.
-func Text(err error) string { return operr.Text(err) }
+// ErrorText is operr.Text.
+func ErrorText(err error) string { return operr.Text(err) }
 
 // KafkaError is operr.FromCode.
 func KafkaError(code int16, message *string) error { return operr.FromCode(code, message) }
@@ -20,8 +20,8 @@ func ItemError(found bool, own, request error) error { return operr.ItemError(fo
 // Join is operr.Join.
 func Join(errs ...error) error { return operr.Join(errs...) }
 
-// ForEach is operr.ForEach.
-func ForEach[T any](things []T, do func(T) error) error { return operr.ForEach(things, do) }
+// ForEach is operr.ForEachJoinErrors.
+func ForEach[T any](things []T, do func(T) error) error { return operr.ForEachJoinErrors(things, do) }
 
-// Reword is operr.Reword.
-func Reword(text string) string { return operr.Reword(text) }
+// ReplaceLibraryPhrases is operr.ReplaceLibraryPhrases.
+func ReplaceLibraryPhrases(text string) string { return operr.ReplaceLibraryPhrases(text) }

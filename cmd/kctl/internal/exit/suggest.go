@@ -11,7 +11,7 @@ import (
 func DidYouMean(word string, known []string) string {
 	best, bestDistance := "", 1+len(word)/3
 	for _, k := range known {
-		if d := spelling.Distance(word, k, bestDistance+1); d <= bestDistance && (best == "" || d < bestDistance) {
+		if d := spelling.EditDistance(word, k, bestDistance+1); d <= bestDistance && (best == "" || d < bestDistance) {
 			best, bestDistance = k, d
 		}
 	}

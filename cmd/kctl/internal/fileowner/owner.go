@@ -39,9 +39,9 @@ type Tracker struct {
 	before map[fileID]bool
 }
 
-// Add starts tracking dirs, which need not exist yet. It must be called before the command writes
+// TrackDirs starts tracking dirs, which need not exist yet. It must be called before the command writes
 // to them. It does nothing unless the process runs as root.
-func (w *Tracker) Add(dirs ...string) {
+func (w *Tracker) TrackDirs(dirs ...string) {
 	if os.Geteuid() != 0 {
 		return
 	}
@@ -62,7 +62,7 @@ func (w *Tracker) Add(dirs ...string) {
 	}
 }
 
-// RestoreOwner changes the owner of each file that root has created since Add to the owner of its
+// RestoreOwner changes the owner of each file that root has created since TrackDirs to the owner of its
 // directory.
 func (w *Tracker) RestoreOwner() error {
 	var errs []error

@@ -17,7 +17,7 @@ func TestRestoreOwnerChangesOnlyNewFilesInAnotherUsersDirectory(t *testing.T) {
 		os.Mkdir("other", 0o700), os.Chown("other", user, user), os.Symlink("../other", "data/out"),
 		write("data/old"), write("data/replaced"), write("secret"))
 	var w Tracker
-	w.Add("link")
+	w.TrackDirs("link")
 	err = errors.Join(err, os.Mkdir("data/dir", 0o700), write("data/dir/new"), write("data/roots/new"),
 		write("data/out/new"), os.Link("secret", "data/secret"),
 		write("data/tmp"), os.Rename("data/tmp", "data/replaced"), w.RestoreOwner())

@@ -49,19 +49,19 @@ func groupChangeColumns(partitions bool) []output.Column[groupChange] {
 }
 
 func groupDeleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "delete",
 		Usage:     "delete groups and their offsets",
 		ArgsUsage: "GROUP...",
-		Description: cmdline.Describe("Deletes groups and their committed offsets. A group must have no members. The "+
+		Description: cmdline.BuildDescription("Deletes groups and their committed offsets. A group must have no members. The "+
 			"command asks for confirmation; use --yes in scripts.",
 			"kctl group delete billing",
 			"kctl group delete billing --dry-run",
 			"kctl group delete billing --if-exists --yes"),
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "if-exists", Usage: "do not fail if a group does not exist"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, groupChangeColumns(false), groupDelete),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, groupChangeColumns(false), groupDelete),
 	})
 }
 
@@ -76,10 +76,10 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	defer closeClient()
 	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
 	var rows []groupChange
-	status, err := l.Run(c, groupops.Deletion(l.Ops(), names, c.Bool("if-exists"), func(name string, exists bool) {
+	status, err := l.Run(c, groupops.DeleteGroupsChange(l.OpsClient(), names, c.Bool("if-exists"), func(name string, exists bool) {
 		rows = append(rows, groupChange{group: name, action: "delete"})
 		if !exists {
-			rows[len(rows)-1].status = ops.Unchanged
+			rows[len(rows)-1].status = ops.ChangeUnchanged
 		}
 	}))
 	return withStatus(rows, status), err
@@ -94,11 +94,11 @@ func withStatus(rows []groupChange, status string) []groupChange {
 }
 
 func groupDeleteOffsetsCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "delete-offsets",
 		Usage:     "delete a group's committed offsets for specific topics",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("Deletes a group's committed offsets for the specified topics or partitions. "+
+		Description: cmdline.BuildDescription("Deletes a group's committed offsets for the specified topics or partitions. "+
 			"The group may have members, as long as none is subscribed to those topics. The command asks for "+
 			"confirmation; use --yes in scripts.",
 			"kctl group delete-offsets billing --topic orders",
@@ -106,8 +106,8 @@ func groupDeleteOffsetsCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "topic", Usage: "`TOPIC[:P,P]`: topic or partitions whose offsets to delete; " +
 				"repeatable"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, groupChangeColumns(true), groupDeleteOffsets),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, groupChangeColumns(true), groupDeleteOffsets),
 	})
 }
 
@@ -128,8 +128,8 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	}
 	defer closeClient()
 	group := c.Args().First()
-	have, err := groupops.CommittedOffsets(ctx, l.Ops(), group)
-	if err := cmp.Or(err, groupops.CheckWholeTopics(ctx, l.Ops(), group, only)); err != nil {
+	have, err := groupops.CommittedOffsets(ctx, l.OpsClient(), group)
+	if err := cmp.Or(err, groupops.CheckShareOffsetDeletion(ctx, l.OpsClient(), group, only)); err != nil {
 		return nil, err
 	}
 	set := kadm.TopicsSet{}
@@ -159,11 +159,11 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 		Losses: ops.KnownLosses(group + ": the committed offsets for " + humanize.Count(len(out), "partition") +
 			" will be deleted"), ApprovalWord: group,
 		Apply: func(ctx context.Context) error {
-			resp, err := groupops.DeleteOffsets(ctx, l.Ops(), group, set)
+			resp, err := groupops.DeleteOffsets(ctx, l.OpsClient(), group, set)
 			for i, row := range out {
 				own, ok := resp.Lookup(row.topic, *row.partition)
 				own = exit.Wrap(fmt.Sprint(row.topic, "-", *row.partition), exit.ItemError(ok, own, nil))
-				out[i].status, rejections = exit.Outcome(own, ""), append(rejections, own)
+				out[i].status, rejections = exit.ChangeStatus(own, ""), append(rejections, own)
 			}
 			return exit.Wrap("group "+group, err)
 		},

@@ -148,23 +148,23 @@ func summary(g *groupops.ConsumerGroup) []string {
 	parts = append(parts, fmt.Sprintf("members %d", len(g.Members)))
 	if lag := g.Lag(); lag != nil {
 		var most int64
-		for _, p := range g.CountedPartitions() {
+		for _, p := range g.PartitionsCountedInLag() {
 			if p.Lag != nil {
 				most = max(most, *p.Lag)
 			}
 		}
 		parts = append(parts, fmt.Sprintf("total lag %s (max %s)", humanize.Number(*lag), humanize.Number(most)))
 	}
-	if n := g.Unmeasured(); n > 0 {
+	if n := g.CountUnknownLagPartitions(); n > 0 {
 		parts = append(parts, "lag unknown in "+humanize.Count(n, "partition"))
 	}
 	if t := g.TimeLag(); t != nil {
 		parts = append(parts, "time lag "+output.FormatSeconds(t))
 	}
-	if n := g.Waiting(); n != nil {
+	if n := g.DelayedRecordCount(); n != nil {
 		parts = append(parts, "waiting "+humanize.Number(*n))
 	}
-	if n := g.Discarded(); n != nil {
+	if n := g.DiscardedRecordCount(); n != nil {
 		parts = append(parts, "given up "+humanize.Number(*n))
 		if g.DiscardedIsUpperBound() {
 			parts[len(parts)-1] += " at most"
@@ -183,11 +183,11 @@ func summary(g *groupops.ConsumerGroup) []string {
 }
 
 func groupDescribeCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "describe",
 		Usage:     "show groups with their offsets, lag and time lag",
 		ArgsUsage: "GROUP...",
-		Description: cmdline.Describe("Shows each group's committed offsets and consumer lag by partition. The first "+
+		Description: cmdline.BuildDescription("Shows each group's committed offsets and consumer lag by partition. The first "+
 			"line summarizes whether the group is keeping up, and why.\n\n"+
 			"Lag is the number of offsets between the committed offset and the log end offset. Time lag is the age "+
 			"of the next record to be read, and is 0 for a group that has caught up.\n\n"+
@@ -203,8 +203,8 @@ func groupDescribeCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "members", Usage: "also list the group's members"},
 			&cli.BoolFlag{Name: "history", Usage: "also list recent rebalances and their causes (Karst brokers only)"},
-		}, output.Flags(), admin.Flags()),
-		Action: s.Action(groupDescribe),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: s.BindAction(groupDescribe),
 	})
 }
 
@@ -214,7 +214,7 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	if p.Format == "schema" {
-		return output.PrintSchema(p, groupDetailColumns())
+		return output.PrintJSONKeyDocs(p, groupDetailColumns())
 	}
 	if err := cmdline.CheckArgCount(c, 1, -1, "group"); err != nil {
 		return err
@@ -224,11 +224,11 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer closeClient()
-	groups, err := groupops.DescribeWithLag(ctx, l.Ops(), c.Args().Slice())
+	groups, err := groupops.DescribeWithLag(ctx, l.OpsClient(), c.Args().Slice())
 	if err != nil {
 		return err
 	}
-	groupops.Explain(ctx, l.Ops(), groups)
+	groupops.FillDiagnoses(ctx, l.OpsClient(), groups)
 	if p.Format != "table" && p.Format != "wide" {
 		warnOfUnmeasured(s, groups)
 		p.Single = len(groups) == 1 && (p.Format == "json" || p.Format == "yaml")
@@ -252,15 +252,15 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 
 func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, members, rates bool) error {
 	for _, sentence := range g.Diagnosis {
-		ui.PrintStateText(s, string(sentence.Reason), ui.OneLine(sentence.Text))
+		ui.PrintInStateColour(s, string(sentence.Reason), ui.EscapeToOneLine(sentence.Text))
 		if sentence.Advice != "" {
-			fmt.Fprintln(s.Out, ui.Wrap("  FIX  ", sentence.Advice, ui.ReportWidth(s)))
+			fmt.Fprintln(s.Out, ui.WrapText("  FIX  ", sentence.Advice, ui.ReportWidth(s)))
 		}
 	}
 	ui.PrintItems(s, summary(g))
 	if len(g.Partitions) > 0 {
 		columns := groupPartitionColumns(rates)
-		if g.Kind == groupops.Share {
+		if g.Kind == groupops.TypeShare {
 			columns = append(columns, sharePartitionColumns()...)
 		}
 		if err := output.PrintRows(p, columns, g.Partitions); err != nil {
@@ -272,32 +272,32 @@ func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, mem
 	}
 	fmt.Fprintln(s.Out)
 	columns := memberColumns()
-	if g.Kind == groupops.Streams {
+	if g.Kind == groupops.TypeStreams {
 		columns = append(columns,
 			output.Column[groupops.GroupMember]{
-				Key: "active", Value: func(m groupops.GroupMember) any { return groupops.PartitionsText(m.Thread.Tasks.Active) },
+				Key: "active", Value: func(m groupops.GroupMember) any { return groupops.FormatPartitions(m.Thread.Tasks.Active) },
 			},
 			output.Column[groupops.GroupMember]{
-				Key: "standby", Value: func(m groupops.GroupMember) any { return groupops.PartitionsText(m.Thread.Tasks.Standby) },
+				Key: "standby", Value: func(m groupops.GroupMember) any { return groupops.FormatPartitions(m.Thread.Tasks.Standby) },
 			})
 	}
 	return output.PrintRows(p, columns, g.Members)
 }
 
 func groupWatchCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "watch",
 		Usage:     "continuously show a group's lag and consumption rate",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("Shows a group's lag and consumption rate at regular intervals. On a terminal, "+
+		Description: cmdline.BuildDescription("Shows a group's lag and consumption rate at regular intervals. On a terminal, "+
 			"each update replaces the previous one. With -o jsonl, each update is written as one JSON object.",
 			"kctl group watch billing",
 			"kctl group watch billing --every 10s -n 6 -o jsonl"),
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "every", Usage: "`DURATION`: interval between updates (default: 2s)"},
 			&cli.IntFlag{Name: "num", Aliases: []string{"n"}, Usage: "stop after `N` updates (default: run until Ctrl-C)"},
-		}, output.Flags(), admin.Flags()),
-		Action: s.Action(groupWatch),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: s.BindAction(groupWatch),
 	})
 }
 
@@ -307,7 +307,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	if p.Format == "schema" {
-		return output.PrintSchema(p, groupDetailColumns())
+		return output.PrintJSONKeyDocs(p, groupDetailColumns())
 	}
 	if err := cmdline.CheckArgCount(c, 1, 1, "group"); err != nil {
 		return err
@@ -328,13 +328,13 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	var before *groupops.ConsumerGroup
 	var at time.Time
 	var meter groupops.LagMeter
-	client := l.Ops()
+	client := l.OpsClient()
 	client.Warn = s.WarnOnce
 	for n := 1; ; n++ {
 		ctx, cancel := l.WithTimeout(c)
-		groups, err := meter.Groups(ctx, client, c.Args().Slice())
+		groups, err := meter.MeasureGroups(ctx, client, c.Args().Slice())
 		err = cmp.Or(err, requireShareGroups(ctx, l, c))
-		groupops.Explain(ctx, client, groups)
+		groupops.FillDiagnoses(ctx, client, groups)
 		cancel()
 		if err != nil {
 			return err
@@ -364,7 +364,7 @@ func printWatchSample(s *ui.Session, p *output.Printer, g *groupops.ConsumerGrou
 	if s.OutTTY {
 		fmt.Fprint(s.Out, "\x1b[H\x1b[2J") // home, clear
 		if g.DiagnosisMissing != "" {      // the warning has just been cleared
-			fmt.Fprintln(s.Out, "limited diagnosis:", ui.Printable(g.DiagnosisMissing))
+			fmt.Fprintln(s.Out, "limited diagnosis:", ui.EscapeControlChars(g.DiagnosisMissing))
 		}
 	}
 	table := *p
@@ -376,11 +376,11 @@ func printWatchSample(s *ui.Session, p *output.Printer, g *groupops.ConsumerGrou
 }
 
 func groupWaitCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "wait",
 		Usage:     "wait until a group catches up or reaches a given state",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("Waits until a group meets all the specified conditions at the same time; by "+
+		Description: cmdline.BuildDescription("Waits until a group meets all the specified conditions at the same time; by "+
 			"default, until its lag is 0. Exits with status 6 if that does not happen within --timeout.\n\n"+
 			"If the group does not exist yet, the command waits for it to be created.\n\n"+
 			"Transaction markers, aborted records and offset gaps before the group's next record do not count as "+
@@ -396,8 +396,8 @@ func groupWaitCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "time-lag", Usage: "wait until the time lag of every partition is at most `DURATION`"},
 			&cli.StringFlag{Name: "state", Usage: "wait until the group is in `STATE`, such as Stable or Empty"},
 			&cli.IntFlag{Name: "members", Usage: "wait until the group has at least `N` members"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, groupColumns(), groupWait),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, groupColumns(), groupWait),
 	})
 }
 
@@ -415,7 +415,9 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 	}
 	defer closeClient()
 	meter := groupops.LagMeter{TotalsOnly: true}
-	measure := func() ([]groupops.ConsumerGroup, error) { return meter.Groups(ctx, l.Ops(), c.Args().Slice()) }
+	measure := func() ([]groupops.ConsumerGroup, error) {
+		return meter.MeasureGroups(ctx, l.OpsClient(), c.Args().Slice())
+	}
 	groups, unmet, err := pollGroup(ctx, measure, missing)
 	if err != nil {
 		return nil, err
@@ -430,8 +432,8 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 			Advice: "increase --timeout, or inspect the group with `kctl group describe`",
 		})
 	}
-	groupops.Explain(ctx, l.Ops(), groups)
-	if loss := groups[0].LossText(); loss != "" {
+	groupops.FillDiagnoses(ctx, l.OpsClient(), groups)
+	if loss := groups[0].DescribeLostRecords(); loss != "" {
 		s.Warn("group %s: %s", groups[0].ID, loss)
 	}
 	return groups, nil
@@ -480,7 +482,7 @@ func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error)
 	}
 	wantLag := c.IsSet("lag") || !c.IsSet("time-lag") && !c.IsSet("state") && !c.IsSet("members")
 	return func(g *groupops.ConsumerGroup) string {
-		lag, behind, uncertainty := g.EffectiveLag(), g.TimeLag(), g.Uncertainty(c.IsSet("time-lag"))
+		lag, behind, uncertainty := g.EffectiveLag(), g.TimeLag(), g.DescribeLagUncertainty(c.IsSet("time-lag"))
 		switch {
 		case c.IsSet("state") && !strings.EqualFold(g.State, c.String("state")):
 			return "is " + g.State
@@ -488,10 +490,10 @@ func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error)
 			return "has " + humanize.Count(len(g.Members), "member")
 		case (wantLag || c.IsSet("time-lag")) && uncertainty != "":
 			return uncertainty
-		case (c.IsSet("time-lag") || wantLag && *lag > c.Int64("lag")) && g.UntimedLag() > 0:
+		case (c.IsSet("time-lag") || wantLag && *lag > c.Int64("lag")) && g.LagWithUnknownAge() > 0:
 			// The group may have started at the end of these partitions, or may not have read them yet.
 			return fmt.Sprintf("is %s records behind, including %s in partitions without a committed offset",
-				humanize.Number(*lag), humanize.Number(g.UntimedLag()))
+				humanize.Number(*lag), humanize.Number(g.LagWithUnknownAge()))
 		case wantLag && *lag > c.Int64("lag"):
 			return fmt.Sprintf("is %s records behind", humanize.Number(*lag))
 		case c.IsSet("time-lag") && *behind > limit.Seconds():
@@ -504,7 +506,7 @@ func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error)
 func printHistory(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) error {
 	fmt.Fprintln(s.Out)
 	if g.RebalancesMissing != "" {
-		fmt.Fprintln(s.Out, "the rebalance history is not available:", ui.Printable(g.RebalancesMissing))
+		fmt.Fprintln(s.Out, "the rebalance history is not available:", ui.EscapeControlChars(g.RebalancesMissing))
 		return nil
 	}
 	if len(g.Rebalances) == 0 {
@@ -512,19 +514,19 @@ func printHistory(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) e
 		return nil
 	}
 	now := s.Now()
-	return output.PrintRows(p, []output.Column[kctlmsg.Rebalance]{
+	return output.PrintRows(p, []output.Column[kctlmsg.GroupRebalance]{
 		{
-			Key: "when", Value: func(r kctlmsg.Rebalance) any { return humanize.Timestamp(r.StartedMs) },
-			Text: func(r kctlmsg.Rebalance) string { return units.FormatAgo(time.UnixMilli(r.StartedMs), now) },
+			Key: "when", Value: func(r kctlmsg.GroupRebalance) any { return humanize.Timestamp(r.StartedMs) },
+			Text: func(r kctlmsg.GroupRebalance) string { return units.FormatAgo(time.UnixMilli(r.StartedMs), now) },
 		},
-		{Key: "generation", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Generation }},
-		{Key: "members", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Members }},
-		{Key: "removed", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.Removed }},
-		{Key: "took", Right: true, Value: func(r kctlmsg.Rebalance) any { return r.TookMs }, Text: func(r kctlmsg.Rebalance) string {
+		{Key: "generation", Right: true, Value: func(r kctlmsg.GroupRebalance) any { return r.Generation }},
+		{Key: "members", Right: true, Value: func(r kctlmsg.GroupRebalance) any { return r.Members }},
+		{Key: "removed", Right: true, Value: func(r kctlmsg.GroupRebalance) any { return r.Removed }},
+		{Key: "took", Right: true, Value: func(r kctlmsg.GroupRebalance) any { return r.TookMs }, Text: func(r kctlmsg.GroupRebalance) string {
 			return humanize.Duration(time.Duration(r.TookMs) * time.Millisecond)
 		}},
-		{Key: "cause", Value: func(r kctlmsg.Rebalance) any { return r.Cause }},
-		{Key: "member", Value: func(r kctlmsg.Rebalance) any { return r.Member }},
-		{Key: "reason", Value: func(r kctlmsg.Rebalance) any { return r.Reason }},
+		{Key: "cause", Value: func(r kctlmsg.GroupRebalance) any { return r.Cause }},
+		{Key: "member", Value: func(r kctlmsg.GroupRebalance) any { return r.Member }},
+		{Key: "reason", Value: func(r kctlmsg.GroupRebalance) any { return r.Reason }},
 	}, g.Rebalances)
 }

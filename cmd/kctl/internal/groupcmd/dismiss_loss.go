@@ -13,7 +13,7 @@ import (
 )
 
 type lossRow struct {
-	groupops.Loss
+	groupops.MissedRecords
 	status string
 }
 
@@ -36,17 +36,17 @@ func lossColumns() []output.Column[lossRow] {
 }
 
 func groupDismissLossCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "dismiss-loss",
 		Usage:     "stop reporting that records were deleted before a group consumed them",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("When records are deleted before a group consumes them, the brokers keep "+
+		Description: cmdline.BuildDescription("When records are deleted before a group consumes them, the brokers keep "+
 			"reporting the loss until you dismiss it. Dismissing it does not change any offsets, and the group may "+
 			"have active members.",
 			"kctl group dismiss-loss billing --dry-run",
 			"kctl group dismiss-loss billing --yes"),
-		Flags:  cmdline.JoinFlags(output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, lossColumns(), groupDismissLoss),
+		Flags:  cmdline.JoinFlags(output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, lossColumns(), groupDismissLoss),
 	})
 }
 
@@ -60,7 +60,7 @@ func groupDismissLoss(s *ui.Session, c *cli.Context) (rows []lossRow, _ error) {
 	}
 	defer closeClient()
 	group := c.Args().First()
-	losses, err := groupops.Losses(ctx, l.Ops(), group)
+	losses, err := groupops.ListMissedRecords(ctx, l.OpsClient(), group)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func groupDismissLoss(s *ui.Session, c *cli.Context) (rows []lossRow, _ error) {
 		s.Info("the group has no reported data loss to dismiss")
 		return nil, nil
 	}
-	status, err := l.Run(c, groupops.Dismissal(l.Ops(), group, losses))
+	status, err := l.Run(c, groupops.DismissMissedRecordsChange(l.OpsClient(), group, losses))
 	for _, loss := range losses {
 		rows = append(rows, lossRow{loss, status})
 	}

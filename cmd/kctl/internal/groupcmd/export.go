@@ -17,24 +17,24 @@ import (
 )
 
 func groupExportCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "export",
 		Usage:     "export the committed offsets of groups",
 		ArgsUsage: "GROUP...",
-		Description: cmdline.Describe("Prints the committed offsets of groups, by default as one line of JSON per "+
+		Description: cmdline.BuildDescription("Prints the committed offsets of groups, by default as one line of JSON per "+
 			"partition. Restore them with kctl group import.\n\n"+
 			"kctl group import and kctl kafka-consumer-groups --from-file also accept the output of -o json and -o csv. "+
 			"This CSV therefore does not escape text that a spreadsheet would read as a formula.",
 			"kctl group export billing > offsets.jsonl",
 			"kctl group export billing -o csv --no-headers"),
-		Flags: cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
+		Flags: cmdline.JoinFlags(nil, output.Flags(), admin.ConnectionFlags()),
 		Action: func(c *cli.Context) error {
 			if c.String("output") == "" {
 				if err := c.Set("output", "jsonl"); err != nil {
 					return err
 				}
 			}
-			return output.ListAction(s, offsetColumns(), groupExport)(c)
+			return output.PrintListAction(s, offsetColumns(), groupExport)(c)
 		},
 	})
 }
@@ -73,7 +73,7 @@ func groupExport(s *ui.Session, c *cli.Context) ([]groupops.SavedOffset, error) 
 	defer closeClient()
 	var out []groupops.SavedOffset
 	err = exit.ForEach(c.Args().Slice(), func(group string) error {
-		fetched, err := groupops.FetchOffsets(ctx, l.Ops(), group)
+		fetched, err := groupops.FetchOffsets(ctx, l.OpsClient(), group)
 		if err != nil {
 			return exit.Wrap("group "+group, err)
 		}
@@ -94,11 +94,11 @@ func groupExport(s *ui.Session, c *cli.Context) ([]groupops.SavedOffset, error) 
 }
 
 func groupImportCommand(s *ui.Session) *cli.Command {
-	return cmdline.DryRunByDefault.Command(&cli.Command{
+	return cmdline.KindDryRunByDefault.Command(&cli.Command{
 		Name:      "import",
 		Usage:     "import committed offsets from a file (dry run unless --yes is specified)",
 		ArgsUsage: "[GROUP]",
-		Description: cmdline.Describe("Sets the committed offsets of groups from the output of kctl group export, or "+
+		Description: cmdline.BuildDescription("Sets the committed offsets of groups from the output of kctl group export, or "+
 			"from a Kafka CSV file. Nothing is changed if a group has members or a partition does not exist.\n\n"+
 			"CSV rows are topic,partition,offset or group,topic,partition,offset. Header rows and files saved by "+
 			"spreadsheet applications are accepted.\n\n"+
@@ -111,8 +111,8 @@ func groupImportCommand(s *ui.Session) *cli.Command {
 			"kctl group import billing-copy --file offsets.jsonl --yes"),
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "read from `FILE` (default: -, which is stdin)"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, slices.Concat([]output.Column[groupops.OffsetChange]{
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, slices.Concat([]output.Column[groupops.OffsetChange]{
 			{Key: "group", Doc: "the group", Value: func(m groupops.OffsetChange) any { return m.Group }},
 		}, offsetChangeColumns()), groupImport),
 	})
@@ -137,11 +137,11 @@ func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetChange, error)
 		return nil, err
 	}
 	defer closeClient()
-	file.WarnOfOtherGroups(l.Ops(), groups)
-	changes, err := groupops.PlanImport(ctx, l.Ops(), file, groups)
+	file.WarnOfOtherGroups(l.OpsClient(), groups)
+	changes, err := groupops.PlanOffsetImport(ctx, l.OpsClient(), file, groups)
 	if err != nil {
 		return changes, err
 	}
-	_, err = l.Run(c, groupops.Commit(l.Ops(), changes))
+	_, err = l.Run(c, groupops.CommitOffsetsChange(l.OpsClient(), changes))
 	return changes, err
 }

@@ -39,8 +39,8 @@ func Command(s *ui.Session) *cli.Command {
 
 func warnOfUnmeasured(s *ui.Session, groups []groupops.ConsumerGroup) {
 	for _, g := range groups {
-		if g.Unmeasured() > 0 {
-			s.Warn("the lag of group %s excludes %s", g.ID, g.UnmeasuredText())
+		if g.CountUnknownLagPartitions() > 0 {
+			s.Warn("the lag of group %s excludes %s", g.ID, g.DescribeUnknownLag())
 		}
 	}
 }
@@ -131,11 +131,11 @@ func countOrNothing(n *int64) string {
 }
 
 func groupListCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list groups with their lag",
 		ArgsUsage: "[GROUP...]",
-		Description: cmdline.Describe("Lists groups with their type, state, member count and consumer lag.",
+		Description: cmdline.BuildDescription("Lists groups with their type, state, member count and consumer lag.",
 			"kctl group list",
 			"kctl group list --state Empty -o name",
 			"kctl group list --type consumer -o json"),
@@ -143,8 +143,8 @@ func groupListCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "state", Usage: "list only groups in `STATE`, such as Empty or Stable; repeatable"},
 			&cli.StringSliceFlag{Name: "type", Usage: "list only groups of `TYPE`: classic, consumer, share or " +
 				"streams; repeatable"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, groupColumns(), groupList),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, groupColumns(), groupList),
 	})
 }
 
@@ -157,23 +157,23 @@ func groupList(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 	var groups []groupops.ConsumerGroup
 	var denied []string
 	if c.NArg() > 0 {
-		groups, err = groupops.DescribeGroups(ctx, l.Ops(), c.Args().Slice())
+		groups, err = groupops.DescribeGroups(ctx, l.OpsClient(), c.Args().Slice())
 	} else {
-		groups, denied, err = groupops.DescribePermitted(ctx, l.Ops())
+		groups, denied, err = groupops.DescribeAuthorizedGroups(ctx, l.OpsClient())
 	}
 	if err != nil {
 		return nil, err
 	}
 	if len(denied) > 0 {
 		s.Warn("the list omits %s that you are not authorized to describe, such as %s", humanize.Count(len(denied), "group"),
-			ui.OneLine(denied[0]))
+			ui.EscapeToOneLine(denied[0]))
 	}
 	groups = slices.DeleteFunc(groups, func(g groupops.ConsumerGroup) bool {
 		return !groupops.IsOneOf(g.State, c.StringSlice("state")) ||
-			!groupops.IsOneOf(g.Kind, c.StringSlice("type")) || isShareGroupCommand(c) && g.Kind != groupops.Share
+			!groupops.IsOneOf(g.Kind, c.StringSlice("type")) || isShareGroupCommand(c) && g.Kind != groupops.TypeShare
 	})
-	err = groupops.FillTotals(ctx, l.Ops(), groups)
-	groupops.Explain(ctx, l.Ops(), groups)
+	err = groupops.FillTotalLag(ctx, l.OpsClient(), groups)
+	groupops.FillDiagnoses(ctx, l.OpsClient(), groups)
 	warnOfUnmeasured(s, groups)
 	return groups, err
 }
@@ -195,7 +195,7 @@ func memberColumns() []output.Column[groupops.GroupMember] {
 		{
 			Key: "assignment", Doc: "assigned partitions, by topic",
 			Value: func(m groupops.GroupMember) any { return m.Topics },
-			Text:  func(m groupops.GroupMember) string { return groupops.PartitionsText(m.Topics) },
+			Text:  func(m groupops.GroupMember) string { return groupops.FormatPartitions(m.Topics) },
 		},
 		{
 			Key: "protocol", Wide: true, Doc: "group type: classic, consumer, share or streams",
@@ -209,16 +209,16 @@ func memberColumns() []output.Column[groupops.GroupMember] {
 }
 
 func groupMembersCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "members",
 		Usage:     "list group members and their assigned partitions",
 		ArgsUsage: "GROUP...",
-		Description: cmdline.Describe("Lists the members of each group with their client id, host and assigned "+
+		Description: cmdline.BuildDescription("Lists the members of each group with their client id, host and assigned "+
 			"partitions.",
 			"kctl group members billing",
 			"kctl group members billing -o jsonl"),
-		Flags: cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, memberColumns(), func(s *ui.Session, c *cli.Context) ([]groupops.GroupMember, error) {
+		Flags: cmdline.JoinFlags(nil, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, memberColumns(), func(s *ui.Session, c *cli.Context) ([]groupops.GroupMember, error) {
 			if err := cmdline.CheckArgCount(c, 1, -1, "group"); err != nil {
 				return nil, err
 			}
@@ -227,7 +227,7 @@ func groupMembersCommand(s *ui.Session) *cli.Command {
 				return nil, err
 			}
 			defer closeClient()
-			groups, err := groupops.DescribeGroups(ctx, l.Ops(), c.Args().Slice())
+			groups, err := groupops.DescribeGroups(ctx, l.OpsClient(), c.Args().Slice())
 			var out []groupops.GroupMember
 			for _, g := range groups {
 				out = append(out, g.Members...)

@@ -8,7 +8,7 @@ import (
 )
 
 func TestInvalidGroupArgumentsAreRejected(t *testing.T) {
-	clitest.Tree(Command).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(Command).ExpectUsageErrors(t, map[string]string{
 		"group reset g":                          "missing --to",
 		"group reset g --to end --topic t:":      "expected TOPIC or TOPIC:P,P",
 		"group reset g --to end --yes --dry-run": "--dry-run",

@@ -48,11 +48,11 @@ func offsetChangeColumns() []output.Column[groupops.OffsetChange] {
 		},
 		{
 			Key: "records_again", Head: "READ AGAIN", Right: true, Doc: "number of records that will be consumed again",
-			Value: func(m groupops.OffsetChange) any { return m.Replayed() },
+			Value: func(m groupops.OffsetChange) any { return m.ReplayedRecords() },
 		},
 		{
 			Key: "records_skipped", Head: "SKIPPED", Right: true, Doc: "number of records that will be skipped",
-			Value: func(m groupops.OffsetChange) any { return m.Skipped() },
+			Value: func(m groupops.OffsetChange) any { return m.SkippedRecords() },
 		},
 		{
 			Key: "note", Doc: "how the offset was adjusted, or why the reset failed; otherwise empty",
@@ -67,14 +67,14 @@ func offsetChangeColumns() []output.Column[groupops.OffsetChange] {
 }
 
 func groupResetCommand(s *ui.Session) *cli.Command {
-	return cmdline.DryRunByDefault.Command(&cli.Command{
+	return cmdline.KindDryRunByDefault.Command(&cli.Command{
 		Name:      "reset",
 		Usage:     "reset a group's offsets (dry run unless --yes is specified)",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("Resets a group's committed offsets, to reprocess or skip records. Stop the "+
+		Description: cmdline.BuildDescription("Resets a group's committed offsets, to reprocess or skip records. Stop the "+
 			"group's consumers first, or add --live. Without --topic, all partitions for which the group has a "+
 			"committed offset are reset.\n\n"+
-			"Targets (--to): "+groupops.TargetGrammar+".\n\n"+
+			"Targets (--to): "+groupops.ResetTargetSyntax+".\n\n"+
 			"With --live, the command waits up to 15 seconds for the members to rejoin, and warns if any do not.\n\n"+
 			"An offset outside a partition's log is adjusted to the log start or end offset, and the output notes "+
 			"the adjustment.",
@@ -91,8 +91,8 @@ func groupResetCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "allow-new-topics", Usage: "also reset partitions for which the group has no committed offset"},
 			&cli.BoolFlag{Name: "live", Usage: "reset while the consumers are running; they rejoin the group, and " +
 				"in-flight records may be processed again"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, offsetChangeColumns(), groupReset),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, offsetChangeColumns(), groupReset),
 	})
 }
 
@@ -101,7 +101,7 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetChange, error) 
 		return nil, err
 	}
 	if c.String("to") == "" {
-		return nil, exit.Usagef("missing --to; valid targets are %s", groupops.TargetGrammar)
+		return nil, exit.Usagef("missing --to; valid targets are %s", groupops.ResetTargetSyntax)
 	}
 	if c.Bool("all-topics") && c.IsSet("topic") {
 		s.Warn("--all-topics has no effect when --topic is specified")
@@ -115,43 +115,43 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetChange, error) 
 		return nil, err
 	}
 	defer closeClient()
-	r := groupops.Reset{Group: c.Args().First(), Target: c.String("to"), Only: only, AllowNew: c.Bool("allow-new-topics")}
+	r := groupops.ResetRequest{Group: c.Args().First(), Target: c.String("to"), Only: only, AllowNew: c.Bool("allow-new-topics")}
 	if r.Copied, err = offsetsToCopy(ctx, l, r); err != nil {
 		return nil, err
 	}
-	changes, err := r.Plan(ctx, l.Ops())
-	if errors.Is(err, groupops.ErrTarget) {
+	changes, err := r.Plan(ctx, l.OpsClient())
+	if errors.Is(err, groupops.ErrInvalidResetTarget) {
 		return nil, exit.Usagef("--to %s: %s", r.Target, err)
 	} else if err != nil {
 		return nil, err
 	}
 	if isShareGroupCommand(c) {
-		groupops.MarkShare(changes)
+		groupops.MarkAsShareGroup(changes)
 	}
 	if c.Bool("live") {
 		return changes, resetLive(c, l, changes)
 	}
-	_, err = l.Run(c, groupops.Commit(l.Ops(), changes))
+	_, err = l.Run(c, groupops.CommitOffsetsChange(l.OpsClient(), changes))
 	return changes, err
 }
 
 func resetLive(c *cli.Context, l *admin.Client, changes []groupops.OffsetChange) error {
 	group := c.Args().First()
-	_, err := l.Run(c, groupops.WithRejoinWait(c.Context, l.Ops(), group, groupops.CommitLive(l.Ops(), group, changes)))
+	_, err := l.Run(c, groupops.WithRejoinWait(c.Context, l.OpsClient(), group, groupops.LiveResetChange(l.OpsClient(), group, changes)))
 	if err == nil {
-		l.Warn("%s", groupops.LiveEffect)
+		l.Warn("%s", groupops.LiveResetWarning)
 	}
 	return err
 }
 
 // offsetsToCopy returns the offsets for the reset targets group:OTHER and file:FILE. It returns nil
 // for all other targets.
-func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[ops.TopicPartition]int64, error) {
+func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.ResetRequest) (map[ops.TopicPartition]int64, error) {
 	switch kind, name, _ := strings.Cut(r.Target, ":"); {
 	case kind == "group" && name != "":
-		to, err := groupops.CommittedOffsets(ctx, l.Ops(), name)
+		to, err := groupops.CommittedOffsets(ctx, l.OpsClient(), name)
 		if err == nil && len(to) == 0 {
-			err = groupops.MissingGroup(name)
+			err = groupops.GroupNotFoundError(name)
 		}
 		return to, err
 	case kind == "file" && name != "":
@@ -159,7 +159,7 @@ func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[
 		if err != nil {
 			return nil, err
 		}
-		file.WarnOfOtherGroups(l.Ops(), []string{r.Group})
+		file.WarnOfOtherGroups(l.OpsClient(), []string{r.Group})
 		rows, err := file.ForGroup(r.Group)
 		to := map[ops.TopicPartition]int64{}
 		for tp, row := range rows {

@@ -22,7 +22,7 @@ func ShareCommand(s *ui.Session) *cli.Command {
 		for i, a := range arguments {
 			arguments[i] = "kctl " + shareNoun + " " + c.Name + a
 		}
-		c.Description = cmdline.Describe(about, arguments...)
+		c.Description = cmdline.BuildDescription(about, arguments...)
 		c.Flags = slices.DeleteFunc(c.Flags, func(f cli.Flag) bool {
 			return slices.Contains([]string{"type", "history", "live"}, f.Names()[0])
 		})
@@ -44,7 +44,7 @@ func ShareCommand(s *ui.Session) *cli.Command {
 			adapt(groupResetCommand(s), "Resets a share group's start offsets, which discards all acknowledgements "+
 				"and delivery counts from the new offset onward. The group must have no members. If the group does "+
 				"not exist, it is created.\n\n"+
-				"Targets (--to): "+groupops.TargetGrammar+".",
+				"Targets (--to): "+groupops.ResetTargetSyntax+".",
 				" jobs --to @-1h", " jobs --to start --topic orders --allow-new-topics --yes"),
 			adapt(groupDeleteCommand(s), "Deletes share groups and their offsets. A group must have no members. The "+
 				"command asks for confirmation; use --yes in scripts.", " jobs --dry-run", " jobs --yes"),
@@ -61,11 +61,11 @@ func shareGroupColumns() []output.Column[groupops.ConsumerGroup] {
 		{
 			Key: "waiting", Doc: "number of share group records that are waiting for a retry backoff, the delivery " +
 				"delay or a write to the dead-letter topic; null if unknown",
-			Value: func(g groupops.ConsumerGroup) any { return g.Waiting() },
+			Value: func(g groupops.ConsumerGroup) any { return g.DelayedRecordCount() },
 		},
 		{
 			Key: "given_up", Doc: "number of records that a share group has discarded since its last reset; null if unknown",
-			Value: func(g groupops.ConsumerGroup) any { return g.Discarded() },
+			Value: func(g groupops.ConsumerGroup) any { return g.DiscardedRecordCount() },
 		},
 	}
 }
@@ -92,7 +92,7 @@ func requireShareGroups(ctx context.Context, l *admin.Client, c *cli.Context) er
 	if !isShareGroupCommand(c) {
 		return nil
 	}
-	return groupops.RequireType(ctx, l.Ops(), groupops.Share, c.Args().Slice())
+	return groupops.RequireType(ctx, l.OpsClient(), groupops.TypeShare, c.Args().Slice())
 }
 
 // open is admin.Open followed by requireShareGroups.

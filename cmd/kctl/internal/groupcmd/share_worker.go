@@ -39,11 +39,11 @@ const (
 )
 
 func workCommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "work",
 		Usage:     "join a share group and run a program for each record",
 		ArgsUsage: "GROUP PROGRAM [ARG...]",
-		Description: cmdline.Describe("Joins a share group and runs a program once for each record (job), with the "+
+		Description: cmdline.BuildDescription("Joins a share group and runs a program once for each record (job), with the "+
 			"record's value on stdin. Exit status 0 accepts the record, 65 rejects it, and any other result releases "+
 			"it for redelivery. If the program has flags, put kctl's flags first, followed by -- and the program.\n\n"+
 			"The program receives the environment variables JOB_TOPIC, JOB_PARTITION, JOB_OFFSET and JOB_DELIVERY "+
@@ -61,8 +61,8 @@ func workCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "topic", Usage: "consume records from `TOPIC`; repeatable"},
 			&cli.IntFlag{Name: "num", Aliases: []string{"n"}, Usage: "stop after `N` deliveries"},
-		}, admin.Flags()),
-		Action: s.Action(work),
+		}, admin.ConnectionFlags()),
+		Action: s.BindAction(work),
 	})
 }
 
@@ -92,7 +92,7 @@ func work(s *ui.Session, c *cli.Context) error {
 	case err != nil:
 		return exit.Usagef("%s", err)
 	}
-	l, ctx, closeClient, err := admin.Open(s, c, admin.ForWriting)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithProfileNotice)
 	if err != nil {
 		return err
 	}
@@ -101,17 +101,17 @@ func work(s *ui.Session, c *cli.Context) error {
 	if _, err := l.Topics(ctx, w.topics, true); err != nil {
 		return err
 	}
-	if err := groupops.RequireType(ctx, l.Ops(), groupops.Share, []string{w.group}); err != nil {
+	if err := groupops.RequireType(ctx, l.OpsClient(), groupops.TypeShare, []string{w.group}); err != nil {
 		return err
 	}
-	if notice := groupops.NewGroupNotice(ctx, l.Ops(), w.group, w.topics); notice != "" {
+	if notice := groupops.ShareGroupStartNotice(ctx, l.OpsClient(), w.group, w.topics); notice != "" {
 		s.Warn("%s", notice)
 	}
 	if w.runner, err = subprocess.New(); err != nil {
 		return err
 	}
 	defer w.runner.Close()
-	if w.member, err = shareworker.Join(c.Context, l.Ops(), w.group, w.topics); err != nil {
+	if w.member, err = shareworker.Join(c.Context, l.OpsClient(), w.group, w.topics); err != nil {
 		return err
 	}
 	defer w.member.Leave(context.WithoutCancel(c.Context))
@@ -121,7 +121,7 @@ func work(s *ui.Session, c *cli.Context) error {
 // run handles deliveries until it has had limit of them. A limit of 0 means no limit.
 func (w *worker) run(ctx context.Context, limit int) error {
 	for n := 0; (limit == 0 || n < limit) && ctx.Err() == nil; {
-		switch job, err := w.member.Next(ctx, idleCheckInterval); {
+		switch job, err := w.member.AcquireNext(ctx, idleCheckInterval); {
 		case err != nil:
 			return err
 		case job == nil:
@@ -146,14 +146,14 @@ func (w *worker) warnIfBlocked(ctx context.Context) {
 		err = w.member.RetriableError()
 	}
 	if err != nil && ctx.Err() == nil && !w.blocked {
-		w.l.Warn("cannot receive records at the moment; the worker keeps waiting: %s", exit.Text(err))
+		w.l.Warn("cannot receive records at the moment; the worker keeps waiting: %s", exit.ErrorText(err))
 	}
 	w.blocked = err != nil
 }
 
 // handle runs the program, acknowledges the record according to how the program ended, and prints
 // the outcome. A signal cancels ctx.
-func (w *worker) handle(ctx context.Context, job *shareworker.Job) error {
+func (w *worker) handle(ctx context.Context, job *shareworker.Delivery) error {
 	s := w.l.Session
 	program, err := w.runner.Start(w.command(job), job.Value, job.LockedUntil)
 	if err != nil {
@@ -167,10 +167,10 @@ func (w *worker) handle(ctx context.Context, job *shareworker.Job) error {
 	if err := w.renewLock(ctx, job, program); err != nil {
 		program.Kill()
 		s.Warn("%s: killed the program because the broker did not confirm the lock renewal: %s; the record "+
-			"may be redelivered", job, exit.Text(err))
+			"may be redelivered", job, exit.ErrorText(err))
 		return s.Flush()
 	}
-	status, outcome := ackStatusFor(program.State(), w.signalled(ctx))
+	status, outcome := ackStatusFor(program.Wait(), w.signalled(ctx))
 	if status == kgo.AckRelease {
 		program.Kill() // its children must not overlap a redelivery
 	} else {
@@ -185,7 +185,7 @@ func (w *worker) handle(ctx context.Context, job *shareworker.Job) error {
 	case err != nil:
 		s.Warn("%s: the program ended with %s, but the broker did not confirm the acknowledgement: %s; the record "+
 			"may be redelivered",
-			job, program.State(), exit.Text(err))
+			job, program.Wait(), exit.ErrorText(err))
 	case status == kgo.AckRelease:
 		s.Info("%s: %s%s", job, outcome, w.redeliveryNote(ctx, job))
 	default:
@@ -194,7 +194,7 @@ func (w *worker) handle(ctx context.Context, job *shareworker.Job) error {
 	return nil
 }
 
-func (w *worker) command(job *shareworker.Job) *exec.Cmd {
+func (w *worker) command(job *shareworker.Delivery) *exec.Cmd {
 	cmd := exec.Command(w.program[0], w.program[1:]...)
 	cmd.Stdout, cmd.Stderr = w.l.Session.Out, w.l.Session.Stderr
 	cmd.WaitDelay = time.Second // a process that it leaves behind may hold the pipes
@@ -205,7 +205,7 @@ func (w *worker) command(job *shareworker.Job) *exec.Cmd {
 
 // renewLock renews the record's lock until the program ends, and returns an error if the lock is
 // lost. It forwards Ctrl-C, because terminal signals do not reach the program.
-func (w *worker) renewLock(ctx context.Context, job *shareworker.Job, program *subprocess.Program) error {
+func (w *worker) renewLock(ctx context.Context, job *shareworker.Delivery, program *subprocess.Program) error {
 	stop := context.AfterFunc(ctx, func() {
 		if interrupted(ctx) {
 			program.Signal(syscall.SIGINT)
@@ -213,12 +213,12 @@ func (w *worker) renewLock(ctx context.Context, job *shareworker.Job, program *s
 	})
 	defer stop()
 	for timeutil.Sleep(program.Done(), renewInterval) {
-		if err := w.member.Renew(context.WithoutCancel(ctx), job); err != nil {
+		if err := w.member.RenewLock(context.WithoutCancel(ctx), job); err != nil {
 			return err
 		}
 		program.SetDeadline(job.LockedUntil)
 	}
-	return job.Expired()
+	return job.CheckLockExpiry()
 }
 
 // interrupted reports whether SIGINT has ended a context of signal.NotifyContext.
@@ -236,7 +236,7 @@ func (w *worker) signalled(ctx context.Context) bool {
 		time.Sleep(maxSignalLag)
 	}
 	w.lastEnd = time.Now()
-	return interrupted(ctx) || w.runner.Signalled()
+	return interrupted(ctx) || w.runner.SupervisorSignalled()
 }
 
 // ackStatusFor returns the acknowledgement for a program's exit status, and a description of it.
@@ -255,7 +255,7 @@ func ackStatusFor(end *os.ProcessState, signalled bool) (kgo.AckStatus, string) 
 
 // redeliveryNote returns a suffix for the message about a released record, if the record has
 // reached its delivery limit or may have reached it.
-func (w *worker) redeliveryNote(ctx context.Context, job *shareworker.Job) string {
+func (w *worker) redeliveryNote(ctx context.Context, job *shareworker.Delivery) string {
 	if job.Delivery == 1 { // the limit is at least 2
 		return ""
 	}
@@ -272,6 +272,6 @@ func (w *worker) redeliveryNote(ctx context.Context, job *shareworker.Job) strin
 func (w *worker) deliveryLimit(ctx context.Context) int {
 	ctx, cancel := context.WithTimeout(ctx, idleCheckInterval)
 	defer cancel()
-	limit, _ := strconv.Atoi(groupops.Setting(ctx, w.l.Ops(), w.group, "share.delivery.count.limit"))
+	limit, _ := strconv.Atoi(groupops.GroupConfigValue(ctx, w.l.OpsClient(), w.group, "share.delivery.count.limit"))
 	return limit
 }

@@ -97,11 +97,11 @@ Register-ArgumentCompleter -Native -CommandName kctl -ScriptBlock {
 
 func CompletionCommand(s *ui.Session) *cli.Command {
 	shells := slices.Sorted(maps.Keys(completionScripts))
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "completion",
 		Usage:     "print a shell completion script",
 		ArgsUsage: strings.Join(shells, " | "),
-		Description: cmdline.Describe("Prints a script that completes commands, flags, settings, and the names of "+
+		Description: cmdline.BuildDescription("Prints a script that completes commands, flags, settings, and the names of "+
 			"topics, groups, subjects and profiles.\n\n"+
 			"Topic, group and subject names are fetched from the cluster that the command would connect to, with a "+
 			"timeout of half a second, and are cached for 30 seconds.",
@@ -123,8 +123,8 @@ func CompletionCommand(s *ui.Session) *cli.Command {
 // candidate is one possible completion.
 type candidate struct{ word, meaning string }
 
-// Complete prints the completions for a shell. A failed lookup yields no candidates and no error.
-func Complete(ctx context.Context, s *ui.Session, tree []*cli.Command, words []string) error {
+// PrintCompletions prints the completions for a shell. A failed lookup yields no candidates and no error.
+func PrintCompletions(ctx context.Context, s *ui.Session, tree []*cli.Command, words []string) error {
 	current := ""
 	if len(words) > 0 {
 		current, words = words[len(words)-1], words[:len(words)-1]
@@ -145,7 +145,7 @@ func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words [
 	for len(n.Rest) > 0 {
 		word := n.Rest[0]
 		n.Rest = n.Rest[1:]
-		if len(n.Rest) == 0 && n.WantsValue(word) {
+		if len(n.Rest) == 0 && n.FlagNeedsNextWord(word) {
 			return flagValues(ctx, s, n, strings.TrimLeft(word, "-"))
 		}
 		if n.ParseWord(word) != nil {
@@ -155,12 +155,12 @@ func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words [
 	var out []candidate
 	flag, _, joined := strings.Cut(current, "=")
 	switch {
-	case joined && n.WantsValue(flag):
+	case joined && n.FlagNeedsNextWord(flag):
 		for _, c := range flagValues(ctx, s, n, strings.TrimLeft(flag, "-")) {
 			out = append(out, candidate{flag + "=" + c.word, c.meaning})
 		}
 	case strings.HasPrefix(current, "-") && n.Candidates == nil:
-		for _, f := range n.Inv.Leaf().Flags {
+		for _, f := range n.Inv.LeafCommand().Flags {
 			if d, ok := f.(cli.DocGenerationFlag); ok {
 				out = append(out, candidate{"--" + f.Names()[0], cmdline.FlagUsage(d)})
 			}
@@ -184,7 +184,7 @@ func flagValues(ctx context.Context, s *ui.Session, n *cmdline.Parser, name stri
 		"acks": {"all", "1", "0"}, "isolation": {"read_uncommitted", "read_committed"},
 		"input": {"lines", "raw", "jsonl", "csv", "nul", "fixed:", "len32"}, "start": {"start", "end"}, "end": {"end"},
 	}
-	if leaf := n.Inv.Leaf(); leaf != nil && leaf.Name == "consume" {
+	if leaf := n.Inv.LeafCommand(); leaf != nil && leaf.Name == "consume" {
 		words["output"] = []string{"value", "json", "jsonl", "hex"}
 	}
 	var out []candidate
@@ -212,7 +212,7 @@ func flagValues(ctx context.Context, s *ui.Session, n *cmdline.Parser, name stri
 
 // argumentCandidates returns completions for positional arguments.
 func argumentCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
-	path := inv.Names()
+	path := inv.CommandNames()
 	switch {
 	case path[0] == "config" && slices.Contains([]string{"get", "set", "unset"}, path[1]):
 		return configArguments(ctx, s, inv, path[1])
@@ -220,7 +220,7 @@ func argumentCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocati
 		return optionCandidates("", config.Scopes()...)
 	case path[len(path)-1] == "error":
 		var out []candidate
-		for code := int16(-1); code < exit.LastErrorCode; code++ {
+		for code := int16(-1); code < exit.MaxKafkaErrorCode; code++ {
 			if e := kerr.TypedErrorForCode(code); e != nil && e.Code == code {
 				out = append(out, candidate{e.Message, e.Description})
 			}
@@ -243,7 +243,7 @@ func argumentCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocati
 // nextArgument returns what a command's usage calls its next argument, in lower case. For
 // "ID [TOPIC...]" that is first "id", and then always "topic".
 func nextArgument(inv cmdline.Invocation) string {
-	firstForm, _, _ := strings.Cut(inv.Leaf().ArgsUsage, " | ")
+	firstForm, _, _ := strings.Cut(inv.LeafCommand().ArgsUsage, " | ")
 	for i, word := range strings.Fields(firstForm) {
 		if i == len(inv.Args) || strings.Contains(word, "...") {
 			name, _, _ := strings.Cut(strings.Trim(word, "[.]"), "[")
@@ -267,7 +267,7 @@ func configArguments(ctx context.Context, s *ui.Session, inv cmdline.Invocation,
 		}
 		return []candidate{{"default", "cluster-wide broker defaults"}}
 	}
-	r, _, err := admin.ParseResource(inv.Args[:2])
+	r, _, err := admin.ParseConfigResource(inv.Args[:2])
 	if err != nil || r.Scope() == 0 {
 		return nil
 	}

@@ -35,11 +35,11 @@ var listers = map[string]func(*admin.Client, *cli.Context) ([]string, error){
 		return names, err
 	},
 	"group": func(l *admin.Client, c *cli.Context) ([]string, error) {
-		groups, err := groupops.ListGroups(c.Context, l.Ops())
+		groups, err := groupops.ListGroups(c.Context, l.OpsClient())
 		return groups.Groups(), err
 	},
 	"subject": func(l *admin.Client, c *cli.Context) ([]string, error) {
-		registry, err := l.Registry(c)
+		registry, err := l.SchemaRegistryClient(c)
 		if err != nil {
 			return nil, err
 		}
@@ -54,7 +54,7 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 	if !ok {
 		return nil
 	}
-	own := append(admin.Flags(), admin.RegistryFlag())
+	own := append(admin.ConnectionFlags(), admin.SchemaRegistryFlag())
 	connection := cmdline.Invocation{Path: []*cli.Command{{Flags: own}}}
 	for _, f := range inv.Flags {
 		if cmdline.FindFlag(own, f.Name) != nil && f.Name != "timeout" {
@@ -67,7 +67,7 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 	if err != nil {
 		return nil
 	}
-	if found, err := admin.UntrustedFileInUse(s, c); err != nil || found != "" { // Tab must not connect to an untrusted project's address
+	if found, err := admin.UntrustedProfileFileInUse(s, c); err != nil || found != "" { // Tab must not connect to an untrusted project's address
 		return nil
 	}
 	var names []string

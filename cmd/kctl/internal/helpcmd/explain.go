@@ -22,7 +22,7 @@ import (
 // and becomes the subcommand `kctl explain config`.
 func ExplainCommand(s *ui.Session, explainConfig *cli.Command) *cli.Command {
 	explainConfig.Name = "config"
-	explainConfig.Description = cmdline.Describe("Shows the description, default and valid values of each specified "+
+	explainConfig.Description = cmdline.BuildDescription("Shows the description, default and valid values of each specified "+
 		"setting. This is the same as kctl config explain.", "kctl explain config retention.ms",
 		"kctl explain config min.insync.replicas cleanup.policy")
 	return &cli.Command{
@@ -44,14 +44,14 @@ func explainErrorCommand(s *ui.Session) *cli.Command {
 		{Key: "meaning", Doc: "description of the error", Value: func(e *kerr.Error) any { return e.Description }},
 		{
 			Key: "advice", Doc: "suggested action",
-			Head: "-", Value: func(e *kerr.Error) any { return exit.Codes[e.Code].Advice },
+			Head: "-", Value: func(e *kerr.Error) any { return exit.KafkaErrorInfos[e.Code].Advice },
 		},
 	}
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "error",
 		Usage:     "explain Kafka error codes",
 		ArgsUsage: "[CODE | NAME]...",
-		Description: cmdline.Describe("Describes Kafka errors by code or name, and suggests a fix where one is "+
+		Description: cmdline.BuildDescription("Describes Kafka errors by code or name, and suggests a fix where one is "+
 			"known. Without arguments, lists all errors.",
 			"kctl explain error 22",
 			"kctl explain error NOT_ENOUGH_REPLICAS",
@@ -59,7 +59,7 @@ func explainErrorCommand(s *ui.Session) *cli.Command {
 		Flags: output.Flags(),
 		Action: func(c *cli.Context) error {
 			for _, word := range c.Args().Slice() {
-				if len(exit.LookupErrors([]string{word})) == 0 {
+				if len(exit.LookupKafkaErrors([]string{word})) == 0 {
 					return &exit.Error{
 						Status: exit.NotFound, Text: "unknown error code or name: " + word,
 						Advice: "run `kctl " +
@@ -67,14 +67,14 @@ func explainErrorCommand(s *ui.Session) *cli.Command {
 					}
 				}
 			}
-			found := exit.LookupErrors(c.Args().Slice())
+			found := exit.LookupKafkaErrors(c.Args().Slice())
 			if format := c.String("output"); format == "" && c.Args().Len() > 0 {
 				for _, e := range found {
 					explainCode(s, e)
 				}
 				return nil
 			}
-			return output.ListAction(s, cols, func(*ui.Session, *cli.Context) ([]*kerr.Error, error) { return found, nil })(c)
+			return output.PrintListAction(s, cols, func(*ui.Session, *cli.Context) ([]*kerr.Error, error) { return found, nil })(c)
 		},
 	})
 }
@@ -84,9 +84,9 @@ func explainCode(s *ui.Session, e *kerr.Error) {
 	if e.Retriable {
 		retriable = "retriable"
 	}
-	fmt.Fprintf(s.Out, "%s (%d), %s\n%s\n", e.Message, e.Code, retriable, ui.Wrap("  ", e.Description, s.Width()))
-	if advice := exit.Codes[e.Code].Advice; advice != "" {
-		fmt.Fprintln(s.Out, ui.Wrap("  try: ", advice, s.Width()))
+	fmt.Fprintf(s.Out, "%s (%d), %s\n%s\n", e.Message, e.Code, retriable, ui.WrapText("  ", e.Description, s.TerminalWidth()))
+	if advice := exit.KafkaErrorInfos[e.Code].Advice; advice != "" {
+		fmt.Fprintln(s.Out, ui.WrapText("  try: ", advice, s.TerminalWidth()))
 	}
 }
 
@@ -105,17 +105,17 @@ func explainAPICommand(s *ui.Session) *cli.Command {
 			Value: func(a apiRow) any { return a.newest },
 		},
 	}
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "api",
 		Usage:     "look up Kafka protocol request types",
 		ArgsUsage: "[KEY | NAME]...",
-		Description: cmdline.Describe("Shows the API key and name of Kafka request types, and the highest version of "+
+		Description: cmdline.BuildDescription("Shows the API key and name of Kafka request types, and the highest version of "+
 			"each that this kctl supports. Without arguments, lists all request types.",
 			"kctl explain api 1",
 			"kctl explain api Produce",
 			"kctl explain api"),
 		Flags: output.Flags(),
-		Action: output.ListAction(s, cols, func(s *ui.Session, c *cli.Context) ([]apiRow, error) {
+		Action: output.PrintListAction(s, cols, func(s *ui.Session, c *cli.Context) ([]apiRow, error) {
 			var out []apiRow
 			for key := int16(0); key <= kmsg.MaxKey; key++ {
 				r := kmsg.RequestForKey(key)

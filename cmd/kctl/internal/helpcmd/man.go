@@ -17,11 +17,11 @@ import (
 )
 
 func ManCommand(s *ui.Session, commands func(*ui.Session) []*cli.Command) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "man",
 		Usage:     "print a man page, or write all man pages to a directory",
 		ArgsUsage: "[COMMAND] | --dir DIR",
-		Description: cmdline.Describe("Generates man pages from the built-in help. kctl.1 is an overview of all "+
+		Description: cmdline.BuildDescription("Generates man pages from the built-in help. kctl.1 is an overview of all "+
 			"commands, and kctl-COMMAND.1 describes one command.",
 			"kctl man | man -l -",
 			"kctl man topic | man -l -",
@@ -55,7 +55,7 @@ func ManCommand(s *ui.Session, commands func(*ui.Session) []*cli.Command) *cli.C
 	})
 }
 
-func writeManPages(dir string, build ui.Build, tree []*cli.Command) error {
+func writeManPages(dir string, build ui.BuildInfo, tree []*cli.Command) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -104,14 +104,14 @@ func (r roff) entry(term, text string) {
 	r.text(text)
 }
 
-func (r roff) writeHeader(build ui.Build, name, usage string) {
+func (r roff) writeHeader(build ui.BuildInfo, name, usage string) {
 	r.macro("TH", strings.ToUpper(name), "1", build.Date, "Karst "+build.Version, "Karst")
 	r.macro("SH", "NAME")
 	r.text(name + " - " + usage)
 	r.macro("SH", "SYNOPSIS")
 }
 
-func writeManOverview(w io.Writer, build ui.Build, tree []*cli.Command) {
+func writeManOverview(w io.Writer, build ui.BuildInfo, tree []*cli.Command) {
 	r := roff{w}
 	r.writeHeader(build, "kctl", "run a Karst broker, and work with any Kafka-compatible cluster")
 	r.macro("B", "kctl COMMAND [FLAGS] [ARGUMENTS]")
@@ -133,7 +133,7 @@ func writeManOverview(w io.Writer, build ui.Build, tree []*cli.Command) {
 	}
 }
 
-func writeManPage(w io.Writer, build ui.Build, c *cli.Command) {
+func writeManPage(w io.Writer, build ui.BuildInfo, c *cli.Command) {
 	r := roff{w}
 	r.writeHeader(build, "kctl-"+c.Name, c.Usage)
 	r.synopsis("kctl "+c.Name, c)

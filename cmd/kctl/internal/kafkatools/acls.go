@@ -60,7 +60,7 @@ func aclsTool() Tool {
 
 // aclCall is a parsed call of kafka-acls.
 type aclCall struct {
-	resources []aclrules.Resource
+	resources []aclrules.ResourcePattern
 	bindings  ops.ACLs // the ACLs on resources; empty if no principal is allowed or denied
 }
 
@@ -83,8 +83,8 @@ func runACLs(a *toolCall) error {
 			a.s.Warn("%s %s is ignored, because the specified --producer or --consumer option does not apply to that "+
 				"resource type", r.Type, r.Name)
 		}
-		r.Bind(q.bindings, acl.Allow, a.trimmedValues("allow-principal"), a.trimmedValues("allow-host"), operations)
-		r.Bind(q.bindings, acl.Deny, a.trimmedValues("deny-principal"), a.trimmedValues("deny-host"), operations)
+		r.AddBindings(q.bindings, acl.Allow, a.trimmedValues("allow-principal"), a.trimmedValues("allow-host"), operations)
+		r.AddBindings(q.bindings, acl.Deny, a.trimmedValues("deny-principal"), a.trimmedValues("deny-host"), operations)
 	}
 	return a.dispatch(subcommands{"list": q.list, "add": q.add, "remove": q.remove})
 }
@@ -102,7 +102,7 @@ func warnOfCommas(a *toolCall) {
 
 func checkACLOptions(a *toolCall) error {
 	switch {
-	case slices.ContainsFunc(a.operands, func(w string) bool { return w != acl.ClusterName }): // runbooks write --cluster kafka-cluster
+	case slices.ContainsFunc(a.operands, func(w string) bool { return w != acl.ClusterResourceName }): // runbooks write --cluster kafka-cluster
 		return exit.Usagef("kafka-acls: unexpected arguments %q; a * must be quoted in the shell", a.operands)
 	case a.hasAny("producer consumer") && a.hasAny("operation deny-principal deny-host"):
 		return exit.Usagef("--producer and --consumer can't be used with --operation, --deny-principal or --deny-host")
@@ -120,7 +120,7 @@ func checkACLOptions(a *toolCall) error {
 	return nil
 }
 
-func aclResources(a *toolCall) (resources []aclrules.Resource, err error) {
+func aclResources(a *toolCall) (resources []aclrules.ResourcePattern, err error) {
 	pattern, err := aclrules.ParseEnum("pattern type",
 		cmp.Or(a.value("resource-pattern-type"), "literal"), acl.AnyPattern, acl.Prefixed)
 	if err != nil {
@@ -134,11 +134,11 @@ func aclResources(a *toolCall) (resources []aclrules.Resource, err error) {
 		"user-principal": acl.User,
 	} {
 		for _, name := range a.trimmedValues(option) {
-			resources = append(resources, aclrules.Resource{Type: t, Name: name, Pattern: pattern})
+			resources = append(resources, aclrules.ResourcePattern{Type: t, Name: name, Pattern: pattern})
 		}
 	}
 	if a.has("idempotent") || a.has("cluster") && pattern == acl.Literal {
-		resources = append(resources, aclrules.Resource{Type: acl.Cluster, Name: acl.ClusterName, Pattern: acl.Literal})
+		resources = append(resources, aclrules.ResourcePattern{Type: acl.Cluster, Name: acl.ClusterResourceName, Pattern: acl.Literal})
 	} else if a.has("cluster") {
 		a.s.Warn("as in Kafka's tool, --cluster is ignored unless the pattern type is literal")
 	}
@@ -155,7 +155,7 @@ func aclOperations(a *toolCall, t acl.ResourceType) ([]acl.Operation, error) {
 	}
 	operations, err := aclrules.ParseOperations(a.values["operation"])
 	for _, op := range operations {
-		if valid := aclrules.Operations[t]; !slices.Contains(valid, op) {
+		if valid := aclrules.OperationsByResourceType[t]; !slices.Contains(valid, op) {
 			return nil, exit.Usagef("ResourceType %s only supports operations %v", javaEnum(t), valid)
 		}
 	}
@@ -178,7 +178,7 @@ func (q aclCall) list(ctx context.Context, a *toolCall, l *admin.Client) error {
 	const heading = "Current ACLs for resource `%s`:\n"
 	selects := func(b acl.Binding) bool {
 		return len(q.resources) == 0 ||
-			slices.ContainsFunc(q.resources, func(r aclrules.Resource) bool { return r.Selects(b) })
+			slices.ContainsFunc(q.resources, func(r aclrules.ResourcePattern) bool { return r.MatchesBinding(b) })
 	}
 	if !a.has("principal") {
 		printACLs(a, heading, have.Select(selects))
@@ -215,10 +215,10 @@ func (q aclCall) remove(ctx context.Context, a *toolCall, l *admin.Client) error
 		return err
 	}
 	selected := have.Select(func(b acl.Binding) bool {
-		return slices.ContainsFunc(q.resources, func(r aclrules.Resource) bool {
+		return slices.ContainsFunc(q.resources, func(r aclrules.ResourcePattern) bool {
 			asGiven := b
 			asGiven.Name, asGiven.Pattern = r.Name, r.Pattern
-			return r.Selects(b) && (len(q.bindings) == 0 || q.bindings[asGiven])
+			return r.MatchesBinding(b) && (len(q.bindings) == 0 || q.bindings[asGiven])
 		})
 	})
 	q.warnOfUnmatched(a, have, selected)
@@ -242,11 +242,11 @@ func (q aclCall) remove(ctx context.Context, a *toolCall, l *admin.Client) error
 func (q aclCall) warnOfUnmatched(a *toolCall, have ops.ACLs, selected []acl.Binding) {
 	principals := slices.Concat(a.trimmedValues("allow-principal"), a.trimmedValues("deny-principal"))
 	for _, r := range q.resources {
-		if len(principals) == 0 && !slices.ContainsFunc(selected, r.Selects) {
+		if len(principals) == 0 && !slices.ContainsFunc(selected, r.MatchesBinding) {
 			a.s.Warn("nothing was removed from %s %s: no ACL matches", r.Type, r.Name)
 		}
 		for _, p := range principals {
-			meant := func(b acl.Binding) bool { return b.Principal == p && r.Selects(b) }
+			meant := func(b acl.Binding) bool { return b.Principal == p && r.MatchesBinding(b) }
 			if slices.ContainsFunc(selected, meant) {
 				continue
 			}
@@ -292,11 +292,11 @@ func printACLs(a *toolCall, heading string, bindings []acl.Binding) {
 }
 
 func patternText(b acl.Binding) string {
-	return fmt.Sprintf("ResourcePattern(resourceType=%s, name=%s, patternType=%s)", javaEnum(b.Type), ui.Printable(b.Name), b.Pattern)
+	return fmt.Sprintf("ResourcePattern(resourceType=%s, name=%s, patternType=%s)", javaEnum(b.Type), ui.EscapeControlChars(b.Name), b.Pattern)
 }
 
 func entryText(b acl.Binding) string {
-	return ui.Printable(fmt.Sprintf("(principal=%s, host=%s, operation=%s, permissionType=%s)",
+	return ui.EscapeControlChars(fmt.Sprintf("(principal=%s, host=%s, operation=%s, permissionType=%s)",
 		b.Principal, b.Host, javaEnum(b.Operation), javaEnum(b.Permission)))
 }
 

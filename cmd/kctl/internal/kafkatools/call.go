@@ -77,12 +77,12 @@ func (a *toolCall) printPadded(rows [][]any, sep string, least ...int) {
 	copy(widths, least)
 	for _, row := range rows {
 		for i, cell := range row {
-			widths[i] = max(widths[i], len(ui.OneLine(fmt.Sprint(cell))))
+			widths[i] = max(widths[i], len(ui.EscapeToOneLine(fmt.Sprint(cell))))
 		}
 	}
 	for _, row := range rows {
 		for i, cell := range row {
-			fmt.Fprintf(a.s.Out, "%-*v%s", widths[i], ui.OneLine(fmt.Sprint(cell)), sep)
+			fmt.Fprintf(a.s.Out, "%-*v%s", widths[i], ui.EscapeToOneLine(fmt.Sprint(cell)), sep)
 		}
 		a.print("")
 	}

@@ -81,7 +81,7 @@ func apiLines(served []kmsg.ApiVersionsResponseApiKey) []string {
 				versions = fmt.Sprintf("%d to %s", k.MinVersion, versions)
 			}
 		}
-		lines = append(lines, fmt.Sprintf("%s(%d): %s", protocol.KafkaName(kmsg.NameForKey(key)), key, versions))
+		lines = append(lines, fmt.Sprintf("%s(%d): %s", protocol.KafkaAPIName(kmsg.NameForKey(key)), key, versions))
 	}
 	return lines
 }

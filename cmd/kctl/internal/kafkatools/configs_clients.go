@@ -144,13 +144,13 @@ func printQuota(a *toolCall, q ops.Quota) {
 	for _, t := range ops.QuotaEntityTypes {
 		label := strings.Replace(t, "user", "user-principal", 1)
 		if name, ok := q.Entity[t]; name != nil {
-			who = append(who, label+" '"+ui.Printable(*name)+"'")
+			who = append(who, label+" '"+ui.EscapeControlChars(*name)+"'")
 		} else if ok {
 			who = append(who, "the default "+label)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.Values)) {
-		values = append(values, key+"="+javanum.Double(q.Values[key]))
+		values = append(values, key+"="+javanum.FormatDouble(q.Values[key]))
 	}
 	a.print("Quota configs for %s are %s", strings.Join(who, ", "), strings.Join(values, ", "))
 }
@@ -162,7 +162,7 @@ func printCredentials(ctx context.Context, a *toolCall, l *admin.Client, names .
 		for _, m := range slices.Sorted(maps.Keys(users[name])) {
 			values = append(values, fmt.Sprintf("%s=iterations=%d", m, users[name][m]))
 		}
-		a.print("SCRAM credential configs for user-principal '%s' are %s", ui.Printable(name), strings.Join(values, ", "))
+		a.print("SCRAM credential configs for user-principal '%s' are %s", ui.EscapeControlChars(name), strings.Join(values, ", "))
 	}
 	return err
 }

@@ -118,7 +118,7 @@ func (a *toolCall) subscription() (q recordio.Subscription, err error) {
 	q.Start, err = a.resetOffset(rest.take("auto.offset.reset", ""))
 	q.Options = []kgo.Opt{kgo.ConsumeResetOffset(q.Start)}
 	if !rest.takeSwitch("enable.auto.commit", true) {
-		q.Commit = recordio.CommitNone
+		q.Commit = recordio.CommitNever
 	}
 	if !a.has("partition") {
 		q.Group = rest.take("group.id", "")
@@ -185,7 +185,7 @@ func (a *toolCall) partitionStart(l *admin.Client, partition int32, reset kgo.Of
 	}
 	ctx, cancel := context.WithTimeout(a.ctx, l.Timeout)
 	defer cancel()
-	logs, _ := l.Logs(ctx, []string{a.value("topic")}, kgo.ReadUncommitted()) // the consumer waits or fails
+	logs, _ := l.LogRanges(ctx, []string{a.value("topic")}, kgo.ReadUncommitted()) // the consumer waits or fails
 	for _, g := range logs {
 		if g.Partition == partition && reset == kgo.NewOffset().AtEnd() {
 			n = recordio.ClampOffset(a.s, g, n)

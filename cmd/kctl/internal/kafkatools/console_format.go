@@ -127,10 +127,10 @@ var deserializers = map[string]deserializer{
 	"ShortDeserializer":     asNumber(decimal[int16]),
 	"IntegerDeserializer":   asNumber(decimal[int32]),
 	"LongDeserializer":      asNumber(decimal[int64]),
-	"DoubleDeserializer":    asNumber(javanum.Double),
+	"DoubleDeserializer":    asNumber(javanum.FormatDouble),
 	"FloatDeserializer": asNumber(func(f float32) string {
 		shortest, _ := strconv.ParseFloat(fmt.Sprint(f), 64) // without the digits that widening adds
-		return javanum.Double(shortest)
+		return javanum.FormatDouble(shortest)
 	}),
 }
 

@@ -62,7 +62,7 @@ func runConsoleProducer(a *toolCall) error {
 	if err != nil {
 		return err
 	}
-	read := newConsoleReader(textfile.NewReader(a.s.Stdin()), props, a.s)
+	read := newConsoleReader(textfile.NewUTF8Reader(a.s.Stdin()), props, a.s)
 	a.warnOfUnusedProperties(props)
 	if class := a.value("line-reader"); class != "" && className(class) != "LineMessageReader" {
 		a.warnOfClass("--line-reader", class)
@@ -99,9 +99,9 @@ func sendLines(a *toolCall, read *consoleReader, p *recordio.Producer) error {
 			return err
 		}
 		if n == 1 { // without input, no topic is created
-			_, _ = p.Prepare(true) // the records fail with the same error
+			_, _ = p.PrepareTopic(true) // the records fail with the same error
 		}
-		p.Resume()
+		p.ResumeAfterTimeout()
 		p.Send(r, func(r *kgo.Record, err error) {
 			if err != nil {
 				a.s.Info("ERROR Error when sending message to topic %s: %s (line %d)", r.Topic, kafkaText(err), n)
@@ -127,7 +127,7 @@ type consoleReader struct {
 	null                               string
 	hasNull                            bool
 	afterCR                            bool // the last line ended with CR, so a following LF is skipped
-	warn                               textfile.Warn
+	warn                               textfile.WarnFunc
 }
 
 func newConsoleReader(in io.Reader, p properties, s *ui.Session) *consoleReader {

@@ -16,7 +16,7 @@ func TestConsoleProducerSplitsLinesLikeJava(t *testing.T) {
 		"a\n\ufeffb": "a|\ufeffb|",
 	} {
 		for _, in := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
-			s, _, said := clitest.Session("", nil)
+			s, _, said := clitest.NewSession("", nil)
 			read, got := newConsoleReader(in, properties{}, s), ""
 			for r, err := read.next(1); err == nil; r, err = read.next(1) {
 				got += string(r.Value) + "|"

@@ -13,7 +13,7 @@ import (
 
 func consumerGroupsTool() Tool {
 	tool := groupTool{
-		kind: groupops.Consumer, assignor: "ASSIGNMENT-STRATEGY",
+		kind: groupops.TypeConsumer, assignor: "ASSIGNMENT-STRATEGY",
 		offsets: describeGroupOffsets, members: describeGroupMembers,
 	}
 	own := []toolOption{{"validate-regex", valueOption, "validate a `REGEX` for a consumer subscription"}}
@@ -71,9 +71,9 @@ func describeGroupMembers(a *toolCall, g *groupops.ConsumerGroup) {
 	for _, m := range g.Members {
 		static, mixed = static || m.Instance != nil, mixed || m.Protocol != g.Members[0].Protocol
 		lines = append(lines, []string{
-			g.ID, m.ID, cmp.Or(output.OrEmpty(m.Instance), "-"), "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)),
+			g.ID, m.ID, cmp.Or(output.StringOrEmpty(m.Instance), "-"), "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)),
 			numberOrDash(m.Epoch), assignmentText(m.Topics), numberOrDash(g.TargetEpoch),
-			assignmentText(m.Target), fmt.Sprint(m.Protocol != groupops.Classic),
+			assignmentText(m.Target), fmt.Sprint(m.Protocol != groupops.TypeClassic),
 		})
 	}
 	if !static {

@@ -46,8 +46,8 @@ type toolResult struct {
 type runner func(spec *toolSpec, args []string, stdin string) (status int, out, err string)
 
 func runOurs(spec *toolSpec, args []string, stdin string) (int, string, string) {
-	s, out, err := clitest.Session(stdin, nil)
-	status := s.Exit(Find(s, []string{spec.name}).Execute(context.Background(), s, args))
+	s, out, err := clitest.NewSession(stdin, nil)
+	status := s.ReportError(FindTool(s, []string{spec.name}).Execute(context.Background(), s, args))
 	return status, out.String(), err.String()
 }
 

@@ -53,7 +53,7 @@ func dumpLogTool() Tool {
 				return err
 			}
 			d := &javaDump{
-				toolCall: a, maxBytes: int64(limit), reader: batch.NewReader(recordio.MaxRecordsBytes),
+				toolCall: a, maxBytes: int64(limit), reader: batch.NewReader(recordio.MaxDecompressedBatchBytes),
 				data: a.has("print-data-log") || a.has("offsets-decoder"),
 			}
 			defer d.reader.Close()
@@ -218,12 +218,12 @@ func groupRecordJSON(key, value []byte) (keyText, valueText []byte) {
 	var err error
 	switch {
 	case offset.ReadFrom(key) == nil && offset.Version < 2:
-		keyText = versionedJSON("type", offset.Version, output.Object{
+		keyText = versionedJSON("type", offset.Version, output.OrderedObject{
 			{Key: "group", Value: offset.Group}, {Key: "topic", Value: offset.Topic}, {Key: "partition", Value: offset.Partition},
 		})
 		valueText, err = committedOffsetJSON(value)
 	case group.ReadFrom(key) == nil && group.Version == 2:
-		keyText = versionedJSON("type", group.Version, output.Object{{Key: "group", Value: group.Group}})
+		keyText = versionedJSON("type", group.Version, output.OrderedObject{{Key: "group", Value: group.Group}})
 		valueText, err = generationJSON(value)
 	default:
 		return []byte("Unknown record type, skipping."), nil
@@ -237,16 +237,16 @@ func groupRecordJSON(key, value []byte) (keyText, valueText []byte) {
 	return keyText, valueText
 }
 
-func versionedJSON(name string, version int16, data output.Object) []byte {
+func versionedJSON(name string, version int16, data output.OrderedObject) []byte {
 	// strings and integers always encode
-	text, _ := output.JSONBytes(output.Object{{Key: name, Value: fmt.Sprint(version)}, {Key: "data", Value: data}})
+	text, _ := output.MarshalJSONUnescaped(output.OrderedObject{{Key: name, Value: fmt.Sprint(version)}, {Key: "data", Value: data}})
 	return text
 }
 
 func committedOffsetJSON(value []byte) ([]byte, error) {
 	v := kmsg.OffsetCommitValue{LeaderEpoch: -1}
 	err := v.ReadFrom(value)
-	data := output.Object{
+	data := output.OrderedObject{
 		{Key: "offset", Value: v.Offset},
 		{Key: "leaderEpoch", Value: v.LeaderEpoch},
 		{Key: "metadata", Value: v.Metadata},
@@ -261,9 +261,9 @@ func committedOffsetJSON(value []byte) ([]byte, error) {
 func generationJSON(value []byte) ([]byte, error) {
 	var v kmsg.GroupMetadataValue
 	err := v.ReadFrom(value)
-	members := []output.Object{}
+	members := []output.OrderedObject{}
 	for _, m := range v.Members {
-		members = append(members, output.Object{
+		members = append(members, output.OrderedObject{
 			{Key: "memberId", Value: m.MemberID},
 			{Key: "groupInstanceId", Value: m.InstanceID},
 			{Key: "clientId", Value: m.ClientID},
@@ -272,7 +272,7 @@ func generationJSON(value []byte) ([]byte, error) {
 			{Key: "sessionTimeout", Value: m.SessionTimeoutMillis},
 		})
 	}
-	return versionedJSON("version", v.Version, output.Object{
+	return versionedJSON("version", v.Version, output.OrderedObject{
 		{Key: "protocolType", Value: v.ProtocolType},
 		{Key: "generation", Value: v.Generation},
 		{Key: "protocol", Value: v.Protocol},

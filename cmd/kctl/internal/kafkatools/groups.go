@@ -88,7 +88,7 @@ func (t groupTool) run(a *toolCall) error {
 	defer closeClient()
 	names := slices.Clone(a.values["group"])
 	if a.has("all-groups") || action == "list" {
-		groups, err := groupops.ListGroups(ctx, l.Ops())
+		groups, err := groupops.ListGroups(ctx, l.OpsClient())
 		if err != nil {
 			return err
 		}
@@ -100,15 +100,15 @@ func (t groupTool) run(a *toolCall) error {
 	}
 	slices.Sort(names)
 	names = slices.Compact(names)
-	if t.kind != groupops.Consumer {
-		if err := groupops.RequireType(ctx, l.Ops(), t.kind, names); err != nil {
+	if t.kind != groupops.TypeConsumer {
+		if err := groupops.RequireType(ctx, l.OpsClient(), t.kind, names); err != nil {
 			return err
 		}
 	}
 	switch {
 	case action == "describe":
 		return exit.ForEach(names, func(g string) error { return t.describe(ctx, a, l, g) })
-	case t.kind == groupops.Streams:
+	case t.kind == groupops.TypeStreams:
 		return t.changeStreamsGroups(ctx, a, l, action, names)
 	}
 	return t.change(ctx, a, l, action, names, func(string) []string { return a.values["topic"] })
@@ -130,7 +130,7 @@ func (t groupTool) change(ctx context.Context, a *toolCall, l *admin.Client, act
 // isForOtherTool reports whether a group has a type that another of Kafka's group tools handles.
 func (t groupTool) isForOtherTool(_ string, g kadm.ListedGroup) bool {
 	kind := groupops.TypeOf(g)
-	return kind != t.kind && (kind != groupops.Classic || t.kind != groupops.Consumer)
+	return kind != t.kind && (kind != groupops.TypeClassic || t.kind != groupops.TypeConsumer)
 }
 
 func capitalized(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
@@ -237,12 +237,12 @@ func leaderEpoch(p groupops.GroupPartition) string {
 	return fmt.Sprint(p.LeaderEpoch)
 }
 
-func assignmentText(p groupops.Partitions) string {
-	return cmp.Or(strings.ReplaceAll(groupops.PartitionsText(p), " ", ";"), "-")
+func assignmentText(p groupops.PartitionsByTopic) string {
+	return cmp.Or(strings.ReplaceAll(groupops.FormatPartitions(p), " ", ";"), "-")
 }
 
 func (t groupTool) describe(ctx context.Context, a *toolCall, l *admin.Client, name string) error {
-	groups, err := groupops.DescribeWithLag(ctx, l.Ops(), []string{name})
+	groups, err := groupops.DescribeWithLag(ctx, l.OpsClient(), []string{name})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		a.print("\nError: %s group '%s' does not exist.", capitalized(t.kind), name)
 		return nil // Kafka's tool also succeeds
@@ -299,10 +299,10 @@ func (t groupTool) describeState(ctx context.Context, a *toolCall, l *admin.Clie
 			fmt.Sprint(len(g.Members)),
 		},
 	}
-	if t.kind == groupops.Share {
+	if t.kind == groupops.TypeShare {
 		lines[0][5] = "ASSIGNMENT-EPOCH"
 	}
-	if t.kind != groupops.Streams {
+	if t.kind != groupops.TypeStreams {
 		a.print("")
 	}
 	lines = a.verboseOnly(withoutColumns(lines, ""), "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "ASSIGNMENT-EPOCH")
@@ -311,7 +311,7 @@ func (t groupTool) describeState(ctx context.Context, a *toolCall, l *admin.Clie
 }
 
 func (t groupTool) deleteGroups(ctx context.Context, a *toolCall, l *admin.Client, names []string) error {
-	outcomes := groupops.Delete(ctx, l.Ops(), names...)
+	outcomes := groupops.Delete(ctx, l.OpsClient(), names...)
 	var done []string
 	var failed []string
 	for _, n := range names {
@@ -334,13 +334,13 @@ func (t groupTool) deleteGroups(ctx context.Context, a *toolCall, l *admin.Clien
 
 func (t groupTool) deleteOffsets(ctx context.Context, a *toolCall, l *admin.Client, group string, topics []string) error {
 	only, err := admin.ParseTopicPartitions(topics)
-	if err := cmp.Or(err, groupops.CheckWholeTopics(ctx, l.Ops(), group, only)); err != nil {
+	if err := cmp.Or(err, groupops.CheckShareOffsetDeletion(ctx, l.OpsClient(), group, only)); err != nil {
 		return err
 	}
 	if len(only) == 0 { // that would select all
 		return toolError("group %s has no input topics", group)
 	}
-	rows, err := partitionops.ChosenPartitions(ctx, l.Ops(), only)
+	rows, err := partitionops.SelectPartitions(ctx, l.OpsClient(), only)
 	if err != nil {
 		return err
 	}
@@ -348,14 +348,14 @@ func (t groupTool) deleteOffsets(ctx context.Context, a *toolCall, l *admin.Clie
 	for _, r := range rows {
 		set.Add(r.Topic, r.Partition)
 	}
-	resp, err := groupops.DeleteOffsets(ctx, l.Ops(), group, set)
+	resp, err := groupops.DeleteOffsets(ctx, l.OpsClient(), group, set)
 	if err != nil {
 		return err
 	}
 	failed := resp.Error()
 	if failed != nil {
 		a.print("Encountered some partition level error, see the follow-up details:")
-	} else if t.kind != groupops.Share {
+	} else if t.kind != groupops.TypeShare {
 		a.print("Request succeeded for deleting offsets from group %s.", group)
 	}
 	a.print("")
@@ -367,7 +367,7 @@ func (t groupTool) deleteOffsets(ctx context.Context, a *toolCall, l *admin.Clie
 		}
 		lines = append(lines, []string{r.Topic, fmt.Sprint(r.Partition), word})
 	}
-	if t.kind == groupops.Share {
+	if t.kind == groupops.TypeShare {
 		lines = slices.CompactFunc(withoutColumns(lines, "PARTITION"), slices.Equal)
 	}
 	printGroupTable(a, lines)

@@ -40,7 +40,7 @@ func (t groupTool) resetOffsets(ctx context.Context, a *toolCall, l *admin.Clien
 		if names, err = groupsInFile(a, file, names); err != nil {
 			return err
 		}
-		file.WarnOfOtherGroups(l.Ops(), names)
+		file.WarnOfOtherGroups(l.OpsClient(), names)
 	}
 	var idle []string // like Kafka's tool, skip the active groups and reset the others
 	skipped := exit.ForEach(names, func(group string) error {
@@ -55,7 +55,7 @@ func (t groupTool) resetOffsets(ctx context.Context, a *toolCall, l *admin.Clien
 	}
 	var all []groupops.OffsetChange
 	if file != nil {
-		all, err = groupops.PlanImport(ctx, l.Ops(), file, idle)
+		all, err = groupops.PlanOffsetImport(ctx, l.OpsClient(), file, idle)
 	} else {
 		all, err = t.planResets(ctx, a, l, idle, target, topics)
 	}
@@ -69,8 +69,8 @@ func (t groupTool) resetOffsets(ctx context.Context, a *toolCall, l *admin.Clien
 func (t groupTool) applyResets(ctx context.Context, a *toolCall, l *admin.Client, all []groupops.OffsetChange,
 	severalGroups bool,
 ) (err error) {
-	if t.kind == groupops.Share {
-		groupops.MarkShare(all)
+	if t.kind == groupops.TypeShare {
+		groupops.MarkAsShareGroup(all)
 	}
 	for _, m := range all {
 		if m.Note != "" {
@@ -78,7 +78,7 @@ func (t groupTool) applyResets(ctx context.Context, a *toolCall, l *admin.Client
 		}
 	}
 	if a.has("execute") {
-		err = groupops.CommitChanges(ctx, l.Ops(), all)
+		err = groupops.CommitOffsets(ctx, l.OpsClient(), all)
 		all = slices.DeleteFunc(all, func(m groupops.OffsetChange) bool { return m.Status == "failed" })
 	}
 	if a.has("export") {
@@ -98,7 +98,7 @@ func (t groupTool) applyResets(ctx context.Context, a *toolCall, l *admin.Client
 func (t groupTool) planResets(
 	ctx context.Context, a *toolCall, l *admin.Client, names []string, target string, topics topicChoice,
 ) (all []groupops.OffsetChange, err error) {
-	r := groupops.Reset{Target: target, AllowNew: true}
+	r := groupops.ResetRequest{Target: target, AllowNew: true}
 	for _, r.Group = range names {
 		r.Only, err = admin.ParseTopicPartitions(topics(r.Group))
 		if err == nil && a.hasAny("all-topics all-input-topics") {
@@ -111,7 +111,7 @@ func (t groupTool) planResets(
 			a.s.Warn("group %s has no offsets to reset; specify the topics to reset by name", r.Group)
 			continue
 		}
-		changes, err := groupops.PlanReset(ctx, l.Ops(), r)
+		changes, err := groupops.PlanReset(ctx, l.OpsClient(), r)
 		if err != nil {
 			return nil, exit.Wrap("group "+r.Group, err)
 		}
@@ -125,11 +125,11 @@ func (t groupTool) planResets(
 // some limits the result to its topics.
 func (t groupTool) committedPartitions(ctx context.Context, l *admin.Client, group string, some map[string][]int32,
 ) (map[string][]int32, error) {
-	have, err := groupops.CommittedOffsets(ctx, l.Ops(), group)
+	have, err := groupops.CommittedOffsets(ctx, l.OpsClient(), group)
 	only := map[string][]int32{}
 	for tp := range have {
 		_, wanted := some[tp.Topic]
-		if t.kind == groupops.Share {
+		if t.kind == groupops.TypeShare {
 			only[tp.Topic] = nil
 		} else if wanted || len(some) == 0 {
 			only[tp.Topic] = append(only[tp.Topic], tp.Partition)
@@ -161,7 +161,7 @@ func groupsInFile(a *toolCall, file groupops.OffsetsFile, names []string) ([]str
 // requireInactiveGroup returns an error for a group that has members. Kafka's tool also makes this
 // check first.
 func requireInactiveGroup(ctx context.Context, a *toolCall, l *admin.Client, group string) error {
-	groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{group})
+	groups, err := groupops.DescribeGroups(ctx, l.OpsClient(), []string{group})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return nil // the first commit creates the group
 	}

@@ -23,9 +23,9 @@ func TestAPIsHaveTheirJavaNames(t *testing.T) {
 }
 
 func TestEveryMainClassMapsToATool(t *testing.T) {
-	s := ui.NewSession(ui.Build{})
+	s := ui.NewSession(ui.BuildInfo{})
 	for class, tool := range toolOfClass {
-		if Find(s, []string{tool}) == nil {
+		if FindTool(s, []string{tool}) == nil {
 			t.Errorf("%s: there is no %s", class, tool)
 		}
 	}

@@ -34,7 +34,7 @@ func listGroupsTool() Tool {
 }
 
 func listAllGroups(ctx context.Context, a *toolCall, l *admin.Client) error {
-	listed, err := groupops.ListGroups(ctx, l.Ops())
+	listed, err := groupops.ListGroups(ctx, l.OpsClient())
 	if err != nil {
 		return err
 	}

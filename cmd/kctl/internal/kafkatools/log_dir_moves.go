@@ -28,7 +28,7 @@ func startDirMoves(ctx context.Context, a *toolCall, l *admin.Client, to map[par
 	defer cancel()
 	for {
 		for _, r := range sortedReplicas(to) {
-			switch err := partitionops.StartDirMove(ctx, l.Ops(), r, to[r]); {
+			switch err := partitionops.StartDirMove(ctx, l.OpsClient(), r, to[r]); {
 			case err == nil:
 				a.print("Successfully started moving log directory to %s for replica %s-%d with broker %d ", to[r], r.Topic, r.Partition, r.Broker)
 				delete(to, r)
@@ -54,10 +54,10 @@ func verifyDirMoves(ctx context.Context, a *toolCall, l *admin.Client,
 	if len(wanted) == 0 {
 		return true
 	}
-	have := partitionops.ReplicaDirs(ctx, l.Ops())
+	have := partitionops.ReplicaDirs(ctx, l.OpsClient())
 	ended = true
 	for _, r := range sortedReplicas(wanted) {
-		switch dir, to := have[r], l.Ops().DescribedPath(ctx, r.Broker, wanted[r]); {
+		switch dir, to := have[r], l.OpsClient().ReportedLogDirPath(ctx, r.Broker, wanted[r]); {
 		case dir.Now == "":
 			a.print("Partition %s-%d cannot be found in any live log directory on broker %d.", r.Topic, r.Partition, r.Broker)
 		case dir.Next == to:
@@ -79,7 +79,7 @@ func verifyDirMoves(ctx context.Context, a *toolCall, l *admin.Client,
 func cancelDirs(ctx context.Context, a *toolCall, l *admin.Client, wanted map[partitionops.PartitionReplica]string) error {
 	back := map[partitionops.PartitionReplica]string{}
 	if len(wanted) > 0 {
-		have := partitionops.ReplicaDirs(ctx, l.Ops())
+		have := partitionops.ReplicaDirs(ctx, l.OpsClient())
 		for r := range wanted {
 			if have[r].Next != "" && have[r].Now != "" {
 				back[r] = have[r].Now

@@ -60,8 +60,8 @@ func runMirrors(a *toolCall) error {
 		"create":   createMirror,
 		"start":    startMirrorTopics,
 		"stop":     stopMirrorTopics,
-		"pause":    changeMirrorTopics(kctlmsg.MirrorPause, "Paused"),
-		"resume":   changeMirrorTopics(kctlmsg.MirrorResume, "Resumed"),
+		"pause":    changeMirrorTopics(kctlmsg.MirrorActionPause, "Paused"),
+		"resume":   changeMirrorTopics(kctlmsg.MirrorActionResume, "Resumed"),
 		"recover":  recoverMirrorTopics,
 		"delete":   deleteMirror,
 		"list":     listMirrors,
@@ -71,7 +71,7 @@ func runMirrors(a *toolCall) error {
 		return exit.Usagef("--topics requires a pattern")
 	}
 	return a.withClient(func(ctx context.Context, a *toolCall, l *admin.Client) error {
-		return run(ctx, a, mirrorops.Client{Client: l.Ops()})
+		return run(ctx, a, mirrorops.Client{Client: l.OpsClient()})
 	})
 }
 
@@ -96,7 +96,7 @@ func createMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	if err != nil {
 		return err
 	}
-	settings, err := given.Settings(a.s)
+	settings, err := given.SettingsForCreate(a.s)
 	if err != nil {
 		return err
 	}
@@ -104,15 +104,15 @@ func createMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	if err != nil {
 		return err
 	}
-	for _, n := range mirrorops.Omissions(plan.MirrorMetadata) {
-		a.s.Warn("%s", ui.Printable(n.Text))
+	for _, n := range mirrorops.NotMirroredNotes(plan.MirrorMetadata) {
+		a.s.Warn("%s", ui.EscapeControlChars(n.Text))
 	}
 	a.print("Created mirror %s", name)
 	return m.WaitForTopics(ctx, plan)
 }
 
 func startMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	q := a.mirrorRequest(kctlmsg.MirrorAlter)
+	q := a.mirrorRequest(kctlmsg.MirrorActionAlter)
 	before, err := m.Status(ctx, q.Name, false)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func startMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) err
 		include = slices.DeleteFunc(include, func(p string) bool { return p == noTopics || slices.Contains(added, p) })
 		q.Topics = nil
 		q.Settings = map[string]string{mirror.TopicsInclude: strings.Join(append(include, added...), ",")}
-		if _, err := m.Change(ctx, q); err != nil {
+		if _, err := m.ApplyAction(ctx, q); err != nil {
 			return err
 		}
 	}
@@ -144,7 +144,7 @@ func startMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) err
 }
 
 func stopMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	ended, err := m.EndMirroring(ctx, a.mirrorRequest(kctlmsg.MirrorFailover), func(kctlmsg.Mirror) {})
+	ended, err := m.EndMirroring(ctx, a.mirrorRequest(kctlmsg.MirrorActionFailover), func(kctlmsg.Mirror) {})
 	for _, l := range ended.Losses {
 		if l.LagRecords < 0 {
 			a.s.Warn("%s-%d: the lag is unknown, so records may be missing", l.Topic, l.Partition)
@@ -164,7 +164,7 @@ func stopMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) erro
 func changeMirrorTopics(action kctlmsg.MirrorAction, did string,
 ) func(context.Context, *toolCall, mirrorops.Client) error {
 	return func(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-		changed, err := m.Change(ctx, a.mirrorRequest(action))
+		changed, err := m.ApplyAction(ctx, a.mirrorRequest(action))
 		if err == nil && len(changed.Topics) == 0 {
 			a.print("No topics of %s needed to be changed", a.value("mirror"))
 		} else if err == nil {
@@ -177,9 +177,9 @@ func changeMirrorTopics(action kctlmsg.MirrorAction, did string,
 // recoverMirrorTopics recovers mirrored topics only if that removes no record, because this
 // tool cannot ask for confirmation.
 func recoverMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	q := a.mirrorRequest(kctlmsg.MirrorRecover)
+	q := a.mirrorRequest(kctlmsg.MirrorActionRecover)
 	q.DryRun = true
-	planned, err := m.Change(ctx, q)
+	planned, err := m.ApplyAction(ctx, q)
 	if err != nil {
 		return err
 	}
@@ -190,30 +190,30 @@ func recoverMirrorTopics(ctx context.Context, a *toolCall, m mirrorops.Client) e
 				l.Topic, l.Partition, l.From, l.To, humanize.ShellQuote(q.Name))
 		}
 	}
-	return changeMirrorTopics(kctlmsg.MirrorRecover, "Recovered")(ctx, a, m)
+	return changeMirrorTopics(kctlmsg.MirrorActionRecover, "Recovered")(ctx, a, m)
 }
 
 func deleteMirror(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	changed, err := m.Change(ctx, a.mirrorRequest(kctlmsg.MirrorDelete))
+	changed, err := m.ApplyAction(ctx, a.mirrorRequest(kctlmsg.MirrorActionDelete))
 	if err != nil {
 		return err
 	}
 	for _, n := range changed.Notes {
-		a.s.Warn("%s", ui.Printable(n.Text))
+		a.s.Warn("%s", ui.EscapeControlChars(n.Text))
 	}
 	a.print("Deleted mirror %s", a.value("mirror"))
 	return nil
 }
 
 func listMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	all, err := m.Describe(ctx, kctlmsg.MirrorsRequest{})
+	all, err := m.Describe(ctx, kctlmsg.DescribeMirrorsRequest{})
 	if err != nil {
 		return err
 	}
 	rows := [][]any{{"MIRROR", "SOURCE-CLUSTER-ID", "SOURCE-BOOTSTRAP", "TOPICS"}}
 	for _, one := range all.Mirrors {
 		rows = append(rows,
-			[]any{one.Name, ui.Printable(one.SourceID), ui.Printable(one.Settings[clientauth.Bootstrap]), len(one.Topics)})
+			[]any{one.Name, ui.EscapeControlChars(one.SourceID), ui.EscapeControlChars(one.Settings[clientauth.SettingBootstrapServers]), len(one.Topics)})
 	}
 	a.printPadded(rows, " ")
 	return nil
@@ -232,7 +232,7 @@ type mirroredPartition struct {
 }
 
 func describeMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error {
-	all, err := m.Describe(ctx, kctlmsg.MirrorsRequest{Name: a.value("mirror"), Partitions: true})
+	all, err := m.Describe(ctx, kctlmsg.DescribeMirrorsRequest{Name: a.value("mirror"), Partitions: true})
 	if err != nil {
 		return err
 	}
@@ -240,7 +240,7 @@ func describeMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error
 	for _, one := range all.Mirrors {
 		for _, t := range one.Topics {
 			for _, p := range t.Partitions {
-				if !a.has("failed") || p.State == kctlmsg.StateFailed {
+				if !a.has("failed") || p.State == kctlmsg.MirrorStateFailed {
 					found = append(found, mirroredPartition{
 						one.Name, t.Name, p.Partition, p.SourceEnd, p.HighWatermark, p.LagRecords, p.State, p.Error,
 					})
@@ -249,14 +249,14 @@ func describeMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error
 		}
 	}
 	if a.has("json") {
-		text, err := output.JSONBytes(found)
+		text, err := output.MarshalJSONUnescaped(found)
 		a.print("%s", text)
 		return err
 	}
 	rows := [][]any{{"MIRROR", "TOPIC", "PARTITION", "SOURCE-OFFSET", "DESTINATION-OFFSET", "LAG", "STATE", "ERROR"}}
 	for _, p := range found {
 		rows = append(rows,
-			[]any{p.Mirror, p.Topic, p.Partition, p.Source, p.Destination, p.Lag, p.State, ui.Printable(p.Error)})
+			[]any{p.Mirror, p.Topic, p.Partition, p.Source, p.Destination, p.Lag, p.State, ui.EscapeControlChars(p.Error)})
 	}
 	a.printPadded(rows, " ")
 	return nil

@@ -71,7 +71,7 @@ func runGetOffsets(a *toolCall) error {
 	if len(names) == 0 {
 		return toolError("Could not match any topic-partitions with the specified filters")
 	}
-	listed, err := ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
+	listed, err := ops.RetryIfBrokerUnreachable(ctx, l.OpsClient(), func() (kadm.ListedOffsets, error) {
 		return listOffsetsAt(ctx, a, l, names)
 	})
 	if err != nil {
@@ -81,7 +81,7 @@ func runGetOffsets(a *toolCall) error {
 		switch {
 		case !want(o.Topic, o.Partition):
 		case o.Err != nil:
-			a.s.Info("Skip getting offsets for topic-partition %s:%d due to error: %s", o.Topic, o.Partition, exit.Text(o.Err))
+			a.s.Info("Skip getting offsets for topic-partition %s:%d due to error: %s", o.Topic, o.Partition, exit.ErrorText(o.Err))
 		case o.Offset >= 0:
 			a.print("%s:%d:%d", o.Topic, o.Partition, o.Offset)
 		default:
@@ -103,21 +103,21 @@ func sortedOffsets(l kadm.ListedOffsets) []kadm.ListedOffset {
 func listOffsetsAt(ctx context.Context, a *toolCall, l *admin.Client, names []string) (kadm.ListedOffsets, error) {
 	switch at := cmp.Or(a.value("time"), "latest"); at {
 	case "latest", "-1":
-		return ops.InChunks(ctx, l.Admin.ListEndOffsets, names)
+		return ops.RequestInChunks(ctx, l.Admin.ListEndOffsets, names)
 	case "earliest", "-2":
-		return ops.InChunks(ctx, l.Admin.ListStartOffsets, names)
+		return ops.RequestInChunks(ctx, l.Admin.ListStartOffsets, names)
 	case "max-timestamp", "-3":
-		return ops.InChunks(ctx, l.Admin.ListMaxTimestampOffsets, names)
+		return ops.RequestInChunks(ctx, l.Admin.ListMaxTimestampOffsets, names)
 	case "earliest-local", "-4":
-		return ops.InChunks(ctx, l.Admin.ListLocalLogStartOffsets, names)
+		return ops.RequestInChunks(ctx, l.Admin.ListLocalLogStartOffsets, names)
 	case "latest-tiered", "-5":
-		return ops.InChunks(ctx, l.Admin.ListLatestRemoteOffsets, names)
+		return ops.RequestInChunks(ctx, l.Admin.ListLatestRemoteOffsets, names)
 	default:
 		ms, err := strconv.ParseInt(at, 10, 64)
 		if err != nil || ms < 0 {
 			return nil, exit.Usagef("Malformed time argument %s, please use -1 or latest / -2 or earliest / -3 or max-timestamp, or a timestamp", at)
 		}
-		if err := timeparse.CheckNotDate(at); err != nil {
+		if err := timeparse.RejectDateLikeNumber(at); err != nil {
 			return nil, exit.Usagef("--time %s", err)
 		}
 		return exactOffsets(ctx, l, ms, names)
@@ -127,7 +127,7 @@ func listOffsetsAt(ctx context.Context, a *toolCall, l *admin.Client, names []st
 // exactOffsets returns the offset of each partition's first record at or after a time, or -1 if
 // there is none. kadm would return the end offset in that case.
 func exactOffsets(ctx context.Context, l *admin.Client, ms int64, names []string) (kadm.ListedOffsets, error) {
-	found, err := l.Ops().OffsetsAfter(ctx, ms, names)
+	found, err := l.OpsClient().OffsetsAfterTimestamp(ctx, ms, names)
 	if err != nil {
 		return nil, err
 	}
@@ -258,9 +258,9 @@ func runDeleteRecords(a *toolCall) error {
 		}
 		before[ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.At
 	})
-	configops.WarnOfUnread(ctx, l.Ops(), slices.Sorted(maps.Keys(offsets)), before)
+	configops.WarnOfUnconsumedRecords(ctx, l.OpsClient(), slices.Sorted(maps.Keys(offsets)), before)
 	a.print("Executing records delete operation")
-	trimmed, requestErr := l.Ops().DeleteRecords(ctx, offsets)
+	trimmed, requestErr := l.OpsClient().DeleteRecords(ctx, offsets)
 	a.print("Records delete operation completed:")
 	for _, o := range offsets.Sorted() {
 		r := trimmed[ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}]

@@ -57,9 +57,9 @@ func TestNoOptionIsIgnoredSilently(t *testing.T) {
 		{consumer + "--property print.keys=true", "print.keys has no effect"},
 		{consumer + "--value-deserializer my.LongDeserializer", "my.LongDeserializer has no effect"},
 	} {
-		s, _, stderr := clitest.Session("", nil)
+		s, _, stderr := clitest.NewSession("", nil)
 		argv := strings.Fields(c.line)
-		s.Exit(Find(s, argv).Execute(t.Context(), s, argv[1:]))
+		s.ReportError(FindTool(s, argv).Execute(t.Context(), s, argv[1:]))
 		if !strings.Contains(stderr.String(), c.want) {
 			t.Errorf("%s: %q, want %q", c.line, stderr, c.want)
 		}

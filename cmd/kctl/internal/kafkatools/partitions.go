@@ -79,10 +79,10 @@ func runReassign(a *toolCall) error {
 	if err := ui.ReadJSONFile(a.s, a.value("reassignment-json-file"), &file); err != nil {
 		return err
 	}
-	wanted := file.Plan()
+	wanted := file.ToSpec()
 	var rows []partitionops.PartitionRow
 	if a.action == "execute" || len(wanted.Errors) > 0 { // --verify and --cancel accept topics and brokers that are gone
-		if rows, err = partitionops.CheckPlan(ctx, l.Ops(), wanted); err != nil {
+		if rows, err = partitionops.ValidateReassignmentSpec(ctx, l.OpsClient(), wanted); err != nil {
 			return &exit.Error{Status: exit.Failed, Err: err}
 		}
 	}
@@ -96,7 +96,7 @@ func runReassign(a *toolCall) error {
 }
 
 func listReassignments(ctx context.Context, a *toolCall, l *admin.Client) error {
-	running, err := partitionops.ListReassignments(ctx, l.Ops())
+	running, err := partitionops.ListReassignments(ctx, l.OpsClient())
 	if err != nil {
 		return err
 	}
@@ -140,11 +140,11 @@ func generateReassignment(ctx context.Context, a *toolCall, l *admin.Client, lis
 	for _, t := range file.Topics {
 		only[t.Topic] = nil
 	}
-	rows, err := partitionops.PartitionRows(ctx, l.Ops(), slices.Sorted(maps.Keys(only)), true)
+	rows, err := partitionops.PartitionRows(ctx, l.OpsClient(), slices.Sorted(maps.Keys(only)), true)
 	if err != nil {
 		return err
 	}
-	brokers, err := partitionops.LiveBrokers(ctx, l.Ops())
+	brokers, err := partitionops.LiveBrokers(ctx, l.OpsClient())
 	if err != nil {
 		return err
 	}
@@ -159,11 +159,11 @@ func generateReassignment(ctx context.Context, a *toolCall, l *admin.Client, lis
 			brokers[i].Rack = ""
 		}
 	}
-	current := describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.Ops()))
-	anew := placement.Request{Brokers: brokers, Goal: placement.GoalSpreadTopics} // like Kafka's tool, ignore the current placement
+	current := describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.OpsClient()))
+	anew := placement.PlanRequest{Brokers: brokers, Goal: placement.GoalSpreadTopics} // like Kafka's tool, ignore the current placement
 	for _, r := range rows {
 		anew.Partitions = append(anew.Partitions,
-			placement.Partition{Topic: r.Topic, Index: r.Partition, ReplicationFactor: len(r.Target())})
+			placement.Partition{Topic: r.Topic, Index: r.Partition, ReplicationFactor: len(r.TargetReplicas())})
 	}
 	plan, err := placement.NewPlan(anew)
 	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
@@ -186,7 +186,7 @@ func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.Pa
 ) string {
 	f := partitionops.ReassignmentFile{Version: 1, Partitions: []partitionops.ReassignmentFileEntry{}}
 	for _, r := range rows {
-		p := partitionops.ReassignmentFileEntry{Topic: r.Topic, Partition: r.Partition, Replicas: output.EmptyIfNil(r.Origin())}
+		p := partitionops.ReassignmentFileEntry{Topic: r.Topic, Partition: r.Partition, Replicas: output.EmptyIfNil(r.OriginalReplicas())}
 		for _, b := range p.Replicas {
 			p.LogDirs = append(p.LogDirs,
 				cmp.Or(dirs[partitionops.PartitionReplica{TopicPartition: r.TopicPartition, Broker: b}].Now, "any"))
@@ -200,7 +200,7 @@ func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.Pa
 func executeReassignment(ctx context.Context, a *toolCall, l *admin.Client, wanted partitionops.ReassignmentSpec,
 	rows []partitionops.PartitionRow,
 ) error {
-	running, err := partitionops.ListReassignments(ctx, l.Ops())
+	running, err := partitionops.ListReassignments(ctx, l.OpsClient())
 	if err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func executeReassignment(ctx context.Context, a *toolCall, l *admin.Client, want
 	var names []string
 	for _, r := range rows {
 		to := wanted.Replicas[r.TopicPartition]
-		if a.has("disallow-replication-factor-change") && len(to) != len(r.Target()) {
+		if a.has("disallow-replication-factor-change") && len(to) != len(r.TargetReplicas()) {
 			return fmt.Errorf("the replication factor of %s-%d would change, but "+
 				"--disallow-replication-factor-change is specified", r.Topic, r.Partition)
 		}
@@ -220,16 +220,16 @@ func executeReassignment(ctx context.Context, a *toolCall, l *admin.Client, want
 		names = append(names, fmt.Sprintf("%s-%d", r.Topic, r.Partition))
 	}
 	a.print("Current partition replica assignment\n\n%s\n\nSave this to use as the --reassignment-json-file option during rollback",
-		describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.Ops())))
-	copies := partitionops.Transfers{}
+		describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.OpsClient())))
+	copies := partitionops.ReplicaTransfers{}
 	for tp, r := range running {
-		copies[tp] = partitionops.Transfer{From: partitionops.Without(r.Replicas, r.AddingReplicas), To: r.AddingReplicas}
+		copies[tp] = partitionops.ReplicaTransfer{From: partitionops.ExcludeBrokers(r.Replicas, r.AddingReplicas), To: r.AddingReplicas}
 	}
 	copies.Add(reassignments...)
 	if err := setThrottles(ctx, a, l, copies, wanted.Dirs); err != nil {
 		return err
 	}
-	if err := partitionops.StartReassignments(ctx, l.Ops(), reassignments); err != nil {
+	if err := partitionops.StartReassignments(ctx, l.OpsClient(), reassignments); err != nil {
 		return err
 	}
 	a.print("Successfully started partition reassignment%s for %s", pluralSuffix(len(names)), strings.Join(names, ","))
@@ -237,11 +237,11 @@ func executeReassignment(ctx context.Context, a *toolCall, l *admin.Client, want
 }
 
 func verifyReassignment(ctx context.Context, a *toolCall, l *admin.Client, wanted partitionops.ReassignmentSpec) error {
-	running, err := partitionops.ListReassignments(ctx, l.Ops())
+	running, err := partitionops.ListReassignments(ctx, l.OpsClient())
 	if err != nil {
 		return err
 	}
-	rows, err := partitionops.PartitionRows(ctx, l.Ops(), nil, true)
+	rows, err := partitionops.PartitionRows(ctx, l.OpsClient(), nil, true)
 	if err != nil {
 		return err
 	}
@@ -279,7 +279,7 @@ func pluralSuffix(n int) string {
 }
 
 func cancelReassignment(ctx context.Context, a *toolCall, l *admin.Client, wanted partitionops.ReassignmentSpec) error {
-	running, err := partitionops.ListReassignments(ctx, l.Ops())
+	running, err := partitionops.ListReassignments(ctx, l.OpsClient())
 	if err != nil {
 		return err
 	}
@@ -288,7 +288,7 @@ func cancelReassignment(ctx context.Context, a *toolCall, l *admin.Client, wante
 	for _, tp := range ops.SortedPartitions(wanted.Replicas) {
 		if r, ok := running[tp]; ok {
 			reassignments = append(reassignments, partitionops.PartitionReassignment{
-				TopicPartition: tp, From: partitionops.Without(r.Replicas, r.AddingReplicas),
+				TopicPartition: tp, From: partitionops.ExcludeBrokers(r.Replicas, r.AddingReplicas),
 			})
 			names = append(names, fmt.Sprintf("%s-%d", tp.Topic, tp.Partition))
 		}
@@ -296,7 +296,7 @@ func cancelReassignment(ctx context.Context, a *toolCall, l *admin.Client, wante
 	if len(reassignments) == 0 {
 		a.print("None of the specified partition reassignments are active.")
 	} else {
-		if err := partitionops.CancelReassignments(ctx, l.Ops(), reassignments); err != nil {
+		if err := partitionops.CancelReassignments(ctx, l.OpsClient(), reassignments); err != nil {
 			return err
 		}
 		a.print("Successfully cancelled partition reassignment%s for: %s", pluralSuffix(len(names)), strings.Join(names, ","))
@@ -345,7 +345,7 @@ func runLeaderElection(a *toolCall) error {
 		return err
 	}
 	defer closeClient()
-	results, err := partitionops.ElectLeaders(ctx, l.Ops(), how, set)
+	results, err := partitionops.ElectLeaders(ctx, l.OpsClient(), how, set)
 	if err != nil {
 		return err
 	}

@@ -111,7 +111,7 @@ func (p *consumerPerf) clientOptions(q recordio.Subscription) []kgo.Opt {
 	commitStarts := func(ctx context.Context, cl *kgo.Client, starts startoffsets.Offsets, err error) {
 		recordio.CommitStartOffsets(ctx, p.s, cl, starts, err)
 	}
-	return slices.Concat(opts, q.Options, startoffsets.Hook(commitStarts))
+	return slices.Concat(opts, q.Options, startoffsets.ResolveOnAssignment(commitStarts))
 }
 
 func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Duration) error {
@@ -125,7 +125,7 @@ func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Dur
 			p.print("WARNING: Exiting before consuming the expected number of records: timeout (%d ms) exceeded. "+
 				"You can use the --timeout option to increase the timeout.", timeout.Milliseconds())
 			break
-		} else if err := cmp.Or(p.ctx.Err(), recordio.PollError(p.s, fetches)); err != nil {
+		} else if err := cmp.Or(p.ctx.Err(), recordio.FatalPollError(p.s, fetches)); err != nil {
 			return err
 		}
 		fetches.EachRecord(func(r *kgo.Record) {

@@ -164,7 +164,7 @@ func (a *toolCall) perfProducer(rest properties, opts ...kgo.Opt) (*recordio.Pro
 		kgo.DefaultProduceTopic(a.value("topic")), kgo.MaxBufferedRecords(10_000))
 	p, err := a.producer(rest, opts...)
 	if err == nil {
-		_, _ = p.Prepare(true) // the records fail with the same error
+		_, _ = p.PrepareTopic(true) // the records fail with the same error
 	}
 	return p, err
 }

@@ -81,12 +81,12 @@ func (a *toolCall) put(p properties, option, key, value string) {
 // options, in order of increasing precedence. It passes those that kctl's client supports on to the
 // connection. It returns the others, including those listed in the parameter unused.
 func (a *toolCall) clientProperties(unused nameList, ofOptions properties) (properties, error) {
-	all, errFile := admin.ReadClientFile(a.s, cmp.Or(a.clientFile(), a.s.Getenv("KCTL_COMMAND_CONFIG")))
+	all, errFile := admin.ReadClientConfigFile(a.s, cmp.Or(a.clientFile(), a.s.Getenv("KCTL_COMMAND_CONFIG")))
 	given, err := a.readProperties("", "producer-property", "consumer-property", "producer-props", "command-property")
 	if err := cmp.Or(errFile, err); err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(all, func(name, _ string) bool { // ReadClientFile has already reported or used these
+	maps.DeleteFunc(all, func(name, _ string) bool { // ReadClientConfigFile has already reported or used these
 		return !admin.IsClientProperty(name) || strings.HasPrefix(name, "config.providers")
 	})
 	honoured := func(name, _ string) bool {
@@ -101,7 +101,7 @@ func (a *toolCall) clientProperties(unused nameList, ofOptions properties) (prop
 	}
 	for _, layer := range []properties{given, ofOptions} {
 		for _, written := range slices.Sorted(maps.Keys(layer)) {
-			name, value := admin.PropertyName(written), layer[written]
+			name, value := admin.CanonicalPropertyName(written), layer[written]
 			all[name] = value
 			if honoured(name, value) {
 				a.setFlag("property", name+"="+value)

@@ -77,7 +77,7 @@ func runClass(a *toolCall) error {
 			}
 			return getenv(name)
 		}
-		if tool := Find(a.s, []string{toolOfClass[class[strings.LastIndexByte(class, '.')+1:]]}); tool != nil {
+		if tool := FindTool(a.s, []string{toolOfClass[class[strings.LastIndexByte(class, '.')+1:]]}); tool != nil {
 			return tool.Execute(a.ctx, a.s, args)
 		}
 	}

@@ -36,7 +36,7 @@ func serverStart(a *toolCall) error {
 	if len(a.operands) != 1 {
 		return exit.Usagef("USAGE: kafka-server-start [-daemon] server.properties [--override property=value]*")
 	}
-	loaded, err := launch.LoadBroker(a.s, configload.Options{
+	loaded, err := launch.LoadBrokerConfig(a.s, configload.Options{
 		File: a.operands[0], Sets: a.values["override"], Environ: os.Environ(), KafkaCompat: true,
 	})
 	if err != nil {
@@ -99,7 +99,7 @@ func registerServer(nodeID int32) (unregister func(), err error) {
 		_ = f.Close()
 	}
 	_ = f.Chmod(0o644 | os.ModeSticky) // systemd-tmpfiles spares sticky files; not every system allows the bit
-	if err := launch.HoldLock(f); err != nil {
+	if err := launch.LockFile(f); err != nil {
 		unregister()
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func serverStop(a *toolCall) error {
 	}
 	var results []error
 	for _, name := range locks {
-		if pid, held := launch.LockHolder(name); held {
+		if pid, held := launch.FileLockHolder(name); held {
 			results = append(results, terminate(pid))
 		}
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 func shareGroupsTool() Tool {
-	tool := groupTool{kind: groupops.Share, offsets: describeShareOffsets, members: describeShareMembers}
+	tool := groupTool{kind: groupops.TypeShare, offsets: describeShareOffsets, members: describeShareMembers}
 	return tool.build(topicOptions,
 		"kctl kafka-share-groups --bootstrap-server localhost:9092 --describe --group jobs",
 		"kctl kafka-share-groups --bootstrap-server localhost:9092 --group jobs --topic orders --reset-offsets --to-earliest --execute")

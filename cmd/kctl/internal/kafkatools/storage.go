@@ -56,7 +56,7 @@ func runStorage(a *toolCall) error {
 		}
 		return err
 	}
-	loaded, err := launch.LoadBroker(a.s, configload.Options{File: a.value("config"), Environ: os.Environ(), KafkaCompat: true})
+	loaded, err := launch.LoadBrokerConfig(a.s, configload.Options{File: a.value("config"), Environ: os.Environ(), KafkaCompat: true})
 	if err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func formatLogDirs(a *toolCall, b *config.Broker) error {
 			return err
 		}
 	}
-	a.s.Owners.Add(b.Data)
-	a.s.Owners.Add(b.LogDirs...)
+	a.s.Owners.TrackDirs(b.Data)
+	a.s.Owners.TrackDirs(b.LogDirs...)
 	dirs, err := unformattedDirs(a, b, m.ClusterID)
 	if len(dirs) > 0 && len(users) > 0 { // a script that formats at every startup must not recreate deleted users
 		err = firstusers.Add(b.Data, users...)

@@ -54,8 +54,8 @@ func scramCredential(m scram.Mechanism, fields map[string]string) (scram.Credent
 	case password == "":
 		return scram.FromSaltedPassword(m, salted, salt, int32(iterations))
 	case len(salt) > 0:
-		return scram.Derive(m, password, salt, int32(iterations))
+		return scram.DeriveCredential(m, password, salt, int32(iterations))
 	default:
-		return scram.New(m, password, int32(iterations), rand.Reader)
+		return scram.NewCredential(m, password, int32(iterations), rand.Reader)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 func streamsGroupsTool() Tool {
 	tool := groupTool{
-		kind: groupops.Streams, assignor: "ASSIGNOR", offsets: describeStreamsOffsets, members: describeStreamsMembers,
+		kind: groupops.TypeStreams, assignor: "ASSIGNOR", offsets: describeStreamsOffsets, members: describeStreamsMembers,
 	}
 	return tool.build([]toolOption{
 		{"input-topic", valueOption, "`TOPIC[:P,P]`; repeatable"},
@@ -36,7 +36,7 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *toolCall, l *admi
 	if len(names) == 0 {
 		return nil
 	}
-	groups, err := groupops.DescribeGroups(ctx, l.Ops(), names)
+	groups, err := groupops.DescribeGroups(ctx, l.OpsClient(), names)
 	if err != nil {
 		return err
 	}
@@ -115,9 +115,9 @@ func describeStreamsMembers(a *toolCall, g *groupops.ConsumerGroup) {
 
 // tasksText formats a member's tasks as Kafka's tool does: "ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1];
 // ".
-func tasksText(prefix string, t groupops.Tasks) string {
+func tasksText(prefix string, t groupops.StreamsTasks) string {
 	var b strings.Builder
-	for i, tasks := range []groupops.Partitions{t.Active, t.Standby, t.Warmup} {
+	for i, tasks := range []groupops.PartitionsByTopic{t.Active, t.Standby, t.Warmup} {
 		if len(tasks) > 0 {
 			b.WriteString(prefix + []string{"ACTIVE: ", "STANDBY: ", "WARMUP: "}[i])
 		}

@@ -47,7 +47,7 @@ func streamsResetTool() Tool {
 			"kctl kafka-streams-application-reset --bootstrap-server localhost:9092 --application-id totals --input-topics orders",
 		},
 		run: func(a *toolCall) error {
-			a.setDefault("bootstrap-server", cmp.Or(a.value("bootstrap-servers"), admin.DefaultBootstrap))
+			a.setDefault("bootstrap-server", cmp.Or(a.value("bootstrap-servers"), admin.DefaultBootstrapServer))
 			r := &streamsReset{
 				toolCall: a, app: a.value("application-id"), input: a.commaList("input-topics"), intermediate: a.commaList("intermediate-topics"),
 			}
@@ -85,7 +85,7 @@ func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
 	}
 	missing := r.printPlan(changes)
 	if !dryRun {
-		if err := groupops.CommitChanges(ctx, l.Ops(), changes); err != nil {
+		if err := groupops.CommitOffsets(ctx, l.OpsClient(), changes); err != nil {
 			return err
 		}
 	}
@@ -158,7 +158,7 @@ func (r *streamsReset) planTopics(ctx context.Context, l *admin.Client, topics [
 	if len(only) == 0 { // an empty selection would mean all topics
 		return nil, nil
 	}
-	return groupops.PlanReset(ctx, l.Ops(), groupops.Reset{Group: r.app, Target: target, Only: only, AllowNew: true})
+	return groupops.PlanReset(ctx, l.OpsClient(), groupops.ResetRequest{Group: r.app, Target: target, Only: only, AllowNew: true})
 }
 
 func (r *streamsReset) planFromFile(ctx context.Context, l *admin.Client) ([]groupops.OffsetChange, error) {
@@ -166,13 +166,13 @@ func (r *streamsReset) planFromFile(ctx context.Context, l *admin.Client) ([]gro
 	if err != nil {
 		return nil, err
 	}
-	changes, err := groupops.PlanImport(ctx, l.Ops(), file, []string{r.app})
+	changes, err := groupops.PlanOffsetImport(ctx, l.OpsClient(), file, []string{r.app})
 	return slices.DeleteFunc(changes, func(m groupops.OffsetChange) bool { return !slices.Contains(r.input, m.Topic) }), err
 }
 
 // removeMembers returns an error if the group has members, or removes them if --force is given.
 func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error {
-	groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{r.app})
+	groups, err := groupops.DescribeGroups(ctx, l.OpsClient(), []string{r.app})
 	switch {
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return nil
@@ -187,7 +187,7 @@ func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error
 		return nil
 	}
 	if groups[0].Topology != nil {
-		return groupops.RemoveThreads(ctx, l.Ops(), &groups[0])
+		return groupops.RemoveStreamsMembers(ctx, l.OpsClient(), &groups[0])
 	}
 	req := kmsg.NewPtrLeaveGroupRequest()
 	req.Group = r.app

@@ -14,7 +14,7 @@ import (
 )
 
 // setThrottles throttles new and running reassignments, and moves between log directories. A negative rate sets no limit.
-func setThrottles(ctx context.Context, a *toolCall, l *admin.Client, moving partitionops.Transfers,
+func setThrottles(ctx context.Context, a *toolCall, l *admin.Client, moving partitionops.ReplicaTransfers,
 	dirs map[partitionops.PartitionReplica]string,
 ) error {
 	const between, within = "throttle", "replica-alter-log-dirs-throttle"
@@ -33,7 +33,7 @@ func setThrottles(ctx context.Context, a *toolCall, l *admin.Client, moving part
 		if option == within {
 			changes, what = dirThrottleSettings(dirs, int64(rate)), "replica-alter-dir"
 		}
-		if _, err := ops.AlterConfigs(ctx, l.Ops(), changes, ops.AlterOptions{}); err != nil {
+		if _, err := ops.AlterConfigs(ctx, l.OpsClient(), changes, ops.AlterOptions{}); err != nil {
 			return err
 		}
 		a.print("The %s throttle limit was set to %d B/s", what, rate)
@@ -42,7 +42,7 @@ func setThrottles(ctx context.Context, a *toolCall, l *admin.Client, moving part
 }
 
 // throttleSettings limits replication on the brokers that take part, as Kafka's tool does.
-func throttleSettings(moving partitionops.Transfers, rate int64) (changes []ops.Alteration) {
+func throttleSettings(moving partitionops.ReplicaTransfers, rate int64) (changes []ops.ConfigAlteration) {
 	changes = moving.ThrottledReplicaConfigs()
 	for _, id := range moving.Brokers() {
 		changes = append(changes, partitionops.ThrottleRateConfigs(ops.BrokerResource(id), rate)...)
@@ -51,13 +51,13 @@ func throttleSettings(moving partitionops.Transfers, rate int64) (changes []ops.
 }
 
 // dirThrottleSettings limits moves between log directories.
-func dirThrottleSettings(dirs map[partitionops.PartitionReplica]string, rate int64) (changes []ops.Alteration) {
+func dirThrottleSettings(dirs map[partitionops.PartitionReplica]string, rate int64) (changes []ops.ConfigAlteration) {
 	brokers := map[int32]bool{}
 	for r := range dirs {
 		brokers[r.Broker] = true
 	}
 	for _, id := range slices.Sorted(maps.Keys(brokers)) {
-		changes = append(changes, ops.BrokerResource(id).Set(fmt.Sprint(rate), partitionops.DirRate)...)
+		changes = append(changes, ops.BrokerResource(id).Set(fmt.Sprint(rate), partitionops.LogDirThrottledRateConfig)...)
 	}
 	return changes
 }
@@ -79,19 +79,19 @@ func clearThrottles(ctx context.Context, a *toolCall, l *admin.Client, wanted ma
 	for tp := range wanted {
 		topics[tp.Topic] = true
 	}
-	var changes []ops.Alteration
+	var changes []ops.ConfigAlteration
 	a.print("Clearing broker-level throttles on broker%s %s", pluralSuffix(len(brokers)), output.JoinInts(brokers))
 	for _, id := range brokers {
 		changes = append(changes,
-			ops.BrokerResource(id).Unset(partitionops.LeaderRate, partitionops.FollowerRate, partitionops.DirRate)...)
+			ops.BrokerResource(id).Unset(partitionops.LeaderThrottledRateConfig, partitionops.FollowerThrottledRateConfig, partitionops.LogDirThrottledRateConfig)...)
 	}
 	a.print("Clearing topic-level throttles on topic%s %s", pluralSuffix(len(topics)), strings.Join(slices.Sorted(maps.Keys(topics)), ","))
 	for _, t := range known {
 		if topics[*t.Topic] {
 			changes = append(changes,
-				ops.TopicResource(*t.Topic).Unset(partitionops.LeaderReplicas, partitionops.FollowerReplicas)...)
+				ops.TopicResource(*t.Topic).Unset(partitionops.LeaderThrottledReplicasConfig, partitionops.FollowerThrottledReplicasConfig)...)
 		}
 	}
-	_, err = ops.AlterConfigs(ctx, l.Ops(), changes, ops.AlterOptions{})
+	_, err = ops.AlterConfigs(ctx, l.OpsClient(), changes, ops.AlterOptions{})
 	return err
 }

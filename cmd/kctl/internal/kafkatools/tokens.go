@@ -111,7 +111,7 @@ func describeTokens(ctx context.Context, a *toolCall, l *admin.Client) error {
 }
 
 func principalList(list []kadm.Principal) string {
-	return "[" + ui.Printable(strings.Join(aclrules.PrincipalNames(list...), ", ")) + "]"
+	return "[" + ui.EscapeControlChars(strings.Join(aclrules.PrincipalNames(list...), ", ")) + "]"
 }
 
 func printTokens(a *toolCall, tokens ...kadm.DelegationToken) {

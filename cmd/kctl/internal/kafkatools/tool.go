@@ -1,7 +1,7 @@
 // Package kafkatools implements Apache Kafka's command-line tools with their flags, output and exit
 // statuses.
 //
-// [Find] looks up a [Tool] by name. [Tool.Execute] parses the arguments in the syntax of Kafka's
+// [FindTool] looks up a [Tool] by name. [Tool.Execute] parses the arguments in the syntax of Kafka's
 // tools, checks the options against the tool's grammar (option_grammars.go), and runs the tool with
 // the same client and operations as kctl's own commands. A differential test compares the results
 // with recordings of the original tools.
@@ -109,7 +109,7 @@ func Commands(s *ui.Session) []*cli.Command {
 		about := cmp.Or(a.about, "Compatible with the Apache Kafka tool of the same name. You can also run it "+
 			"through a link named "+a.name+" or "+a.name+".sh.")
 		c := &cli.Command{
-			Name: a.name, Usage: a.usage, Description: cmdline.Describe(about, a.examples...),
+			Name: a.name, Usage: a.usage, Description: cmdline.BuildDescription(about, a.examples...),
 			Action: func(*cli.Context) error { return nil },
 		}
 		for _, o := range a.options {
@@ -119,7 +119,7 @@ func Commands(s *ui.Session) []*cli.Command {
 				c.Flags = append(c.Flags, &cli.StringSliceFlag{Name: o.name, Usage: o.doc})
 			}
 		}
-		out = append(out, cmdline.Special.Command(c))
+		out = append(out, cmdline.KindSpecial.Command(c))
 	}
 	return out
 }
@@ -135,8 +135,8 @@ func PrependToolName(argv0 string, args []string) []string {
 	return args
 }
 
-// Find returns the Kafka tool that a command line names, or nil if it names none.
-func Find(s *ui.Session, argv []string) *Tool {
+// FindTool returns the Kafka tool that a command line names, or nil if it names none.
+func FindTool(s *ui.Session, argv []string) *Tool {
 	if len(argv) == 0 || !strings.HasPrefix(argv[0], "kafka-") {
 		return nil
 	}
@@ -167,7 +167,7 @@ func (a *Tool) Execute(ctx context.Context, s *ui.Session, args []string) error 
 	}
 	status, _ := exit.Classify(err)
 	if fromBroker := errors.As(err, new(*kerr.Error)); a.errorPrefix != "" && (fromBroker || status != exit.Usage) {
-		fmt.Fprintf(s.Out, "%s : %s\n", a.errorPrefix, ui.Printable(kafkaText(err)))
+		fmt.Fprintf(s.Out, "%s : %s\n", a.errorPrefix, ui.EscapeControlChars(kafkaText(err)))
 	}
 	return &exit.Error{Status: exit.Failed, Err: err}
 }
@@ -181,7 +181,7 @@ func toolError(format string, args ...any) error {
 func kafkaText(err error) string {
 	k, ok := errors.AsType[*kerr.Error](err)
 	if !ok {
-		return exit.Text(err)
+		return exit.ErrorText(err)
 	}
 	text := err.Error()
 	if a, ok := errors.AsType[*operr.BrokerError](err); ok {
@@ -359,14 +359,14 @@ func (a *toolCall) context() (*cli.Context, error) {
 	if file := a.clientFile(); file != "" {
 		a.setFlag("command-config", file)
 	}
-	command := &cli.Command{Name: a.tool.name, Flags: append(admin.Flags(), &cli.StringFlag{Name: "transaction"})}
+	command := &cli.Command{Name: a.tool.name, Flags: append(admin.ConnectionFlags(), &cli.StringFlag{Name: "transaction"})}
 	return cmdline.Invocation{Path: []*cli.Command{command}, Flags: a.flags}.Context(a.ctx)
 }
 
 func (a *toolCall) print(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	if a.s.OutTTY {
-		text = ui.Printable(text)
+		text = ui.EscapeControlChars(text)
 	}
 	fmt.Fprintln(a.s.Out, text)
 }

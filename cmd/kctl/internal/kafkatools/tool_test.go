@@ -19,11 +19,11 @@ func TestToolsAreFoundByName(t *testing.T) {
 	if got := PrependToolName("/usr/bin/kctl", []string{"topic"}); !slices.Equal(got, []string{"topic"}) {
 		t.Error(got)
 	}
-	s := ui.NewSession(ui.Build{})
-	if a := Find(s, []string{"kafka-configs.sh", "--describe"}); a == nil || a.name != "kafka-configs" {
+	s := ui.NewSession(ui.BuildInfo{})
+	if a := FindTool(s, []string{"kafka-configs.sh", "--describe"}); a == nil || a.name != "kafka-configs" {
 		t.Error(a)
 	}
-	if a := Find(s, []string{"kafka-configs", "--help"}); a != nil {
+	if a := FindTool(s, []string{"kafka-configs", "--help"}); a != nil {
 		t.Error("help goes to the tool")
 	}
 }

@@ -100,7 +100,7 @@ func createTopic(ctx context.Context, a *toolCall, l *admin.Client) error {
 		if !ok {
 			return exit.Usagef("--config %s: expected KEY=VALUE", c)
 		}
-		if err := config.CheckAmbiguous(key, value); err != nil {
+		if err := config.CheckAmbiguousDuration(key, value); err != nil {
 			return err
 		}
 		a.put(configs, "config", key, value)
@@ -114,7 +114,7 @@ func createTopic(ctx context.Context, a *toolCall, l *admin.Client) error {
 	}
 	outcomes, err := l.CreateTopics(ctx, false, t)
 	if err != nil || len(outcomes) == 0 {
-		return cmp.Or(err, operr.ErrNoResult)
+		return cmp.Or(err, operr.ErrMissingFromResponse)
 	}
 	err = outcomes[0].Err
 	if errors.Is(err, kerr.TopicAlreadyExists) && a.has("if-not-exists") {
@@ -219,7 +219,7 @@ func describeTopics(ctx context.Context, a *toolCall, l *admin.Client) error {
 	for _, t := range topics {
 		names = append(names, *t.Topic)
 	}
-	elr, moving := l.EligibleLeaders(ctx, names), partitionops.KnownReassignments(ctx, l.Ops())
+	elr, moving := l.EligibleLeaders(ctx, names), partitionops.ListReassignmentsOrWarn(ctx, l.OpsClient())
 	some := a.hasAny(partitionFilters)
 	for _, t := range topics {
 		if a.has("topics-with-overrides") && len(own[*t.Topic]) == 0 {
@@ -228,7 +228,7 @@ func describeTopics(ctx context.Context, a *toolCall, l *admin.Client) error {
 		if !some {
 			replicas := 0
 			if len(t.Partitions) > 0 {
-				replicas = len(partitionops.Without(t.Partitions[0].Replicas,
+				replicas = len(partitionops.ExcludeBrokers(t.Partitions[0].Replicas,
 					moving[ops.TopicPartition{Topic: *t.Topic, Partition: 0}].AddingReplicas))
 			}
 			a.print("Topic: %s\tTopicId: %s\tPartitionCount: %d\tReplicationFactor: %d\tConfigs: %s",
@@ -269,7 +269,7 @@ const partitionFilters nameList = "under-replicated-partitions unavailable-parti
 // wantsPartition reports whether a partition fits any of the filters that are given.
 func (a *toolCall) wantsPartition(p kmsg.MetadataResponseTopicPartition, adding []int32, minISR int) bool {
 	live := len(p.Replicas) - len(p.OfflineReplicas)
-	return a.has("under-replicated-partitions") && len(p.ISR) < len(partitionops.Without(p.Replicas, adding)) ||
+	return a.has("under-replicated-partitions") && len(p.ISR) < len(partitionops.ExcludeBrokers(p.Replicas, adding)) ||
 		a.has("unavailable-partitions") && (p.Leader < 0 || live == 0) ||
 		a.has("under-min-isr-partitions") && (p.Leader < 0 || len(p.ISR) < minISR) ||
 		a.has("at-min-isr-partitions") && len(p.ISR) == minISR
@@ -283,16 +283,16 @@ func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.Metadata
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, t := range topics {
 		req.Resources = append(req.Resources,
-			ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
+			ops.ConfigResource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.DescribeRequest(nil).Resources...)
 	}
-	resp, err := req.RequestWith(ctx, ops.Chunked(l.Kafka))
+	resp, err := req.RequestWith(ctx, ops.ChunkingRequestor(l.Kafka))
 	if err != nil {
 		return nil, nil, err
 	}
 	own, minISR := map[string][]string{}, map[string]int{}
 	for _, r := range resp.Resources {
 		if err := exit.KafkaError(r.ErrorCode, r.ErrorMessage); err != nil {
-			l.Session.Warn("cannot read the settings of topic %s: %s", r.ResourceName, exit.Text(err))
+			l.Session.Warn("cannot read the settings of topic %s: %s", r.ResourceName, exit.ErrorText(err))
 		}
 		for _, c := range r.Configs {
 			if c.Name == "min.insync.replicas" {
@@ -349,7 +349,7 @@ func deleteTopics(ctx context.Context, a *toolCall, l *admin.Client) error {
 	for _, t := range topics {
 		gone[*t.Topic] = t.TopicID
 	}
-	configops.WarnOfUnread(ctx, l.Ops(), slices.Sorted(maps.Keys(gone)), nil)
+	configops.WarnOfUnconsumedRecords(ctx, l.OpsClient(), slices.Sorted(maps.Keys(gone)), nil)
 	if err := ops.TopicErrors(l.DeleteTopics(ctx, slices.Sorted(maps.Keys(gone))...)); err != nil {
 		return err
 	}

@@ -120,7 +120,7 @@ func describeProducers(ctx context.Context, a *toolCall, l *admin.Client) error 
 	if err != nil {
 		return err
 	}
-	found, err := txnops.DescribeProducers(ctx, l.Ops(), []string{at.Topic}, []int{int(at.Partition)})
+	found, err := txnops.DescribeProducers(ctx, l.OpsClient(), []string{at.Topic}, []int{int(at.Partition)})
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func findHanging(ctx context.Context, a *toolCall, l *admin.Client) error {
 	topics, err := l.Admin.ListTopicsWithInternal(ctx, a.values["topic"]...)
 	var found []txnops.Producer
 	if err == nil && len(topics) > 0 {
-		found, err = txnops.FindHanging(ctx, l.Ops(), topics.Names())
+		found, err = txnops.FindHanging(ctx, l.OpsClient(), topics.Names())
 	}
 	if err != nil {
 		return err
@@ -198,8 +198,8 @@ func producerToAbort(ctx context.Context, a *toolCall, l *admin.Client,
 	if err != nil {
 		return p, err
 	}
-	found, err := txnops.DescribeProducers(ctx, l.Ops(), []string{at.Topic}, []int{int(at.Partition)})
-	beginsThere := func(p txnops.Producer) bool { return p.Open() && p.CurrentTxnStartOffset == start }
+	found, err := txnops.DescribeProducers(ctx, l.OpsClient(), []string{at.Topic}, []int{int(at.Partition)})
+	beginsThere := func(p txnops.Producer) bool { return p.HasOpenTxn() && p.CurrentTxnStartOffset == start }
 	if i := slices.IndexFunc(found, beginsThere); i >= 0 {
 		return found[i].DescribedProducer, nil
 	}
@@ -208,9 +208,9 @@ func producerToAbort(ctx context.Context, a *toolCall, l *admin.Client,
 }
 
 func terminateTransaction(ctx context.Context, a *toolCall, l *admin.Client) error {
-	found, err := txnops.Describe(ctx, l.Ops(), []string{a.value("transactional-id")})
+	found, err := txnops.Describe(ctx, l.OpsClient(), []string{a.value("transactional-id")})
 	if err != nil {
 		return err
 	}
-	return txnops.Fence(ctx, l.Ops(), found[0])
+	return txnops.FenceProducer(ctx, l.OpsClient(), found[0])
 }

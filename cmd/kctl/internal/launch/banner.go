@@ -31,7 +31,7 @@ type banner struct {
 func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 	b := banner{
 		headline: fmt.Sprintf("karst %s  node %d  cluster %s  data %s  ready in %d ms", version, n.ID(), n.ClusterID(), c.Data,
-			n.SinceStart().Milliseconds()),
+			n.Uptime().Milliseconds()),
 		cluster: n.ClusterAddr(), gossip: n.GossipAddr(), partitions: n.PartitionCount(), console: c.Console,
 	}
 	var bootstrap string
@@ -61,11 +61,11 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 			b.http = "localhost:" + strconv.Itoa(a.Port)
 		}
 		b.httpURL = "http://" + b.http
-		if c.HTTPS() {
+		if c.UsesHTTPS() {
 			b.httpURL = "https://" + net.JoinHostPort(certificateHost(c, c.HTTPAddr, a), strconv.Itoa(a.Port))
 		}
 	}
-	rest, registry := n.APIAddrs()
+	rest, registry := n.RESTAndRegistryAddrs()
 	b.rest, b.registry = portURL(c, c.RESTPort, rest), portURL(c, c.RegistryPort, registry)
 	b.next = []string{
 		"echo hello | " + program + " produce greetings" + bootstrap,

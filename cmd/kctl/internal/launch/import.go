@@ -11,10 +11,10 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// PlanImport plans an import of Kafka's data with these settings, and prints the warnings and a
+// PlanKafkaImport plans an import of Kafka's data with these settings, and prints the warnings and a
 // summary. If the import would be rejected, it returns the plan along with the error.
-func PlanImport(s *ui.Session, loaded *configload.Loaded) (*kafkaimport.Plan, error) {
-	plan, err := importOptions(loaded).Plan()
+func PlanKafkaImport(s *ui.Session, loaded *configload.LoadedConfig) (*kafkaimport.Plan, error) {
+	plan, err := importOptions(loaded).PlanImport()
 	if err != nil {
 		return nil, &exit.Error{Status: exit.Failed, Text: err.Error()}
 	}
@@ -22,24 +22,24 @@ func PlanImport(s *ui.Session, loaded *configload.Loaded) (*kafkaimport.Plan, er
 		s.Info("warning: %s", line)
 	}
 	if err := plan.CheckLosses(); err != nil {
-		return plan, &exit.Error{Status: exit.Precondition, Text: err.Error()}
+		return plan, &exit.Error{Status: exit.PreconditionFailed, Text: err.Error()}
 	}
 	s.Info("to import: %s", plan.Summary())
 	return plan, nil
 }
 
-// DryRunImport is PlanImport, except that it plans nothing for a data directory with which a
+// DryRunKafkaImport is PlanImport, except that it plans nothing for a data directory with which a
 // broker has already run, since no import would take place there.
-func DryRunImport(s *ui.Session, loaded *configload.Loaded) error {
-	if o := importOptions(loaded); o.Done() {
+func DryRunKafkaImport(s *ui.Session, loaded *configload.LoadedConfig) error {
+	if o := importOptions(loaded); o.IsImportDone() {
 		s.Info("nothing to import: a broker has already been started with the data directory %s", loaded.Broker.Data)
-		return o.CheckNotOutdated()
+		return o.CheckDirsUnusedByKafka()
 	}
-	_, err := PlanImport(s, loaded)
+	_, err := PlanKafkaImport(s, loaded)
 	return err
 }
 
-func importOptions(l *configload.Loaded) kafkaimport.Options {
+func importOptions(l *configload.LoadedConfig) kafkaimport.Options {
 	return kafkaimport.Options{
 		FS: vfs.OS(), Config: l.Broker, Static: l.Static, Self: metadata.BrokerID(l.Broker.NodeID), Wall: time.Now,
 	}

@@ -1,5 +1,5 @@
 // Package launch loads a broker's settings and runs it in this process, for `kctl serve` and for
-// the Kafka-compatible tools. [LoadBroker] reads the settings. [RunBroker] handles everything that
+// the Kafka-compatible tools. [LoadBrokerConfig] reads the settings. [RunBroker] handles everything that
 // concerns the process: logging, signals, memory limits, dropping root privileges, the startup
 // banner and systemd notifications.
 package launch
@@ -25,9 +25,9 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// LoadBroker reads a broker's settings. If they have errors, it prints the warnings too, so that
+// LoadBrokerConfig reads a broker's settings. If they have errors, it prints the warnings too, so that
 // the user can correct everything in one pass.
-func LoadBroker(s *ui.Session, o configload.Options) (*configload.Loaded, error) {
+func LoadBrokerConfig(s *ui.Session, o configload.Options) (*configload.LoadedConfig, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = func(name string) ([]byte, error) { return ui.ReadFile(s.Interrupt, name) }
 	}
@@ -73,7 +73,7 @@ func PrintWarnings(s *ui.Session, warnings []configload.Warning) {
 
 // RunBroker runs the broker until ctx is done. With asKafka it also prints the lines that Kafka
 // logs when it has started.
-func RunBroker(ctx context.Context, s *ui.Session, loaded *configload.Loaded, asKafka bool) error {
+func RunBroker(ctx context.Context, s *ui.Session, loaded *configload.LoadedConfig, asKafka bool) error {
 	ctx, stop := untilHangup(ctx)
 	defer stop()
 	log, level := newLogger(s, loaded)
@@ -89,7 +89,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *configload.Loaded, as
 		}
 	}
 	if loaded.FirstStartup {
-		if err := loaded.RecordInterpretation(vfs.OS()); errors.Is(err, syscall.ENOSPC) {
+		if err := loaded.MarkEnvMigrated(vfs.OS()); errors.Is(err, syscall.ENOSPC) {
 			return &exit.Error{Err: err, Advice: node.FullDiskAdvice}
 		} else if err != nil {
 			return explainStartError(err, loaded)
@@ -116,7 +116,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *configload.Loaded, as
 	}
 	// An existing directory is migrated only now. A process that fails to start, for example because
 	// the directory is in use, may not have the broker's real environment.
-	if err := loaded.RecordInterpretation(vfs.OS()); err != nil {
+	if err := loaded.MarkEnvMigrated(vfs.OS()); err != nil {
 		log.Warn("failed to record the migration of the settings; the next startup repeats it", "err", err)
 	}
 	hideFromGit(loaded.Broker.Data)
@@ -183,7 +183,7 @@ func hideFromGit(data string) {
 	}
 }
 
-func explainStartError(err error, loaded *configload.Loaded) error {
+func explainStartError(err error, loaded *configload.LoadedConfig) error {
 	if denied, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(denied, fs.ErrPermission) {
 		return &exit.Error{Err: err, Advice: permissionAdvice(loaded.CompatImage)}
 	}
@@ -204,7 +204,7 @@ func permissionAdvice(compatImage bool) string {
 
 // newLogger returns a logger in text or JSON format; by default, text is used on a terminal. The
 // level may be changed at any time.
-func newLogger(s *ui.Session, l *configload.Loaded) (*slog.Logger, *slog.LevelVar) {
+func newLogger(s *ui.Session, l *configload.LoadedConfig) (*slog.Logger, *slog.LevelVar) {
 	level := &slog.LevelVar{}
 	_ = level.UnmarshalText([]byte(l.Broker.Process.LogLevel)) // checked when it was loaded
 	opts := &slog.HandlerOptions{Level: level}

@@ -31,7 +31,7 @@ func TestLoggerHonoursLevelAndFormat(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out bytes.Buffer
-		log, level := newLogger(&ui.Session{Stderr: &out, ErrTTY: x.terminal}, &configload.Loaded{Broker: b})
+		log, level := newLogger(&ui.Session{Stderr: &out, ErrTTY: x.terminal}, &configload.LoadedConfig{Broker: b})
 		log.Info("a")
 		log.Warn("b")
 		if lines := strings.Split(out.String(), "\n"); !strings.Contains(lines[0], x.want) {

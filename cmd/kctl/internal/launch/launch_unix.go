@@ -114,13 +114,13 @@ func chownTree(dir string) error {
 // terminal is closed.
 func DetachedProcAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
-// HoldLock locks a file until it is closed or the process ends.
-func HoldLock(f *os.File) error {
+// LockFile locks a file until it is closed or the process ends.
+func LockFile(f *os.File) error {
 	return syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK})
 }
 
-// LockHolder returns the process that called HoldLock on a file.
-func LockHolder(name string) (pid int, held bool) {
+// FileLockHolder returns the process that called LockFile on a file.
+func FileLockHolder(name string) (pid int, held bool) {
 	f, err := os.OpenFile(name, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return 0, false

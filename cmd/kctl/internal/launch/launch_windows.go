@@ -12,6 +12,6 @@ func dropRoot([]string) error { return nil }
 
 func DetachedProcAttr() *syscall.SysProcAttr { return nil }
 
-func HoldLock(*os.File) error { return errors.ErrUnsupported }
+func LockFile(*os.File) error { return errors.ErrUnsupported }
 
-func LockHolder(string) (pid int, held bool) { return 0, false }
+func FileLockHolder(string) (pid int, held bool) { return 0, false }

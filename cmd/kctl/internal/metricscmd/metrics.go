@@ -18,9 +18,9 @@ var rules string
 // Command is `kctl metrics`.
 func Command(s *ui.Session) *cli.Command {
 	printer := func(name, usage, text, file string, write func(io.Writer) error) *cli.Command {
-		return cmdline.Special.Command(&cli.Command{
+		return cmdline.KindSpecial.Command(&cli.Command{
 			Name: name, Usage: usage,
-			Description: cmdline.Describe(text, "kctl metrics "+name, "kctl metrics "+name+" > "+file),
+			Description: cmdline.BuildDescription(text, "kctl metrics "+name, "kctl metrics "+name+" > "+file),
 			Action: func(c *cli.Context) error {
 				if err := cmdline.CheckArgCount(c, 0, 0, ""); err != nil {
 					return err

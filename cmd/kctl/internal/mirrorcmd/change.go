@@ -51,7 +51,7 @@ func (ch change) preview(c *cli.Context) (kctlmsg.ChangeMirrorResponse, error) {
 	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
 	defer cancel()
 	ch.q.DryRun = true
-	return ch.Change(ctx, ch.q)
+	return ch.ApplyAction(ctx, ch.q)
 }
 
 func (ch change) run(s *ui.Session, c *cli.Context, planned ops.Change) (status string, err error) {
@@ -61,7 +61,7 @@ func (ch change) run(s *ui.Session, c *cli.Context, planned ops.Change) (status 
 // topicChange is what a command did to one topic.
 type topicChange struct {
 	topic, action, status string
-	missing               []kctlmsg.MissingItem // only for a cutover
+	missing               []kctlmsg.UnmirroredItem // only for a cutover
 }
 
 func topicChangeColumns() []output.Column[topicChange] {
@@ -82,7 +82,7 @@ func (ch change) rows(topics []string, status string) (rows []topicChange) {
 func sendChange(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 	var changed kctlmsg.ChangeMirrorResponse
 	status, err := ch.run(s, c, ch.ActionChange(ch.q, &changed))
-	if status == ops.Failed {
+	if status == ops.ChangeFailed {
 		return nil, err
 	}
 	reportChange(s, ch.q.Action, changed)
@@ -95,9 +95,9 @@ func reportChange(s *ui.Session, action kctlmsg.MirrorAction, changed kctlmsg.Ch
 		return
 	}
 	switch action {
-	case kctlmsg.MirrorPause:
+	case kctlmsg.MirrorActionPause:
 		s.Info("no topics to pause: all selected topics are already paused or stopped")
-	case kctlmsg.MirrorResume:
+	case kctlmsg.MirrorActionResume:
 		s.Info("no topics to resume: each selected topic is already being mirrored, is stopped, or is excluded by the " +
 			"mirror's settings")
 	default:
@@ -106,37 +106,37 @@ func reportChange(s *ui.Session, action kctlmsg.MirrorAction, changed kctlmsg.Ch
 }
 
 func pauseCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "pause", Usage: "pause mirroring; the topics remain read-only", ArgsUsage: "NAME",
-		Description: cmdline.Describe("Pauses mirroring until you run `kctl mirror resume`. Records that the source "+
+		Description: cmdline.BuildDescription("Pauses mirroring until you run `kctl mirror resume`. Records that the source "+
 			"cluster deletes during the pause are never copied.",
 			"kctl mirror pause old", "kctl mirror pause old --topics clicks"),
-		Flags:  cmdline.JoinFlags([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorPause, sendChange)),
+		Flags:  cmdline.JoinFlags([]cli.Flag{topicsFlag()}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorActionPause, sendChange)),
 	})
 }
 
 func resumeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "resume", Usage: "resume mirroring after a pause", ArgsUsage: "NAME",
-		Description: cmdline.Describe("Resumes mirroring of paused topics.\n\n"+
+		Description: cmdline.BuildDescription("Resumes mirroring of paused topics.\n\n"+
 			"If you deleted a topic from this cluster after its mirroring ended, the topic is copied again from the "+
 			"beginning.",
 			"kctl mirror resume old", "kctl mirror resume old --topics clicks"),
-		Flags:  cmdline.JoinFlags([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorResume, sendChange)),
+		Flags:  cmdline.JoinFlags([]cli.Flag{topicsFlag()}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorActionResume, sendChange)),
 	})
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "delete", Usage: "delete a mirror and its secrets, but keep the topics", ArgsUsage: "NAME",
-		Description: cmdline.Describe("Deletes a mirror after a cutover or failover has ended mirroring for all of "+
+		Description: cmdline.BuildDescription("Deletes a mirror after a cutover or failover has ended mirroring for all of "+
 			"its topics.\n\n"+
 			"Afterwards, you can no longer use `kctl mirror back` with this mirror, and frozen source topics remain frozen.",
 			"kctl mirror delete old --dry-run", "kctl mirror delete old"),
-		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorDelete, deleteMirror)),
+		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, topicChangeColumns(), changeAction(kctlmsg.MirrorActionDelete, deleteMirror)),
 	})
 }
 
@@ -153,7 +153,7 @@ func deleteMirror(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 	if err != nil {
 		return nil, err
 	}
-	if status == ops.Done {
+	if status == ops.ChangeDone {
 		s.Info("mirror %s was deleted", ch.q.Name)
 	}
 	ch.q.Action = "keep"

@@ -19,7 +19,7 @@ import (
 // clusterPair holds a mirror's settings and the clients for its source and destination clusters,
 // for commands that read both.
 type clusterPair struct {
-	rawlog.Clusters
+	rawlog.ClusterPair
 	status      kctlmsg.Mirror // with only the topics of --topics
 	settings    mirror.Settings
 	topicFilter mirror.Filter // --topics
@@ -35,7 +35,7 @@ func withDestinationCluster[T any](do func(*ui.Session, *cli.Context, *clusterPa
 			return nil, err
 		}
 		defer closeClient()
-		b, report := &clusterPair{Local: local.Client}, s.Progress()
+		b, report := &clusterPair{Local: local.Client}, s.ProgressPrinter()
 		b.Progress = func(done, all int) {
 			if done < all {
 				report(fmt.Sprintf("%d of %d partitions are done", done, all))
@@ -43,7 +43,7 @@ func withDestinationCluster[T any](do func(*ui.Session, *cli.Context, *clusterPa
 		}
 		ctx, cancel := context.WithTimeout(c.Context, local.Timeout)
 		defer cancel()
-		if b.status, err = local.Follow(ctx, name, func(kctlmsg.Mirror) (bool, error) { return true, nil }); err != nil {
+		if b.status, err = local.PollStatusUntil(ctx, name, func(kctlmsg.Mirror) (bool, error) { return true, nil }); err != nil {
 			return nil, err
 		}
 		if b.settings, err = mirror.ParseSettings(b.status.Settings); err != nil {
@@ -84,12 +84,12 @@ func requireTopics(m kctlmsg.Mirror, patterns []string) error {
 
 // selects reports whether the mirror's filters and --topics both include a topic.
 func (b *clusterPair) selects(topic string) bool {
-	return b.settings.Selects(topic) && b.topicFilter.Match(topic)
+	return b.settings.SelectsTopic(topic) && b.topicFilter.Match(topic)
 }
 
 // comparison returns the job that compares the two clusters. The source must be connected.
 func (b *clusterPair) comparison() verify.Job {
-	return verify.Job{Clusters: b.Clusters, Mirror: b.status, Settings: b.settings, Selects: b.selects}
+	return verify.Job{ClusterPair: b.ClusterPair, Mirror: b.status, Settings: b.settings, Selects: b.selects}
 }
 
 // connectSource connects to the source cluster, and checks that it is the cluster for which the
@@ -98,7 +98,7 @@ func (b *clusterPair) connectSource(s *ui.Session, c *cli.Context) (closeClient 
 	if b.Source, closeClient, err = openSource(s, c, b.status.Settings); err != nil {
 		return nil, err
 	}
-	if err := b.CheckSource(c.Context, b.status); err != nil {
+	if err := b.CheckSourceClusterID(c.Context, b.status); err != nil {
 		closeClient()
 		return nil, err
 	}

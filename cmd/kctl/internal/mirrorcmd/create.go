@@ -39,7 +39,7 @@ func settingFlags() (flags []cli.Flag) {
 	return append(flags, sourceFlags()...)
 }
 
-func inputWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Input, error) {
+func inputWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.UserSettings, error) {
 	g, err := sourceInput(s, c)
 	if err == nil {
 		err = g.BindDestination(s, c)
@@ -54,10 +54,10 @@ func inputWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Input, error)
 }
 
 func createCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "create", Usage: "start mirroring topics, group offsets, ACLs and quotas from another cluster",
 		ArgsUsage: "NAME",
-		Description: cmdline.Describe("Creates a mirror that continuously copies a source cluster into this cluster. "+
+		Description: cmdline.BuildDescription("Creates a mirror that continuously copies a source cluster into this cluster. "+
 			"Topics keep their names and offsets, and are read-only in this cluster until the cutover. See "+
 			"docs/migration.md.\n\n"+
 			"The source cluster can be Apache Kafka 2.1 or later, or Karst. The brokers of this cluster connect to "+
@@ -69,8 +69,8 @@ func createCommand(s *ui.Session) *cli.Command {
 			`kctl mirror create old --from kafka1:9092 --topics 'shop\..*,clicks'`,
 			"kctl mirror create old --mirror-config mm2.properties"),
 		Flags: cmdline.JoinFlags(settingFlags(), []cli.Flag{cmdline.NoWaitFlag()},
-			output.Flags(), admin.Flags()),
-		Action: output.ReportAction(s, planColumns(), create, printPlan),
+			output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintReportAction(s, planColumns(), create, printPlan),
 	})
 }
 
@@ -100,7 +100,7 @@ func (p plan) topics() []plannedTopic {
 		}
 		rows = append(rows,
 			plannedTopic{
-				t.Name, t.Partitions, output.NilIfUnknown(t.Records), output.NilIfUnknown(t.Bytes), action, output.NilIfEmpty(t.RejectReason),
+				t.Name, t.Partitions, output.NilIfNegative(t.Records), output.NilIfNegative(t.Bytes), action, output.NilIfEmpty(t.RejectReason),
 			})
 	}
 	return rows
@@ -127,9 +127,9 @@ func planColumns() []output.Column[plan] {
 		{
 			Key: "notes", Doc: "notes about what the mirror does not copy, each with kind (uncopied, warning, " +
 				"missing-right, skipped, access or users), topic, group and text",
-			Value: func(p plan) any { return output.EmptyIfNil(mirrorops.Omissions(p.MirrorMetadata)) },
+			Value: func(p plan) any { return output.EmptyIfNil(mirrorops.NotMirroredNotes(p.MirrorMetadata)) },
 		},
-		missingColumn(func(p plan) []kctlmsg.MissingItem { return p.Missing }),
+		missingColumn(func(p plan) []kctlmsg.UnmirroredItem { return p.Missing }),
 	}
 }
 
@@ -142,7 +142,7 @@ func create(s *ui.Session, c *cli.Context) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings, err := g.Settings(s)
+	settings, err := g.SettingsForCreate(s)
 	if err != nil {
 		return nil, err
 	}
@@ -151,20 +151,20 @@ func create(s *ui.Session, c *cli.Context) (*plan, error) {
 		return nil, err
 	}
 	defer closeClient()
-	targets := clientauth.Seeds(g.Target)
+	targets := clientauth.SplitBootstrapServers(g.Target)
 	if len(targets) > 0 && !slices.ContainsFunc(targets, func(t string) bool { return slices.Contains(m.Seeds, t) }) {
 		s.Warn("using %s as the destination cluster, although the configuration file specifies %s as the target; use "+
 			"-b to select a different destination",
 			strings.Join(m.Seeds, ","), g.Target)
 	}
-	p := &plan{name: name, source: settings[clientauth.Bootstrap]}
-	p.status, err = cmdline.RunChange(s, c, m.Client, ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
+	p := &plan{name: name, source: settings[clientauth.SettingBootstrapServers]}
+	p.status, err = cmdline.RunChange(s, c, m.Client, ops.ChangeWithDryRun(func(ctx context.Context, dry bool) (err error) {
 		p.MirrorPlan, err = m.Create(ctx, kctlmsg.CreateMirrorRequest{Name: name, Settings: settings, DryRun: dry})
 		return err
 	}, func(ctx context.Context) error { return m.WaitForTopics(ctx, p.MirrorPlan) }))
 	switch {
 	case len(p.Topics) > 0:
-	case p.status == ops.Failed:
+	case p.status == ops.ChangeFailed:
 		return nil, err
 	default:
 		s.Warn("no source topics match yet; a pattern must match the full topic name, and the mirror's user needs " +
@@ -179,8 +179,8 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 		err := output.PrintTable(printer, []output.Column[row]{
 			{Key: "topic", Value: func(t row) any { return t.Name }},
 			{Key: "partitions", Right: true, Value: func(t row) any { return t.Partitions }},
-			{Key: "records", Right: true, Text: func(t row) string { return output.OrUnknown(t.Records, humanize.Number) }},
-			{Key: "size", Right: true, Text: func(t row) string { return output.OrUnknown(t.Bytes, humanize.Size) }},
+			{Key: "records", Right: true, Text: func(t row) string { return output.FormatOrUnknown(t.Records, humanize.Number) }},
+			{Key: "size", Right: true, Text: func(t row) string { return output.FormatOrUnknown(t.Bytes, humanize.Size) }},
 			{Key: "action", Text: row.actionText},
 		}, p.topics())
 		if err != nil {
@@ -195,7 +195,7 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 	}
 	switch p.status {
 	case "planned":
-		alters := func(m kctlmsg.MissingItem) bool { return strings.HasPrefix(m.Command, "kctl mirror alter") }
+		alters := func(m kctlmsg.UnmirroredItem) bool { return strings.HasPrefix(m.Command, "kctl mirror alter") }
 		if slices.ContainsFunc(p.Missing, alters) {
 			fmt.Fprintln(s.Out, "you can also pass the -c settings suggested above to `kctl mirror create`")
 		}
@@ -232,7 +232,7 @@ func (p plan) total() string {
 	}
 	return fmt.Sprintf("%s (%s, %s), %s from %s",
 		humanize.Count(topics, "topic"), humanize.Count(partitions, "partition"), size(bytes),
-		groupsACLsQuotasText(p.MirrorMetadata), ui.Printable(p.source))
+		groupsACLsQuotasText(p.MirrorMetadata), ui.EscapeControlChars(p.source))
 }
 
 // settingChange is one row of `kctl mirror alter`.
@@ -254,9 +254,9 @@ func alterCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "status", Doc: "planned or done", Value: func(r row) any { return r.status }},
 	}
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "alter", Usage: "change what a mirror copies, or how it connects to the source cluster", ArgsUsage: "NAME",
-		Description: cmdline.Describe("Changes a mirror's filters or connection settings. A new list of patterns "+
+		Description: cmdline.BuildDescription("Changes a mirror's filters or connection settings. A new list of patterns "+
 			"replaces the existing list.\n\n"+
 			"An empty list of patterns is rejected if it would make the mirror copy more than before. Use .* to "+
 			"match all names, or ^$ to match none.\n\n"+
@@ -265,8 +265,8 @@ func alterCommand(s *ui.Session) *cli.Command {
 			`kctl mirror alter old --topics 'shop\..*,clicks,invoices'`,
 			"kctl mirror alter old --exclude-groups 'console-consumer-.*' --dry-run",
 			"kctl mirror alter old --mirror-config source.properties"),
-		Flags:  cmdline.JoinFlags(settingFlags(), nil, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns, alter),
+		Flags:  cmdline.JoinFlags(settingFlags(), nil, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, columns, alter),
 	})
 }
 
@@ -289,8 +289,8 @@ func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := kctlmsg.ChangeMirrorRequest{Name: name, Action: kctlmsg.MirrorAlter}
-	if q.Settings, err = g.Changes(s, before.Settings); err != nil {
+	q := kctlmsg.ChangeMirrorRequest{Name: name, Action: kctlmsg.MirrorActionAlter}
+	if q.Settings, err = g.SettingsForUpdate(s, before.Settings); err != nil {
 		return nil, err
 	}
 	var changed kctlmsg.ChangeMirrorResponse

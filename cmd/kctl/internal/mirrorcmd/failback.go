@@ -23,10 +23,10 @@ import (
 )
 
 func failbackCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "back", Usage: "undo a cutover by sending new records and group offsets back to the source cluster",
 		ArgsUsage: "NAME",
-		Description: cmdline.Describe("Fails back to the source cluster. Stop all producers and consumers first. The "+
+		Description: cmdline.BuildDescription("Fails back to the source cluster. Stop all producers and consumers first. The "+
 			"topics become read-only in this cluster, the source topics are unfrozen, and the records committed "+
 			"since the cutover are written to the source in order.\n\n"+
 			"Records keep their offsets unless transaction markers or compaction left gaps. Tombstones that "+
@@ -43,13 +43,13 @@ func failbackCommand(s *ui.Session) *cli.Command {
 			topicsFlag(),
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the failback and make the topics writable in this cluster " +
 				"again; records already sent remain in the source cluster"},
-		}, sourceFlags(), output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, failbackColumns(), withDestinationCluster(runFailback)),
+		}, sourceFlags(), output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, failbackColumns(), withDestinationCluster(runFailback)),
 	})
 }
 
 type failbackRow struct {
-	failback.Row
+	failback.PartitionResult
 	status string
 }
 
@@ -101,7 +101,7 @@ func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failback
 		return nil, err
 	}
 	if c.Bool("cancel") {
-		job.Clusters = b.Clusters
+		job.ClusterPair = b.ClusterPair
 		return nil, cancelFailback(s, c, job)
 	}
 	others, err := rawlog.UnmirroredTopics(c.Context, b.Local, b.status.Topics, b.selects)
@@ -117,10 +117,10 @@ func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failback
 		return nil, err
 	}
 	defer closeSource()
-	job.Clusters = b.Clusters
+	job.ClusterPair = b.ClusterPair
 	warnOfChanges(c.Context, s, b, job.Topics)
-	var result []failback.Row
-	ch := ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
+	var result []failback.PartitionResult
+	ch := ops.ChangeWithDryRun(func(ctx context.Context, dry bool) (err error) {
 		job.DryRun = dry
 		result, err = job.Run(ctx)
 		return err
@@ -143,9 +143,9 @@ func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failback
 			"this cluster by retention or a DeleteRecords request; use -o wide to see the affected partitions",
 			humanize.Count(deleted, "offset"))
 	}
-	if status == ops.Done {
+	if status == ops.ChangeDone {
 		s.Info("sent %s from %s to the source; start the clients with bootstrap.servers=%s", humanize.Count(sent, "record"),
-			humanize.Count(len(job.Topics), "topic"), b.status.Settings[clientauth.Bootstrap])
+			humanize.Count(len(job.Topics), "topic"), b.status.Settings[clientauth.SettingBootstrapServers])
 	}
 	return rows, err
 }
@@ -155,7 +155,7 @@ func runFailback(s *ui.Session, c *cli.Context, b *clusterPair) (rows []failback
 func warnOfChanges(ctx context.Context, s *ui.Session, b *clusterPair, topics []kctlmsg.MirrorTopic) {
 	comparison := b.comparison()
 	comparison.Mirror.Topics = topics
-	changes, unknown := comparison.Changes(ctx)
+	changes, unknown := comparison.ChangesSinceMirrorEnded(ctx)
 	for _, text := range unknown {
 		s.Warn("%s", text)
 	}
@@ -171,7 +171,7 @@ func warnOfChanges(ctx context.Context, s *ui.Session, b *clusterPair, topics []
 // warnOfRemovedRecords reports how the failback treats records that were deleted or compacted in
 // this cluster since the cutover. The failback never trims the source, which may have the last copy
 // of those records.
-func warnOfRemovedRecords(s *ui.Session, rows []failback.Row, dryRun bool) {
+func warnOfRemovedRecords(s *ui.Session, rows []failback.PartitionResult, dryRun bool) {
 	var topics []string
 	starts, tombstones := map[string][]string{}, 0
 	for _, r := range rows {
@@ -200,7 +200,7 @@ func failbackTopics(s *ui.Session, m kctlmsg.Mirror, cancel bool) (topics []kctl
 		switch {
 		case !mirrorops.HasEnded(t.State):
 			return nil, &exit.Error{
-				Status: exit.Precondition, Text: fmt.Sprintf("topic %s is %s, so there is no cutover to undo", t.Name, t.State),
+				Status: exit.PreconditionFailed, Text: fmt.Sprintf("topic %s is %s, so there is no cutover to undo", t.Name, t.State),
 				Advice: "use --topics to select only topics that are no longer being mirrored",
 			}
 		case t.Deleted && t.Frozen:
@@ -208,7 +208,7 @@ func failbackTopics(s *ui.Session, m kctlmsg.Mirror, cancel bool) (topics []kctl
 				"until you restore its original max.message.bytes setting", t.Name)
 		case t.Deleted:
 			s.Warn("topic %s was deleted from this cluster, so none of its records are sent; the source topic is kept", t.Name)
-		case t.State == kctlmsg.StateReturned && !cancel:
+		case t.State == kctlmsg.MirrorStateFailedBack && !cancel:
 			s.Info("topic %s has already been moved back to the source", t.Name)
 		default:
 			topics = append(topics, t)
@@ -221,9 +221,9 @@ func cancelFailback(s *ui.Session, c *cli.Context, job failback.Job) error {
 	status, err := cmdline.RunChange(s, c, job.Local, ops.Change{Apply: job.Cancel, Confirm: job.Local.WaitForMetadata})
 	topics := humanize.Count(len(job.Topics), "topic")
 	switch status {
-	case ops.Planned:
+	case ops.ChangePlanned:
 		s.Info("would make %s writable", topics)
-	case ops.Done:
+	case ops.ChangeDone:
 		s.Info("made %s writable again in this cluster; any source topics that the failback already unfroze also "+
 			"remain writable", topics)
 	}

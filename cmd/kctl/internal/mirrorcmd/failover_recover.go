@@ -50,8 +50,10 @@ func failoverCommand(s *ui.Session) *cli.Command {
 	columns := lossColumns(output.Column[loss]{
 		Key: "lag_records", Head: "LAST KNOWN LAG", Right: true,
 		Doc:   "number of offsets not yet copied when the source last responded; null if unknown",
-		Value: func(l loss) any { return output.NilIfUnknown(l.LagRecords) },
-		Text:  func(l loss) string { return output.OrUnknown(output.NilIfUnknown(l.LagRecords), humanize.Number) },
+		Value: func(l loss) any { return output.NilIfNegative(l.LagRecords) },
+		Text: func(l loss) string {
+			return output.FormatOrUnknown(output.NilIfNegative(l.LagRecords), humanize.Number)
+		},
 	}, output.Column[loss]{
 		Key: "aborted_transactions", Doc: "open transactions that the failover aborts, each with producer_id and " +
 			"start_offset",
@@ -61,26 +63,26 @@ func failoverCommand(s *ui.Session) *cli.Command {
 		Key: "reason", Doc: "why the partition may have diverged from the source, apart from its lag",
 		Value: func(l loss) any { return l.Reason },
 	})
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "failover", Usage: "make the topics writable immediately, without contacting the source cluster",
 		ArgsUsage: "NAME",
-		Description: cmdline.Describe("Fails over to this cluster when the source cluster is lost. Records that have "+
+		Description: cmdline.BuildDescription("Fails over to this cluster when the source cluster is lost. Records that have "+
 			"not been copied yet are lost, and groups resume from their last copied offsets. If the source is still "+
 			"running, use `kctl mirror cutover` instead.\n\n"+
 			"Open transactions are aborted. A transaction that was committed on the source can therefore end up "+
 			"committed in one partition and aborted in another.",
 			"kctl mirror failover old --dry-run", "kctl mirror failover old --topics clicks"),
 		Flags: cmdline.JoinFlags([]cli.Flag{topicsFlag()},
-			output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns, changeAction(kctlmsg.MirrorFailover, failover)),
+			output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, columns, changeAction(kctlmsg.MirrorActionFailover, failover)),
 	})
 }
 
-func (l loss) aborted() []output.Object {
-	txns := []output.Object{}
+func (l loss) aborted() []output.OrderedObject {
+	txns := []output.OrderedObject{}
 	for _, t := range l.Aborted {
 		txns = append(txns,
-			output.Object{{Key: "producer_id", Value: t.ProducerID}, {Key: "start_offset", Value: t.Start}})
+			output.OrderedObject{{Key: "producer_id", Value: t.ProducerID}, {Key: "start_offset", Value: t.Start}})
 	}
 	return txns
 }
@@ -94,7 +96,7 @@ func (l loss) abortedText() string {
 }
 
 func failover(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
-	var ended mirrorops.EndResult
+	var ended mirrorops.EndMirroringResult
 	ending := ch.endMirroringChange(s, &ended)
 	ending.DryRun = nil // the losses come from a dry run
 	ending.Losses = func(context.Context) (_ []string, err error) {
@@ -129,7 +131,7 @@ func failoverSummary(planned kctlmsg.ChangeMirrorResponse) []string {
 	}
 	for _, l := range planned.Losses {
 		if l.Reason != "" {
-			lines = append(lines, ui.Printable(fmt.Sprintf("%s-%d may also have diverged from the source: %s",
+			lines = append(lines, ui.EscapeControlChars(fmt.Sprintf("%s-%d may also have diverged from the source: %s",
 				l.Topic, l.Partition, l.Reason)))
 		}
 	}
@@ -149,24 +151,24 @@ func recoverCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "reason", Doc: "why the partition failed", Value: func(l loss) any { return l.Reason }},
 	}...)
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "recover", Usage: "resume mirroring of FAILED partitions by removing records that the source no longer has",
 		ArgsUsage: "NAME",
-		Description: cmdline.Describe("A mirror partition fails when the source cluster has lost records that were "+
+		Description: cmdline.BuildDescription("A mirror partition fails when the source cluster has lost records that were "+
 			"already copied. This command removes those records from this cluster, which may hold their last copy. "+
 			"Save them with `kctl consume` first, or keep them by running `kctl mirror failover` instead.",
 			"kctl mirror recover old --dry-run", "kctl mirror recover old --topics clicks"),
 		Flags: cmdline.JoinFlags([]cli.Flag{topicsFlag(), &cli.BoolFlag{
 			Name: "discard-older", Usage: "allow a partition to be copied again from the beginning, even if this " +
 				"cluster then loses older records that the source no longer has",
-		}}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns, changeAction(kctlmsg.MirrorRecover, recoverPartitions)),
+		}}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, columns, changeAction(kctlmsg.MirrorActionRecover, recoverPartitions)),
 	})
 }
 
 func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
 	if c.Bool("discard-older") {
-		ch.q.Deletions = kctlmsg.DeleteAll
+		ch.q.Deletions = kctlmsg.PendingDeletionApply
 	}
 	planned, err := ch.preview(c)
 	if err != nil {
@@ -179,10 +181,10 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 	}
 	var lines []string
 	for _, l := range planned.Losses {
-		lines = append(lines, ui.Printable(fmt.Sprintf("%s-%d loses %s starting at offset %d: %s",
+		lines = append(lines, ui.EscapeControlChars(fmt.Sprintf("%s-%d loses %s starting at offset %d: %s",
 			l.Topic, l.Partition, humanize.Count(l.To-l.From, "offset"), l.From, l.Reason)))
 	}
-	ch.q.Topics = mirrorops.ExactPatterns(planned.Topics)
+	ch.q.Topics = mirrorops.ExactTopicPatterns(planned.Topics)
 	changed := planned
 	stale := &exit.Error{
 		Status: exit.Conflict,
@@ -199,14 +201,14 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 			} else if !slices.EqualFunc(changed.Losses, planned.Losses, sameLoss) {
 				return stale
 			}
-			changed, err = ch.Change(ctx, ch.q)
+			changed, err = ch.ApplyAction(ctx, ch.q)
 			return err
 		},
 	})
 	switch {
 	case errors.Is(err, stale):
-		return losses(changed, ops.Planned), err
-	case status == ops.Failed:
+		return losses(changed, ops.ChangePlanned), err
+	case status == ops.ChangeFailed:
 		return nil, err
 	}
 	reportNotes(s, slices.DeleteFunc(changed.Notes, func(n kctlmsg.MirrorNote) bool {
@@ -217,5 +219,5 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 
 func sameLoss(a, b kctlmsg.MirrorLoss) bool {
 	return a.Topic == b.Topic && a.Partition == b.Partition && a.FromScratch == b.FromScratch &&
-		(a.From == b.From && a.To == b.To || mirror.IsLossless(b))
+		(a.From == b.From && a.To == b.To || mirror.IsLosslessRecovery(b))
 }

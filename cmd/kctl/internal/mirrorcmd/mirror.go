@@ -58,7 +58,7 @@ func open(s *ui.Session, c *cli.Context) (name string, m mirrorops.Client, close
 	if err != nil {
 		return "", m, nil, err
 	}
-	return name, mirrorops.Client{Client: l.Ops()}, l.Close, nil
+	return name, mirrorops.Client{Client: l.OpsClient()}, l.Close, nil
 }
 
 func topicsFlag() cli.Flag {

@@ -9,7 +9,7 @@ import (
 
 func TestInvalidMirrorArgumentsAreRejectedBeforeConnecting(t *testing.T) {
 	const from = "mirror create old --from 127.0.0.1:1 "
-	clitest.Tree(Command).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(Command).ExpectUsageErrors(t, map[string]string{
 		"mirror create":                    "missing mirror name",
 		"mirror create old":                "--from HOST:PORT",
 		from + "--topics=":                 "--topics is empty",
@@ -37,7 +37,7 @@ func TestProgressLineNeverOverstatesProgress(t *testing.T) {
 			Records: 1000, LagRecords: 3000, LagMs: -1, LeftMs: 180_000,
 		},
 	} {
-		m := kctlmsg.Mirror{State: kctlmsg.StateMirroring, MirrorLag: lag, Topics: make([]kctlmsg.MirrorTopic, 1)}
+		m := kctlmsg.Mirror{State: kctlmsg.MirrorStateMirroring, MirrorLag: lag, Topics: make([]kctlmsg.MirrorTopic, 1)}
 		if got := mirrorProgress(m).line(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}

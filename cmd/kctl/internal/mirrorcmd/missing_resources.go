@@ -12,7 +12,7 @@ import (
 
 // missingColumn returns the column that lists the resources that clients need but that are missing
 // from the destination cluster. The table format prints them as separate lines instead.
-func missingColumn[T any](of func(T) []kctlmsg.MissingItem) output.Column[T] {
+func missingColumn[T any](of func(T) []kctlmsg.UnmirroredItem) output.Column[T] {
 	return output.Column[T]{
 		Key: "missing", Head: "-", Value: func(row T) any { return output.EmptyIfNil(of(row)) },
 		Doc: "resources that clients need but that are missing from this cluster. Each entry has the keys kind, " +
@@ -23,27 +23,27 @@ func missingColumn[T any](of func(T) []kctlmsg.MissingItem) output.Column[T] {
 	}
 }
 
-func missingLines(missing []kctlmsg.MissingItem) (lines []string) {
+func missingLines(missing []kctlmsg.UnmirroredItem) (lines []string) {
 	for _, m := range missing {
-		lines = append(lines, "missing: "+ui.Printable(m.String()))
+		lines = append(lines, "missing: "+ui.EscapeControlChars(m.String()))
 	}
 	return lines
 }
 
 // isListed reports whether a note repeats an entry in missing.
-func isListed(missing []kctlmsg.MissingItem, note string) bool {
-	return slices.ContainsFunc(missing, func(m kctlmsg.MissingItem) bool { return strings.HasPrefix(note, m.Text) })
+func isListed(missing []kctlmsg.UnmirroredItem, note string) bool {
+	return slices.ContainsFunc(missing, func(m kctlmsg.UnmirroredItem) bool { return strings.HasPrefix(note, m.Text) })
 }
 
 // otherOmissions returns the notes about what a mirror does not copy, except those that repeat an
 // entry in missing.
-func otherOmissions(x kctlmsg.MirrorMetadata, missing []kctlmsg.MissingItem) []mirrorops.Note {
-	return slices.DeleteFunc(mirrorops.Omissions(x), func(n mirrorops.Note) bool { return isListed(missing, n.Text) })
+func otherOmissions(x kctlmsg.MirrorMetadata, missing []kctlmsg.UnmirroredItem) []mirrorops.StatusNote {
+	return slices.DeleteFunc(mirrorops.NotMirroredNotes(x), func(n mirrorops.StatusNote) bool { return isListed(missing, n.Text) })
 }
 
 // withMissing attaches each missing resource to the row of its first topic, or else to the first
 // row.
-func withMissing(rows []topicChange, missing []kctlmsg.MissingItem) []topicChange {
+func withMissing(rows []topicChange, missing []kctlmsg.UnmirroredItem) []topicChange {
 	if len(rows) == 0 {
 		return nil
 	}
@@ -57,8 +57,8 @@ func withMissing(rows []topicChange, missing []kctlmsg.MissingItem) []topicChang
 // stillMissing returns the resources that were missing when the cutover was requested, except those
 // that the cutover has since waited for. If accepted is set, the user accepted redeliveries, so the
 // cutover did not wait for share group progress.
-func stillMissing(ended mirrorops.EndResult, accepted bool) []kctlmsg.MissingItem {
-	return slices.DeleteFunc(ended.Missing, func(m kctlmsg.MissingItem) bool {
-		return m.BlocksCutover && (m.Kind != kctlmsg.MissingJobs || !accepted)
+func stillMissing(ended mirrorops.EndMirroringResult, accepted bool) []kctlmsg.UnmirroredItem {
+	return slices.DeleteFunc(ended.Missing, func(m kctlmsg.UnmirroredItem) bool {
+		return m.BlocksCutover && (m.Kind != kctlmsg.UnmirroredShareAcks || !accepted)
 	})
 }

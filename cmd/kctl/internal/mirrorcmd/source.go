@@ -44,7 +44,7 @@ func sourceFlags() []cli.Flag {
 
 // sourceInput merges the settings that the flags specify for the source cluster. In order of
 // increasing precedence, they come from the file, the profile, -c and --from.
-func sourceInput(s *ui.Session, c *cli.Context) (g mirrorconfig.Input, err error) {
+func sourceInput(s *ui.Session, c *cli.Context) (g mirrorconfig.UserSettings, err error) {
 	g = mirrorconfig.New()
 	if file := c.String("mirror-config"); file != "" {
 		if g, err = mirrorconfig.ReadFile(s, file, c.Args().First()); err != nil {
@@ -57,12 +57,12 @@ func sourceInput(s *ui.Session, c *cli.Context) (g mirrorconfig.Input, err error
 		}
 	}
 	for _, pair := range c.StringSlice("config") {
-		if err := g.Set(s, pair); err != nil {
+		if err := g.SetKeyValue(s, pair); err != nil {
 			return g, err
 		}
 	}
 	if c.IsSet("from") {
-		g.Connection[clientauth.Bootstrap] = strings.Join(c.StringSlice("from"), ",")
+		g.Connection[clientauth.SettingBootstrapServers] = strings.Join(c.StringSlice("from"), ",")
 	}
 	return g, nil
 }
@@ -92,8 +92,8 @@ func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.
 		return source, nil, err
 	}
 	opts = append(opts, kgo.ClientID("kctl"), kgo.MetadataMinAge(100*time.Millisecond),
-		clientauth.WarnTo(func(text string) { s.WarnOnce("%s", text) }))
-	source.Seeds = clientauth.Seeds(plain[clientauth.Bootstrap])
+		clientauth.WithAWSProfileWarnings(func(text string) { s.WarnOnce("%s", text) }))
+	source.Seeds = clientauth.SplitBootstrapServers(plain[clientauth.SettingBootstrapServers])
 	source.Derive = func(more ...kgo.Opt) (*kgo.Client, error) {
 		return kgo.NewClient(append(opts[:len(opts):len(opts)], more...)...)
 	}
@@ -106,7 +106,7 @@ func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.
 	if err := source.Kafka.Ping(ctx); err != nil {
 		source.Kafka.Close()
 		return source, nil, &exit.Error{
-			Text: "cannot connect to the source cluster at " + plain[clientauth.Bootstrap], Err: err,
+			Text: "cannot connect to the source cluster at " + plain[clientauth.SettingBootstrapServers], Err: err,
 			Advice: "this command connects to the source directly; use --from or --mirror-config to specify a " +
 				"different address or credentials",
 		}

@@ -34,7 +34,7 @@ type status struct {
 
 func (m status) progress() progress { return mirrorProgress(m.Mirror) }
 
-func (m status) notes() []mirrorops.Note { return mirrorops.Notes(m.Mirror, m.at) }
+func (m status) notes() []mirrorops.StatusNote { return mirrorops.StatusNotes(m.Mirror, m.at) }
 
 // The json tags of these rows are the keys that users see.
 type topicRow struct {
@@ -74,7 +74,7 @@ func (m status) topics() []topicRow {
 			if m.partitions {
 				row.Details = append(row.Details, partitionRow{
 					t.Name, p.Partition, p.State, p.Leader,
-					output.NilIfUnknown(p.Start), output.NilIfUnknown(p.HighWatermark), output.NilIfUnknown(p.SourceEnd),
+					output.NilIfNegative(p.Start), output.NilIfNegative(p.HighWatermark), output.NilIfNegative(p.SourceEnd),
 					topicOrPartitionProgress(p.State, p.MirrorLag), p.Missed, p.OpenTxns, output.NilIfEmpty(p.Error),
 				})
 			}
@@ -93,7 +93,7 @@ func listColumns() []output.Column[status] {
 		},
 		{
 			Key: "source", Doc: "bootstrap addresses of the source cluster",
-			Value: func(m status) any { return m.Settings[clientauth.Bootstrap] },
+			Value: func(m status) any { return m.Settings[clientauth.SettingBootstrapServers] },
 		},
 		{
 			Key: "source_cluster_id", Wide: true, Doc: "ID of the source cluster",
@@ -167,11 +167,11 @@ func obstaclesColumn() output.Column[status] {
 }
 
 func listCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "list", Usage: "list the mirrors with their lag",
-		Description: cmdline.Describe("", "kctl mirror list", "kctl mirror list -o json"),
-		Flags:       cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
-		Action:      output.ListAction(s, append(listColumns(), timeLagColumn(), obstaclesColumn()), list),
+		Description: cmdline.BuildDescription("", "kctl mirror list", "kctl mirror list -o json"),
+		Flags:       cmdline.JoinFlags(nil, output.Flags(), admin.ConnectionFlags()),
+		Action:      output.PrintListAction(s, append(listColumns(), timeLagColumn(), obstaclesColumn()), list),
 	})
 }
 
@@ -181,17 +181,17 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 		return nil, err
 	}
 	defer closeClient()
-	all, err := mirrorops.Client{Client: l.Ops()}.Describe(ctx, kctlmsg.MirrorsRequest{})
+	all, err := mirrorops.Client{Client: l.OpsClient()}.Describe(ctx, kctlmsg.DescribeMirrorsRequest{})
 	for _, m := range all.Mirrors {
 		rows = append(rows, status{Mirror: m, at: s.Now()})
 		if m.Last != nil {
-			s.Warn("the lag of mirror %s is unknown: %s", m.Name, mirrorops.LastLagText(*m.Last))
+			s.Warn("the lag of mirror %s is unknown: %s", m.Name, mirrorops.FormatLastKnownLag(*m.Last))
 		} else if m.SourceError != "" && m.IsMirroring() {
-			s.Warn("the lag of mirror %s is unknown: %s", m.Name, ui.Printable(m.SourceError))
+			s.Warn("the lag of mirror %s is unknown: %s", m.Name, ui.EscapeControlChars(m.SourceError))
 		} else if p := mirrorProgress(m); m.LagRecords == 0 && len(p.obstacles) > 0 {
 			s.Warn("mirror %s: %s", m.Name, p.line())
 		}
-		if n := len(m.NotMirrored()); n > 0 {
+		if n := len(m.UnmirroredTopicNotes()); n > 0 {
 			s.Warn("mirror %s is not copying %s matched by its filters", m.Name, humanize.Count(n, "topic"))
 		}
 	}
@@ -202,10 +202,10 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 }
 
 func statusCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"}, ArgsUsage: "NAME",
 		Usage: "show a mirror's progress, throughput, remaining time and anything that is not copied",
-		Description: cmdline.Describe("Shows the progress of a mirror. Use --watch to follow the progress, --wait to "+
+		Description: cmdline.BuildDescription("Shows the progress of a mirror. Use --watch to follow the progress, --wait to "+
 			"wait until the mirror has caught up, and -o wide to include the settings.\n\n"+
 			"Record counts are calculated from offsets, so they include offset gaps, such as those left by "+
 			"compaction. The lag is unknown while the source cluster does not respond.\n\n"+
@@ -223,8 +223,8 @@ func statusCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the mirror has caught up"},
 			&cli.Int64Flag{Name: "max-lag", Usage: "with --wait: consider the mirror caught up at a lag of at most " +
 				"`N` records"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ReportAction(s, statusColumns(), findStatus, printStatus),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintReportAction(s, statusColumns(), findStatus, printStatus),
 	})
 }
 
@@ -270,7 +270,7 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	}
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
-	report, why := s.Progress(), ""
+	report, why := s.ProgressPrinter(), ""
 	err = m.AwaitCatchUp(ctx, name, c.Int64("max-lag"), func(found kctlmsg.Mirror) {
 		why = ": " + mirrorProgress(found).line()
 		if found.SourceError != "" {
@@ -306,7 +306,7 @@ func watchStatus(s *ui.Session, c *cli.Context, poll func() (*status, error)) er
 		case err != nil && (last == nil || code != exit.Timeout && code != exit.Failed):
 			return err
 		case err != nil:
-			s.Warn("%s", exit.Text(err))
+			s.Warn("%s", exit.ErrorText(err))
 			now, err = last, nil
 		case !p.IsTable():
 			err = output.PrintRows(p, statusColumns(), []status{*now})
@@ -328,25 +328,25 @@ func watchStatus(s *ui.Session, c *cli.Context, poll func() (*status, error)) er
 
 // newNotes returns the notes that are in now but not in before. Notes are equal if they have the
 // same kind, topic and group, even if the numbers in their texts have changed.
-func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
+func newNotes(before, now []mirrorops.StatusNote) []mirrorops.StatusNote {
 	seen := map[[3]string]bool{}
 	for _, n := range before {
 		seen[[3]string{n.Kind, n.Topic, n.Group}] = true
 	}
-	return slices.DeleteFunc(now, func(n mirrorops.Note) bool { return seen[[3]string{n.Kind, n.Topic, n.Group}] })
+	return slices.DeleteFunc(now, func(n mirrorops.StatusNote) bool { return seen[[3]string{n.Kind, n.Topic, n.Group}] })
 }
 
 func printStatus(s *ui.Session, p *output.Printer, m status) error {
 	fmt.Fprintf(s.Out, "mirror %s  %s  from %s\n%s; %s, %s\n", m.Name, m.State,
-		ui.Printable(m.Settings[clientauth.Bootstrap]),
+		ui.EscapeControlChars(m.Settings[clientauth.SettingBootstrapServers]),
 		m.progress().line(), humanize.Count(len(m.Topics), "topic"), groupsACLsQuotasText(m.MirrorMetadata))
 	var errs []error
 	if p.Format == "wide" {
-		lines := [][]string{{"  source cluster id", ui.Printable(m.SourceID)}}
+		lines := [][]string{{"  source cluster id", ui.EscapeControlChars(m.SourceID)}}
 		for _, name := range slices.Sorted(maps.Keys(m.Settings)) {
-			lines = append(lines, []string{"  " + name, ui.Printable(settingText(m.Settings[name]))})
+			lines = append(lines, []string{"  " + name, ui.EscapeControlChars(settingText(m.Settings[name]))})
 		}
-		errs = append(errs, output.WriteLines(s.Out, lines, nil))
+		errs = append(errs, output.WriteAligned(s.Out, lines, nil))
 	}
 	if m.partitions {
 		errs = append(errs, printPartitions(p, m.topics()))
@@ -377,7 +377,7 @@ func printPartitions(p *output.Printer, topics []topicRow) error {
 		{Key: "topic", Value: func(r row) any { return r.topic }},
 		{Key: "partition", Head: "P", Right: true, Value: func(r row) any { return r.Partition }},
 		{Key: "state", Value: func(r row) any { return r.State }},
-		{Key: "leader", Right: true, Value: func(r row) any { return output.NilIfUnknown(int64(r.Leader)) }},
+		{Key: "leader", Right: true, Value: func(r row) any { return output.NilIfNegative(int64(r.Leader)) }},
 		{Key: "start", Right: true, Value: func(r row) any { return r.Start }},
 		{Key: "end", Right: true, Value: func(r row) any { return r.End }},
 		{Key: "source_end", Right: true, Value: func(r row) any { return r.SourceEnd }},

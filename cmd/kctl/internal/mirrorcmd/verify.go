@@ -20,10 +20,10 @@ import (
 )
 
 func verifyCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "verify", Usage: "compare every record, group, setting, ACL and quota in the source and destination clusters",
 		ArgsUsage: "NAME",
-		Description: cmdline.Describe("Reads both clusters and compares their records, topic settings, group "+
+		Description: cmdline.BuildDescription("Reads both clusters and compares their records, topic settings, group "+
 			"offsets, group settings, ACLs and quotas. Both clusters can be in use. Exits with 10 if anything "+
 			"differs, and with 7 if something could not be compared.\n\n"+
 			"The command compares the offset, timestamp, key, value and headers of every record that the source has "+
@@ -42,67 +42,67 @@ func verifyCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{
 				Name: "wait", Value: "20s", Usage: "`DURATION` to wait for the mirror to catch up and for transactions to end",
 			},
-		}, sourceFlags(), output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, verifyColumns(), withDestinationCluster(verifyMirror)),
+		}, sourceFlags(), output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, verifyColumns(), withDestinationCluster(verifyMirror)),
 	})
 }
 
-func verifyColumns() []output.Column[verify.Row] {
-	number := func(key, doc string, wide bool, value func(verify.Row) int64) output.Column[verify.Row] {
-		return output.Column[verify.Row]{
-			Key: key, Doc: doc, Right: true, Wide: wide, Value: func(r verify.Row) any { return value(r) },
-			Text: func(r verify.Row) string {
-				if r.Subject != verify.Records && value(r) == 0 {
+func verifyColumns() []output.Column[verify.ReportRow] {
+	number := func(key, doc string, wide bool, value func(verify.ReportRow) int64) output.Column[verify.ReportRow] {
+		return output.Column[verify.ReportRow]{
+			Key: key, Doc: doc, Right: true, Wide: wide, Value: func(r verify.ReportRow) any { return value(r) },
+			Text: func(r verify.ReportRow) string {
+				if r.Subject != verify.CategoryRecords && value(r) == 0 {
 					return "-"
 				}
 				return strconv.FormatInt(value(r), 10)
 			},
 		}
 	}
-	return []output.Column[verify.Row]{
+	return []output.Column[verify.ReportRow]{
 		{
 			Key: "topic", Doc: "topic name; empty if the row is about groups, ACLs or quotas",
-			Value: func(r verify.Row) any { return r.Topic },
+			Value: func(r verify.ReportRow) any { return r.Topic },
 		},
 		{
 			Key: "partition", Head: "P", Right: true,
 			Doc:   "partition number; null if the row is not about a single partition",
-			Value: func(r verify.Row) any { return output.NilIfUnknown(int64(r.Partition)) },
+			Value: func(r verify.ReportRow) any { return output.NilIfNegative(int64(r.Partition)) },
 		},
 		{
 			Key: "result", Doc: "equal, different, empty (nothing to compare), incomplete (only partly compared), " +
 				"unknown (the user's permissions or the brokers do not allow a comparison) or missing (clients need " +
 				"an item that is missing from this cluster)",
-			Value: func(r verify.Row) any { return string(r.Outcome) },
+			Value: func(r verify.ReportRow) any { return string(r.Outcome) },
 		},
-		number("from", "the first offset that was compared", false, func(r verify.Row) int64 { return r.From }),
-		number("to", "the offset after the last one that was compared", false, func(r verify.Row) int64 { return r.To }),
+		number("from", "the first offset that was compared", false, func(r verify.ReportRow) int64 { return r.From }),
+		number("to", "the offset after the last one that was compared", false, func(r verify.ReportRow) int64 { return r.To }),
 		number("records", "number of records that are identical in both clusters",
-			false, func(r verify.Row) int64 { return r.Records }),
+			false, func(r verify.ReportRow) int64 { return r.Records }),
 		number("differences", "number of differences in records, keys, end offsets and other items", true,
-			func(r verify.Row) int64 { return r.Differences }),
+			func(r verify.ReportRow) int64 { return r.Differences }),
 		number("compacted", "number of records that compaction removed from one cluster only", true,
-			func(r verify.Row) int64 { return r.Compacted }),
+			func(r verify.ReportRow) int64 { return r.Compacted }),
 		number("trimmed", "number of records that were deleted from one cluster only",
-			true, func(r verify.Row) int64 { return r.Trimmed }),
+			true, func(r verify.ReportRow) int64 { return r.Trimmed }),
 		number("left", "number of source offsets, starting at `to`, that were not compared", true,
-			func(r verify.Row) int64 { return r.Remaining }),
+			func(r verify.ReportRow) int64 { return r.Remaining }),
 		{
 			Key: "notes", Doc: "the first differences found, and anything that was not compared",
-			Value: func(r verify.Row) any { return append([]string{}, r.Notes...) },
-			Text:  func(r verify.Row) string { return strings.Join(r.Notes, "; ") },
+			Value: func(r verify.ReportRow) any { return append([]string{}, r.Notes...) },
+			Text:  func(r verify.ReportRow) string { return strings.Join(r.Notes, "; ") },
 		},
 		{
 			Key: "subject", Wide: true,
 			Doc: "what the row compares: records, topic-settings, group-offsets, group-settings, acls " +
 				"or quotas; the value missing marks resources that clients need but that are not mirrored",
-			Value: func(r verify.Row) any { return string(r.Subject) },
+			Value: func(r verify.ReportRow) any { return string(r.Subject) },
 		},
-		missingColumn(func(r verify.Row) []kctlmsg.MissingItem { return r.Missing }),
+		missingColumn(func(r verify.ReportRow) []kctlmsg.UnmirroredItem { return r.Missing }),
 	}
 }
 
-func verifyMirror(s *ui.Session, c *cli.Context, b *clusterPair) ([]verify.Row, error) {
+func verifyMirror(s *ui.Session, c *cli.Context, b *clusterPair) ([]verify.ReportRow, error) {
 	wait, err := units.ParseDuration(c.String("wait"))
 	if err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func verifyMirror(s *ui.Session, c *cli.Context, b *clusterPair) ([]verify.Row, 
 		return nil, err
 	}
 	err = summarizeVerification(s, b.status.Name, rows)
-	hasNothingToReport := func(r verify.Row) bool { return r.Subject != verify.Records && len(r.Notes) == 0 }
+	hasNothingToReport := func(r verify.ReportRow) bool { return r.Subject != verify.CategoryRecords && len(r.Notes) == 0 }
 	return slices.DeleteFunc(rows, hasNothingToReport), err
 }
 
@@ -127,22 +127,22 @@ func verifyMirror(s *ui.Session, c *cli.Context, b *clusterPair) ([]verify.Row, 
 type verifySummary struct {
 	records    int64
 	partitions map[verify.Outcome]int
-	all        int                                 // partitions
-	subjects   map[verify.Outcome][]verify.Subject // resources other than records, grouped by their worst outcome
+	all        int                                  // partitions
+	subjects   map[verify.Outcome][]verify.Category // resources other than records, grouped by their worst outcome
 }
 
-func summarizeRows(rows []verify.Row) verifySummary {
-	t := verifySummary{partitions: map[verify.Outcome]int{}, subjects: map[verify.Outcome][]verify.Subject{}}
+func summarizeRows(rows []verify.ReportRow) verifySummary {
+	t := verifySummary{partitions: map[verify.Outcome]int{}, subjects: map[verify.Outcome][]verify.Category{}}
 	for _, r := range rows {
-		if r.Subject == verify.Records {
+		if r.Subject == verify.CategoryRecords {
 			t.records, t.all = t.records+r.Records, t.all+1
 			t.partitions[r.Outcome]++
 		}
 	}
-	counted := map[verify.Subject]bool{verify.Records: true}
-	for _, outcome := range []verify.Outcome{verify.Different, verify.Incomplete, verify.Unknown, verify.Equal} {
-		if outcome == verify.Equal && slices.ContainsFunc(rows, hasMissingOffsets) {
-			counted[verify.GroupOffsets] = true
+	counted := map[verify.Category]bool{verify.CategoryRecords: true}
+	for _, outcome := range []verify.Outcome{verify.OutcomeDifferent, verify.OutcomeIncomplete, verify.OutcomeUnknown, verify.OutcomeEqual} {
+		if outcome == verify.OutcomeEqual && slices.ContainsFunc(rows, hasMissingOffsets) {
+			counted[verify.CategoryGroupOffsets] = true
 		}
 		for _, r := range rows {
 			if r.Outcome == outcome && !counted[r.Subject] {
@@ -155,9 +155,9 @@ func summarizeRows(rows []verify.Row) verifySummary {
 
 // hasMissingOffsets reports whether a row lists missing group offsets or share group progress, in
 // which case group offsets must not be reported as equal.
-func hasMissingOffsets(r verify.Row) bool {
-	return slices.ContainsFunc(r.Missing, func(m kctlmsg.MissingItem) bool {
-		return m.Kind == kctlmsg.MissingGroups || m.Kind == kctlmsg.MissingJobs
+func hasMissingOffsets(r verify.ReportRow) bool {
+	return slices.ContainsFunc(r.Missing, func(m kctlmsg.UnmirroredItem) bool {
+		return m.Kind == kctlmsg.UnmirroredGroups || m.Kind == kctlmsg.UnmirroredShareAcks
 	})
 }
 
@@ -176,26 +176,26 @@ func (t verifySummary) describe(outcome verify.Outcome, partitions string) strin
 
 // summarizeVerification prints what was compared, or returns an error if the clusters differ or
 // could not be fully compared.
-func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error {
+func summarizeVerification(s *ui.Session, name string, rows []verify.ReportRow) error {
 	t := summarizeRows(rows)
-	if unknown := t.describe(verify.Unknown, ""); unknown != "" {
+	if unknown := t.describe(verify.OutcomeUnknown, ""); unknown != "" {
 		s.Warn("not compared, or only partly compared: %s", unknown)
 	}
-	if slices.ContainsFunc(rows, func(r verify.Row) bool { return r.Outcome == verify.Missing }) {
+	if slices.ContainsFunc(rows, func(r verify.ReportRow) bool { return r.Outcome == verify.OutcomeMissing }) {
 		s.Warn("after a cutover, clients may need resources that the mirror does not copy; see the rows with the " +
 			"result \"missing\" (only mirrored data is compared)")
 	}
 	advice := "run " + humanize.Command("`kctl mirror status %s`", name) + " to check for lag and failures"
-	different := t.describe(verify.Different, humanize.Count(t.partitions[verify.Different], "partition"))
-	incomplete := t.describe(verify.Incomplete,
-		fmt.Sprintf("%d of %s", t.partitions[verify.Incomplete], humanize.Count(t.all, "partition")))
+	different := t.describe(verify.OutcomeDifferent, humanize.Count(t.partitions[verify.OutcomeDifferent], "partition"))
+	incomplete := t.describe(verify.OutcomeIncomplete,
+		fmt.Sprintf("%d of %s", t.partitions[verify.OutcomeIncomplete], humanize.Count(t.all, "partition")))
 	switch {
 	case different != "":
 		return &exit.Error{Status: exit.Unhealthy, Advice: advice, Text: "the destination differs from the source in " +
 			different}
 	case incomplete != "":
 		return &exit.Error{
-			Status: exit.Precondition, Advice: advice + "; increase --wait to give the mirror more time",
+			Status: exit.PreconditionFailed, Advice: advice + "; increase --wait to give the mirror more time",
 			Text: fmt.Sprintf("no difference in %s, but %s could not be fully compared",
 				humanize.Count(t.records, "record"), incomplete),
 		}
@@ -203,12 +203,12 @@ func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error 
 		s.Info("no records were compared, because no record exists in both clusters")
 	default:
 		s.Info("identical in both clusters: %s in %s",
-			humanize.Count(t.records, "record"), humanize.Count(t.partitions[verify.Equal], "partition"))
+			humanize.Count(t.records, "record"), humanize.Count(t.partitions[verify.OutcomeEqual], "partition"))
 	}
-	hasNotes := func(r verify.Row) bool {
-		return r.Subject != verify.Records && r.Outcome == verify.Equal && len(r.Notes) > 0
+	hasNotes := func(r verify.ReportRow) bool {
+		return r.Subject != verify.CategoryRecords && r.Outcome == verify.OutcomeEqual && len(r.Notes) > 0
 	}
-	switch same := t.describe(verify.Equal, ""); {
+	switch same := t.describe(verify.OutcomeEqual, ""); {
 	case slices.ContainsFunc(rows, hasNotes):
 		s.Info("no difference in %s, except as listed in the notes; those differences remain after a cutover", same)
 	case same != "":

@@ -1,6 +1,6 @@
 // Package mirrorconfig converts a user's mirror configuration into the settings that a broker
 // accepts. The input can be client properties, a MirrorMaker 2 file, a kctl profile or command-line
-// flags, and is collected in an [Input]. Keystores, files and environment variables are resolved
+// flags, and is collected in an [UserSettings]. Keystores, files and environment variables are resolved
 // here, because a broker never opens a path that a request names.
 package mirrorconfig
 
@@ -29,9 +29,9 @@ var filterNames = []string{
 	mirror.ACLsInclude, mirror.ACLsExclude, mirror.PropertiesExclude,
 }
 
-// Input holds the settings that a user has specified for a mirror. The files and environment
+// UserSettings holds the settings that a user has specified for a mirror. The files and environment
 // variables that they refer to have not been read yet.
-type Input struct {
+type UserSettings struct {
 	Connection map[string]string // client properties
 	Filters    map[string]string
 	// ConnectionComplete is set if Connection comes from a file or a profile. Any stored connection
@@ -42,30 +42,30 @@ type Input struct {
 	MirrorMaker bool
 	Target      string
 
-	origins     map[string][]ui.Origin // of the values in Connection
-	projectFile admin.UntrustedFile    // the project file that chose the source or destination
+	origins     map[string][]ui.ValueOrigin // of the values in Connection
+	projectFile admin.UntrustedProfileFile  // the project file that chose the source or destination
 }
 
-// New returns an empty Input.
-func New() Input {
-	return Input{Connection: map[string]string{}, Filters: map[string]string{}, origins: map[string][]ui.Origin{}}
+// New returns an empty UserSettings.
+func New() UserSettings {
+	return UserSettings{Connection: map[string]string{}, Filters: map[string]string{}, origins: map[string][]ui.ValueOrigin{}}
 }
 
 // ReadFile reads the file that --mirror-config names. If it is a MirrorMaker file with several
 // replication flows, the mirror's name selects one.
-func ReadFile(s *ui.Session, file, mirrorName string) (Input, error) {
+func ReadFile(s *ui.Session, file, mirrorName string) (UserSettings, error) {
 	text, err := s.ReadText(file)
 	if err != nil {
-		return Input{}, err
+		return UserSettings{}, err
 	}
-	g, err := parse(s, ui.InputName(file), string(text), mirrorName)
+	g, err := parse(s, ui.InputDisplayName(file), string(text), mirrorName)
 	for name := range g.Connection {
-		g.origins[name] = s.OriginsOf(file, name)
+		g.origins[name] = s.PropertyOrigins(file, name)
 	}
 	return g, ui.InputError(file, err)
 }
 
-func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
+func parse(s *ui.Session, file, text, mirrorName string) (UserSettings, error) {
 	g := New()
 	warn := func(format string, args ...any) { s.Warn("%s: %s", file, fmt.Sprintf(format, args...)) }
 	lines, err := parseProperties(text)
@@ -92,7 +92,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
 		}
 		client = append(client, l)
 	}
-	values, err := admin.ResolveClientLines(s, file, append(admin.DefaultProviders(client), client...))
+	values, err := admin.ResolveClientConfig(s, file, append(admin.DefaultConfigProviders(client), client...))
 	if err := cmp.Or(err, admin.CheckEmptyProperties(values)); err != nil {
 		return g, err
 	}
@@ -108,16 +108,16 @@ func parse(s *ui.Session, file, text, mirrorName string) (Input, error) {
 			g.Filters[l.Name] = value
 		}
 	}
-	if g.MirrorMaker && !mirror.NarrowsAccess(g.Filters) && g.Filters[mirror.ACLsInclude] == "" {
+	if g.MirrorMaker && !mirror.CopiesOnlyExclusiveACLs(g.Filters) && g.Filters[mirror.ACLsInclude] == "" {
 		// MirrorMaker never copies cluster ACLs or wildcard ACLs. This filter selects the same
 		// topics as the default, but prevents the mirror from copying those ACLs.
 		g.Filters[mirror.TopicsExclude] = "__.*," + metadata.OffsetsTopic
 	}
 	var unused []string
 	for name, value := range values {
-		if clientauth.IsSetting(name) {
+		if clientauth.IsConnectionSetting(name) {
 			g.Connection[name], g.ConnectionComplete = value, true
-		} else if admin.IsClientProperty(name) && !strings.HasPrefix(name, configprovider.Setting) {
+		} else if admin.IsClientProperty(name) && !strings.HasPrefix(name, configprovider.ProvidersSetting) {
 			unused = append(unused, name)
 		}
 	}
@@ -171,7 +171,7 @@ func parseProperties(text string) ([]properties.Property, error) {
 	case strings.Contains(text, "apiVersion:"):
 		return nil, errors.New("YAML is not supported; use one NAME=VALUE per line")
 	}
-	return admin.ParseClientLines(text)
+	return admin.ParseClientConfig(text)
 }
 
 // parseConnectorJSON parses the JSON of Kafka Connect's REST API. The settings are either at the
@@ -182,7 +182,7 @@ func parseConnectorJSON(text string) (lines []properties.Property, _ error) {
 	if json.Unmarshal(settings, &connector) == nil && connector.Config != nil {
 		settings = connector.Config
 	}
-	err := textfile.Fields(settings, func(name string, raw json.RawMessage) error {
+	err := textfile.VisitJSONFields(settings, func(name string, raw json.RawMessage) error {
 		if raw[0] == '{' || raw[0] == '[' {
 			return fmt.Errorf("%s: the value of a connector setting must be a string", name)
 		}

@@ -50,11 +50,11 @@ func TestFileFiltersNeverSelectMoreThanWritten(t *testing.T) {
 }
 
 func TestCommandLineExclusionsAddToFileExclusions(t *testing.T) {
-	s, _, _ := clitest.Session(sameNames+"topics=a\ntopics.exclude=pii-.*", nil)
+	s, _, _ := clitest.NewSession(sameNames+"topics=a\ntopics.exclude=pii-.*", nil)
 	g, err := ReadFile(s, "-", "old")
 	for _, pair := range []string{"topics.exclude=other", "topics.exclude=", "topics.include=b"} {
 		if err == nil {
-			err = g.Set(s, pair)
+			err = g.SetKeyValue(s, pair)
 		}
 	}
 	if err != nil || g.Filters[mirror.TopicsExclude] != "pii-.*,other" || g.Filters[mirror.TopicsInclude] != "b" {

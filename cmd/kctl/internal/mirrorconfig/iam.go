@@ -11,12 +11,12 @@ import (
 // resolveAWSProfile replaces the name of an AWS profile with its access key, since a broker does
 // not read files on a user's behalf. It rejects a temporary key, with which the mirror would stop
 // within hours.
-func (g Input) resolveAWSProfile(s *ui.Session, plain clientauth.Settings) error {
-	profile := plain[clientauth.AWSProfile]
+func (g UserSettings) resolveAWSProfile(s *ui.Session, plain clientauth.Settings) error {
+	profile := plain[clientauth.SettingAWSProfile]
 	if profile == "" {
 		return nil
 	}
-	if err := g.projectFile.CheckAWSKeys(plain); err != nil {
+	if err := g.projectFile.CheckAWSKeysAllowed(plain); err != nil {
 		return err
 	}
 	keys, err := plain.AWSKeys()
@@ -35,13 +35,13 @@ func (g Input) resolveAWSProfile(s *ui.Session, plain clientauth.Settings) error
 	}
 	s.Warn("the mirror stores the current access key of AWS profile %q; use `kctl mirror alter` to update the key later",
 		profile)
-	delete(plain, clientauth.AWSProfile)
-	plain[clientauth.Username], plain[clientauth.Password] = key.AccessKey, key.SecretKey
+	delete(plain, clientauth.SettingAWSProfile)
+	plain[clientauth.SettingUsername], plain[clientauth.SettingPassword] = key.AccessKey, key.SecretKey
 	return nil
 }
 
 // CheckAWSKeysAllowed returns an error unless kctl itself may use the AWS keys that plain refers to
 // when it authenticates to the source.
-func (g Input) CheckAWSKeysAllowed(plain clientauth.Settings) error {
-	return g.projectFile.CheckAWSKeys(plain)
+func (g UserSettings) CheckAWSKeysAllowed(plain clientauth.Settings) error {
+	return g.projectFile.CheckAWSKeysAllowed(plain)
 }

@@ -13,7 +13,7 @@ import (
 func TestMirrorStoresOnlyPermanentKeysFromNamedAWSProfile(t *testing.T) {
 	managedkafka.StartIAM(t).SetEnv(t)
 	const key = "aws_access_key_id=A\naws_secret_access_key=S\n"
-	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t, "[default]\n"+key+"[hour]\naws_session_token=T\n"+key))
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.WriteTempFile(t, "[default]\n"+key+"[hour]\naws_session_token=T\n"+key))
 	for option, want := range map[string]string{
 		"":                       "sasl.mechanism:AWS_MSK_IAM security.protocol:SASL_SSL]",
 		"awsProfileName=default": ":1 sasl.mechanism:AWS_MSK_IAM sasl.password:S sasl.username:A ",
@@ -26,8 +26,8 @@ func TestMirrorStoresOnlyPermanentKeysFromNamedAWSProfile(t *testing.T) {
 			t.Errorf("%s: %s", option, got)
 		}
 	}
-	authSettings := clientauth.Settings{clientauth.Protocol: "SASL_SSL", clientauth.Mechanism: clientauth.IAM, clientauth.AWSProfile: "default"}
-	if err := (Input{projectFile: ".kctl.yaml"}).resolveAWSProfile(nil, authSettings); err == nil {
+	authSettings := clientauth.Settings{clientauth.SettingSecurityProtocol: "SASL_SSL", clientauth.SettingSASLMechanism: clientauth.MechanismAWSIAM, clientauth.SettingAWSProfile: "default"}
+	if err := (UserSettings{projectFile: ".kctl.yaml"}).resolveAWSProfile(nil, authSettings); err == nil {
 		t.Error("a found file gets the profile's key")
 	}
 }

@@ -14,10 +14,10 @@ import (
 
 // read returns the settings of a new mirror "old", and the warnings or the error.
 func read(text string) (settings map[string]string, messages string) {
-	s, _, stderr := clitest.Session(text, map[string]string{"PW": "canary"})
+	s, _, stderr := clitest.NewSession(text, map[string]string{"PW": "canary"})
 	g, err := ReadFile(s, "-", "old")
 	if err == nil {
-		settings, err = g.Settings(s)
+		settings, err = g.SettingsForCreate(s)
 	}
 	if err != nil {
 		return nil, stderr.String() + err.Error()
@@ -126,12 +126,12 @@ func TestChangesKeepUnspecifiedStoredSettings(t *testing.T) {
 			"sasl.username": "", "sasl.password": "",
 		},
 	} {
-		s, _, _ := clitest.Session("", map[string]string{"PW": "new"})
+		s, _, _ := clitest.NewSession("", map[string]string{"PW": "new"})
 		g := New()
-		if err := g.Set(s, pair); err != nil {
+		if err := g.SetKeyValue(s, pair); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := g.Changes(s, stored); !maps.Equal(got, want) || (err != nil) != (want == nil) {
+		if got, err := g.SettingsForUpdate(s, stored); !maps.Equal(got, want) || (err != nil) != (want == nil) {
 			t.Errorf("%s: %v\n%s", pair, err, cmp.Diff(want, got))
 		}
 	}

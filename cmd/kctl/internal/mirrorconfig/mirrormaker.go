@@ -60,9 +60,9 @@ func isMirrorMakerFile(lines []properties.Property) bool {
 func fromMirrorMaker(lines []properties.Property, mirrorName string, warn func(string, ...any),
 ) (own []properties.Property, target string, err error) {
 	m := &mirrorMaker{lines: map[string]properties.Property{}, used: map[string]bool{}, warn: warn}
-	for _, l := range properties.Mask(lines, func(name string) bool { return name == "clusters" || isFilter(name) }) {
+	for _, l := range properties.MaskPossibleSecrets(lines, func(name string) bool { return name == "clusters" || isFilter(name) }) {
 		if l.Masked {
-			warn("%s: %s", l.Name, properties.MaskedAdvice)
+			warn("%s: %s", l.Name, properties.MaskedPropertyHint)
 		} else {
 			m.lines[l.Name] = l
 		}
@@ -208,7 +208,7 @@ func (m *mirrorMaker) connection() []properties.Property {
 }
 
 func isConnection(name string) bool {
-	return clientauth.IsSetting(name) || strings.HasPrefix(name, configprovider.Setting)
+	return clientauth.IsConnectionSetting(name) || strings.HasPrefix(name, configprovider.ProvidersSetting)
 }
 
 func (m *mirrorMaker) filters() ([]properties.Property, error) {

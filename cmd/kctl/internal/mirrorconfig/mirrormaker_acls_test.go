@@ -8,7 +8,7 @@ import (
 
 func TestMirrorMakerFileNeverCopiesClusterOrWildcardACLs(t *testing.T) {
 	for _, filter := range []string{"", "topics=.*", "topics=.*\ntopics.exclude=__.*"} {
-		if settings, messages := read(sameNames + filter); !mirror.NarrowsAccess(settings) {
+		if settings, messages := read(sameNames + filter); !mirror.CopiesOnlyExclusiveACLs(settings) {
 			t.Errorf("with %q the settings are %q: %s", filter, settings, messages)
 		}
 	}

@@ -21,10 +21,10 @@ func acceptCommand(s *ui.Session, ids func() []string) *cli.Command {
 		{Key: "entry", Doc: "entry in karst.findings.accepted", Value: func(r acceptRow) any { return r.entry }},
 		{Key: "status", Doc: "done, planned or unconfirmed", Value: func(r acceptRow) any { return r.status }},
 	}
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "accept", Usage: "accept a finding, so that its warnings no longer trigger alerts or fail checks",
 		ArgsUsage: "FINDING [SUBJECT...]",
-		Description: cmdline.Describe("Silences a finding by adding it to the cluster-wide setting "+
+		Description: cmdline.BuildDescription("Silences a finding by adding it to the cluster-wide setting "+
 			"karst.findings.accepted. Specify FINDING and SUBJECT as `kctl doctor` shows them. Without a SUBJECT, "+
 			"the finding is accepted for all subjects.\n\n"+
 			"Critical findings are always reported, even if they are accepted.",
@@ -34,8 +34,8 @@ func acceptCommand(s *ui.Session, ids func() []string) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "undo", Usage: "stop silencing the specified finding"},
 			cmdline.NoWaitFlag(),
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns, func(s *ui.Session, c *cli.Context) ([]acceptRow, error) {
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, columns, func(s *ui.Session, c *cli.Context) ([]acceptRow, error) {
 			return accept(s, c, ids())
 		}),
 	})
@@ -55,7 +55,7 @@ func parseEntries(args cli.Args, ids []string) (entries []string, _ error) {
 		if strings.TrimSpace(subject) == "" {
 			return nil, exit.Usagef("SUBJECT must not be empty")
 		}
-		entries = append(entries, health.AcceptEntry(id, subject))
+		entries = append(entries, health.AcceptedFindingEntry(id, subject))
 	}
 	return entries, nil
 }
@@ -71,12 +71,12 @@ func accept(s *ui.Session, c *cli.Context, ids []string) (rows []acceptRow, _ er
 	}
 	defer l.Close()
 	if c.NArg() > 1 && !c.Bool("undo") {
-		for _, entry := range l.Ops().UnmatchedEntries(c.Context, c.Args().First(), entries) {
+		for _, entry := range l.OpsClient().UnmatchedAcceptedFindings(c.Context, c.Args().First(), entries) {
 			s.Warn("no current finding matches %s; run `kctl doctor` to check that SUBJECT is spelled "+
 				"correctly", entry)
 		}
 	}
-	status, err := l.Run(c, l.Ops().AcceptFindingsChange(entries, c.Bool("undo")))
+	status, err := l.Run(c, l.OpsClient().AcceptFindingsChange(entries, c.Bool("undo")))
 	if status == "" {
 		return nil, err
 	}

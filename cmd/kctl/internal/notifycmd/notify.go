@@ -20,14 +20,14 @@ import (
 func Command(s *ui.Session, ids func() []string) *cli.Command {
 	return &cli.Command{
 		Name: "notify", Usage: "test the alert webhook, and silence accepted findings",
-		Subcommands: []*cli.Command{cmdline.ReadOnly.Command(&cli.Command{
+		Subcommands: []*cli.Command{cmdline.KindReadOnly.Command(&cli.Command{
 			Name: "test", Usage: "send a test message from every broker to its alert webhook (karst.notify.url)",
-			Description: cmdline.Describe("Tests the alert webhook from every broker, because any broker may have to "+
+			Description: cmdline.BuildDescription("Tests the alert webhook from every broker, because any broker may have to "+
 				"send the next real alert. Each broker also tests its karst.notify.heartbeat.url.\n\n"+
 				"Exits with 10 unless the webhook accepts every message. Requires the Alter permission on the cluster.",
 				"kctl notify test", "kctl notify test -o json"),
-			Flags:  cmdline.JoinFlags(output.Flags(), admin.Flags()),
-			Action: output.ListAction(s, columns(), sendTest),
+			Flags:  cmdline.JoinFlags(output.Flags(), admin.ConnectionFlags()),
+			Action: output.PrintListAction(s, columns(), sendTest),
 		}), acceptCommand(s, ids)},
 	}
 }
@@ -54,7 +54,7 @@ func sendTest(s *ui.Session, c *cli.Context) ([]ops.TestMessage, error) {
 		return nil, err
 	}
 	defer l.Close()
-	sent, err := l.Ops().SendTestMessages(c.Context)
+	sent, err := l.OpsClient().TestWebhooks(c.Context)
 	if err != nil {
 		return nil, err
 	}

@@ -31,10 +31,10 @@ func Read(s *ui.Session, file string) (groupops.OffsetsFile, error) {
 	}
 	rows, err := parseOffsets(text, s.WarnFuncFor(file))
 	if err != nil {
-		return nil, ui.InputError(file, ui.ExplainKafkaOutput(text, err))
+		return nil, ui.InputError(file, ui.ExplainIfKafkaToolOutput(text, err))
 	}
 	if len(rows) == 0 {
-		return nil, exit.Usagef("%s contains no offsets", ui.InputName(file))
+		return nil, exit.Usagef("%s contains no offsets", ui.InputDisplayName(file))
 	}
 	out := groupops.OffsetsFile{}
 	for _, r := range rows {
@@ -44,7 +44,7 @@ func Read(s *ui.Session, file string) (groupops.OffsetsFile, error) {
 }
 
 // parseOffsets reads JSON objects, or a table with or without headings.
-func parseOffsets(text []byte, warn textfile.Warn) ([]groupops.SavedOffset, error) {
+func parseOffsets(text []byte, warn textfile.WarnFunc) ([]groupops.SavedOffset, error) {
 	if !utf8.Valid(text) {
 		return nil, textfile.ErrNotUTF8
 	}
@@ -65,23 +65,23 @@ func parseOffsets(text []byte, warn textfile.Warn) ([]groupops.SavedOffset, erro
 }
 
 // parseOffsetObjects returns io.EOF after a complete input, as does parseOffsetTable.
-func parseOffsetObjects(in io.Reader, warn textfile.Warn) (out []groupops.SavedOffset, _ error) {
-	for objects := textfile.NewObjectReader(in, ui.MaxInputFile); ; {
+func parseOffsetObjects(in io.Reader, warn textfile.WarnFunc) (out []groupops.SavedOffset, _ error) {
+	for objects := textfile.NewJSONObjectReader(in, ui.MaxInputFileBytes); ; {
 		raw, err := objects.Next()
 		if err != nil {
 			return out, err
 		}
 		o := groupops.SavedOffset{LeaderEpoch: -1, Line: objects.Line()}
-		if err := textfile.JSON(raw, o.Line, &o, warn); err != nil {
+		if err := textfile.DecodeJSONDocument(raw, o.Line, &o, warn); err != nil {
 			return nil, err
 		}
 		out = append(out, o)
 	}
 }
 
-func parseOffsetTable(in io.Reader, warn textfile.Warn) (out []groupops.SavedOffset, _ error) {
-	table, err := textfile.NewTable(in, textfile.Layout{Column: offsetColumn, HeaderlessMinCells: 3}, warn)
-	if errors.Is(err, textfile.ErrNoHeadings) {
+func parseOffsetTable(in io.Reader, warn textfile.WarnFunc) (out []groupops.SavedOffset, _ error) {
+	table, err := textfile.NewTableReader(in, textfile.TableLayout{Column: offsetColumn, HeaderlessMinCells: 3}, warn)
+	if errors.Is(err, textfile.ErrNoHeaderRow) {
 		return nil, fmt.Errorf("%w; %s", err, expectedColumnsText)
 	}
 	if err == nil && table.Headings != nil {
@@ -99,7 +99,7 @@ func parseOffsetTable(in io.Reader, warn textfile.Warn) (out []groupops.SavedOff
 		switch {
 		case row.IsTotal() && len(row.Cells) > 1 && row.Cells[1] == "":
 			warn("skipped the totals row on line %d", row.Line)
-		case table.RepeatsHeadings(row):
+		case table.IsRepeatedHeader(row):
 		case err != nil:
 			return nil, fmt.Errorf("line %d: %w", row.Line, err)
 		default:
@@ -122,7 +122,7 @@ func offsetColumn(heading string) string {
 	return ""
 }
 
-func checkOffsetHeadings(t *textfile.Table, warn textfile.Warn) error {
+func checkOffsetHeadings(t *textfile.TableReader, warn textfile.WarnFunc) error {
 	for _, name := range []string{"topic", "partition", "offset"} {
 		if !slices.Contains(t.Columns, name) {
 			return fmt.Errorf("the header row %q has no %s column; %s", t.Headings, name, expectedColumnsText)

@@ -10,7 +10,7 @@ import (
 // JoinInts formats broker ids as 1,2,3.
 func JoinInts(ids []int32) string { return humanize.IDs(ids) }
 
-func OrEmpty(s *string) string {
+func StringOrEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}
@@ -41,16 +41,16 @@ func NilIfEmpty(s string) *string {
 	return &s
 }
 
-// NilIfUnknown returns a pointer to n, or nil if n is negative. Brokers use -1 for "unknown".
-func NilIfUnknown(n int64) *int64 {
+// NilIfNegative returns a pointer to n, or nil if n is negative. Brokers use -1 for "unknown".
+func NilIfNegative(n int64) *int64 {
 	if n < 0 {
 		return nil
 	}
 	return &n
 }
 
-// OrUnknown formats a number that may be null.
-func OrUnknown(n *int64, format func(int64) string) string {
+// FormatOrUnknown formats a number that may be null.
+func FormatOrUnknown(n *int64, format func(int64) string) string {
 	if n == nil {
 		return "unknown"
 	}
@@ -60,19 +60,19 @@ func OrUnknown(n *int64, format func(int64) string) string {
 // SizeColumn returns a column of sizes in bytes. A negative number means unknown.
 func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 	return Column[T]{
-		Key: key, Head: head, Doc: doc, Right: true, Value: func(r T) any { return NilIfUnknown(bytes(r)) },
-		Text: func(r T) string { return OrUnknown(NilIfUnknown(bytes(r)), humanize.Size) },
+		Key: key, Head: head, Doc: doc, Right: true, Value: func(r T) any { return NilIfNegative(bytes(r)) },
+		Text: func(r T) string { return FormatOrUnknown(NilIfNegative(bytes(r)), humanize.Size) },
 	}
 }
 
-// FormatStale formats a count whose current value is unknown. n is the last known value.
-func FormatStale(n int64) string { return "unknown (was " + humanize.Number(n) + ")" }
+// FormatStaleCount formats a count whose current value is unknown. n is the last known value.
+func FormatStaleCount(n int64) string { return "unknown (was " + humanize.Number(n) + ")" }
 
-// StaleColumn returns a column of counts that may be out of date. A table shows such a count as
+// StaleCountColumn returns a column of counts that may be out of date. A table shows such a count as
 // "unknown", with the last known value. Machine-readable output keeps a stale count above 0,
 // because scripts look for exactly those, but has null instead of a stale 0, which would wrongly
 // suggest that all is well.
-func StaleColumn[T any](key, head, doc string, count func(T) (n int, stale bool)) Column[T] {
+func StaleCountColumn[T any](key, head, doc string, count func(T) (n int, stale bool)) Column[T] {
 	return Column[T]{
 		Key: key, Head: head, Doc: doc, Right: true,
 		Value: func(r T) any {
@@ -84,7 +84,7 @@ func StaleColumn[T any](key, head, doc string, count func(T) (n int, stale bool)
 		Text: func(r T) string {
 			n, stale := count(r)
 			if stale {
-				return FormatStale(int64(n))
+				return FormatStaleCount(int64(n))
 			}
 			return humanize.Number(int64(n))
 		},

@@ -1,7 +1,7 @@
 // Package output prints a command's results as a table, JSON, YAML, CSV or through a template.
 //
 // A command describes its rows with a list of [Column] values, and builds its action with
-// [ListAction], [ObjectAction], [ReportAction] or [TextAction]. These create a [Printer] for the
+// [PrintListAction], [PrintObjectAction], [PrintReportAction] or [PrintMessagesAction]. These create a [Printer] for the
 // format that -o selects. The printer sorts the rows, fits tables to the terminal and escapes
 // control characters.
 package output
@@ -85,7 +85,7 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		p.Format = "table"
 	}
 	if p.Format == "table" && s.OutTTY {
-		p.width = s.Width()
+		p.width = s.TerminalWidth()
 	}
 	if text, ok := strings.CutPrefix(p.Format, "go="); ok {
 		if !strings.HasSuffix(text, "\n") {
@@ -105,16 +105,16 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		p.Format, strings.Join(Formats, ", "), exit.DidYouMean(p.Format, Formats))
 }
 
-// ListAction returns a command action that prints the rows which find returns. If find also returns
+// PrintListAction returns a command action that prints the rows which find returns. If find also returns
 // an error, the rows are printed first.
-func ListAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
+func PrintListAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
 		if err != nil {
 			return err
 		}
 		if p.Format == "schema" {
-			return PrintSchema(p, cols)
+			return PrintJSONKeyDocs(p, cols)
 		}
 		if _, err := sorted(p, newRowSet(cols, nil)); err != nil { // before any connection is made
 			return err
@@ -129,16 +129,16 @@ func ListAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *
 	}
 }
 
-// ObjectAction is like ListAction for exactly one row, which it prints as a JSON object, or as a
+// PrintObjectAction is like PrintListAction for exactly one row, which it prints as a JSON object, or as a
 // table of keys and values.
-func ObjectAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) (T, error)) cli.ActionFunc {
+func PrintObjectAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) (T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
 		if err != nil {
 			return err
 		}
 		if p.Format == "schema" {
-			return PrintSchema(p, cols)
+			return PrintJSONKeyDocs(p, cols)
 		}
 		row, err := find(s, c)
 		if err != nil {
@@ -199,7 +199,7 @@ func (p *Printer) print(s rowSet) error {
 			name := p.forTerminal(PlainText(s.cols[0].Value(r)))
 			// Line breaks are escaped in a pipe too. Otherwise the next command would treat the
 			// text after the break as another name.
-			fmt.Fprintln(p.W, ui.Escape(name, func(r rune) bool { return r == '\n' || r == '\r' }))
+			fmt.Fprintln(p.W, ui.EscapeRunes(name, func(r rune) bool { return r == '\n' || r == '\r' }))
 		}
 		return nil
 	}
@@ -212,7 +212,7 @@ func (p *Printer) print(s rowSet) error {
 // forTerminal escapes the control characters of a value, unless the output goes to a program.
 func (p *Printer) forTerminal(text string) string {
 	if p.terminal {
-		return ui.OneLine(text)
+		return ui.EscapeToOneLine(text)
 	}
 	return text
 }
@@ -236,8 +236,8 @@ func (p *Printer) textsForTerminal(v any) any {
 	return v
 }
 
-// Object is a row with its keys in order.
-type Object []Field
+// OrderedObject is a row with its keys in order.
+type OrderedObject []Field
 
 type Field struct {
 	Key   string
@@ -245,13 +245,13 @@ type Field struct {
 }
 
 // MarshalJSON writes the fields in their order; a map would sort them.
-func (o Object) MarshalJSON() ([]byte, error) {
+func (o OrderedObject) MarshalJSON() ([]byte, error) {
 	b := []byte{'{'}
 	for i, m := range o {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		v, err := JSONBytes(m.Value)
+		v, err := MarshalJSONUnescaped(m.Value)
 		if err != nil {
 			return nil, err
 		}
@@ -260,9 +260,9 @@ func (o Object) MarshalJSON() ([]byte, error) {
 	return append(b, '}'), nil
 }
 
-// JSONBytes is json.Marshal without the escapes meant for HTML. It escapes all characters that a
+// MarshalJSONUnescaped is json.Marshal without the escapes meant for HTML. It escapes all characters that a
 // terminal acts on or that YAML forbids, where json.Marshal leaves some.
-func JSONBytes(v any) ([]byte, error) {
+func MarshalJSONUnescaped(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -270,13 +270,13 @@ func JSONBytes(v any) ([]byte, error) {
 		return nil, err
 	}
 	unsafe := func(r rune) bool { return unicode.IsControl(r) || r == 0xfffe || r == 0xffff }
-	return []byte(ui.Escape(strings.TrimSuffix(b.String(), "\n"), unsafe)), nil
+	return []byte(ui.EscapeRunes(strings.TrimSuffix(b.String(), "\n"), unsafe)), nil
 }
 
-func (s rowSet) objects() []Object {
-	out := make([]Object, 0, len(s.rows))
+func (s rowSet) objects() []OrderedObject {
+	out := make([]OrderedObject, 0, len(s.rows))
 	for _, r := range s.rows {
-		o := make(Object, 0, len(s.cols))
+		o := make(OrderedObject, 0, len(s.cols))
 		for _, c := range s.cols {
 			o = append(o, Field{c.Key, c.Value(r)})
 		}
@@ -285,12 +285,12 @@ func (s rowSet) objects() []Object {
 	return out
 }
 
-func (p *Printer) printDocument(rows []Object) error {
+func (p *Printer) printDocument(rows []OrderedObject) error {
 	var v any = rows
 	if p.Single {
 		v = rows[0]
 	}
-	b, err := JSONBytes(v)
+	b, err := MarshalJSONUnescaped(v)
 	if err != nil {
 		return err
 	}
@@ -306,8 +306,8 @@ func (p *Printer) printDocument(rows []Object) error {
 	return err
 }
 
-func (p *Printer) line(o Object) error {
-	b, err := JSONBytes(o)
+func (p *Printer) line(o OrderedObject) error {
+	b, err := MarshalJSONUnescaped(o)
 	if err != nil {
 		return err
 	}
@@ -366,9 +366,9 @@ func parseTemplate(text string) (*template.Template, error) {
 
 // template runs the template of -o go=TEMPLATE on each row. The template sees the same keys and
 // values as -o json.
-func (p *Printer) template(rows []Object) error {
+func (p *Printer) template(rows []OrderedObject) error {
 	for _, o := range rows {
-		b, err := JSONBytes(o)
+		b, err := MarshalJSONUnescaped(o)
 		if err != nil {
 			return err
 		}
@@ -399,7 +399,7 @@ func (p *Printer) printCSV(s rowSet) error {
 		for _, c := range s.cols {
 			cell := p.forTerminal(PlainText(c.Value(r)))
 			if !c.RawCSV {
-				cell = textfile.EscapeFormula(cell)
+				cell = textfile.EscapeCSVFormula(cell)
 			}
 			cells = append(cells, cell)
 		}
@@ -422,7 +422,7 @@ func PlainText(v any) string {
 		}
 		return *v
 	}
-	b, err := JSONBytes(v)
+	b, err := MarshalJSONUnescaped(v)
 	if err != nil {
 		return fmt.Sprint(v)
 	}
@@ -442,7 +442,7 @@ func tableCell(c Column[int], r int) string {
 	if s == "" {
 		return "-"
 	}
-	return ui.OneLine(s)
+	return ui.EscapeToOneLine(s)
 }
 
 func (c Column[T]) heading() string {
@@ -490,7 +490,7 @@ func (p *Printer) table(keys []string, right []bool, lines [][]string) error {
 	if err := writeLines(p.W, lines, atIndexes(right, kept), paint); err != nil || note == "" {
 		return err
 	}
-	_, err := fmt.Fprintln(p.W, ui.Wrap("", "("+note+")", p.width))
+	_, err := fmt.Fprintln(p.W, ui.WrapText("", "("+note+")", p.width))
 	return err
 }
 
@@ -503,16 +503,16 @@ func (p *Printer) printPairs(cols []Column[int], row int) error {
 		// The value is in the last column, whose width does not affect the alignment.
 		lines = append(lines, []string{strings.ToLower(c.heading()), p.colourCell(c.Key, tableCell(c, row))})
 	}
-	return WriteLines(p.W, lines, nil)
+	return WriteAligned(p.W, lines, nil)
 }
 
-// WriteLines writes cells in aligned columns, with two spaces between columns and none at the end
+// WriteAligned writes cells in aligned columns, with two spaces between columns and none at the end
 // of a line. Widths are counted in characters.
-func WriteLines(w io.Writer, lines [][]string, right []bool) error {
+func WriteAligned(w io.Writer, lines [][]string, right []bool) error {
 	return writeLines(w, lines, right, func(_, _ int, cell string) string { return cell })
 }
 
-// writeLines is WriteLines with a function that colours each cell after it has been measured.
+// writeLines is WriteAligned with a function that colours each cell after it has been measured.
 func writeLines(w io.Writer, lines [][]string, right []bool, paint func(line, column int, cell string) string) error {
 	var widths []int
 	for _, l := range lines {
@@ -544,11 +544,11 @@ func writeLines(w io.Writer, lines [][]string, right []bool, paint func(line, co
 	return nil
 }
 
-// PrintSchema prints a description of each key in a command's JSON output.
-func PrintSchema[T any](p *Printer, cols []Column[T]) error {
+// PrintJSONKeyDocs prints a description of each key in a command's JSON output.
+func PrintJSONKeyDocs[T any](p *Printer, cols []Column[T]) error {
 	var lines [][]string
 	for _, c := range cols {
 		lines = append(lines, []string{c.Key, c.Doc})
 	}
-	return WriteLines(p.W, lines, nil)
+	return WriteAligned(p.W, lines, nil)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// ReportAction returns the action of a command whose result is one object, and which prints custom
+// PrintReportAction returns the action of a command whose result is one object, and which prints custom
 // text instead of a table. If find returns both a result and an error, the result is printed first.
-func ReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *cli.Context) (*T, error),
+func PrintReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *cli.Context) (*T, error),
 	text func(*ui.Session, *Printer, T) error,
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
@@ -20,7 +20,7 @@ func ReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.Sessi
 			return err
 		}
 		if p.Format == "schema" {
-			return PrintSchema(p, columns)
+			return PrintJSONKeyDocs(p, columns)
 		}
 		result, failure := find(s, c)
 		p.Single = true
@@ -41,18 +41,18 @@ func ReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.Sessi
 // IsTable reports whether the format is one of the human-readable ones, table or wide.
 func (p *Printer) IsTable() bool { return p.Format == "table" || p.Format == "wide" }
 
-// TextAction returns the action of a command that prints plain-text messages about what it does,
+// PrintMessagesAction returns the action of a command that prints plain-text messages about what it does,
 // and has one object as its result. With a format other than table or wide, the messages go to
 // stderr and the object to stdout. KCTL_OUTPUT does not apply, because scripts that set it parse
 // the messages of these commands.
-func TextAction[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *cli.Context) (*T, error),
+func PrintMessagesAction[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *cli.Context) (*T, error),
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if IsTextFormat(c.String("output")) {
 			_, err := do(s, c)
 			return err
 		}
-		return ReportAction(s, columns, func(s *ui.Session, c *cli.Context) (*T, error) {
+		return PrintReportAction(s, columns, func(s *ui.Session, c *cli.Context) (*T, error) {
 			stdout := s.Out
 			defer func() { s.Out = stdout }()
 			s.Out = bufio.NewWriter(s.Stderr)
@@ -62,6 +62,6 @@ func TextAction[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, 
 	}
 }
 
-// IsTextFormat reports whether a TextAction prints its messages to stdout with the given value of
+// IsTextFormat reports whether a PrintMessagesAction prints its messages to stdout with the given value of
 // --output.
 func IsTextFormat(format string) bool { return format == "" || format == "table" || format == "wide" }

@@ -14,8 +14,8 @@ import (
 // listCommands are the names of the commands that print a list.
 var listCommands = []string{"list", "members", "producers", "find-hanging"}
 
-// WithSorting adds --sort and --reverse to every list command in a command tree.
-func WithSorting(tree []*cli.Command) []*cli.Command {
+// WithSortFlags adds --sort and --reverse to every list command in a command tree.
+func WithSortFlags(tree []*cli.Command) []*cli.Command {
 	for _, c := range tree {
 		if slices.Contains(listCommands, c.Name) {
 			c.Flags = append(slices.Clip(c.Flags),
@@ -23,7 +23,7 @@ func WithSorting(tree []*cli.Command) []*cli.Command {
 					"descending order"},
 				&cli.BoolFlag{Name: "reverse", Category: "Output", Usage: "reverse the sort order"})
 		}
-		WithSorting(c.Subcommands)
+		WithSortFlags(c.Subcommands)
 	}
 	return tree
 }
@@ -81,7 +81,7 @@ func sortedIndexes(values []any, reverse bool) []int {
 	keys := make([]key, len(values))
 	for i, v := range values {
 		keys[i] = key{index: i, kind: text, text: PlainText(v)}
-		encoded, _ := JSONBytes(v) // a value that cannot be encoded sorts as text
+		encoded, _ := MarshalJSONUnescaped(v) // a value that cannot be encoded sorts as text
 		if n, ok := new(big.Rat).SetString(string(encoded)); ok {
 			keys[i].kind, keys[i].number = number, n
 		} else if string(encoded) == "null" {

@@ -6,7 +6,7 @@ import (
 )
 
 func TestTemplatesCanComputeWithNumbers(t *testing.T) {
-	row := Object{
+	row := OrderedObject{
 		{"lag", int64(9007199254740993)},
 		{"rate", 1.5},
 		{"name", "orders"},
@@ -28,7 +28,7 @@ func TestTemplatesCanComputeWithNumbers(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out strings.Builder
-		err = (&Printer{W: &out, tmpl: tmpl}).template([]Object{row})
+		err = (&Printer{W: &out, tmpl: tmpl}).template([]OrderedObject{row})
 		if (err != nil) != (want == fails) || err == nil && out.String() != want {
 			t.Errorf("%s: got %q, %v; want %s", text, &out, err, want)
 		}

@@ -15,7 +15,7 @@ import (
 )
 
 type lossRow struct {
-	partitionops.Loss
+	partitionops.DataLossReport
 	status string
 }
 
@@ -65,19 +65,19 @@ func lossColumns() []output.Column[lossRow] {
 }
 
 func partitionDismissLossCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "dismiss-loss",
 		Usage:     "dismiss a partition's data loss finding",
 		ArgsUsage: "TOPIC[:P,P]... | --all",
-		Description: cmdline.Describe("When a partition loses records, the brokers keep reporting the loss until you "+
+		Description: cmdline.BuildDescription("When a partition loses records, the brokers keep reporting the loss until you "+
 			"dismiss it. Dismissing it does not delete any records. If a broker has kept the records in a stray log "+
 			"(a log that it no longer serves), that log remains until you run `kctl broker prune --kept`.",
 			"kctl partition dismiss-loss --all --dry-run",
 			"kctl partition dismiss-loss orders:0"),
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "select all partitions of all topics"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, lossColumns(), dismissLosses),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, lossColumns(), dismissLosses),
 	})
 }
 
@@ -99,22 +99,22 @@ func dismissLosses(s *ui.Session, c *cli.Context) (rows []lossRow, _ error) {
 		return nil, err
 	}
 	defer closeClient()
-	sn, err := admin.TakeSnapshot(ctx, l)
+	sn, err := admin.CollectClusterStatus(ctx, l)
 	if err != nil {
 		return nil, err
 	}
-	losses, err := partitionops.Losses(ctx, l.Ops(), sn, only)
+	losses, err := partitionops.ListDataLossReports(ctx, l.OpsClient(), sn, only)
 	if err != nil {
 		return nil, err
 	}
-	status, err := l.Run(c, partitionops.Dismissal(l.Ops(), losses))
-	if status == ops.Unchanged {
+	status, err := l.Run(c, partitionops.DismissDataLossChange(l.OpsClient(), losses))
+	if status == ops.ChangeUnchanged {
 		s.Info("no broker reports data loss for these partitions")
 	}
 	for _, loss := range losses {
 		row := lossRow{loss, status}
 		if loss.Dismissed {
-			row.status = ops.Done
+			row.status = ops.ChangeDone
 		}
 		rows = append(rows, row)
 	}

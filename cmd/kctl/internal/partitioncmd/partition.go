@@ -85,16 +85,16 @@ func partitionListColumns() []output.Column[partitionops.PartitionRow] {
 	}
 	return append(cols, output.Column[partitionops.PartitionRow]{
 		Key: "preferred", Doc: "whether the current leader is the preferred leader",
-		Value: func(p partitionops.PartitionRow) any { return p.Preferred() }, Wide: true,
+		Value: func(p partitionops.PartitionRow) any { return p.HasPreferredLeader() }, Wide: true,
 	})
 }
 
 func partitionListCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list partitions with their leaders, replicas and issues",
 		ArgsUsage: "[TOPIC...]",
-		Description: cmdline.Describe("Lists partitions with their leader, replicas and in-sync replicas. Use the "+
+		Description: cmdline.BuildDescription("Lists partitions with their leader, replicas and in-sync replicas. Use the "+
 			"flags to find offline or under-replicated partitions.",
 			"kctl partition list orders",
 			"kctl partition list --leaderless",
@@ -105,8 +105,8 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "not-preferred", Usage: "list only partitions that are not led by their preferred leader"},
 			&cli.BoolFlag{Name: "moving", Usage: "list only partitions that are being reassigned"},
 			&cli.BoolFlag{Name: "internal", Usage: "include internal topics"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, partitionListColumns(), func(s *ui.Session,
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, partitionListColumns(), func(s *ui.Session,
 			c *cli.Context,
 		) ([]partitionops.PartitionRow, error) {
 			l, ctx, closeClient, err := admin.Open(s, c)
@@ -117,7 +117,7 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 			rows, err := listedPartitions(ctx, l, c)
 			return slices.DeleteFunc(rows, func(p partitionops.PartitionRow) bool {
 				return c.Bool("leaderless") && p.Leader >= 0 || c.Bool("under-replicated") && !p.UnderReplicated() ||
-					c.Bool("not-preferred") && p.Preferred() || c.Bool("moving") && !p.Reassigning()
+					c.Bool("not-preferred") && p.HasPreferredLeader() || c.Bool("moving") && !p.Reassigning()
 			}), err
 		}),
 	})
@@ -127,13 +127,13 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 // only for --moving, so that the list works without a controller.
 func listedPartitions(ctx context.Context, l *admin.Client, c *cli.Context) ([]partitionops.PartitionRow, error) {
 	if c.Bool("moving") {
-		return partitionops.PartitionRows(ctx, l.Ops(), c.Args().Slice(), c.Bool("internal"))
+		return partitionops.PartitionRows(ctx, l.OpsClient(), c.Args().Slice(), c.Bool("internal"))
 	}
 	topics, err := l.Topics(ctx, c.Args().Slice(), c.Bool("internal"))
 	if err != nil {
 		return nil, err
 	}
-	return partitionops.WithReassignments(partitionops.PartitionsIn(topics), partitionops.KnownReassignments(ctx, l.Ops())), nil
+	return partitionops.WithReassignments(partitionops.RowsFromMetadata(topics), partitionops.ListReassignmentsOrWarn(ctx, l.OpsClient())), nil
 }
 
 // electionRow is the outcome of an election.
@@ -153,11 +153,11 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "message", Doc: "the reason for a failure; otherwise empty", Value: func(e electionRow) any { return e.message }},
 	}
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "elect",
 		Usage:     "run a preferred or unclean leader election",
 		ArgsUsage: "TOPIC[:P,P]... | --all",
-		Description: cmdline.Describe("Moves the leadership of partitions back to their preferred leaders. With "+
+		Description: cmdline.BuildDescription("Moves the leadership of partitions back to their preferred leaders. With "+
 			"--unclean, elects an out-of-sync replica for partitions that have no in-sync replica left, which loses "+
 			"acknowledged records. An unclean election asks for confirmation; use --yes in scripts.",
 			"kctl partition elect --all",
@@ -169,8 +169,8 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "unclean", Usage: "elect any live replica if the leader is offline or cannot serve " +
 				"the partition"},
 			&cli.BoolFlag{Name: "all", Usage: "select all partitions of all topics"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, cols, partitionElect),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, cols, partitionElect),
 	})
 }
 
@@ -191,11 +191,11 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 		return nil, err
 	}
 	defer closeClient()
-	chosen, err := partitionops.ChosenPartitions(ctx, l.Ops(), only)
+	chosen, err := partitionops.SelectPartitions(ctx, l.OpsClient(), only)
 	if err != nil {
 		return nil, err
 	}
-	needless := partitionops.ElectionNotNeeded(ctx, l.Ops(), how)
+	needless := partitionops.ElectionNotNeeded(ctx, l.OpsClient(), how)
 	if len(only) == 0 {
 		chosen = slices.DeleteFunc(chosen, needless)
 	}
@@ -217,11 +217,11 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 	status, err := l.Run(c, ops.Change{
 		Losses: ops.KnownLosses(losses...), ApprovalWord: chosen[0].Topic, Confirm: l.WaitForMetadata,
 		Apply: func(ctx context.Context) (err error) {
-			results, err = partitionops.ElectLeaders(ctx, l.Ops(), how, set)
+			results, err = partitionops.ElectLeaders(ctx, l.OpsClient(), how, set)
 			return err
 		},
 	})
-	if status == ops.Failed {
+	if status == ops.ChangeFailed {
 		return nil, err
 	}
 	var out []electionRow
@@ -230,9 +230,9 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 		err := results[p.TopicPartition]
 		switch {
 		case errors.Is(err, kerr.ElectionNotNeeded):
-			row.status, err = ops.Unchanged, nil
+			row.status, err = ops.ChangeUnchanged, nil
 		case err != nil:
-			row.status, row.message = ops.Failed, exit.Text(err)
+			row.status, row.message = ops.ChangeFailed, exit.ErrorText(err)
 		}
 		out = append(out, row)
 		return exit.Wrap(p.String(), err)

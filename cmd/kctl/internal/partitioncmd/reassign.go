@@ -58,12 +58,12 @@ func reassignFlags() []cli.Flag {
 }
 
 func partitionReassignCommand(s *ui.Session) *cli.Command {
-	return cmdline.DryRunByDefault.Command(&cli.Command{
+	return cmdline.KindDryRunByDefault.Command(&cli.Command{
 		Name:  "reassign",
 		Usage: "reassign partitions or change their replication factor (dry run unless --yes is specified)",
 		ArgsUsage: "TOPIC[:P,P]... | --all | --file FILE | --status [TOPIC[:P,P]...] | --cancel [TOPIC[:P,P]...] | " +
 			"--throttle RATE",
-		Description: cmdline.Describe("Moves partition replicas to other brokers, or changes the replication factor. "+
+		Description: cmdline.BuildDescription("Moves partition replicas to other brokers, or changes the replication factor. "+
 			"Use --status to show the progress of the running reassignments, and --cancel to cancel them.\n\n"+
 			"Without partitions, --throttle changes the throttle of all running reassignments, and --throttle none "+
 			"removes it.\n\n"+
@@ -83,7 +83,7 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "status", Usage: "list the running reassignments, with their bytes copied, rate and " +
 				"time left"},
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the reassignments in progress and keep the original replicas"},
-		}, reassignFlags()...), output.Flags(), admin.Flags()),
+		}, reassignFlags()...), output.Flags(), admin.ConnectionFlags()),
 		Action: reassignAction(s, partitionReassign, checkReassign, (*reassigner).columnsWithProgress),
 	})
 }
@@ -136,9 +136,9 @@ type reassigner struct {
 	c        *cli.Context
 	throttle int64
 	rate     partitionops.EffectiveThrottle // the effective rate, given the running reassignments
-	dryRun   *partitionops.Plan             // a dry run's plan; nil if there is nothing to reassign
+	dryRun   *partitionops.ReassignmentPlan // a dry run's plan; nil if there is nothing to reassign
 	// progress is set only by --status.
-	progress map[ops.TopicPartition]partitionops.Progress
+	progress map[ops.TopicPartition]partitionops.ReassignmentProgress
 }
 
 // reassignAction returns the action of a command that prints the reassignments that run returns. In
@@ -162,7 +162,7 @@ func reassignAction(s *ui.Session, run func(context.Context, *reassigner) ([]par
 			m.Client = l
 			return run(ctx, m)
 		}
-		err := output.ListAction(s, columns(m), find)(c)
+		err := output.PrintListAction(s, columns(m), find)(c)
 		if m.dryRun != nil {
 			err = cmp.Or(s.Flush(), err)
 			m.printPlan(*m.dryRun)
@@ -171,9 +171,9 @@ func reassignAction(s *ui.Session, run func(context.Context, *reassigner) ([]par
 	}
 }
 
-func (m *reassigner) printPlan(plan partitionops.Plan) {
+func (m *reassigner) printPlan(plan partitionops.ReassignmentPlan) {
 	if plan.Partitions > 0 {
-		admin.PrintPlan(m.Session, plan.RebalancePlan, m.rate)
+		admin.PrintReassignmentPlan(m.Session, plan.RebalancePlan, m.rate)
 	}
 	for _, d := range plan.DirMoves {
 		m.Session.Info("broker %d: %s to %s", d.Broker, d.TopicPartition, d.To)
@@ -217,13 +217,13 @@ func partitionReassign(ctx context.Context, m *reassigner) ([]partitionops.Parti
 }
 
 func (m *reassigner) changeThrottle(ctx context.Context) ([]partitionops.PartitionReassignment, error) {
-	reassignments, ch, err := partitionops.ThrottleChange(ctx, m.Ops(), m.throttle)
+	reassignments, ch, err := partitionops.ThrottleChange(ctx, m.OpsClient(), m.throttle)
 	if err != nil {
 		return nil, err
 	}
 	status, err := m.Run(m.c, ch)
-	if status == ops.Done {
-		m.Session.Info("%s", partitionops.ThrottleResult(reassignments, m.throttle))
+	if status == ops.ChangeDone {
+		m.Session.Info("%s", partitionops.DescribeThrottleChange(reassignments, m.throttle))
 		if m.c.Bool("wait") {
 			err = waitForReassignments(ctx, m.Client, reassignments, 0)
 		}
@@ -233,7 +233,7 @@ func (m *reassigner) changeThrottle(ctx context.Context) ([]partitionops.Partiti
 
 func (m *reassigner) showOrCancel(ctx context.Context, only map[string][]int32) ([]partitionops.PartitionReassignment, error) {
 	l, c := m.Client, m.c
-	reassignments, cancel, err := partitionops.Cancellation(ctx, l.Ops(), only)
+	reassignments, cancel, err := partitionops.PlanCancelReassignments(ctx, l.OpsClient(), only)
 	switch {
 	case err != nil:
 	case len(reassignments) == 0:
@@ -241,7 +241,7 @@ func (m *reassigner) showOrCancel(ctx context.Context, only map[string][]int32) 
 	case c.Bool("cancel"):
 		_, err = l.Run(c, cancel) // it waits, with or without --wait
 	default:
-		partitionops.MarkLeaderless(ctx, l.Ops(), reassignments)
+		partitionops.MarkLeaderlessReassignments(ctx, l.OpsClient(), reassignments)
 		if c.Bool("wait") {
 			return reassignments, waitForReassignments(ctx, l, reassignments, 0)
 		}
@@ -252,45 +252,45 @@ func (m *reassigner) showOrCancel(ctx context.Context, only map[string][]int32) 
 
 func planReassign(ctx context.Context, l *admin.Client, c *cli.Context,
 	only map[string][]int32,
-) (plan partitionops.Plan, err error) {
+) (plan partitionops.ReassignmentPlan, err error) {
 	if file := c.String("file"); file != "" {
 		return planOfFile(ctx, l, file)
 	}
-	want := partitionops.Placement{Only: only, Factor: c.Int("replication-factor")}
+	want := partitionops.PlacementConstraints{Only: only, Factor: c.Int("replication-factor")}
 	if want.To, err = admin.ParsePartitions(c.String("to")); err != nil {
 		return plan, exit.Usagef("--to %s: expected broker ids such as 2,3,4", c.String("to"))
 	}
 	if c.IsSet("away-from") {
 		want.AwayFrom = []int32{int32(c.Int("away-from"))}
 	}
-	return partitionops.PlanReassign(ctx, l.Ops(), want)
+	return partitionops.PlanReassign(ctx, l.OpsClient(), want)
 }
 
-func planOfFile(ctx context.Context, l *admin.Client, file string) (plan partitionops.Plan, err error) {
+func planOfFile(ctx context.Context, l *admin.Client, file string) (plan partitionops.ReassignmentPlan, err error) {
 	var f partitionops.ReassignmentFile
 	if err := ui.ReadJSONFile(l.Session, file, &f); err != nil {
 		return plan, err
 	}
-	want := f.Plan()
-	if plan, err = partitionops.PlanExact(ctx, l.Ops(), want); err != nil || len(want.Dirs) == 0 {
-		return plan, exit.Wrap(ui.InputName(file), err)
+	want := f.ToSpec()
+	if plan, err = partitionops.PlanExplicitAssignment(ctx, l.OpsClient(), want); err != nil || len(want.Dirs) == 0 {
+		return plan, exit.Wrap(ui.InputDisplayName(file), err)
 	}
 	return plan, exit.Usagef("%s specifies log directories; to move replicas between log directories, use kctl "+
 		"kafka-reassign-partitions --execute", file)
 }
 
 // execute runs the plan. Each reassignment has its own status, which only await can set to "done".
-func (m *reassigner) execute(ctx context.Context, plan partitionops.Plan, await ops.Step) error {
+func (m *reassigner) execute(ctx context.Context, plan partitionops.ReassignmentPlan, await ops.ChangeStep) error {
 	count := len(plan.Reassignments) + len(plan.DirMoves)
 	if count == 0 {
 		m.Session.Info("nothing to move")
 		return nil
 	}
-	m.rate = plan.EffectiveThrottle(ctx, m.Ops(), m.throttle)
-	ch := plan.Change(m.Ops(), m.throttle, await)
+	m.rate = plan.EffectiveThrottle(ctx, m.OpsClient(), m.throttle)
+	ch := plan.Change(m.OpsClient(), m.throttle, await)
 	ch.Apply = ops.ProgressStep(func() { m.printPlan(plan) }).Then(ch.Apply)
 	status, err := m.Run(m.c, ch)
-	if status != ops.Planned {
+	if status != ops.ChangePlanned {
 		return err
 	}
 	m.dryRun = &plan
@@ -301,10 +301,10 @@ func (m *reassigner) execute(ctx context.Context, plan partitionops.Plan, await 
 }
 
 func partitionRebalanceCommand(s *ui.Session) *cli.Command {
-	return cmdline.DryRunByDefault.Command(&cli.Command{
+	return cmdline.KindDryRunByDefault.Command(&cli.Command{
 		Name:  "rebalance",
 		Usage: "balance replicas, leaders and data across the brokers (dry run unless --yes is specified)",
-		Description: cmdline.Describe("Plans a reassignment that balances the cluster with as little data movement "+
+		Description: cmdline.BuildDescription("Plans a reassignment that balances the cluster with as little data movement "+
 			"as possible, and shows each broker's load before and after. Add --yes to execute the plan.\n\n"+
 			"The plan keeps replicas in different racks and spreads each topic's replicas and leaders evenly. It "+
 			"then balances data size and traffic across the brokers, and across the disks of each broker.\n\n"+
@@ -314,14 +314,14 @@ func partitionRebalanceCommand(s *ui.Session) *cli.Command {
 			"kctl partition rebalance --throttle 50MiB/s",
 			"kctl partition rebalance --detailed-exitcode -o json",
 			"kctl partition rebalance --yes --wait --timeout 1h"),
-		Flags: cmdline.JoinFlags(reassignFlags(), output.Flags(), admin.Flags()),
+		Flags: cmdline.JoinFlags(reassignFlags(), output.Flags(), admin.ConnectionFlags()),
 		Action: reassignAction(s, partitionRebalance, func(c *cli.Context) error { return cmdline.CheckArgCount(c, 0, 0, "") },
 			(*reassigner).columns),
 	})
 }
 
 func partitionRebalance(ctx context.Context, m *reassigner) ([]partitionops.PartitionReassignment, error) {
-	plan, err := partitionops.PlanRebalance(ctx, m.Ops())
+	plan, err := partitionops.PlanRebalance(ctx, m.OpsClient())
 	if err != nil {
 		return nil, err
 	}
@@ -333,7 +333,7 @@ func partitionRebalance(ctx context.Context, m *reassigner) ([]partitionops.Part
 		if follow {
 			ctx = m.c.Context
 		}
-		if err := partitionops.WaitForDirMoves(ctx, m.Ops(), plan.DirMoves); err != nil || len(plan.Reassignments) == 0 {
+		if err := partitionops.WaitForDirMoves(ctx, m.OpsClient(), plan.DirMoves); err != nil || len(plan.Reassignments) == 0 {
 			return err
 		}
 		if err := waitForReassignments(ctx, m.Client, plan.Reassignments, plan.Bytes); err != nil {
@@ -341,7 +341,7 @@ func partitionRebalance(ctx context.Context, m *reassigner) ([]partitionops.Part
 		}
 		ctx, cancel := m.WithTimeout(m.c)
 		defer cancel()
-		unavailable, err := partitionops.ElectPreferredLeaders(ctx, m.Ops(), plan.Reassignments)
+		unavailable, err := partitionops.ElectPreferredLeaders(ctx, m.OpsClient(), plan.Reassignments)
 		if unavailable > 0 {
 			m.Session.Warn("the preferred leader of %s is unavailable or has not caught up yet; if automatic leader "+
 				"balancing is disabled, run `kctl partition elect --all` later",
@@ -353,8 +353,8 @@ func partitionRebalance(ctx context.Context, m *reassigner) ([]partitionops.Part
 
 func waitForReassignments(ctx context.Context, l *admin.Client, reassignments []partitionops.PartitionReassignment, bytes int64) error {
 	bar := admin.NewReassignmentProgress(l.Session, bytes)
-	err := partitionops.WaitForReassignments(ctx, l.Ops(), reassignments, func(left int) {
-		bar.Show(len(reassignments)-left, len(reassignments), func() (int64, bool) { return partitionops.BytesLeft(ctx, l.Ops(), reassignments) })
+	err := partitionops.WaitForReassignments(ctx, l.OpsClient(), reassignments, func(left int) {
+		bar.Show(len(reassignments)-left, len(reassignments), func() (int64, bool) { return partitionops.ReassignmentBytesLeft(ctx, l.OpsClient(), reassignments) })
 	})
 	bar.End()
 	if errors.Is(err, context.Canceled) {

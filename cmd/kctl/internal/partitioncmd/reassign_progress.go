@@ -14,16 +14,16 @@ import (
 // rates.
 func (m *reassigner) measure(ctx context.Context, reassignments []partitionops.PartitionReassignment) {
 	var meter partitionops.ProgressMeter
-	m.progress = meter.Measure(ctx, m.Ops(), reassignments)
-	if deadline, limited := ctx.Deadline(); limited && time.Until(deadline) < 3*partitionops.MinWindow {
+	m.progress = meter.Measure(ctx, m.OpsClient(), reassignments)
+	if deadline, limited := ctx.Deadline(); limited && time.Until(deadline) < 3*partitionops.MinRateWindow {
 		return
 	}
-	if timeutil.Sleep(ctx.Done(), partitionops.MinWindow) {
-		m.progress = meter.Measure(ctx, m.Ops(), reassignments)
+	if timeutil.Sleep(ctx.Done(), partitionops.MinRateWindow) {
+		m.progress = meter.Measure(ctx, m.OpsClient(), reassignments)
 	}
 }
 
-func (m *reassigner) progressOf(reassignment partitionops.PartitionReassignment) partitionops.Progress {
+func (m *reassigner) progressOf(reassignment partitionops.PartitionReassignment) partitionops.ReassignmentProgress {
 	if p, measured := m.progress[reassignment.TopicPartition]; measured {
 		return p
 	}
@@ -41,19 +41,19 @@ func (m *reassigner) columnsWithProgress() []output.Column[partitionops.Partitio
 			func(r reassignment) int64 { return m.progressOf(r).Bytes }),
 		{
 			Key: "bytes_per_second", Head: "RATE", Right: true, Doc: "the measured rate of the copy" + unknown,
-			Value: func(r reassignment) any { return output.NilIfUnknown(m.progressOf(r).Rate) },
+			Value: func(r reassignment) any { return output.NilIfNegative(m.progressOf(r).Rate) },
 			Text:  func(r reassignment) string { return m.progressOf(r).RateText() },
 		},
 		{
 			Key: "throttle", Right: true, Doc: "the throttle in effect, in bytes per second, or 0 for none" + unknown,
-			Value: func(r reassignment) any { return output.NilIfUnknown(m.progressOf(r).Throttle) },
-			Text:  func(r reassignment) string { return partitionops.ThrottleText(m.progressOf(r).Throttle) },
+			Value: func(r reassignment) any { return output.NilIfNegative(m.progressOf(r).Throttle) },
+			Text:  func(r reassignment) string { return partitionops.FormatThrottle(m.progressOf(r).Throttle) },
 		},
 		{
 			Key: "time_left_ms", Head: "TIME LEFT", Right: true, Doc: "estimated time until the copy is complete" + unknown,
-			Value: func(r reassignment) any { return output.NilIfUnknown(m.progressOf(r).LeftMs) },
+			Value: func(r reassignment) any { return output.NilIfNegative(m.progressOf(r).LeftMs) },
 			Text: func(r reassignment) string {
-				return output.OrUnknown(output.NilIfUnknown(m.progressOf(r).LeftMs), units.FormatDurationMillis)
+				return output.FormatOrUnknown(output.NilIfNegative(m.progressOf(r).LeftMs), units.FormatDurationMillis)
 			},
 		},
 		{

@@ -50,9 +50,9 @@ func Command(s *ui.Session) *cli.Command {
 		Name:  "profile",
 		Usage: "save cluster connection settings as profiles, and switch between them",
 		Subcommands: []*cli.Command{
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list profiles",
-				Description: cmdline.Describe("Lists the connection profiles of the current project and user. A "+
+				Description: cmdline.BuildDescription("Lists the connection profiles of the current project and user. A "+
 					"profile is a named set of broker addresses and client properties.\n\n"+
 					"Profiles are read from the project's .kctl.yaml (searched for from the current directory up to "+
 					"the root of the git repository) and from ~/.config/kctl/config.yaml (or KCTL_CONFIG).\n\n"+
@@ -60,37 +60,37 @@ func Command(s *ui.Session) *cli.Command {
 					"listed in the environment variable KCTL_TRUST.",
 					"kctl profile list", "kctl profile list -o wide"),
 				Flags: cmdline.JoinFlags(nil, output.Flags()),
-				Action: output.ListAction(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) {
+				Action: output.PrintListAction(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) {
 					return profileRows(s, nil)
 				}),
 			}),
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "current", Usage: "show the current profile, for example in a shell prompt",
-				Description: cmdline.Describe("Shows the profile that commands currently use. If an environment "+
+				Description: cmdline.BuildDescription("Shows the profile that commands currently use. If an environment "+
 					"variable directs commands to another cluster, a warning is printed instead.",
 					"kctl profile current -o name", "kctl profile current -o 'go={{.name}}'"),
-				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.ListAction(s, profileColumns(), profileCurrent),
+				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.PrintListAction(s, profileColumns(), profileCurrent),
 			}),
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "add", Usage: "add or replace a profile", ArgsUsage: "NAME",
-				Description: cmdline.Describe("Saves the brokers from -b and the client properties from -X as a "+
+				Description: cmdline.BuildDescription("Saves the brokers from -b and the client properties from -X as a "+
 					"named profile. To keep a secret out of the profile, refer to it with -X sasl.password=@FILE or "+
 					"env:NAME. The first profile that you add becomes the current profile.",
 					"kctl profile add local -b localhost:9092",
 					"kctl profile add prod -b k1:9092,k2:9092 -X security.protocol=SASL_SSL -X sasl.password=env:PROD_PASSWORD"),
-				Flags: cmdline.JoinFlags(nil, output.Flags(), admin.Flags()), Action: output.ListAction(s, profileColumns(), profileAdd),
+				Flags: cmdline.JoinFlags(nil, output.Flags(), admin.ConnectionFlags()), Action: output.PrintListAction(s, profileColumns(), profileAdd),
 			}),
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "use", Usage: "set the current profile", ArgsUsage: "NAME",
-				Description: cmdline.Describe("Makes a profile the default for later commands.",
+				Description: cmdline.BuildDescription("Makes a profile the default for later commands.",
 					"kctl profile use prod", "kctl profile use local"),
-				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.ListAction(s, profileColumns(), profileUse),
+				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.PrintListAction(s, profileColumns(), profileUse),
 			}),
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "delete", Usage: "delete a profile", ArgsUsage: "NAME",
-				Description: cmdline.Describe("Removes a profile from your configuration file. The cluster is not affected.",
+				Description: cmdline.BuildDescription("Removes a profile from your configuration file. The cluster is not affected.",
 					"kctl profile delete local", "kctl profile delete prod"),
-				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.ListAction(s, profileColumns(), profileDelete),
+				Flags: cmdline.JoinFlags(nil, output.Flags()), Action: output.PrintListAction(s, profileColumns(), profileDelete),
 			}),
 		},
 	}
@@ -121,7 +121,7 @@ func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 			if !slices.ContainsFunc(rows, func(r profileRow) bool { return r.name == name }) {
 				rows = append(rows, profileRow{name: name, Profile: p.Profiles[name], file: f})
 			} else {
-				admin.WarnIfShadowed(s, files[0], name)
+				admin.WarnIfProfileShadowed(s, files[0], name)
 			}
 		}
 	}

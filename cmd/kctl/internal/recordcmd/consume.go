@@ -24,11 +24,11 @@ import (
 )
 
 func ConsumeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "consume",
 		Usage:     "read records and write them to stdout",
 		ArgsUsage: "TOPIC... | --regex REGEX",
-		Description: cmdline.Describe("Reads records from topics and prints them. By default, it prints the last 10 "+
+		Description: cmdline.BuildDescription("Reads records from topics and prints them. By default, it prints the last 10 "+
 			"records on a terminal, or all existing records if the output is redirected, and then exits. Use -s to "+
 			"choose where to start, --follow to wait for new records, and -g to consume as a member of a consumer "+
 			"group.\n\n"+
@@ -41,7 +41,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"--key first searches the partition to which the topic's producers send that key, and then the other "+
 			"partitions. The key can be text, a number (matched as an 8-byte or 4-byte integer), or JSON for a key "+
 			"that has a schema.\n\n"+
-			"--where accepts "+recordops.ConditionGrammar+". Example fields: "+recordops.PathGrammar+". Times "+
+			"--where accepts "+recordops.ConditionGrammar+". Example fields: "+recordops.FieldPathGrammar+". Times "+
 			"such as 2026-01-31T14:00Z or -2h and durations such as 90s are compared by value. A record without "+
 			"the field matches no condition, not even !=. To print all records except the matches, including those "+
 			"that lack the field or cannot be decoded, use --invert.\n\n"+
@@ -89,9 +89,9 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: output format: value " +
 				"(default), json, jsonl or hex", Category: "Output"},
 			output.ColorFlag(),
-		}, selectionFlags(), protoFlags(), admin.Flags()),
+		}, selectionFlags(), protoFlags(), admin.ConnectionFlags()),
 		Before: applyFromBeginning,
-		Action: s.Action(consume),
+		Action: s.BindAction(consume),
 	})
 }
 
@@ -116,7 +116,7 @@ type consumeOptions struct {
 	selection
 	isolation kgo.IsolationLevel
 	write     recordWriter
-	writeJSON func([]byte, *recordops.View) []byte // for decoded records; if nil, write is used
+	writeJSON func([]byte, *recordops.LazyRecord) []byte // for decoded records; if nil, write is used
 	metaOnly  bool
 	group     string
 }
@@ -183,15 +183,15 @@ func (q *consumeOptions) defaultStartAndEnd(c *cli.Context, terminal bool) error
 	if q.start == nil && q.tail == 0 {
 		switch {
 		case follow:
-			q.start = &ops.Position{Kind: ops.AtEnd}
+			q.start = &ops.Position{Kind: ops.PositionAtEnd}
 		case terminal && q.num == 0 && q.end == nil && !q.filter.IsSet():
 			q.tail, q.defaultTail = 10, true
 		default:
-			q.start = &ops.Position{Kind: ops.AtStart}
+			q.start = &ops.Position{Kind: ops.PositionAtStart}
 		}
 	}
 	if q.end == nil && !q.follow {
-		q.end = &ops.Position{Kind: ops.AtEnd}
+		q.end = &ops.Position{Kind: ops.PositionAtEnd}
 	}
 	return nil
 }
@@ -237,7 +237,7 @@ func read(ctx context.Context, l *admin.Client, ranges []recordio.OffsetRange, o
 			return err
 		}
 		for i := range ranges {
-			ranges[i].From, ranges[i].End = ranges[i].Log.End, recordio.NoEnd
+			ranges[i].From, ranges[i].End = ranges[i].Log.End, recordio.NoEndOffset
 		}
 	}
 	if out.limitReached() {
@@ -287,7 +287,7 @@ func planRanges(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.O
 	}
 	starts := map[ops.TopicPartition]int64{}
 	if q.start != nil {
-		if starts, err = l.Resolve(ctx, *q.start, logs); err != nil {
+		if starts, err = l.ResolvePosition(ctx, *q.start, logs); err != nil {
 			return nil, err
 		}
 	} else {
@@ -296,8 +296,8 @@ func planRanges(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.O
 		}
 	}
 	var ends map[ops.TopicPartition]int64
-	if q.end != nil && q.end.Kind != ops.AfterStart {
-		if ends, err = l.Resolve(ctx, *q.end, logs); err != nil {
+	if q.end != nil && q.end.Kind != ops.PositionAfterStart {
+		if ends, err = l.ResolvePosition(ctx, *q.end, logs); err != nil {
 			return nil, err
 		}
 	}
@@ -307,9 +307,9 @@ func planRanges(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.O
 // readableLogs returns the chosen partitions, which end where the isolation level lets the consumer
 // read. written has their high watermarks, which an open transaction does not hold back.
 func (q *consumeOptions) readableLogs(ctx context.Context, l *admin.Client, topics []string,
-) (logs []ops.PartitionLog, written map[ops.TopicPartition]int64, err error) {
+) (logs []ops.LogRange, written map[ops.TopicPartition]int64, err error) {
 	// The high watermarks are listed first, or new records would seem to be held back.
-	if logs, err = l.Logs(ctx, topics, kgo.ReadUncommitted()); err != nil {
+	if logs, err = l.LogRanges(ctx, topics, kgo.ReadUncommitted()); err != nil {
 		return nil, nil, err
 	}
 	written = map[ops.TopicPartition]int64{}
@@ -317,7 +317,7 @@ func (q *consumeOptions) readableLogs(ctx context.Context, l *admin.Client, topi
 		written[g.TopicPartition] = g.End
 	}
 	if q.isolation == kgo.ReadCommitted() {
-		if logs, err = l.Logs(ctx, topics, q.isolation); err != nil {
+		if logs, err = l.LogRanges(ctx, topics, q.isolation); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -329,8 +329,8 @@ func (q *consumeOptions) readableLogs(ctx context.Context, l *admin.Client, topi
 }
 
 // noteOpenTransactions explains why read_committed stops before the high watermark.
-func noteOpenTransactions(s *ui.Session, logs []ops.PartitionLog, written map[ops.TopicPartition]int64) {
-	blocked := slices.DeleteFunc(slices.Clone(logs), func(g ops.PartitionLog) bool {
+func noteOpenTransactions(s *ui.Session, logs []ops.LogRange, written map[ops.TopicPartition]int64) {
+	blocked := slices.DeleteFunc(slices.Clone(logs), func(g ops.LogRange) bool {
 		return g.End >= written[g.TopicPartition]
 	})
 	if len(blocked) == 0 {
@@ -345,7 +345,7 @@ func noteOpenTransactions(s *ui.Session, logs []ops.PartitionLog, written map[op
 		humanize.Command("`kctl txn producers %s`", g.Topic))
 }
 
-func makeRanges(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
+func makeRanges(l *admin.Client, q consumeOptions, logs []ops.LogRange,
 	written, starts, ends map[ops.TopicPartition]int64,
 ) []recordio.OffsetRange {
 	var out []recordio.OffsetRange
@@ -354,17 +354,17 @@ func makeRanges(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
 		if !ok {
 			continue
 		}
-		if q.start != nil && q.start.Kind == ops.AtStart {
+		if q.start != nil && q.start.Kind == ops.PositionAtStart {
 			from = g.Start
 		}
 		whole := g // an offset after an open transaction is valid, but not yet readable
 		whole.End = max(g.End, written[g.TopicPartition])
 		from = recordio.ClampOffset(l.Session, whole, from)
-		sp := recordio.OffsetRange{Log: g, From: from, End: recordio.NoEnd}
+		sp := recordio.OffsetRange{Log: g, From: from, End: recordio.NoEndOffset}
 		if q.end != nil {
 			end, ok := ends[g.TopicPartition]
 			switch {
-			case q.end.Kind == ops.AfterStart:
+			case q.end.Kind == ops.PositionAfterStart:
 				end = ops.ShiftOffset(from, q.end.N)
 			case !ok:
 				continue // -e named other partitions
@@ -395,7 +395,7 @@ type recordOutput struct {
 }
 
 func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*recordOutput, error) {
-	registry, err := l.Registry(c)
+	registry, err := l.SchemaRegistryClient(c)
 	if err != nil {
 		return nil, err
 	}
@@ -443,7 +443,7 @@ func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more 
 }
 
 // writeRecord is handleRecord for a record for which filterRecord has returned view.
-func (o *recordOutput) writeRecord(p *kgo.FetchPartition, r *kgo.Record, view *recordops.View) (more bool, err error) {
+func (o *recordOutput) writeRecord(p *kgo.FetchPartition, r *kgo.Record, view *recordops.LazyRecord) (more bool, err error) {
 	switch {
 	case view == nil || o.q.metaOnly:
 		o.buf = o.q.write(o.buf[:0], p, r)
@@ -463,7 +463,7 @@ func (o *recordOutput) writeRecord(p *kgo.FetchPartition, r *kgo.Record, view *r
 type fetchedRecord struct {
 	p    *kgo.FetchPartition
 	r    *kgo.Record
-	view *recordops.View
+	view *recordops.LazyRecord
 }
 
 // tail prints the newest records across all partitions. Transaction markers, compaction and filters

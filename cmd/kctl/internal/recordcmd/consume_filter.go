@@ -32,7 +32,7 @@ func selectionFlags() []cli.Flag {
 				"or with --registry or a plain Protobuf flag; use --decode in a pipe, or --decode=false " +
 				"for the raw bytes)",
 		},
-		admin.RegistryFlag(),
+		admin.SchemaRegistryFlag(),
 	}
 }
 
@@ -73,12 +73,12 @@ func parseSelection(c *cli.Context, terminal bool) (ch selection, err error) {
 
 // filterRecord reports whether a record passes the filters. The result view is nil unless the
 // record is to be printed decoded.
-func (o *recordOutput) filterRecord(r *kgo.Record) (view *recordops.View, wanted bool) {
+func (o *recordOutput) filterRecord(r *kgo.Record) (view *recordops.LazyRecord, wanted bool) {
 	q := &o.q.selection
 	if !q.decode {
 		return nil, !q.filter.IsSet() || o.wants(r)
 	}
-	if view = o.codec.View(o.ctx, r); !q.filter.Match(view) {
+	if view = o.codec.DecodeLazily(o.ctx, r); !q.filter.Match(view) {
 		return nil, false
 	}
 	o.warnOfUndecoded(view)
@@ -90,15 +90,15 @@ func (o *recordOutput) filterRecord(r *kgo.Record) (view *recordops.View, wanted
 const maxDecodeWarnings = 10
 
 // warnOfUndecoded warns that a record cannot be decoded, once for each cause.
-func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
-	for i, f := range []*recordops.Field{view.Key(), view.Value()} {
+func (o *recordOutput) warnOfUndecoded(view *recordops.LazyRecord) {
+	for i, f := range []*recordops.KeyOrValue{view.Key(), view.Value()} {
 		if f.Err == nil || len(o.causes) == maxDecodeWarnings || slices.Contains(o.causes, f.Err.Error()) {
 			continue
 		}
 		o.causes = append(o.causes, f.Err.Error())
 		r := view.Record()
 		o.s.Warn("%s-%d@%d: cannot decode the %s, so it is printed raw: %s",
-			r.Topic, r.Partition, r.Offset, []string{"key", "value"}[i], exit.Text(f.Err))
+			r.Topic, r.Partition, r.Offset, []string{"key", "value"}[i], exit.ErrorText(f.Err))
 		if len(o.causes) == maxDecodeWarnings {
 			o.s.Warn("further decoding errors are not reported; use -o jsonl to see all of them")
 		}
@@ -108,7 +108,7 @@ func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
 // warnOfMissedRecords warns if the filter may have missed records, and explains why. It is called
 // at the end of a search, and when an unbounded read starts waiting for new records.
 func (o *recordOutput) warnOfMissedRecords() {
-	for i, text := range []string{o.q.filter.Uncertainty(), o.q.filter.MissingFields()} {
+	for i, text := range []string{o.q.filter.MissedMatchesWarning(), o.q.filter.DescribeMissingFields()} {
 		if text != "" && text != o.warned[i] {
 			o.warned[i] = text
 			o.s.Warn("%s", text)
@@ -121,13 +121,13 @@ func (o *recordOutput) warnOfMissedRecords() {
 func splitRangesByKey(ctx context.Context, l *admin.Client, out *recordOutput, ranges []recordio.OffsetRange,
 ) (own, others []recordio.OffsetRange) {
 	for len(ranges) > 0 {
-		var logs []ops.PartitionLog
+		var logs []ops.LogRange
 		for _, sp := range ranges {
 			if sp.Log.Topic == ranges[0].Log.Topic {
 				logs = append(logs, sp.Log)
 			}
 		}
-		place := out.q.filter.Key.Locate(ctx, l.Ops(), out.codec, logs)
+		place := out.q.filter.Key.InferPartitions(ctx, l.OpsClient(), out.codec, logs)
 		if place.Reason != "" {
 			l.Session.Info("%s: reading %s", logs[0].Topic, place.Reason)
 		}

@@ -50,12 +50,12 @@ func newRecordWriter(format, output string, metaOnly bool) (recordWriter, error)
 
 // decodedWriter returns the function that formats a decoded record for an output format. It returns
 // nil for the formats that need only the decoded key and value.
-func decodedWriter(output string) func([]byte, *recordops.View) []byte {
+func decodedWriter(output string) func([]byte, *recordops.LazyRecord) []byte {
 	switch output {
 	case "jsonl":
-		return func(b []byte, v *recordops.View) []byte { return append(recordops.AppendDecodedJSON(b, v), '\n') }
+		return func(b []byte, v *recordops.LazyRecord) []byte { return append(recordops.AppendDecodedJSON(b, v), '\n') }
 	case "json":
-		return func(b []byte, v *recordops.View) []byte {
+		return func(b []byte, v *recordops.LazyRecord) []byte {
 			return appendIndented(b, recordops.AppendDecodedJSON(nil, v))
 		}
 	}
@@ -163,7 +163,7 @@ func cutAtExtraVerb(format string) (plain string, special recordWriter, after st
 		rest := format[i+1:]
 		if field := jsonField(verb); field != nil && strings.HasPrefix(rest, "{json}") {
 			return b.String(), func(b []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
-				return recordops.AppendBytes(b, field(r))
+				return recordops.AppendJSONKeyOrValue(b, field(r))
 			}, rest[len("{json}"):]
 		}
 		b.WriteByte('%')

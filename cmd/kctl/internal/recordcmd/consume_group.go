@@ -25,12 +25,12 @@ func (q *consumeOptions) checkGroup(c *cli.Context) error {
 	if q.regex != "" {
 		return exit.Usagef("--regex cannot be used with --group; specify topic names instead")
 	}
-	if q.start != nil && q.start.Kind != ops.AtStart && q.start.Kind != ops.AtEnd {
+	if q.start != nil && q.start.Kind != ops.PositionAtStart && q.start.Kind != ops.PositionAtEnd {
 		return exit.Usagef("with --group, -s must be start or end, and applies only to partitions without a " +
 			"committed offset; use `kctl group reset` to change a group's offsets")
 	}
 	switch c.String("commit") {
-	case "", recordio.CommitEvery, recordio.CommitEnd, recordio.CommitNone:
+	case "", recordio.CommitEveryBatch, recordio.CommitAtEnd, recordio.CommitNever:
 	default:
 		return exit.Usagef("--commit %s: expected every, end or none", c.String("commit"))
 	}
@@ -38,7 +38,7 @@ func (q *consumeOptions) checkGroup(c *cli.Context) error {
 }
 
 func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
-	l, err := admin.Connect(s, c, admin.ForWriting)
+	l, err := admin.Connect(s, c, admin.WithProfileNotice)
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
 		Options: []kgo.Opt{kgo.ConsumeTopics(q.topics...), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())},
 		Group:   q.group, Commit: c.String("commit"), Start: kgo.NewOffset().AtStart(), Isolation: q.isolation,
 	}
-	if q.start != nil && q.start.Kind == ops.AtEnd {
+	if q.start != nil && q.start.Kind == ops.PositionAtEnd {
 		member.Start = kgo.NewOffset().AtEnd()
 	}
 	if member.Until, err = q.groupEnds(c, l); err != nil {
@@ -67,7 +67,7 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
 
 // groupEnds returns the partitions with their current end offsets, at which the group member stops.
 // It returns nil if the member is to wait for new records.
-func (q *consumeOptions) groupEnds(c *cli.Context, l *admin.Client) ([]ops.PartitionLog, error) {
+func (q *consumeOptions) groupEnds(c *cli.Context, l *admin.Client) ([]ops.LogRange, error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
 	if !q.follow {

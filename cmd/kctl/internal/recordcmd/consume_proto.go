@@ -71,25 +71,25 @@ func checkDecodingFlags(c *cli.Context) error {
 // newCodec returns a codec with the plain Protobuf messages that the flags select.
 func newCodec(s *ui.Session, c *cli.Context, registry *schemaops.Client) (_ *recordops.Codec, err error) {
 	codec := recordops.NewCodec(registry)
-	var chosen recordops.Protobuf
+	var chosen recordops.ProtobufSchema
 	switch {
 	case c.IsSet("proto-subject"):
-		chosen, err = recordops.LatestProtobuf(c.Context, registry, c.String("proto-subject"))
+		chosen, err = recordops.LatestProtobufSchema(c.Context, registry, c.String("proto-subject"))
 		err = exit.Wrap("--proto-subject", err)
 	case c.IsSet("proto-file"):
 		chosen.Schema, err = parseProtoFiles(s, c.StringSlice("proto-file"), c.StringSlice("proto-path"))
 	}
 	key, value := plainProto(c)
 	if err == nil && value {
-		codec.Unframed, err = chosen.Message(c.String("message"))
+		codec.Unframed, err = chosen.CodecForMessage(c.String("message"))
 		err = exit.Wrap("--message", err)
 	}
 	if err == nil && c.IsSet("key-proto-subject") {
-		chosen, err = recordops.LatestProtobuf(c.Context, registry, c.String("key-proto-subject"))
+		chosen, err = recordops.LatestProtobufSchema(c.Context, registry, c.String("key-proto-subject"))
 		err = exit.Wrap("--key-proto-subject", err)
 	}
 	if err == nil && key {
-		codec.UnframedKey, err = chosen.Message(c.String("key-message"))
+		codec.UnframedKey, err = chosen.CodecForMessage(c.String("key-message"))
 		err = exit.Wrap("--key-message", err)
 	}
 	return codec, err

@@ -51,7 +51,7 @@ func TestIdleConsumerExplainsWhyItWaits(t *testing.T) {
 		0: "20 of 100 read so far (use --exit to stop at the end)", 5: "-s start to include 5 earlier records",
 	} {
 		if got := out.idleHint([]recordio.OffsetRange{
-			{Log: ops.PartitionLog{End: from + 20}, From: from},
+			{Log: ops.LogRange{End: from + 20}, From: from},
 		}, 0); !strings.HasSuffix(got, want) {
 			t.Error(got)
 		}

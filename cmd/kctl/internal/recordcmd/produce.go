@@ -58,11 +58,11 @@ func producedColumns() []output.Column[produceResult] {
 }
 
 func ProduceCommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "produce",
 		Usage:     "write records from stdin, a file or a generator",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Writes records to a topic. By default, each line of stdin becomes the value "+
+		Description: cmdline.BuildDescription("Writes records to a topic. By default, each line of stdin becomes the value "+
 			"of one record. Use --parse or --input to read keys, headers or other formats, and --gen to generate "+
 			"test data.\n\n"+
 			"Input formats (--input): lines (one value per line), raw (the whole input is one value), jsonl (the "+
@@ -141,8 +141,8 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			},
 			&cli.BoolFlag{Name: "print", Usage: "print a JSON line to stdout for each record written, with its " +
 				"topic, partition, offset and timestamp"},
-		}, schemaFlags(), protoFlags(), output.Flags(), admin.Flags()),
-		Action: s.Action(produce),
+		}, schemaFlags(), protoFlags(), output.Flags(), admin.ConnectionFlags()),
+		Action: s.BindAction(produce),
 	})
 }
 
@@ -176,7 +176,7 @@ func produce(s *ui.Session, c *cli.Context) error {
 	}
 	p.Single = true
 	if p.Format == "schema" {
-		return output.PrintSchema(p, producedColumns())
+		return output.PrintJSONKeyDocs(p, producedColumns())
 	}
 	if c.NArg() > 1 {
 		return exit.Usagef("too many arguments: produce accepts one topic and reads records from stdin, as in `echo " +
@@ -285,7 +285,7 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 		if c.IsSet("file") {
 			return nil, exit.Usagef("specify --gen or --file, not both")
 		}
-		return recordio.NewGenerator(c.String("gen"))
+		return recordio.NewRandomRecordGenerator(c.String("gen"))
 	}
 	if c.Bool("tombstone") && ways == 0 && c.String("file") == "" {
 		if !c.IsSet("key") {
@@ -317,7 +317,7 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 
 // withParseWarnings wraps a --parse source. It warns about fields that are not produced as the
 // input suggests, such as an empty value that becomes a tombstone.
-func withParseWarnings(src source, tombstones, keepPartitions bool, warn textfile.Warn) source {
+func withParseWarnings(src source, tombstones, keepPartitions bool, warn textfile.WarnFunc) source {
 	return sourceFunc(func() (*kgo.Record, error) {
 		r, err := src.Next()
 		switch {
@@ -331,7 +331,7 @@ func withParseWarnings(src source, tombstones, keepPartitions bool, warn textfil
 		if r.Partition > 0 && !keepPartitions {
 			warn("the partition numbers in the input are ignored without --keep-partitions")
 		}
-		recordops.WarnOf1970(r.Timestamp, warn)
+		recordops.WarnOfWrongTimestampUnit(r.Timestamp, warn)
 		return r, nil
 	})
 }
@@ -348,7 +348,7 @@ func (o *singleRecordSource) Next() (*kgo.Record, error) {
 }
 
 // recordFiller returns a function that applies the flags to an input record.
-func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn textfile.Warn,
+func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn textfile.WarnFunc,
 ) (func(*kgo.Record) error, error) {
 	decodeKey, err := decoder("key-enc", c.String("key-enc"))
 	if err != nil {
@@ -366,7 +366,7 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 		if err := recordops.CheckTimestamp(t, at); err != nil {
 			return nil, exit.Usagef("--timestamp %s", err)
 		}
-		recordops.WarnOf1970(at, warn)
+		recordops.WarnOfWrongTimestampUnit(at, warn)
 	}
 	var headers []kgo.RecordHeader
 	for _, h := range c.StringSlice("header") {
@@ -414,7 +414,7 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 // checkTargetTopic checks that the topic and partition to produce to exist, and creates the topic
 // with --auto-create.
 func checkTargetTopic(l *recordio.Producer, c *cli.Context, q produceOptions) error {
-	n, err := l.Prepare(c.Bool("auto-create"))
+	n, err := l.PrepareTopic(c.Bool("auto-create"))
 	if err != nil {
 		return err
 	}
@@ -432,7 +432,7 @@ type produceRun struct {
 		produceResult
 		outcomeTracker     outcomeTracker
 		skippedDeadLetters int // dead-letter records that cannot be replayed
-		keys               recordops.WriteChecker
+		keys               recordops.ProduceChecker
 		err                error
 	}
 	stop context.CancelFunc // stops reading the input
@@ -448,7 +448,7 @@ type produceRun struct {
 func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (produceResult, error) {
 	begin := l.Session.Now()
 	w := &produceRun{stop: q.stopReading, erasure: recordops.KeyEraser{
-		Client: l.Ops(), Codec: q.keyCodec, Topic: q.topic, MaxBatchBytes: recordio.MaxRecordsBytes,
+		Client: l.OpsClient(), Codec: q.keyCodec, Topic: q.topic, MaxBatchBytes: recordio.MaxDecompressedBatchBytes,
 		NoAcks: l.Kafka.OptValue(kgo.RequiredAcks) == kgo.NoAck(),
 	}}
 	w.mu.topic = q.topic
@@ -459,7 +459,7 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 	w.searcher.Wait()
 	err := l.Flush()
 	w.erase(ctx, l, q)
-	if n, _ := w.erasure.Pending(); n > 0 {
+	if n, _ := w.erasure.PendingTombstones(); n > 0 {
 		l.Session.Warn("the command stopped before it searched for %s, whose records may remain",
 			humanize.Count(n, "key"))
 	}
@@ -470,7 +470,7 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 		err = errors.New(humanize.Count(w.mu.skippedDeadLetters, "dead-letter record") + " could not be replayed")
 	}
 	if err = cmp.Or(ctx.Err(), w.mu.err, err); err == nil {
-		if warning := w.mu.keys.Check(ctx, l.Ops()); warning != "" {
+		if warning := w.mu.keys.CheckKeyPartitioning(ctx, l.OpsClient()); warning != "" {
 			l.Session.Warn("%s; use -p to choose a partition", warning)
 		}
 		err = ctx.Err()
@@ -479,7 +479,7 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 	}
 	// An unbounded input ends with an interrupt. Its records were still written, so this check must
 	// run anyway.
-	for _, warning := range w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.Ops(), begin) {
+	for _, warning := range w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.OpsClient(), begin) {
 		l.Session.Warn("%s", warning)
 	}
 	return w.mu.produceResult, err
@@ -502,10 +502,10 @@ func sendRecords(command context.Context, l *recordio.Producer, q produceOptions
 		var origin recordops.RecordOrigin
 		if err == nil {
 			origin = recordops.RecordOrigin{ExplicitPartition: !q.byKey, Copied: r.Partition >= 0 && !q.tombstone}
-			origin.Encoded = q.encoder.EncodedKey()
+			origin.Encoded = q.encoder.LastKeyWasEncoded()
 			err = prepareReplay(r)
 		}
-		if errors.Is(err, recordops.ErrNoOriginal) {
+		if errors.Is(err, recordops.ErrNoOriginalRecord) {
 			w.skipDeadLetter(l, at, err)
 			continue
 		}
@@ -527,7 +527,7 @@ func sendRecords(command context.Context, l *recordio.Producer, q produceOptions
 		} else {
 			w.countDeferredTombstone(at)
 		}
-		if pending, full := w.erasure.Pending(); full {
+		if pending, full := w.erasure.PendingTombstones(); full {
 			w.erase(command, l, q)
 		} else if pending > 0 {
 			startSearcher()
@@ -560,7 +560,7 @@ func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at in
 	if err != nil {
 		return
 	}
-	w.erasure.Acknowledged(r, from)
+	w.erasure.RecordAck(r, from)
 	if q.byKey {
 		w.mu.keys.Add(r)
 	} else {
@@ -574,7 +574,7 @@ func (w *produceRun) countLocked(l *recordio.Producer, q produceOptions, r *kgo.
 	w.mu.records++
 	w.mu.bytes += int64(len(r.Key) + len(r.Value))
 	if q.print {
-		b := recordops.AppendString([]byte(`{"topic":`), []byte(r.Topic))
+		b := recordops.AppendJSONString([]byte(`{"topic":`), []byte(r.Topic))
 		b = strconv.AppendInt(append(b, `,"partition":`...), int64(r.Partition), 10)
 		b = strconv.AppendInt(append(b, `,"offset":`...), r.Offset, 10)
 		b = append(recordops.AppendTimestamp(append(b, `,"timestamp":`...), r.Timestamp), '}', '\n')

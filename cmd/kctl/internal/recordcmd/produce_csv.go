@@ -27,8 +27,8 @@ const (
 // string, not null. Any other empty cell is ignored.
 type tableSource struct {
 	in    io.Reader
-	warn  textfile.Warn
-	table *textfile.Table // nil before the first record
+	warn  textfile.WarnFunc
+	table *textfile.TableReader // nil before the first record
 	line  int
 
 	keysOnly, defaultKey bool // as in recordops.Encoder
@@ -48,8 +48,8 @@ func recordColumn(heading string) string {
 }
 
 func (s *tableSource) readHeadings() (err error) {
-	s.table, err = textfile.NewTable(s.in, textfile.Layout{Column: recordColumn}, s.warn)
-	if errors.Is(err, textfile.ErrNoHeadings) {
+	s.table, err = textfile.NewTableReader(s.in, textfile.TableLayout{Column: recordColumn}, s.warn)
+	if errors.Is(err, textfile.ErrNoHeaderRow) {
 		return fmt.Errorf("%w; %s", err, wantRecordColumns)
 	}
 	if err != nil {
@@ -82,7 +82,7 @@ func (s *tableSource) Next() (*kgo.Record, error) {
 	}
 	// A row that looks like a total or like repeated headings is still produced, because any text
 	// is a valid key.
-	if row.IsTotal() || s.table.RepeatsHeadings(row) {
+	if row.IsTotal() || s.table.IsRepeatedHeader(row) {
 		s.warn("line %d looks like a totals or header row, but is sent as a record", row.Line)
 	}
 	recordio.WarnOfByteOrderMark([]byte(row.Cells[0]), row.Line, s.warn)
@@ -96,7 +96,7 @@ func (s *tableSource) Next() (*kgo.Record, error) {
 			return nil, exit.Usagef("line %d, column %s: %s", row.Line, s.table.Headings[i], err)
 		}
 	}
-	recordops.WarnOf1970(r.Timestamp, s.warn)
+	recordops.WarnOfWrongTimestampUnit(r.Timestamp, s.warn)
 	return r, nil
 }
 
@@ -110,9 +110,9 @@ func setField(r *kgo.Record, column, cell string) (err error) {
 	case column == "partition":
 		r.Partition, err = textfile.ParseInteger[int32](cell)
 	case column == "timestamp":
-		r.Timestamp, err = recordops.RecordTime(strings.TrimSpace(cell))
+		r.Timestamp, err = recordops.ParseRecordTimestamp(strings.TrimSpace(cell))
 	case column == "headers":
-		err = recordops.AddHeaders(r, []byte(cell))
+		err = recordops.AddHeadersFromJSON(r, []byte(cell))
 	case strings.HasPrefix(column, headerColumn):
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: column[len(headerColumn):], Value: []byte(cell)})
 	}

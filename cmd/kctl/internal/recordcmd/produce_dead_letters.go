@@ -15,23 +15,23 @@ import (
 // contain it, and removes the DLQ headers if the record would be too large. Dead-letter records
 // that are copied to another topic are left unchanged.
 func newDeadLetterReplayer(ctx context.Context, l *recordio.Producer, topic string) func(*kgo.Record) error {
-	originals, warn := recordops.OriginalReader{Client: l.Ops()}, l.Session.WarnFuncFor(topic)
+	originals, warn := recordops.OriginalRecordReader{Client: l.OpsClient()}, l.Session.WarnFuncFor(topic)
 	return func(r *kgo.Record) (err error) {
 		deadLetter, ok := recordops.AsDeadLetter(r)
 		if !ok {
 			return nil
 		}
 		if deadLetter.Topic != topic {
-			if !deadLetter.HasOriginal() {
+			if !deadLetter.HasOriginalRecord() {
 				warn("some dead-letter records do not contain the original value and are written unchanged; the " +
 					"value is restored only when you replay them to their original topic")
 			}
 			return nil
 		}
-		if !deadLetter.HasOriginal() {
-			err = originals.Complete(ctx, deadLetter)
+		if !deadLetter.HasOriginalRecord() {
+			err = originals.FillFromOriginal(ctx, deadLetter)
 		}
-		if !l.Fits(r) {
+		if !l.FitsSizeLimit(r) {
 			r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), recordops.IsDeadLetterHeader)
 		}
 		return err

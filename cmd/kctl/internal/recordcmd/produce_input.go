@@ -33,21 +33,21 @@ type sourceFunc func() (*kgo.Record, error)
 func (f sourceFunc) Next() (*kgo.Record, error) { return f() }
 
 // newSource reads the input in the given form.
-func newSource(form string, r io.Reader, warn textfile.Warn) (source, error) {
+func newSource(form string, r io.Reader, warn textfile.WarnFunc) (source, error) {
 	br := bufio.NewReaderSize(r, 64<<10)
 	name, arg, _ := strings.Cut(form, ":")
 	switch name {
 	case "", "lines":
-		return &lineSource{in: bufio.NewReaderSize(textfile.NewReader(br), 64<<10), warn: warn}, nil
+		return &lineSource{in: bufio.NewReaderSize(textfile.NewUTF8Reader(br), 64<<10), warn: warn}, nil
 	case "nul":
 		return valuesOf(func() ([]byte, error) { return readDelimited(br, 0) }), nil
 	case "raw":
 		return rawSource(br), nil
 	case "jsonl":
-		objects := textfile.NewObjectReader(textfile.NewReader(br), recordio.MaxInputRecordBytes)
+		objects := textfile.NewJSONObjectReader(textfile.NewUTF8Reader(br), recordio.MaxInputRecordBytes)
 		return &jsonSource{objects, warn, recordops.ParseJSON}, nil
 	case "csv":
-		return &tableSource{in: textfile.NewReader(br), warn: warn}, nil
+		return &tableSource{in: textfile.NewUTF8Reader(br), warn: warn}, nil
 	case "len32":
 		return valuesOf(func() ([]byte, error) { return readLength32(br) }), nil
 	case "fixed":
@@ -152,7 +152,7 @@ func explainTruncation(err error) error {
 // lineSource reads a value from each line. Lines end with LF or CRLF.
 type lineSource struct {
 	in   *bufio.Reader
-	warn textfile.Warn
+	warn textfile.WarnFunc
 	line int
 }
 
@@ -173,8 +173,8 @@ func (s *lineSource) Next() (*kgo.Record, error) {
 
 // jsonSource reads records as consume -o jsonl writes them.
 type jsonSource struct {
-	objects *textfile.ObjectReader
-	warn    textfile.Warn
+	objects *textfile.JSONObjectReader
+	warn    textfile.WarnFunc
 	parse   func([]byte) (*kgo.Record, error)
 }
 
@@ -189,7 +189,7 @@ func (s *jsonSource) Next() (*kgo.Record, error) {
 	if err != nil {
 		return nil, exit.Wrap(fmt.Sprintf("line %d of the input", s.objects.Line()), err)
 	}
-	recordops.WarnOf1970(r.Timestamp, s.warn)
+	recordops.WarnOfWrongTimestampUnit(r.Timestamp, s.warn)
 	return r, nil
 }
 
@@ -203,7 +203,7 @@ func endOrUsage(err error) error {
 // repeatingSource yields every record of a source n times in a row. For a generator it yields n
 // records in all. If n is 0, there is no limit.
 func repeatingSource(src source, n int) source {
-	if _, ok := src.(*recordio.Generator); ok {
+	if _, ok := src.(*recordio.RandomRecordGenerator); ok {
 		made := 0
 		return sourceFunc(func() (*kgo.Record, error) {
 			if n > 0 && made >= n {

@@ -105,7 +105,7 @@ func TestCSVInputUsesHeaderRowForColumns(t *testing.T) {
 		Key: []byte("k"), Value: []byte("v\n2"), Timestamp: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
 		Headers: []kgo.RecordHeader{{Key: "a", Value: []byte("x")}, {Key: "b"}},
 	}
-	if d := recordtest.SameRecord(want, got[0]); d != "" || got[0].Partition != 3 {
+	if d := recordtest.DiffRecords(want, got[0]); d != "" || got[0].Partition != 3 {
 		t.Error(d, got[0].Partition)
 	}
 }
@@ -130,7 +130,7 @@ func TestRepeatsAndGenerators(t *testing.T) {
 	if err != nil || len(got) != 6 || string(got[2].Value) != "a" || string(got[3].Value) != "b" {
 		t.Error(got, err)
 	}
-	g, err := recordio.NewGenerator("size=2KiB keys=3")
+	g, err := recordio.NewRandomRecordGenerator("size=2KiB keys=3")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +149,7 @@ func TestRepeatsAndGenerators(t *testing.T) {
 		t.Error(keys)
 	}
 	for _, bad := range []string{"size", "size=x", "sze=1", "size=2GiB"} {
-		if _, err := recordio.NewGenerator(bad); err == nil {
+		if _, err := recordio.NewRandomRecordGenerator(bad); err == nil {
 			t.Errorf("--gen %s was accepted", bad)
 		}
 	}

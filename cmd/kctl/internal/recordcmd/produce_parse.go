@@ -37,7 +37,7 @@ var (
 )
 
 // parseSource parses the input by a format. It accepts kcat's %s for the value too.
-func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error) {
+func parseSource(format string, r io.Reader, warn textfile.WarnFunc) (source, error) {
 	plain, special, _ := cutAtExtraVerb(format)
 	if special != nil {
 		return nil, exit.Usagef("--parse does not support the {json} modifier; use --input jsonl")
@@ -55,7 +55,7 @@ func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error)
 		return parseBytes(plain, r, !binaryFormat().MatchString(shape) || strings.HasSuffix(shape, "\n"), warn)
 	}
 	s := &parsedLines{
-		in: bufio.NewReaderSize(textfile.NewReader(r), 64<<10), warn: warn,
+		in: bufio.NewReaderSize(textfile.NewUTF8Reader(r), 64<<10), warn: warn,
 		shape: strings.Split(strings.TrimSuffix(shape, "\n"), "\n"),
 	}
 	s.oneLine = len(s.shape) == 1
@@ -71,7 +71,7 @@ func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error)
 type parsedLines struct {
 	in      *bufio.Reader
 	records *kgo.RecordReader
-	warn    textfile.Warn
+	warn    textfile.WarnFunc
 	shape   []string // the lines of the format
 	oneLine bool     // each record is exactly one line
 	// allowsEmptyLines is set if the format itself determines which lines belong to a record, with
@@ -225,7 +225,7 @@ func (s *parsedLines) nextLine() error {
 }
 
 // parseBytes returns a source that parses binary input with a format, preserving every byte.
-func parseBytes(format string, r io.Reader, mayBeText bool, warn textfile.Warn) (source, error) {
+func parseBytes(format string, r io.Reader, mayBeText bool, warn textfile.WarnFunc) (source, error) {
 	br := bufio.NewReader(r)
 	records, err := kgo.NewRecordReader(br, format)
 	if err != nil {

@@ -20,7 +20,7 @@ func schemaFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "value-schema", Usage: "encode JSON values with `SCHEMA`: " + recordops.SchemaChoiceGrammar},
 		&cli.StringFlag{Name: "key-schema", Usage: "encode JSON keys with `SCHEMA`; string keys do not need quotes"},
-		admin.RegistryFlag(),
+		admin.SchemaRegistryFlag(),
 	}
 }
 
@@ -46,7 +46,7 @@ func schemaChoice(c *cli.Context) (recordops.SchemaChoice, error) {
 // useSchemas looks up the selected schemas, and uses them to encode the input records and the key
 // from -k.
 func (q *produceOptions) useSchemas(l *admin.Client, c *cli.Context) error {
-	registry, err := l.Registry(c)
+	registry, err := l.SchemaRegistryClient(c)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (q *produceOptions) useSchemas(l *admin.Client, c *cli.Context) error {
 // lineNumberer is a source that can report the input line of its last record.
 type lineNumberer interface{ Line() int }
 
-func encodingSource(src source, e *recordops.Encoder, tombstones bool, warn textfile.Warn) source {
+func encodingSource(src source, e *recordops.Encoder, tombstones bool, warn textfile.WarnFunc) source {
 	_, isLines := src.(*lineSource)
 	return sourceFunc(func() (*kgo.Record, error) {
 		r, err := src.Next()

@@ -38,14 +38,14 @@ func (w *produceRun) searchPeriodically(ctx context.Context, l *recordio.Produce
 // tombstones that those keys need. It does nothing after an interrupt or a failure. No input record
 // may be sent while it runs.
 func (w *produceRun) erase(ctx context.Context, l *recordio.Producer, q produceOptions) {
-	keys, _ := w.erasure.Pending()
+	keys, _ := w.erasure.PendingTombstones()
 	if keys == 0 || l.Flush() != nil || ctx.Err() != nil || w.failed() {
 		return
 	}
-	hint := time.AfterFunc(recordio.IdleThreshold, func() {
+	hint := time.AfterFunc(recordio.IdleHintDelay, func() {
 		l.Session.Info("searching %s for %s", q.topic, humanize.Count(keys, "key"))
 	})
-	more, warnings, err := w.erasure.Search(ctx)
+	more, warnings, err := w.erasure.FindExtraTombstones(ctx)
 	hint.Stop()
 	if f, ok := errors.AsType[*operr.Error](err); ok && f.Advice == "" {
 		f.Advice = "fix the cause and run the command again, or use --find-keys=false to send tombstones unchecked"
@@ -82,7 +82,7 @@ func (w *produceRun) writeTombstones(ctx context.Context, l *recordio.Producer, 
 		return nil
 	}
 	direct, err := l.Derive(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.AllowIdempotentProduceCancellation(),
-		kgo.ProducerBatchMaxBytesFn(l.BatchBytes))
+		kgo.ProducerBatchMaxBytesFn(l.MaxBatchBytes))
 	if err != nil {
 		return err
 	}

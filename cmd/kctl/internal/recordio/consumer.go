@@ -31,13 +31,13 @@ func IsolationLevel(c *cli.Context, p *admin.Properties, byDefault kgo.Isolation
 	}
 }
 
-// PollError returns the first error of a poll that should end the consumer, and prints a warning
+// FatalPollError returns the first error of a poll that should end the consumer, and prints a warning
 // for temporary errors. It ignores the end of the poll's context, which the caller must check.
-func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
+func FatalPollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 	for _, e := range fetches.Errors() {
 		switch {
-		case retriable.PollError(e.Err) || retriable.MetadataError(e):
-			s.Warn("%s; continuing", exit.Text(e.Err))
+		case retriable.IsPollError(e.Err) || retriable.IsMetadataError(e):
+			s.Warn("%s; continuing", exit.ErrorText(e.Err))
 		case first == nil && !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, context.Canceled):
 			first = e.Err
 			if e.Topic != "" { // a group error has no partition
@@ -50,13 +50,13 @@ func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 
 func CommitStartOffsets(ctx context.Context, s *ui.Session, cl *kgo.Client, starts startoffsets.Offsets, unresolved error) {
 	if err := errors.Join(unresolved, startoffsets.Commit(ctx, cl, starts)); err != nil {
-		s.Warn("failed to commit the group's initial offsets: %s", exit.Text(err))
+		s.Warn("failed to commit the group's initial offsets: %s", exit.ErrorText(err))
 	}
 }
 
 // ClampOffset limits the wanted offset to the range of the log, and notifies the user if it was out
 // of range.
-func ClampOffset(s *ui.Session, g ops.PartitionLog, wanted int64) int64 {
+func ClampOffset(s *ui.Session, g ops.LogRange, wanted int64) int64 {
 	from := min(max(wanted, g.Start), g.End)
 	if from != wanted && wanted != 0 {
 		s.Info("the requested offset is out of range for %s (start offset %d, end offset %d); reading from offset %d",

@@ -15,15 +15,15 @@ import (
 // MaxInputRecordBytes limits the size of an input record, so that a wrong --input cannot exhaust memory.
 const MaxInputRecordBytes = 1 << 30
 
-// Generator generates random records from a specification such as "size=1KiB keys=1000 seed=1".
+// RandomRecordGenerator generates random records from a specification such as "size=1KiB keys=1000 seed=1".
 // With keys=0, the records have no key.
-type Generator struct {
+type RandomRecordGenerator struct {
 	size, keys int64
 	rng        *rand.Rand
 	pool       []byte
 }
 
-func (g *Generator) Next() (*kgo.Record, error) {
+func (g *RandomRecordGenerator) Next() (*kgo.Record, error) {
 	at := g.rng.IntN(len(g.pool) - int(g.size))
 	r := &kgo.Record{Value: g.pool[at : at+int(g.size) : at+int(g.size)], Partition: -1}
 	if g.keys > 0 {
@@ -32,8 +32,8 @@ func (g *Generator) Next() (*kgo.Record, error) {
 	return r, nil
 }
 
-func NewGenerator(text string) (*Generator, error) {
-	g := &Generator{size: 100}
+func NewRandomRecordGenerator(text string) (*RandomRecordGenerator, error) {
+	g := &RandomRecordGenerator{size: 100}
 	seed := int64(1)
 	for _, part := range strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || r == ',' }) {
 		name, value, _ := strings.Cut(part, "=")

@@ -30,7 +30,7 @@ type Producer struct {
 	opts            []kgo.Opt
 	batchBytes      atomic.Int32
 	oversizedClient *kgo.Client // created on demand by sendOversized
-	retries         RetryLog
+	retries         RetryLogger
 
 	commandCtx      context.Context // cancelled by an interrupt
 	sendCtx         context.Context // cancelled shortly after an interrupt
@@ -52,21 +52,21 @@ func NewProducer(s *ui.Session, c *cli.Context, topic string, opts ...kgo.Opt) (
 	p := &Producer{topic: topic, commandCtx: c.Context}
 	p.opts = slices.Concat(own, opts, []kgo.Opt{kgo.WithLogger(&p.retries)})
 	p.batchBytes.Store(1 << 20)
-	byTopic := kgo.ProducerBatchMaxBytesFn(p.BatchBytes)
-	if p.Client, err = admin.Connect(s, c, admin.ForWriting, admin.With(p.opts...), admin.With(byTopic)); err != nil {
+	byTopic := kgo.ProducerBatchMaxBytesFn(p.MaxBatchBytes)
+	if p.Client, err = admin.Connect(s, c, admin.WithProfileNotice, admin.WithKgoOptions(p.opts...), admin.WithKgoOptions(byTopic)); err != nil {
 		return nil, err
 	}
-	p.Resume()
+	p.ResumeAfterTimeout()
 	return p, nil
 }
 
-// BatchBytes returns the size limit of a batch, for kgo.ProducerBatchMaxBytesFn.
-func (p *Producer) BatchBytes(string) int32 { return p.batchBytes.Load() }
+// MaxBatchBytes returns the size limit of a batch, for kgo.ProducerBatchMaxBytesFn.
+func (p *Producer) MaxBatchBytes(string) int32 { return p.batchBytes.Load() }
 
-// Prepare returns the topic's partition count, and sets the batch size limit to the topic's limit.
+// PrepareTopic returns the topic's partition count, and sets the batch size limit to the topic's limit.
 // If create is set, it tries to auto-create a missing topic. A missing topic thus fails
 // immediately, and not only after the client's retries.
-func (p *Producer) Prepare(create bool) (partitions int, err error) {
+func (p *Producer) PrepareTopic(create bool) (partitions int, err error) {
 	ctx, cancel := context.WithTimeout(p.commandCtx, p.Timeout)
 	defer cancel()
 	topics, err := p.Topics(ctx, []string{p.topic}, true)
@@ -76,7 +76,7 @@ func (p *Producer) Prepare(create bool) (partitions int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	p.batchBytes.Store(BatchLimit(ctx, p.Client, p.topic, p.batchBytes.Load()))
+	p.batchBytes.Store(TopicMaxBatchBytes(ctx, p.Client, p.topic, p.batchBytes.Load()))
 	return len(topics[0].Partitions), nil
 }
 
@@ -106,7 +106,7 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 			}
 		}
 		if !timeutil.Sleep(ctx.Done(), 20*time.Millisecond) {
-			return nil, ops.MissingTopic(topic)
+			return nil, ops.MissingTopicError(topic)
 		}
 	}
 }
@@ -127,15 +127,17 @@ func (p *Producer) Send(r *kgo.Record, done func(*kgo.Record, error)) {
 		p.completed.Add(1)
 		done(r, err)
 	}
-	if !p.Fits(r) && p.Kafka.OptValue(kgo.RequiredAcks) != kgo.NoAck() {
+	if !p.FitsSizeLimit(r) && p.Kafka.OptValue(kgo.RequiredAcks) != kgo.NoAck() {
 		complete(r, p.sendOversized(r))
 		return
 	}
 	p.Kafka.Produce(sendCtx, r, complete)
 }
 
-// Fits reports whether a record is sure to be within the topic's limit, as far as that is known.
-func (p *Producer) Fits(r *kgo.Record) bool { return batchSizeBound(r) <= int(p.batchBytes.Load()) }
+// FitsSizeLimit reports whether a record is sure to be within the topic's limit, as far as that is known.
+func (p *Producer) FitsSizeLimit(r *kgo.Record) bool {
+	return batchSizeBound(r) <= int(p.batchBytes.Load())
+}
 
 // batchSizeBound returns an upper bound for the size of an uncompressed batch that contains only
 // this record.
@@ -168,9 +170,9 @@ func (p *Producer) sendOversized(r *kgo.Record) (err error) {
 // wait.
 func (p *Producer) Flush() error { return p.Kafka.Flush(context.WithoutCancel(p.commandCtx)) }
 
-// Resume lets a producer send again after it has timed out. Until Resume is called, every record
+// ResumeAfterTimeout lets a producer send again after it has timed out. Until ResumeAfterTimeout is called, every record
 // fails.
-func (p *Producer) Resume() {
+func (p *Producer) ResumeAfterTimeout() {
 	if p.sendCtx != nil && p.sendCtx.Err() == nil {
 		return
 	}
@@ -199,7 +201,7 @@ func (p *Producer) cancelWhenStalled() {
 		if completed := p.completed.Load(); completed != last || completed == p.sent.Load() {
 			last, since = completed, time.Now()
 		} else if time.Since(since) > timeout {
-			p.abort(p.retries.Explain(fmt.Sprintf("no acknowledgement for %s", timeout)))
+			p.abort(p.retries.TimeoutError(fmt.Sprintf("no acknowledgement for %s", timeout)))
 			return
 		}
 	}

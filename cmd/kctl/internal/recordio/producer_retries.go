@@ -9,17 +9,17 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// RetryLog remembers why the producer last retried. franz-go reports that only to its logger, in a debug line for each
+// RetryLogger remembers why the producer last retried. franz-go reports that only to its logger, in a debug line for each
 // response; TestProduceReportsCauseOfRetries fails if an upgrade changes the line.
-type RetryLog struct{ last atomic.Pointer[error] }
+type RetryLogger struct{ last atomic.Pointer[error] }
 
 var retriedBatch = lazyregexp.New(`retrying@[^(]*\(([A-Z_]+):`)
 
 // Level implements kgo.Logger.
-func (*RetryLog) Level() kgo.LogLevel { return kgo.LogLevelDebug }
+func (*RetryLogger) Level() kgo.LogLevel { return kgo.LogLevelDebug }
 
 // Log implements kgo.Logger.
-func (r *RetryLog) Log(level kgo.LogLevel, message string, keysAndValues ...any) {
+func (r *RetryLogger) Log(level kgo.LogLevel, message string, keysAndValues ...any) {
 	for _, v := range keysAndValues {
 		switch v := v.(type) {
 		case error:
@@ -34,17 +34,17 @@ func (r *RetryLog) Log(level kgo.LogLevel, message string, keysAndValues ...any)
 	}
 }
 
-func (r *RetryLog) noteRejection(summary string) {
+func (r *RetryLogger) noteRejection(summary string) {
 	if m := retriedBatch().FindStringSubmatch(summary); m != nil {
-		if found := exit.LookupErrors(m[1:]); len(found) > 0 {
+		if found := exit.LookupKafkaErrors(m[1:]); len(found) > 0 {
 			r.last.Store(new(error(found[0])))
 		}
 	}
 }
 
-// Explain returns the error for a producer that has timed out. It includes the reason for the last
+// TimeoutError returns the error for a producer that has timed out. It includes the reason for the last
 // retry, if there was one.
-func (r *RetryLog) Explain(text string) error {
+func (r *RetryLogger) TimeoutError(text string) error {
 	f := &exit.Error{Status: exit.Timeout, Text: text}
 	if last := r.last.Load(); last != nil {
 		f.Text, f.Err = text+"; the last error was", *last

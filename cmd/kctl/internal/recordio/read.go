@@ -1,7 +1,7 @@
 // Package recordio has the producer and the consumers that kctl's commands share, built on
 // franz-go. [Producer] writes to one topic, and times out when acknowledgements stop. [Read] reads
 // fixed offset ranges, and [Subscription] reads whole topics, optionally as a member of a consumer
-// group. Both consumers report partitions whose fetches keep failing. [Generator] and [RateLimiter]
+// group. Both consumers report partitions whose fetches keep failing. [RandomRecordGenerator] and [RateLimiter]
 // produce test load.
 package recordio
 
@@ -22,29 +22,29 @@ import (
 	"github.com/karstlog/karst/internal/ops/recordops"
 )
 
-// MaxRecordsBytes limits the size of one batch's records after decompression.
-const MaxRecordsBytes = 1 << 30
+// MaxDecompressedBatchBytes limits the size of one batch's records after decompression.
+const MaxDecompressedBatchBytes = 1 << 30
 
-const NoEnd = math.MaxInt64
+const NoEndOffset = math.MaxInt64
 
-// OffsetRange is a half-open range of offsets in a partition. If End is NoEnd, it includes future
+// OffsetRange is a half-open range of offsets in a partition. If End is NoEndOffset, it includes future
 // records.
 type OffsetRange struct {
-	Log       ops.PartitionLog
+	Log       ops.LogRange
 	From, End int64
 }
 
 type ReadOptions struct {
 	Ranges    []OffsetRange
 	Isolation kgo.IsolationLevel
-	// OnIdle, if set, is called when no record has arrived for IdleThreshold, with the number of
+	// OnIdle, if set, is called when no record has arrived for IdleHintDelay, with the number of
 	// ranges that have records left. It is called at most twice: once with a number above 0, and
 	// once with 0.
 	OnIdle func(unread int)
 }
 
-// IdleThreshold is how long a command waits without progress before it prints a hint.
-const IdleThreshold = 3 * time.Second
+// IdleHintDelay is how long a command waits without progress before it prints a hint.
+const IdleHintDelay = 3 * time.Second
 
 // recordHandler handles a record, and reports whether it wants more.
 type recordHandler func(*kgo.FetchPartition, *kgo.Record) (more bool, err error)
@@ -143,12 +143,12 @@ func (r *reader) run(ctx context.Context) error {
 }
 
 func (r *reader) awaitsEnd(tp ops.TopicPartition) bool {
-	return r.pending[tp] != nil && r.pending[tp].End != NoEnd
+	return r.pending[tp] != nil && r.pending[tp].End != NoEndOffset
 }
 
 func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
-	recordops.RestoreTimestamps(fetches)
-	if err := PollError(r.l.Session, fetches); err != nil {
+	recordops.FixTimestampOverflows(fetches)
+	if err := FatalPollError(r.l.Session, fetches); err != nil {
 		return false, err
 	}
 	done := map[string][]int32{}
@@ -192,7 +192,7 @@ func (r *reader) skipEmptyTails(ctx context.Context) error {
 	}
 	leaders := currentLeaders{}
 	for tp, sp := range r.pending {
-		if sp.End == NoEnd || sp.End > sp.Log.End {
+		if sp.End == NoEndOffset || sp.End > sp.Log.End {
 			continue // the range includes future records
 		}
 		next, err := r.skipEmpty(ctx, leaders, tp, *sp)
@@ -208,20 +208,20 @@ func (r *reader) skipEmptyTails(ctx context.Context) error {
 
 // currentLeaders caches the partition leaders of each topic, for one pass over a reader's
 // partitions.
-type currentLeaders map[string][]ops.PartitionLog
+type currentLeaders map[string][]ops.LogRange
 
 // find returns a partition with its leader. It reports false if the partition is gone.
-func (c currentLeaders) find(ctx context.Context, l *admin.Client, tp ops.TopicPartition) (ops.PartitionLog, bool, error) {
+func (c currentLeaders) find(ctx context.Context, l *admin.Client, tp ops.TopicPartition) (ops.LogRange, bool, error) {
 	logs, known := c[tp.Topic]
 	if !known {
 		var err error
-		if logs, err = logread.Leaders(ctx, l.Client, tp.Topic); err != nil && !errors.Is(err, kerr.LeaderNotAvailable) {
-			return ops.PartitionLog{}, false, err
+		if logs, err = logread.PartitionLeaders(ctx, l.Client, tp.Topic); err != nil && !errors.Is(err, kerr.LeaderNotAvailable) {
+			return ops.LogRange{}, false, err
 		}
 		c[tp.Topic] = logs
 	}
 	if int(tp.Partition) >= len(logs) {
-		return ops.PartitionLog{}, false, nil
+		return ops.LogRange{}, false, nil
 	}
 	return logs[tp.Partition], true, nil
 }
@@ -244,13 +244,13 @@ func (r *reader) skipEmpty(ctx context.Context, leaders currentLeaders, tp ops.T
 // skipEmptyAtLeader is skipEmpty for a range whose Log names the current leader.
 func skipEmptyAtLeader(ctx context.Context, w *stallDetector, sp OffsetRange, isolation kgo.IsolationLevel) (int64, error) {
 	committed := isolation == kgo.ReadCommitted()
-	reader := logread.Reader{Send: logread.Retrying(w.l.Kafka), Committed: committed, MaxBytes: 4 << 20}
+	reader := logread.Reader{Send: logread.TransportWithRetries(w.l.Kafka), Committed: committed, MaxBytes: 4 << 20}
 	next := sp.From
 	for next < sp.End {
 		f, err := reader.Fetch(ctx, sp.Log, next)
 		if errors.Is(err, logread.ErrPartitionOmitted) {
 			break
-		} else if ops.IsBrokerLost(err) || errors.As(err, new(*kerr.Error)) {
+		} else if ops.IsBrokerUnreachable(err) || errors.As(err, new(*kerr.Error)) {
 			w.note(sp.Log.TopicPartition, err)
 			break
 		} else if err != nil {
@@ -273,7 +273,7 @@ func skipEmptyAtLeader(ctx context.Context, w *stallDetector, sp OffsetRange, is
 // throttles the client sends nothing either.
 func (r *reader) explainNoRecords(ctx context.Context) error {
 	now := r.l.Session.Now()
-	if r.q.OnIdle == nil || r.hintedEnd || now.Sub(r.idleSince) < IdleThreshold {
+	if r.q.OnIdle == nil || r.hintedEnd || now.Sub(r.idleSince) < IdleHintDelay {
 		return nil
 	}
 	r.idleSince = now

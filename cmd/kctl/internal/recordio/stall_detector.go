@@ -95,7 +95,7 @@ func (w *stallDetector) takeErrors(fetches kgo.Fetches) (found bool) {
 				}
 				// A topic ID that stays unknown belongs to a deleted topic, so retrying is
 				// pointless.
-				if !errors.Is(p.Err, kerr.UnknownTopicID) || w.failed[tp].length() < IdleThreshold {
+				if !errors.Is(p.Err, kerr.UnknownTopicID) || w.failed[tp].length() < IdleHintDelay {
 					t.Partitions[i].Err, found = nil, true
 				}
 			}
@@ -121,18 +121,18 @@ func (w *stallDetector) stalledFor(d time.Duration) (partitions []ops.TopicParti
 // records first.
 func (w *stallDetector) check(ctx context.Context, awaitsEnd func(ops.TopicPartition) bool) error {
 	overdue := slices.DeleteFunc(w.stalledFor(w.l.Timeout), func(tp ops.TopicPartition) bool { return !awaitsEnd(tp) })
-	if len(overdue) > 0 && time.Since(w.lastRecordAt) >= min(w.l.Timeout, IdleThreshold) {
+	if len(overdue) > 0 && time.Since(w.lastRecordAt) >= min(w.l.Timeout, IdleHintDelay) {
 		text := fmt.Sprintf("gave up after %s (--timeout): %s", w.l.Timeout, w.explain(ctx, overdue))
 		return &exit.Error{Status: exit.Timeout, Text: text}
 	}
-	stuck := w.stalledFor(IdleThreshold)
+	stuck := w.stalledFor(IdleHintDelay)
 	if len(stuck) == 0 {
 		w.warning = ""
 		return nil
 	}
 	// The brokers need a few seconds to learn the cause, so they are asked again, at increasing
 	// intervals.
-	if s := w.failed[stuck[0]]; s.last.Sub(w.warned) >= max(IdleThreshold, s.length()/2) {
+	if s := w.failed[stuck[0]]; s.last.Sub(w.warned) >= max(IdleHintDelay, s.length()/2) {
 		if text := w.explain(ctx, stuck); text != w.warning {
 			w.l.Session.Warn("still retrying: %s", text)
 			w.warning = text
@@ -145,7 +145,7 @@ func (w *stallDetector) check(ctx context.Context, awaitsEnd func(ops.TopicParti
 func (w *stallDetector) explain(ctx context.Context, stuck []ops.TopicPartition) string {
 	tp, cause := w.askLeader(ctx, stuck)
 	if cause == "" {
-		cause = exit.Text(w.failed[tp].err)
+		cause = exit.ErrorText(w.failed[tp].err)
 	}
 	if len(stuck) > 1 {
 		cause += "; reads also fail in " + humanize.Count(len(stuck)-1, "other partition")
@@ -163,9 +163,9 @@ func (w *stallDetector) askLeader(ctx context.Context, stuck []ops.TopicPartitio
 	if !found || log.Leader < 0 {
 		return stuck[0], ""
 	}
-	report, _ := kctlmsg.DescribeLogs.Call(ctx, ops.Optional(w.l.Kafka.Broker(int(log.Leader))), kctlmsg.Empty{})
-	parts := []taskhealth.Kind{taskhealth.LostRecords, taskhealth.ArchiveReads, taskhealth.Reads}
-	kinds := []string{kctlmsg.LogCorrupt, kctlmsg.LogOpenFailed, kctlmsg.LogAwaitsArchive}
+	report, _ := kctlmsg.DescribeLogs.Call(ctx, ops.BestEffortRequestor(w.l.Kafka.Broker(int(log.Leader))), kctlmsg.EmptyRequest{})
+	parts := []taskhealth.Kind{taskhealth.KindLostRecords, taskhealth.KindArchiveReads, taskhealth.KindReads}
+	kinds := []string{kctlmsg.LogCorrupt, kctlmsg.LogOpenFailed, kctlmsg.LogMissingArchivedRecords}
 	for _, tp := range stuck {
 		for _, l := range report.Logs {
 			if l.Topic == tp.Topic && l.Partition == tp.Partition && slices.Contains(kinds, l.Kind) {

@@ -26,9 +26,9 @@ import (
 
 // The values of Subscription.Commit, which controls when a group member commits its offsets.
 const (
-	CommitEvery = "every" // after each batch that was written
-	CommitEnd   = "end"
-	CommitNone  = "none"
+	CommitEveryBatch = "every" // after each batch that was written
+	CommitAtEnd      = "end"
+	CommitNever      = "none"
 )
 
 // ErrIdle is returned by a subscription that has received no record for its IdleTimeout.
@@ -39,11 +39,11 @@ var ErrIdle = errors.New("timed out waiting for records")
 type Subscription struct {
 	Options     []kgo.Opt  // select the topics to consume
 	Group       string     // empty: none
-	Commit      string     // default: CommitEvery
+	Commit      string     // default: CommitEveryBatch
 	Start       kgo.Offset // of partitions without a committed offset
 	Isolation   kgo.IsolationLevel
-	Until       []ops.PartitionLog // a member stops at these end offsets; nil: never
-	IdleTimeout time.Duration      // 0: no limit
+	Until       []ops.LogRange // a member stops at these end offsets; nil: never
+	IdleTimeout time.Duration  // 0: no limit
 }
 
 // subscriber is a running Subscription.
@@ -55,7 +55,7 @@ type subscriber struct {
 	handle recordHandler
 	stalls *stallDetector
 	hinted bool
-	logs   map[ops.TopicPartition]ops.PartitionLog // the logs at startup; nil if there is no end
+	logs   map[ops.TopicPartition]ops.LogRange // the logs at startup; nil if there is no end
 	mu     struct {
 		sync.Mutex
 		assigned map[ops.TopicPartition]bool // true once the partition's start position is known
@@ -76,9 +76,9 @@ func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHand
 		next: map[ops.TopicPartition]int64{}, skipped: map[ops.TopicPartition]bool{},
 	}
 	r.mu.assigned = map[ops.TopicPartition]bool{}
-	r.Commit = cmp.Or(q.Commit, CommitEvery)
+	r.Commit = cmp.Or(q.Commit, CommitEveryBatch)
 	if q.Group == "" {
-		r.Commit = CommitNone
+		r.Commit = CommitNever
 	}
 	if err := r.findEnds(ctx); err != nil {
 		return err
@@ -88,7 +88,7 @@ func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHand
 	}
 	defer r.cl.CloseAllowingRebalance()
 	err = r.run(ctx)
-	if r.Commit != CommitNone && (err == nil || errors.Is(err, context.Canceled) || errors.Is(err, ErrIdle)) {
+	if r.Commit != CommitNever && (err == nil || errors.Is(err, context.Canceled) || errors.Is(err, ErrIdle)) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
 		if err := r.commitLast(ctx); err != nil {
@@ -119,7 +119,7 @@ func (r *subscriber) clientOptions() []kgo.Opt {
 	lost := func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { r.assign(partitions, false) }
 	opts = append(opts, kgo.ConsumerGroup(r.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.OnPartitionsAssigned(gained), kgo.OnPartitionsRevoked(lost), kgo.OnPartitionsLost(lost))
-	return append(opts, startoffsets.Hook(r.onStartOffsets)...)
+	return append(opts, startoffsets.ResolveOnAssignment(r.onStartOffsets)...)
 }
 
 // findEnds records the end offsets and committed offsets if consumption is to stop at the end.
@@ -134,11 +134,11 @@ func (r *subscriber) findEnds(ctx context.Context) error {
 		topics[i] = g.Topic
 	}
 	topics = slices.Compact(topics)
-	have, err := groupops.ResumeOffsets(ctx, r.l.Ops(), r.Group, topics)
+	have, err := groupops.ResumeOffsets(ctx, r.l.OpsClient(), r.Group, topics)
 	if err != nil {
 		return err
 	}
-	r.logs = map[ops.TopicPartition]ops.PartitionLog{}
+	r.logs = map[ops.TopicPartition]ops.LogRange{}
 	for _, g := range r.Until {
 		r.logs[g.TopicPartition] = g
 		r.next[g.TopicPartition] = g.Start
@@ -167,7 +167,7 @@ func (r *subscriber) assign(partitions map[string][]int32, have bool) {
 
 // onStartOffsets runs after each assignment, before fetching begins.
 func (r *subscriber) onStartOffsets(ctx context.Context, cl *kgo.Client, starts startoffsets.Offsets, err error) {
-	if r.Commit != CommitNone {
+	if r.Commit != CommitNever {
 		CommitStartOffsets(ctx, r.s, cl, starts, err)
 	}
 	r.mu.Lock()
@@ -194,9 +194,9 @@ func (r *subscriber) run(ctx context.Context) error {
 		if err = cmp.Or(errors.Join(err, r.s.Flush()), ctx.Err()); err != nil {
 			return err
 		}
-		if r.Commit == CommitEvery && !fetches.Empty() && more {
-			if err := r.cl.CommitUncommittedOffsets(ctx); retriable.CommitError(err) {
-				r.s.Warn("failed to commit offsets, so the group will receive the last records again: %s", exit.Text(err))
+		if r.Commit == CommitEveryBatch && !fetches.Empty() && more {
+			if err := r.cl.CommitUncommittedOffsets(ctx); retriable.IsCommitError(err) {
+				r.s.Warn("failed to commit offsets, so the group will receive the last records again: %s", exit.ErrorText(err))
 			} else if err != nil {
 				return fmt.Errorf("failed to commit offsets: %w", err)
 			}
@@ -221,8 +221,8 @@ func (r *subscriber) awaitsEnd(tp ops.TopicPartition) bool { return r.next[tp] <
 // deliver passes the fetched records to the handler. If the handler wants no more, deliver rewinds
 // the client to just after the last record that was handled.
 func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
-	recordops.RestoreTimestamps(fetches)
-	err = PollError(r.s, fetches)
+	recordops.FixTimestampOverflows(fetches)
+	err = FatalPollError(r.s, fetches)
 	more = true
 	back := map[string]map[int32]kgo.EpochOffset{}
 	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
@@ -268,7 +268,7 @@ func (r *subscriber) skipEmptyTails(ctx context.Context) error {
 		} else if !ok {
 			continue
 		}
-		start, err := logread.Reader{Send: logread.Retrying(r.l.Kafka)}.Offset(ctx, leader, logread.Start)
+		start, err := logread.Reader{Send: logread.TransportWithRetries(r.l.Kafka)}.ListOffset(ctx, leader, logread.EarliestTimestamp)
 		if err != nil {
 			start = g.Start // retried after the next empty poll
 		}
@@ -341,7 +341,7 @@ func (r *subscriber) checkIdle() error {
 		return ErrIdle
 	}
 	// A new group waits 3 s for more members, and a stall has its own warning.
-	if r.Group != "" && !r.hinted && idle >= 2*IdleThreshold && len(r.stalls.failed) == 0 {
+	if r.Group != "" && !r.hinted && idle >= 2*IdleHintDelay && len(r.stalls.failed) == 0 {
 		r.hinted = true
 		r.s.Info("group %s is waiting for records or for a rebalance to complete; check its state with %s",
 			r.Group, humanize.Command("`kctl group describe %s`", r.Group))

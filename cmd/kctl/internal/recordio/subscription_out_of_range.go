@@ -39,12 +39,12 @@ func (r *subscriber) noteDeleted(tp ops.TopicPartition, logStart int64) {
 // rewindBeyondEnd finds the committed offsets that are beyond the end of the log, as after a
 // restore. The client resumes those at the log start.
 func (r *subscriber) rewindBeyondEnd(ctx context.Context, topics []string) error {
-	if !slices.ContainsFunc(r.Until, func(g ops.PartitionLog) bool { return r.next[g.TopicPartition] > g.End }) {
+	if !slices.ContainsFunc(r.Until, func(g ops.LogRange) bool { return r.next[g.TopicPartition] > g.End }) {
 		return nil
 	}
 	// An offset beyond r.Until is still valid if an open transaction held that end back, or if the
 	// log has grown since then.
-	logs, err := r.l.Logs(ctx, topics, kgo.ReadUncommitted())
+	logs, err := r.l.LogRanges(ctx, topics, kgo.ReadUncommitted())
 	r.beyondEnd = map[ops.TopicPartition]bool{}
 	for _, g := range logs {
 		if tp := g.TopicPartition; r.next[tp] > g.End {

@@ -19,9 +19,9 @@ type copyResult struct {
 // copyCommand returns `kctl schema copy`. The command has no --registry flag and ignores
 // KCTL_REGISTRY, because during a migration that variable points to the source registry.
 func copyCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "copy", Usage: "copy another schema registry into the built-in registry, preserving ids",
-		Description: cmdline.Describe("Copies all schemas from another registry through its REST API, preserving "+
+		Description: cmdline.BuildDescription("Copies all schemas from another registry through its REST API, preserving "+
 			"ids, versions, references and compatibility levels. Run the command again to copy later changes.\n\n"+
 			"If an id or version already refers to a different schema in the built-in registry, nothing is "+
 			"written.\n\n"+
@@ -38,8 +38,8 @@ func copyCommand(s *ui.Session) *cli.Command {
 				Usage: "`KEY=VALUE`: property for connecting to the source registry, such as " +
 					"basic.auth.user.info=@FILE, bearer.auth.token=env:NAME or ssl.ca.location=FILE; repeatable",
 			},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ObjectAction(s, []output.Column[copyResult]{
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintObjectAction(s, []output.Column[copyResult]{
 			{
 				Key: "subjects", Doc: "number of subjects in the source registry",
 				Value: func(r copyResult) any { return r.Subjects },
@@ -67,7 +67,7 @@ func copyCommand(s *ui.Session) *cli.Command {
 }
 
 func copyRegistry(s *ui.Session, c *cli.Context) (copyResult, error) {
-	from, err := admin.RegistrySource(s, c.String("from-config"), c.StringSlice("config"), c.String("from"))
+	from, err := admin.ExternalSchemaRegistry(s, c.String("from-config"), c.StringSlice("config"), c.String("from"))
 	if err != nil {
 		return copyResult{}, err
 	}
@@ -76,8 +76,8 @@ func copyRegistry(s *ui.Session, c *cli.Context) (copyResult, error) {
 		return copyResult{}, err
 	}
 	defer l.Close()
-	warn := func(text string) { s.Warn("%s", ui.OneLine(text)) }
-	change, counts, err := schemaops.New(l.Ops()).Copy(c.Context, from, l.Timeout, warn)
+	warn := func(text string) { s.Warn("%s", ui.EscapeToOneLine(text)) }
+	change, counts, err := schemaops.New(l.OpsClient()).PlanRegistryCopy(c.Context, from, l.Timeout, warn)
 	if err != nil {
 		return copyResult{}, err
 	}

@@ -21,9 +21,9 @@ type ownership struct {
 }
 
 func adoptCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "adopt", Usage: "take over a _schemas topic that was written by another registry",
-		Description: cmdline.Describe("Makes Karst's built-in schema registry the only writer of a _schemas topic "+
+		Description: cmdline.BuildDescription("Makes Karst's built-in schema registry the only writer of a _schemas topic "+
 			"that was imported, mirrored or written by another registry. Until the topic is adopted, the built-in "+
 			"registry serves the topic's schemas read-only. Stop the other registry first, because clients cannot "+
 			"produce to an adopted topic.",
@@ -34,9 +34,9 @@ func adoptCommand(s *ui.Session) *cli.Command {
 }
 
 func releaseCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "release", Usage: "hand the _schemas topic over to another registry",
-		Description: cmdline.Describe("Allows clients, such as another registry, to produce to the _schemas topic "+
+		Description: cmdline.BuildDescription("Allows clients, such as another registry, to produce to the _schemas topic "+
 			"again. The brokers continue to serve the schemas read-only. To undo this, run `kctl schema adopt`.",
 			"kctl schema release --dry-run", "kctl schema release"),
 		Flags:  flags(),
@@ -45,7 +45,7 @@ func releaseCommand(s *ui.Session) *cli.Command {
 }
 
 func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {
-	return output.ObjectAction(s, []output.Column[ownership]{
+	return output.PrintObjectAction(s, []output.Column[ownership]{
 		{Key: "topic", Doc: "the registry's topic", Value: func(o ownership) any { return o.Name }},
 		{
 			Key: "owned", Doc: "true if the built-in registry writes to the topic",
@@ -61,12 +61,12 @@ func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {
 	}, func(s *ui.Session, c *cli.Context) (ownership, error) {
 		var t kctlmsg.RegistryTopic
 		status, err := withRegistry(s, c, func(_ context.Context, r registry) (string, error) {
-			var confirm ops.Step
+			var confirm ops.ChangeStep
 			if !r.external {
 				confirm = r.conn.WaitForMetadata
 			}
-			return r.conn.Run(c, ops.ValidatedChange(func(ctx context.Context, dry bool) (err error) {
-				t, err = r.SetOwned(ctx, owned, dry)
+			return r.conn.Run(c, ops.ChangeWithDryRun(func(ctx context.Context, dry bool) (err error) {
+				t, err = r.SetTopicOwned(ctx, owned, dry)
 				return err
 			}, confirm))
 		})

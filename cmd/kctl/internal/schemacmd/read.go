@@ -52,15 +52,15 @@ func statusColumn(doc string) output.Column[row] {
 }
 
 func listCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "list", Usage: "list subjects, or the versions of a subject", ArgsUsage: "[SUBJECT]",
-		Description: cmdline.Describe("Lists all subjects with their latest version, or all versions of the "+
+		Description: cmdline.BuildDescription("Lists all subjects with their latest version, or all versions of the "+
 			"specified subject. Subjects are named after their topic: the topic orders uses orders-key and orders-value.",
 			"kctl schema list", "kctl schema list orders-value --deleted", "kctl schema list --prefix orders -o name"),
 		Flags: flags(
 			&cli.StringFlag{Name: "prefix", Usage: "list only subjects that start with `TEXT`"},
 			&cli.BoolFlag{Name: "deleted", Usage: "include soft-deleted subjects and versions"}),
-		Action: output.ListAction(s, columns(statusColumn("live or deleted")), list),
+		Action: output.PrintListAction(s, columns(statusColumn("live or deleted")), list),
 	})
 }
 
@@ -81,7 +81,7 @@ func list(s *ui.Session, c *cli.Context) ([]row, error) {
 }
 
 func (r registry) versions(ctx context.Context, subject string, deleted bool) (rows []row, _ error) {
-	all, live, err := r.History(ctx, subject)
+	all, live, err := r.AllAndLiveVersions(ctx, subject)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (r registry) subjects(ctx context.Context, prefix string, deleted bool) (ro
 			rows = append(rows, row{v, "live"})
 		} else if next, err := r.latest(ctx, name); err == nil {
 			rows = append(rows, next)
-		} else if schemaops.Code(err) != state.CodeNoSubject { // otherwise it was just deleted
+		} else if schemaops.ErrorCode(err) != state.CodeNoSubject { // otherwise it was just deleted
 			return rows, err
 		}
 	}
@@ -131,18 +131,18 @@ func (r registry) subjects(ctx context.Context, prefix string, deleted bool) (ro
 
 // latest returns the last live version of a subject, or else the last deleted one.
 func (r registry) latest(ctx context.Context, subject string) (row, error) {
-	v, err := r.Version(ctx, subject, state.Latest, false)
-	if schemaops.Code(err) != state.CodeNoSubject {
+	v, err := r.Version(ctx, subject, state.LatestVersion, false)
+	if schemaops.ErrorCode(err) != state.CodeNoSubject {
 		return row{v, "live"}, err
 	}
-	v, err = r.Version(ctx, subject, state.Latest, true)
+	v, err = r.Version(ctx, subject, state.LatestVersion, true)
 	return row{v, "deleted"}, err
 }
 
 func getCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "get", Aliases: []string{"describe"}, Usage: "print a schema", ArgsUsage: "[SUBJECT]",
-		Description: cmdline.Describe("Prints only the schema text to stdout, so that you can save, edit and "+
+		Description: cmdline.BuildDescription("Prints only the schema text to stdout, so that you can save, edit and "+
 			"register it. With -o json, the output also includes the schema's references, metadata and rules.",
 			"kctl schema get orders-value", "kctl schema get orders-value --version 1 -o json", "kctl schema get --id 1"),
 		Flags: flags(versionFlag("print version `N` (default: latest)"),
@@ -150,7 +150,7 @@ func getCommand(s *ui.Session) *cli.Command {
 				"looked up in the schema context of that subject"},
 			&cli.StringFlag{Name: "guid", Usage: "print the schema with this `GUID`"},
 			&cli.BoolFlag{Name: "deleted", Usage: "include soft-deleted versions"}),
-		Action: output.ReportAction(s, columns(
+		Action: output.PrintReportAction(s, columns(
 			output.Column[row]{
 				Key: "references", Doc: "referenced schemas: name, subject and version",
 				Value: func(r row) any { return output.EmptyIfNil(r.References) },
@@ -190,11 +190,11 @@ func get(s *ui.Session, c *cli.Context) (*row, error) {
 	v, err := withRegistry(s, c, func(ctx context.Context, r registry) (state.Version, error) {
 		switch {
 		case id != 0:
-			return r.ByID(ctx, id, subject)
+			return r.SchemaByID(ctx, id, subject)
 		case c.IsSet("guid"):
-			return r.ByGUID(ctx, c.String("guid"))
+			return r.SchemaByGUID(ctx, c.String("guid"))
 		}
-		return r.Version(ctx, subject, cmp.Or(version, state.Latest), c.Bool("deleted"))
+		return r.Version(ctx, subject, cmp.Or(version, state.LatestVersion), c.Bool("deleted"))
 	})
 	if err != nil {
 		return nil, err
@@ -204,14 +204,14 @@ func get(s *ui.Session, c *cli.Context) (*row, error) {
 
 func printSchema(s *ui.Session, p *output.Printer, r row) error {
 	if r.Subject != "" {
-		s.Info("%s, version %d, id %d, %s", ui.Printable(r.Subject), r.Version.Version, r.ID, r.Type)
+		s.Info("%s, version %d, id %d, %s", ui.EscapeControlChars(r.Subject), r.Version.Version, r.ID, r.Type)
 	}
 	for _, ref := range r.References {
-		s.Info("reference %s", ui.Printable(schemaops.ReferenceText(ref)))
+		s.Info("reference %s", ui.EscapeControlChars(schemaops.FormatReference(ref)))
 	}
 	for line := range strings.SplitSeq(formats.Indent(r.Text), "\n") {
 		if s.OutTTY {
-			line = ui.Printable(strings.ReplaceAll(strings.TrimSuffix(line, "\r"), "\t", "  "))
+			line = ui.EscapeControlChars(strings.ReplaceAll(strings.TrimSuffix(line, "\r"), "\t", "  "))
 		}
 		if _, err := fmt.Fprintln(p.W, line); err != nil {
 			return err

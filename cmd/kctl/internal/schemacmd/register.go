@@ -33,7 +33,7 @@ func draftFlags(more ...cli.Flag) []cli.Flag {
 
 // draftOf reads the subject and the schema file that the command line names. The file may also be
 // given as the second argument.
-func draftOf(s *ui.Session, c *cli.Context) (d schemaops.Draft, err error) {
+func draftOf(s *ui.Session, c *cli.Context) (d schemaops.SchemaDraft, err error) {
 	if d.Subject, err = subjectOf(c, 1, 2); err != nil {
 		return d, err
 	}
@@ -46,9 +46,9 @@ func draftOf(s *ui.Session, c *cli.Context) (d schemaops.Draft, err error) {
 }
 
 func registerCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "register", Usage: "register a new schema version under a subject", ArgsUsage: "SUBJECT [FILE]",
-		Description: cmdline.Describe("Registers a schema as a new version of a subject. If the subject already has "+
+		Description: cmdline.BuildDescription("Registers a schema as a new version of a subject. If the subject already has "+
 			"this schema, nothing changes. An incompatible schema is rejected with exit status 7.\n\n"+
 			"The file can also be a saved response from the registry's REST API.",
 			"kctl schema register orders-value -f order.avsc",
@@ -59,7 +59,7 @@ func registerCommand(s *ui.Session) *cli.Command {
 				"notation are ignored"},
 			&cli.Int64Flag{Name: "id", Usage: "register the schema with id `N`; requires IMPORT mode"},
 			versionFlag("register the schema as version `N`; requires IMPORT mode")),
-		Action: output.ObjectAction(s, columns(statusColumn("planned, done or unchanged")), register),
+		Action: output.PrintObjectAction(s, columns(statusColumn("planned, done or unchanged")), register),
 	})
 }
 
@@ -85,7 +85,7 @@ func register(s *ui.Session, c *cli.Context) (row, error) {
 		status, err := r.conn.Run(c, r.RegisterChange(v, c.Bool("normalize"), s.Warn, &made))
 		result := row{made.Version, status}
 		if !made.New {
-			result.status = ops.Unchanged
+			result.status = ops.ChangeUnchanged
 		}
 		return result, r.classifyMissingReference(ctx, v.Schema, err)
 	})
@@ -114,14 +114,14 @@ type checkResult struct {
 }
 
 func checkCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name: "check", Usage: "check whether a schema is compatible with a subject", ArgsUsage: "SUBJECT [FILE]",
-		Description: cmdline.Describe("Checks a schema for compatibility without registering it. The exit status is "+
+		Description: cmdline.BuildDescription("Checks a schema for compatibility without registering it. The exit status is "+
 			"7 if the schema is incompatible, and 2 if it is invalid.",
 			"kctl schema check orders-value -f order.avsc", "kctl schema check orders-value -f order.avsc --version 1 -o json"),
 		Flags: draftFlags(versionFlag("check only against version `N` (default: the versions required by the " +
 			"compatibility level)")),
-		Action: output.ReportAction(s, []output.Column[checkResult]{
+		Action: output.PrintReportAction(s, []output.Column[checkResult]{
 			{Key: "subject", Doc: "the subject name", Value: func(r checkResult) any { return r.subject }},
 			{
 				Key: "compatible", Doc: "whether the schema is compatible",
@@ -154,7 +154,7 @@ func checkCompatibility(s *ui.Session, c *cli.Context) (*checkResult, error) {
 		if err != nil {
 			return nil, err
 		}
-		compatibility, err := r.Compare(ctx, d.Subject, version, candidate)
+		compatibility, err := r.CheckCompatibility(ctx, d.Subject, version, candidate)
 		if err != nil {
 			return nil, r.classifyMissingReference(ctx, candidate, err)
 		}
@@ -164,14 +164,14 @@ func checkCompatibility(s *ui.Session, c *cli.Context) (*checkResult, error) {
 
 func printCheckResult(s *ui.Session, p *output.Printer, r checkResult) error {
 	for _, warning := range r.Warnings {
-		s.Warn("%s", ui.Printable(warning))
+		s.Warn("%s", ui.EscapeControlChars(warning))
 	}
 	lines := r.Reasons // the returned error carries the summary
 	if len(lines) == 0 {
 		lines = []string{r.Text}
 	}
 	for _, line := range lines {
-		if _, err := fmt.Fprintln(p.W, ui.Wrap("", ui.Printable(line), ui.ReportWidth(s))); err != nil {
+		if _, err := fmt.Fprintln(p.W, ui.WrapText("", ui.EscapeControlChars(line), ui.ReportWidth(s))); err != nil {
 			return err
 		}
 	}
@@ -179,9 +179,9 @@ func printCheckResult(s *ui.Session, p *output.Printer, r checkResult) error {
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name: "delete", Usage: "delete a subject, or one of its versions", ArgsUsage: "SUBJECT",
-		Description: cmdline.Describe("Soft-deletes a subject or one of its versions. A soft-deleted schema can "+
+		Description: cmdline.BuildDescription("Soft-deletes a subject or one of its versions. A soft-deleted schema can "+
 			"still be fetched by id, so existing records remain readable. To delete it permanently, run the command "+
 			"again with --permanent.\n\n"+
 			"The id of a deleted schema is never reused for another schema.",
@@ -189,7 +189,7 @@ func deleteCommand(s *ui.Session) *cli.Command {
 			"kctl schema delete orders-value --permanent"),
 		Flags: flags(versionFlag("delete only version `N`, which is a number or latest"),
 			&cli.BoolFlag{Name: "permanent", Usage: "permanently delete a subject or version that is already soft-deleted"}),
-		Action: output.ListAction(s, columns(statusColumn("planned or done")), deleteSchema),
+		Action: output.PrintListAction(s, columns(statusColumn("planned or done")), deleteSchema),
 	})
 }
 

@@ -38,7 +38,7 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func flags(own ...cli.Flag) []cli.Flag {
-	return cmdline.JoinFlags(own, output.Flags(), []cli.Flag{admin.RegistryFlag()}, admin.Flags())
+	return cmdline.JoinFlags(own, output.Flags(), []cli.Flag{admin.SchemaRegistryFlag()}, admin.ConnectionFlags())
 }
 
 func versionFlag(usage string) cli.Flag { return &cli.StringFlag{Name: "version", Usage: usage} }
@@ -60,7 +60,7 @@ func open(s *ui.Session, c *cli.Context) (r registry, err error) {
 	if r.conn, err = admin.Connect(s, c, options...); err != nil {
 		return r, err
 	}
-	if r.Client, err = r.conn.Registry(c); err != nil {
+	if r.Client, err = r.conn.SchemaRegistryClient(c); err != nil {
 		r.conn.Close()
 	} else if u, _ := url.Parse(cmp.Or(c.String("registry"), s.Getenv("KCTL_REGISTRY"))); u.Host != "" { // it is valid
 		r.conn.ClusterLabel = "the registry at " + u.Host

@@ -41,9 +41,9 @@ const scopes = "Without a subject, the command applies to the whole registry. To
 	"specify :.NAME: as the subject."
 
 func configCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "config", Usage: "show or change the compatibility settings", ArgsUsage: "[SUBJECT]",
-		Description: cmdline.Describe("Shows or changes the compatibility settings of a subject. "+scopes+"\n\n"+
+		Description: cmdline.BuildDescription("Shows or changes the compatibility settings of a subject. "+scopes+"\n\n"+
 			"BACKWARD means that the new schema can read data written with the latest version. FORWARD means the "+
 			"reverse, and FULL means both. The _TRANSITIVE levels check against all versions.",
 			"kctl schema config", "kctl schema config orders-value --compatibility FULL",
@@ -51,7 +51,7 @@ func configCommand(s *ui.Session) *cli.Command {
 		Flags: flags(
 			&cli.StringFlag{
 				Name: "compatibility", Usage: "set the compatibility `LEVEL`: " +
-					strings.Join(schemaops.Names(state.CompatibilityLevels()), ", "),
+					strings.Join(schemaops.EnumNames(state.CompatibilityLevels()), ", "),
 			},
 			&cli.StringFlag{
 				Name: "policy", Usage: "set the JSON Schema compatibility `POLICY`: STRICT or LENIENT; LENIENT also " +
@@ -68,7 +68,7 @@ func configCommand(s *ui.Session) *cli.Command {
 					"with --validate-new-schemas=false",
 			},
 			&cli.BoolFlag{Name: "reset", Usage: "remove the settings, so that the inherited values apply"}),
-		Action: output.ObjectAction(s, settingsColumns([]output.Column[settings]{
+		Action: output.PrintObjectAction(s, settingsColumns([]output.Column[settings]{
 			{
 				Key: "compatibility", Doc: "the effective compatibility level",
 				Value: func(r settings) any { return string(r.Level) },
@@ -103,7 +103,7 @@ func configOf(c *cli.Context) (set state.Config, _ error) {
 		set.Level, badLevel = schemaops.ParseEnum("compatibility", c.String("compatibility"), state.CompatibilityLevels())
 	}
 	if c.IsSet("policy") {
-		set.Policy, badPolicy = schemaops.ParseEnum("policy", c.String("policy"), schemaops.Policies())
+		set.Policy, badPolicy = schemaops.ParseEnum("policy", c.String("policy"), schemaops.CompatibilityPolicies())
 	}
 	if c.IsSet("normalize") {
 		set.Normalize = new(c.Bool("normalize"))
@@ -136,7 +136,7 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 			return now, err
 		}
 		now.status, err = r.conn.Run(c, r.ConfigChange(subject, reset, set, &now.Settings))
-		if reset && now.status == ops.Planned {
+		if reset && now.status == ops.ChangePlanned {
 			s.Info("the output shows the current settings, which --reset would remove")
 		}
 		return now, err
@@ -144,9 +144,9 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 }
 
 func modeCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "mode", Usage: "show or change the mode of the registry or a subject", ArgsUsage: "[SUBJECT]",
-		Description: cmdline.Describe("Shows or changes the mode of a subject, which controls whether schemas can be "+
+		Description: cmdline.BuildDescription("Shows or changes the mode of a subject, which controls whether schemas can be "+
 			"written. "+scopes+"\n\n"+
 			"READONLY rejects schema changes. IMPORT accepts schemas with the ids that they have in another registry, "+
 			"and skips compatibility checks.",
@@ -154,7 +154,7 @@ func modeCommand(s *ui.Session) *cli.Command {
 		Flags: flags(&cli.StringFlag{Name: "set", Usage: "set the `MODE`: READWRITE, READONLY or IMPORT"},
 			&cli.BoolFlag{Name: "force", Usage: "allow IMPORT mode even if schemas already exist"},
 			&cli.BoolFlag{Name: "reset", Usage: "remove the mode, so that the inherited mode applies"}),
-		Action: output.ObjectAction(s, settingsColumns(output.Column[settings]{
+		Action: output.PrintObjectAction(s, settingsColumns(output.Column[settings]{
 			Key: "mode", Doc: "the effective mode", Value: func(r settings) any { return string(r.mode) },
 		}), changeMode),
 	})
@@ -179,7 +179,7 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 			return now, err
 		}
 		now.status, err = r.conn.Run(c, r.ModeChange(subject, mode, c.Bool("force"), &now.mode, &now.Own))
-		if mode == "" && now.status == ops.Planned {
+		if mode == "" && now.status == ops.ChangePlanned {
 			s.Info("the output shows the current mode, which --reset would remove")
 		}
 		return now, err

@@ -26,28 +26,28 @@ func ACLCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "acl", Usage: "create, list, check and delete ACLs",
 		Subcommands: []*cli.Command{
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "create", Usage: "allow or deny operations on resources",
-				Description: cmdline.Describe("Creates an ACL for each combination of principal, host, operation and "+
+				Description: cmdline.BuildDescription("Creates an ACL for each combination of principal, host, operation and "+
 					"resource. Deny rules take precedence over allow rules. --role admin without a resource applies "+
 					"to all resources.",
 					"kctl acl create --allow app --op write --topic 'a*'",
 					"kctl acl create --allow app --role consumer --topic orders --group billing",
 					"kctl acl create --deny app --op all --topic '*' --host 192.0.2.0/24"),
-				Flags:  changeFlags(append(ruleFlags(), admin.LockoutFlag())...),
-				Action: output.ListAction(s, changed, aclCreate),
+				Flags:  changeFlags(append(ruleFlags(), admin.AllowLockoutFlag())...),
+				Action: output.PrintListAction(s, changed, aclCreate),
 			}),
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list ACLs",
-				Description: cmdline.Describe("Lists all ACLs, or only those that match the flags. If you specify a "+
+				Description: cmdline.BuildDescription("Lists all ACLs, or only those that match the flags. If you specify a "+
 					"resource name, the list also includes the prefixed and wildcard ACLs that apply to that resource.",
 					"kctl acl list", "kctl acl list --principal app --topic orders"),
-				Flags: cmdline.JoinFlags(ruleFlags(), output.Flags(), admin.Flags()), Action: output.ListAction(s, aclColumns(), aclList),
+				Flags: cmdline.JoinFlags(ruleFlags(), output.Flags(), admin.ConnectionFlags()), Action: output.PrintListAction(s, aclColumns(), aclList),
 			}),
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "check", Usage: "check whether an operation is allowed, and which rule decides it",
 				ArgsUsage: "PRINCIPAL OPERATION TYPE:NAME [from ADDRESS]",
-				Description: cmdline.Describe("Asks a Karst broker's authorizer whether a principal may perform an "+
+				Description: cmdline.BuildDescription("Asks a Karst broker's authorizer whether a principal may perform an "+
 					"operation on a resource. Exits with status 5 if the operation is denied.\n\n"+
 					"The resource is topic:NAME, group:NAME, txn-id:ID, token:ID, token-owner:PRINCIPAL or "+
 					"cluster.\n\n"+
@@ -57,24 +57,24 @@ func ACLCommand(s *ui.Session) *cli.Command {
 				Flags: cmdline.JoinFlags([]cli.Flag{&cli.StringSliceFlag{
 					Name: "member-of", Usage: "treat the user as a member of `GROUP`, as if its OAuth token listed " +
 						"that group; repeatable",
-				}}, output.Flags(), admin.Flags()),
-				Action: output.ListAction(s, decisionColumns(), aclCheck),
+				}}, output.Flags(), admin.ConnectionFlags()),
+				Action: output.PrintListAction(s, decisionColumns(), aclCheck),
 			}),
-			cmdline.Destructive.Command(&cli.Command{
+			cmdline.KindDestructive.Command(&cli.Command{
 				Name: "delete", Usage: "delete ACLs",
-				Description: cmdline.Describe("Deletes the ACLs that match all the specified flags. Resource names "+
+				Description: cmdline.BuildDescription("Deletes the ACLs that match all the specified flags. Resource names "+
 					"must match exactly: --topic orders does not select the prefixed or wildcard ACLs that also "+
 					"apply to that topic.",
 					"kctl acl delete --allow app --op write --topic 'a*' --dry-run", "kctl acl delete --principal app --yes"),
-				Flags:  changeFlags(append(ruleFlags(), ifExistsFlag(), admin.LockoutFlag())...),
-				Action: output.ListAction(s, changed, aclDelete),
+				Flags:  changeFlags(append(ruleFlags(), ifExistsFlag(), admin.AllowLockoutFlag())...),
+				Action: output.PrintListAction(s, changed, aclDelete),
 			}),
 		},
 	}
 }
 
 func changeFlags(own ...cli.Flag) []cli.Flag {
-	return cmdline.JoinFlags(append(own, cmdline.NoWaitFlag()), output.Flags(), admin.Flags())
+	return cmdline.JoinFlags(append(own, cmdline.NoWaitFlag()), output.Flags(), admin.ConnectionFlags())
 }
 
 func ifExistsFlag() cli.Flag {
@@ -146,7 +146,7 @@ func aclList(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	}
 	defer closeClient()
 	have, err := l.ACLs(ctx)
-	selected := have.Select(r.Selects)
+	selected := have.Select(r.MatchesBinding)
 	l.WarnOfIneffectiveACLs(ctx, selected)
 	return aclRows(selected, ""), err
 }
@@ -183,7 +183,7 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !r.NamesPrincipal() && len(r.Resources) == 0 {
+	if !r.HasPrincipal() && len(r.Resources) == 0 {
 		return nil, exit.Usagef("specify the principal or resource whose ACLs should be deleted")
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
@@ -195,7 +195,7 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	selected, err := have.ToDelete(r.Selects)
+	selected, err := have.SelectForDeletion(r.MatchesBinding)
 	if err != nil {
 		return nil, ignoreIfAbsent(c, err)
 	}
@@ -212,17 +212,17 @@ func changeACLs(l *admin.Client, c *cli.Context, bindings []acl.Binding, create 
 	status, err := l.RunAccessChange(c, l.ACLChange(bindings, create, outcomes), change)
 	rows := aclRows(bindings, status)
 	for i := range rows {
-		rows[i].status = exit.Outcome(outcomes[i], status)
+		rows[i].status = exit.ChangeStatus(outcomes[i], status)
 	}
 	return rows, err
 }
 
 func decisionColumns() []output.Column[kctlmsg.ACLDecision] {
 	reasons := map[acl.Reason]string{
-		acl.SuperUser:    "the principal is in super.users",
-		acl.DefaultAllow: "the resource has no ACL, and allow.everyone.if.no.acl.found is true",
-		acl.DefaultDeny:  "no ACL allows it",
-		acl.NoAuthorizer: "authorizer.class.name is not set",
+		acl.ReasonSuperUser:    "the principal is in super.users",
+		acl.ReasonDefaultAllow: "the resource has no ACL, and allow.everyone.if.no.acl.found is true",
+		acl.ReasonDefaultDeny:  "no ACL allows it",
+		acl.ReasonNoAuthorizer: "authorizer.class.name is not set",
 	}
 	return []output.Column[kctlmsg.ACLDecision]{
 		{Key: "allowed", Doc: "whether the operation is allowed", Value: func(d kctlmsg.ACLDecision) any { return d.Allowed }},
@@ -257,7 +257,7 @@ func parseAccessQuery(args []string) (q kctlmsg.CheckACLRequest, err error) {
 	t := aclrules.ResourceFlags[strings.ToLower(kind)]
 	switch {
 	case strings.EqualFold(kind, "cluster"):
-		t, name = acl.Cluster, acl.ClusterName
+		t, name = acl.Cluster, acl.ClusterResourceName
 	case t == 0 || name == "":
 		return q, exit.Usagef("invalid resource %q: expected a resource such as topic:NAME, group:NAME, txn-id:ID or "+
 			"cluster", args[2])
@@ -278,10 +278,10 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]kctlmsg.ACLDecision, error) {
 	}
 	for _, group := range c.StringSlice("member-of") {
 		// LDAP group names contain commas, as in CN=staff,OU=groups.
-		if strings.Contains(group, ",") && !strings.Contains(group, "=") && !strings.HasPrefix(group, acl.GroupPrefix) ||
-			strings.Count(group, acl.GroupPrefix) > 1 {
+		if strings.Contains(group, ",") && !strings.Contains(group, "=") && !strings.HasPrefix(group, acl.GroupPrincipalPrefix) ||
+			strings.Count(group, acl.GroupPrincipalPrefix) > 1 {
 			return nil, exit.Usagef("--member-of accepts a single group; repeat the flag for more groups, or use "+
-				"%sNAME for a name that contains a comma", acl.GroupPrefix)
+				"%sNAME for a name that contains a comma", acl.GroupPrincipalPrefix)
 		}
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
@@ -298,7 +298,7 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]kctlmsg.ACLDecision, error) {
 		}
 	}
 	l.WarnOfPrincipalTypos(q.Principal)
-	if len(q.Groups) > 0 || strings.HasPrefix(q.Principal, acl.GroupPrefix) {
+	if len(q.Groups) > 0 || strings.HasPrefix(q.Principal, acl.GroupPrincipalPrefix) {
 		l.WarnIfGroupACLsIgnored(ctx)
 	}
 	if !d.Allowed {

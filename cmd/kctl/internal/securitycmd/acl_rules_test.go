@@ -28,7 +28,7 @@ func bindingsOf(t *testing.T, flags string) (rows []string) {
 			return err
 		}}
 	}
-	if _, stderr, status := clitest.Tree(create).Run(t, nil, "create "+flags); status != exit.OK {
+	if _, stderr, status := clitest.CommandTree(create).Run(t, nil, "create "+flags); status != exit.OK {
 		t.Errorf("%s: %s", flags, stderr)
 	}
 	return rows
@@ -50,7 +50,7 @@ func TestACLFlagsAreConvertedToBindings(t *testing.T) {
 }
 
 func TestACLsThatCouldNeverMatchAreRejected(t *testing.T) {
-	clitest.Tree(ACLCommand).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(ACLCommand).ExpectUsageErrors(t, map[string]string{
 		"acl create --op read --topic t":                         "missing --allow or --deny",
 		"acl create --allow app --topic t":                       "missing --op or --role",
 		"acl create --allow app --op read":                       "missing a resource",
@@ -64,7 +64,7 @@ func TestACLsThatCouldNeverMatchAreRejected(t *testing.T) {
 }
 
 func TestRevokeRequiresASingleUser(t *testing.T) {
-	clitest.Tree(UserCommand).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(UserCommand).ExpectUsageErrors(t, map[string]string{
 		"user revoke Group:staff": "not a single user", "user revoke *": "not a single user", "user revoke User:*": "not a single user",
 		"user revoke user:ann": `did you mean "ann"`, "user revoke \ufeffann": `did you mean "ann"`,
 	})

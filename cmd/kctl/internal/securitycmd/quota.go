@@ -22,9 +22,9 @@ func QuotaCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "quota", Usage: "set, list and delete quotas for users, client ids and IP addresses",
 		Subcommands: []*cli.Command{
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "set", Usage: "set quotas", ArgsUsage: "QUOTA=LIMIT...",
-				Description: cmdline.Describe("Sets rate limits for a user, client id or IP address. Each broker "+
+				Description: cmdline.BuildDescription("Sets rate limits for a user, client id or IP address. Each broker "+
 					"enforces the limits separately.\n\n"+
 					"The quotas are produce and consume (bytes per second), request (percent of one CPU core), "+
 					"mutation (partitions created or deleted per second) and, for IP addresses, connections (new "+
@@ -32,20 +32,20 @@ func QuotaCommand(s *ui.Session) *cli.Command {
 					"kctl quota set --user app produce=10MiB/s consume=20MiB/s",
 					"kctl quota set --default-user --client-id batch request=50% mutation=5/s",
 					"kctl quota set --ip 192.0.2.7 connections=20/s"),
-				Flags: changeFlags(entityFlags()...), Action: output.ListAction(s, changed, quotaSet),
+				Flags: changeFlags(entityFlags()...), Action: output.PrintListAction(s, changed, quotaSet),
 			}),
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list quotas",
-				Description: cmdline.Describe("Lists all quotas, or only those that match the flags.",
+				Description: cmdline.BuildDescription("Lists all quotas, or only those that match the flags.",
 					"kctl quota list", "kctl quota list --user app"),
-				Flags: cmdline.JoinFlags(entityFlags(), output.Flags(), admin.Flags()), Action: output.ListAction(s, quotaColumns(), quotaList),
+				Flags: cmdline.JoinFlags(entityFlags(), output.Flags(), admin.ConnectionFlags()), Action: output.PrintListAction(s, quotaColumns(), quotaList),
 			}),
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "delete", Usage: "delete quotas", ArgsUsage: "[QUOTA...]",
-				Description: cmdline.Describe("Deletes the specified quotas of a user, client id or IP address. "+
+				Description: cmdline.BuildDescription("Deletes the specified quotas of a user, client id or IP address. "+
 					"Without arguments, deletes all of its quotas.",
 					"kctl quota delete --user app produce", "kctl quota delete --ip 192.0.2.7"),
-				Flags: changeFlags(append(entityFlags(), ifExistsFlag())...), Action: output.ListAction(s, changed, quotaDelete),
+				Flags: changeFlags(append(entityFlags(), ifExistsFlag())...), Action: output.PrintListAction(s, changed, quotaDelete),
 			}),
 		},
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 func TestInvalidQuotasAreRejected(t *testing.T) {
-	clitest.Tree(QuotaCommand).ExpectUsageErrors(t, map[string]string{
+	clitest.CommandTree(QuotaCommand).ExpectUsageErrors(t, map[string]string{
 		"quota set produce=1":                         "missing --user",
 		"quota set --user a --default-user produce=1": "either a single --user",
 		"quota set --user a speed=1":                  "unknown quota",

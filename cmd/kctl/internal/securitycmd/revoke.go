@@ -12,10 +12,10 @@ import (
 
 func revokeCommand(s *ui.Session) *cli.Command {
 	columns := []output.Column[userRow]{userColumns()[0], statusColumn(func(r userRow) string { return r.status })}
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name: "revoke", Usage: "close a user's connections and revoke its console sessions and tokens on all brokers",
 		ArgsUsage: "NAME",
-		Description: cmdline.Describe("Closes a user's connections and revokes its console sessions and tokens, "+
+		Description: cmdline.BuildDescription("Closes a user's connections and revokes its console sessions and tokens, "+
 			"including all OAuth tokens issued before now. The user can still reconnect with a valid password or "+
 			"certificate, so change the password or revoke the certificate first.\n\n"+
 			"The command works for any user, including users that authenticate through a JAAS configuration, a "+
@@ -24,8 +24,8 @@ func revokeCommand(s *ui.Session) *cli.Command {
 			"kctl user revoke app", "kctl user revoke CN=billing", "kctl user revoke app --undo"),
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "undo", Usage: "remove the user's revocations, so that older OAuth tokens are accepted again"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, columns, userRevoke),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, columns, userRevoke),
 	})
 }
 
@@ -34,7 +34,7 @@ func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	q, err := ops.RevokeRequest(c.Args().First(), c.Bool("undo"))
+	q, err := ops.ParseRevokeRequest(c.Args().First(), c.Bool("undo"))
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,9 @@ type token struct {
 
 // TokenCommand is `kctl token`.
 func TokenCommand(s *ui.Session) *cli.Command {
-	flags := func(own ...cli.Flag) []cli.Flag { return cmdline.JoinFlags(own, output.Flags(), admin.Flags()) }
+	flags := func(own ...cli.Flag) []cli.Flag {
+		return cmdline.JoinFlags(own, output.Flags(), admin.ConnectionFlags())
+	}
 	password := output.Column[token]{
 		Key: "password", Doc: "the token's HMAC in base64", Value: func(t token) any { return base64.StdEncoding.EncodeToString(t.HMAC) },
 	}
@@ -38,9 +40,9 @@ func TokenCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "token", Usage: "create, list, renew and expire delegation tokens",
 		Subcommands: []*cli.Command{
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "create", Usage: "create a delegation token",
-				Description: cmdline.Describe("Creates a delegation token: a temporary credential with its owner's "+
+				Description: cmdline.BuildDescription("Creates a delegation token: a temporary credential with its owner's "+
 					"permissions. delegation.token.secret.key must be set on the brokers.\n\n"+
 					"To use the token, a client authenticates with SCRAM, using the token id as the user name, the "+
 					"token's password, and tokenauth=true in its JAAS configuration. kctl also accepts -X "+
@@ -53,34 +55,34 @@ func TokenCommand(s *ui.Session) *cli.Command {
 						"and expire the token; repeatable"},
 					&cli.StringFlag{Name: "max-lifetime", Usage: "`DURATION`: maximum lifetime of the token, " +
 						"including renewals (default: the broker's limit)"}),
-				Action: output.ObjectAction(s, append(tokenColumns(), password, status), tokenCreate),
+				Action: output.PrintObjectAction(s, append(tokenColumns(), password, status), tokenCreate),
 			}),
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list delegation tokens",
-				Description: cmdline.Describe("Lists the delegation tokens that you are authorized to see. Token "+
+				Description: cmdline.BuildDescription("Lists the delegation tokens that you are authorized to see. Token "+
 					"passwords are not shown.", "kctl token list", "kctl token list --owner app"),
 				Flags: flags(&cli.StringSliceFlag{Name: "owner", Usage: "list only tokens that `PRINCIPAL` " +
 					"owns or can renew; repeatable"}),
-				Action: output.ListAction(s, tokenColumns(), tokenList),
+				Action: output.PrintListAction(s, tokenColumns(), tokenList),
 			}),
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "renew", Usage: "renew a delegation token", ArgsUsage: "ID",
-				Description: cmdline.Describe("Extends the expiry time of a delegation token. Only the token's owner "+
+				Description: cmdline.BuildDescription("Extends the expiry time of a delegation token. Only the token's owner "+
 					"and renewers can renew it.",
 					`kctl token renew "$TOKEN_ID"`, `kctl token renew "$TOKEN_ID" --for 2h`),
 				Flags: flags(&cli.StringFlag{Name: "for", Usage: "make the token valid for `DURATION` from now " +
 					"(default and maximum: delegation.token.expiry.time.ms)"}),
-				Action: output.ObjectAction(s, changed, changeExpiry("for", (*kadm.Client).RenewDelegationToken)),
+				Action: output.PrintObjectAction(s, changed, changeExpiry("for", (*kadm.Client).RenewDelegationToken)),
 			}),
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "expire", Usage: "expire a delegation token", ArgsUsage: "ID",
-				Description: cmdline.Describe("Expires a delegation token and closes the connections that "+
+				Description: cmdline.BuildDescription("Expires a delegation token and closes the connections that "+
 					"authenticated with it. You must be the token's owner or one of its renewers, or have the Alter "+
 					"permission on the cluster.",
 					`kctl token expire "$TOKEN_ID" --in 10m`, `kctl token expire "$TOKEN_ID"`),
 				Flags: flags(&cli.StringFlag{Name: "in", Usage: "expire the token after `DURATION` (default: delete " +
 					"it immediately)"}),
-				Action: output.ObjectAction(s, changed, changeExpiry("in", (*kadm.Client).ExpireDelegationToken)),
+				Action: output.PrintObjectAction(s, changed, changeExpiry("in", (*kadm.Client).ExpireDelegationToken)),
 			}),
 		},
 	}
@@ -174,8 +176,8 @@ func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
 		},
 		Confirm: func(ctx context.Context) error { return l.WaitForToken(ctx, t.DelegationToken, false) },
 	})
-	if t.status == ops.Unconfirmed { // an error would hide the password
-		s.Warn("%s", exit.Text(err))
+	if t.status == ops.ChangeUnconfirmed { // an error would hide the password
+		s.Warn("%s", exit.ErrorText(err))
 		return t, nil
 	}
 	return t, err
@@ -223,7 +225,7 @@ func changeExpiry(flag string, change expiryChange) func(*ui.Session, *cli.Conte
 				},
 				Confirm: func(ctx context.Context) error { return l.WaitForToken(ctx, t, true) },
 			})
-			if status == ops.Planned {
+			if status == ops.ChangePlanned {
 				s.Info("kctl would %s this token; the output shows its current state", c.Command.Name)
 			}
 			return token{t, status}, err

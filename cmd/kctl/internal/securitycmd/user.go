@@ -33,9 +33,9 @@ func UserCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "user", Usage: "create, list, delete and revoke users, and set their passwords",
 		Subcommands: []*cli.Command{
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "create", Usage: "create a user that authenticates with a password", ArgsUsage: "NAME",
-				Description: cmdline.Describe("Creates a user whose password works with SCRAM-SHA-256, SCRAM-SHA-512 "+
+				Description: cmdline.BuildDescription("Creates a user whose password works with SCRAM-SHA-256, SCRAM-SHA-512 "+
 					"and, on Karst, PLAIN. Without --password-file or --generate, the command prompts for the "+
 					"password.\n\n"+
 					"If ACLs already exist for the name, the command lists them. On a terminal, it then asks for "+
@@ -50,34 +50,34 @@ func UserCommand(s *ui.Session) *cli.Command {
 					&cli.BoolFlag{Name: "admin", Usage: "with --data, also create ACLs that grant the user all permissions"},
 					&cli.BoolFlag{Name: "if-not-exists", Usage: "if the user already exists, succeed without " +
 						"changing its password"})...),
-				Action: output.ListAction(s, withPassword, userCreate),
+				Action: output.PrintListAction(s, withPassword, userCreate),
 			}),
-			cmdline.Mutating.Command(&cli.Command{
+			cmdline.KindMutating.Command(&cli.Command{
 				Name: "set-password", Usage: "change a user's password", ArgsUsage: "NAME",
-				Description: cmdline.Describe("Sets a new password for all of a user's SCRAM mechanisms; use "+
+				Description: cmdline.BuildDescription("Sets a new password for all of a user's SCRAM mechanisms; use "+
 					"--mechanism to add a mechanism. Existing connections remain authenticated until you close them "+
 					"with kctl user revoke.",
 					"kctl user set-password app --generate", "kctl user set-password app --password-file new.pw"),
-				Flags: changeFlags(passwordFlags()...), Action: output.ListAction(s, withPassword, userSetPassword),
+				Flags: changeFlags(passwordFlags()...), Action: output.PrintListAction(s, withPassword, userSetPassword),
 			}),
-			cmdline.ReadOnly.Command(&cli.Command{
+			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "list", Usage: "list users",
-				Description: cmdline.Describe("Lists the users that have SCRAM credentials. Users that authenticate "+
+				Description: cmdline.BuildDescription("Lists the users that have SCRAM credentials. Users that authenticate "+
 					"through a JAAS configuration, a certificate or OAuth are not stored in the cluster, so they are "+
 					"not listed.",
 					"kctl user list", "kctl user list -o name"),
-				Flags: cmdline.JoinFlags(nil, output.Flags(), admin.Flags()), Action: output.ListAction(s, userColumns(), userList),
+				Flags: cmdline.JoinFlags(nil, output.Flags(), admin.ConnectionFlags()), Action: output.PrintListAction(s, userColumns(), userList),
 			}),
-			cmdline.Destructive.Command(&cli.Command{
+			cmdline.KindDestructive.Command(&cli.Command{
 				Name: "delete", Usage: "delete a user, close its connections, and revoke its console sessions and tokens",
 				ArgsUsage: "NAME",
-				Description: cmdline.Describe("Deletes a user's credentials, closes its connections, and revokes its "+
+				Description: cmdline.BuildDescription("Deletes a user's credentials, closes its connections, and revokes its "+
 					"console sessions and tokens. The user's ACLs and quotas are not deleted.\n\n"+
 					"A client can still authenticate under the same name through a JAAS configuration, a certificate "+
 					"or a new OAuth token.\n\n"+
 					"The exit status is 6 if a broker is unreachable.",
 					"kctl user delete app", "kctl user delete app --if-exists --yes"),
-				Flags: changeFlags(ifExistsFlag(), admin.LockoutFlag()), Action: output.ListAction(s, changed, userDelete),
+				Flags: changeFlags(ifExistsFlag(), admin.AllowLockoutFlag()), Action: output.PrintListAction(s, changed, userDelete),
 			}),
 			revokeCommand(s),
 		},
@@ -129,7 +129,7 @@ func userName(c *cli.Context) (string, error) {
 		return "", exit.Usagef("specify exactly one user name; provide the password with --password-file or " +
 			"--generate, or at the prompt")
 	}
-	return ops.UserName(c.Args().First())
+	return ops.ParseUserName(c.Args().First())
 }
 
 // withUser connects and calls do with the named user, whose credentials are nil if it does not exist.
@@ -161,7 +161,7 @@ func userCreate(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if u.credentials != nil && c.Bool("if-not-exists") {
 			return []userRow{u}, nil
 		}
-		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password passwordSource) (ops.Change, error) {
+		return storePassword(s, c, l.OpsClient(), u, func(want ops.Credentials, password passwordSource) (ops.Change, error) {
 			return l.UserCreation(u.name, u.credentials, want, password)
 		})
 	})
@@ -185,13 +185,13 @@ func addFirstUser(s *ui.Session, c *cli.Context, name string, want ops.Credentia
 	}
 	first := firstusers.User{Name: name, Admin: c.Bool("admin"), RequestedMillis: time.Now().UnixMilli()}
 	for _, m := range slices.Sorted(maps.Keys(want)) {
-		credential, err := scram.New(m, password, want[m], rand.Reader)
+		credential, err := scram.NewCredential(m, password, want[m], rand.Reader)
 		if err != nil {
 			return err
 		}
 		first.Credentials = append(first.Credentials, credential)
 	}
-	s.Owners.Add(c.String("data"))
+	s.Owners.TrackDirs(c.String("data"))
 	if err := firstusers.Add(c.String("data"), first); err != nil {
 		return err
 	}
@@ -203,9 +203,9 @@ func addFirstUser(s *ui.Session, c *cli.Context, name string, want ops.Credentia
 func userSetPassword(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	return withUser(s, c, func(l *admin.Client, u userRow) ([]userRow, error) {
 		if u.credentials == nil {
-			return nil, ops.MissingUser(u.name)
+			return nil, ops.MissingUserError(u.name)
 		}
-		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password passwordSource) (ops.Change, error) {
+		return storePassword(s, c, l.OpsClient(), u, func(want ops.Credentials, password passwordSource) (ops.Change, error) {
 			return l.PasswordChange(u.name, u.credentials, want, password), nil
 		})
 	})

@@ -87,10 +87,10 @@ func Command(s *ui.Session) *cli.Command {
 	for _, o := range serveOptions {
 		flags = append(flags, &cli.StringFlag{Name: o.flag, Usage: o.usage})
 	}
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:  "serve",
 		Usage: "run a broker",
-		Description: cmdline.Describe("Runs a broker. Without flags, it stores data in ./karst-data, accepts clients "+
+		Description: cmdline.BuildDescription("Runs a broker. Without flags, it stores data in ./karst-data, accepts clients "+
 			"on 127.0.0.1:9092, and serves health checks and metrics on 127.0.0.1:9644.\n\n"+
 			"To form a cluster, start the first broker with --bootstrap and the others with --join, or start all of "+
 			"them with --bootstrap-expect N and --join.\n\n"+
@@ -108,7 +108,7 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func serve(c *cli.Context, s *ui.Session) error {
-	loaded, err := launch.LoadBroker(s, loadOptions(c))
+	loaded, err := launch.LoadBrokerConfig(s, loadOptions(c))
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func serve(c *cli.Context, s *ui.Session) error {
 		if err := loaded.Print(s.Out); err != nil || !loaded.Broker.Import {
 			return err
 		}
-		return launch.DryRunImport(s, loaded)
+		return launch.DryRunKafkaImport(s, loaded)
 	}
 	return launch.RunBroker(c.Context, s, loaded, loaded.CompatImage)
 }

@@ -31,11 +31,11 @@ func LogCommand(s *ui.Session) *cli.Command {
 }
 
 func logDumpCommand(s *ui.Session) *cli.Command {
-	return cmdline.Special.Command(&cli.Command{
+	return cmdline.KindSpecial.Command(&cli.Command{
 		Name:      "dump",
 		Usage:     "print the contents of a partition's files",
 		ArgsUsage: "FILE | DIRECTORY...",
-		Description: cmdline.Describe("Prints one line for each batch or entry in a file written by Karst or Apache "+
+		Description: cmdline.BuildDescription("Prints one line for each batch or entry in a file written by Karst or Apache "+
 			"Kafka. For a directory, it prints the .log files. Use -o jsonl for the same information as JSON.\n\n"+
 			"Supported files: .log, .index, .timeindex, .txnindex, .snapshot, leader-epoch-checkpoint, "+
 			"partition.metadata and the checkpoint files of a log directory.\n\n"+
@@ -55,7 +55,7 @@ func logDumpCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Category: "Output", Usage: "`FORMAT`: text (default) or jsonl"},
 			output.ColorFlag(),
 		},
-		Action: s.Action(logDump),
+		Action: s.BindAction(logDump),
 	})
 }
 
@@ -77,7 +77,7 @@ func logDump(s *ui.Session, c *cli.Context) error {
 	}
 	d := &dumper{
 		s: s, records: c.Bool("records"), from: c.Int64("from"), hasFrom: c.IsSet("from"),
-		reader: batch.NewReader(recordio.MaxRecordsBytes),
+		reader: batch.NewReader(recordio.MaxDecompressedBatchBytes),
 	}
 	defer d.reader.Close()
 	switch o := c.String("output"); o {
@@ -102,9 +102,9 @@ func logDump(s *ui.Session, c *cli.Context) error {
 	case committed && undecided:
 		return exit.Usagef("--committed and --undecided cannot be used together")
 	case committed:
-		files, dump = c.Args().Slice(), func(dir string) error { return d.export(dir, inspect.Committed) }
+		files, dump = c.Args().Slice(), func(dir string) error { return d.export(dir, inspect.TxnCommitted) }
 	case undecided:
-		files, dump = c.Args().Slice(), func(dir string) error { return d.export(dir, inspect.Undecided) }
+		files, dump = c.Args().Slice(), func(dir string) error { return d.export(dir, inspect.TxnUndecided) }
 	}
 	for _, f := range files {
 		if err := dump(f); err != nil {
@@ -155,7 +155,7 @@ func (d *dumper) show(e inspect.DumpEntry) error {
 	if e.Err != nil {
 		d.bad++
 	}
-	o := append(output.Object{}, entryMembers(e)...)
+	o := append(output.OrderedObject{}, entryMembers(e)...)
 	if err := d.print(o); err != nil {
 		return err
 	}
@@ -165,13 +165,13 @@ func (d *dumper) show(e inspect.DumpEntry) error {
 	return nil
 }
 
-func (d *dumper) print(o output.Object) error {
+func (d *dumper) print(o output.OrderedObject) error {
 	if d.jsonl {
-		b, err := output.JSONBytes(append(output.Object{{Key: "file", Value: d.file}}, o...))
+		b, err := output.MarshalJSONUnescaped(append(output.OrderedObject{{Key: "file", Value: d.file}}, o...))
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintln(d.s.Out, ui.Printable(string(b)))
+		_, err = fmt.Fprintln(d.s.Out, ui.EscapeControlChars(string(b)))
 		return err
 	}
 	var words []string
@@ -181,26 +181,26 @@ func (d *dumper) print(o output.Object) error {
 		}
 		words = append(words, m.Key+"="+cmp.Or(output.PlainText(m.Value), "-"))
 	}
-	_, err := fmt.Fprintln(d.s.Out, ui.Printable(strings.Join(words, " ")))
+	_, err := fmt.Fprintln(d.s.Out, ui.EscapeControlChars(strings.Join(words, " ")))
 	return err
 }
 
-func entryMembers(e inspect.DumpEntry) output.Object {
+func entryMembers(e inspect.DumpEntry) output.OrderedObject {
 	switch {
 	case e.Batch != nil:
 		return batchMembers(e)
 	case e.Err != nil:
-		return output.Object{{Key: "kind", Value: "damage"}, {Key: "position", Value: e.Pos}, {Key: "damage", Value: e.Err.Error()}}
+		return output.OrderedObject{{Key: "kind", Value: "damage"}, {Key: "position", Value: e.Pos}, {Key: "damage", Value: e.Err.Error()}}
 	case e.Offset != nil:
-		return output.Object{{Key: "kind", Value: "index"}, {Key: "offset", Value: e.Offset.Offset}, {Key: "position", Value: e.Offset.Position}}
+		return output.OrderedObject{{Key: "kind", Value: "index"}, {Key: "offset", Value: e.Offset.Offset}, {Key: "position", Value: e.Offset.Position}}
 	case e.Time != nil:
-		return output.Object{
+		return output.OrderedObject{
 			{Key: "kind", Value: "timeindex"},
 			{Key: "timestamp", Value: humanize.Timestamp(e.Time.Timestamp)},
 			{Key: "offset", Value: e.Time.Offset},
 		}
 	case e.Aborted != nil:
-		return output.Object{
+		return output.OrderedObject{
 			{Key: "kind", Value: "aborted"},
 			{Key: "producer_id", Value: e.Aborted.ProducerID},
 			{Key: "first_offset", Value: e.Aborted.First},
@@ -208,7 +208,7 @@ func entryMembers(e inspect.DumpEntry) output.Object {
 		}
 	case e.Producer != nil:
 		p := e.Producer
-		return output.Object{
+		return output.OrderedObject{
 			{Key: "kind", Value: "producer"},
 			{Key: "producer_id", Value: p.ID},
 			{Key: "producer_epoch", Value: p.Epoch},
@@ -218,11 +218,11 @@ func entryMembers(e inspect.DumpEntry) output.Object {
 			{Key: "txn_first_offset", Value: p.TxnFirst},
 		}
 	case e.Epoch != nil:
-		return output.Object{{Key: "kind", Value: "epoch"}, {Key: "epoch", Value: e.Epoch.Epoch}, {Key: "start_offset", Value: e.Epoch.Start}}
+		return output.OrderedObject{{Key: "kind", Value: "epoch"}, {Key: "epoch", Value: e.Epoch.Epoch}, {Key: "start_offset", Value: e.Epoch.Start}}
 	case e.TopicID != nil:
-		return output.Object{{Key: "kind", Value: "topic"}, {Key: "topic_id", Value: e.TopicID.TopicID.String()}}
+		return output.OrderedObject{{Key: "kind", Value: "topic"}, {Key: "topic_id", Value: e.TopicID.TopicID.String()}}
 	}
-	o := output.Object{{Key: "kind", Value: "checkpoint"}}
+	o := output.OrderedObject{{Key: "kind", Value: "checkpoint"}}
 	for _, tp := range sortedPartitions(e.Checkpoint) {
 		o = append(o, output.Field{Key: fmt.Sprintf("%s-%d", tp.Topic, tp.Partition), Value: e.Checkpoint[tp]})
 	}
@@ -240,13 +240,13 @@ func sortedPartitions(m map[files.TopicPartition]int64) []files.TopicPartition {
 	return out
 }
 
-func batchMembers(e inspect.DumpEntry) output.Object {
+func batchMembers(e inspect.DumpEntry) output.OrderedObject {
 	b := e.Batch
 	stamped := "CreateTime"
 	if b.LogAppendTime() {
 		stamped = "LogAppendTime"
 	}
-	o := output.Object{
+	o := output.OrderedObject{
 		{Key: "kind", Value: "batch"},
 		{Key: "position", Value: e.Pos},
 		{Key: "base_offset", Value: b.BaseOffset()},
@@ -274,26 +274,26 @@ func batchMembers(e inspect.DumpEntry) output.Object {
 func (d *dumper) showRecords(b batch.Batch) error {
 	if err := d.reader.Reset(b); err != nil {
 		d.bad++
-		return d.print(output.Object{
+		return d.print(output.OrderedObject{
 			{Key: "kind", Value: "damage"}, {Key: "base_offset", Value: b.BaseOffset()}, {Key: "damage", Value: err.Error()},
 		})
 	}
 	for d.reader.Next() {
 		r, rec := d.reader.Record(), d.record()
 		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, humanize.Timestamp(r.Timestamp),
-			recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
+			recordops.AppendJSONKeyOrValue(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendJSONKeyOrValue(nil, r.Value))
 		if d.jsonl {
-			line = recordops.AppendString([]byte(`{"file":`), []byte(d.file))
+			line = recordops.AppendJSONString([]byte(`{"file":`), []byte(d.file))
 			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, humanize.Timestamp(r.Timestamp),
-				recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
+				recordops.AppendJSONKeyOrValue(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendJSONKeyOrValue(nil, r.Value))
 		}
-		if _, err := d.s.Out.WriteString(ui.Printable(string(line))); err != nil {
+		if _, err := d.s.Out.WriteString(ui.EscapeControlChars(string(line))); err != nil {
 			return err
 		}
 	}
 	if err := d.reader.Err(); err != nil {
 		d.bad++
-		return d.print(output.Object{
+		return d.print(output.OrderedObject{
 			{Key: "kind", Value: "damage"}, {Key: "base_offset", Value: b.BaseOffset()}, {Key: "damage", Value: err.Error()},
 		})
 	}

@@ -30,7 +30,7 @@ func (d *dumper) export(dir string, want inspect.TxnOutcome) error {
 	if err != nil {
 		return err
 	}
-	tp := cmp.Or(files.PartitionOf(path), files.PartitionOfSuffixedDir(path))
+	tp := cmp.Or(files.PartitionOfDir(path), files.PartitionOfSuffixedDir(path))
 	counts, from, deleted := map[inspect.TxnOutcome]int{}, d.from, false
 	if !d.hasFrom { // segments may still contain trimmed records
 		if from, err = commitlog.ReadAgreedStartOffline(vfs.OS(), dir); err != nil {
@@ -71,13 +71,13 @@ func (d *dumper) export(dir string, want inspect.TxnOutcome) error {
 		}
 		d.s.Warn("skipped corrupt data in %s; the output omits %s", filepath.Join(dir, r.File), omitted)
 	}
-	d.s.Info("%s: %s, %d aborted, %d undecided", dir, humanize.Count(counts[inspect.Committed], "committed record"),
-		counts[inspect.Aborted], counts[inspect.Undecided])
+	d.s.Info("%s: %s, %d aborted, %d undecided", dir, humanize.Count(counts[inspect.TxnCommitted], "committed record"),
+		counts[inspect.TxnAborted], counts[inspect.TxnUndecided])
 	if deleted {
 		d.s.Info("records before offset %d (the log start offset) are omitted because they have been deleted; some "+
 			"are still on disk, and you can print them with --from 0", from)
 	}
-	if want != inspect.Undecided && counts[inspect.Undecided] > 0 {
+	if want != inspect.TxnUndecided && counts[inspect.TxnUndecided] > 0 {
 		d.s.Warn("records of transactions that have no commit or abort marker are omitted; use --undecided to print them")
 	}
 	return nil
@@ -86,7 +86,7 @@ func (d *dumper) export(dir string, want inspect.TxnOutcome) error {
 func (d *dumper) printExported(r *kgo.Record) error {
 	line := string(recordops.AppendJSON(nil, r, false))
 	if d.s.OutTTY { // redirected output must be byte-exact
-		line = ui.Printable(line)
+		line = ui.EscapeControlChars(line)
 	}
 	_, err := d.s.Out.WriteString(line + "\n")
 	return err

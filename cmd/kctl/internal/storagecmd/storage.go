@@ -35,7 +35,7 @@ func StorageCommand(s *ui.Session) *cli.Command {
 // verifyResult is what was found in one partition's directory.
 type verifyResult struct {
 	dir    string
-	report inspect.Report
+	report inspect.VerifyReport
 }
 
 type problemJSON struct {
@@ -82,11 +82,11 @@ func verifyColumns() []output.Column[verifyResult] {
 }
 
 func storageVerifyCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "verify",
 		Usage:     "read every file and report corruption, without changing anything",
 		ArgsUsage: "[DIRECTORY...]",
-		Description: cmdline.Describe("Verifies data directories written by Karst or Apache Kafka. DIRECTORY can be "+
+		Description: cmdline.BuildDescription("Verifies data directories written by Karst or Apache Kafka. DIRECTORY can be "+
 			"Karst's --data directory, a log directory or a partition directory. The broker must not be running.\n\n"+
 			"Checks the length and CRC of every batch, as well as offsets, indexes, leader epochs and snapshots. "+
 			"Also detects missing segments, missing partitions and truncated logs.\n\n"+
@@ -100,7 +100,7 @@ func storageVerifyCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "deep", Usage: "also decompress every batch and read its records"},
 			&cli.BoolFlag{Name: "strict", Usage: "also exit with 10 for problems in files that the broker rebuilds at startup"},
 		}, output.Flags()),
-		Action: output.ListAction(s, verifyColumns(), storageVerify),
+		Action: output.PrintListAction(s, verifyColumns(), storageVerify),
 	})
 }
 
@@ -167,11 +167,11 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {
 // dirStates caches what each log directory records about its partitions.
 type dirStates map[string]*dirstate.State
 
-func (m dirStates) verify(dir string, deep bool) (_ inspect.Report, err error) {
+func (m dirStates) verify(dir string, deep bool) (_ inspect.VerifyReport, err error) {
 	root := filepath.Join(dir, "..")
 	if m[root] == nil {
 		if m[root], err = dirstate.Read(vfs.OS(), root); err != nil {
-			return inspect.Report{}, err
+			return inspect.VerifyReport{}, err
 		}
 	}
 	return inspect.Verify(vfs.OS(), dir, inspect.VerifyOptions{Deep: deep, State: m[root]})
@@ -187,13 +187,13 @@ func dataDirs(s *ui.Session, c *cli.Context) ([]string, error) {
 			return nil, err
 		}
 		dirs = append(dirs, found...)
-		s.Owners.Add(root, filepath.Join(root, "log"))
+		s.Owners.TrackDirs(root, filepath.Join(root, "log"))
 	}
 	for _, dir := range dirs {
-		s.Owners.Add(dir) // it may be a link
+		s.Owners.TrackDirs(dir) // it may be a link
 		logDir := filepath.Join(dir, "..")
 		if _, err := os.Stat(filepath.Join(logDir, files.MetaPropertiesFile)); err == nil {
-			s.Owners.Add(logDir) // its journal is replayed into all its partitions
+			s.Owners.TrackDirs(logDir) // its journal is replayed into all its partitions
 		}
 	}
 	return dirs, nil
@@ -243,7 +243,7 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 	if err != nil {
 		return nil, exit.Wrap(root, err)
 	}
-	return append(out, state.MissingDirs()...), nil
+	return append(out, state.MissingPartitionDirs()...), nil
 }
 
 // checkNotInUse returns an error if a broker is using the directory, because writes in progress
@@ -251,7 +251,7 @@ func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 func checkNotInUse(fs vfs.FS, root string) error {
 	lock, err := fs.Lock(filepath.Join(root, ".lock"))
 	if errors.Is(err, vfs.ErrLocked) {
-		return &exit.Error{Status: exit.Precondition, Text: root + " is in use by a running broker", Advice: "stop the broker first"}
+		return &exit.Error{Status: exit.PreconditionFailed, Text: root + " is in use by a running broker", Advice: "stop the broker first"}
 	}
 	if err != nil {
 		return nil // cannot lock (read-only?), so continue unlocked

@@ -57,11 +57,11 @@ func importColumns() []output.Column[inspect.ImportedTopic] {
 }
 
 func storageImportCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name:      "import",
 		Usage:     "copy the log directories of a stopped Apache Kafka broker into a new data directory",
 		ArgsUsage: "KAFKA_LOG_DIR...",
-		Description: cmdline.Describe("Copies all topic logs, Kafka's metadata log and its transaction state to "+
+		Description: cmdline.BuildDescription("Copies all topic logs, Kafka's metadata log and its transaction state to "+
 			"DIRECTORY/log. `kctl serve --import` then imports them at its first startup. Kafka's files are not "+
 			"changed.\n\n"+
 			"If metadata.log.dir is a separate directory, specify it too. Data in ZooKeeper is not imported.\n\n"+
@@ -79,7 +79,7 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 				"copying anything"},
 		}, output.Flags()),
 		Before: rejectOnWindows,
-		Action: output.ListAction(s, importColumns(), storageImport),
+		Action: output.PrintListAction(s, importColumns(), storageImport),
 	})
 }
 
@@ -88,8 +88,8 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 		return nil, err
 	}
 	from, to := c.Args().Slice(), filepath.Join(c.String("data"), "log")
-	s.Owners.Add(to)
-	s.Owners.Add(from...) // they get a lock file
+	s.Owners.TrackDirs(to)
+	s.Owners.TrackDirs(from...) // they get a lock file
 	for _, dir := range from {
 		if _, err := os.Stat(dir); err != nil {
 			return nil, &exit.Error{Status: exit.NotFound, Err: err}
@@ -102,14 +102,14 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	if c.Bool("accept-loss") {
 		flags["karst.import.accept.loss"] = "true"
 	}
-	loaded, err := launch.LoadBroker(s, configload.Options{
+	loaded, err := launch.LoadBrokerConfig(s, configload.Options{
 		Flags: flags, Sets: c.StringSlice("set"), File: c.String("config"),
 	})
 	if err != nil {
 		return nil, err
 	}
 	loaded.Broker.LogDirs = from
-	plan, err := launch.PlanImport(s, loaded)
+	plan, err := launch.PlanKafkaImport(s, loaded)
 	switch {
 	case plan == nil:
 		return nil, err
@@ -147,7 +147,7 @@ func checkEmptyDir(to string) error {
 		return err
 	}
 	if len(old) > 0 {
-		return &exit.Error{Status: exit.Precondition, Text: to + " is not empty", Advice: "specify a --data " +
+		return &exit.Error{Status: exit.PreconditionFailed, Text: to + " is not empty", Advice: "specify a --data " +
 			"directory that does not exist yet"}
 	}
 	return nil
@@ -160,7 +160,7 @@ func copyLogs(c *cli.Context, plan *kafkaimport.Plan, from []string, to string) 
 	if err := os.MkdirAll(to, 0o750); err != nil {
 		return err
 	}
-	done, err := kafkaimport.BeginCopy(vfs.OS(), to)
+	done, err := kafkaimport.MarkCopyInProgress(vfs.OS(), to)
 	if err != nil {
 		return err
 	}
@@ -188,7 +188,7 @@ func importDir(c *cli.Context, plan *kafkaimport.Plan, from, to string) error {
 			if source == plan.MetadataDir {
 				err = copyDir(c, source, target, 0o700) // it holds password hashes
 			}
-		case kind == "" && vfs.IsDir(vfs.OS(), from, e) && plan.Includes(tp):
+		case kind == "" && vfs.IsDir(vfs.OS(), from, e) && plan.IncludesPartition(tp):
 			if err = copyDir(c, source, target, 0o750); err == nil {
 				err = plan.PrepareLog(target)
 			}

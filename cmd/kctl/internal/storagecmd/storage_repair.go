@@ -50,11 +50,11 @@ func repairColumns() []output.Column[repairedRange] {
 }
 
 func storageRepairCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "repair",
 		Usage:     "discard corrupt records from logs that have no other replica",
 		ArgsUsage: "[DIRECTORY...]",
-		Description: cmdline.Describe("Replaces corrupt and missing batches with empty batches that cover the same "+
+		Description: cmdline.BuildDescription("Replaces corrupt and missing batches with empty batches that cover the same "+
 			"offsets, and truncates an incomplete write at the end of a log. All other records are kept. The broker "+
 			"must not be running.\n\n"+
 			"If another replica is in sync, no repair is needed: the broker automatically replicates the partition "+
@@ -68,7 +68,7 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would be discarded, without changing anything"},
 		}, output.Flags()),
 		Before: rejectOnWindows,
-		Action: output.ListAction(s, repairColumns(), storageRepair),
+		Action: output.PrintListAction(s, repairColumns(), storageRepair),
 	})
 }
 

@@ -20,7 +20,7 @@ import (
 func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops.ConfigRow) *kctlmsg.ArchivedTopic {
 	on := func(key string) bool {
 		return slices.ContainsFunc(configs, func(r ops.ConfigRow) bool {
-			return r.Key == key && output.OrEmpty(r.Value) == "true"
+			return r.Key == key && output.StringOrEmpty(r.Value) == "true"
 		})
 	}
 	t := kctlmsg.ArchivedTopic{
@@ -30,7 +30,7 @@ func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops
 	if !t.Tiered && !t.Backup {
 		return nil
 	}
-	if reported := archiveops.TopicStatus(ctx, l.Ops(), topic); reported != nil {
+	if reported := archiveops.TopicStatus(ctx, l.OpsClient(), topic); reported != nil {
 		return reported
 	}
 	return &t
@@ -40,9 +40,9 @@ func printArchive(s *ui.Session, t *kctlmsg.ArchivedTopic) {
 	if t == nil {
 		return
 	}
-	fmt.Fprintf(s.Out, "%s: %s\n", archiveops.ArchiveReason(*t), health.UploadText(t.ArchivedBytes, t.UploadStatus))
+	fmt.Fprintf(s.Out, "%s: %s\n", archiveops.ArchiveReason(*t), health.FormatUploadStatus(t.ArchivedBytes, t.UploadStatus))
 	if t.Error != "" {
-		fmt.Fprintln(s.Out, "UPLOADS FAIL:", ui.Printable(t.Error))
+		fmt.Fprintln(s.Out, "UPLOADS FAIL:", ui.EscapeControlChars(t.Error))
 	}
 }
 
@@ -57,26 +57,26 @@ func archiveColumn() output.Column[topicDetail] {
 			if t == nil {
 				return nil
 			}
-			partitions := []output.Object{}
+			partitions := []output.OrderedObject{}
 			for _, p := range t.Partitions {
-				partitions = append(partitions, append(output.Object{
+				partitions = append(partitions, append(output.OrderedObject{
 					{Key: "partition", Value: p.Partition},
-					{Key: "local_start", Value: output.NilIfUnknown(p.LocalStart)},
-					{Key: "archived_end", Value: output.NilIfUnknown(p.ArchivedEnd)},
+					{Key: "local_start", Value: output.NilIfNegative(p.LocalStart)},
+					{Key: "archived_end", Value: output.NilIfNegative(p.ArchivedEnd)},
 				}, uploadMembers(p.ArchivedBytes, p.UploadStatus)...))
 			}
-			return slices.Concat(output.Object{{Key: "tiered", Value: t.Tiered}, {Key: "backup", Value: t.Backup}},
-				uploadMembers(t.ArchivedBytes, t.UploadStatus), output.Object{{Key: "partitions", Value: partitions}})
+			return slices.Concat(output.OrderedObject{{Key: "tiered", Value: t.Tiered}, {Key: "backup", Value: t.Backup}},
+				uploadMembers(t.ArchivedBytes, t.UploadStatus), output.OrderedObject{{Key: "partitions", Value: partitions}})
 		},
 	}
 }
 
-func uploadMembers(archivedBytes int64, u kctlmsg.UploadStatus) output.Object {
-	return output.Object{
-		{Key: "local_bytes", Value: output.NilIfUnknown(u.LocalBytes)},
-		{Key: "archived_bytes", Value: output.NilIfUnknown(archivedBytes)},
-		{Key: "lag_bytes", Value: output.NilIfUnknown(u.LagBytes)},
-		{Key: "lag_ms", Value: output.NilIfUnknown(u.LagMs)},
+func uploadMembers(archivedBytes int64, u kctlmsg.UploadStatus) output.OrderedObject {
+	return output.OrderedObject{
+		{Key: "local_bytes", Value: output.NilIfNegative(u.LocalBytes)},
+		{Key: "archived_bytes", Value: output.NilIfNegative(archivedBytes)},
+		{Key: "lag_bytes", Value: output.NilIfNegative(u.LagBytes)},
+		{Key: "lag_ms", Value: output.NilIfNegative(u.LagMs)},
 		{Key: "error", Value: output.NilIfEmpty(u.Error)},
 	}
 }
@@ -95,7 +95,7 @@ func archivedPartitionColumns(t *kctlmsg.ArchivedTopic) []output.Column[partitio
 	) output.Column[partitionDetail] {
 		return output.Column[partitionDetail]{Head: head, Right: true, Text: func(d partitionDetail) string {
 			if p, ok := reported[d.Partition]; ok {
-				return output.OrUnknown(output.NilIfUnknown(of(p)), format)
+				return output.FormatOrUnknown(output.NilIfNegative(of(p)), format)
 			}
 			return "unknown"
 		}}

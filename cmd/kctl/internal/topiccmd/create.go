@@ -27,11 +27,11 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 		detailColumn("id", "-", "the topic id", nil),
 		detailColumn("configs", "-", "the specified settings", nil),
 	)
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name:      "create",
 		Usage:     "create topics",
 		ArgsUsage: "TOPIC...",
-		Description: cmdline.Describe("Creates one or more topics, and waits until they are visible on every live "+
+		Description: cmdline.BuildDescription("Creates one or more topics, and waits until they are visible on every live "+
 			"broker and each partition has a leader.",
 			"kctl topic create orders",
 			"kctl topic create orders -p 6 -c retention.ms=7d -c cleanup.policy=compact,delete",
@@ -52,8 +52,8 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 			},
 			&cli.BoolFlag{Name: "if-not-exists", Usage: "do not fail if a topic already exists"},
 			cmdline.NoWaitFlag(),
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, cols, topicCreate),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, cols, topicCreate),
 	})
 }
 
@@ -61,7 +61,7 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	if err := cmdline.CheckArgCount(c, 1, -1, "topic"); err != nil {
 		return nil, err
 	}
-	template, err := admin.NewTopic(c)
+	template, err := admin.NewTopicFromFlags(c)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	status, err := l.Run(c, l.TopicCreation(topics, func(t ops.TopicOutcome) error {
 		switch {
 		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"): // its settings may differ from the request
-			rows = append(rows, change{topic: t.Topic, action: "create", status: ops.Unchanged})
+			rows = append(rows, change{topic: t.Topic, action: "create", status: ops.ChangeUnchanged})
 		case errors.Is(t.Err, kerr.InvalidReplicaAssignment):
 			return exit.Wrap("topic "+t.Topic, assignmentError(ctx, l, t.Err, template))
 		case t.Err != nil:
@@ -89,7 +89,7 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		default:
 			rows = append(rows, change{topic: t.Topic, action: "create", details: createDetails(t.Created, template)})
 			for _, setting := range t.Created.Configs {
-				settings[setting.Name] = output.OrEmpty(setting.Value)
+				settings[setting.Name] = output.StringOrEmpty(setting.Value)
 			}
 		}
 		return nil
@@ -129,7 +129,7 @@ func assignmentError(ctx context.Context, l *admin.Client, rejection error, t km
 func configHint(err error, given []kmsg.CreateTopicsRequestTopicConfig) error {
 	for _, g := range given {
 		if _, known := config.Lookup(config.ScopeTopic, g.Name); !known && err != nil {
-			if near := config.Suggest(config.ScopeTopic, g.Name); near != "" {
+			if near := config.SuggestOptionName(config.ScopeTopic, g.Name); near != "" {
 				return &exit.Error{Err: err, Advice: fmt.Sprintf("unknown setting %s; did you mean %s?", g.Name, near)}
 			}
 		}
@@ -137,8 +137,8 @@ func configHint(err error, given []kmsg.CreateTopicsRequestTopicConfig) error {
 	return err
 }
 
-func createDetails(t kmsg.CreateTopicsResponseTopic, asked kmsg.CreateTopicsRequestTopic) output.Object {
-	var o output.Object
+func createDetails(t kmsg.CreateTopicsResponseTopic, asked kmsg.CreateTopicsRequestTopic) output.OrderedObject {
+	var o output.OrderedObject
 	if n := max(t.NumPartitions, asked.NumPartitions, int32(len(asked.ReplicaAssignment))); n > 0 {
 		o = append(o, output.Field{Key: "partitions", Value: n})
 	}
@@ -148,7 +148,7 @@ func createDetails(t kmsg.CreateTopicsResponseTopic, asked kmsg.CreateTopicsRequ
 	if t.TopicID != [16]byte{} {
 		o = append(o, output.Field{Key: "id", Value: ops.TopicID(t.TopicID)})
 	}
-	configs := output.Object{}
+	configs := output.OrderedObject{}
 	for _, c := range asked.Configs {
 		configs = append(configs, output.Field{Key: c.Name, Value: *c.Value})
 	}
@@ -156,11 +156,11 @@ func createDetails(t kmsg.CreateTopicsResponseTopic, asked kmsg.CreateTopicsRequ
 }
 
 func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
-	return cmdline.Mutating.Command(&cli.Command{
+	return cmdline.KindMutating.Command(&cli.Command{
 		Name:      "add-partitions",
 		Usage:     "add partitions to topics",
 		ArgsUsage: "TOPIC...",
-		Description: cmdline.Describe("Increases the partition count of topics. Partitions cannot be removed later. "+
+		Description: cmdline.BuildDescription("Increases the partition count of topics. Partitions cannot be removed later. "+
 			"Adding partitions changes which partition a key maps to, so per-key ordering is not preserved across "+
 			"the change.",
 			"kctl topic add-partitions orders --to 12",
@@ -168,8 +168,8 @@ func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.IntFlag{Name: "to", Usage: "`N`: new total number of partitions"},
 			cmdline.NoWaitFlag(),
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, changeColumns(
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, changeColumns(
 			detailColumn("from", "", "previous number of partitions", output.PlainText),
 			detailColumn("to", "", "new number of partitions", output.PlainText),
 		), topicAddPartitions),
@@ -204,7 +204,7 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 	var rows []change
 	status, err := l.Run(c, l.PartitionAddition(wanted, func(t ops.TopicOutcome) error {
 		if t.Err == nil {
-			details := output.Object{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}}
+			details := output.OrderedObject{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}}
 			rows = append(rows, change{topic: t.Topic, action: "add-partitions", details: details})
 		}
 		return t.Failure()

@@ -23,11 +23,11 @@ import (
 )
 
 func topicDeleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "delete",
 		Usage:     "delete topics and their records",
 		ArgsUsage: "TOPIC... | --regex REGEX",
-		Description: cmdline.Describe("Deletes topics and all their records. The command asks for confirmation; use "+
+		Description: cmdline.BuildDescription("Deletes topics and all their records. The command asks for confirmation; use "+
 			"--yes in scripts, or --dry-run to preview.\n\n"+
 			"kctl topic undelete can restore a deleted topic for karst.delete.grace (a day by default). --purge erases "+
 			"the records from the brokers' disks immediately instead. It also accepts the name or id of a topic that "+
@@ -48,8 +48,8 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "if-exists", Usage: "do not fail if a topic does not exist"},
 			&cli.BoolFlag{Name: "purge", Usage: "erase the records immediately, so that the topics cannot be restored"},
 			cmdline.NoWaitFlag(),
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, append(changeColumns(
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, append(changeColumns(
 			detailColumn("partitions", "", "number of partitions", output.PlainText),
 			detailColumn("size_bytes", "SIZE", "size on disk in bytes, counting only leader replicas", sizeText),
 			archivedDetail(),
@@ -81,13 +81,13 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil, err
 	}
 	if len(missing) > 0 && !c.Bool("if-exists") {
-		return nil, exit.ForEach(missing, ops.MissingTopic)
+		return nil, exit.ForEach(missing, ops.MissingTopicError)
 	}
 	if len(topics) == 0 {
 		return unchangedRows(missing, "delete"), nil
 	}
 	rows, err := runDeletion(ctx, l, c, topics, nil, func(onOutcome func(ops.TopicOutcome) error) ops.Change {
-		return configops.Deletion(ctx, l.Ops(), topics, onOutcome)
+		return configops.DeleteTopicsChange(ctx, l.OpsClient(), topics, onOutcome)
 	})
 	return append(rows, unchangedRows(missing, "delete")...), err
 }
@@ -124,9 +124,9 @@ func deletionRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		return nil, nil
 	}
 	rows, err := topicRows(ctx, l, topics, "")
-	archived := archiveops.TieredBytes(ctx, l.Ops())
+	archived := archiveops.TieredBytes(ctx, l.OpsClient())
 	for _, r := range rows {
-		details := output.Object{{Key: "partitions", Value: r.partitions}}
+		details := output.OrderedObject{{Key: "partitions", Value: r.partitions}}
 		if r.size >= 0 {
 			details = append(details, output.Field{Key: "size_bytes", Value: r.size})
 		}

@@ -65,7 +65,7 @@ func topicDetailColumns() []output.Column[topicDetail] {
 		output.Column[topicDetail]{
 			Key: "configs", Doc: "settings that are explicitly set, as names and values",
 			Value: func(t topicDetail) any {
-				o := output.Object{}
+				o := output.OrderedObject{}
 				for _, r := range t.configs {
 					o = append(o, output.Field{Key: r.Key, Value: r.Value})
 				}
@@ -94,11 +94,11 @@ func topicDetailColumns() []output.Column[topicDetail] {
 }
 
 func topicDescribeCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "describe",
 		Usage:     "show topics in detail",
 		ArgsUsage: "TOPIC...",
-		Description: cmdline.Describe("Shows a summary of each topic, its producers and groups, its non-default "+
+		Description: cmdline.BuildDescription("Shows a summary of each topic, its producers and groups, its non-default "+
 			"settings and its partitions. If a topic has more than 12 partitions, only 12 are listed; offline and "+
 			"under-replicated partitions are chosen first. Use --partitions to show only the summary and all "+
 			"partitions, or --configs to show only the summary and the settings.",
@@ -108,8 +108,8 @@ func topicDescribeCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.BoolFlag{Name: "partitions", Usage: "list each partition"},
 			&cli.BoolFlag{Name: "configs", Usage: "list the topic's non-default settings"},
-		}, output.Flags(), admin.Flags()),
-		Action: s.Action(topicDescribe),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: s.BindAction(topicDescribe),
 	})
 }
 
@@ -119,7 +119,7 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	if p.Format == "schema" {
-		return output.PrintSchema(p, topicDetailColumns())
+		return output.PrintJSONKeyDocs(p, topicDetailColumns())
 	}
 	if err := cmdline.CheckArgCount(c, 1, -1, "topic"); err != nil {
 		return err
@@ -175,7 +175,7 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 		return nil, err
 	}
 	facts := loadPartitionFacts(ctx, l, topics)
-	mirrorTopics := mirrorops.ReadOnlyTopics(ctx, l.Ops())
+	mirrorTopics := mirrorops.ReadOnlyTopics(ctx, l.OpsClient())
 	clients := loadClients(ctx, l, topics)
 	var out []topicDetail
 	for i, t := range topics {
@@ -183,7 +183,7 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 		if c, ok := mirrorTopics[*t.Topic]; ok {
 			d.mirror = &c
 		}
-		if d.configs, d.configsErr = l.Optionally().ConfigRows(ctx, ops.TopicResource(*t.Topic), nil); d.configsErr != nil {
+		if d.configs, d.configsErr = l.BestEffort().ConfigRows(ctx, ops.TopicResource(*t.Topic), nil); d.configsErr != nil {
 			d.configs = nil
 		}
 		for _, p := range t.Partitions {
@@ -192,10 +192,10 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 		d.archive = archiveOf(ctx, l, *t.Topic, d.configs)
 		settings := map[string]string{}
 		for _, r := range d.configs {
-			settings[r.Key] = output.OrEmpty(r.Value)
+			settings[r.Key] = output.StringOrEmpty(r.Value)
 		}
 		d.minISR = settings[config.MinInsyncReplicas]
-		d.retention, d.configs = retentionText(settings), ops.ChangedOnly(d.configs)
+		d.retention, d.configs = retentionText(settings), ops.OverriddenConfigRows(d.configs)
 		out = append(out, d)
 	}
 	return out, nil
@@ -218,17 +218,17 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	if len(names) == 0 {
 		return f
 	}
-	_ = ops.UnlessQuorumLost(ctx, l.Ops(), "the offsets are", func(ctx context.Context) (err error) {
-		f.start, err = ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
-			return ops.InChunks(ctx, l.Admin.ListStartOffsets, names)
+	_ = ops.RunUnlessQuorumLost(ctx, l.OpsClient(), "the offsets are", func(ctx context.Context) (err error) {
+		f.start, err = ops.RetryIfBrokerUnreachable(ctx, l.OpsClient(), func() (kadm.ListedOffsets, error) {
+			return ops.RequestInChunks(ctx, l.Admin.ListStartOffsets, names)
 		})
 		return err
 	})
-	f.stable, _ = ops.InChunks(ctx, l.Admin.ListCommittedOffsets, names)
-	f.end, _ = ops.InChunks(ctx, l.Admin.ListEndOffsets, names)
+	f.stable, _ = ops.RequestInChunks(ctx, l.Admin.ListCommittedOffsets, names)
+	f.end, _ = ops.RequestInChunks(ctx, l.Admin.ListEndOffsets, names)
 	f.last = l.MaxTimestamps(ctx, names...)
 	f.elr = l.EligibleLeaders(ctx, names)
-	f.sizes = ops.LeaderSizes(ctx, l.Ops(), topics).Bytes // topicRows warns of missing sizes
+	f.sizes = ops.LeaderSizes(ctx, l.OpsClient(), topics).Bytes // topicRows warns of missing sizes
 	return f
 }
 
@@ -320,12 +320,12 @@ func (d topicDetail) configsMissing() string {
 func (d topicDetail) printConfigLines(p *output.Printer) {
 	switch {
 	case d.configsErr != nil:
-		fmt.Fprintln(p.W, "configs: unknown:", ui.Printable(d.configsMissing()))
+		fmt.Fprintln(p.W, "configs: unknown:", ui.EscapeControlChars(d.configsMissing()))
 	case len(d.configs) == 0:
 		fmt.Fprintln(p.W, "configs: all settings have their default values")
 	}
 	for _, r := range d.configs {
-		fmt.Fprintln(p.W, "config", ui.Printable(r.Key+"="+output.OrEmpty(r.Value)))
+		fmt.Fprintln(p.W, "config", ui.EscapeControlChars(r.Key+"="+output.StringOrEmpty(r.Value)))
 	}
 }
 

@@ -35,7 +35,7 @@ func producerColumns() []output.Column[*topicClients] {
 }
 
 func producerText(w kctlmsg.ProducerStats) string {
-	ago := func(ms int64) string { return ops.Ago(time.Duration(ms) * time.Millisecond) }
+	ago := func(ms int64) string { return ops.FormatAge(time.Duration(ms) * time.Millisecond) }
 	text := ops.ClientText(w.Client) + ": "
 	if w.WroteAgoMs < 0 {
 		text += "nothing written"

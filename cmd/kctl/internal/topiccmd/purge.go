@@ -26,7 +26,7 @@ func topicPurge(ctx context.Context, l *admin.Client, c *cli.Context) ([]change,
 	if noMatch, ok := errors.AsType[*exit.Error](err); err != nil && (!ok || noMatch.Status != exit.NotFound) {
 		return nil, err
 	}
-	cluster, openErr := archiveops.Open(l.Ops())
+	cluster, openErr := archiveops.Open(l.OpsClient())
 	if openErr != nil {
 		return nil, openErr
 	}
@@ -36,12 +36,12 @@ func topicPurge(ctx context.Context, l *admin.Client, c *cli.Context) ([]change,
 	case listErr != nil:
 		return nil, listErr
 	case len(missing) > 0 && !c.Bool("if-exists"):
-		return nil, exit.ForEach(missing, ops.MissingTopic)
+		return nil, exit.ForEach(missing, ops.MissingTopicError)
 	case len(topics)+len(deleted) == 0:
 		return unchangedRows(missing, "purge"), err
 	}
 	rows, err := runDeletion(ctx, l, c, topics, purgeRows(deleted), func(onOutcome func(ops.TopicOutcome) error) ops.Change {
-		return configops.Purge(ctx, cluster, topics, deleted, onOutcome)
+		return configops.PurgeTopicsChange(ctx, cluster, topics, deleted, onOutcome)
 	})
 	if err != nil { // a topic that was only deleted must not be reported as purged
 		return nil, err
@@ -66,7 +66,7 @@ func chosenDeleted(l *admin.Client, c *cli.Context, cluster *archiveops.Client, 
 		return list.Topics, nil, errors.Join(err, checkWholeNameMatch(c.String("regex"), named))
 	}
 	for _, name := range absent {
-		found := archiveops.MatchDeleted(list, name)
+		found := archiveops.MatchDeletedTopics(list, name)
 		deleted = append(deleted, found...)
 		if len(found) == 0 {
 			missing = append(missing, name)
@@ -74,7 +74,7 @@ func chosenDeleted(l *admin.Client, c *cli.Context, cluster *archiveops.Client, 
 	}
 	if len(missing) > 0 && len(list.Unresponsive) > 0 {
 		return nil, nil, &operr.Error{
-			Kind: operr.Precondition,
+			Kind: operr.KindPrecondition,
 			Text: "cannot determine whether " + missing[0] + " is retained: " + strings.Join(list.Unresponsive, "; "),
 		}
 	}
@@ -89,7 +89,7 @@ func chosenDeleted(l *admin.Client, c *cli.Context, cluster *archiveops.Client, 
 
 func purgeRows(deleted []kctlmsg.DeletedTopic) (rows []change) {
 	for _, t := range deleted {
-		details := output.Object{{Key: "partitions", Value: t.Partitions}, {Key: "size_bytes", Value: t.Bytes}}
+		details := output.OrderedObject{{Key: "partitions", Value: t.Partitions}, {Key: "size_bytes", Value: t.Bytes}}
 		rows = append(rows, change{topic: t.Name, details: details})
 	}
 	return rows

@@ -55,7 +55,7 @@ type topicRow struct {
 	underReplicated int
 	stale           bool // the two counts above may be out of date
 	cleanup         *string
-	usage           *ops.Usage // set only by `topic list`, when the output needs it
+	usage           *ops.TopicUsage // set only by `topic list`, when the output needs it
 }
 
 func topicColumns() []output.Column[topicRow] {
@@ -92,7 +92,7 @@ func topicColumns() []output.Column[topicRow] {
 func stateColumn(key, head, which string, count func(topicRow) int) output.Column[topicRow] {
 	doc := "number of partitions " + which + "; null if the count is 0 but may be out of date, because there is no " +
 		"controller or a broker with a replica does not respond"
-	return output.StaleColumn(key, head, doc, func(t topicRow) (int, bool) { return count(t), t.stale })
+	return output.StaleCountColumn(key, head, doc, func(t topicRow) (int, bool) { return count(t), t.stale })
 }
 
 func sizeOrNothing(n *int64) string {
@@ -104,12 +104,12 @@ func sizeOrNothing(n *int64) string {
 
 func topicListCommand(s *ui.Session) *cli.Command {
 	now := func() time.Time { return s.Now() }
-	cols := append(topicColumns(), columnsOf(usageColumns(now), func(t topicRow) *ops.Usage { return t.usage })...)
-	return cmdline.ReadOnly.Command(&cli.Command{
+	cols := append(topicColumns(), columnsOf(usageColumns(now), func(t topicRow) *ops.TopicUsage { return t.usage })...)
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list topics",
 		ArgsUsage: "[TOPIC...]",
-		Description: cmdline.Describe("Lists topics with their partition count, replication factor and size. To find "+
+		Description: cmdline.BuildDescription("Lists topics with their partition count, replication factor and size. To find "+
 			"unused topics, use -o wide, which adds the number of groups and the time of the last write.",
 			"kctl topic list -o wide --sort last_write",
 			"kctl topic list --regex '^orders' -o wide",
@@ -119,12 +119,12 @@ func topicListCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "internal", Usage: "include internal topics"},
 			&cli.BoolFlag{Name: "deleted", Usage: "list the deleted topics that can be restored"},
 			&cli.StringFlag{Name: "regex", Usage: "list only topics whose name contains a match for `REGEX`"},
-		}, output.Flags(), admin.Flags()),
+		}, output.Flags(), admin.ConnectionFlags()),
 		Action: func(c *cli.Context) error {
 			if c.Bool("deleted") {
-				return output.ListAction(s, deletedColumns(now), listDeleted)(c)
+				return output.PrintListAction(s, deletedColumns(now), listDeleted)(c)
 			}
-			return output.ListAction(s, cols, listTopics)(c)
+			return output.PrintListAction(s, cols, listTopics)(c)
 		},
 	})
 }
@@ -149,24 +149,24 @@ func runningReassignments(ctx context.Context, l *admin.Client,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/4, time.Second))
 	defer cancel()
-	moving, _ := partitionops.ListReassignments(ctx, l.Optionally())
+	moving, _ := partitionops.ListReassignments(ctx, l.BestEffort())
 	return moving
 }
 
 // topicRows adds sizes and configs to the metadata. They are omitted if the user may not read them.
 func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, format string) ([]topicRow, error) {
 	var rows []topicRow
-	sizes := ops.LeaderSizes(ctx, l.Ops(), topics)
+	sizes := ops.LeaderSizes(ctx, l.OpsClient(), topics)
 	if sizes.Denied {
 		l.Warn("sizes are not available: Apache Kafka and older versions of Karst require the Describe permission on " +
 			"the cluster")
 	}
 	unresponsive := sizes.Unresponsive
 	if len(unresponsive) > 0 {
-		l.Warn("%s did not respond; the state of the affected partitions is unknown", health.BrokerList(unresponsive))
+		l.Warn("%s did not respond; the state of the affected partitions is unknown", health.FormatBrokerIDs(unresponsive))
 	}
-	hasUnderReplicated := slices.ContainsFunc(partitionops.PartitionsIn(topics), partitionops.PartitionRow.UnderReplicated)
-	outdated := (hasUnderReplicated || len(unresponsive) > 0) && l.StaleWarning(ctx) != ""
+	hasUnderReplicated := slices.ContainsFunc(partitionops.RowsFromMetadata(topics), partitionops.PartitionRow.UnderReplicated)
+	outdated := (hasUnderReplicated || len(unresponsive) > 0) && l.StaleMetadataWarning(ctx) != ""
 	var moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse
 	if hasUnderReplicated && !outdated {
 		moving = runningReassignments(ctx, l)
@@ -182,7 +182,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 			partitions: len(t.Partitions), cleanup: cleanup[*t.Topic],
 		}
 		row.stale = outdated // also stale if a replica's broker is unresponsive
-		for _, p := range partitionops.WithReassignments(partitionops.PartitionsIn([]kmsg.MetadataResponseTopic{t}), moving) {
+		for _, p := range partitionops.WithReassignments(partitionops.RowsFromMetadata([]kmsg.MetadataResponseTopic{t}), moving) {
 			row.stale = row.stale || slices.ContainsFunc(p.Replicas, isUnresponsive)
 			if p.Leader < 0 {
 				row.leaderless++
@@ -191,7 +191,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 				row.underReplicated++
 			}
 			if p.Partition == 0 {
-				row.replication = len(p.Origin())
+				row.replication = len(p.OriginalReplicas())
 			}
 			if n, ok := sizes.Bytes[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok && row.size >= 0 {
 				row.size += n
@@ -215,7 +215,7 @@ func cleanupPolicies(ctx context.Context, l *admin.Client, topics []kmsg.Metadat
 		r.ResourceType, r.ResourceName, r.ConfigNames = kmsg.ConfigResourceTypeTopic, *t.Topic, []string{"cleanup.policy"}
 		req.Resources = append(req.Resources, r)
 	}
-	resp, err := req.RequestWith(ctx, ops.Optional(ops.Chunked(l.Kafka)))
+	resp, err := req.RequestWith(ctx, ops.BestEffortRequestor(ops.ChunkingRequestor(l.Kafka)))
 	if err != nil {
 		return out
 	}
@@ -240,7 +240,7 @@ func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.
 	case regex != "":
 		topics, err := l.MatchingTopics(ctx, nil, regex, false)
 		if err == nil {
-			topics, err = ops.WithoutInternal(ctx, l.Ops(), topics)
+			topics, err = ops.WithoutInternalTopics(ctx, l.OpsClient(), topics)
 		}
 		if err == nil && len(topics) == 0 {
 			err = &exit.Error{Status: exit.NotFound, Text: "no topic matches " + regex}
@@ -273,10 +273,10 @@ func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.
 // --dry-run.
 type change struct {
 	topic   string
-	action  string        // create, delete, ...
-	status  string        // done, planned, unchanged
-	details output.Object // keys specific to the action
-	clients *topicClients // of a topic that is deleted
+	action  string               // create, delete, ...
+	status  string               // done, planned, unchanged
+	details output.OrderedObject // keys specific to the action
+	clients *topicClients        // of a topic that is deleted
 }
 
 func changeColumns(details ...output.Column[change]) []output.Column[change] {

@@ -13,7 +13,7 @@ import (
 )
 
 type trimRow struct {
-	configops.TrimRow
+	configops.TrimmedPartition
 	clients *topicClients
 }
 
@@ -35,11 +35,11 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 		},
 	}
 	cols = append(cols, clientsColumns(func(t trimRow) *topicClients { return t.clients })...)
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "trim",
 		Usage:     "delete the oldest records of a topic",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Deletes the oldest records of a topic by advancing the log start offset of "+
+		Description: cmdline.BuildDescription("Deletes the oldest records of a topic by advancing the log start offset of "+
 			"its partitions (DeleteRecords). Compacted and internal topics cannot be trimmed.\n\n"+
 			"Disk space is freed only for whole segments. Trimming a partition to its end frees all of its space.",
 			"kctl topic trim orders --before 2026-01-01 --dry-run",
@@ -53,8 +53,8 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 				Name: "before-offset", Usage: "delete records before `OFFSET`: a number or 'end' for all partitions, " +
 					"or PARTITION:OFFSET,... for specific partitions",
 			},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, cols, topicTrim),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, cols, topicTrim),
 	})
 }
 
@@ -76,7 +76,7 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 		return nil, err
 	}
 	used := clientsForScripts(ctx, l, c, topics)
-	partitions, ch, err := configops.Trim(ctx, l.Ops(), c.Args().First(), where)
+	partitions, ch, err := configops.PlanTrim(ctx, l.OpsClient(), c.Args().First(), where)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func trimPosition(s *ui.Session, c *cli.Context) (ops.Position, error) {
 		return ops.ParsePosition(ops.TimePosition(t))
 	}
 	pos, err := ops.ParsePosition(offset)
-	if err == nil && pos.Kind != ops.AtOffset && pos.Kind != ops.AtEnd && pos.Kind != ops.PerPartition {
+	if err == nil && pos.Kind != ops.PositionAtOffset && pos.Kind != ops.PositionAtEnd && pos.Kind != ops.PositionPerPartition {
 		err = exit.Usagef("--before-offset %s: expected an offset, 'end', or PARTITION:OFFSET,...", offset)
 	}
 	return pos, err

@@ -23,11 +23,11 @@ import (
 )
 
 func topicUndeleteCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:      "undelete",
 		Usage:     "restore deleted topics",
 		ArgsUsage: "TOPIC...",
-		Description: cmdline.Describe("Restores a deleted topic with its records, offsets and settings, and the "+
+		Description: cmdline.BuildDescription("Restores a deleted topic with its records, offsets and settings, and the "+
 			"committed offsets of its groups. Brokers retain a deleted topic for karst.delete.grace (a day by "+
 			"default), unless a disk is filling up. kctl topic list --deleted shows what can be restored. If several "+
 			"deleted topics have the same name, specify the id instead.\n\n"+
@@ -45,8 +45,8 @@ func topicUndeleteCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "as", Usage: "restore the topic under this `NAME`"},
 			&cli.BoolFlag{Name: "partial", Usage: "restore as much as possible, even if records or offsets are missing"},
 			cmdline.NoWaitFlag(),
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, undeleteColumns(), topicUndelete),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, undeleteColumns(), topicUndelete),
 	})
 }
 
@@ -98,7 +98,7 @@ func withArchiveClient[T any](s *ui.Session, c *cli.Context, do func(*archiveops
 		return none, err
 	}
 	defer l.Close()
-	cluster, err := archiveops.Open(l.Ops())
+	cluster, err := archiveops.Open(l.OpsClient())
 	if err != nil {
 		return none, err
 	}
@@ -130,11 +130,11 @@ func topicUndelete(s *ui.Session, c *cli.Context) ([]undeleteResult, error) {
 }
 
 func undeleteOne(s *ui.Session, c *cli.Context, cluster *archiveops.Client, name string) (row undeleteResult, _ error) {
-	t, err := cluster.FindDeleted(c.Context, name)
+	t, err := cluster.FindDeletedTopic(c.Context, name)
 	if err != nil {
 		return row, err
 	}
-	report := s.Progress()
+	report := s.ProgressPrinter()
 	job := archiveops.UndeleteJob{
 		Topic: t.TopicRef, As: c.String("as"), Partial: c.Bool("partial"),
 		Progress: func(p archiveops.Progress) { report(p.String()) },
@@ -143,7 +143,7 @@ func undeleteOne(s *ui.Session, c *cli.Context, cluster *archiveops.Client, name
 		for _, n := range job.Plan.Notes {
 			if !slices.Contains(row.notes, n.Text) {
 				row.notes = append(row.notes, n.Text)
-				s.Info("%s", ui.Printable(n.Text))
+				s.Info("%s", ui.EscapeControlChars(n.Text))
 			}
 		}
 	}
@@ -154,7 +154,7 @@ func undeleteOne(s *ui.Session, c *cli.Context, cluster *archiveops.Client, name
 	printNotes()
 	ch.Apply = ch.Apply.Then(ops.ProgressStep(printNotes))
 	status, err := cmdline.RunChange(s, c, cluster.Client, ch)
-	if errors.Is(err, context.Canceled) && status == ops.Started {
+	if errors.Is(err, context.Canceled) && status == ops.ChangeStarted {
 		s.Info("the restore continues on the brokers; run the command again to follow it")
 	} else if err != nil || len(job.Plan.Topics) == 0 {
 		return row, err
@@ -212,7 +212,7 @@ func matchingDeleted(c *cli.Context, cluster *archiveops.Client) (kctlmsg.Delete
 	if err != nil {
 		return kctlmsg.DeletedTopics{}, exit.Usagef("--regex: %s", err)
 	}
-	list, err := cluster.ListDeleted(c.Context, c.Args().Slice()...)
+	list, err := cluster.ListDeletedTopics(c.Context, c.Args().Slice()...)
 	list.Topics = slices.DeleteFunc(list.Topics, func(t kctlmsg.DeletedTopic) bool { return !re.MatchString(t.Name) })
 	return list, err
 }

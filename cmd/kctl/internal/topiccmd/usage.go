@@ -55,39 +55,39 @@ func columnsOf[T, P any](cols []output.Column[*P], part func(T) *P) (out []outpu
 	return out
 }
 
-func usageColumns(now func() time.Time) []output.Column[*ops.Usage] {
-	return []output.Column[*ops.Usage]{
+func usageColumns(now func() time.Time) []output.Column[*ops.TopicUsage] {
+	return []output.Column[*ops.TopicUsage]{
 		{
 			Key: "groups", Wide: true, Right: true,
 			Doc: "number of groups that subscribe to the topic or have offsets in it; a lower bound if " +
 				"groups_missing is not empty, and null if that bound is 0",
-			Value: func(u *ops.Usage) any { return output.NilIfUnknown(u.KnownGroups()) },
-			Text:  (*ops.Usage).GroupCountText,
+			Value: func(u *ops.TopicUsage) any { return output.NilIfNegative(u.KnownGroupCount()) },
+			Text:  (*ops.TopicUsage).GroupCountText,
 		},
 		{
 			Key: "groups_missing", Head: "-", Doc: "reasons why groups may be missing; empty if none are",
-			Value: func(u *ops.Usage) any { return output.EmptyIfNil(u.GroupsMissing) },
+			Value: func(u *ops.TopicUsage) any { return output.EmptyIfNil(u.GroupsMissing) },
 		},
 		{
 			Key: "last_write", Head: "LAST WRITE", Wide: true,
 			Doc: "time of the last write; null if it is unknown or the topic has no records",
-			Value: func(u *ops.Usage) any {
+			Value: func(u *ops.TopicUsage) any {
 				if u.LastWrite.IsZero() {
 					return nil
 				}
 				return humanize.Timestamp(u.LastWrite.UnixMilli())
 			},
-			Text: func(u *ops.Usage) string { return u.LastWriteText(now()) },
+			Text: func(u *ops.TopicUsage) string { return u.LastWriteText(now()) },
 		},
 		{
-			Key: "last_write_source", Head: "-", Value: func(u *ops.Usage) any { return lastWriteSource(u) },
+			Key: "last_write_source", Head: "-", Value: func(u *ops.TopicUsage) any { return lastWriteSource(u) },
 			Doc: "broker (the broker's clock), timestamp (the largest record timestamp, if the brokers do not know " +
 				"the time of the write), no-records or unknown",
 		},
 	}
 }
 
-func lastWriteSource(u *ops.Usage) string {
+func lastWriteSource(u *ops.TopicUsage) string {
 	switch {
 	case u.LastWriteMissing != "":
 		return "unknown"
@@ -103,11 +103,11 @@ func lastWriteSource(u *ops.Usage) string {
 func listRows(ctx context.Context, l *admin.Client, c *cli.Context, topics []kmsg.MetadataResponseTopic,
 ) ([]topicRow, error) {
 	format := outputFormat(l.Session, c)
-	var usage map[string]*ops.Usage
+	var usage map[string]*ops.TopicUsage
 	var asking sync.WaitGroup
 	if sort := strings.ToLower(c.String("sort")); hasWideColumns(format) ||
 		strings.HasPrefix(sort, "groups") || strings.HasPrefix(sort, "last") {
-		asking.Go(func() { usage = groupops.TopicUsage(ctx, l.Ops(), topics, false) })
+		asking.Go(func() { usage = groupops.TopicUsage(ctx, l.OpsClient(), topics, false) })
 	}
 	rows, err := topicRows(ctx, l, topics, format)
 	asking.Wait()
@@ -118,7 +118,7 @@ func listRows(ctx context.Context, l *admin.Client, c *cli.Context, topics []kms
 	return rows, err
 }
 
-func warnOfUnknownUsage(l *admin.Client, usage map[string]*ops.Usage) {
+func warnOfUnknownUsage(l *admin.Client, usage map[string]*ops.TopicUsage) {
 	warnings := map[string]bool{}
 	for _, u := range usage {
 		for _, why := range u.GroupsMissing {
@@ -136,12 +136,12 @@ func warnOfUnknownUsage(l *admin.Client, usage map[string]*ops.Usage) {
 // topicClients holds the usage of a topic, with the names of its groups and producers.
 type topicClients struct {
 	topic     string
-	usage     *ops.Usage
-	producers ops.Writers
+	usage     *ops.TopicUsage
+	producers ops.TopicProducers
 }
 
 func loadClients(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) map[string]*topicClients {
-	usage, producers := configops.UsageAndWriters(ctx, l.Ops(), topics)
+	usage, producers := configops.TopicUsageAndProducers(ctx, l.OpsClient(), topics)
 	all := map[string]*topicClients{}
 	for topic, u := range usage {
 		all[topic] = &topicClients{topic, u, producers}
@@ -161,7 +161,7 @@ func clientsForScripts(ctx context.Context, l *admin.Client, c *cli.Context, top
 
 // clientsColumns returns columns that no table shows.
 func clientsColumns[T any](of func(T) *topicClients) []output.Column[T] {
-	cols := slices.Concat(producerColumns(), columnsOf(usageColumns(nil), func(c *topicClients) *ops.Usage { return c.usage }))
+	cols := slices.Concat(producerColumns(), columnsOf(usageColumns(nil), func(c *topicClients) *ops.TopicUsage { return c.usage }))
 	cols = append(cols, output.Column[*topicClients]{
 		Key: "group_details",
 		Doc: "for each group: group, type, and members (0 if the group has offsets in the topic, but no member " +
@@ -178,7 +178,7 @@ func clientsColumns[T any](of func(T) *topicClients) []output.Column[T] {
 // with --partitions or --configs, because scripts count the lines of that output.
 func (c *topicClients) print(p *output.Printer, now time.Time, writable bool) {
 	if why := c.usage.LastWriteMissing; why != "" {
-		fmt.Fprintln(p.W, "last write: unknown:", ui.Printable(why))
+		fmt.Fprintln(p.W, "last write: unknown:", ui.EscapeControlChars(why))
 	} else {
 		fmt.Fprintln(p.W, "last write:", c.usage.LastWriteText(now))
 	}
@@ -202,9 +202,9 @@ func printList[T any](p *output.Printer, noun string, all []T, text func(T) stri
 			fmt.Fprintf(p.W, "%ss: %d more; use -o wide to list all\n", noun, len(all)-i)
 			break
 		}
-		fmt.Fprintln(p.W, noun, ui.OneLine(text(item)))
+		fmt.Fprintln(p.W, noun, ui.EscapeToOneLine(text(item)))
 	}
-	switch why := ui.Printable(strings.Join(missing, "; ")); {
+	switch why := ui.EscapeControlChars(strings.Join(missing, "; ")); {
 	case why != "" && len(all) == 0:
 		fmt.Fprintf(p.W, "%ss: unknown: %s\n", noun, why)
 	case why != "":

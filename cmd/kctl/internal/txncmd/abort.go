@@ -34,10 +34,10 @@ func txnResultColumns() []output.Column[txnResult] {
 }
 
 func txnAbortCommand(s *ui.Session) *cli.Command {
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:  "abort",
 		Usage: "abort a transactional id's open transaction, or a hanging transaction",
-		Description: cmdline.Describe("Aborts the open transaction of a transactional id (--txn-id), or a hanging "+
+		Description: cmdline.BuildDescription("Aborts the open transaction of a transactional id (--txn-id), or a hanging "+
 			"transaction in one partition (--topic, --partition and --start-offset). The command asks for "+
 			"confirmation; use --yes in scripts.\n\n"+
 			"With --txn-id and --fence, the transactional id gets a new epoch, which fences its current producer.\n\n"+
@@ -51,8 +51,8 @@ func txnAbortCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "topic", Usage: "`TOPIC`: topic of the hanging transaction"},
 			&cli.IntFlag{Name: "partition", Value: -1, Usage: "`PARTITION`: partition of the hanging transaction"},
 			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "`OFFSET`: start offset of the hanging transaction"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, txnResultColumns(), txnAbort),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, txnResultColumns(), txnAbort),
 	})
 }
 
@@ -84,11 +84,11 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnResult, error) {
 
 // fenceTxn fences the producer of a transactional id.
 func fenceTxn(ctx context.Context, c *cli.Context, l *admin.Client, id string) ([]txnResult, error) {
-	found, err := txnops.Describe(ctx, l.Ops(), []string{id})
+	found, err := txnops.Describe(ctx, l.OpsClient(), []string{id})
 	if err != nil {
 		return nil, err
 	}
-	status, err := l.Run(c, txnops.Abort(l.Ops(), found[0]))
+	status, err := l.Run(c, txnops.AbortChange(l.OpsClient(), found[0]))
 	if err != nil {
 		return nil, err
 	}

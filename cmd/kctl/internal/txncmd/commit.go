@@ -24,10 +24,10 @@ func txnCommitCommand(s *ui.Session) *cli.Command {
 	cols := txnResultColumns()
 	cols[0].Doc = "the partition and start offset of the transaction"
 	cols[1].Doc = "committed, planned (with --dry-run) or failed"
-	return cmdline.Destructive.Command(&cli.Command{
+	return cmdline.KindDestructive.Command(&cli.Command{
 		Name:  "commit",
 		Usage: "commit a hanging transaction in a partition",
-		Description: cmdline.Describe("Commits a hanging transaction in one partition. Use this command if the "+
+		Description: cmdline.BuildDescription("Commits a hanging transaction in one partition. Use this command if the "+
 			"commit was acknowledged to the producer, but the commit marker was lost. The command asks for "+
 			"confirmation; use --yes in scripts.\n\n"+
 			"Only transactions listed by `kctl txn find-hanging` can be committed. The request is rejected if the "+
@@ -38,8 +38,8 @@ func txnCommitCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "topic", Usage: "`TOPIC`: topic of the hanging transaction"},
 			&cli.IntFlag{Name: "partition", Value: -1, Usage: "`PARTITION`: partition of the hanging transaction"},
 			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "`OFFSET`: start offset of the hanging transaction"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, cols, txnCommit),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, cols, txnCommit),
 	})
 }
 
@@ -71,7 +71,7 @@ const (
 func endInPartition(ctx context.Context, c *cli.Context, l *admin.Client, m marker) ([]txnResult, error) {
 	topic, partition, start := c.String("topic"), int32(c.Int("partition")), c.Int64("start-offset")
 	what := fmt.Sprintf("%s-%d at offset %d", topic, partition, start)
-	all, err := txnops.DescribeProducers(ctx, l.Ops(), []string{topic}, []int{int(partition)})
+	all, err := txnops.DescribeProducers(ctx, l.OpsClient(), []string{topic}, []int{int(partition)})
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func endInPartition(ctx context.Context, c *cli.Context, l *admin.Client, m mark
 // result returns the output of a command, with "committed" or "aborted" in place of the status
 // "done".
 func (m marker) result(what, status string) []txnResult {
-	if status == ops.Done {
+	if status == ops.ChangeDone {
 		status = string(m)
 	}
 	return []txnResult{{what, status}}
@@ -116,7 +116,7 @@ func (m marker) write(ctx context.Context, l *admin.Client, p txnops.Producer) e
 	if err != nil {
 		return err
 	}
-	err = operr.ErrNoResult
+	err = operr.ErrMissingFromResponse
 	written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
 	return err
 }
@@ -125,7 +125,7 @@ func (m marker) write(ctx context.Context, l *admin.Client, p txnops.Producer) e
 // a transaction that the coordinator has yet to decide. It returns a description of what the
 // coordinator knows about the transaction.
 func checkMarkerAllowed(ctx context.Context, l *admin.Client, p txnops.Producer, m marker) (string, error) {
-	hanging, err := txnops.FindHanging(ctx, l.Ops(), []string{p.Topic})
+	hanging, err := txnops.FindHanging(ctx, l.OpsClient(), []string{p.Topic})
 	i := slices.IndexFunc(hanging, func(h txnops.Producer) bool {
 		return h.Partition == p.Partition && h.CurrentTxnStartOffset == p.CurrentTxnStartOffset
 	})
@@ -136,14 +136,14 @@ func checkMarkerAllowed(ctx context.Context, l *admin.Client, p txnops.Producer,
 		return "", err
 	case i < 0:
 		return "", &exit.Error{
-			Status: exit.Precondition, Text: "this transaction is not hanging; its coordinator will complete it",
+			Status: exit.PreconditionFailed, Text: "this transaction is not hanging; its coordinator will complete it",
 			Advice: "check its state with `kctl txn list`",
 		}
 	}
-	explanation, fix := health.ExplainHanging(hanging[i].Hanging)
+	explanation, fix := health.ExplainHangingTxn(hanging[i].Hanging)
 	known := marker(health.TxnOutcomeOf(hanging[i].Hanging))
 	if known != m && (known == commitMarker || known == abortMarker) {
-		return "", &exit.Error{Status: exit.Precondition, Text: explanation, Advice: fix}
+		return "", &exit.Error{Status: exit.PreconditionFailed, Text: explanation, Advice: fix}
 	}
 	return explanation, nil
 }

@@ -16,10 +16,10 @@ import (
 )
 
 func txnHangingCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:  "find-hanging",
 		Usage: "find hanging transactions that block read_committed consumers",
-		Description: cmdline.Describe("Finds open transactions that no coordinator will ever complete, and exits "+
+		Description: cmdline.BuildDescription("Finds open transactions that no coordinator will ever complete, and exits "+
 			"with status 10 if there are any. The output shows whether each transaction was committed or aborted, if "+
 			"the coordinator still has that information. Resolve a committed transaction with `kctl txn commit`, and "+
 			"an aborted transaction with `kctl txn abort`.",
@@ -28,8 +28,8 @@ func txnHangingCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.StringSliceFlag{Name: "topic", Usage: "search only `TOPIC`; repeatable"},
 			&cli.IntFlag{Name: "broker", Value: -1, Usage: "search only partitions led by `BROKER`"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, hangingColumns(), txnHanging),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, hangingColumns(), txnHanging),
 	})
 }
 
@@ -42,7 +42,7 @@ func hangingColumns() []output.Column[txnops.Producer] {
 		output.Column[txnops.Producer]{
 			Key: "fix", Wide: true, Doc: "how to resolve the transaction",
 			Value: func(p txnops.Producer) any {
-				_, fix := health.ExplainHanging(p.Hanging)
+				_, fix := health.ExplainHangingTxn(p.Hanging)
 				return fix
 			},
 		})
@@ -73,14 +73,14 @@ func txnHanging(s *ui.Session, c *cli.Context) ([]txnops.Producer, error) {
 	if len(topics) == 0 {
 		return nil, nil
 	}
-	found, err := txnops.FindHanging(ctx, l.Ops(), topics)
+	found, err := txnops.FindHanging(ctx, l.OpsClient(), topics)
 	if broker := c.Int("broker"); broker >= 0 {
 		found = slices.DeleteFunc(found, func(p txnops.Producer) bool { return int(p.Leader) != broker })
 	}
 	if err != nil || len(found) == 0 {
 		return found, err
 	}
-	explanation, fix := health.ExplainHanging(found[0].Hanging)
+	explanation, fix := health.ExplainHangingTxn(found[0].Hanging)
 	advice := explanation + "; " + fix
 	if len(found) > 1 {
 		advice = "run `kctl txn commit` or `kctl txn abort` for each transaction, as indicated by the OUTCOME " +

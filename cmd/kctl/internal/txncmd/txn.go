@@ -85,10 +85,10 @@ func secondsOf(d *time.Duration) *float64 {
 }
 
 func txnListCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:  "list",
 		Usage: "list transactional ids",
-		Description: cmdline.Describe("Lists transactional ids with their state and the age of any open "+
+		Description: cmdline.BuildDescription("Lists transactional ids with their state and the age of any open "+
 			"transaction.",
 			"kctl txn list",
 			"kctl txn list --state Ongoing --older-than 5m"),
@@ -96,8 +96,8 @@ func txnListCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "state", Usage: "list only transactional ids in `STATE`; repeatable"},
 			&cli.StringFlag{Name: "older-than", Usage: "list only transactional ids whose transaction has been open " +
 				"for longer than `DURATION`"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, txnColumns(), txnList),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, txnColumns(), txnList),
 	})
 }
 
@@ -117,7 +117,7 @@ func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
 		return nil, err
 	}
 	defer closeClient()
-	listed, err := txnops.List(ctx, l.Ops(), c.StringSlice("state"))
+	listed, err := txnops.List(ctx, l.OpsClient(), c.StringSlice("state"))
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +125,7 @@ func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	found, err := txnops.DescribeListed(ctx, l.Ops(), ids)
+	found, err := txnops.DescribeListed(ctx, l.OpsClient(), ids)
 	if older > 0 {
 		found = slices.DeleteFunc(found, func(t txnops.Transaction) bool { return t.Open == nil || *t.Open < older })
 	}
@@ -133,15 +133,15 @@ func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
 }
 
 func txnDescribeCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "describe",
 		Usage:     "describe transactional ids and the partitions of their transactions",
 		ArgsUsage: "TXN-ID...",
-		Description: cmdline.Describe("Shows the state of each transactional id and the partitions in its current "+
+		Description: cmdline.BuildDescription("Shows the state of each transactional id and the partitions in its current "+
 			"transaction.",
 			"kctl txn describe pay-3", "kctl txn describe pay-3 -o json"),
-		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, txnDetailColumns(), txnDescribe),
+		Flags:  cmdline.JoinFlags(nil, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, txnDetailColumns(), txnDescribe),
 	})
 }
 
@@ -176,7 +176,7 @@ func txnDescribe(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
 		return nil, err
 	}
 	defer closeClient()
-	return txnops.Describe(ctx, l.Ops(), c.Args().Slice())
+	return txnops.Describe(ctx, l.OpsClient(), c.Args().Slice())
 }
 
 func txnProducerColumns() []output.Column[txnops.Producer] {
@@ -213,7 +213,7 @@ func txnProducerColumns() []output.Column[txnops.Producer] {
 		{
 			Key: "txn_start_offset", Head: "TXN START", Right: true, Doc: "first offset of the producer's open " +
 				"transaction; null if none",
-			Value: func(p txnops.Producer) any { return p.Start() },
+			Value: func(p txnops.Producer) any { return p.TxnStartOffset() },
 		},
 		{
 			Key: "txn_id", Head: "TXN ID", Doc: "the producer's transactional id, if a coordinator knows it",
@@ -228,18 +228,18 @@ func txnProducerColumns() []output.Column[txnops.Producer] {
 }
 
 func txnProducersCommand(s *ui.Session) *cli.Command {
-	return cmdline.ReadOnly.Command(&cli.Command{
+	return cmdline.KindReadOnly.Command(&cli.Command{
 		Name:      "producers",
 		Usage:     "list the producers that write to a topic, and their open transactions",
 		ArgsUsage: "TOPIC",
-		Description: cmdline.Describe("Lists the active producers of each partition, with the start offset of any "+
+		Description: cmdline.BuildDescription("Lists the active producers of each partition, with the start offset of any "+
 			"open transaction.",
 			"kctl txn producers orders", "kctl txn producers orders -p 1"),
 		Flags: cmdline.JoinFlags([]cli.Flag{
 			&cli.IntSliceFlag{Name: "partition", Aliases: []string{"p"}, Usage: "list only the producers of " +
 				"`PARTITION`; repeatable"},
-		}, output.Flags(), admin.Flags()),
-		Action: output.ListAction(s, txnProducerColumns(), txnProducers),
+		}, output.Flags(), admin.ConnectionFlags()),
+		Action: output.PrintListAction(s, txnProducerColumns(), txnProducers),
 	})
 }
 
@@ -252,5 +252,5 @@ func txnProducers(s *ui.Session, c *cli.Context) ([]txnops.Producer, error) {
 		return nil, err
 	}
 	defer closeClient()
-	return txnops.DescribeProducers(ctx, l.Ops(), []string{c.Args().First()}, c.IntSlice("partition"))
+	return txnops.DescribeProducers(ctx, l.OpsClient(), []string{c.Args().First()}, c.IntSlice("partition"))
 }

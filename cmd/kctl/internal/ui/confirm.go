@@ -28,18 +28,18 @@ func (s *Session) Confirm(c *cli.Context, losses []string, ch ops.Change) error 
 		return err
 	}
 	for _, l := range losses {
-		s.Info("  %s", OneLine(l))
+		s.Info("  %s", EscapeToOneLine(l))
 	}
 	fmt.Fprintf(s.Stderr, "%sType %s to confirm: ", ch.IrreversibleWarning(), s.Colourise("1", name))
 	line, err := s.ReadLine()
 	if err != nil {
 		return errors.Join(err, ops.ErrNotApproved)
 	}
-	if line = strings.TrimSpace(line); line != name && line != OneLine(name) {
+	if line = strings.TrimSpace(line); line != name && line != EscapeToOneLine(name) {
 		return &exit.Error{Status: exit.Failed, Text: "not confirmed", Err: ops.ErrNotApproved}
 	}
 	return nil
 }
 
-// NoteDryRun arranges for a note that nothing has changed to be printed below the command's result.
-func (s *Session) NoteDryRun() { s.FinalNote = "dry run: nothing changed" }
+// QueueDryRunNotice arranges for a note that nothing has changed to be printed below the command's result.
+func (s *Session) QueueDryRunNotice() { s.FinalNote = "dry run: nothing changed" }

@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/internal/util/timeparse"
 )
 
-// MaxInputFile bounds files that are read whole: plans, offsets, manifests and properties.
-const MaxInputFile = 256 << 20
+// MaxInputFileBytes bounds files that are read whole: plans, offsets, manifests and properties.
+const MaxInputFileBytes = 256 << 20
 
 // ReadText reads a file, or stdin for "-", as UTF-8 without a byte order mark.
 func (s *Session) ReadText(file string) ([]byte, error) {
@@ -26,17 +26,17 @@ func (s *Session) ReadText(file string) ([]byte, error) {
 		return nil, exit.Usagef("%s", err)
 	}
 	defer func() { _ = in.Close() }()
-	b, err := io.ReadAll(io.LimitReader(in, MaxInputFile+1))
-	if len(b) > MaxInputFile {
-		return nil, exit.Usagef("%s is larger than %s", InputName(file), humanize.Size(MaxInputFile))
+	b, err := io.ReadAll(io.LimitReader(in, MaxInputFileBytes+1))
+	if len(b) > MaxInputFileBytes {
+		return nil, exit.Usagef("%s is larger than %s", InputDisplayName(file), humanize.Size(MaxInputFileBytes))
 	}
 	if err == nil {
-		b, err = textfile.Decode(b)
+		b, err = textfile.DecodeText(b)
 	}
 	return b, InputError(file, err)
 }
 
-func InputName(file string) string {
+func InputDisplayName(file string) string {
 	if file == "-" {
 		return "standard input"
 	}
@@ -48,16 +48,16 @@ func InputError(file string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return exit.Usagef("%s: %s", InputName(file), strings.ReplaceAll(err.Error(), "\n", "\n  "))
+	return exit.Usagef("%s: %s", InputDisplayName(file), strings.ReplaceAll(err.Error(), "\n", "\n  "))
 }
 
 // WarnFuncFor returns a function that prints warnings about a file, each kind at most once.
-func (s *Session) WarnFuncFor(file string) textfile.Warn {
+func (s *Session) WarnFuncFor(file string) textfile.WarnFunc {
 	seen := map[string]bool{}
 	return func(format string, args ...any) {
 		if !seen[format] {
 			seen[format] = true
-			s.Warn("%s: "+format, append([]any{InputName(file)}, args...)...)
+			s.Warn("%s: "+format, append([]any{InputDisplayName(file)}, args...)...)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func ReadJSONFile[T any](s *Session, file string, v *T) error {
 	if err != nil {
 		return err
 	}
-	return InputError(file, ExplainKafkaOutput(text, textfile.JSON(text, 1, v, s.WarnFuncFor(file))))
+	return InputError(file, ExplainIfKafkaToolOutput(text, textfile.DecodeJSONDocument(text, 1, v, s.WarnFuncFor(file))))
 }
 
 // ReadProperties reads a file in Java's format. As in Java, the last value of a name wins.
@@ -77,9 +77,9 @@ func (s *Session) ReadProperties(file string) (map[string]string, error) {
 		return nil, err
 	}
 	lines, err := javaproperties.Parse(string(text))
-	for _, l := range javaproperties.Mask(lines, func(string) bool { return false }) {
+	for _, l := range javaproperties.MaskPossibleSecrets(lines, func(string) bool { return false }) {
 		if l.Masked && javaproperties.ContainsSecret(string(text)) { // a broker would quote the name in its error
-			return nil, InputError(file, fmt.Errorf("%s: %s", l.Name, javaproperties.MaskedAdvice))
+			return nil, InputError(file, fmt.Errorf("%s: %s", l.Name, javaproperties.MaskedPropertyHint))
 		}
 	}
 	values := map[string]string{}

@@ -62,9 +62,9 @@ var kafkaOutputs = []struct {
 	},
 }
 
-// ExplainKafkaOutput replaces a file's parse error by an explanation, if the file is the saved
+// ExplainIfKafkaToolOutput replaces a file's parse error by an explanation, if the file is the saved
 // output of one of Kafka's tools.
-func ExplainKafkaOutput(text []byte, err error) error {
+func ExplainIfKafkaToolOutput(text []byte, err error) error {
 	if err == nil || json.Valid(text) {
 		return err
 	}

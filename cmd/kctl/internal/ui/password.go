@@ -17,7 +17,7 @@ func (s *Session) ReadPassword(file string) (string, error) {
 	text, err := s.ReadText(file)
 	password := strings.TrimRight(string(text), "\r\n")
 	if strings.ContainsAny(password, "\r\n") {
-		return "", exit.Usagef("%s has multiple lines; it must contain only the password", InputName(file))
+		return "", exit.Usagef("%s has multiple lines; it must contain only the password", InputDisplayName(file))
 	}
 	return password, err
 }

@@ -37,7 +37,7 @@ type Session struct {
 	Colours  bool // colours on Stderr
 	Getenv   func(string) string
 	Now      func() time.Time
-	Build    Build
+	Build    BuildInfo
 
 	// OutColours indicates whether stdout may use colours; see ColourByState.
 	OutColours bool
@@ -49,18 +49,18 @@ type Session struct {
 	ClientFile map[string]string // properties from --command-config; nil until the file is read
 	// ProviderOrigins lists, for each client property, the files and variables that config
 	// providers have read to resolve it.
-	ProviderOrigins map[string][]Origin
+	ProviderOrigins map[string][]ValueOrigin
 	warned          sync.Map // the warnings that WarnOnce has printed
 	// NoController indicates that the cluster was found to have no controller. That is then the
 	// likely cause of a timeout, and a longer --timeout or another address would not help.
 	NoController atomic.Bool
-	// Owners tracks the owners of a broker's directories, so that Exit can restore the ownership of
+	// Owners tracks the owners of a broker's directories, so that ReportError can restore the ownership of
 	// the files in them. A command must add each directory before it writes there.
 	Owners fileowner.Tracker
 }
 
 // NewSession returns the session of this process.
-func NewSession(build Build) *Session {
+func NewSession(build BuildInfo) *Session {
 	return &Session{
 		Build:   build,
 		In:      os.Stdin,
@@ -89,23 +89,23 @@ func (s *Session) Flush() error {
 // Info writes a progress or status line to stderr. On a terminal it is wrapped. Control characters
 // are escaped, except in the arguments that come from Colourise.
 func (s *Session) Info(format string, args ...any) {
-	text := Printable(fmt.Sprintf(format, args...))
+	text := EscapeControlChars(fmt.Sprintf(format, args...))
 	for _, arg := range args {
 		if word, ok := arg.(ColouredText); ok {
-			text = strings.Replace(text, Printable(string(word)), string(word), 1)
+			text = strings.Replace(text, EscapeControlChars(string(word)), string(word), 1)
 		}
 	}
 	if s.ErrTTY {
-		text = wrap("", text, s.Width())
+		text = wrap("", text, s.TerminalWidth())
 	}
 	s.stderrMu.Lock()
 	defer s.stderrMu.Unlock()
 	fmt.Fprintln(s.Stderr, text)
 }
 
-// Progress returns a function that prints a progress line at intervals: first after 3 s, then every
+// ProgressPrinter returns a function that prints a progress line at intervals: first after 3 s, then every
 // 2 s on a terminal and every 10 s elsewhere.
-func (s *Session) Progress() func(line string) {
+func (s *Session) ProgressPrinter() func(line string) {
 	interval, next := 10*time.Second, s.Now().Add(3*time.Second)
 	if s.ErrTTY {
 		interval = 2 * time.Second
@@ -119,7 +119,7 @@ func (s *Session) Progress() func(line string) {
 }
 
 func (s *Session) Warn(format string, args ...any) {
-	s.Info("%s %s", s.Colourise("33", "warning:"), exit.Reword(fmt.Sprintf(format, args...)))
+	s.Info("%s %s", s.Colourise("33", "warning:"), exit.ReplaceLibraryPhrases(fmt.Sprintf(format, args...)))
 }
 
 // WarnOnce is like Warn, but prints each distinct message only once.
@@ -135,13 +135,13 @@ type ColouredText string
 // Colourise wraps a word in an SGR colour when colours are on.
 func (s *Session) Colourise(sgr, word string) ColouredText {
 	if !s.Colours {
-		return ColouredText(OneLine(word))
+		return ColouredText(EscapeToOneLine(word))
 	}
-	return ColouredText(withSGR(sgr, OneLine(word)))
+	return ColouredText(withSGR(sgr, EscapeToOneLine(word)))
 }
 
-// Exit prints an error and returns the status of the process.
-func (s *Session) Exit(err error) int {
+// ReportError prints an error and returns the status of the process.
+func (s *Session) ReportError(err error) int {
 	if err := s.Owners.RestoreOwner(); err != nil {
 		s.Warn("%v; run chown on these files before starting the broker", err)
 	}
@@ -160,7 +160,7 @@ func (s *Session) Exit(err error) int {
 		advice = exit.NoControllerAdvice
 	}
 	if f, ok := errors.AsType[*exit.Error](err); !ok || !f.Printed {
-		s.Info("%s %s", s.Colourise("31", "error:"), exit.Text(err))
+		s.Info("%s %s", s.Colourise("31", "error:"), exit.ErrorText(err))
 	}
 	if advice != "" {
 		s.Info("%s %s", s.Colourise("36", "try:"), advice)
@@ -168,13 +168,13 @@ func (s *Session) Exit(err error) int {
 	return status
 }
 
-// Action binds a command's function to the session.
-func (s *Session) Action(run func(*Session, *cli.Context) error) cli.ActionFunc {
+// BindAction binds a command's function to the session.
+func (s *Session) BindAction(run func(*Session, *cli.Context) error) cli.ActionFunc {
 	return func(c *cli.Context) error { return run(s, c) }
 }
 
-// Build identifies the binary.
-type Build struct {
+// BuildInfo identifies the binary.
+type BuildInfo struct {
 	Version, Commit, Date string
 	Modified              bool // built from a tree with changes that are not committed
 }

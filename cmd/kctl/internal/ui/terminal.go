@@ -31,9 +31,9 @@ func terminalColumns(f *os.File) int {
 	return columns
 }
 
-// Width returns the number of columns to wrap text at: $COLUMNS, else the terminal's width, else
+// TerminalWidth returns the number of columns to wrap text at: $COLUMNS, else the terminal's width, else
 // 80.
-func (s *Session) Width() int {
+func (s *Session) TerminalWidth() int {
 	if n, err := strconv.Atoi(s.Getenv("COLUMNS")); err == nil && n > 0 {
 		return max(n, minWidth)
 	}
@@ -43,10 +43,12 @@ func (s *Session) Width() int {
 	return defaultWidth
 }
 
-// Wrap breaks text at spaces into lines of at most width columns. The first line starts with prefix; the others are
+// WrapText breaks text at spaces into lines of at most width columns. The first line starts with prefix; the others are
 // indented to match. Line breaks in text are kept, and a word that does not fit is never split. There is no final newline.
 // Control characters are escaped.
-func Wrap(prefix, text string, width int) string { return wrap(prefix, Printable(text), width) }
+func WrapText(prefix, text string, width int) string {
+	return wrap(prefix, EscapeControlChars(text), width)
+}
 
 func wrap(prefix, text string, width int) string {
 	margin := utf8.RuneCountInString(prefix)
@@ -92,21 +94,21 @@ func fill(words []string, width int) (lines []string) {
 // isControl reports whether a terminal would act on a character instead of showing it. Newlines and tabs are harmless.
 func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }
 
-// Printable escapes control characters, so that text chosen by a client cannot recolour or clear the terminal.
-func Printable(text string) string { return Escape(text, isControl) }
+// EscapeControlChars escapes control characters, so that text chosen by a client cannot recolour or clear the terminal.
+func EscapeControlChars(text string) string { return EscapeRunes(text, isControl) }
 
-// OneLine is Printable for a name or a table cell. It also escapes line breaks and tabs, which
+// EscapeToOneLine is EscapeControlChars for a name or a table cell. It also escapes line breaks and tabs, which
 // could inject a row or a column, and bidirectional control characters, which could reorder the
 // rest of the line.
-func OneLine(text string) string {
-	return Escape(strings.ToValidUTF8(text, "\ufffd"), func(r rune) bool {
+func EscapeToOneLine(text string) string {
+	return EscapeRunes(strings.ToValidUTF8(text, "\ufffd"), func(r rune) bool {
 		return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
 	})
 }
 
-// Escape replaces the characters for which unsafe is true with \uXXXX escapes, which are also valid
+// EscapeRunes replaces the characters for which unsafe is true with \uXXXX escapes, which are also valid
 // in a JSON string. Those characters must be below U+10000.
-func Escape(text string, unsafe func(rune) bool) string {
+func EscapeRunes(text string, unsafe func(rune) bool) string {
 	if !strings.ContainsFunc(text, unsafe) {
 		return text
 	}
@@ -129,7 +131,7 @@ func (s *Session) WriteRecord(r *kgo.Record, formatted []byte) error {
 		return strings.ContainsFunc(h.Key, isControl) || bytes.ContainsFunc(h.Value, isControl)
 	}
 	if s.OutTTY && (bytes.ContainsFunc(r.Key, isControl) || bytes.ContainsFunc(r.Value, isControl) || slices.ContainsFunc(r.Headers, unsafe)) {
-		formatted = []byte(Printable(string(formatted)))
+		formatted = []byte(EscapeControlChars(string(formatted)))
 	}
 	if _, err := s.Out.Write(formatted); err != nil {
 		return fmt.Errorf("write to stdout: %w", err)
@@ -145,25 +147,25 @@ func ReportWidth(s *Session) int {
 	if !s.OutTTY && s.Getenv("COLUMNS") == "" {
 		return UnlimitedWidth
 	}
-	return s.Width()
+	return s.TerminalWidth()
 }
 
 // PrintText writes a line of text to standard output. On a terminal it is wrapped between words.
-func PrintText(s *Session, text string) { PrintStateText(s, "", text) }
+func PrintText(s *Session, text string) { PrintInStateColour(s, "", text) }
 
-// PrintStateText is PrintText for a text that describes a state, in the colour of that state.
-func PrintStateText(s *Session, state, text string) {
+// PrintInStateColour is PrintText for a text that describes a state, in the colour of that state.
+func PrintInStateColour(s *Session, state, text string) {
 	if s.OutTTY {
-		text = Wrap("", text, s.Width())
+		text = WrapText("", text, s.TerminalWidth())
 	}
-	fmt.Fprintln(s.Out, s.ColourByState(state, Printable(text)))
+	fmt.Fprintln(s.Out, s.ColourByState(state, EscapeControlChars(text)))
 }
 
 // JoinWrapped joins items with the separator gap, and breaks lines only between items.
 func JoinWrapped(width int, gap string, items ...string) string {
-	lines := []string{OneLine(items[0])}
+	lines := []string{EscapeToOneLine(items[0])}
 	for _, item := range items[1:] {
-		item = OneLine(item)
+		item = EscapeToOneLine(item)
 		if joined := lines[len(lines)-1] + gap + item; utf8.RuneCountInString(joined) <= width {
 			lines[len(lines)-1] = joined
 		} else {
@@ -178,7 +180,7 @@ func JoinWrapped(width int, gap string, items ...string) string {
 func PrintItems(s *Session, items []string) {
 	width := math.MaxInt
 	if s.OutTTY {
-		width = s.Width()
+		width = s.TerminalWidth()
 	}
 	fmt.Fprintln(s.Out, JoinWrapped(width, "  ", items...))
 }
@@ -190,11 +192,11 @@ var (
 	shellWord = lazyregexp.New(`(\\.|'[^']*'|[^ ])+`)
 )
 
-// WrapAdvice is Wrap for advice that contains commands for the user to paste. Half a command may
+// WrapAdvice is WrapText for advice that contains commands for the user to paste. Half a command may
 // have a different effect than the whole, so a command is broken only if it is longer than a line,
 // and then with a backslash.
 func WrapAdvice(prefix, fix string, width int) string {
-	fix = Printable(fix)
+	fix = EscapeControlChars(fix)
 	words := adviceWord().FindAllString(fix, -1)
 	if strings.HasPrefix(fix, "kctl ") {
 		words = []string{fix}

@@ -16,15 +16,15 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ClaimEmpty makes a cluster the first owner of an object store, in generation 1. It rejects a
+// ClaimEmptyStore makes a cluster the first owner of an object store, in generation 1. It rejects a
 // store that already has Karst's data. It may be repeated as long as nothing was uploaded.
-func ClaimEmpty(ctx context.Context, store objstore.Store, cluster uuid.UUID) error {
-	first := archive.Owner{Cluster: cluster, Generation: 1}
+func ClaimEmptyStore(ctx context.Context, store objstore.Store, cluster uuid.UUID) error {
+	first := archive.StoreOwner{Cluster: cluster, Generation: 1}
 	owner, err := storereader.ReadOwner(ctx, store)
 	if err != nil {
 		return err
-	} else if owner != (archive.Owner{}) && owner.Cluster != cluster {
-		return storereader.ForeignOwnerError(owner, metadata.Empty())
+	} else if owner != (archive.StoreOwner{}) && owner.Cluster != cluster {
+		return storereader.ForeignOwnerError(owner, metadata.EmptyImage())
 	}
 	used := owner.Generation > first.Generation
 	for _, dir := range []string{archive.BackupsPrefix, archive.TopicsPrefix} {
@@ -42,44 +42,44 @@ func ClaimEmpty(ctx context.Context, store objstore.Store, cluster uuid.UUID) er
 	case used:
 		return errOwnerless
 	}
-	return CompareAndSwapOwner(ctx, store, archive.Owner{}, first)
+	return CompareAndSwapOwner(ctx, store, archive.StoreOwner{}, first)
 }
 
 var errOwnerless = archive.Rejectedf(
 	"the object store has no recorded owner, but contains data that may belong to another cluster; configure an " +
 		"empty prefix for this cluster")
 
-// ClaimPlan describes what a cluster must do to become the owner of its object store again.
-type ClaimPlan struct {
+// OwnershipClaimPlan describes what a cluster must do to become the owner of its object store again.
+type OwnershipClaimPlan struct {
 	Held           bool // the cluster owns the store already, so nothing is to be done
-	Previous, Next archive.Owner
-	Origin         archive.Origin
-	Adopt          []metadata.ArchiveAdoption
+	Previous, Next archive.StoreOwner
+	Origin         archive.GenerationOrigin
+	Adopt          []metadata.ImportedArchivePointer
 	Notes          []kctlmsg.Note
 }
 
-// PlanClaim plans how a cluster becomes the owner of its object store again.
+// PlanOwnershipClaim plans how a cluster becomes the owner of its object store again.
 //
 // A cluster releases the ownership when its metadata is recovered from an older copy. Its archive
 // pointers may then be out of date: the catalogs that they reference may be deleted, and newer ones
-// may list the only copy of tiered records. So the pointers in im cannot simply be kept. PlanClaim
+// may list the only copy of tiered records. So the pointers in im cannot simply be kept. PlanOwnershipClaim
 // lists the whole store, and finds each partition's newest catalog whose data objects all exist. It
 // changes nothing. It rejects a store from which the records of a tiered topic are missing.
 //
 // It also rejects a store that belongs to another cluster, unless this cluster has owned it before
 // and takeBack is set. The other cluster's uploads are never adopted, because they have different
 // records at the same offsets.
-func PlanClaim(ctx context.Context, store objstore.Store, im *metadata.Image, takeBack bool) (ClaimPlan, error) {
+func PlanOwnershipClaim(ctx context.Context, store objstore.Store, im *metadata.Image, takeBack bool) (OwnershipClaimPlan, error) {
 	claim := metadata.ArchivesOf(im).Ownership()
 	owner, err := storereader.ReadOwner(ctx, store)
-	foreign := owner != archive.Owner{} && owner.Cluster != im.ClusterID()
+	foreign := owner != archive.StoreOwner{} && owner.Cluster != im.ClusterID()
 	// A cluster that was given the old cluster's id takes over the store under that same id.
 	takenOver := foreign || takeBack && claim.State == metadata.OwnershipHeld && owner.Generation > claim.Generation
 	switch {
 	case err != nil:
-		return ClaimPlan{}, err
+		return OwnershipClaimPlan{}, err
 	case foreign && (!takeBack || claim.State == metadata.OwnershipNone):
-		return ClaimPlan{}, storereader.ForeignOwnerError(owner, im)
+		return OwnershipClaimPlan{}, storereader.ForeignOwnerError(owner, im)
 	}
 	s := storeInventory{
 		store: store, im: im, generation: max(claim.Generation, owner.Generation), others: map[uint32]bool{},
@@ -88,28 +88,28 @@ func PlanClaim(ctx context.Context, store objstore.Store, im *metadata.Image, ta
 		s.onlyUpTo = lastOwnGeneration(im)
 	}
 	if err := s.readBackupHeaders(ctx, owner); err != nil {
-		return ClaimPlan{}, err
+		return OwnershipClaimPlan{}, err
 	}
-	if claim.State == metadata.OwnershipHeld && owner == archive.OwnerOf(im) && !s.ahead {
-		return ClaimPlan{Held: true, Next: owner}, nil
+	if claim.State == metadata.OwnershipHeld && owner == archive.ExpectedStoreOwner(im) && !s.ahead {
+		return OwnershipClaimPlan{Held: true, Next: owner}, nil
 	}
 	if err := s.listObjects(ctx); err != nil {
-		return ClaimPlan{}, err
+		return OwnershipClaimPlan{}, err
 	}
-	if claim.State == metadata.OwnershipNone && owner == (archive.Owner{}) && len(s.sizes) > 0 {
-		return ClaimPlan{}, errOwnerless
+	if claim.State == metadata.OwnershipNone && owner == (archive.StoreOwner{}) && len(s.sizes) > 0 {
+		return OwnershipClaimPlan{}, errOwnerless
 	}
 	if s.hasNoneOfStoredTopics(claim) {
-		return ClaimPlan{}, archive.Rejectedf("none of the topics in the object store exist in this cluster, so new " +
+		return OwnershipClaimPlan{}, archive.Rejectedf("none of the topics in the object store exist in this cluster, so new " +
 			"backups would replace the backups of those topics; either restore the topics with kctl backup restore " +
 			"--take-over, or configure a different prefix for this cluster")
 	}
-	plan := ClaimPlan{Previous: owner, Next: archive.Owner{Cluster: im.ClusterID(), Generation: s.generation + 1}}
+	plan := OwnershipClaimPlan{Previous: owner, Next: archive.StoreOwner{Cluster: im.ClusterID(), Generation: s.generation + 1}}
 	parent := lastOwnGeneration(im)
 	if s.newest != nil {
 		parent = max(parent, s.newest.Name.Generation)
 	}
-	plan.Origin = archive.ContinuationOf(plan.Next.Generation, parent)
+	plan.Origin = archive.OriginFromParentGeneration(plan.Next.Generation, parent)
 	if takenOver {
 		plan.Notes = append(plan.Notes, kctlmsg.Note{Text: fmt.Sprintf("cluster %s loses ownership of the object "+
 			"store: its uploads and backups stop, and its tiered records are deleted when its backups expire", owner.Cluster)})
@@ -123,7 +123,7 @@ func lastOwnGeneration(im *metadata.Image) uint32 {
 	if archives.Ownership().State != metadata.OwnershipPending {
 		return archives.Ownership().Generation
 	}
-	if r := metadata.RestoreOf(im); r != nil && r.Phase == metadata.RestoreDone {
+	if r := metadata.RestoreOf(im); r != nil && r.Phase == metadata.RestorePhaseDone {
 		generation = max(generation, r.Generation)
 	}
 	for _, p := range archives.Pointers() {
@@ -132,7 +132,7 @@ func lastOwnGeneration(im *metadata.Image) uint32 {
 	return generation
 }
 
-// storeInventory is what PlanClaim has found in the object store.
+// storeInventory is what PlanOwnershipClaim has found in the object store.
 type storeInventory struct {
 	store      objstore.Store
 	im         *metadata.Image
@@ -143,7 +143,7 @@ type storeInventory struct {
 	// onlyUpTo is 0.
 	others   map[uint32]bool
 	onlyUpTo uint32
-	sizes    map[archive.Key]int64
+	sizes    map[archive.ObjectKey]int64
 	catalogs map[metadata.PartitionID][]metadata.ObjectName
 }
 
@@ -153,9 +153,9 @@ func (s *storeInventory) isOwn(name metadata.ObjectName) bool {
 
 // readBackupHeaders reads the headers from the store's newest backup back to this cluster's newest
 // backup.
-func (s *storeInventory) readBackupHeaders(ctx context.Context, owner archive.Owner) error {
+func (s *storeInventory) readBackupHeaders(ctx context.Context, owner archive.StoreOwner) error {
 	own := func(h archive.BackupHeader) bool { return h.Cluster == s.im.ClusterID() && s.isOwn(h.Name) }
-	l, err := NewHistory(s.store).Search(ctx, 0, func(w Window) (bool, error) {
+	l, err := NewHistory(s.store).Search(ctx, 0, func(w HeaderWindow) (bool, error) {
 		return slices.ContainsFunc(w.Headers, own), nil
 	})
 	if err != nil {
@@ -167,28 +167,28 @@ func (s *storeInventory) readBackupHeaders(ctx context.Context, owner archive.Ow
 		switch {
 		case own(h):
 			newest = h
-		case owner == (archive.Owner{}) && h.Name.Generation >= metadata.StampOf(s.im).Generation:
+		case owner == (archive.StoreOwner{}) && h.Name.Generation >= metadata.ArchiveVersionOf(s.im).Generation:
 			return errOwnerless
 		default:
 			s.others[h.Name.Generation] = true
 		}
 	}
 	for _, u := range l.Unreadable {
-		if u.Name.Compare(newest.Name.Stamp) > 0 && s.isOwn(u.Name) {
+		if u.Name.Compare(newest.Name.ArchiveVersion) > 0 && s.isOwn(u.Name) {
 			return fmt.Errorf("the newest backup cannot be read: %w", u.Err)
 		}
 	}
 	if newest.Cluster.IsZero() {
 		return nil
 	}
-	s.ahead = newest.Name.Compare(metadata.StampOf(s.im)) > 0
+	s.ahead = newest.Name.Compare(metadata.ArchiveVersionOf(s.im)) > 0
 	s.newest, err = Read(ctx, s.store, newest.Name)
 	return err
 }
 
 func (s *storeInventory) listObjects(ctx context.Context) error {
-	s.sizes, s.catalogs = map[archive.Key]int64{}, map[metadata.PartitionID][]metadata.ObjectName{}
-	return Walk(ctx, s.store, archive.TopicsPrefix, func(k archive.Key, size int64) error {
+	s.sizes, s.catalogs = map[archive.ObjectKey]int64{}, map[metadata.PartitionID][]metadata.ObjectName{}
+	return WalkObjects(ctx, s.store, archive.TopicsPrefix, func(k archive.ObjectKey, size int64) error {
 		s.sizes[k], s.generation = size, max(s.generation, k.Name.Generation)
 		if k.Kind == archive.KindCatalog {
 			s.catalogs[k.Partition] = append(s.catalogs[k.Partition], k.Name)
@@ -221,7 +221,7 @@ func (s *storeInventory) hasNoneOfStoredTopics(claim metadata.StoreOwnership) (m
 
 // planPointerChanges adds to the plan the partitions whose archive pointer must change, and notes
 // for the operator.
-func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan) error {
+func (s *storeInventory) planPointerChanges(ctx context.Context, plan *OwnershipClaimPlan) error {
 	var ids []metadata.PartitionID
 	for t := range s.im.Topics() {
 		for i := range t.Partitions {
@@ -238,12 +238,12 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 	cleared, withMissingRecords, untiered := 0, 0, map[string]bool{}
 	for i, id := range ids {
 		have := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
-		plan.Origin.Adopt(id, found[i])
+		plan.Origin.RecordInheritedArchive(id, found[i])
 		// If the store had another owner in between, every pointer is committed again. That owner's
 		// catalogs are then older than the commit, so no later claim mistakes them for this
 		// cluster's.
 		if found[i].Catalog != have.Catalog || s.onlyUpTo != 0 && len(s.catalogs[id]) > 0 {
-			plan.Adopt = append(plan.Adopt, metadata.ArchiveAdoption{PartitionID: id, Pointer: found[i]})
+			plan.Adopt = append(plan.Adopt, metadata.ImportedArchivePointer{PartitionID: id, Pointer: found[i]})
 		}
 		if have.Exists() && !found[i].Exists() {
 			cleared++
@@ -304,17 +304,17 @@ func (s *storeInventory) mayHaveBeenTiered(t *metadata.Topic, have, found metada
 // are garbage, and their deletion may be in progress.
 func (s *storeInventory) newestIntactCatalog(ctx context.Context, id metadata.PartitionID) (metadata.ArchivePointer, error) {
 	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
-	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {
-		known = s.newest.Pointer(id)
+	if s.newest != nil && s.newest.ArchivePointer(id).Committed.Compare(known.Committed) > 0 {
+		known = s.newest.ArchivePointer(id)
 	}
 	catalogs := map[metadata.ObjectName]int64{}
 	for _, name := range s.catalogs[id] {
 		if name == known.Catalog || name.Compare(known.Committed) >= 0 && s.isOwn(name) {
-			catalogs[name] = s.sizes[archive.Key{Kind: archive.KindCatalog, Partition: id, Name: name}]
+			catalogs[name] = s.sizes[archive.ObjectKey{Kind: archive.KindCatalog, Partition: id, Name: name}]
 		}
 	}
 	var best metadata.ArchivePointer
-	for v := range (storereader.Partition{Store: s.store, ID: id}).NewestFirst(ctx, catalogs) {
+	for v := range (storereader.PartitionReader{Store: s.store, ID: id}).CatalogsNewestFirst(ctx, catalogs) {
 		if v.Err != nil {
 			return best, v.Err
 		}
@@ -337,7 +337,7 @@ func (s *storeInventory) newestIntactCatalog(ctx context.Context, id metadata.Pa
 
 func (s *storeInventory) hasAllDataObjects(id metadata.PartitionID, c *archive.Catalog) bool {
 	return !slices.ContainsFunc(c.DataObjects, func(p archive.DataObject) bool {
-		return s.sizes[archive.Key{Kind: archive.KindDataObject, Partition: id, Name: p.Name}] != p.ObjectBytes()
+		return s.sizes[archive.ObjectKey{Kind: archive.KindDataObject, Partition: id, Name: p.Name}] != p.ObjectBytes()
 	})
 }
 
@@ -360,7 +360,7 @@ func (s *storeInventory) notesOnMissingTopics() (notes []kctlmsg.Note) {
 		notes = append(notes, kctlmsg.Note{Topic: name, Text: fmt.Sprintf(
 			"backup %s contains partitions of %s that do not exist in this cluster; if you need them, restore the "+
 				"topic before the backup expires",
-			archive.FormatName(s.newest.Name), name)})
+			archive.FormatObjectName(s.newest.Name), name)})
 	}
 	return notes
 }

@@ -27,15 +27,15 @@ const (
 )
 
 // WriteHeartbeat overwrites the heartbeat object. The caller must own the store.
-func WriteHeartbeat(ctx context.Context, store objstore.Store, heartbeat archive.Heartbeat) error {
-	return store.Put(ctx, archive.HeartbeatKey, objstore.Bytes(heartbeat.Encode()))
+func WriteHeartbeat(ctx context.Context, store objstore.Store, heartbeat archive.OwnerHeartbeat) error {
+	return store.Put(ctx, archive.HeartbeatKey, objstore.BytesBody(heartbeat.Encode()))
 }
 
 // StaleHeartbeat is an owner's last heartbeat, which has not changed for HeartbeatTimeout.
 type StaleHeartbeat struct {
 	object []byte // nil if the store has no heartbeat object
 	// Heartbeat is zero if the heartbeat object is missing or corrupt.
-	archive.Heartbeat
+	archive.OwnerHeartbeat
 }
 
 // VerifyWritable fails if the owner could not have written a heartbeat, for example in a locked
@@ -44,16 +44,16 @@ func (s *StaleHeartbeat) VerifyWritable(ctx context.Context, store objstore.Stor
 	if s.object == nil {
 		return nil
 	}
-	return store.Put(ctx, archive.HeartbeatKey, objstore.Bytes(s.object))
+	return store.Put(ctx, archive.HeartbeatKey, objstore.BytesBody(s.object))
 }
 
 // ErrOwnerAlive means that the store's owner has written a heartbeat.
 var ErrOwnerAlive = errors.New("the cluster that owns the object store is still running")
 
-// WatchOwner returns ErrOwnerAlive as soon as the store's heartbeat object changes. It returns
+// WatchOwnerHeartbeat returns ErrOwnerAlive as soon as the store's heartbeat object changes. It returns
 // immediately if the store has no heartbeat object, or still has the one in earlier, which may be
 // nil.
-func WatchOwner(ctx context.Context, store objstore.Store, earlier *StaleHeartbeat) (*StaleHeartbeat, error) {
+func WatchOwnerHeartbeat(ctx context.Context, store objstore.Store, earlier *StaleHeartbeat) (*StaleHeartbeat, error) {
 	until := time.Now().Add(HeartbeatTimeout)
 	first, err := readHeartbeat(ctx, store)
 	if err != nil {

@@ -33,7 +33,7 @@ type History struct {
 	// A History from WithinLineage lists backups through all, and omits those that are abandoned
 	// according to lineage.
 	all              *History
-	lineage          archive.Lineage
+	lineage          archive.GenerationLineage
 	skippedAbandoned bool
 }
 
@@ -44,8 +44,8 @@ type namePage struct {
 	first, last bool
 }
 
-// Window has the headers of consecutive backups.
-type Window struct {
+// HeaderWindow has the headers of consecutive backups.
+type HeaderWindow struct {
 	Listing
 	// HasOldest and HasNewest indicate that the store has no earlier and no later backup,
 	// respectively.
@@ -62,16 +62,16 @@ func NewHistory(store objstore.Store) *History {
 
 // WithinLineage returns a History that omits the backups that are not part of a lineage. It skips
 // them efficiently, however many there are.
-func (h *History) WithinLineage(lineage archive.Lineage) *History {
+func (h *History) WithinLineage(lineage archive.GenerationLineage) *History {
 	return &History{store: h.store, heads: h.heads, all: h, lineage: lineage}
 }
 
-// SkippedAbandoned reports whether the History has skipped an abandoned backup.
-func (h *History) SkippedAbandoned() bool { return h.skippedAbandoned }
+// HasSkippedAbandonedBackup reports whether the History has skipped an abandoned backup.
+func (h *History) HasSkippedAbandonedBackup() bool { return h.skippedAbandoned }
 
 // Search returns the first window for which enough is true, or one with all backups. The windows
 // lie around the time atMillis, or end at the newest backup if that is 0.
-func (h *History) Search(ctx context.Context, atMillis int64, enough func(Window) (bool, error)) (Window, error) {
+func (h *History) Search(ctx context.Context, atMillis int64, enough func(HeaderWindow) (bool, error)) (HeaderWindow, error) {
 	fits := func(name metadata.ObjectName) (bool, error) {
 		if atMillis == 0 {
 			return true, nil
@@ -92,11 +92,11 @@ func (h *History) Search(ctx context.Context, atMillis int64, enough func(Window
 			return w, err
 		}
 	}
-	return Window{}, err
+	return HeaderWindow{}, err
 }
 
-// Before returns the names of at most n backups before the given one, oldest first.
-func (h *History) Before(ctx context.Context, name metadata.ObjectName, n int) ([]metadata.ObjectName, error) {
+// BackupNamesBefore returns the names of at most n backups before the given one, oldest first.
+func (h *History) BackupNamesBefore(ctx context.Context, name metadata.ObjectName, n int) ([]metadata.ObjectName, error) {
 	run, at, err := h.find(ctx, below(name))
 	if err == nil {
 		run, at, err = h.extend(ctx, run, at, n, 0)
@@ -107,15 +107,15 @@ func (h *History) Before(ctx context.Context, name metadata.ObjectName, n int) (
 	return run.names[max(0, at-n):at], nil
 }
 
-// NewestComplete returns a listing that has the newest complete backup in the owner's lineage, and
+// ListFromNewestComplete returns a listing that has the newest complete backup in the owner's lineage, and
 // all later backups in that lineage.
-func NewestComplete(ctx context.Context, store objstore.Store) (Listing, error) {
+func ListFromNewestComplete(ctx context.Context, store objstore.Store) (Listing, error) {
 	h := NewHistory(store)
 	lineage, err := h.OwnerLineage(ctx)
 	if err != nil {
 		return Listing{}, err
 	}
-	w, err := h.WithinLineage(lineage).Search(ctx, 0, func(w Window) (bool, error) {
+	w, err := h.WithinLineage(lineage).Search(ctx, 0, func(w HeaderWindow) (bool, error) {
 		_, ok := archive.ChooseBackup(w.Headers, 0, false)
 		return ok, nil
 	})
@@ -205,14 +205,14 @@ func (h *History) extend(ctx context.Context, run namePage, at, before, after in
 }
 
 // window reads the headers of run.names[from:end].
-func (h *History) window(ctx context.Context, run namePage, from, end int) (Window, error) {
+func (h *History) window(ctx context.Context, run namePage, from, end int) (HeaderWindow, error) {
 	names := run.names
 	if err := h.readHeaders(ctx, names[from:end]...); err != nil {
-		return Window{}, err
+		return HeaderWindow{}, err
 	}
 	unordered := func(inside, outside int) bool {
-		return outside >= 0 && outside < len(names) && names[inside].Stamp == names[outside].Stamp &&
-			!h.heads[names[inside]].head.NamedByTime()
+		return outside >= 0 && outside < len(names) && names[inside].ArchiveVersion == names[outside].ArchiveVersion &&
+			!h.heads[names[inside]].head.HasTimeBasedName()
 	}
 	for from < end && unordered(from, from-1) {
 		from++
@@ -221,10 +221,10 @@ func (h *History) window(ctx context.Context, run namePage, from, end int) (Wind
 		end--
 	}
 	l := listingOf(names[from:end], func(i int) headerResult { return h.heads[names[from+i]] })
-	if slices.ContainsFunc(l.Headers, h.lineage.IsAbandoned) {
-		l.Headers, h.skippedAbandoned = slices.DeleteFunc(l.Headers, h.lineage.IsAbandoned), true
+	if slices.ContainsFunc(l.Headers, h.lineage.ExcludesBackup) {
+		l.Headers, h.skippedAbandoned = slices.DeleteFunc(l.Headers, h.lineage.ExcludesBackup), true
 	}
-	return Window{Listing: l, HasOldest: run.first && from == 0, HasNewest: run.last && end == len(names)}, nil
+	return HeaderWindow{Listing: l, HasOldest: run.first && from == 0, HasNewest: run.last && end == len(names)}, nil
 }
 
 func (h *History) readHeaders(ctx context.Context, names ...metadata.ObjectName) error {
@@ -252,7 +252,7 @@ func (h *History) pageAfter(ctx context.Context, after string) (namePage, error)
 			return p, err
 		}
 		for _, o := range listed {
-			if k, ok := archive.ParseKey(o.Name); ok {
+			if k, ok := archive.ParseObjectKey(o.Name); ok {
 				p.names = append(p.names, k.Name)
 			}
 			from = o.Name + pastExtensions
@@ -266,12 +266,12 @@ func (h *History) pageAfter(ctx context.Context, after string) (namePage, error)
 func (h *History) pageWithinLineage(ctx context.Context, after string) (namePage, error) {
 	for p := (namePage{first: after == ""}); ; {
 		listed, err := h.all.pageAfter(ctx, after)
-		p.names, p.last = slices.DeleteFunc(slices.Clone(listed.names), h.lineage.IsAbandonedByName), listed.last
+		p.names, p.last = slices.DeleteFunc(slices.Clone(listed.names), h.lineage.ExcludesBackupName), listed.last
 		h.skippedAbandoned = h.skippedAbandoned || len(p.names) < len(listed.names)
 		if err != nil || len(p.names) > 0 || p.last {
 			return p, err
 		}
-		after = keyAfter(numberOf(archive.EndOfGeneration(listed.names[len(listed.names)-1].Generation)))
+		after = keyAfter(numberOf(archive.LastNameInGeneration(listed.names[len(listed.names)-1].Generation)))
 	}
 }
 
@@ -293,7 +293,7 @@ const (
 )
 
 func numberOf(name metadata.ObjectName) *big.Int {
-	n, _ := new(big.Int).SetString(strings.ReplaceAll(archive.FormatName(name), "-", ""), 16)
+	n, _ := new(big.Int).SetString(strings.ReplaceAll(archive.FormatObjectName(name), "-", ""), 16)
 	return n
 }
 

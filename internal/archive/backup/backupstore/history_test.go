@@ -49,11 +49,11 @@ func (s *manyBackups) ListAfter(_ context.Context, _, after string) (page []objs
 
 func (s *manyBackups) GetRange(_ context.Context, key string, _ int64, p []byte) error {
 	s.gets <- struct{}{}
-	k, _ := archive.ParseKey(key)
+	k, _ := archive.ParseObjectKey(key)
 	i, _ := slices.BinarySearchFunc(s.heads, k.Name, func(h archive.BackupHeader, name metadata.ObjectName) int {
 		return compareNames(h.Name, name)
 	})
-	object, err := (&archive.Backup{BackupHeader: s.heads[i], Image: metadata.Empty()}).Encode()
+	object, err := (&archive.Backup{BackupHeader: s.heads[i], Image: metadata.EmptyImage()}).Encode()
 	copy(p, object)
 	return err
 }
@@ -74,7 +74,7 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 	const n = 100_000
 	random := rand.New(rand.NewPCG(1, 2))
 	idle := func(millis int64) uint64 {
-		return archive.NewBackupName(metadata.Empty(), millis, random.Uint64()).Random
+		return archive.NewBackupName(metadata.EmptyImage(), millis, random.Uint64()).Random
 	}
 	for name, nameOf := range map[string]func(int, int64) metadata.ObjectName{
 		"busy":             func(i int, _ int64) metadata.ObjectName { return stamped(1, 7*i, random.Uint64()) },
@@ -88,7 +88,7 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 		s := newManyBackups(n, nameOf)
 		for _, second := range []int64{0, 1, 999, 1001, 54_321, n - 1} {
 			s.lists, s.gets = 0, make(chan struct{}, n)
-			w, err := NewHistory(s).Search(t.Context(), second*1000, func(w Window) (bool, error) {
+			w, err := NewHistory(s).Search(t.Context(), second*1000, func(w HeaderWindow) (bool, error) {
 				_, ok := archive.ChooseBackup(w.Headers, second*1000, false)
 				return ok && (w.HasNewest || w.Headers[len(w.Headers)-1].TimeMillis > second*1000), nil
 			})
@@ -110,12 +110,12 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 func TestHistorySkipsAbandonedBackups(t *testing.T) {
 	for _, busy := range []int{0, 7} {
 		s := newManyBackups(100_000, func(i int, ms int64) metadata.ObjectName {
-			return stamped(1+i/40_000, busy*(i%40_000), archive.NewBackupName(metadata.Empty(), ms, 0).Random)
+			return stamped(1+i/40_000, busy*(i%40_000), archive.NewBackupName(metadata.EmptyImage(), ms, 0).Random)
 		})
 		s.others = map[string][]byte{
-			archive.OwnerKey:     archive.Owner{Generation: 4}.Encode(),
-			archive.OriginKey(4): archive.ContinuationOf(4, 2).Encode(),
-			archive.OriginKey(2): archive.Origin{Generation: 2, Last: s.heads[1499].Name, LastMillis: 1500_000}.Encode(),
+			archive.OwnerKey:     archive.StoreOwner{Generation: 4}.Encode(),
+			archive.OriginKey(4): archive.OriginFromParentGeneration(4, 2).Encode(),
+			archive.OriginKey(2): archive.GenerationOrigin{Generation: 2, Last: s.heads[1499].Name, LastMillis: 1500_000}.Encode(),
 		}
 		for second, want := range map[int64]int64{0: 80_000, 700: 700, 39_000: 1500, 40_001: 40_001, 90_000: 80_000} {
 			s.lists, s.gets = 0, make(chan struct{}, len(s.heads))
@@ -124,7 +124,7 @@ func TestHistorySkipsAbandonedBackups(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			w, err := h.WithinLineage(lineage).Search(t.Context(), second*1000, func(Window) (bool, error) { return true, nil })
+			w, err := h.WithinLineage(lineage).Search(t.Context(), second*1000, func(HeaderWindow) (bool, error) { return true, nil })
 			got, _ := archive.ChooseBackup(w.Headers, second*1000, false)
 			if err != nil || got.TimeMillis != want*1000 || s.lists > 30 || len(s.gets) > 64 {
 				t.Errorf("second %d: found %d ms by %d listings and %d headers, %v",
@@ -137,7 +137,7 @@ func TestHistorySkipsAbandonedBackups(t *testing.T) {
 func TestNewestLegacyBackupOfIdleClusterIsFoundByTime(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	s := newManyBackups(300, func(i int, _ int64) metadata.ObjectName { return stamped(1, min(i, 100), random.Uint64()) })
-	l, err := NewestComplete(t.Context(), s)
+	l, err := ListFromNewestComplete(t.Context(), s)
 	if got, _ := archive.ChooseBackup(l.Headers, 0, false); err != nil || got.TimeMillis != 300_000 {
 		t.Errorf("found the backup of %d ms, %v", got.TimeMillis, err)
 	}

@@ -22,10 +22,10 @@ import (
 // pointer continues that pointer (see archive.PlanGC). An upload that was never committed does no
 // harm: it contains only records that were committed in the log.
 
-// FindLaterUploads returns what a backup's cluster has uploaded after the backup. Its listing skips
+// FindUploadsAfterBackup returns what a backup's cluster has uploaded after the backup. Its listing skips
 // the older objects of each partition, so the work does not grow with the size of the archive.
-func FindLaterUploads(ctx context.Context, store objstore.Store, p *archive.Backup) (archive.LaterUploads, error) {
-	later := archive.LaterUploads{Partitions: map[metadata.PartitionID]archive.LaterPartition{}}
+func FindUploadsAfterBackup(ctx context.Context, store objstore.Store, p *archive.Backup) (archive.UploadsAfterBackup, error) {
+	later := archive.UploadsAfterBackup{Partitions: map[metadata.PartitionID]archive.PartitionUploadsAfterBackup{}}
 	found := map[metadata.PartitionID][]sizedKey{}
 	for after, more := "", true; more; {
 		var page []objstore.Object
@@ -35,18 +35,18 @@ func FindLaterUploads(ctx context.Context, store objstore.Store, p *archive.Back
 		}
 		for _, o := range page {
 			after = o.Name[:strings.LastIndexByte(o.Name, '.')+1] + pastExtensions
-			switch k, ok := archive.ParseKey(o.Name); {
+			switch k, ok := archive.ParseObjectKey(o.Name); {
 			case !ok:
 				after = o.Name + pastExtensions
 			case k.Name.Generation > p.Name.Generation:
 				if k.Kind == archive.KindDataObject && !slices.Contains(later.Generations, k.Name.Generation) {
 					later.Generations = append(later.Generations, k.Name.Generation)
 				}
-			case k.Name.Compare(p.LaterUploadsFrom(k.Partition)) >= 0:
+			case k.Name.Compare(p.FirstStampAfterBackup(k.Partition)) >= 0:
 				found[k.Partition] = append(found[k.Partition], sizedKey{k, o.Size})
 			default:
-				first := metadata.ObjectName{Stamp: p.LaterUploadsFrom(k.Partition)}
-				after = archive.PartitionPrefix(k.Partition) + archive.FormatName(first)
+				first := metadata.ObjectName{ArchiveVersion: p.FirstStampAfterBackup(k.Partition)}
+				after = archive.PartitionPrefix(k.Partition) + archive.FormatObjectName(first)
 			}
 		}
 	}
@@ -54,27 +54,27 @@ func FindLaterUploads(ctx context.Context, store objstore.Store, p *archive.Back
 	searches := make([]laterSearch, len(ids))
 	err := ForEachParallel(len(ids), func(i int) error {
 		s := &searches[i]
-		s.Partition, s.Pointer = storereader.Partition{Store: store, ID: ids[i]}, p.Pointer(ids[i])
+		s.PartitionReader, s.Pointer = storereader.PartitionReader{Store: store, ID: ids[i]}, p.ArchivePointer(ids[i])
 		return s.run(ctx, found[ids[i]])
 	})
 	for _, s := range searches {
 		later.UploadedMillis = max(later.UploadedMillis, s.uploadedMillis)
-		if s.ExtendedPointer.End > p.Pointer(s.ID).End || s.Unreadable {
-			later.Partitions[s.ID] = s.LaterPartition
+		if s.ExtendedPointer.End > p.ArchivePointer(s.ID).End || s.Unreadable {
+			later.Partitions[s.ID] = s.PartitionUploadsAfterBackup
 		}
 	}
 	return later, err
 }
 
 type sizedKey struct {
-	archive.Key
+	archive.ObjectKey
 	size int64
 }
 
 // laterSearch examines the later objects of one partition.
 type laterSearch struct {
-	storereader.Partition
-	archive.LaterPartition
+	storereader.PartitionReader
+	archive.PartitionUploadsAfterBackup
 	uploadedMillis int64
 }
 
@@ -93,7 +93,7 @@ func (s *laterSearch) run(ctx context.Context, keys []sizedKey) error {
 	}
 	return s.addUnlistedObjects(ctx, slices.DeleteFunc(keys, func(k sizedKey) bool {
 		listed := func(p archive.DataObject) bool { return p.Name == k.Name }
-		return k.Kind != archive.KindDataObject || k.Name.Compare(s.Pointer.Catalog.Stamp) < 0 ||
+		return k.Kind != archive.KindDataObject || k.Name.Compare(s.Pointer.Catalog.ArchiveVersion) < 0 ||
 			catalog != nil && slices.ContainsFunc(catalog.DataObjects, listed)
 	}))
 }
@@ -107,9 +107,9 @@ func (s *laterSearch) readNewestCatalog(ctx context.Context, keys []sizedKey) (*
 			catalogs[k.Name] = k.size
 		}
 	}
-	for v := range s.NewestFirst(ctx, catalogs) {
+	for v := range s.CatalogsNewestFirst(ctx, catalogs) {
 		switch {
-		case IsLost(v.Err):
+		case IsPermanentlyUnreadable(v.Err):
 			s.Unreadable = true
 		case v.Err != nil:
 			return nil, v.Err
@@ -129,7 +129,7 @@ func (s *laterSearch) hasNewTransactions(ctx context.Context, backup metadata.Ar
 	if len(now) == 0 || !backup.Exists() {
 		return len(now) > 0, nil
 	}
-	earlier, err := s.Catalog(ctx, backup.Catalog)
+	earlier, err := s.ReadCatalog(ctx, backup.Catalog)
 	if err != nil {
 		return true, ignoreLostObject(err)
 	}
@@ -149,8 +149,8 @@ func (s *laterSearch) addUnlistedObjects(ctx context.Context, keys []sizedKey) e
 	var dataObjects []archive.DataObject
 	unreadable := false
 	for _, k := range keys {
-		switch obj, err := s.Describe(ctx, k.Name, k.size); {
-		case IsLost(err):
+		switch obj, err := s.ReadCatalogEntry(ctx, k.Name, k.size); {
+		case IsPermanentlyUnreadable(err):
 			unreadable = true
 		case err != nil:
 			return err

@@ -1,7 +1,7 @@
 // Package backupstore works with the backups in an object store, and needs no running cluster. It
 // lists, reads and verifies backups (List, Read, Verify), searches them by time and lineage
-// (History), and changes and watches the store's owner (PlanClaim, CompareAndSwapOwner,
-// WatchOwner). Package archive defines the terms and the formats.
+// (History), and changes and watches the store's owner (PlanOwnershipClaim, CompareAndSwapOwner,
+// WatchOwnerHeartbeat). Package archive defines the terms and the formats.
 package backupstore
 
 import (
@@ -39,12 +39,12 @@ type UnreadableBackup struct {
 	Err  error
 }
 
-// Scan reads the header of every backup in the store. It also tries the names in known, because
+// ScanHeaders reads the header of every backup in the store. It also tries the names in known, because
 // recently written objects may be missing from a store's listing. It is too slow for interactive
 // requests; see History.
-func Scan(ctx context.Context, store objstore.Store, known ...metadata.ObjectName) (Listing, error) {
+func ScanHeaders(ctx context.Context, store objstore.Store, known ...metadata.ObjectName) (Listing, error) {
 	names := slices.Clone(known)
-	if err := Walk(ctx, store, archive.BackupsPrefix, func(k archive.Key, _ int64) error {
+	if err := WalkObjects(ctx, store, archive.BackupsPrefix, func(k archive.ObjectKey, _ int64) error {
 		names = append(names, k.Name)
 		return nil
 	}); err != nil {
@@ -55,7 +55,7 @@ func Scan(ctx context.Context, store objstore.Store, known ...metadata.ObjectNam
 }
 
 func compareNames(a, b metadata.ObjectName) int {
-	return cmp.Or(a.Compare(b.Stamp), cmp.Compare(a.Random, b.Random))
+	return cmp.Or(a.Compare(b.ArchiveVersion), cmp.Compare(a.Random, b.Random))
 }
 
 // headerResult is a backup's header, or the error that explains why the backup is lost.
@@ -66,7 +66,7 @@ type headerResult struct {
 
 func readHeaders(ctx context.Context, store objstore.Store, names []metadata.ObjectName) ([]headerResult, error) {
 	results := make([]headerResult, len(names))
-	if err := tasks.UntilError(headerReaders, len(names), func(i int) error {
+	if err := tasks.RunParallelUntilError(headerReaders, len(names), func(i int) error {
 		results[i].head, results[i].err = ReadHeader(ctx, store, names[i])
 		return ignoreLostObject(results[i].err)
 	}); err != nil {
@@ -95,11 +95,11 @@ func listingOf(names []metadata.ObjectName, result func(i int) headerResult) (l 
 	return l
 }
 
-// Walk calls the function each with the key and size of every data object, catalog and backup below
+// WalkObjects calls the function each with the key and size of every data object, catalog and backup below
 // dir, in any order.
-func Walk(ctx context.Context, store objstore.Store, dir string, each func(archive.Key, int64) error) error {
+func WalkObjects(ctx context.Context, store objstore.Store, dir string, each func(archive.ObjectKey, int64) error) error {
 	return store.List(ctx, dir, func(o objstore.Object) error {
-		if k, ok := archive.ParseKey(o.Name); ok {
+		if k, ok := archive.ParseObjectKey(o.Name); ok {
 			return each(k, o.Size)
 		}
 		return nil
@@ -124,23 +124,25 @@ func Read(ctx context.Context, store objstore.Store, name metadata.ObjectName) (
 	return archive.DecodeBackup(name, object)
 }
 
-// IsLost reports whether an error means that an object is missing, corrupt, in cold storage or
+// IsPermanentlyUnreadable reports whether an error means that an object is missing, corrupt, in cold storage or
 // cannot be decrypted, so that retrying does not help.
-func IsLost(err error) bool {
+func IsPermanentlyUnreadable(err error) bool {
 	return errors.As(err, new(*archive.CorruptionError)) || errors.Is(err, objstore.ErrNotFound) ||
 		errors.Is(err, objstore.ErrCorrupt) || errors.Is(err, objstore.ErrColdStorage) ||
-		errors.Is(err, objstore.ErrNoKey) || errors.Is(err, objstore.ErrWrongKey)
+		errors.Is(err, objstore.ErrNoEncryptionKey) || errors.Is(err, objstore.ErrWrongEncryptionKey)
 }
 
 func ignoreLostObject(err error) error {
-	if IsLost(err) {
+	if IsPermanentlyUnreadable(err) {
 		return nil
 	}
 	return err
 }
 
 // ForEachParallel calls do for the numbers 0 to n-1, several at a time. It stops at the first error.
-func ForEachParallel(n int, do func(i int) error) error { return tasks.UntilError(parallel, n, do) }
+func ForEachParallel(n int, do func(i int) error) error {
+	return tasks.RunParallelUntilError(parallel, n, do)
+}
 
 // List returns the backups in a store, oldest first, followed by those that cannot be read.
 func List(ctx context.Context, store objstore.Store) ([]kctlmsg.Backup, error) {
@@ -157,8 +159,8 @@ func ListPage(ctx context.Context, store objstore.Store, q kctlmsg.ListBackupsRe
 	}
 	switch {
 	case q.Newest:
-		var w Window
-		w, err = h.Search(ctx, 0, func(w Window) (bool, error) { return len(w.Headers)+len(w.Unreadable) >= listPage/2, nil })
+		var w HeaderWindow
+		w, err = h.Search(ctx, 0, func(w HeaderWindow) (bool, error) { return len(w.Headers)+len(w.Unreadable) >= listPage/2, nil })
 		l = w.Listing
 		if !w.HasOldest {
 			a.Next = archive.BackupsPrefix
@@ -174,29 +176,29 @@ func ListPage(ctx context.Context, store objstore.Store, q kctlmsg.ListBackupsRe
 		}
 		l, err = readListing(ctx, store, names)
 	default:
-		l, err = Scan(ctx, store)
+		l, err = ScanHeaders(ctx, store)
 	}
 	a.Backups = l.describe(lineage)
 	return a, err
 }
 
-func (l Listing) describe(lineage archive.Lineage) []kctlmsg.Backup {
+func (l Listing) describe(lineage archive.GenerationLineage) []kctlmsg.Backup {
 	list := make([]kctlmsg.Backup, 0, len(l.Headers))
 	for _, h := range l.Headers {
-		p := Describe(h)
-		p.Abandoned = lineage.IsAbandoned(h)
+		p := HeaderToMessage(h)
+		p.Abandoned = lineage.ExcludesBackup(h)
 		list = append(list, p)
 	}
 	for _, u := range l.Unreadable {
-		list = append(list, kctlmsg.Backup{Name: archive.FormatName(u.Name), Error: u.Err.Error()})
+		list = append(list, kctlmsg.Backup{Name: archive.FormatObjectName(u.Name), Error: u.Err.Error()})
 	}
 	return list
 }
 
-// Describe converts a backup's header into the form that kctl and the console show.
-func Describe(h archive.BackupHeader) kctlmsg.Backup {
+// HeaderToMessage converts a backup's header into the form that kctl and the console show.
+func HeaderToMessage(h archive.BackupHeader) kctlmsg.Backup {
 	p := kctlmsg.Backup{
-		Name: archive.FormatName(h.Name), TimeMs: h.TimeMillis, ExpiresMs: h.ExpiresMillis, ClusterID: h.Cluster.String(),
+		Name: archive.FormatObjectName(h.Name), TimeMs: h.TimeMillis, ExpiresMs: h.ExpiresMillis, ClusterID: h.Cluster.String(),
 		Generation: int64(h.Name.Generation), Topics: int(h.Topics), Partitions: int(h.Partitions), Bytes: h.Bytes,
 		Partial: h.Partial,
 	}
@@ -220,17 +222,17 @@ func Describe(h archive.BackupHeader) kctlmsg.Backup {
 	return p
 }
 
-// ParseName parses the name of a backup that a user has typed. Its error is an
+// ParseBackupName parses the name of a backup that a user has typed. Its error is an
 // *archive.NotFoundError.
-func ParseName(text string) (metadata.ObjectName, error) {
-	name, ok := archive.ParseName(text)
+func ParseBackupName(text string) (metadata.ObjectName, error) {
+	name, ok := archive.ParseObjectName(text)
 	if !ok {
-		return name, NotFound(text)
+		return name, BackupNotFoundError(text)
 	}
 	return name, nil
 }
 
-// NotFound returns the *archive.NotFoundError for a backup that does not exist.
-func NotFound(name string) error {
+// BackupNotFoundError returns the *archive.NotFoundError for a backup that does not exist.
+func BackupNotFoundError(name string) error {
 	return archive.NotFoundf("backup %q not found in the object store; run kctl backup list to see the names", name)
 }

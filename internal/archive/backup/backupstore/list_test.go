@@ -24,7 +24,7 @@ import (
 // fixture is a cluster's image and store, with the topic "t".
 type fixture struct {
 	t           *testing.T
-	store       *objstoretest.Memory
+	store       *objstoretest.MemoryStore
 	im          *metadata.Image
 	random      uint64
 	dataObjects map[int32][]archive.DataObject
@@ -38,10 +38,10 @@ func inT(partition int32) metadata.PartitionID {
 }
 
 func newFixture(t *testing.T, partitions int, settings map[string]string) *fixture {
-	r := &fixture{t: t, store: objstoretest.NewMemory(), im: metadata.Empty(), dataObjects: map[int32][]archive.DataObject{}, batches: 3}
+	r := &fixture{t: t, store: objstoretest.NewMemoryStore(), im: metadata.EmptyImage(), dataObjects: map[int32][]archive.DataObject{}, batches: 3}
 	r.apply(metadata.SetClusterID{ID: ours})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
-	r.must(ClaimEmpty(t.Context(), r.store, ours))
+	r.must(ClaimEmptyStore(t.Context(), r.store, ours))
 	r.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
 	create := metadata.CreateTopic{ID: uuid.UUID{1}, Name: "t", Configs: settings}
 	for range partitions {
@@ -67,7 +67,7 @@ func (r *fixture) apply(c metadata.Command) {
 
 func (r *fixture) name() metadata.ObjectName {
 	r.random++
-	return archive.NewName(r.im, r.random)
+	return archive.NewObjectName(r.im, r.random)
 }
 
 func (r *fixture) pointer(partition int32) metadata.ArchivePointer {
@@ -80,17 +80,17 @@ func (r *fixture) upload(partition int32) string {
 	var builder archive.DataObjectBuilder
 	var object []byte
 	for i := range int64(r.batches) {
-		b := batch.NewFiller(old.End+i, old.End+i+1, 0)
+		b := batch.NewGapFiller(old.End+i, old.End+i+1, 0)
 		r.must(builder.Add(b))
 		object = append(object, b...)
 	}
 	obj, index := builder.Finish(id, r.name(), nil)
-	r.store.SetRaw(archive.DataObjectKey(id, obj.Name), append(object, index...))
+	r.store.SetRawObject(archive.DataObjectKey(id, obj.Name), append(object, index...))
 	r.dataObjects[partition] = append(r.dataObjects[partition], obj)
 	c, name := archive.Catalog{End: obj.End, DataObjects: r.dataObjects[partition], Epochs: []files.EpochStart{{}}}, r.name()
 	object, next, err := c.Encode(id, name)
 	r.must(err)
-	r.store.SetRaw(archive.CatalogKey(id, name), object)
+	r.store.SetRawObject(archive.CatalogKey(id, name), object)
 	r.apply(metadata.CommitArchives{Generation: 1, Entries: []metadata.ArchiveCommit{
 		{PartitionID: id, Previous: old.Committed, Pointer: next},
 	}})
@@ -101,14 +101,14 @@ func (r *fixture) backUp(partial bool) *archive.Backup {
 	p := &archive.Backup{Image: r.im, Name: r.name(), Cluster: ours, Partial: partial}
 	object, err := p.Encode()
 	r.must(err)
-	r.store.SetRaw(archive.BackupKey(p.Name), object)
+	r.store.SetRawObject(archive.BackupKey(p.Name), object)
 	return p
 }
 
 func (r *fixture) flip(key string, at int) {
-	object := r.store.Raw(key)
+	object := r.store.RawObject(key)
 	object[(at+len(object))%len(object)] ^= 1
-	r.store.SetRaw(key, object)
+	r.store.SetRawObject(key, object)
 }
 
 // verify runs Verify to the end, and sums the results of all its steps.
@@ -130,9 +130,9 @@ func TestVerifyReportsMissingAndCorruptObjects(t *testing.T) {
 		corruption func(r *fixture, obj, catalog string) (key string)
 		onlyDeep   bool
 	}{
-		{"a missing piece", func(r *fixture, p, _ string) string { r.store.SetRaw(p, nil); return p }, false},
-		{"a short piece", func(r *fixture, p, _ string) string { r.store.SetRaw(p, r.store.Raw(p)[1:]); return p }, false},
-		{"a missing catalog", func(r *fixture, _, c string) string { r.store.SetRaw(c, nil); return c }, false},
+		{"a missing piece", func(r *fixture, p, _ string) string { r.store.SetRawObject(p, nil); return p }, false},
+		{"a short piece", func(r *fixture, p, _ string) string { r.store.SetRawObject(p, r.store.RawObject(p)[1:]); return p }, false},
+		{"a missing catalog", func(r *fixture, _, c string) string { r.store.SetRawObject(c, nil); return c }, false},
 		{"a damaged catalog", func(r *fixture, _, c string) string { r.flip(c, -12); return c }, false},
 		{"a damaged batch", func(r *fixture, p, _ string) string { r.flip(p, 100); return p }, true},
 		{"a damaged index", func(r *fixture, p, _ string) string { r.flip(p, -12); return p }, true},
@@ -175,7 +175,7 @@ func TestVerifyFailsWhileStoreIsUnavailable(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	obj := r.upload(0)
 	r.backUp(false)
-	r.store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
+	r.store.SetFaultFunc(func(q objstoretest.Request) (f objstoretest.Fault) {
 		if q.Name == obj {
 			f.Err = objstoretest.ErrUnavailable
 		}
@@ -194,7 +194,7 @@ func TestCorruptNewestBackupIsListedAndNotSkipped(t *testing.T) {
 	good := r.backUp(false)
 	r.upload(0)
 	r.backUp(true)
-	if a, _ := r.verify(false); a.Backup.Name != archive.FormatName(good.Name) {
+	if a, _ := r.verify(false); a.Backup.Name != archive.FormatObjectName(good.Name) {
 		t.Errorf("verified %+v, want the complete point", a.Backup)
 	}
 	key := archive.BackupKey(r.backUp(false).Name)
@@ -240,11 +240,11 @@ func (s steppedStore) Delete(ctx context.Context, names ...string) error {
 func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for order := range 1 << 9 {
-			store, clusters := objstoretest.NewMemory(), []uuid.UUID{ours, theirs}
+			store, clusters := objstoretest.NewMemoryStore(), []uuid.UUID{ours, theirs}
 			turn, errs := []chan struct{}{make(chan struct{}), make(chan struct{})}, make([]error, 2)
 			for i, id := range clusters {
 				go func() {
-					errs[i] = CompareAndSwapOwner(t.Context(), steppedStore{store, turn[i]}, archive.Owner{}, archive.Owner{Cluster: id, Generation: 1})
+					errs[i] = CompareAndSwapOwner(t.Context(), steppedStore{store, turn[i]}, archive.StoreOwner{}, archive.StoreOwner{Cluster: id, Generation: 1})
 				}()
 			}
 			for bit := range 9 {
@@ -259,12 +259,12 @@ func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 				synctest.Wait()
 			}
 			if errs[0] != nil && errs[1] != nil { // both clusters have failed, so the next try wins
-				errs[0] = ClaimEmpty(t.Context(), store, ours)
+				errs[0] = ClaimEmptyStore(t.Context(), store, ours)
 			}
 			owner, err := storereader.ReadOwner(t.Context(), store)
 			for i, id := range clusters {
-				if err != nil || (errs[i] == nil) != (owner.Cluster == id) || len(store.Names()) != 1 {
-					t.Fatalf("order %09b: errors %v, owner %v (%v), objects %v", order, errs, owner, err, store.Names())
+				if err != nil || (errs[i] == nil) != (owner.Cluster == id) || len(store.ObjectNames()) != 1 {
+					t.Fatalf("order %09b: errors %v, owner %v (%v), objects %v", order, errs, owner, err, store.ObjectNames())
 				}
 			}
 		}
@@ -272,27 +272,27 @@ func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 }
 
 func TestUnconfirmedOwnerWriteBlocksOtherClusters(t *testing.T) {
-	store := objstoretest.NewMemory()
-	store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
-		if q.Op == objstore.Put && q.Name == archive.OwnerKey {
+	store := objstoretest.NewMemoryStore()
+	store.SetFaultFunc(func(q objstoretest.Request) (f objstoretest.Fault) {
+		if q.Op == objstore.OpPut && q.Name == archive.OwnerKey {
 			f.Err = objstoretest.ErrUnavailable
 		}
 		return f
 	})
-	first := ClaimEmpty(t.Context(), store, ours)
-	store.SetFaults(nil)
-	second := ClaimEmpty(t.Context(), store, theirs)
-	if again := ClaimEmpty(t.Context(), store, ours); first == nil || again != nil || len(store.Names()) != 1 ||
+	first := ClaimEmptyStore(t.Context(), store, ours)
+	store.SetFaultFunc(nil)
+	second := ClaimEmptyStore(t.Context(), store, theirs)
+	if again := ClaimEmptyStore(t.Context(), store, ours); first == nil || again != nil || len(store.ObjectNames()) != 1 ||
 		!strings.Contains(fmt.Sprint(second), "delete the object claims/") {
-		t.Errorf("the claims gave %v, %v and %v, and left %v", first, second, again, store.Names())
+		t.Errorf("the claims gave %v, %v and %v, and left %v", first, second, again, store.ObjectNames())
 	}
 }
 
 func TestNonEmptyPrefixIsNotClaimedAutomatically(t *testing.T) {
 	r := newFixture(t, 1, nil)
-	r.must(ClaimEmpty(t.Context(), r.store, ours)) // as after a crash before the claim's commit
+	r.must(ClaimEmptyStore(t.Context(), r.store, ours)) // as after a crash before the claim's commit
 	r.upload(0)
-	owner := r.store.Raw(archive.OwnerKey)
+	owner := r.store.RawObject(archive.OwnerKey)
 	for _, c := range []struct {
 		cluster  uuid.UUID
 		owner    []byte
@@ -300,9 +300,9 @@ func TestNonEmptyPrefixIsNotClaimedAutomatically(t *testing.T) {
 	}{
 		{theirs, owner, "belongs to cluster " + ours.String()}, {ours, owner, "kctl store claim"}, {theirs, nil, "no recorded owner"},
 	} {
-		r.store.SetRaw(archive.OwnerKey, c.owner)
-		err := ClaimEmpty(t.Context(), r.store, c.cluster)
-		if !strings.Contains(fmt.Sprint(err), c.wantText) || !bytes.Equal(r.store.Raw(archive.OwnerKey), c.owner) {
+		r.store.SetRawObject(archive.OwnerKey, c.owner)
+		err := ClaimEmptyStore(t.Context(), r.store, c.cluster)
+		if !strings.Contains(fmt.Sprint(err), c.wantText) || !bytes.Equal(r.store.RawObject(archive.OwnerKey), c.owner) {
 			t.Errorf("got %v, want %q and the same owner", err, c.wantText)
 		}
 	}
@@ -312,23 +312,23 @@ func TestClaimAdoptsIntactCatalogWithHighestEndOffset(t *testing.T) {
 	r := newFixture(t, 2, nil)
 	r.upload(0)
 	r.upload(1)
-	if plan, err := PlanClaim(t.Context(), r.store, r.im, false); err != nil || !plan.Held {
+	if plan, err := PlanOwnershipClaim(t.Context(), r.store, r.im, false); err != nil || !plan.Held {
 		t.Fatalf("the owner got %+v, %v", plan, err)
 	}
 	old := r.im
 	r.upload(0)
 	want := r.pointer(0)
-	r.store.SetRaw(r.upload(0), nil) // the catalog was written, but its data object was not
+	r.store.SetRawObject(r.upload(0), nil) // the catalog was written, but its data object was not
 	r.im = old
 	r.apply(metadata.ReleaseStoreOwnership{})
-	plan, err := PlanClaim(t.Context(), r.store, r.im, false)
-	want.Committed = (metadata.Stamp{})
+	plan, err := PlanOwnershipClaim(t.Context(), r.store, r.im, false)
+	want.Committed = (metadata.ArchiveVersion{})
 	if err != nil || plan.Next.Generation != 2 || len(plan.Adopt) != 1 ||
 		plan.Adopt[0].Pointer != want {
 		t.Errorf("planned %+v, %v, want only %+v", plan, err, want)
 	}
-	r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: theirs, Generation: 2}.Encode())
-	if _, err := PlanClaim(t.Context(), r.store, r.im, false); !strings.Contains(fmt.Sprint(err), "belongs to cluster") {
+	r.store.SetRawObject(archive.OwnerKey, archive.StoreOwner{Cluster: theirs, Generation: 2}.Encode())
+	if _, err := PlanOwnershipClaim(t.Context(), r.store, r.im, false); !strings.Contains(fmt.Sprint(err), "belongs to cluster") {
 		t.Errorf("after a take-over, got %v", err)
 	}
 }
@@ -340,7 +340,7 @@ func TestClaimReportsTopicWhoseTieringMayHaveBeenRolledBack(t *testing.T) {
 		r.upload(0)
 		r.im = old
 		r.apply(metadata.ReleaseStoreOwnership{})
-		plan, err := PlanClaim(t.Context(), r.store, r.im, false)
+		plan, err := PlanOwnershipClaim(t.Context(), r.store, r.im, false)
 		if err != nil || strings.Contains(fmt.Sprint(plan.Notes), "remote.storage.enable=true") == tiered {
 			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
 		}
@@ -351,13 +351,13 @@ func TestClaimOfEmptyStoreDiscardsNoTieredRecords(t *testing.T) {
 	for _, tiered := range []bool{false, true} {
 		r := newFixture(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
 		r.upload(0)
-		plan, err := PlanClaim(t.Context(), objstoretest.NewMemory(), r.im, false)
+		plan, err := PlanOwnershipClaim(t.Context(), objstoretest.NewMemoryStore(), r.im, false)
 		cleared := len(plan.Adopt) == 1 && !plan.Adopt[0].Pointer.Exists()
 		if err != nil || len(plan.Notes) != 1 || tiered && len(plan.Adopt) > 0 || !tiered && !cleared {
 			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
 		}
 		r.apply(metadata.ReleaseStoreOwnership{}) // the pointer may be out of date now, so it cannot show what is lost
-		_, err = PlanClaim(t.Context(), objstoretest.NewMemory(), r.im, false)
+		_, err = PlanOwnershipClaim(t.Context(), objstoretest.NewMemoryStore(), r.im, false)
 		if tiered != strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
 			t.Errorf("tiered %v: after a recovery, got %v", tiered, err)
 		}
@@ -370,17 +370,17 @@ func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	r.upload(0)
 	r.backUp(false)
-	r.im = metadata.Empty()
+	r.im = metadata.EmptyImage()
 	r.apply(metadata.SetClusterID{ID: ours})
-	_, err := PlanClaim(t.Context(), r.store, r.im, false)
-	for _, err := range []error{err, ClaimEmpty(t.Context(), r.store, ours)} {
+	_, err := PlanOwnershipClaim(t.Context(), r.store, r.im, false)
+	for _, err := range []error{err, ClaimEmptyStore(t.Context(), r.store, ours)} {
 		if !strings.Contains(fmt.Sprint(err), "restore --take-over") {
 			t.Errorf("got %v", err)
 		}
 	}
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 	r.apply(metadata.CreateTopic{ID: inT(0).Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
-	if plan, err := PlanClaim(t.Context(), r.store, r.im, false); err != nil || len(plan.Adopt) != 1 {
+	if plan, err := PlanOwnershipClaim(t.Context(), r.store, r.im, false); err != nil || len(plan.Adopt) != 1 {
 		t.Errorf("a copy from before the first claim got %+v, %v", plan, err)
 	}
 }
@@ -394,14 +394,14 @@ func TestClusterWithUnfinishedTakeoverDoesNotClaimTheBackups(t *testing.T) {
 		r := newFixture(t, 1, nil)
 		r.upload(0)
 		r.backUp(false)
-		r.im = metadata.Empty()
+		r.im = metadata.EmptyImage()
 		r.apply(metadata.SetClusterID{ID: c.cluster})
 		r.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: 2}})
 		if c.seized {
-			r.store.SetRaw(archive.OwnerKey, archive.OwnerOf(r.im).Encode())
+			r.store.SetRawObject(archive.OwnerKey, archive.ExpectedStoreOwner(r.im).Encode())
 		}
 		r.apply(metadata.ReleaseStoreOwnership{})
-		if _, err := PlanClaim(t.Context(), r.store, r.im, true); !strings.Contains(fmt.Sprint(err), "none of the topics") {
+		if _, err := PlanOwnershipClaim(t.Context(), r.store, r.im, true); !strings.Contains(fmt.Sprint(err), "none of the topics") {
 			t.Errorf("%+v: got %v", c, err)
 		}
 	}
@@ -413,7 +413,7 @@ func TestRecoveredClusterClaimsItsStoreWithoutAnyOfItsTopics(t *testing.T) {
 	r.backUp(false)
 	r.apply(metadata.DeleteTopic{ID: inT(0).Topic})
 	r.apply(metadata.ReleaseStoreOwnership{})
-	if plan, err := PlanClaim(t.Context(), r.store, r.im, false); err != nil || plan.Next.Generation != 2 {
+	if plan, err := PlanOwnershipClaim(t.Context(), r.store, r.im, false); err != nil || plan.Next.Generation != 2 {
 		t.Errorf("planned %+v, %v", plan, err)
 	}
 }
@@ -425,10 +425,10 @@ func TestVerifyDetectsMissingOldEncryptionKey(t *testing.T) {
 		r.upload(0)
 	}
 	r.backUp(false)
-	dropped, err := objstore.ParseKeys(strings.Repeat("1", 64))
+	dropped, err := objstore.ParseEncryptionKeys(strings.Repeat("1", 64))
 	r.must(err)
-	content := objstore.Bytes(r.store.Raw(obj))
-	r.store.SetRaw(obj, nil)
+	content := objstore.BytesBody(r.store.RawObject(obj))
+	r.store.SetRawObject(obj, nil)
 	r.must(objstore.New(r.store.Backend(), objstore.Options{Keys: dropped}).Put(t.Context(), obj, content))
 	if a, _ := r.verify(false); len(a.Problems) != 1 || !strings.Contains(a.Problems[0].Text, "karst.store.key") {
 		t.Errorf("verify gave %+v", a)
@@ -439,10 +439,10 @@ func TestBackupDeletedDuringVerifyIsNotReportedCorrupt(t *testing.T) {
 	r := newFixture(t, 1, nil)
 	obj := r.upload(0)
 	backup := archive.BackupKey(r.backUp(false).Name)
-	r.store.SetFaults(func(q objstoretest.Request) (none objstoretest.Fault) {
+	r.store.SetFaultFunc(func(q objstoretest.Request) (none objstoretest.Fault) {
 		if q.Name == obj {
-			r.store.SetRaw(backup, nil)
-			r.store.SetRaw(obj, nil)
+			r.store.SetRawObject(backup, nil)
+			r.store.SetRawObject(obj, nil)
 		}
 		return none
 	})
@@ -459,15 +459,15 @@ func TestOwnerReclaimsStoreWithoutTheOtherClustersRecords(t *testing.T) {
 	other := metadata.ObjectName{Generation: 2, Index: 1}
 	object, _, err := (&archive.Catalog{End: 6, DataObjects: r.dataObjects[0]}).Encode(inT(0), other)
 	r.must(err)
-	r.store.SetRaw(archive.CatalogKey(inT(0), r.pointer(0).Catalog), nil)
-	r.store.SetRaw(archive.CatalogKey(inT(0), other), object)
-	r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: theirs, Generation: 2}.Encode())
+	r.store.SetRawObject(archive.CatalogKey(inT(0), r.pointer(0).Catalog), nil)
+	r.store.SetRawObject(archive.CatalogKey(inT(0), other), object)
+	r.store.SetRawObject(archive.OwnerKey, archive.StoreOwner{Cluster: theirs, Generation: 2}.Encode())
 	r.im = before
-	if _, err := PlanClaim(t.Context(), r.store, r.im, false); !strings.Contains(fmt.Sprint(err), "--other-loses-store") {
+	if _, err := PlanOwnershipClaim(t.Context(), r.store, r.im, false); !strings.Contains(fmt.Sprint(err), "--other-loses-store") {
 		t.Errorf("without the flag, got %v", err)
 	}
 	for generation := uint32(3); generation < 5; generation++ { // the first try ends after it has written the owner
-		plan, err := PlanClaim(t.Context(), r.store, r.im, true)
+		plan, err := PlanOwnershipClaim(t.Context(), r.store, r.im, true)
 		if err != nil || plan.Next.Generation != generation || len(plan.Adopt) != 1 || plan.Adopt[0].Pointer.Catalog != own {
 			t.Fatalf("planned %+v, %v", plan, err)
 		}
@@ -475,8 +475,8 @@ func TestOwnerReclaimsStoreWithoutTheOtherClustersRecords(t *testing.T) {
 		r.apply(metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(r.im).Ownership(), Next: pending})
 		r.must(CompareAndSwapOwner(t.Context(), r.store, plan.Previous, plan.Next))
 	}
-	r.store.SetRaw(obj, nil)
-	if _, err := PlanClaim(t.Context(), r.store, r.im, true); !strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
+	r.store.SetRawObject(obj, nil)
+	if _, err := PlanOwnershipClaim(t.Context(), r.store, r.im, true); !strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
 		t.Errorf("after the other cluster has deleted a piece, got %v", err)
 	}
 }
@@ -490,14 +490,14 @@ func TestDeepVerifySkipsDataObjectsReadForPreviousBackup(t *testing.T) {
 	first := r.backUp(false)
 	r.upload(0)
 	second := r.backUp(false)
-	q := kctlmsg.VerifyBackupRequest{Backup: archive.FormatName(first.Name), Deep: true}
+	q := kctlmsg.VerifyBackupRequest{Backup: archive.FormatObjectName(first.Name), Deep: true}
 	a, err := Verify(t.Context(), r.store, q)
 	r.must(err)
-	before := r.store.Bytes(objstore.Get)
-	q.Backup, q.After, q.CorruptObjects = archive.FormatName(second.Name), q.Backup, a.CorruptObjects
+	before := r.store.BytesTransferred(objstore.OpGet)
+	q.Backup, q.After, q.CorruptObjects = archive.FormatObjectName(second.Name), q.Backup, a.CorruptObjects
 	a, err = Verify(t.Context(), r.store, q)
 	r.must(err)
-	dataObjects := (r.store.Bytes(objstore.Get) - before) / r.dataObjects[0][0].Bytes
+	dataObjects := (r.store.BytesTransferred(objstore.OpGet) - before) / r.dataObjects[0][0].Bytes
 	if dataObjects != 2 || len(a.CorruptObjects) != 1 || a.CorruptObjects[0] != corrupt || a.Bytes != second.Bytes {
 		t.Errorf("read %d pieces, want the damaged and the new one: %+v", dataObjects, a)
 	}
@@ -508,8 +508,8 @@ func TestQuickVerifyReadsDataObjectMarkedCorrupt(t *testing.T) {
 	r.batches = 1000
 	obj := r.upload(0)
 	r.backUp(false)
-	key, _ := archive.ParseKey(obj)
-	r.store.SetRaw(archive.CorruptionMarkKey(key), []byte("a checksum is wrong"))
+	key, _ := archive.ParseObjectKey(obj)
+	r.store.SetRawObject(archive.CorruptionMarkKey(key), []byte("a checksum is wrong"))
 	for problems := range 2 {
 		a, err := Verify(t.Context(), r.store, kctlmsg.VerifyBackupRequest{})
 		if err != nil || len(a.Problems) != problems {

@@ -23,7 +23,7 @@ const claimsPrefix = "claims/"
 // Some stores ignore conditional writes, so it follows Dekker's algorithm. It writes a flag object,
 // lists the flags of other clusters, and only then reads the owner. The flag stays until the owner
 // has definitely been written, because a PUT that has failed may still take effect.
-func CompareAndSwapOwner(ctx context.Context, store objstore.Store, previous, next archive.Owner) error {
+func CompareAndSwapOwner(ctx context.Context, store objstore.Store, previous, next archive.StoreOwner) error {
 	// Each ownership generation has its own folder of flag objects. So the flag of a cluster that
 	// crashed at this step blocks no other cluster after the next change of owner.
 	dir := fmt.Sprintf("%s%d/", claimsPrefix, previous.Generation)
@@ -31,7 +31,7 @@ func CompareAndSwapOwner(ctx context.Context, store objstore.Store, previous, ne
 	// Each try uses a new name for its flag object, so that a delayed DELETE from an earlier try
 	// cannot remove the new flag.
 	flag := own + rand.Text() + ".claim"
-	if err := store.Put(ctx, flag, objstore.Bytes(next.Encode())); err != nil {
+	if err := store.Put(ctx, flag, objstore.BytesBody(next.Encode())); err != nil {
 		return err
 	}
 	flags, rival := []string{flag}, ""
@@ -58,7 +58,7 @@ func CompareAndSwapOwner(ctx context.Context, store objstore.Store, previous, ne
 		flags, err = flags[:1], archive.Rejectedf(
 			"another cluster is claiming the object store; if no other cluster exists, delete the object %s", rival)
 	default:
-		if err := store.Put(ctx, archive.OwnerKey, objstore.Bytes(next.Encode())); err != nil {
+		if err := store.Put(ctx, archive.OwnerKey, objstore.BytesBody(next.Encode())); err != nil {
 			return err
 		}
 	}
@@ -69,7 +69,7 @@ func CompareAndSwapOwner(ctx context.Context, store objstore.Store, previous, ne
 // HasData reports whether the store has a data object, a catalog or a backup below dir.
 func HasData(ctx context.Context, store objstore.Store, dir string) (bool, error) {
 	found := errors.New("the object store is not empty")
-	err := Walk(ctx, store, dir, func(archive.Key, int64) error { return found })
+	err := WalkObjects(ctx, store, dir, func(archive.ObjectKey, int64) error { return found })
 	if errors.Is(err, found) {
 		return true, nil
 	}

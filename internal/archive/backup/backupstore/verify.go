@@ -40,7 +40,7 @@ func Verify(ctx context.Context, store objstore.Store, q kctlmsg.VerifyBackupReq
 		return kctlmsg.VerifyBackupResponse{}, err
 	}
 	var parts []*verifiedPartition
-	for id, pointer := range backup.Pointers() {
+	for id, pointer := range backup.ArchivePointers() {
 		t, _ := backup.Image.TopicByID(id.Topic)
 		parts = append(parts, &verifiedPartition{
 			Store: store, ID: id, topic: t.Name,
@@ -70,7 +70,7 @@ func Verify(ctx context.Context, store objstore.Store, q kctlmsg.VerifyBackupReq
 	if len(v.resp.Problems) > 0 {
 		// The backup may have expired meanwhile: garbage collection deletes it before its objects.
 		if _, err := ReadHeader(ctx, store, backup.Name); errors.Is(err, objstore.ErrNotFound) {
-			return kctlmsg.VerifyBackupResponse{}, NotFound(v.resp.Backup.Name)
+			return kctlmsg.VerifyBackupResponse{}, BackupNotFoundError(v.resp.Backup.Name)
 		}
 	}
 	return v.resp, nil
@@ -80,34 +80,34 @@ func Verify(ctx context.Context, store objstore.Store, q kctlmsg.VerifyBackupReq
 // backup.
 func findBackup(ctx context.Context, store objstore.Store, text string) (*archive.Backup, error) {
 	if text == "" {
-		l, err := NewestComplete(ctx, store)
+		l, err := ListFromNewestComplete(ctx, store)
 		if err != nil {
 			return nil, err
 		}
 		h, ok := archive.ChooseBackup(l.Headers, 0, false)
-		if n := len(l.Unreadable) - 1; n >= 0 && l.Unreadable[n].Name.Compare(h.Name.Stamp) >= 0 {
+		if n := len(l.Unreadable) - 1; n >= 0 && l.Unreadable[n].Name.Compare(h.Name.ArchiveVersion) >= 0 {
 			return nil, l.Unreadable[n].Err // the unreadable backup may be the newest complete one
 		} else if !ok {
 			return nil, archive.NotFoundf("the object store has no complete backup to verify. Backups that " +
 				"`kctl backup list` marks as abandoned are skipped unless you specify one")
 		}
-		text = archive.FormatName(h.Name)
+		text = archive.FormatObjectName(h.Name)
 	}
-	name, err := ParseName(text)
+	name, err := ParseBackupName(text)
 	if err != nil {
 		return nil, err
 	}
 	backup, err := Read(ctx, store, name)
 	if errors.Is(err, objstore.ErrNotFound) {
-		return nil, NotFound(text)
+		return nil, BackupNotFoundError(text)
 	}
 	return backup, err
 }
 
-// describeWithLagging is like Describe, and also lists the first partitions that are missing their
+// describeWithLagging is like HeaderToMessage, and also lists the first partitions that are missing their
 // newest records.
 func describeWithLagging(p *archive.Backup) kctlmsg.Backup {
-	d := Describe(p.BackupHeader)
+	d := HeaderToMessage(p.BackupHeader)
 	for _, c := range p.Ranges {
 		if t, ok := p.Image.TopicByID(c.Topic); ok && c.Lagging && len(d.Lagging) <= maxProblems {
 			d.Lagging = append(d.Lagging, kctlmsg.Note{
@@ -134,7 +134,7 @@ type verifier struct {
 
 // verifiedPartition is one partition of the backup that is being verified.
 type verifiedPartition struct {
-	storereader.Partition
+	storereader.PartitionReader
 	topic   string
 	pointer metadata.ArchivePointer
 	spans   []span // nil until the partition's catalog is read; then never empty
@@ -153,7 +153,7 @@ type span struct {
 }
 
 type problem struct {
-	object archive.Key
+	object archive.ObjectKey
 	err    error
 }
 
@@ -197,7 +197,7 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 // objects in the store, and divides the remaining work into spans.
 func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error {
 	first := span{part: p, objects: 1, bytes: p.pointer.Bytes}
-	c, err := p.Catalog(ctx, p.pointer.Catalog)
+	c, err := p.ReadCatalog(ctx, p.pointer.Catalog)
 	if err == nil {
 		err = p.checkCatalog(c)
 	}
@@ -231,11 +231,11 @@ func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error 
 // alreadyRead returns the data objects of a partition whose batches were found intact in the
 // verification of the earlier backup.
 func (v *verifier) alreadyRead(ctx context.Context, p *verifiedPartition) map[metadata.ObjectName]bool {
-	if v.after == nil || !v.after.Pointer(p.ID).Exists() {
+	if v.after == nil || !v.after.ArchivePointer(p.ID).Exists() {
 		return nil
 	}
-	name := v.after.Pointer(p.ID).Catalog
-	c, err := p.Catalog(ctx, name)
+	name := v.after.ArchivePointer(p.ID).Catalog
+	c, err := p.ReadCatalog(ctx, name)
 	if err != nil || slices.Contains(v.corrupt, archive.CatalogKey(p.ID, name)) {
 		return nil // all batches are read
 	}
@@ -246,8 +246,8 @@ func (v *verifier) alreadyRead(ctx context.Context, p *verifiedPartition) map[me
 	return read
 }
 
-func (p *verifiedPartition) key(kind archive.Kind, name metadata.ObjectName) archive.Key {
-	return archive.Key{Kind: kind, Partition: p.ID, Name: name}
+func (p *verifiedPartition) key(kind archive.ObjectKind, name metadata.ObjectName) archive.ObjectKey {
+	return archive.ObjectKey{Kind: kind, Partition: p.ID, Name: name}
 }
 
 // samples limits the number of a partition's data objects from which CheckDataObjects reads a byte.
@@ -260,9 +260,9 @@ const samples = 4
 // found corrupt before is read completely.
 func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.PartitionID, dataObjects []archive.DataObject,
 ) (problems []error, _ error) {
-	sizes, marked := map[archive.Key]int64{}, map[archive.Key]bool{}
+	sizes, marked := map[archive.ObjectKey]int64{}, map[archive.ObjectKey]bool{}
 	if err := store.List(ctx, archive.PartitionPrefix(id), func(o objstore.Object) error {
-		if k, ok := archive.ParseKey(o.Name); ok {
+		if k, ok := archive.ParseObjectKey(o.Name); ok {
 			sizes[k] = o.Size
 		} else if k, ok := archive.ParseCorruptionMark(o.Name); ok {
 			marked[k] = true
@@ -273,7 +273,7 @@ func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.Par
 	}
 	problems = make([]error, len(dataObjects))
 	for i, obj := range dataObjects {
-		key := archive.Key{Kind: archive.KindDataObject, Partition: id, Name: obj.Name}
+		key := archive.ObjectKey{Kind: archive.KindDataObject, Partition: id, Name: obj.Name}
 		switch size, listed := sizes[key]; {
 		case !listed:
 			problems[i] = fmt.Errorf("%s with offsets %d to %d: %w", key, obj.Start, obj.End-1, objstore.ErrNotFound)
@@ -282,7 +282,7 @@ func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.Par
 				Key: key.String(), Reason: fmt.Sprintf("its size is %d bytes, expected %d", size, obj.ObjectBytes()),
 			}
 		case marked[key]: // an operator may have recovered the object since
-			problems[i] = storereader.Partition{Store: store, ID: id}.Check(ctx, obj)
+			problems[i] = storereader.PartitionReader{Store: store, ID: id}.VerifyDataObject(ctx, obj)
 		case i%(len(dataObjects)/samples+1) == 0:
 			problems[i] = store.GetRange(ctx, key.String(), size-1, make([]byte, 1))
 		}
@@ -294,7 +294,7 @@ func CheckDataObjects(ctx context.Context, store objstore.Store, id metadata.Par
 }
 
 func (p *verifiedPartition) checkCatalog(c *archive.Catalog) error {
-	have, want := c.Pointer(p.pointer.Catalog, 0), p.pointer
+	have, want := c.ArchivePointer(p.pointer.Catalog, 0), p.pointer
 	// A rebuilt catalog does not know the size of the data objects that its placeholders represent.
 	sizeFits := have.Bytes == want.Bytes || slices.ContainsFunc(c.DataObjects, archive.DataObject.IsPlaceholder)
 	if have.End == want.End && sizeFits && have.LastEpoch == want.LastEpoch {
@@ -313,14 +313,14 @@ func (s *span) check(ctx context.Context) error {
 		return nil
 	}
 	err := s.readBatches(ctx)
-	if IsLost(err) {
+	if IsPermanentlyUnreadable(err) {
 		s.problems = []problem{{s.part.key(archive.KindDataObject, s.obj.Name), err}}
 	}
 	return ignoreLostObject(err)
 }
 
 func (s *span) readBatches(ctx context.Context) error {
-	index, err := s.part.Index(ctx, s.obj)
+	index, err := s.part.ReadIndex(ctx, s.obj)
 	if err != nil {
 		return err
 	}
@@ -330,7 +330,7 @@ func (s *span) readBatches(ctx context.Context) error {
 	if len(blocks) == 0 {
 		return nil
 	}
-	batches, err := s.part.Blocks(ctx, s.obj, blocks, nil)
+	batches, err := s.part.ReadBlocks(ctx, s.obj, blocks, nil)
 	if err != nil {
 		return err
 	}
@@ -339,7 +339,7 @@ func (s *span) readBatches(ctx context.Context) error {
 	var builder archive.DataObjectBuilder
 	for len(batches) > 0 && err == nil {
 		var b batch.Batch
-		if b, batches, err = batch.Next(batches); err == nil {
+		if b, batches, err = batch.SplitFirst(batches); err == nil {
 			err = builder.Add(b)
 		}
 	}

@@ -1,6 +1,6 @@
 // Package gc implements garbage collection for the object store. A Collector runs on the
 // controller, and deletes expired backups, and the data objects and catalogs that nothing needs. No
-// other code deletes them. archive.PlanGC and archive.LiveSet decide what is garbage.
+// other code deletes them. archive.PlanGC and archive.GCLiveSet decide what is garbage.
 package gc
 
 import (
@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ErrRestoring stops garbage collection during a restore, because the restore may read any backup.
-var ErrRestoring error = &archive.RejectedError{
+// ErrRestoreInProgress stops garbage collection during a restore, because the restore may read any backup.
+var ErrRestoreInProgress error = &archive.RejectedError{
 	Reason: "nothing is deleted from the object store while a restore is in progress",
 }
 
@@ -92,9 +92,9 @@ func (s *Collector) RecordBackup(name metadata.ObjectName) {
 	s.mu.known[name] = true
 }
 
-// RecordUnconfirmed records a backup whose PUT has failed. The PUT may still take effect, so the
+// RecordUnconfirmedBackup records a backup whose PUT has failed. The PUT may still take effect, so the
 // objects that the backup needs are kept for Options.Interval.
-func (s *Collector) RecordUnconfirmed(p *archive.Backup) {
+func (s *Collector) RecordUnconfirmedBackup(p *archive.Backup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[p.Name] = true
@@ -104,16 +104,16 @@ func (s *Collector) RecordUnconfirmed(p *archive.Backup) {
 // addUnconfirmed keeps the objects of backups whose PUT may still take effect. For each ownership
 // generation it adds only the oldest backup's metadata, which also protects the objects of the
 // later backups.
-func (s *Collector) addUnconfirmed(needed *archive.LiveSet) {
+func (s *Collector) addUnconfirmed(needed *archive.GCLiveSet) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.o.Now()
 	s.mu.unconfirmed = slices.DeleteFunc(s.mu.unconfirmed, func(d unconfirmedBackup) bool { return !now.Before(d.until) })
 	var generation uint32
 	for _, d := range s.mu.unconfirmed {
-		if g := metadata.StampOf(d.image).Generation; g != generation {
+		if g := metadata.ArchiveVersionOf(d.image).Generation; g != generation {
 			generation = g
-			needed.AddImage(d.image)
+			needed.KeepMetadataImage(d.image)
 		}
 	}
 }
@@ -124,21 +124,21 @@ func (s *Collector) Collect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	generation := metadata.StampOf(im).Generation
+	generation := metadata.ArchiveVersionOf(im).Generation
 	// Garbage collection continues even if the interim backup cannot be written: the store may be
 	// full, and then it needs the deletions most.
 	used, interimErr := s.renewInterim(ctx, generation)
 	if !used {
 		return interimErr
 	}
-	needed := archive.NewLiveSet(im)
+	needed := archive.NewGCLiveSet(im)
 	s.addUnconfirmed(needed)
 	if err := s.deleteExpiredBackups(ctx, generation, needed); err != nil {
 		return errors.Join(interimErr, err)
 	}
-	old, encrypted := map[metadata.PartitionID][]archive.Key{}, map[archive.Key]bool{}
+	old, encrypted := map[metadata.PartitionID][]archive.ObjectKey{}, map[archive.ObjectKey]bool{}
 	if err := s.o.Store.List(ctx, archive.TopicsPrefix, func(o objstore.Object) error {
-		if k, ok := archive.ParseKey(o.Name); ok && !needed.IsRecent(k) {
+		if k, ok := archive.ParseObjectKey(o.Name); ok && !needed.IsRecent(k) {
 			old[k.Partition], encrypted[k] = append(old[k.Partition], k), o.Encrypted
 		}
 		return nil
@@ -165,19 +165,19 @@ func (s *Collector) checkMayDelete(ctx context.Context, generation uint32) (*met
 		return nil, err
 	}
 	if metadata.RestoreOf(im).InProgress() {
-		return nil, ErrRestoring
+		return nil, ErrRestoreInProgress
 	}
-	if generation != 0 && metadata.StampOf(im).Generation != generation {
+	if generation != 0 && metadata.ArchiveVersionOf(im).Generation != generation {
 		return nil, archive.Rejectedf("the ownership of the object store changed during garbage collection")
 	}
 	return im, storereader.CheckOwner(ctx, s.o.Store, im)
 }
 
 // renewInterim writes an interim backup, a partial backup of what is uploaded so far, if
-// archive.NeedsInterim reports that garbage collection needs one. In a store without any data it
+// archive.NeedsInterimBackup reports that garbage collection needs one. In a store without any data it
 // writes nothing, and returns false.
 func (s *Collector) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
-	l, err := s.Scan(ctx)
+	l, err := s.ScanBackups(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -186,7 +186,7 @@ func (s *Collector) renewInterim(ctx context.Context, generation uint32) (used b
 			return false, err
 		}
 	}
-	if archive.NeedsInterim(generation, l.Headers, s.o.Wall().UnixMilli(), s.o.Interval.Milliseconds()) {
+	if archive.NeedsInterimBackup(generation, l.Headers, s.o.Wall().UnixMilli(), s.o.Interval.Milliseconds()) {
 		err = s.o.WriteInterim(ctx)
 	}
 	return true, err
@@ -194,12 +194,12 @@ func (s *Collector) renewInterim(ctx context.Context, generation uint32) (used b
 
 // deleteExpiredBackups deletes the backups that have expired, and adds to needed the objects of the
 // backups that stay.
-func (s *Collector) deleteExpiredBackups(ctx context.Context, generation uint32, needed *archive.LiveSet) error {
+func (s *Collector) deleteExpiredBackups(ctx context.Context, generation uint32, needed *archive.GCLiveSet) error {
 	if err := s.removing.Acquire(ctx); err != nil {
 		return err
 	}
 	defer s.removing.Release()
-	l, err := s.Scan(ctx)
+	l, err := s.ScanBackups(ctx)
 	if err != nil {
 		return err
 	} else if len(l.Unreadable) > 0 {
@@ -219,9 +219,9 @@ func (s *Collector) deleteExpiredBackups(ctx context.Context, generation uint32,
 			s.forgetHeaders(name)
 			return errUnreadableBackup(name, err)
 		case i < len(plan.Horizons):
-			needed.AddHorizon(p)
+			needed.KeepBackupAndLaterUploads(p)
 		default:
-			needed.AddRoot(p)
+			needed.KeepBackup(p)
 		}
 	}
 	s.forgetHeaders(plan.Expired...)
@@ -234,26 +234,26 @@ func (s *Collector) deleteExpiredBackups(ctx context.Context, generation uint32,
 
 func errUnreadableBackup(name metadata.ObjectName, err error) error {
 	return fmt.Errorf("cannot read backup %s: %w; garbage collection resumes when that backup is readable or is "+
-		"deleted", archive.FormatName(name), err)
+		"deleted", archive.FormatObjectName(name), err)
 }
 
 // findGarbage returns the keys of those objects in old that no needed catalog lists. It skips a
 // partition if one of its needed catalogs is missing or corrupt, and then returns an error along
 // with the other partitions' keys.
 func (s *Collector) findGarbage(
-	ctx context.Context, needed *archive.LiveSet, old map[metadata.PartitionID][]archive.Key,
-) (keys []archive.Key, err error) {
+	ctx context.Context, needed *archive.GCLiveSet, old map[metadata.PartitionID][]archive.ObjectKey,
+) (keys []archive.ObjectKey, err error) {
 	ids := slices.SortedFunc(maps.Keys(old), metadata.PartitionID.Compare)
-	found, errs, digests := make([][]archive.Key, len(ids)), make([]error, len(ids)), make([]uint64, len(ids))
+	found, errs, digests := make([][]archive.ObjectKey, len(ids)), make([]error, len(ids)), make([]uint64, len(ids))
 	if err := backupstore.ForEachParallel(len(ids), func(i int) error {
-		p := storereader.Partition{Store: s.o.Store, ID: ids[i]}
+		p := storereader.PartitionReader{Store: s.o.Store, ID: ids[i]}
 		if digests[i] = digest(needed.Catalogs(p.ID), old[p.ID]); digests[i] == s.clean[p.ID] {
 			return nil
 		}
-		found[i], errs[i] = needed.Garbage(p.ID, old[p.ID], func(name metadata.ObjectName) (*archive.Catalog, error) {
-			return p.Catalog(ctx, name)
+		found[i], errs[i] = needed.DeletableObjects(p.ID, old[p.ID], func(name metadata.ObjectName) (*archive.Catalog, error) {
+			return p.ReadCatalog(ctx, name)
 		})
-		if backupstore.IsLost(errs[i]) {
+		if backupstore.IsPermanentlyUnreadable(errs[i]) {
 			return nil
 		}
 		return errs[i]
@@ -277,7 +277,7 @@ func (s *Collector) findGarbage(
 
 // digest hashes the names of a partition's catalogs and objects, regardless of their order. A
 // collision is harmless: it only leaves some garbage undeleted.
-func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
+func digest(catalogs []metadata.ObjectName, old []archive.ObjectKey) uint64 {
 	sum := uint64(1)
 	for _, name := range catalogs {
 		sum += 3 * name.Random
@@ -291,7 +291,7 @@ func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
 // remove deletes objects in batches, and calls checkMayDelete before each batch.
 func remove[T any](ctx context.Context, s *Collector, generation uint32, keys []T, do func(context.Context, ...T) error,
 ) error {
-	for batch := range slices.Chunk(keys, objstore.DeleteBatch) {
+	for batch := range slices.Chunk(keys, objstore.MaxDeleteBatchSize) {
 		if _, err := s.checkMayDelete(ctx, generation); err != nil {
 			return err
 		}
@@ -303,10 +303,10 @@ func remove[T any](ctx context.Context, s *Collector, generation uint32, keys []
 	return nil
 }
 
-// Delete removes one backup, even an unreadable one. The next garbage collection removes the
+// DeleteBackup removes one backup, even an unreadable one. The next garbage collection removes the
 // objects that only this backup needed. A dry run adds a note for each deleted topic in it.
-func (s *Collector) Delete(ctx context.Context, q kctlmsg.DeleteBackupRequest) (kctlmsg.Backup, error) {
-	name, err := backupstore.ParseName(q.Backup)
+func (s *Collector) DeleteBackup(ctx context.Context, q kctlmsg.DeleteBackupRequest) (kctlmsg.Backup, error) {
+	name, err := backupstore.ParseBackupName(q.Backup)
 	if err != nil {
 		return kctlmsg.Backup{}, err
 	}
@@ -315,11 +315,11 @@ func (s *Collector) Delete(ctx context.Context, q kctlmsg.DeleteBackupRequest) (
 	}
 	defer s.removing.Release()
 	h, err := backupstore.ReadHeader(ctx, s.o.Store, name)
-	p := backupstore.Describe(h)
+	p := backupstore.HeaderToMessage(h)
 	switch {
 	case errors.Is(err, objstore.ErrNotFound):
-		return kctlmsg.Backup{}, backupstore.NotFound(q.Backup)
-	case backupstore.IsLost(err):
+		return kctlmsg.Backup{}, backupstore.BackupNotFoundError(q.Backup)
+	case backupstore.IsPermanentlyUnreadable(err):
 		p = kctlmsg.Backup{Name: q.Backup, Error: err.Error()}
 	case err != nil:
 		return kctlmsg.Backup{}, err
@@ -341,7 +341,7 @@ func (s *Collector) deletedTopicsIn(ctx context.Context, name metadata.ObjectNam
 	if err != nil {
 		return nil // an unreadable backup can be deleted too
 	}
-	for id := range p.Pointers() {
+	for id := range p.ArchivePointers() {
 		t, _ := p.Image.TopicByID(id.Topic)
 		if _, exists := im.TopicByID(t.ID); !exists {
 			notes = append(notes, kctlmsg.Note{

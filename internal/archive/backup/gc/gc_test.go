@@ -51,7 +51,7 @@ func TestGCDeletesNothingIfBackupOrOwnerCannotBeConfirmed(t *testing.T) {
 		wantText    string
 	}{
 		"another owner": {func(w *world, _ *archive.Backup) {
-			w.objects[archive.OwnerKey] = archive.Owner{Cluster: w.newID(), Generation: 1}.Encode()
+			w.objects[archive.OwnerKey] = archive.StoreOwner{Cluster: w.newID(), Generation: 1}.Encode()
 		}, "belongs to cluster"},
 		"no owner": {
 			func(w *world, _ *archive.Backup) { delete(w.objects, archive.OwnerKey) },
@@ -64,7 +64,7 @@ func TestGCDeletesNothingIfBackupOrOwnerCannotBeConfirmed(t *testing.T) {
 			w.must(w.apply(metadata.AlterRestore{Restore: metadata.Restore{ID: "r"}}))
 		}, "a restore is in progress"},
 		"a point under another key": {func(w *world, second *archive.Backup) {
-			w.unreadable[archive.BackupKey(second.Name)] = objstore.ErrWrongKey
+			w.unreadable[archive.BackupKey(second.Name)] = objstore.ErrWrongEncryptionKey
 		}, "is readable or is deleted"},
 		"a point whose body is damaged": {func(w *world, second *archive.Backup) {
 			w.objects[archive.BackupKey(second.Name)][archive.BackupHeaderBytes+20]++
@@ -161,17 +161,17 @@ func TestDelete(t *testing.T) {
 	w, _, second := faultFreeWorld(t)
 	w.operator = true
 	ctx, key := context.Background(), archive.BackupKey(second.Name)
-	q := kctlmsg.DeleteBackupRequest{Backup: archive.FormatName(second.Name), DryRun: true}
-	if p, err := w.collector.Delete(ctx, q); err != nil || p.TimeMs != second.TimeMillis || len(w.removed) > 0 {
+	q := kctlmsg.DeleteBackupRequest{Backup: archive.FormatObjectName(second.Name), DryRun: true}
+	if p, err := w.collector.DeleteBackup(ctx, q); err != nil || p.TimeMs != second.TimeMillis || len(w.removed) > 0 {
 		t.Fatalf("a dry run gave %+v, %v and deleted %v", p, err, w.removed)
 	}
 	q.DryRun, w.unreadable[key] = false, objstore.ErrCorrupt
-	if p, err := w.collector.Delete(ctx, q); err != nil || p.Error == "" || !slices.Equal(w.removed, []string{key}) {
+	if p, err := w.collector.DeleteBackup(ctx, q); err != nil || p.Error == "" || !slices.Equal(w.removed, []string{key}) {
 		t.Fatalf("deleting a damaged point gave %+v, %v and deleted %v", p, err, w.removed)
 	}
 	clear(w.unreadable)
 	for _, name := range []string{q.Backup, "", "../owner"} {
-		_, err := w.collector.Delete(ctx, kctlmsg.DeleteBackupRequest{Backup: name})
+		_, err := w.collector.DeleteBackup(ctx, kctlmsg.DeleteBackupRequest{Backup: name})
 		if !errors.As(err, new(*archive.NotFoundError)) {
 			t.Errorf("deleting %q gave %v", name, err)
 		}
@@ -181,7 +181,7 @@ func TestDelete(t *testing.T) {
 func TestGCKeepsObjectsOfBackupWhosePUTFailed(t *testing.T) {
 	w, _, _ := faultFreeWorld(t)
 	late := w.newBackup()
-	w.collector.RecordUnconfirmed(late)
+	w.collector.RecordUnconfirmedBackup(late)
 	for _, p := range w.stored() {
 		w.remove([]string{archive.BackupKey(p.Name)})
 	}

@@ -111,7 +111,7 @@ func (w *world) remove(names []string) {
 }
 
 func (w *world) checkBackup(p *archive.Backup) {
-	for id, pointer := range p.Pointers() {
+	for id, pointer := range p.ArchivePointers() {
 		w.checkWhole(archive.BackupKey(p.Name), id, pointer)
 	}
 }
@@ -148,7 +148,7 @@ func (w *world) checkNoGarbage() {
 		if !p.NeverExpires() && !adopts {
 			ordinary++
 		}
-		for id, pointer := range p.Pointers() {
+		for id, pointer := range p.ArchivePointers() {
 			for _, key := range w.listed(id, pointer) {
 				delete(left, key)
 			}

@@ -12,16 +12,16 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// Scan lists the backups in the store, and caches their names and headers. It reads only the
+// ScanBackups lists the backups in the store, and caches their names and headers. It reads only the
 // headers of backups that are new or missing from the listing, and that of the newest complete
 // backup: older backups are deleted in its favour, and a stale listing may still show it after its
 // deletion.
-func (s *Collector) Scan(ctx context.Context) (l backupstore.Listing, _ error) {
+func (s *Collector) ScanBackups(ctx context.Context) (l backupstore.Listing, _ error) {
 	s.mu.Lock()
 	names := maps.Clone(s.mu.known)
 	s.mu.Unlock()
 	listed := map[metadata.ObjectName]bool{}
-	if err := backupstore.Walk(ctx, s.o.Store, archive.BackupsPrefix, func(k archive.Key, _ int64) error {
+	if err := backupstore.WalkObjects(ctx, s.o.Store, archive.BackupsPrefix, func(k archive.ObjectKey, _ int64) error {
 		names[k.Name], listed[k.Name] = true, true
 		return nil
 	}); err != nil {
@@ -54,7 +54,7 @@ func (s *Collector) Scan(ctx context.Context) (l backupstore.Listing, _ error) {
 	}
 	l.Headers = append(l.Headers, remembered...)
 	slices.SortFunc(l.Headers, archive.CompareBackups)
-	slices.SortFunc(l.Unreadable, func(a, b backupstore.UnreadableBackup) int { return a.Name.Compare(b.Name.Stamp) })
+	slices.SortFunc(l.Unreadable, func(a, b backupstore.UnreadableBackup) int { return a.Name.Compare(b.Name.ArchiveVersion) })
 	return l, nil
 }
 
@@ -62,7 +62,7 @@ func (s *Collector) Scan(ctx context.Context) (l backupstore.Listing, _ error) {
 func (s *Collector) readHeaders(ctx context.Context, names []metadata.ObjectName, l *backupstore.Listing) error {
 	heads, errs := make([]archive.BackupHeader, len(names)), make([]error, len(names))
 	if err := backupstore.ForEachParallel(len(names), func(i int) error {
-		if heads[i], errs[i] = backupstore.ReadHeader(ctx, s.o.Store, names[i]); backupstore.IsLost(errs[i]) {
+		if heads[i], errs[i] = backupstore.ReadHeader(ctx, s.o.Store, names[i]); backupstore.IsPermanentlyUnreadable(errs[i]) {
 			return nil
 		}
 		return errs[i]

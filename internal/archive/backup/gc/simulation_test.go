@@ -115,11 +115,11 @@ func (w *world) newID() (id uuid.UUID) {
 }
 
 func (w *world) found(generation uint32) {
-	w.cluster, w.restored = &cluster{im: metadata.Empty()}, ""
+	w.cluster, w.restored = &cluster{im: metadata.EmptyImage()}, ""
 	w.must(w.apply(metadata.SetClusterID{ID: w.newID()}))
 	w.must(w.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}}))
 	w.must(w.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: generation}}))
-	w.objects[archive.OwnerKey], w.history = archive.OwnerOf(w.im).Encode(), nil
+	w.objects[archive.OwnerKey], w.history = archive.ExpectedStoreOwner(w.im).Encode(), nil
 	w.elect()
 }
 
@@ -289,7 +289,7 @@ func (w *world) newLeader() {
 // commitOf returns the command that replaces a partition's pointer.
 func (w *world) commitOf(id metadata.PartitionID, next metadata.ArchivePointer) metadata.CommitArchives {
 	t, _ := w.im.TopicByID(id.Topic)
-	return metadata.CommitArchives{Generation: metadata.StampOf(w.im).Generation, Entries: []metadata.ArchiveCommit{{
+	return metadata.CommitArchives{Generation: metadata.ArchiveVersionOf(w.im).Generation, Entries: []metadata.ArchiveCommit{{
 		PartitionID: id, LeaderEpoch: t.Partitions[id.Partition].LeaderEpoch, Previous: w.pointer(id).Committed,
 		Pointer: next,
 	}}}
@@ -304,7 +304,7 @@ func (w *world) beginUpload() {
 	c := archive.Catalog{Start: old.Start, End: old.End}
 	c.DataObjects = slices.Clone(w.dataObjects[archive.CatalogKey(id, old.Catalog)])
 	add := func(start int64) {
-		p := archive.DataObject{Name: archive.NewName(w.im, w.rand.Uint64()), Start: start, End: c.End, Bytes: 1, IndexBytes: 1}
+		p := archive.DataObject{Name: archive.NewObjectName(w.im, w.rand.Uint64()), Start: start, End: c.End, Bytes: 1, IndexBytes: 1}
 		c.DataObjects, u.objects[archive.DataObjectKey(id, p.Name)] = append(c.DataObjects, p), []byte{1, 2}
 	}
 	switch n := w.rand.IntN(30); {
@@ -323,7 +323,7 @@ func (w *world) beginUpload() {
 		add(old.End)
 	}
 	c.Epochs = []files.EpochStart{{}}
-	name := archive.NewName(w.im, w.rand.Uint64())
+	name := archive.NewObjectName(w.im, w.rand.Uint64())
 	object, next, err := c.Encode(id, name)
 	w.must(err)
 	key := archive.CatalogKey(id, name)
@@ -360,7 +360,7 @@ func (w *world) continueUpload() {
 func (w *world) newBackup() *archive.Backup {
 	return &archive.Backup{
 		Image: w.im,
-		Name:  archive.NewName(w.im, w.rand.Uint64()), Cluster: w.im.ClusterID(), TimeMillis: w.now,
+		Name:  archive.NewObjectName(w.im, w.rand.Uint64()), Cluster: w.im.ClusterID(), TimeMillis: w.now,
 		ExpiresMillis: w.now + 1 + w.rand.Int64N(retention),
 	}
 }
@@ -381,7 +381,7 @@ func (w *world) beginBackup() {
 // the backup's metadata image.
 func (w *world) report(p *archive.Backup) {
 	for _, id := range w.partitions(p.Image) {
-		_, cut := p.RangeOf(id)
+		_, cut := p.PartitionRange(id)
 		if _, exists := w.im.TopicByID(id.Topic); exists && !cut && w.chance(2) {
 			p.Ranges = append(p.Ranges, archive.BackupRange{PartitionID: id, Pointer: w.pointer(id)})
 			slices.SortFunc(p.Ranges, func(a, b archive.BackupRange) int { return a.Compare(b.PartitionID) })
@@ -397,7 +397,7 @@ func (w *world) finishBackup() {
 			w.write(p)
 			return
 		}
-		w.collector.RecordUnconfirmed(p)
+		w.collector.RecordUnconfirmedBackup(p)
 		w.late = append(w.late, p)
 	}
 }
@@ -422,7 +422,7 @@ func (w *world) landDeposed() {
 	}
 	p := w.deposed[0]
 	w.deposed = w.deposed[1:]
-	if p.Name.Generation == metadata.StampOf(w.im).Generation {
+	if p.Name.Generation == metadata.ArchiveVersionOf(w.im).Generation {
 		w.report(p)
 	}
 	w.land(p)
@@ -459,7 +459,7 @@ func (w *world) anyBackup() *archive.Backup {
 func (w *world) deleteBackup() {
 	if p := w.anyBackup(); p != nil && len(w.collector.removing) == 0 {
 		w.operator = true
-		_, _ = w.collector.Delete(context.Background(), kctlmsg.DeleteBackupRequest{Backup: archive.FormatName(p.Name)})
+		_, _ = w.collector.DeleteBackup(context.Background(), kctlmsg.DeleteBackupRequest{Backup: archive.FormatObjectName(p.Name)})
 		w.operator = false
 	}
 }
@@ -477,11 +477,11 @@ func (w *world) corrupt() {
 	if w.chance(2) {
 		return
 	}
-	err := []error{errUnavailable, objstore.ErrCorrupt, objstore.ErrWrongKey}[w.rand.IntN(3)]
+	err := []error{errUnavailable, objstore.ErrCorrupt, objstore.ErrWrongEncryptionKey}[w.rand.IntN(3)]
 	if p := w.anyBackup(); p != nil && w.chance(2) {
 		w.unreadable[archive.BackupKey(p.Name)] = err
 	} else if p != nil {
-		for id, pointer := range p.Pointers() {
+		for id, pointer := range p.ArchivePointers() {
 			w.unreadable[archive.CatalogKey(id, pointer.Catalog)] = err
 		}
 	}
@@ -489,7 +489,7 @@ func (w *world) corrupt() {
 
 // restore begins a restore, or ends the one that is under way.
 func (w *world) restore() {
-	r := metadata.Restore{ID: "r", Phase: metadata.RestoreDone}
+	r := metadata.Restore{ID: "r", Phase: metadata.RestorePhaseDone}
 	if last := metadata.RestoreOf(w.im); last != nil {
 		r.Version = last.Version
 	}
@@ -497,7 +497,7 @@ func (w *world) restore() {
 	if w.restored != "" || p == nil || w.chance(2) {
 		w.restored = ""
 	} else {
-		w.restored, r.Phase = archive.BackupKey(p.Name), metadata.RestoreIngesting
+		w.restored, r.Phase = archive.BackupKey(p.Name), metadata.RestorePhaseIngesting
 	}
 	w.must(w.apply(metadata.AlterRestore{Restore: r}))
 }
@@ -508,7 +508,7 @@ func (w *world) takeOver() {
 	if p == nil {
 		return
 	}
-	generation := metadata.StampOf(w.im).Generation + 1
+	generation := metadata.ArchiveVersionOf(w.im).Generation + 1
 	w.found(generation)
 	for t := range p.Image.Topics() {
 		if w.chance(6) {
@@ -516,9 +516,9 @@ func (w *world) takeOver() {
 		}
 		w.must(w.apply(metadata.CreateTopic{ID: t.ID, Name: t.Name, Partitions: onBroker(len(t.Partitions))}))
 		adopt := metadata.AdoptArchives{Generation: generation}
-		for id, pointer := range p.Pointers() {
+		for id, pointer := range p.ArchivePointers() {
 			if id.Topic == t.ID {
-				adopt.Entries = append(adopt.Entries, metadata.ArchiveAdoption{PartitionID: id, Pointer: pointer})
+				adopt.Entries = append(adopt.Entries, metadata.ImportedArchivePointer{PartitionID: id, Pointer: pointer})
 			}
 		}
 		w.must(w.apply(adopt))
@@ -540,7 +540,7 @@ func (w *world) recover() {
 	lost := w.im
 	w.im = w.history[w.rand.IntN(len(w.history))]
 	w.must(w.apply(metadata.ReleaseStoreOwnership{}))
-	plan, err := backupstore.PlanClaim(context.Background(), store{w}, w.im, false)
+	plan, err := backupstore.PlanOwnershipClaim(context.Background(), store{w}, w.im, false)
 	w.must(err)
 	w.must(backupstore.CompareAndSwapOwner(context.Background(), store{w}, plan.Previous, plan.Next))
 	held := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: plan.Next.Generation}

@@ -1,6 +1,6 @@
 // Package repair implements the integrity check of the object store: it finds the objects that the
 // cluster or its backups need but that are missing or corrupt, and has them stored again. It runs
-// on the controller. A Checker runs one pass at a time, and a KeyCensus counts the objects by
+// on the controller. A Checker runs one pass at a time, and a EncryptionKeyCounter counts the objects by
 // encryption key.
 //
 // A listing reveals objects that are missing or have the wrong size. Only a read reveals a changed
@@ -59,17 +59,17 @@ type Options struct {
 	OnRepaired   func(objects int)
 }
 
-// Depth determines how much a pass checks. Each depth includes the preceding ones.
-type Depth int
+// CheckDepth determines how much a pass checks. Each depth includes the preceding ones.
+type CheckDepth int
 
 const (
-	// DepthSuspects covers only the partitions with a known or reported loss.
-	DepthSuspects Depth = iota
-	// DepthListing lists the store, and reads a sample. It skips the catalogs of a partition whose
+	// CheckDepthSuspectPartitions covers only the partitions with a known or reported loss.
+	CheckDepthSuspectPartitions CheckDepth = iota
+	// CheckDepthListAndSample lists the store, and reads a sample. It skips the catalogs of a partition whose
 	// objects were intact in the last pass and have not changed.
-	DepthListing
-	// DepthFull reads those catalogs too.
-	DepthFull
+	CheckDepthListAndSample
+	// CheckDepthFull reads those catalogs too.
+	CheckDepthFull
 )
 
 // Checker checks and repairs the store for one controller in one Raft term.
@@ -94,8 +94,8 @@ type Checker struct {
 
 // request is what one pass is asked to do.
 type request struct {
-	depth    Depth
-	suspects map[archive.Key]bool
+	depth    CheckDepth
+	suspects map[archive.ObjectKey]bool
 	backups  map[metadata.ObjectName]bool // the backups in which suspects were found
 	// invalidates indicates that no backup counts as good until this pass has published its
 	// results.
@@ -137,9 +137,9 @@ func (a *Checker) Run(ctx context.Context) {
 	}
 }
 
-// Request requests a pass that begins after the call. The returned channel is closed when that pass
+// RequestCheck requests a pass that begins after the call. The returned channel is closed when that pass
 // has ended.
-func (a *Checker) Request(depth Depth) <-chan struct{} {
+func (a *Checker) RequestCheck(depth CheckDepth) <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	q := a.nextLocked()
@@ -148,24 +148,24 @@ func (a *Checker) Request(depth Depth) <-chan struct{} {
 	return q.done
 }
 
-// Invalidate requests a pass over the whole store. No backup counts as good until that pass has
+// RequireFullCheck requests a pass over the whole store. No backup counts as good until that pass has
 // run.
-func (a *Checker) Invalidate() {
+func (a *Checker) RequireFullCheck() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	q := a.nextLocked()
-	q.depth, q.invalidates = max(q.depth, DepthListing), true
+	q.depth, q.invalidates = max(q.depth, CheckDepthListAndSample), true
 	timeutil.Wake(a.wake)
 }
 
-// ReportLost reports objects that were found to be missing or corrupt, either in a backup or, if
+// ReportLostObjects reports objects that were found to be missing or corrupt, either in a backup or, if
 // backup is the zero name, in the cluster's archive. Without keys, it only triggers a check of the
 // store's owner.
-func (a *Checker) ReportLost(backup metadata.ObjectName, keys []archive.Key) {
+func (a *Checker) ReportLostObjects(backup metadata.ObjectName, keys []archive.ObjectKey) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	newKeys := slices.DeleteFunc(slices.Clone(keys), func(k archive.Key) bool {
-		return slices.ContainsFunc(a.mu.found, func(l Loss) bool { return l.Object == k && l.Backup == backup })
+	newKeys := slices.DeleteFunc(slices.Clone(keys), func(k archive.ObjectKey) bool {
+		return slices.ContainsFunc(a.mu.found, func(l LostObject) bool { return l.Object == k && l.Backup == backup })
 	})
 	if len(keys) > 0 && len(newKeys) == 0 {
 		return
@@ -180,7 +180,7 @@ func (a *Checker) ReportLost(backup metadata.ObjectName, keys []archive.Key) {
 func (a *Checker) nextLocked() *request {
 	if a.mu.next == nil {
 		a.mu.next = &request{
-			suspects: map[archive.Key]bool{}, backups: map[metadata.ObjectName]bool{}, done: make(chan struct{}),
+			suspects: map[archive.ObjectKey]bool{}, backups: map[metadata.ObjectName]bool{}, done: make(chan struct{}),
 		}
 	}
 	return a.mu.next

@@ -29,7 +29,7 @@ var id = metadata.PartitionID{Topic: uuid.UUID{1}}
 type fixture struct {
 	*Checker
 	t           *testing.T
-	store       *objstoretest.Memory
+	store       *objstoretest.MemoryStore
 	im          atomic.Pointer[metadata.Image]
 	random      uint64
 	dataObjects []archive.DataObject
@@ -39,15 +39,15 @@ type fixture struct {
 
 func withFixture(t *testing.T, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &fixture{t: t, store: objstoretest.NewMemory(), disk: map[string][]byte{}, stop: func() {}}
-		r.im.Store(metadata.Empty())
+		r := &fixture{t: t, store: objstoretest.NewMemoryStore(), disk: map[string][]byte{}, stop: func() {}}
+		r.im.Store(metadata.EmptyImage())
 		r.apply(metadata.SetClusterID{ID: uuid.UUID{7}})
 		for _, broker := range []metadata.BrokerID{1, 2} {
 			r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: broker, Incarnation: uuid.UUID{byte(broker)}}})
 		}
 		r.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
 		r.apply(metadata.CreateTopic{ID: id.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1, 2}}})
-		r.store.SetRaw(archive.OwnerKey, archive.OwnerOf(r.im.Load()).Encode())
+		r.store.SetRawObject(archive.OwnerKey, archive.ExpectedStoreOwner(r.im.Load()).Encode())
 		r.elect()
 		defer func() { r.stop() }()
 		test(r)
@@ -60,7 +60,7 @@ func (r *fixture) elect() {
 	r.Checker = New(Options{
 		Store: r.store, Repair: r.repair, Now: time.Now, RetryBackoff: time.Second, Logger: slog.New(slog.DiscardHandler),
 		Image:     func(context.Context) (*metadata.Image, error) { return r.im.Load(), nil },
-		Scan:      func(ctx context.Context) (backupstore.Listing, error) { return backupstore.Scan(ctx, r.store) },
+		Scan:      func(ctx context.Context) (backupstore.Listing, error) { return backupstore.ScanHeaders(ctx, r.store) },
 		Compacted: func(*metadata.Image, string) bool { return false }, OnRepaired: func(int) {},
 	})
 	ctx, cancel := context.WithCancel(r.t.Context())
@@ -78,7 +78,7 @@ func (r *fixture) repair(_ context.Context, to metadata.BrokerID, m archive.Repa
 	}
 	for _, name := range m.DataObjects {
 		if key := archive.DataObjectKey(id, name); r.disk[key] != nil {
-			r.store.SetRaw(key, r.disk[key])
+			r.store.SetRawObject(key, r.disk[key])
 			repaired = append(repaired, name)
 		}
 	}
@@ -100,31 +100,31 @@ func (r *fixture) apply(c metadata.Command) {
 
 func (r *fixture) name() metadata.ObjectName {
 	r.random++
-	return archive.NewName(r.im.Load(), r.random)
+	return archive.NewObjectName(r.im.Load(), r.random)
 }
 
 func (r *fixture) pointer() metadata.ArchivePointer {
 	return metadata.ArchivesOf(r.im.Load()).Pointer(id.Topic, 0)
 }
 
-func (r *fixture) key(obj int) archive.Key {
-	return archive.Key{Kind: archive.KindDataObject, Partition: id, Name: r.dataObjects[obj].Name}
+func (r *fixture) key(obj int) archive.ObjectKey {
+	return archive.ObjectKey{Kind: archive.KindDataObject, Partition: id, Name: r.dataObjects[obj].Name}
 }
 
 // upload adds n data objects with one catalog.
 func (r *fixture) upload(n int) {
 	for range n {
 		var builder archive.DataObjectBuilder
-		b := batch.NewFiller(int64(2*len(r.dataObjects)), int64(2*len(r.dataObjects)+2), 0)
+		b := batch.NewGapFiller(int64(2*len(r.dataObjects)), int64(2*len(r.dataObjects)+2), 0)
 		r.must(builder.Add(b))
 		obj, index := builder.Finish(id, r.name(), nil)
-		r.store.SetRaw(archive.DataObjectKey(id, obj.Name), append(b, index...))
+		r.store.SetRawObject(archive.DataObjectKey(id, obj.Name), append(b, index...))
 		r.dataObjects = append(r.dataObjects, obj)
 	}
 	c, name := archive.Catalog{End: int64(2 * len(r.dataObjects)), DataObjects: r.dataObjects, Epochs: []files.EpochStart{{}}}, r.name()
 	object, next, err := c.Encode(id, name)
 	r.must(err)
-	r.store.SetRaw(archive.CatalogKey(id, name), object)
+	r.store.SetRawObject(archive.CatalogKey(id, name), object)
 	r.apply(metadata.CommitArchives{Generation: 1, Entries: []metadata.ArchiveCommit{
 		{PartitionID: id, Previous: r.pointer().Committed, Pointer: next},
 	}})
@@ -142,23 +142,23 @@ func (r *fixture) backUp() string {
 	p := r.newBackup()
 	object, err := p.Encode()
 	r.must(err)
-	r.store.SetRaw(archive.BackupKey(p.Name), object)
-	return archive.FormatName(p.Name)
+	r.store.SetRawObject(archive.BackupKey(p.Name), object)
+	return archive.FormatObjectName(p.Name)
 }
 
 func (r *fixture) flip(key string, at int) {
-	object := r.store.Raw(key)
+	object := r.store.RawObject(key)
 	object[at] ^= 1
-	r.store.SetRaw(key, object)
+	r.store.SetRawObject(key, object)
 }
 
 func (r *fixture) status() (s kctlmsg.BackupStatus) {
-	r.FillStatus(r.im.Load(), &s)
+	r.FillBackupStatus(r.im.Load(), &s)
 	return s
 }
 
-func (r *fixture) runCheck(depth Depth) kctlmsg.BackupStatus {
-	<-r.Request(depth)
+func (r *fixture) runCheck(depth CheckDepth) kctlmsg.BackupStatus {
+	<-r.RequestCheck(depth)
 	return r.status()
 }
 
@@ -167,7 +167,7 @@ func (r *fixture) wantLost(s kctlmsg.BackupStatus, offsets string) {
 	if s.LostPartitions != 1 || !strings.HasPrefix(s.Lost[0].Text, "t-0 is missing offsets "+offsets+":") {
 		r.t.Fatalf("the status is %+v, want the offsets %s", s, offsets)
 	}
-	if notes := r.IncompleteReasons(r.newBackup()); len(notes) != 1 || notes[0] != s.Lost[0].Note {
+	if notes := r.IncompleteBackupReasons(r.newBackup()); len(notes) != 1 || notes[0] != s.Lost[0].Note {
 		r.t.Errorf("a new backup lacks %v", notes)
 	}
 }
@@ -178,22 +178,22 @@ func TestAnyReplicaRepairsAndRemainingLossesAreReported(t *testing.T) {
 		first := r.backUp()
 		r.upload(5)
 		second := r.backUp()
-		if s := r.runCheck(DepthListing); s.LastGood != second || s.SampledMs == 0 {
+		if s := r.runCheck(CheckDepthListAndSample); s.LastGood != second || s.SampledMs == 0 {
 			t.Fatalf("the status is %+v", s)
 		}
 		kept := map[string][]byte{}
 		for _, i := range []int{1, 2, 3, 5} {
-			kept[r.key(i).String()] = r.store.Raw(r.key(i).String())
-			r.store.SetRaw(r.key(i).String(), nil)
+			kept[r.key(i).String()] = r.store.RawObject(r.key(i).String())
+			r.store.SetRawObject(r.key(i).String(), nil)
 		}
 		r.disk[r.key(3).String()] = kept[r.key(3).String()]
-		s := r.runCheck(DepthListing)
+		s := r.runCheck(CheckDepthListAndSample)
 		r.wantLost(s, "2 to 5, 10 to 11")
 		if s.LastGood != first || s.CorruptBackups != 1 || s.Lost[0].End != 12 || !s.Lost[0].RepairFailed {
 			t.Errorf("the status is %+v", s)
 		}
 		for key, object := range kept { // as if recovered from the bucket's object versions
-			r.store.SetRaw(key, object)
+			r.store.SetRawObject(key, object)
 		}
 		time.Sleep(time.Minute)
 		if s := r.status(); s.LastGood != second || s.Lost != nil {
@@ -206,30 +206,30 @@ func TestReportedCorruptionSurvivesControllerChange(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(20 * sampleObjects)
 		name := r.backUp()
-		r.runCheck(DepthListing)
+		r.runCheck(CheckDepthListAndSample)
 		key := r.key(7).String()
-		object := r.store.Raw(key)
+		object := r.store.RawObject(key)
 		r.flip(key, 30)
 		hold := make(chan struct{})
 		r.store.SetFault(objstoretest.Fault{Hold: hold})
-		r.ReportLost(metadata.ObjectName{}, []archive.Key{r.key(7), r.key(8)})
+		r.ReportLostObjects(metadata.ObjectName{}, []archive.ObjectKey{r.key(7), r.key(8)})
 		if s := r.status(); s.LastGoodMs != -1 {
 			t.Errorf("before the report is looked at, the status is %+v", s)
 		}
 		close(hold)
-		r.wantLost(r.runCheck(DepthSuspects), "14 to 15")
+		r.wantLost(r.runCheck(CheckDepthSuspectPartitions), "14 to 15")
 
 		r.elect()
-		if s := r.status(); s.LastGoodMs != -1 || len(r.IncompleteReasons(r.newBackup())) != 1 {
+		if s := r.status(); s.LastGoodMs != -1 || len(r.IncompleteBackupReasons(r.newBackup())) != 1 {
 			t.Errorf("before its first look, a controller reports %+v", s)
 		}
-		s := r.runCheck(DepthSuspects)
+		s := r.runCheck(CheckDepthSuspectPartitions)
 		r.wantLost(s, "14 to 15")
 		if s.LastGoodMs != 0 {
 			t.Errorf("the status is %+v", s)
 		}
-		r.store.SetRaw(key, object)
-		if s := r.runCheck(DepthSuspects); s.LastGood != name || r.store.Raw(archive.CorruptionMarkKey(r.key(7))) != nil {
+		r.store.SetRawObject(key, object)
+		if s := r.runCheck(CheckDepthSuspectPartitions); s.LastGood != name || r.store.RawObject(archive.CorruptionMarkKey(r.key(7))) != nil {
 			t.Errorf("with the object back, its mark stays or the status is %+v", s)
 		}
 	})
@@ -239,13 +239,13 @@ func TestCheckOfIntactStoreMakesFewRequests(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(20 * sampleObjects)
 		r.backUp()
-		r.runCheck(DepthListing)
-		gets, lists := r.store.Requests(objstore.Get), r.store.Requests(objstore.List)
-		r.runCheck(DepthListing)
+		r.runCheck(CheckDepthListAndSample)
+		gets, lists := r.store.RequestCount(objstore.OpGet), r.store.RequestCount(objstore.OpList)
+		r.runCheck(CheckDepthListAndSample)
 		time.Sleep(24 * time.Hour)
-		gets, lists = r.store.Requests(objstore.Get)-gets, r.store.Requests(objstore.List)-lists
-		if gets < sampleObjects || gets > sampleObjects+4 || lists != 2 || r.store.Requests(objstore.Put) > 0 {
-			t.Errorf("%d GETs, %d listings and %d PUTs", gets, lists, r.store.Requests(objstore.Put))
+		gets, lists = r.store.RequestCount(objstore.OpGet)-gets, r.store.RequestCount(objstore.OpList)-lists
+		if gets < sampleObjects || gets > sampleObjects+4 || lists != 2 || r.store.RequestCount(objstore.OpPut) > 0 {
+			t.Errorf("%d GETs, %d listings and %d PUTs", gets, lists, r.store.RequestCount(objstore.OpPut))
 		}
 	})
 }
@@ -253,16 +253,16 @@ func TestCheckOfIntactStoreMakesFewRequests(t *testing.T) {
 func TestCatalogLostWithADataObjectIsRebuiltWithPlaceholder(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(3)
-		r.store.SetRaw(archive.CatalogKey(id, r.pointer().Catalog), nil)
-		r.flip(r.key(1).String(), len(r.store.Raw(r.key(1).String()))-12)
-		r.wantLost(r.runCheck(DepthListing), "2 to 3")
+		r.store.SetRawObject(archive.CatalogKey(id, r.pointer().Catalog), nil)
+		r.flip(r.key(1).String(), len(r.store.RawObject(r.key(1).String()))-12)
+		r.wantLost(r.runCheck(CheckDepthListAndSample), "2 to 3")
 		r.elect()
-		r.wantLost(r.runCheck(DepthListing), "2 to 3")
+		r.wantLost(r.runCheck(CheckDepthListAndSample), "2 to 3")
 
-		c, err := storereader.Partition{Store: r.store, ID: id}.Catalog(r.t.Context(), r.pointer().Catalog)
+		c, err := storereader.PartitionReader{Store: r.store, ID: id}.ReadCatalog(r.t.Context(), r.pointer().Catalog)
 		r.must(err)
 		r.upload(0) // any commit makes the corrupt object old enough for garbage collection
-		garbage, err := archive.NewLiveSet(r.im.Load()).Garbage(id, []archive.Key{r.key(1)},
+		garbage, err := archive.NewGCLiveSet(r.im.Load()).DeletableObjects(id, []archive.ObjectKey{r.key(1)},
 			func(metadata.ObjectName) (*archive.Catalog, error) { return c, nil })
 		if err != nil || len(garbage) > 0 {
 			t.Errorf("what may be the last copy is garbage: %v, %v", garbage, err)
@@ -276,24 +276,24 @@ func TestOwnerObjectIsRewrittenOnlyIfOwnershipIsVerified(t *testing.T) {
 		change   func(*fixture)
 		wantText string
 	}{
-		"it is missing": {change: func(r *fixture) { r.store.SetRaw(archive.OwnerKey, nil) }},
+		"it is missing": {change: func(r *fixture) { r.store.SetRawObject(archive.OwnerKey, nil) }},
 		"it is damaged": {change: func(r *fixture) { r.flip(archive.OwnerKey, 20) }},
 		"another cluster has written there": {func(r *fixture) {
-			r.store.SetRaw(archive.OwnerKey, nil)
-			r.store.SetRaw(later, []byte("x"))
+			r.store.SetRawObject(archive.OwnerKey, nil)
+			r.store.SetRawObject(later, []byte("x"))
 		}, "written by another cluster, or by this cluster before"},
 		"the store is empty": {func(r *fixture) {
-			r.must(r.store.Delete(r.t.Context(), r.store.Names()...))
+			r.must(r.store.Delete(r.t.Context(), r.store.ObjectNames()...))
 		}, "no recorded owner, and contains none"},
 	} {
 		withFixture(t, func(r *fixture) {
 			r.upload(1)
 			r.backUp()
-			r.runCheck(DepthListing)
+			r.runCheck(CheckDepthListAndSample)
 			c.change(r)
-			before := r.store.Names()
-			s, err := r.runCheck(DepthSuspects), storereader.CheckOwner(r.t.Context(), r.store, r.im.Load())
-			rejected := s.LastGoodMs == -1 && strings.Contains(s.CheckError, c.wantText) && slices.Equal(r.store.Names(), before)
+			before := r.store.ObjectNames()
+			s, err := r.runCheck(CheckDepthSuspectPartitions), storereader.CheckOwner(r.t.Context(), r.store, r.im.Load())
+			rejected := s.LastGoodMs == -1 && strings.Contains(s.CheckError, c.wantText) && slices.Equal(r.store.ObjectNames(), before)
 			if c.wantText == "" && (err != nil || s.LastGoodMs <= 0) || c.wantText != "" && !rejected {
 				t.Errorf("%s: the status is %+v, and the check of the owner gives %v", name, s, err)
 			}
@@ -305,13 +305,13 @@ func TestMissingEncryptionKeyIsReportedAsTheCause(t *testing.T) {
 	withFixture(t, func(r *fixture) {
 		r.upload(2)
 		r.backUp()
-		r.store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
-			if q.Op == objstore.Get && q.Name == r.key(0).String() {
-				f.Err = objstore.ErrWrongKey
+		r.store.SetFaultFunc(func(q objstoretest.Request) (f objstoretest.Fault) {
+			if q.Op == objstore.OpGet && q.Name == r.key(0).String() {
+				f.Err = objstore.ErrWrongEncryptionKey
 			}
 			return f
 		})
-		s := r.runCheck(DepthListing)
+		s := r.runCheck(CheckDepthListAndSample)
 		r.wantLost(s, "0 to 1")
 		if !s.Lost[0].KeyMissing || !strings.Contains(s.Lost[0].Text, "karst.store.key") {
 			t.Errorf("the loss is %+v", s.Lost[0])

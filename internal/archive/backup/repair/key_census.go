@@ -30,12 +30,12 @@ const (
 	maxExposedReported = 5
 )
 
-// KeyCensus counts the objects in the store by the encryption key that they need.
+// EncryptionKeyCounter counts the objects in the store by the encryption key that they need.
 //
 // A listing shows which objects are encrypted, but only their first bytes identify the key. So a
 // controller reads those bytes once for each object. That can take an hour after an election, which
 // is why the census is not part of the Checker's pass, for which backups wait.
-type KeyCensus struct {
+type EncryptionKeyCounter struct {
 	store  objstore.Store
 	hasKey bool
 	now    func() time.Time
@@ -49,21 +49,21 @@ type KeyCensus struct {
 	hasUsers map[metadata.ObjectName]bool
 }
 
-// NewKeyCensus returns a KeyCensus. hasKey indicates that this broker encrypts new objects.
-func NewKeyCensus(store objstore.Store, hasKey bool, now func() time.Time) *KeyCensus {
-	c := &KeyCensus{store: store, hasKey: hasKey, now: now, wake: make(chan struct{}, 1), seed: maphash.MakeSeed()}
+// NewEncryptionKeyCounter returns a EncryptionKeyCounter. hasKey indicates that this broker encrypts new objects.
+func NewEncryptionKeyCounter(store objstore.Store, hasKey bool, now func() time.Time) *EncryptionKeyCounter {
+	c := &EncryptionKeyCounter{store: store, hasKey: hasKey, now: now, wake: make(chan struct{}, 1), seed: maphash.MakeSeed()}
 	c.last.Store(&kctlmsg.EncryptionStatus{})
 	return c
 }
 
-// Request requests a count that begins after the call.
-func (c *KeyCensus) Request() { timeutil.Wake(c.wake) }
+// RequestCount requests a count that begins after the call.
+func (c *EncryptionKeyCounter) RequestCount() { timeutil.Wake(c.wake) }
 
-// Last returns the latest result. The caller must not modify it.
-func (c *KeyCensus) Last() *kctlmsg.EncryptionStatus { return c.last.Load() }
+// LastResult returns the latest result. The caller must not modify it.
+func (c *EncryptionKeyCounter) LastResult() *kctlmsg.EncryptionStatus { return c.last.Load() }
 
 // Run executes the requested counts, and retries those that fail, until ctx ends.
-func (c *KeyCensus) Run(ctx context.Context) {
+func (c *EncryptionKeyCounter) Run(ctx context.Context) {
 	backoff := timeutil.Backoff{First: 5 * time.Second, Max: time.Hour}
 	var again <-chan time.Time
 	for failures := 0; ; {
@@ -74,7 +74,7 @@ func (c *KeyCensus) Run(ctx context.Context) {
 			return
 		}
 		if err := cmp.Or(c.findExposed(ctx), c.count(ctx)); err != nil {
-			e := *c.Last()
+			e := *c.LastResult()
 			e.Error = err.Error()
 			c.last.Store(&e)
 			again, failures = time.After(backoff.Delay(failures)), failures+1
@@ -86,14 +86,14 @@ func (c *KeyCensus) Run(ctx context.Context) {
 
 // findExposed finds the unencrypted backups that contain password hashes, which were made before a
 // key was configured.
-func (c *KeyCensus) findExposed(ctx context.Context) error {
+func (c *EncryptionKeyCounter) findExposed(ctx context.Context) error {
 	if !c.hasKey {
 		return nil
 	}
 	var names []string
 	hasUsers := map[metadata.ObjectName]bool{}
 	if err := c.store.List(ctx, archive.BackupsPrefix, func(o objstore.Object) error {
-		k, ok := archive.ParseKey(o.Name)
+		k, ok := archive.ParseObjectKey(o.Name)
 		if !ok || o.Encrypted {
 			return nil
 		}
@@ -102,43 +102,43 @@ func (c *KeyCensus) findExposed(ctx context.Context) error {
 			p, err := backupstore.Read(ctx, c.store, k.Name)
 			if errors.Is(err, objstore.ErrNotFound) {
 				return nil
-			} else if err != nil && !backupstore.IsLost(err) {
+			} else if err != nil && !backupstore.IsPermanentlyUnreadable(err) {
 				return err
 			}
 			has = err != nil || p.Image.Security().Users.Len() > 0 // a corrupt backup may still expose the hashes
 		}
 		hasUsers[k.Name] = has
 		if has {
-			names = append(names, archive.FormatName(k.Name))
+			names = append(names, archive.FormatObjectName(k.Name))
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
 	slices.Sort(names)
-	e := *c.Last()
+	e := *c.LastResult()
 	c.hasUsers, e.Exposed, e.FirstExposed = hasUsers, len(names), names[:min(len(names), maxExposedReported)]
 	c.last.Store(&e)
 	return nil
 }
 
-// keyCount is the state of one run of a KeyCensus.
+// keyCount is the state of one run of a EncryptionKeyCounter.
 type keyCount struct {
-	*KeyCensus
+	*EncryptionKeyCounter
 	sum     kctlmsg.EncryptionStatus
-	found   map[string][]uint64 // the next KeyCensus.known
+	found   map[string][]uint64 // the next EncryptionKeyCounter.known
 	counted int                 // the objects in found
 	unread  []objstore.Object
 	failure error // ends the reading, but not the listing
 }
 
-func (c *KeyCensus) count(ctx context.Context) error {
-	n := keyCount{KeyCensus: c, found: map[string][]uint64{}, sum: kctlmsg.EncryptionStatus{
+func (c *EncryptionKeyCounter) count(ctx context.Context) error {
+	n := keyCount{EncryptionKeyCounter: c, found: map[string][]uint64{}, sum: kctlmsg.EncryptionStatus{
 		CountedMs: c.now().UnixMilli(), Keys: map[string]kctlmsg.ObjectCount{},
-		Exposed: c.Last().Exposed, FirstExposed: c.Last().FirstExposed,
+		Exposed: c.LastResult().Exposed, FirstExposed: c.LastResult().FirstExposed,
 	}}
 	if err := c.store.List(ctx, "", func(o objstore.Object) error {
-		if _, ok := archive.ParseKey(o.Name); ok {
+		if _, ok := archive.ParseObjectKey(o.Name); ok {
 			n.addListed(o)
 		}
 		if len(n.unread) == keyBatch {
@@ -178,12 +178,12 @@ func (n *keyCount) addListed(o objstore.Object) {
 
 func (n *keyCount) readKeys(ctx context.Context) {
 	ids, errs := make([]string, len(n.unread)), make([]error, len(n.unread))
-	tasks.Each(keyReaders, len(n.unread), func(i int) { ids[i], errs[i] = n.store.KeyOf(ctx, n.unread[i].Name) })
+	tasks.RunParallel(keyReaders, len(n.unread), func(i int) { ids[i], errs[i] = n.store.KeyOf(ctx, n.unread[i].Name) })
 	for i, o := range n.unread {
 		if !errors.Is(errs[i], objstore.ErrNotFound) {
 			n.add(o, ids[i])
 		}
-		if errs[i] != nil && !backupstore.IsLost(errs[i]) {
+		if errs[i] != nil && !backupstore.IsPermanentlyUnreadable(errs[i]) {
 			n.failure = errs[i]
 		}
 	}

@@ -26,9 +26,9 @@ func (p *pass) checkOwner(ctx context.Context, l backupstore.Listing) error {
 	switch {
 	case cause != nil && !storereader.IsMissingOrCorrupt(cause):
 		return cause
-	case cause == nil && owner == archive.OwnerOf(p.im):
+	case cause == nil && owner == archive.ExpectedStoreOwner(p.im):
 		return nil
-	case cause == nil && owner != archive.Owner{}:
+	case cause == nil && owner != archive.StoreOwner{}:
 		return storereader.CheckOwner(ctx, p.o.Store, p.im)
 	}
 	if err := p.verifyOwnership(ctx, l); err != nil {
@@ -36,14 +36,14 @@ func (p *pass) checkOwner(ctx context.Context, l backupstore.Listing) error {
 	}
 	var err error
 	if cause == nil {
-		err = backupstore.CompareAndSwapOwner(ctx, p.o.Store, archive.Owner{}, archive.OwnerOf(p.im))
+		err = backupstore.CompareAndSwapOwner(ctx, p.o.Store, archive.StoreOwner{}, archive.ExpectedStoreOwner(p.im))
 	} else { // no other cluster can claim a store whose owner object is corrupt
-		err = p.o.Store.Put(ctx, archive.OwnerKey, objstore.Bytes(archive.OwnerOf(p.im).Encode()))
+		err = p.o.Store.Put(ctx, archive.OwnerKey, objstore.BytesBody(archive.ExpectedStoreOwner(p.im).Encode()))
 	}
 	if err == nil {
 		p.o.OnRepaired(1)
 		p.o.Logger.Warn("rewrote the object that identifies the object store's owner; it was missing or corrupt")
-		p.q.depth = max(p.q.depth, DepthListing)
+		p.q.depth = max(p.q.depth, CheckDepthListAndSample)
 	}
 	return err
 }
@@ -53,7 +53,7 @@ func (p *pass) verifyOwnership(ctx context.Context, l backupstore.Listing) error
 	if err != nil {
 		return err
 	}
-	now := metadata.StampOf(im)
+	now := metadata.ArchiveVersionOf(im)
 	foreign := archive.Rejectedf("the object store has no recorded owner, and contains objects written by " +
 		"another cluster, or by this cluster before its metadata was rolled back")
 	if slices.ContainsFunc(l.Headers, func(h archive.BackupHeader) bool {
@@ -62,7 +62,7 @@ func (p *pass) verifyOwnership(ctx context.Context, l backupstore.Listing) error
 		return foreign
 	}
 	ours := slices.ContainsFunc(l.Headers, func(h archive.BackupHeader) bool { return h.Name.Generation == now.Generation })
-	if err := backupstore.Walk(ctx, p.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
+	if err := backupstore.WalkObjects(ctx, p.o.Store, archive.TopicsPrefix, func(k archive.ObjectKey, _ int64) error {
 		if k.Name.Generation > now.Generation {
 			return foreign
 		}

@@ -19,7 +19,7 @@ const conflictingSizes = -1
 // partitionCheck is the state of one partition in one pass.
 type partitionCheck struct {
 	*pass
-	storereader.Partition
+	storereader.PartitionReader
 	topic      string
 	topicImage *metadata.Image // an image with the topic, even if the topic was deleted since
 	refs       []reference     // the cluster's own reference comes first
@@ -32,7 +32,7 @@ type partitionCheck struct {
 	// keyMissing has the data objects that are encrypted with a key that this broker does not have.
 	keyMissing map[metadata.ObjectName]bool
 
-	losses []Loss
+	losses []LostObject
 	// lostObjects has the lost data objects of each catalog that is itself intact.
 	lostObjects map[metadata.ObjectName][]archive.DataObject
 	failure     error // the first error of a repair
@@ -46,15 +46,15 @@ type reference struct {
 
 func (u reference) live() bool { return u.backup == metadata.ObjectName{} }
 
-func (p *partitionCheck) key(obj metadata.ObjectName) archive.Key {
-	return archive.Key{Kind: archive.KindDataObject, Partition: p.ID, Name: obj}
+func (p *partitionCheck) key(obj metadata.ObjectName) archive.ObjectKey {
+	return archive.ObjectKey{Kind: archive.KindDataObject, Partition: p.ID, Name: obj}
 }
 
-func (p *partitionCheck) catalogKey(u reference) archive.Key {
-	return archive.Key{Kind: archive.KindCatalog, Partition: p.ID, Name: u.Catalog}
+func (p *partitionCheck) catalogKey(u reference) archive.ObjectKey {
+	return archive.ObjectKey{Kind: archive.KindCatalog, Partition: p.ID, Name: u.Catalog}
 }
 
-func (p *partitionCheck) suspect(k archive.Key) {
+func (p *partitionCheck) suspect(k archive.ObjectKey) {
 	p.reported = true
 	if _, known := p.suspects[k.Name]; !known && k.Kind == archive.KindDataObject {
 		p.suspects[k.Name] = 0
@@ -62,7 +62,7 @@ func (p *partitionCheck) suspect(k archive.Key) {
 }
 
 // addListed records an entry of a listing: the object k or, if marks is set, its corruption mark.
-func (p *partitionCheck) addListed(k archive.Key, marks bool, size int64) {
+func (p *partitionCheck) addListed(k archive.ObjectKey, marks bool, size int64) {
 	if p.sizes == nil {
 		p.sizes, p.marked = map[uint64]int64{}, map[metadata.ObjectName]bool{}
 	}
@@ -106,7 +106,7 @@ func (p *partitionCheck) digest() (sum uint64) {
 // none.
 func (p *partitionCheck) checkIfChanged(ctx context.Context) error {
 	sum, clean := p.clean[p.ID]
-	if clean && sum == p.digest() && p.q.depth < DepthFull && !p.reported {
+	if clean && sum == p.digest() && p.q.depth < CheckDepthFull && !p.reported {
 		return nil
 	}
 	if err := p.check(ctx); err != nil || len(p.losses) == 0 {
@@ -143,11 +143,11 @@ func (p *partitionCheck) checkAgain(ctx context.Context) error {
 
 // check reads the partition's catalogs, and compares them with the listing.
 func (p *partitionCheck) check(ctx context.Context) error {
-	var losses []Loss
+	var losses []LostObject
 	lostObjects, results := map[metadata.ObjectName][]archive.DataObject{}, map[metadata.ObjectName]bool{}
 	for _, u := range p.refs {
 		if _, read := lostObjects[u.Catalog]; !read {
-			c, err := p.Catalog(ctx, u.Catalog)
+			c, err := p.ReadCatalog(ctx, u.Catalog)
 			if storereader.IsMissingOrCorrupt(err) {
 				losses = append(losses, p.loss(u, p.catalogKey(u), u.Start, u.End))
 				continue
@@ -166,8 +166,8 @@ func (p *partitionCheck) check(ctx context.Context) error {
 	return nil
 }
 
-func (p *partitionCheck) loss(u reference, object archive.Key, start, end int64) Loss {
-	return Loss{
+func (p *partitionCheck) loss(u reference, object archive.ObjectKey, start, end int64) LostObject {
+	return LostObject{
 		Object: object, Topic: p.topic, Start: max(start, u.Start), End: end, Backup: u.backup,
 		Failure: p.failure, KeyMissing: p.keyMissing[object.Name],
 	}
@@ -189,7 +189,7 @@ func (p *partitionCheck) findLost(ctx context.Context, dataObjects []archive.Dat
 			lost, err = p.isCorrupt(ctx, obj)
 			results[obj.Name] = lost
 		case !listed: // a recently written object may be missing from a listing
-			_, err = p.Index(ctx, obj)
+			_, err = p.ReadIndex(ctx, obj)
 			lost, err = classifyReadError(err)
 			results[obj.Name] = lost
 		}
@@ -205,7 +205,7 @@ func (p *partitionCheck) findLost(ctx context.Context, dataObjects []archive.Dat
 // classifyReadError reports whether the error of a read means that a data object is lost, and
 // returns any other error. A controller that has no encryption key at all cannot determine that.
 func classifyReadError(err error) (lost bool, _ error) {
-	if backupstore.IsLost(err) && !errors.Is(err, objstore.ErrNoKey) {
+	if backupstore.IsPermanentlyUnreadable(err) && !errors.Is(err, objstore.ErrNoEncryptionKey) {
 		return true, nil
 	}
 	return false, err
@@ -232,18 +232,18 @@ func (p *partitionCheck) isCorrupt(ctx context.Context, obj archive.DataObject) 
 		}
 		return false, nil
 	}
-	p.suspects[obj.Name], p.keyMissing[obj.Name] = at, errors.Is(cause, objstore.ErrWrongKey)
+	p.suspects[obj.Name], p.keyMissing[obj.Name] = at, errors.Is(cause, objstore.ErrWrongEncryptionKey)
 	if !p.marked[obj.Name] && !errors.Is(cause, objstore.ErrNotFound) {
 		// The error can be ignored: this controller knows of the corruption without the mark, and
 		// each pass tries again.
-		_ = p.o.Store.Put(ctx, archive.CorruptionMarkKey(p.key(obj.Name)), objstore.Bytes([]byte(cause.Error()+"\n")))
+		_ = p.o.Store.Put(ctx, archive.CorruptionMarkKey(p.key(obj.Name)), objstore.BytesBody([]byte(cause.Error()+"\n")))
 	}
 	return true, nil
 }
 
 // readBlock reads and verifies a data object's index, and the block that contains offset.
 func (p *partitionCheck) readBlock(ctx context.Context, obj archive.DataObject, offset int64) error {
-	cursor := p.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, offset)
+	cursor := p.OpenCursor(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, offset)
 	cursor.RangeBytes = 1
 	_, err := cursor.Next(ctx)
 	return err
@@ -252,14 +252,14 @@ func (p *partitionCheck) readBlock(ctx context.Context, obj archive.DataObject, 
 // readAll reads and verifies a whole data object. With an error, it returns an offset in the block
 // that it could not read.
 func (p *partitionCheck) readAll(ctx context.Context, obj archive.DataObject) (int64, error) {
-	index, err := p.Index(ctx, obj)
+	index, err := p.ReadIndex(ctx, obj)
 	if err != nil {
 		return 0, err
 	}
 	var buffer []byte
 	for left := index.Blocks; len(left) > 0; {
-		blocks, _ := storereader.LeadingBlocks(left, archive.BlockBytes)
-		if buffer, err = p.Blocks(ctx, obj, blocks, buffer); err != nil {
+		blocks, _ := storereader.LeadingBlocks(left, archive.MaxBlockBytes)
+		if buffer, err = p.ReadBlocks(ctx, obj, blocks, buffer); err != nil {
 			return blocks[0].Start, err
 		}
 		left = left[len(blocks):]

@@ -28,10 +28,10 @@ type pass struct {
 	*Checker
 	q              *request
 	im             *metadata.Image
-	lineage        archive.Lineage
+	lineage        archive.GenerationLineage
 	backups        []archive.BackupHeader // the backups that the pass covers, oldest first
 	parts          map[metadata.PartitionID]*partitionCheck
-	corruptBackups []Loss // the backups whose own object is corrupt
+	corruptBackups []LostObject // the backups whose own object is corrupt
 }
 
 func (a *Checker) pass(ctx context.Context, q *request) error {
@@ -57,7 +57,7 @@ func (a *Checker) pass(ctx context.Context, q *request) error {
 	if err == nil {
 		err = p.list(ctx)
 	}
-	if err == nil && q.depth > DepthSuspects {
+	if err == nil && q.depth > CheckDepthSuspectPartitions {
 		err = p.sample(ctx)
 	}
 	if err != nil {
@@ -70,7 +70,7 @@ func (a *Checker) pass(ctx context.Context, q *request) error {
 func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error {
 	p.mu.Lock()
 	if p.mu.claim != metadata.ArchivesOf(p.im).Ownership() {
-		p.q.depth = max(p.q.depth, DepthListing)
+		p.q.depth = max(p.q.depth, CheckDepthListAndSample)
 	}
 	reported := maps.Clone(p.q.backups)
 	for _, loss := range p.mu.found {
@@ -84,7 +84,7 @@ func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error 
 		return !slices.Contains(p.covered, h) && len(p.covered) > 0 &&
 			archive.CompareBackups(h, p.covered[len(p.covered)-1]) < 0
 	}) {
-		p.q.depth = max(p.q.depth, DepthListing)
+		p.q.depth = max(p.q.depth, CheckDepthListAndSample)
 	}
 	for k := range p.q.suspects {
 		p.retry[k.Partition] = true
@@ -98,11 +98,11 @@ func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error 
 		case errors.Is(err, objstore.ErrNotFound):
 			continue
 		case storereader.IsMissingOrCorrupt(err):
-			p.corruptBackups = append(p.corruptBackups, Loss{Object: archive.Key{Kind: archive.KindBackup, Name: h.Name}, Backup: h.Name})
+			p.corruptBackups = append(p.corruptBackups, LostObject{Object: archive.ObjectKey{Kind: archive.KindBackup, Name: h.Name}, Backup: h.Name})
 		case err != nil:
 			return err
 		default:
-			for id, pointer := range backup.Pointers() {
+			for id, pointer := range backup.ArchivePointers() {
 				p.addReference(backup.Image, id, reference{pointer, h.Name})
 			}
 		}
@@ -110,7 +110,7 @@ func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error 
 	}
 	for _, u := range l.Unreadable {
 		if storereader.IsMissingOrCorrupt(u.Err) {
-			p.corruptBackups = append(p.corruptBackups, Loss{Object: archive.Key{Kind: archive.KindBackup, Name: u.Name}, Backup: u.Name})
+			p.corruptBackups = append(p.corruptBackups, LostObject{Object: archive.ObjectKey{Kind: archive.KindBackup, Name: u.Name}, Backup: u.Name})
 		}
 	}
 	return nil
@@ -142,14 +142,14 @@ func (p *pass) choose(heads []archive.BackupHeader, reported map[metadata.Object
 }
 
 func (p *pass) mayBeGood(h archive.BackupHeader) bool {
-	return !h.Partial && !p.lineage.IsAbandoned(h)
+	return !h.Partial && !p.lineage.ExcludesBackup(h)
 }
 
 // addReference adds a reference to a partition, if the pass covers that partition. im contains the
 // partition's topic.
 func (p *pass) addReference(im *metadata.Image, id metadata.PartitionID, u reference) {
 	t, ok := im.TopicByID(id.Topic)
-	if !ok || !u.Exists() || p.q.depth == DepthSuspects && !p.retry[id] {
+	if !ok || !u.Exists() || p.q.depth == CheckDepthSuspectPartitions && !p.retry[id] {
 		return
 	}
 	if p.parts[id] == nil {
@@ -170,16 +170,16 @@ func (p *pass) list(ctx context.Context) error {
 			part.suspect(k)
 		}
 	}
-	if p.q.depth == DepthSuspects && len(p.parts) <= maxListedIndividually {
+	if p.q.depth == CheckDepthSuspectPartitions && len(p.parts) <= maxListedIndividually {
 		return forEachPartition(p.all(), func(part *partitionCheck) error { return part.list(ctx) })
 	}
-	var marked []archive.Key
+	var marked []archive.ObjectKey
 	if err := p.o.Store.List(ctx, archive.TopicsPrefix, func(o objstore.Object) error {
 		k, marks, ok := parseListedKey(o.Name)
 		if part := p.parts[k.Partition]; ok && part != nil {
 			part.addListed(k, marks, o.Size)
 		}
-		if marks && p.q.depth > DepthSuspects {
+		if marks && p.q.depth > CheckDepthSuspectPartitions {
 			marked = append(marked, k)
 		}
 		return nil
@@ -195,15 +195,15 @@ func (p *pass) list(ctx context.Context) error {
 }
 
 // parseListedKey parses the key of a data object, a catalog or a corruption mark.
-func parseListedKey(name string) (k archive.Key, marks, ok bool) {
+func parseListedKey(name string) (k archive.ObjectKey, marks, ok bool) {
 	if k, ok := archive.ParseCorruptionMark(name); ok {
 		return k, true, true
 	}
-	k, ok = archive.ParseKey(name)
+	k, ok = archive.ParseObjectKey(name)
 	return k, false, ok
 }
 
-func (p *pass) dropMark(ctx context.Context, obj archive.Key) {
+func (p *pass) dropMark(ctx context.Context, obj archive.ObjectKey) {
 	_ = p.o.Store.Delete(ctx, archive.CorruptionMarkKey(obj)) // a leftover mark costs one more read
 }
 
@@ -225,7 +225,7 @@ func (p *pass) checkAndRepair(ctx context.Context) error {
 		p.publish(false)
 	}
 	err := forEachPartition(lossy, func(part *partitionCheck) error { return part.repair(ctx) })
-	if p.q.depth > DepthSuspects {
+	if p.q.depth > CheckDepthSuspectPartitions {
 		clear(p.clean)
 		clear(p.corrupt)
 	}
@@ -238,7 +238,7 @@ func (p *pass) checkAndRepair(ctx context.Context) error {
 			continue
 		}
 		p.corrupt[part.ID] = part.suspects
-		if err != nil || part.failure != nil || slices.ContainsFunc(part.losses, Loss.live) {
+		if err != nil || part.failure != nil || slices.ContainsFunc(part.losses, LostObject.live) {
 			p.retry[part.ID] = true
 		}
 	}
@@ -253,7 +253,7 @@ func (p *pass) publish(tried bool) {
 	defer p.mu.Unlock()
 	found := slices.Clone(p.corruptBackups)
 	for _, l := range p.mu.found { // keep the losses of partitions that this pass has not covered
-		covered := p.q.depth > DepthSuspects || p.parts[l.Object.Partition] != nil || l.Object.Kind == archive.KindBackup
+		covered := p.q.depth > CheckDepthSuspectPartitions || p.parts[l.Object.Partition] != nil || l.Object.Kind == archive.KindBackup
 		if !covered && slices.ContainsFunc(p.backups, func(h archive.BackupHeader) bool { return h.Name == l.Backup }) {
 			found = append(found, l)
 		}
@@ -272,7 +272,7 @@ func (p *pass) publish(tried bool) {
 		}
 	}
 	// A backup that was made during the pass references the same objects as the cluster's archive.
-	if w := p.mu.written; w.TimeMillis != 0 && !corrupt[w.Name] && !slices.ContainsFunc(found, Loss.live) {
+	if w := p.mu.written; w.TimeMillis != 0 && !corrupt[w.Name] && !slices.ContainsFunc(found, LostObject.live) {
 		p.mu.good = w
 	}
 	p.mu.found, p.mu.claim, p.q.invalidates = found, metadata.ArchivesOf(p.im).Ownership(), false
@@ -280,7 +280,7 @@ func (p *pass) publish(tried bool) {
 	if tried {
 		p.mu.lost = found
 	}
-	if p.q.depth > DepthSuspects {
+	if p.q.depth > CheckDepthSuspectPartitions {
 		p.mu.checked = p.o.Now()
 	}
 }

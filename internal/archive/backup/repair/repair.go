@@ -21,7 +21,7 @@ func (p *partitionCheck) repair(ctx context.Context) error {
 		lost, exists := p.lostObjects[u.Catalog]
 		// Searching for data objects that have reappeared reads many indexes, so it is done only in
 		// passes that list the store.
-		again := p.q.depth > DepthSuspects && u.hasOwnPlaceholder(lost)
+		again := p.q.depth > CheckDepthSuspectPartitions && u.hasOwnPlaceholder(lost)
 		if (!exists || again) && !rebuilt[u.Catalog] {
 			rebuilt[u.Catalog] = true
 			p.recordFailure(p.rebuild(ctx, u, u.live() && !exists))
@@ -58,7 +58,7 @@ func (p *partitionCheck) recordFailure(err error) {
 // can be recognized.
 func (u reference) hasOwnPlaceholder(dataObjects []archive.DataObject) bool {
 	return slices.ContainsFunc(dataObjects, func(p archive.DataObject) bool {
-		return p.IsPlaceholder() && p.Name.Stamp == u.Catalog.Stamp
+		return p.IsPlaceholder() && p.Name.ArchiveVersion == u.Catalog.ArchiveVersion
 	})
 }
 
@@ -68,7 +68,7 @@ func (u reference) hasOwnPlaceholder(dataObjects []archive.DataObject) bool {
 // reappear. A backup's catalog is instead rebuilt when the backup is restored.
 func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders bool) error {
 	q := storereader.LostCatalog{ID: p.ID, Pointer: u.ArchivePointer, Compacted: p.o.Compacted(p.topicImage, p.topic)}
-	origins := backupstore.NewHistory(p.o.Store).OriginOf
+	origins := backupstore.NewHistory(p.o.Store).GenerationOrigin
 	if !placeholders {
 		preview := q
 		preview.DataObjectsOnly = true
@@ -90,7 +90,7 @@ func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders 
 	}
 	// The rebuild may have taken a long time. Meanwhile an operator may have recovered the catalog,
 	// or another cluster may have taken over the store.
-	switch there, err := p.Catalog(ctx, u.Catalog); {
+	switch there, err := p.ReadCatalog(ctx, u.Catalog); {
 	case storereader.IsMissingOrCorrupt(err):
 	case err != nil || !u.hasOwnPlaceholder(there.DataObjects):
 		return err
@@ -98,7 +98,7 @@ func (p *partitionCheck) rebuild(ctx context.Context, u reference, placeholders 
 	if err := storereader.CheckOwner(ctx, p.o.Store, p.im); err != nil {
 		return err
 	}
-	if err := p.o.Store.Put(ctx, p.catalogKey(u).String(), objstore.Bytes(object)); err != nil {
+	if err := p.o.Store.Put(ctx, p.catalogKey(u).String(), objstore.BytesBody(object)); err != nil {
 		return err
 	}
 	p.o.OnRepaired(1)

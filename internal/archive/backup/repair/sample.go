@@ -42,7 +42,7 @@ func (p *pass) sample(ctx context.Context) error {
 	}
 	var bytes int64
 	chosen := slices.DeleteFunc(pickRandom(slices.Concat(offers...), sampleObjects), func(s sampled) bool {
-		bytes += min(s.obj.Bytes, archive.BlockBytes)
+		bytes += min(s.obj.Bytes, archive.MaxBlockBytes)
 		return bytes > sampleBytes
 	})
 	if err := backupstore.ForEachParallel(len(chosen), func(i int) (err error) {
@@ -73,7 +73,7 @@ func (p *partitionCheck) sampleCandidates(ctx context.Context, backup metadata.O
 			continue
 		}
 		seen[u.Catalog] = true
-		c, err := p.Catalog(ctx, u.Catalog)
+		c, err := p.ReadCatalog(ctx, u.Catalog)
 		if storereader.IsMissingOrCorrupt(err) {
 			p.suspect(p.catalogKey(u))
 			continue
@@ -90,10 +90,10 @@ func (p *partitionCheck) sampleCandidates(ctx context.Context, backup metadata.O
 }
 
 func (s sampled) read(ctx context.Context) error {
-	if s.obj.Bytes > archive.BlockBytes {
+	if s.obj.Bytes > archive.MaxBlockBytes {
 		return s.part.readBlock(ctx, s.obj, s.obj.Start+rand.Int64N(s.obj.End-s.obj.Start))
 	}
-	_, err := s.part.ReadAll(ctx, s.obj)
+	_, err := s.part.ReadDataObject(ctx, s.obj)
 	return err
 }
 

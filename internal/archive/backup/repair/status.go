@@ -17,11 +17,11 @@ import (
 // maxReported limits how many partitions a status or a backup lists, and how many ranges of each.
 const maxReported = 20
 
-// Loss describes an object that is needed, but missing or corrupt.
-type Loss struct {
-	Object archive.Key
+// LostObject describes an object that is needed, but missing or corrupt.
+type LostObject struct {
+	Object archive.ObjectKey
 	Topic  string
-	archive.Range
+	archive.OffsetRange
 	// Backup is the backup that needs the object, or the zero name if the cluster's archive does.
 	Backup metadata.ObjectName
 	// Failure is the reason why a replica that may have the records has not uploaded them.
@@ -31,11 +31,11 @@ type Loss struct {
 	KeyMissing bool
 }
 
-func (l Loss) live() bool { return l.Backup == metadata.ObjectName{} }
+func (l LostObject) live() bool { return l.Backup == metadata.ObjectName{} }
 
 // within reports whether the loss is in the cluster's archive, and affects offsets that the archive
 // still had when p was the partition's pointer.
-func (l Loss) within(p metadata.ArchivePointer) bool {
+func (l LostObject) within(p metadata.ArchivePointer) bool {
 	return l.live() && p.Exists() && l.End > p.Start
 }
 
@@ -43,8 +43,8 @@ func (l Loss) within(p metadata.ArchivePointer) bool {
 type state struct {
 	claim metadata.StoreOwnership // the ownership claim at the last full check; zero if there was none
 	// found has all known losses, and lost has those that a pass has failed to repair.
-	found, lost []Loss
-	lineage     archive.Lineage // the cluster's lineage
+	found, lost []LostObject
+	lineage     archive.GenerationLineage // the cluster's lineage
 	// good is the newest complete backup in that lineage without a loss; an earlier owner may have
 	// made it. written is a backup that was made since the running pass began.
 	good, written    archive.BackupHeader
@@ -59,12 +59,12 @@ func (a *Checker) RecordBackup(h archive.BackupHeader) {
 	a.mu.good, a.mu.written = h, h
 }
 
-// IsClean reports whether the store was checked under the claim in im, no report awaits
+// IsArchiveVerifiedIntact reports whether the store was checked under the claim in im, no report awaits
 // confirmation, and the cluster's archive has no loss.
-func (a *Checker) IsClean(im *metadata.Image) bool {
+func (a *Checker) IsArchiveVerifiedIntact(im *metadata.Image) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.isUpToDateLocked(im) && !slices.ContainsFunc(a.mu.found, Loss.live)
+	return a.isUpToDateLocked(im) && !slices.ContainsFunc(a.mu.found, LostObject.live)
 }
 
 func (a *Checker) isUpToDateLocked(im *metadata.Image) bool {
@@ -81,7 +81,7 @@ func (a *Checker) ProtectedBackups(im *metadata.Image, heads []archive.BackupHea
 	defer a.mu.Unlock()
 	spared, knows := map[metadata.ObjectName]bool{}, a.isUpToDateLocked(im)
 	for _, h := range slices.Backward(heads) {
-		spared[h.Name] = !h.Partial && (!knows || !a.mu.lineage.IsAbandoned(h))
+		spared[h.Name] = !h.Partial && (!knows || !a.mu.lineage.ExcludesBackup(h))
 		if knows && h.Name == a.mu.good.Name {
 			break
 		}
@@ -92,9 +92,9 @@ func (a *Checker) ProtectedBackups(im *metadata.Image, heads []archive.BackupHea
 	return spared
 }
 
-// IncompleteReasons returns why a new backup must not be reported as complete: it needs an object
+// IncompleteBackupReasons returns why a new backup must not be reported as complete: it needs an object
 // that is lost, or the store could not be checked.
-func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []kctlmsg.Note) {
+func (a *Checker) IncompleteBackupReasons(p *archive.Backup) (notes []kctlmsg.Note) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.claim != metadata.ArchivesOf(p.Image).Ownership() {
@@ -102,8 +102,8 @@ func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []kctlmsg.Note) {
 		return []kctlmsg.Note{{Text: "cannot determine whether any objects are missing from the object store: " +
 			reason.Error()}}
 	}
-	needed := slices.DeleteFunc(slices.Clone(a.mu.found), func(l Loss) bool {
-		return !l.within(p.Pointer(l.Object.Partition))
+	needed := slices.DeleteFunc(slices.Clone(a.mu.found), func(l LostObject) bool {
+		return !l.within(p.ArchivePointer(l.Object.Partition))
 	})
 	all := describe(needed)
 	for _, l := range all[:min(len(all), maxReported)] {
@@ -112,8 +112,8 @@ func (a *Checker) IncompleteReasons(p *archive.Backup) (notes []kctlmsg.Note) {
 	return notes
 }
 
-// FillStatus sets the fields of a status that report the last good backup and the losses.
-func (a *Checker) FillStatus(im *metadata.Image, s *kctlmsg.BackupStatus) {
+// FillBackupStatus sets the fields of a status that report the last good backup and the losses.
+func (a *Checker) FillBackupStatus(im *metadata.Image, s *kctlmsg.BackupStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s.LastGoodMs = 0
@@ -123,13 +123,13 @@ func (a *Checker) FillStatus(im *metadata.Image, s *kctlmsg.BackupStatus) {
 		s.LastGoodMs = a.mu.good.TimeMillis
 	}
 	if s.LastGoodMs > 0 {
-		s.LastGood = archive.FormatName(a.mu.good.Name)
+		s.LastGood = archive.FormatObjectName(a.mu.good.Name)
 	}
 	s.CheckedMs, s.SampledMs = max(0, a.mu.checked.UnixMilli()), max(0, a.mu.sampled.UnixMilli())
 	if a.mu.err != nil {
 		s.CheckError, s.StoreEmptied = a.mu.err.Error(), errors.Is(a.mu.err, errStoreEmptied)
 	}
-	var live, old []Loss
+	var live, old []LostObject
 	backups := map[metadata.ObjectName]bool{}
 	for _, l := range a.mu.lost {
 		id := l.Object.Partition
@@ -146,36 +146,36 @@ func (a *Checker) FillStatus(im *metadata.Image, s *kctlmsg.BackupStatus) {
 
 // describe returns one entry for each partition and backup, with newer backups first. The losses of
 // each are in the order of their offsets.
-func describe(losses []Loss) (all []kctlmsg.ArchiveLoss) {
+func describe(losses []LostObject) (all []kctlmsg.ArchiveLoss) {
 	type where struct {
 		backup metadata.ObjectName
 		id     metadata.PartitionID
 	}
-	groups := map[where][]Loss{}
+	groups := map[where][]LostObject{}
 	for _, l := range losses {
 		at := where{l.Backup, l.Object.Partition}
 		groups[at] = append(groups[at], l)
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(groups), func(a, b where) int {
-		return cmp.Or(b.backup.Compare(a.backup.Stamp), cmp.Compare(a.backup.Random, b.backup.Random), a.id.Compare(b.id))
+		return cmp.Or(b.backup.Compare(a.backup.ArchiveVersion), cmp.Compare(a.backup.Random, b.backup.Random), a.id.Compare(b.id))
 	}) {
 		all = append(all, describeGroup(groups[at]))
 	}
 	return all
 }
 
-func describeGroup(losses []Loss) (d kctlmsg.ArchiveLoss) {
+func describeGroup(losses []LostObject) (d kctlmsg.ArchiveLoss) {
 	first := losses[0]
 	if !first.live() {
-		d.Backup = archive.FormatName(first.Backup)
+		d.Backup = archive.FormatObjectName(first.Backup)
 	}
 	if first.Object.Kind == archive.KindBackup {
 		d.Text = first.Object.String() + " is corrupt"
 		return d
 	}
-	var ranges []archive.Range
+	var ranges []archive.OffsetRange
 	for _, l := range losses {
-		ranges = archive.AppendRange(ranges, l.Range)
+		ranges = archive.AppendOffsetRange(ranges, l.OffsetRange)
 	}
 	var texts []string
 	for _, r := range ranges[:min(len(ranges), maxReported)] {
@@ -191,7 +191,7 @@ func describeGroup(losses []Loss) (d kctlmsg.ArchiveLoss) {
 	d.Topic, d.Partition, d.End = first.Topic, first.Object.Partition.Partition, ranges[len(ranges)-1].End
 	d.Text = fmt.Sprintf("%s-%d is missing offsets %s: %s missing or corrupt",
 		d.Topic, d.Partition, strings.Join(texts, ", "), objects)
-	if d.KeyMissing = slices.ContainsFunc(losses, func(l Loss) bool { return l.KeyMissing }); d.KeyMissing {
+	if d.KeyMissing = slices.ContainsFunc(losses, func(l LostObject) bool { return l.KeyMissing }); d.KeyMissing {
 		d.Text += ", or encrypted with a key that is not in karst.store.key"
 	}
 	if first.Failure != nil {

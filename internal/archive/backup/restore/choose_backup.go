@@ -23,18 +23,18 @@ type chooser struct {
 	q kctlmsg.RestoreRequest
 	// all has every backup. history has only those in lineage, the lineage of the store's owner.
 	all, history *backupstore.History
-	lineage      archive.Lineage
+	lineage      archive.GenerationLineage
 
 	backupstore.Listing                               // the backups near the chosen one
 	corrupt             map[metadata.ObjectName]error // backups with an intact header and an unreadable body
-	tried               map[plan.Choice]bool          // choices that do not contain the topic
+	tried               map[plan.BackupChoice]bool    // choices that do not contain the topic
 	searchDeadline      time.Time                     // ends the search for the topic
 }
 
 func newChooser(src *backupReader, q kctlmsg.RestoreRequest) *chooser {
 	return &chooser{
 		backupReader: src, q: q, all: backupstore.NewHistory(src.store),
-		corrupt: map[metadata.ObjectName]error{}, tried: map[plan.Choice]bool{},
+		corrupt: map[metadata.ObjectName]error{}, tried: map[plan.BackupChoice]bool{},
 	}
 }
 
@@ -48,15 +48,15 @@ func (c *chooser) choose(ctx context.Context) (err error) {
 	}
 	c.history = c.all.WithinLineage(c.lineage)
 	if c.q.Backup == "" || c.q.Exact {
-		_, err := c.history.Search(ctx, c.q.AtMs, func(w backupstore.Window) (bool, error) { return c.chooseIn(ctx, w) })
+		_, err := c.history.Search(ctx, c.q.AtMs, func(w backupstore.HeaderWindow) (bool, error) { return c.chooseIn(ctx, w) })
 		return err
 	}
-	w := backupstore.Window{HasOldest: true, HasNewest: true}
-	if name, ok := archive.ParseName(c.q.Backup); ok {
+	w := backupstore.HeaderWindow{HasOldest: true, HasNewest: true}
+	if name, ok := archive.ParseObjectName(c.q.Backup); ok {
 		switch head, err := backupstore.ReadHeader(ctx, c.store, name); {
 		case err == nil:
 			w.Headers = append(w.Headers, head)
-		case !backupstore.IsLost(err):
+		case !backupstore.IsPermanentlyUnreadable(err):
 			return err
 		case !errors.Is(err, objstore.ErrNotFound):
 			w.Unreadable = append(w.Unreadable, backupstore.UnreadableBackup{Name: name, Err: err})
@@ -67,7 +67,7 @@ func (c *chooser) choose(ctx context.Context) (err error) {
 }
 
 // chooseIn returns false and no error if the window is too small for a decision.
-func (c *chooser) chooseIn(ctx context.Context, w backupstore.Window) (bool, error) {
+func (c *chooser) chooseIn(ctx context.Context, w backupstore.HeaderWindow) (bool, error) {
 	c.Listing = backupstore.Listing{Unreadable: slices.Clone(w.Unreadable)}
 	for _, h := range w.Headers {
 		if err := c.corrupt[h.Name]; err != nil {
@@ -79,10 +79,10 @@ func (c *chooser) chooseIn(ctx context.Context, w backupstore.Window) (bool, err
 	if n := len(c.Unreadable); len(c.Headers) == 0 && n > 0 && isKeyMissing(c.Unreadable[n-1].Err) {
 		return false, c.unreadableError(c.Unreadable[n-1])
 	}
-	if !plan.CanChoose(c.Headers, c.q, w.HasOldest, w.HasNewest) {
+	if !plan.HasEnoughHeadersToChoose(c.Headers, c.q, w.HasOldest, w.HasNewest) {
 		return false, nil
 	}
-	choices, err := plan.Choices(c.Headers, c.q, c.lineage)
+	choices, err := plan.BackupChoices(c.Headers, c.q, c.lineage)
 	if err != nil {
 		return false, c.explain(err)
 	}
@@ -94,7 +94,7 @@ func (c *chooser) chooseIn(ctx context.Context, w backupstore.Window) (bool, err
 				"when the topic existed",
 				c.q.Topic)
 		}
-		if name, err := c.read(ctx, choice, c.q.AtMs); backupstore.IsLost(err) {
+		if name, err := c.read(ctx, choice, c.q.AtMs); backupstore.IsPermanentlyUnreadable(err) {
 			c.corrupt[name] = err
 			return c.chooseIn(ctx, w)
 		} else if err != nil {
@@ -103,20 +103,20 @@ func (c *chooser) chooseIn(ctx context.Context, w backupstore.Window) (bool, err
 		if t, ok := c.Topic(c.q.Topic); c.q.Topic == "" || ok && t.HasArchive() {
 			return true, c.checkSkipped()
 		}
-		c.tried[choice], c.searchDeadline = true, cmp.Or(c.searchDeadline, time.Now().Add(kctlmsg.Timeout))
+		c.tried[choice], c.searchDeadline = true, cmp.Or(c.searchDeadline, time.Now().Add(kctlmsg.WorkerTimeout))
 	}
 	if !w.HasOldest {
 		return false, nil
 	}
-	return false, c.explain(plan.TopicNotFound(c.Headers, c.q))
+	return false, c.explain(plan.TopicNotFoundError(c.Headers, c.q))
 }
 
 // skipped returns the unreadable backups, from the stamp chosen on, that might match the request.
-func (c *chooser) skipped(chosen metadata.Stamp) []backupstore.UnreadableBackup {
+func (c *chooser) skipped(chosen metadata.ArchiveVersion) []backupstore.UnreadableBackup {
 	return slices.DeleteFunc(slices.Clone(c.Unreadable), func(u backupstore.UnreadableBackup) bool {
 		// A backup that follows one made after the requested time was also made after that time.
 		return u.Name.Compare(chosen) < 0 || slices.ContainsFunc(c.Headers, func(h archive.BackupHeader) bool {
-			return c.q.AtMs != 0 && h.TimeMillis > c.q.AtMs && h.Name.Compare(u.Name.Stamp) < 0
+			return c.q.AtMs != 0 && h.TimeMillis > c.q.AtMs && h.Name.Compare(u.Name.ArchiveVersion) < 0
 		})
 	})
 }
@@ -125,12 +125,12 @@ func (c *chooser) skipped(chosen metadata.Stamp) []backupstore.UnreadableBackup 
 // allows that. A missing encryption key is always rejected, because it is a configuration error and
 // not a loss.
 func (c *chooser) checkSkipped() error {
-	for _, u := range c.skipped(c.Main().Name.Stamp) {
+	for _, u := range c.skipped(c.MetadataBackup().Name.ArchiveVersion) {
 		if isKeyMissing(u.Err) {
 			return c.unreadableError(u)
 		} else if !c.q.Partial {
 			return archive.Rejectedf("backup %s cannot be read: %v; fix the problem, or add --partial to use the "+
-				"previous backup", archive.FormatName(u.Name), u.Err)
+				"previous backup", archive.FormatObjectName(u.Name), u.Err)
 		}
 	}
 	return nil
@@ -139,7 +139,7 @@ func (c *chooser) checkSkipped() error {
 // explain returns the reason why no backup matches: an unreadable backup if there is one, and
 // otherwise err.
 func (c *chooser) explain(err error) error {
-	if skipped := c.skipped(metadata.Stamp{}); len(skipped) > 0 {
+	if skipped := c.skipped(metadata.ArchiveVersion{}); len(skipped) > 0 {
 		return c.unreadableError(skipped[0])
 	}
 	return c.withAbandonedHint(err)
@@ -147,11 +147,11 @@ func (c *chooser) explain(err error) error {
 
 func (c *chooser) unreadableError(u backupstore.UnreadableBackup) error {
 	return archive.Rejectedf("backup %s cannot be read: %v; fix the problem, or specify another backup",
-		archive.FormatName(u.Name), u.Err)
+		archive.FormatObjectName(u.Name), u.Err)
 }
 
 func isKeyMissing(err error) bool {
-	return errors.Is(err, objstore.ErrNoKey) || errors.Is(err, objstore.ErrWrongKey)
+	return errors.Is(err, objstore.ErrNoEncryptionKey) || errors.Is(err, objstore.ErrWrongEncryptionKey)
 }
 
 // readPlanInput chooses the backups, and reads into in what else the plan needs from the store.
@@ -159,19 +159,19 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	if err := c.choose(ctx); err != nil {
 		return err
 	}
-	in.Source, in.Headers, in.Newest, in.Lineage = c.Source, c.Headers, c.Last().Image, c.lineage
-	for _, u := range c.skipped(c.Main().Name.Stamp) {
+	in.Source, in.Headers, in.Newest, in.Lineage = c.SourceBackups, c.Headers, c.NewestBackup().Image, c.lineage
+	for _, u := range c.skipped(c.MetadataBackup().Name.ArchiveVersion) {
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
 			"Backup %s cannot be read, so an earlier one is restored. The error was: %v.",
-			archive.FormatName(u.Name), u.Err)})
+			archive.FormatObjectName(u.Name), u.Err)})
 		in.Skipped = u.Err
 	}
 	if err := c.warnAboutAbandoned(ctx, in); err != nil {
 		return err
 	}
-	if plan.TakesOverNewest(c.q) || in.Skipped != nil && c.q.AtMs == 0 {
+	if plan.IsTakeoverOfNewestState(c.q) || in.Skipped != nil && c.q.AtMs == 0 {
 		var err error
-		if in.LaterUploads, err = backupstore.FindLaterUploads(ctx, c.store, c.Base); err != nil {
+		if in.LaterUploads, err = backupstore.FindUploadsAfterBackup(ctx, c.store, c.Base); err != nil {
 			return err
 		}
 	}
@@ -188,7 +188,7 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 
 // readNewest reads the leader epochs and generations from the store's newest backups.
 func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
-	w, err := c.all.Search(ctx, 0, func(w backupstore.Window) (bool, error) { return len(w.Headers) > 0, nil })
+	w, err := c.all.Search(ctx, 0, func(w backupstore.HeaderWindow) (bool, error) { return len(w.Headers) > 0, nil })
 	if err != nil || len(w.Headers) == 0 {
 		return err
 	}
@@ -197,13 +197,13 @@ func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
 	for _, u := range w.Unreadable {
 		in.Generation = max(in.Generation, u.Name.Generation)
 	}
-	if newest.Name == c.Last().Name {
+	if newest.Name == c.NewestBackup().Name {
 		return nil
 	}
 	p, err := backupstore.Read(ctx, c.store, newest.Name)
 	if err == nil {
 		in.Newest = p.Image
-	} else if backupstore.IsLost(err) { // a corrupt newest backup must not prevent restoring an older one
+	} else if backupstore.IsPermanentlyUnreadable(err) { // a corrupt newest backup must not prevent restoring an older one
 		return nil
 	}
 	return err
@@ -218,10 +218,10 @@ const earlierTopicLookback = 1024
 // backups that are 1, 2, 4, 8 and so on before the chosen one, and then bisects the last step. It
 // skips unreadable backups.
 func (c *chooser) findEarlierTopic(ctx context.Context) (found *archive.BackupHeader) {
-	ctx, cancel := context.WithTimeout(ctx, kctlmsg.Timeout/4)
+	ctx, cancel := context.WithTimeout(ctx, kctlmsg.WorkerTimeout/4)
 	defer cancel()
 	chosen, _ := c.Topic(c.q.Topic)
-	names, _ := c.history.Before(ctx, chosen.Backup.Name, earlierTopicLookback) // empty after an error
+	names, _ := c.history.BackupNamesBefore(ctx, chosen.Backup.Name, earlierTopicLookback) // empty after an error
 	try := func(back int) bool {
 		p, err := backupstore.Read(ctx, c.store, names[max(0, len(names)-back)])
 		for ; err == nil && p.Deletion && !c.q.Partial && back < len(names); back++ { // prefer a regular backup
@@ -230,7 +230,7 @@ func (c *chooser) findEarlierTopic(ctx context.Context) (found *archive.BackupHe
 		if err != nil {
 			return false
 		}
-		t, ok := (plan.Source{Base: p}).Topic(c.q.Topic)
+		t, ok := (plan.SourceBackups{Base: p}).Topic(c.q.Topic)
 		if !ok || t.ID == chosen.ID || !t.HasArchive() {
 			return false
 		}
@@ -250,28 +250,28 @@ func (c *chooser) findEarlierTopic(ctx context.Context) (found *archive.BackupHe
 	return found
 }
 
-// A restore uses an abandoned backup (see archive.Lineage) only if it is requested by name. The
+// A restore uses an abandoned backup (see archive.GenerationLineage) only if it is requested by name. The
 // following functions notify the user of abandoned backups that a restore uses or skips.
 
 // warnAboutAbandoned warns if the chosen backup is abandoned, or was chosen instead of an abandoned
 // one.
 func (c *chooser) warnAboutAbandoned(ctx context.Context, in *plan.Input) error {
 	warn := func(format string, h archive.BackupHeader) {
-		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(format, archive.FormatName(h.Name))})
+		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(format, archive.FormatObjectName(h.Name))})
 	}
-	chosen := c.Main().BackupHeader
-	if c.lineage.IsAbandoned(chosen) {
+	chosen := c.MetadataBackup().BackupHeader
+	if c.lineage.ExcludesBackup(chosen) {
 		warn("Backup %s is abandoned, because a takeover or `kctl store claim` continued from an earlier state. The "+
 			"cluster that now owns the object store may have different records at the same offsets.", chosen)
-	} else if c.lineage.IsUncertain(chosen) {
+	} else if c.lineage.MayExcludeBackup(chosen) {
 		warn("Cannot determine whether backup %s was abandoned by a takeover or `kctl store claim`. If it was, the "+
 			"cluster that now owns the object store may have different records at the same offsets.", chosen)
 	}
-	if c.q.Backup != "" || !c.history.SkippedAbandoned() {
+	if c.q.Backup != "" || !c.history.HasSkippedAbandonedBackup() {
 		return nil
 	}
-	w, err := c.all.Search(ctx, c.q.AtMs, func(w backupstore.Window) (bool, error) { return len(w.Headers) > 0, nil })
-	if h, ok := archive.ChooseBackup(w.Headers, c.q.AtMs, c.q.Partial); ok && c.lineage.IsAbandoned(h) {
+	w, err := c.all.Search(ctx, c.q.AtMs, func(w backupstore.HeaderWindow) (bool, error) { return len(w.Headers) > 0, nil })
+	if h, ok := archive.ChooseBackup(w.Headers, c.q.AtMs, c.q.Partial); ok && c.lineage.ExcludesBackup(h) {
 		warn("A newer backup was skipped because it is abandoned: a takeover or `kctl store claim` continued from an "+
 			"earlier state. To restore that backup instead, use --point %s.", h)
 		in.SkipsAbandoned = !h.Partial && h.Name.Generation == chosen.Name.Generation
@@ -284,7 +284,7 @@ func (c *chooser) withAbandonedHint(err error) error {
 	const hint = "%v. Backups that were abandoned when the object store changed owners were not considered; " +
 		"`kctl backup list` marks them, and you can restore one with --point"
 	switch {
-	case !c.history.SkippedAbandoned():
+	case !c.history.HasSkippedAbandonedBackup():
 		return err
 	case errors.As(err, new(*archive.NotFoundError)):
 		return archive.NotFoundf(hint, err)

@@ -17,7 +17,7 @@ import (
 )
 
 // This file implements the controller's part of a restore. In each round the controller asks all
-// brokers for the progress of their partitions, lets plan.Next choose a step, and executes it. It
+// brokers for the progress of their partitions, lets plan.NextStep choose a step, and executes it. It
 // polls, and keeps the reports out of the metadata log, so a new controller simply asks again.
 //
 // A report counts only if it comes from the partition's current leader in the current leader epoch,
@@ -27,9 +27,9 @@ import (
 const stepIngest = "copying records"
 
 // describe returns the text for a step that the status of a restore shows.
-func describe(step plan.Step, commitsOffsets bool) string {
+func describe(step plan.RestoreStep, commitsOffsets bool) string {
 	switch step {
-	case plan.StepTakeOver:
+	case plan.StepTakeOverStore:
 		return "taking over the object store"
 	case plan.StepAwaitIngest:
 		return stepIngest
@@ -38,7 +38,7 @@ func describe(step plan.Step, commitsOffsets bool) string {
 	case plan.StepWriteBackup:
 		return "writing the first backup"
 	}
-	if step == plan.StepOpen && commitsOffsets {
+	if step == plan.StepOpenTopics && commitsOffsets {
 		return "committing group offsets"
 	}
 	return "opening the topics"
@@ -53,7 +53,7 @@ const (
 type progress struct {
 	step      string
 	leftBytes int64 // -1: unknown
-	plan.Counts
+	plan.PendingPartitionCounts
 	problems []kctlmsg.Note
 }
 
@@ -83,9 +83,9 @@ func (a *attempt) runNextStep(ctx context.Context) (acted bool, _ error) {
 		return false, nil
 	}
 	p := a.collectProgress(ctx, r, im)
-	step, topics := plan.Next(r, im, p.Counts)
+	step, topics := plan.NextStep(r, im, p.PendingPartitionCounts)
 	p.step = describe(step, !r.WholeCluster && !r.IsUndelete())
-	waits := step == plan.StepAwaitIngest || step == plan.StepAwaitSync || step == plan.StepAwaitOpen
+	waits := step == plan.StepAwaitIngest || step == plan.StepAwaitSync || step == plan.StepAwaitTopicsOpen
 	if last := a.lastProgress.Load(); waits || last == nil || last.step != p.step {
 		// While a failed step is retried, the status keeps showing its last error.
 		a.lastProgress.Store(new(p))
@@ -103,16 +103,16 @@ func (a *attempt) runNextStep(ctx context.Context) (acted bool, _ error) {
 }
 
 // executeStep carries out a step. im is the metadata image from which the step was chosen.
-func (a *attempt) executeStep(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic,
+func (a *attempt) executeStep(ctx context.Context, step plan.RestoreStep, im *metadata.Image, topics []metadata.RestoredTopic,
 ) error {
 	switch r := metadata.RestoreOf(im); {
-	case step == plan.StepTakeOver:
+	case step == plan.StepTakeOverStore:
 		return a.takeOverStore(ctx)
 	case step == plan.StepRequestSync:
 		return a.requestReplicaSyncs(ctx, topics)
-	case step == plan.StepOpen && (r.WholeCluster || r.IsUndelete()):
+	case step == plan.StepOpenTopics && (r.WholeCluster || r.IsUndelete()):
 		return a.openTopics(ctx, im, topics, nil)
-	case step == plan.StepOpen:
+	case step == plan.StepOpenTopics:
 		return a.commitOffsetsAndOpen(ctx, r, im)
 	case step == plan.StepWriteBackup:
 		return a.writeFirstBackup(ctx, r)
@@ -124,7 +124,7 @@ func (a *attempt) executeStep(ctx context.Context, step plan.Step, im *metadata.
 // report only from its current leader, in the current leader epoch.
 func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *metadata.Image) (p progress) {
 	reports := a.fetchReports(ctx, im)
-	for at, partition := range plan.UnopenedPartitions(r, im) {
+	for at, partition := range plan.PartitionsNotYetWritable(r, im) {
 		report, problem := reports[leadership{at, partition.Leader, partition.LeaderEpoch}], "the partition has no leader"
 		if partition.Leader != metadata.NoBroker {
 			problem = report.GetProblem()
@@ -173,7 +173,7 @@ func (a *attempt) fetchReports(ctx context.Context, im *metadata.Image) map[lead
 			responses[i] = a.report(q)
 		} else if !b.Fenced {
 			// A broker that does not respond gets a nil entry, and is asked again at the next poll.
-			calls.Go(func() { responses[i], _ = wire.RestoreReport.Call(ctx, a.o.Peers, b.ID, q) })
+			calls.Go(func() { responses[i], _ = wire.RestoreProgressRPC.Call(ctx, a.o.Peers, b.ID, q) })
 		}
 	}
 	calls.Wait()
@@ -194,7 +194,7 @@ func (a *attempt) takeOverStore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	mine := archive.Owner{Cluster: a.o.Quorum.Image().ClusterID(), Generation: a.initial.Generation}
+	mine := archive.StoreOwner{Cluster: a.o.Quorum.Image().ClusterID(), Generation: a.initial.Generation}
 	owner, corrupt, err := src.readOwner(ctx, a.initial.SkipUnreadable)
 	if err == nil && corrupt {
 		err = src.store.Delete(ctx, archive.OwnerKey)
@@ -230,7 +230,7 @@ func ingestChanges(topics []metadata.RestoredTopic, change metadata.IngestChange
 // without delay.
 func (a *attempt) requestReplicaSyncs(ctx context.Context, topics []metadata.RestoredTopic) error {
 	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
-		c.With = ingestChanges(topics, metadata.IngestChange{Step: metadata.UpdateIngest, Ingest: plan.IngestState(metadata.IngestDraining)})
+		c.With = ingestChanges(topics, metadata.IngestChange{Step: metadata.IngestStepUpdate, Ingest: plan.IngestState(metadata.IngestPhaseDraining)})
 		return nil
 	})
 }
@@ -245,7 +245,7 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 ) error {
 	return a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		r := &c.Restore
-		for at, p := range plan.UnopenedPartitions(r, im) {
+		for at, p := range plan.PartitionsNotYetWritable(r, im) {
 			if t, ok := then.TopicByID(r.Topics[at.Topic].ID); !ok || t.Partitions[at.Partition].LeaderEpoch != p.LeaderEpoch {
 				return errLeaderChanged
 			}
@@ -253,11 +253,11 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 		for _, text := range notes {
 			plan.AddNote(r, topics[0].Name, text)
 		}
-		r.Phase = metadata.RestoreOpening
+		r.Phase = metadata.RestorePhaseOpening
 		if r.WholeCluster {
 			r.GroupsMillis = a.o.Wall().UnixMilli()
 		}
-		c.With = ingestChanges(topics, metadata.IngestChange{Step: metadata.EndIngest})
+		c.With = ingestChanges(topics, metadata.IngestChange{Step: metadata.IngestStepEnd})
 		return nil
 	})
 }
@@ -266,9 +266,9 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 // archive pointers adopted from the old cluster. Until then, only the old cluster's backups protect
 // the adopted objects from garbage collection. It also records the generation's origin.
 func (a *attempt) writeFirstBackup(ctx context.Context, r *metadata.Restore) error {
-	if r.Phase != metadata.RestoreWritingBackup {
+	if r.Phase != metadata.RestorePhaseWritingBackup {
 		if err := a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
-			c.Restore.Phase = metadata.RestoreWritingBackup
+			c.Restore.Phase = metadata.RestorePhaseWritingBackup
 			return nil
 		}); err != nil {
 			return err
@@ -277,9 +277,9 @@ func (a *attempt) writeFirstBackup(ctx context.Context, r *metadata.Restore) err
 	if err := a.o.WriteBackup(ctx); err != nil {
 		return err
 	}
-	origin, err := backupstore.OriginOfTakeOver(ctx, a.o.Store, r, a.o.Quorum.Image())
+	origin, err := backupstore.GenerationOriginOfTakeover(ctx, a.o.Store, r, a.o.Quorum.Image())
 	if err == nil {
-		err = backupstore.WriteOrigin(ctx, a.o.Store, origin)
+		err = backupstore.WriteGenerationOrigin(ctx, a.o.Store, origin)
 	}
 	if err != nil {
 		return err
@@ -297,9 +297,9 @@ func (a *attempt) finish(ctx context.Context) error {
 				plan.AddNote(r, t.Name, fmt.Sprintf("The topic %s was deleted during the restore.", t.Name))
 			}
 		}
-		r.Phase, r.EndedMillis = metadata.RestoreDone, a.o.Wall().UnixMilli()
+		r.Phase, r.EndedMillis = metadata.RestorePhaseDone, a.o.Wall().UnixMilli()
 		if left == 0 && !r.WholeCluster {
-			r.Phase = metadata.RestoreCancelled
+			r.Phase = metadata.RestorePhaseCancelled
 		}
 		return nil
 	})

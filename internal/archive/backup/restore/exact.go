@@ -45,10 +45,10 @@ func (c *chooser) checkExact(ctx context.Context, in *plan.Input) error {
 
 func (c *chooser) checkUncompacted(ctx context.Context, part plan.PartitionRanges) error {
 	span, next := part.Next, part.Next.Start
-	span.UntilMillis = plan.NoLimit
+	span.UntilMillis = plan.NoTimeLimit
 	err := c.scanBatches(ctx, part.ID, span, 0, visitor{batches: func(batches []byte) error {
 		var whole, stopped bool
-		if next, whole, stopped = part.Next.Uncompacted(batches, next); !whole {
+		if next, whole, stopped = part.Next.CheckContiguousOffsets(batches, next); !whole {
 			return errCompacted
 		} else if stopped {
 			return errPastRestoreTime
@@ -56,7 +56,7 @@ func (c *chooser) checkUncompacted(ctx context.Context, part plan.PartitionRange
 		return nil
 	}})
 	switch {
-	case errors.Is(err, errPastRestoreTime) || backupstore.IsLost(err): // the ingest encounters a lost object too, and reports it
+	case errors.Is(err, errPastRestoreTime) || backupstore.IsPermanentlyUnreadable(err): // the ingest encounters a lost object too, and reports it
 		return nil
 	case err == nil && next < span.End:
 		return errCompacted

@@ -47,7 +47,7 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 		a.groups = &groups
 	}
 	var notes []string
-	for i, result := range a.o.Groups.CommitRestored(ctx, r.Version, *a.groups) {
+	for i, result := range a.o.Groups.CommitRestoredOffsets(ctx, r.Version, *a.groups) {
 		text := fmt.Sprintf("The group %q %s.", (*a.groups)[i].ID, result.GetReason())
 		if result.GetOutcome() == wire.PbGroupCopied_RETRY {
 			return errors.New(text)
@@ -62,7 +62,7 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 		}
 	}
 	if src := a.source.Load(); src != nil {
-		notes = append(notes, missingGroupSettings(*a.groups, src.Main().Image, im)...)
+		notes = append(notes, missingGroupSettings(*a.groups, src.MetadataBackup().Image, im)...)
 	}
 	return a.openTopics(ctx, im, r.Topics, notes)
 }
@@ -70,7 +70,7 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 // missingGroupSettings returns notes on the settings that groups have in the backup but not in this
 // cluster. They are not restored, because they also apply to the other topics that a group
 // consumes.
-func missingGroupSettings(groups []group.Restored, backup, here *metadata.Image) (notes []string) {
+func missingGroupSettings(groups []group.RestoredOffsets, backup, here *metadata.Image) (notes []string) {
 	for _, g := range groups {
 		r := metadata.Resource{Type: metadata.ResourceGroup, Name: g.ID}
 		var missing []string
@@ -92,13 +92,13 @@ func missingGroupSettings(groups []group.Restored, backup, here *metadata.Image)
 type offsetsLoss struct {
 	topic     string
 	partition int32
-	plan.ClosedGap
+	plan.GapWithTxnMarkers
 }
 
 func (a *attempt) recordLostOffsets(ctx context.Context, losses []offsetsLoss) error {
 	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
 		for _, l := range losses {
-			plan.AddLoss(&c.Restore, l.topic, l.partition, l.ClosedGap)
+			plan.RecordLostOffsets(&c.Restore, l.topic, l.partition, l.GapWithTxnMarkers)
 		}
 		plan.AddNote(&c.Restore, "", "Some offset commits cannot be read from the backup, so groups may be restored "+
 			"with older offsets or with no offsets.")
@@ -109,12 +109,12 @@ func (a *attempt) recordLostOffsets(ctx context.Context, losses []offsetsLoss) e
 // readGroupOffsets reads from the backup the offsets that groups had in a topic. The result uses
 // the name under which the topic is restored.
 func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.RestoredTopic,
-) ([]group.Restored, []offsetsLoss, error) {
-	topic, ok := s.Main().Image.TopicByID(restored.Source)
+) ([]group.RestoredOffsets, []offsetsLoss, error) {
+	topic, ok := s.MetadataBackup().Image.TopicByID(restored.Source)
 	if !ok {
-		topic, _ = s.Last().Image.TopicByID(restored.Source)
+		topic, _ = s.NewestBackup().Image.TopicByID(restored.Source)
 	}
-	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]*group.Restored{}}
+	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]*group.RestoredOffsets{}}
 	for _, name := range []string{metadata.OffsetsTopic, metadata.ShareStateTopic} {
 		read := found.readCommitted
 		if name == metadata.ShareStateTopic {
@@ -132,11 +132,11 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 			}
 		}
 	}
-	var groups []group.Restored
+	var groups []group.RestoredOffsets
 	for _, g := range found.byGroup {
 		groups = append(groups, *g)
 	}
-	slices.SortFunc(groups, func(a, b group.Restored) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(groups, func(a, b group.RestoredOffsets) int { return cmp.Compare(a.ID, b.ID) })
 	return groups, found.losses, nil
 }
 
@@ -144,14 +144,14 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 // commit marker for each open transaction that was decided to commit. The other open transactions
 // get no marker. It returns the gaps that it has skipped.
 func (s *backupReader) replay(ctx context.Context, part plan.PartitionRanges, each func(batch.Batch) error,
-) ([]plan.ClosedGap, error) {
+) ([]plan.GapWithTxnMarkers, error) {
 	r := newReplayer(each)
-	for _, span := range []plan.Span{part.Base, part.Next} {
+	for _, span := range []plan.IngestSpan{part.Base, part.Next} {
 		if err := s.scanBatches(ctx, part.ID, span, 0, r.visitor(ctx, s)); err != nil && !errors.Is(err, errPastRestoreTime) {
 			return nil, err
 		}
 	}
-	for _, marker := range s.CommitMarkers(part, r.producers.Infos(), 0) {
+	for _, marker := range s.CommitMarkers(part, r.producers.DescribeProducers(), 0) {
 		if err := each(marker); err != nil {
 			return nil, err
 		}
@@ -168,11 +168,11 @@ type groupKey struct {
 type groupOffsets struct {
 	name    string // the name under which the topic is restored
 	mu      sync.Mutex
-	byGroup map[groupKey]*group.Restored
+	byGroup map[groupKey]*group.RestoredOffsets
 	losses  []offsetsLoss
 }
 
-func (o *groupOffsets) addLosses(topic string, partition int32, gaps []plan.ClosedGap) {
+func (o *groupOffsets) addLosses(topic string, partition int32, gaps []plan.GapWithTxnMarkers) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, g := range gaps {
@@ -184,7 +184,7 @@ func (o *groupOffsets) add(k groupKey, partition int32, p group.Position, finish
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.byGroup[k] == nil {
-		o.byGroup[k] = &group.Restored{ID: k.id, Share: k.share, Offsets: map[group.TopicPartition]group.Position{}}
+		o.byGroup[k] = &group.RestoredOffsets{ID: k.id, Share: k.share, Offsets: map[group.TopicPartition]group.Position{}}
 	}
 	o.byGroup[k].Finished += finished
 	o.byGroup[k].Offsets[group.TopicPartition{Topic: o.name, Partition: partition}] = p
@@ -236,7 +236,7 @@ func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.B
 // the state's batches, because a state that Kafka has written may not include the total.
 func finishedAboveStart(s *share.State) (n int64) {
 	for _, b := range s.Batches {
-		if b.Status == share.Acknowledged || b.Status == share.Archived {
+		if b.Status == share.RecordAcknowledged || b.Status == share.RecordArchived {
 			n += max(0, b.Last+1-max(b.First, s.Start))
 		}
 	}

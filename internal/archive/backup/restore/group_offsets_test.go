@@ -60,7 +60,7 @@ func TestCommittedGroupOffsetsAreRestored(t *testing.T) {
 		old.backUp()
 
 		var got []string
-		r.commitGroups = func(groups []group.Restored) []*wire.PbGroupCopied {
+		r.commitGroups = func(groups []group.RestoredOffsets) []*wire.PbGroupCopied {
 			for _, g := range groups {
 				for at, o := range g.Offsets {
 					got = append(got, fmt.Sprintf("%s share=%t %s-%d %d %q",
@@ -88,15 +88,15 @@ func TestRedeliveredShareGroupRecordsAreCounted(t *testing.T) {
 		p.write(9)
 		record := share.StateRecord{
 			Key: share.Key{Group: "queue", TopicPartition: share.TopicPartition{Topic: p.id.Topic}},
-			State: &share.State{Start: 2, Complete: -1, Batches: []share.Batch{
+			State: &share.State{Start: 2, Complete: -1, Batches: []share.StateBatch{
 				{First: 2, Last: 2, Deliveries: 1},
-				{First: 3, Last: 6, Status: share.Acknowledged, Deliveries: 1},
-				{First: 7, Last: 7, Status: share.Archived, Deliveries: 1},
+				{First: 3, Last: 6, Status: share.RecordAcknowledged, Deliveries: 1},
+				{First: 7, Last: 7, Status: share.RecordArchived, Deliveries: 1},
 			}},
 		}
 		old.topic(metadata.ShareStateTopic, 1)[0].append(0, record.EncodeKey(), record.EncodeValue())
 		old.backUp()
-		r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied {
+		r.commitGroups = func([]group.RestoredOffsets) []*wire.PbGroupCopied {
 			return []*wire.PbGroupCopied{{Outcome: wire.PbGroupCopied_DONE}}
 		}
 		r.start(topicT)
@@ -110,7 +110,7 @@ func TestTopicStaysClosedUntilCoordinatorResponds(t *testing.T) {
 		r.backUpGroup()
 		var resp atomic.Pointer[wire.PbGroupCopied]
 		resp.Store(&wire.PbGroupCopied{Outcome: wire.PbGroupCopied_RETRY, Reason: "is loading"})
-		r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied {
+		r.commitGroups = func([]group.RestoredOffsets) []*wire.PbGroupCopied {
 			return []*wire.PbGroupCopied{resp.Load()}
 		}
 		r.start(topicT)
@@ -127,7 +127,7 @@ func TestTopicStaysClosedUntilCoordinatorResponds(t *testing.T) {
 func TestLostGroupOffsetsAreSkippedOnlyWithPartial(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		records, offsets := r.backUpGroup()
-		r.store.SetRaw(offsets.dataObjects[0], nil)
+		r.store.SetRawObject(offsets.dataObjects[0], nil)
 		r.start(topicT)
 		wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, "--partial")
 

@@ -83,7 +83,7 @@ type job struct {
 func (a *attempt) jobs() iter.Seq[job] {
 	return func(yield func(job) bool) {
 		im := a.o.Replicas.Image()
-		for at, p := range plan.UnopenedPartitions(a.initial, im) {
+		for at, p := range plan.PartitionsNotYetWritable(a.initial, im) {
 			if p.Leader != a.o.Self || !p.Ingest.AcceptsBatches() {
 				continue
 			}
@@ -176,14 +176,14 @@ type ingester struct {
 
 func (c *ingester) restorePartition(ctx context.Context) error {
 	s, err := c.awaitWritable(ctx)
-	if c.initial.Generation != 0 && (err == nil || backupstore.IsLost(err)) {
+	if c.initial.Generation != 0 && (err == nil || backupstore.IsPermanentlyUnreadable(err)) {
 		err = cmp.Or(c.checkAdopted(ctx, err != nil), err)
 	}
 	if err != nil {
 		return err
 	}
 	if s.LastEpoch <= c.part.LastEpoch() { // a later leader epoch in the log means that all batches are ingested
-		for _, span := range []plan.Span{c.part.Base, c.part.Next} {
+		for _, span := range []plan.IngestSpan{c.part.Base, c.part.Next} {
 			if err := c.ingestSpan(ctx, span); err != nil {
 				return err
 			}
@@ -220,12 +220,12 @@ func (c *ingester) append(ctx context.Context, batches func(replica.IngestState)
 		return err
 	}
 	if p := batches(s); len(p) > 0 {
-		return c.AppendIngested(c.epoch, p)
+		return c.Append(c.epoch, p)
 	}
 	return nil
 }
 
-func (c *ingester) ingestSpan(ctx context.Context, span plan.Span) error {
+func (c *ingester) ingestSpan(ctx context.Context, span plan.IngestSpan) error {
 	s, err := c.awaitWritable(ctx)
 	if err != nil {
 		return err
@@ -237,7 +237,7 @@ func (c *ingester) ingestSpan(ctx context.Context, span plan.Span) error {
 			}
 			return c.append(ctx, func(replica.IngestState) []byte { return batches })
 		},
-		gap: func(l *layout, g plan.Gap) error { return c.skipGap(ctx, l, g) },
+		gap: func(l *layout, g plan.OffsetGap) error { return c.skipGap(ctx, l, g) },
 	})
 	if errors.Is(err, errPastRestoreTime) {
 		return nil
@@ -250,12 +250,12 @@ func (c *ingester) ingestSpan(ctx context.Context, span plan.Span) error {
 		}
 		// The backup has no records at its last offsets, which were deleted or compacted. An empty
 		// batch covers those offsets, so that new records do not get them again.
-		return batch.NewFiller(s.End, span.End, int32(max(0, s.LastEpoch, span.Pointer.LastEpoch)))
+		return batch.NewGapFiller(s.End, span.End, int32(max(0, s.LastEpoch, span.Pointer.LastEpoch)))
 	})
 }
 
 // skipGap records a loss in the metadata, and then advances the log past it.
-func (c *ingester) skipGap(ctx context.Context, l *layout, g plan.Gap) error {
+func (c *ingester) skipGap(ctx context.Context, l *layout, g plan.OffsetGap) error {
 	producers, err := c.local.Producers()
 	if err != nil {
 		return err
@@ -266,7 +266,7 @@ func (c *ingester) skipGap(ctx context.Context, l *layout, g plan.Gap) error {
 	}
 	recorded := false
 	if err := c.proposeChange(ctx, func(_ *metadata.Image, change *metadata.AlterRestore) error {
-		plan.AddLoss(&change.Restore, c.local.Topic(), c.local.Index(), closed)
+		plan.RecordLostOffsets(&change.Restore, c.local.Topic(), c.local.Index(), closed)
 		recorded = true
 		return nil
 	}); err != nil || !recorded {
@@ -283,7 +283,7 @@ var errSlowUpload = errors.New("waiting for the partition's records to be upload
 // would otherwise fill it. The ingester keeps its slot meanwhile, which bounds the disk space of
 // all partitions together.
 func (c *ingester) awaitTiering(ctx context.Context) error {
-	window := plan.TieringWindow(&c.local.Settings().Topic, c.o.DataObjectBytes)
+	window := plan.MaxBytesAwaitingUpload(&c.local.Settings().Topic, c.o.DataObjectBytes)
 	var woken time.Time
 	for until := time.Now().Add(uploadWait); window > 0 && c.canUpload(); {
 		switch log, err := c.local.LeaderLog(c.epoch); {
@@ -312,7 +312,7 @@ func (c *ingester) advanceStart(ctx context.Context) error {
 		case err != nil || s.Start >= c.part.Base.Start:
 			return err
 		case s.HighWatermark >= c.part.Base.Start:
-			return c.AdvanceStart(c.part.Base.Start)
+			return c.AdvanceLogStart(c.part.Base.Start)
 		case time.Now().After(until) || !timeutil.Sleep(ctx.Done(), followerPoll):
 			return errNotReady
 		}
@@ -338,14 +338,14 @@ func (c *ingester) endOpenTxns(ctx context.Context, im *metadata.Image, nowMilli
 }
 
 func (c *ingester) appendMarkers(ctx context.Context, markers []batch.Batch) error {
-	return c.append(ctx, func(s replica.IngestState) []byte { return plan.AssignOffsets(markers, s.End, c.epoch-1) })
+	return c.append(ctx, func(s replica.IngestState) []byte { return plan.AssignMarkerOffsets(markers, s.End, c.epoch-1) })
 }
 
 // API returns the handler that reports this broker's progress to the controller, on the cluster
 // port.
 func (s *Service) API() protocol.API {
-	return wire.RestoreReport.Route(func(c *protocol.Call, q *wire.PbRestoreQuery) {
-		wire.RestoreReport.Reply(c, s.report(q))
+	return wire.RestoreProgressRPC.Handler(func(c *protocol.Call, q *wire.PbRestoreQuery) {
+		wire.RestoreProgressRPC.Reply(c, s.report(q))
 	})
 }
 

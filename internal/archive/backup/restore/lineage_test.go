@@ -58,19 +58,19 @@ func (d *ownerHistory) writeAndBackUp() {
 func (d *ownerHistory) rollBack(state int, exact bool) {
 	c, s := d.cluster, d.states[state]
 	d.generation++
-	*d.oldPartition, c.epoch = s.log, int32(d.generation)*int32(metadata.EpochGap)
+	*d.oldPartition, c.epoch = s.log, int32(d.generation)*int32(metadata.EpochGapAfterIngest)
 	d.adoptInNewCluster(d.generation, s.pointer())
 	restore := &metadata.Restore{}
-	restore.Generation, restore.Backup = d.generation, archive.FormatName(s.backup)
+	restore.Generation, restore.Backup = d.generation, archive.FormatObjectName(s.backup)
 	c.writeInterim()
 	if later := d.states[state+1:]; exact && len(later) > 0 && later[0].backup.Generation == s.backup.Generation {
 		b := later[0].log.batches[d.end]
 		d.batches, d.end, restore.UntilMillis = append(d.batches, b), d.end+1, b.MaxTimestamp()
 		d.upload()
 	}
-	origin, err := backupstore.OriginOfTakeOver(c.testCluster.t.Context(), c.testCluster.store, restore, c.im)
+	origin, err := backupstore.GenerationOriginOfTakeover(c.testCluster.t.Context(), c.testCluster.store, restore, c.im)
 	c.testCluster.must(err)
-	c.testCluster.must(backupstore.WriteOrigin(c.testCluster.t.Context(), c.testCluster.store, origin))
+	c.testCluster.must(backupstore.WriteGenerationOrigin(c.testCluster.t.Context(), c.testCluster.store, origin))
 }
 
 // claim makes the cluster of a backup reclaim the store, unless it is the owner.
@@ -81,7 +81,7 @@ func (d *ownerHistory) claim(state int) {
 			s = later
 		}
 	}
-	plan, err := backupstore.PlanClaim(r.t.Context(), r.store, s.im, true)
+	plan, err := backupstore.PlanOwnershipClaim(r.t.Context(), r.store, s.im, true)
 	r.must(err)
 	if plan.Held {
 		return
@@ -90,8 +90,8 @@ func (d *ownerHistory) claim(state int) {
 	held := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: d.generation}
 	c.apply(metadata.SetStoreOwnership{Previous: metadata.ArchivesOf(c.im).Ownership(), Next: held})
 	c.apply(metadata.AdoptArchives{Generation: d.generation, Entries: plan.Adopt})
-	r.store.SetRaw(archive.OwnerKey, plan.Next.Encode())
-	r.must(backupstore.WriteOrigin(r.t.Context(), r.store, plan.Origin))
+	r.store.SetRawObject(archive.OwnerKey, plan.Next.Encode())
+	r.must(backupstore.WriteGenerationOrigin(r.t.Context(), r.store, plan.Origin))
 	c.writeInterim()
 }
 
@@ -100,17 +100,17 @@ func (d *ownerHistory) claim(state int) {
 // the rest as lost.
 func (r *testCluster) wantRebuilt(s ownerState, since uint32, lost ...string) {
 	for _, key := range lost {
-		defer r.store.SetRaw(key, r.store.Raw(key))
-		r.store.SetRaw(key, nil)
+		defer r.store.SetRawObject(key, r.store.RawObject(key))
+		r.store.SetRawObject(key, nil)
 	}
 	src := backupReader{store: r.store}
 	l, err := src.readLayout(r.t.Context(), storereader.LostCatalog{ID: s.log.id, Pointer: s.pointer(), DataObjectsOnly: true}, true)
 	r.must(err)
 	var got, want []metadata.ObjectName
-	var named, gone []archive.Range
+	var named, gone []archive.OffsetRange
 	for _, p := range s.log.uploaded {
 		if p.Name.Generation < since || slices.Contains(lost, archive.DataObjectKey(l.id, p.Name)) {
-			gone = archive.AppendRange(gone, archive.Range{Start: p.Start, End: p.End})
+			gone = archive.AppendOffsetRange(gone, archive.OffsetRange{Start: p.Start, End: p.End})
 		} else {
 			want = append(want, p.Name)
 		}
@@ -119,7 +119,7 @@ func (r *testCluster) wantRebuilt(s ownerState, since uint32, lost ...string) {
 		got = append(got, p.Name)
 	}
 	for _, g := range l.gaps {
-		named = append(named, g.Range)
+		named = append(named, g.OffsetRange)
 	}
 	if !slices.Equal(got, want) || !slices.Equal(named, gone) {
 		r.t.Fatalf("without %q, %v has %v and lacks %v, want %v and %v", lost, s.backup, got, named, want, gone)
@@ -127,7 +127,7 @@ func (r *testCluster) wantRebuilt(s ownerState, since uint32, lost ...string) {
 }
 
 func (r *testCluster) keysWith(part string) []string {
-	return slices.DeleteFunc(r.store.Names(), func(key string) bool { return !strings.Contains(key, part) })
+	return slices.DeleteFunc(r.store.ObjectNames(), func(key string) bool { return !strings.Contains(key, part) })
 }
 
 func TestRebuiltCatalogHasExactlyTheDataObjectsOfItsLineage(t *testing.T) {
@@ -148,7 +148,7 @@ func TestRebuiltCatalogHasExactlyTheDataObjectsOfItsLineage(t *testing.T) {
 				}
 				catalogs, backups := r.keysWith(".catalog"), r.keysWith(".point")
 				for _, s := range d.states {
-					for _, key := range r.store.Names() {
+					for _, key := range r.store.ObjectNames() {
 						r.wantRebuilt(s, 0, s.log.catalog, key)
 						r.wantRebuilt(s, 0, append(catalogs, key)...)
 					}
@@ -169,7 +169,7 @@ func TestTakeoverAfterClaimRestoresClaimingClustersRecords(t *testing.T) {
 			d.claim(0)
 			d.writeAndBackUp()
 			for _, key := range r.keysWith(".catalog") {
-				r.store.SetRaw(key, nil)
+				r.store.SetRawObject(key, nil)
 			}
 			r.start(takeAll)
 			r.settle(kctlmsg.RestoreDone)
@@ -184,7 +184,7 @@ func TestLaterDataObjectsWithoutCatalogAreAdoptedIntoLineage(t *testing.T) {
 			d := r.newOwnerHistory(false, setting)
 			d.write(2)
 			d.upload()
-			r.store.SetRaw(d.catalog, nil)
+			r.store.SetRawObject(d.catalog, nil)
 			r.start(takeAll)
 			r.settle(kctlmsg.RestoreDone)
 			r.wantRecords("t", d.oldPartition)
@@ -203,7 +203,7 @@ func TestDecreasingLeaderEpochsFailTheRestore(t *testing.T) {
 				r.must(builder.Add(b))
 			}
 			_, index := builder.Finish(d.id, d.uploaded[1].Name, nil)
-			r.store.SetRaw(d.dataObjects[1], append(slices.Concat(d.batches[2:]...), index...))
+			r.store.SetRawObject(d.dataObjects[1], append(slices.Concat(d.batches[2:]...), index...))
 			r.start(q)
 			wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, "do not belong to the same log")
 		})

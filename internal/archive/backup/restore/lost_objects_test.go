@@ -43,17 +43,17 @@ func (r *testCluster) served(topic string) (all, committed map[int64]string) {
 	}
 	var aborts batch.AbortFilter
 	if log.LocalStart() > log.Start() {
-		at := storereader.Partition{Store: r.store, ID: metadata.PartitionID{Topic: p.TopicID()}}
-		catalog, err := at.Catalog(r.t.Context(), p.ArchivePointer().Catalog)
+		at := storereader.PartitionReader{Store: r.store, ID: metadata.PartitionID{Topic: p.TopicID()}}
+		catalog, err := at.ReadCatalog(r.t.Context(), p.ArchivePointer().Catalog)
 		r.must(err)
 		for _, obj := range catalog.DataObjects {
-			index, err := at.Index(r.t.Context(), obj)
+			index, err := at.ReadIndex(r.t.Context(), obj)
 			r.must(err)
 			for _, t := range index.Aborted {
 				aborts.Add(t.ProducerID, t.First)
 			}
 		}
-		for cursor := at.Open(catalog, log.Start()); ; {
+		for cursor := at.OpenCursor(catalog, log.Start()); ; {
 			read, err := cursor.Next(r.t.Context())
 			if errors.Is(err, io.EOF) {
 				break
@@ -102,10 +102,10 @@ func valueOf(t *testing.T, b batch.Batch) string {
 }
 
 // values returns the values of a partition's records by offset, without those in the lost ranges.
-func (p *oldPartition) values(lost ...archive.Range) map[int64]string {
+func (p *oldPartition) values(lost ...archive.OffsetRange) map[int64]string {
 	values := map[int64]string{}
 	for _, b := range p.batches {
-		isLost := func(r archive.Range) bool { return r.Start <= b.BaseOffset() && b.BaseOffset() < r.End }
+		isLost := func(r archive.OffsetRange) bool { return r.Start <= b.BaseOffset() && b.BaseOffset() < r.End }
 		if !b.Control() && !slices.ContainsFunc(lost, isLost) {
 			values[b.BaseOffset()] = valueOf(p.cluster.testCluster.t, b)
 		}
@@ -113,10 +113,10 @@ func (p *oldPartition) values(lost ...archive.Range) map[int64]string {
 	return values
 }
 
-func lostIn(status *kctlmsg.RestoreStatus, topic string) (ranges []archive.Range) {
+func lostIn(status *kctlmsg.RestoreStatus, topic string) (ranges []archive.OffsetRange) {
 	for _, l := range status.Lost {
 		if l.Topic == topic {
-			ranges = append(ranges, archive.Range{Start: l.FirstOffset, End: l.LastOffset + 1})
+			ranges = append(ranges, archive.OffsetRange{Start: l.FirstOffset, End: l.LastOffset + 1})
 		}
 	}
 	return ranges
@@ -124,7 +124,7 @@ func lostIn(status *kctlmsg.RestoreStatus, topic string) (ranges []archive.Range
 
 // wantRecords checks that a topic has exactly the records of p outside the lost ranges, and that
 // the restore reports exactly those ranges.
-func (r *testCluster) wantRecords(topic string, p *oldPartition, lost ...archive.Range) {
+func (r *testCluster) wantRecords(topic string, p *oldPartition, lost ...archive.OffsetRange) {
 	r.t.Helper()
 	if got := lostIn(r.controller().Status(), topic); !slices.Equal(got, lost) {
 		r.t.Errorf("the restore names the offsets %v of %s as lost, want %v", got, topic, lost)
@@ -175,14 +175,14 @@ func TestPartialRestoreRecoversAllRecordsOfIntactObjects(t *testing.T) {
 	var keys []string
 	withTestCluster(t, func(_ *testing.T, r *testCluster) {
 		r.mixedCluster()
-		keys = r.store.Names()
+		keys = r.store.ObjectNames()
 	})
 	corruptions := map[string]func(r *testCluster, key string){
-		"deleted": func(r *testCluster, key string) { r.store.SetRaw(key, nil) },
+		"deleted": func(r *testCluster, key string) { r.store.SetRawObject(key, nil) },
 		"changed": func(r *testCluster, key string) {
-			object := r.store.Raw(key)
+			object := r.store.RawObject(key)
 			object[min(len(object)/2, 300)]++
-			r.store.SetRaw(key, object)
+			r.store.SetRawObject(key, object)
 		},
 		"frozen": func(r *testCluster, key string) { r.failReads(key, objstoretest.Fault{Err: objstore.ErrColdStorage}) },
 	}
@@ -207,21 +207,21 @@ func TestPartialRestoreRecoversAllRecordsOfIntactObjects(t *testing.T) {
 func (r *testCluster) restoreAndCheck(topics map[string]*oldPartition, key string, takeOver bool) {
 	plan := r.start(kctlmsg.RestoreRequest{TakeOver: takeOver, Partial: true})
 	status := r.settle(kctlmsg.RestoreDone)
-	parsed, _ := archive.ParseKey(key)
+	parsed, _ := archive.ParseObjectKey(key)
 	// Only a takeover adopts what was uploaded after the remaining backup.
-	earlier := !takeOver && parsed.Kind == archive.KindBackup && archive.FormatName(parsed.Name) > plan.Backup.Name
-	if earlier && r.store.Raw(key) == nil {
+	earlier := !takeOver && parsed.Kind == archive.KindBackup && archive.FormatObjectName(parsed.Name) > plan.Backup.Name
+	if earlier && r.store.RawObject(key) == nil {
 		return // nothing shows that there was a newer backup
 	}
 	for name, p := range topics {
-		var lost []archive.Range
+		var lost []archive.OffsetRange
 		if i := slices.Index(p.dataObjects, key); i >= 0 {
-			lost = append(lost, archive.Range{Start: p.uploaded[i].Start, End: p.uploaded[i].End})
+			lost = append(lost, archive.OffsetRange{Start: p.uploaded[i].Start, End: p.uploaded[i].End})
 		} else if earlier {
-			first, _ := archive.ParseName(plan.Backup.Name)
+			first, _ := archive.ParseObjectName(plan.Backup.Name)
 			backup, err := backupstore.Read(r.t.Context(), r.store, first)
 			r.must(err)
-			r.wantRecords(name, p, archive.Range{Start: backup.Pointer(p.id).End, End: p.end})
+			r.wantRecords(name, p, archive.OffsetRange{Start: backup.ArchivePointer(p.id).End, End: p.end})
 			continue
 		}
 		r.wantRecords(name, p, lost...)
@@ -247,11 +247,11 @@ func TestFailedRestoreSuggestsPartialAndResumesWithIt(t *testing.T) {
 					p := old.topic("t", 1, setting)[0]
 					p.write(10)
 					old.backUp()
-					object := r.store.Raw(p.dataObjects[1])
+					object := r.store.RawObject(p.dataObjects[1])
 					object[30]++ // neither the size nor the index shows that
-					r.store.SetRaw(p.dataObjects[1], object)
-					r.store.SetRaw(p.dataObjects[2], nil)
-					r.store.SetRaw(p.dataObjects[4], nil)
+					r.store.SetRawObject(p.dataObjects[1], object)
+					r.store.SetRawObject(p.dataObjects[2], nil)
+					r.store.SetRawObject(p.dataObjects[4], nil)
 
 					id := r.start(q).ID
 					errs := r.settle(kctlmsg.RestoreFailed).Errors
@@ -259,7 +259,7 @@ func TestFailedRestoreSuggestsPartialAndResumesWithIt(t *testing.T) {
 					wantNote(t, errs, "`kctl backup restore --resume --partial`")
 					r.start(kctlmsg.RestoreRequest{ID: id, Partial: true})
 					r.settle(kctlmsg.RestoreDone)
-					r.wantRecords("t", p, archive.Range{Start: 2, End: 6}, archive.Range{Start: 8, End: 10})
+					r.wantRecords("t", p, archive.OffsetRange{Start: 2, End: 6}, archive.OffsetRange{Start: 8, End: 10})
 					if offset, err := r.produce("t"); offset != 10 || err != nil {
 						t.Errorf("the first new record gets offset %d and the error %v, want offset 10", offset, err)
 					}
@@ -273,7 +273,7 @@ func TestLossIsReportedOnceAfterElections(t *testing.T) {
 	for _, move := range []bool{false, true} {
 		withTestCluster(t, func(_ *testing.T, r *testCluster) {
 			p, hold := r.backUpTopic(), make(chan struct{})
-			r.store.SetRaw(p.dataObjects[1], nil)
+			r.store.SetRawObject(p.dataObjects[1], nil)
 			r.failReads(p.dataObjects[2], objstoretest.Fault{Hold: hold})
 			r.start(kctlmsg.RestoreRequest{Topic: "t", Partial: true})
 			r.settle(kctlmsg.RestoreRunning)
@@ -281,7 +281,7 @@ func TestLossIsReportedOnceAfterElections(t *testing.T) {
 			r.electController(2)
 			close(hold)
 			r.settle(kctlmsg.RestoreDone)
-			r.wantRecords("t", p, archive.Range{Start: 2, End: 4})
+			r.wantRecords("t", p, archive.OffsetRange{Start: 2, End: 4})
 		})
 	}
 }
@@ -352,8 +352,8 @@ func TestConflictingSettingsOfOldClusterDoNotFailRestore(t *testing.T) {
 func TestAbandonedStartRequestBeginsNoRestore(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic()
-		r.store.SetFault(objstoretest.Fault{Delay: kctlmsg.Timeout / 2})
-		if plan, err := r.controller().Start(t.Context(), topicT); !plan.Busy() || !errors.As(err, new(*archive.TimeoutError)) {
+		r.store.SetFault(objstoretest.Fault{Delay: kctlmsg.WorkerTimeout / 2})
+		if plan, err := r.controller().Start(t.Context(), topicT); !plan.InProgress() || !errors.As(err, new(*archive.TimeoutError)) {
 			t.Fatalf("a slow store gives %+v, %v", plan, err)
 		}
 		time.Sleep(time.Minute)

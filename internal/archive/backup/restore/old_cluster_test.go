@@ -46,11 +46,11 @@ type oldPartition struct {
 }
 
 func (r *testCluster) oldCluster() *oldCluster {
-	c := &oldCluster{testCluster: r, epoch: oldEpoch, im: metadata.Empty(), nowMillis: time.Now().Add(-24 * time.Hour).UnixMilli()}
+	c := &oldCluster{testCluster: r, epoch: oldEpoch, im: metadata.EmptyImage(), nowMillis: time.Now().Add(-24 * time.Hour).UnixMilli()}
 	c.apply(metadata.SetClusterID{ID: uuid.UUID{0xa}})
 	c.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	c.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 1}})
-	r.store.SetRaw(archive.OwnerKey, archive.OwnerOf(c.im).Encode())
+	r.store.SetRawObject(archive.OwnerKey, archive.ExpectedStoreOwner(c.im).Encode())
 	return c
 }
 
@@ -104,7 +104,7 @@ func (c *oldCluster) beginTxn(producerID int64, p *oldPartition) (prepareCommit 
 
 func (c *oldCluster) newName() metadata.ObjectName {
 	c.objects++
-	return archive.NewName(c.im, c.objects)
+	return archive.NewObjectName(c.im, c.objects)
 }
 
 // backUp uploads all partitions, writes a backup, and returns the backup's name.
@@ -126,7 +126,7 @@ func (c *oldCluster) putBackup(backup archive.Backup) metadata.ObjectName {
 	backup.Image, backup.Name, backup.Cluster, backup.TimeMillis = c.im, c.newName(), c.im.ClusterID(), c.nowMillis
 	object, err := backup.Encode()
 	c.testCluster.must(err)
-	c.testCluster.store.SetRaw(archive.BackupKey(backup.Name), object)
+	c.testCluster.store.SetRawObject(archive.BackupKey(backup.Name), object)
 	return backup.Name
 }
 
@@ -162,12 +162,12 @@ func (p *oldPartition) upload() metadata.ArchivePointer {
 			fresh, aborted = nil, nil
 		}
 	}
-	catalog.SetProducers(producers)
+	catalog.SetProducerState(producers)
 	name := c.newName()
 	object, pointer, err := catalog.Encode(p.id, name)
 	r.must(err)
 	p.catalog, p.uploaded = archive.CatalogKey(p.id, name), catalog.DataObjects
-	r.store.SetRaw(p.catalog, object)
+	r.store.SetRawObject(p.catalog, object)
 	t, _ := c.im.TopicByID(p.id.Topic)
 	c.apply(metadata.CommitArchives{Generation: name.Generation, Entries: []metadata.ArchiveCommit{{
 		PartitionID: p.id, LeaderEpoch: t.Partitions[p.id.Partition].LeaderEpoch, Previous: old.Committed, Pointer: pointer,
@@ -183,7 +183,7 @@ func (p *oldPartition) putDataObject(batches []batch.Batch, aborted []files.Abor
 	obj, index := builder.Finish(p.id, p.cluster.newName(), aborted)
 	obj.UploadedMillis = p.cluster.nowMillis
 	key := archive.DataObjectKey(p.id, obj.Name)
-	p.cluster.testCluster.store.SetRaw(key, append(slices.Concat(batches...), index...))
+	p.cluster.testCluster.store.SetRawObject(key, append(slices.Concat(batches...), index...))
 	p.dataObjects = append(p.dataObjects, key)
 	return obj
 }
@@ -204,7 +204,7 @@ func (p *oldPartition) append(producerID int64, key, value []byte) {
 
 // endTxn appends the marker that ends a producer's transaction.
 func (p *oldPartition) endTxn(producerID int64, commit bool) {
-	p.add(batch.EndTxnMarker(batch.Marker{ProducerID: producerID, Commit: commit, Timestamp: p.cluster.nowMillis}))
+	p.add(batch.EndTxnMarker(batch.TxnMarker{ProducerID: producerID, Commit: commit, Timestamp: p.cluster.nowMillis}))
 }
 
 func (p *oldPartition) add(b batch.Batch) {

@@ -55,7 +55,7 @@ func TestTopicIsRestoredByteForByte(t *testing.T) {
 		if offset, err := r.produce("u"); offset != 5 || err != nil {
 			t.Errorf("the first new record gets offset %d and the error %v, want offset 5", offset, err)
 		}
-		if writes := r.store.Requests(objstore.Put) + r.store.Requests(objstore.Delete); writes != 0 {
+		if writes := r.store.RequestCount(objstore.OpPut) + r.store.RequestCount(objstore.OpDelete); writes != 0 {
 			t.Errorf("the restore of a topic has changed the store with %d requests", writes)
 		}
 	})
@@ -130,7 +130,7 @@ func TestDeniedReadFailsTheRestoreUntilItIsResumed(t *testing.T) {
 		first := r.start(topicT)
 		wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, objstore.ErrDenied.Error())
 
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		r.settle(kctlmsg.RestoreFailed)
 		if again := r.start(topicT); again.ID != first.ID || !again.Resumed {
 			t.Errorf("the same request gets %+v, want the restore %s resumed", again, first.ID)
@@ -150,7 +150,7 @@ func TestCorruptObjectNeverYieldsWrongRecords(t *testing.T) {
 		"epoch byte": func(object, _ []byte) []byte { object[15]++; return object }, // no batch's CRC covers it
 	}
 	for name, corruption := range corruptions {
-		for _, kind := range []archive.Kind{archive.KindDataObject, archive.KindCatalog} {
+		for _, kind := range []archive.ObjectKind{archive.KindDataObject, archive.KindCatalog} {
 			t.Run(fmt.Sprint(kind, " ", name), func(t *testing.T) {
 				withTestCluster(t, func(t *testing.T, r *testCluster) {
 					p := r.backUpTopic()
@@ -158,14 +158,14 @@ func TestCorruptObjectNeverYieldsWrongRecords(t *testing.T) {
 					if kind == archive.KindCatalog {
 						key, intact = p.catalog, 0
 					}
-					object := r.store.Raw(key)
-					r.store.SetRaw(key, corruption(slices.Clone(object), r.store.Raw(p.dataObjects[2])))
+					object := r.store.RawObject(key)
+					r.store.SetRawObject(key, corruption(slices.Clone(object), r.store.RawObject(p.dataObjects[2])))
 					r.start(topicT)
 					wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, key)
 					r.wantLog("t", 0, p.batches[:intact])
 					r.wantClosed("t")
 
-					r.store.SetRaw(key, object)
+					r.store.SetRawObject(key, object)
 					r.start(topicT)
 					r.settle(kctlmsg.RestoreDone)
 					r.wantLog("t", 0, p.batches)
@@ -183,11 +183,11 @@ func TestCorruptNewestBackupIsNotSilentlySkipped(t *testing.T) {
 		older := old.backUp()
 		p.write(2)
 		newest := old.backUp()
-		r.store.SetRaw(archive.BackupKey(newest), make([]byte, archive.BackupHeaderBytes))
+		r.store.SetRawObject(archive.BackupKey(newest), make([]byte, archive.BackupHeaderBytes))
 
 		_, err := r.controller().Start(t.Context(), topicT)
-		wantRejection(t, err, archive.FormatName(newest))
-		r.start(kctlmsg.RestoreRequest{Topic: "t", Backup: archive.FormatName(older)})
+		wantRejection(t, err, archive.FormatObjectName(newest))
+		r.start(kctlmsg.RestoreRequest{Topic: "t", Backup: archive.FormatObjectName(older)})
 		r.settle(kctlmsg.RestoreDone)
 		r.wantLog("t", 0, p.batches[:2])
 	})
@@ -222,7 +222,7 @@ func TestIngestSurvivesElections(t *testing.T) {
 func TestTopicIsNotOpenedOnTheReportOfAFormerLeader(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		p, elect := r.backUpTopic(), sync.OnceFunc(func() { r.electLeader("t", true) })
-		r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied {
+		r.commitGroups = func([]group.RestoredOffsets) []*wire.PbGroupCopied {
 			elect()
 			return nil
 		}
@@ -248,7 +248,7 @@ func TestTransactionsEndAsTheBackupHadDecided(t *testing.T) {
 				p.endTxn(aborted, false)
 				prepareCommit()
 				old.backUp()
-				r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied {
+				r.commitGroups = func([]group.RestoredOffsets) []*wire.PbGroupCopied {
 					if reelect {
 						reelect = false
 						r.electLeader("t", false)
@@ -293,7 +293,7 @@ func TestOneRestoreRunsAtATimeAndCanBeCancelled(t *testing.T) {
 			t.Error("the incomplete topic is still there")
 		}
 
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		r.start(topicT)
 		r.settle(kctlmsg.RestoreDone)
 		r.wantLog("t", 0, p.batches)
@@ -319,10 +319,10 @@ func TestTakeoverOwnsTheStoreAndEndsWithABackup(t *testing.T) {
 		if restored, _ := r.image().Topic("t"); restored.ID != p.id.Topic {
 			t.Errorf("the topic has the id %s, want %s", restored.ID, p.id.Topic)
 		}
-		owner, err := archive.DecodeOwner(r.store.Raw(archive.OwnerKey))
+		owner, err := archive.DecodeOwner(r.store.RawObject(archive.OwnerKey))
 		r.must(err)
 		claim := metadata.ArchivesOf(r.image()).Ownership()
-		if owner != (archive.Owner{Cluster: newCluster, Generation: 2}) ||
+		if owner != (archive.StoreOwner{Cluster: newCluster, Generation: 2}) ||
 			claim != (metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}) {
 			t.Errorf("the owner is %+v and the claim %+v, want the new cluster in generation 2", owner, claim)
 		}
@@ -332,15 +332,15 @@ func TestTakeoverOwnsTheStoreAndEndsWithABackup(t *testing.T) {
 func TestTakeoverFailsIfAnotherClusterTookOverFirst(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic()
-		r.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}, objstore.OpPut)
 		r.start(kctlmsg.RestoreRequest{TakeOver: true})
 		r.settle(kctlmsg.RestoreRunning)
 
-		rival := archive.Owner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode()
-		r.store.SetRaw(archive.OwnerKey, rival)
-		r.store.SetFaults(nil)
+		rival := archive.StoreOwner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode()
+		r.store.SetRawObject(archive.OwnerKey, rival)
+		r.store.SetFaultFunc(nil)
 		wantNote(t, r.settle(kctlmsg.RestoreFailed).Errors, "has taken over the object store")
-		if !slices.Equal(r.store.Raw(archive.OwnerKey), rival) {
+		if !slices.Equal(r.store.RawObject(archive.OwnerKey), rival) {
 			t.Error("the other cluster's owner object was overwritten")
 		}
 		r.wantClosed("t")

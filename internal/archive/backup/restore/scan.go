@@ -28,14 +28,14 @@ import (
 type layout struct {
 	*archive.Catalog
 	id      metadata.PartitionID
-	gaps    []plan.Gap // in offset order; Catalog has no data objects in these ranges
+	gaps    []plan.OffsetGap // in offset order; Catalog has no data objects in these ranges
 	rebuilt bool
 }
 
 // visitor receives what a scan reads. If gap is nil, a lost object ends the scan with its error.
 type visitor struct {
 	batches func([]byte) error
-	gap     func(*layout, plan.Gap) error
+	gap     func(*layout, plan.OffsetGap) error
 }
 
 // errPastRestoreTime ends a scan at a batch that is later than the restore's time.
@@ -43,7 +43,7 @@ var errPastRestoreTime = errors.New("the batch is later than the time to restore
 
 // scanBatches reads a span's batches from the object store, starting at the offset from, and passes
 // them to v, many at a time. It returns errPastRestoreTime at a batch that is later than span.UntilMillis.
-func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, v visitor,
+func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID, span plan.IngestSpan, from int64, v visitor,
 ) error {
 	if from = max(from, span.Start); from >= span.End {
 		return nil
@@ -68,15 +68,15 @@ func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID,
 // readLayout reads the catalog that q.Pointer names. If that is lost and rebuild is set, it
 // rebuilds the catalog.
 func (s *backupReader) readLayout(ctx context.Context, q storereader.LostCatalog, rebuild bool) (*layout, error) {
-	catalog, cause := storereader.Partition{Store: s.store, ID: q.ID}.Catalog(ctx, q.Pointer.Catalog)
-	if !rebuild || !backupstore.IsLost(cause) {
+	catalog, cause := storereader.PartitionReader{Store: s.store, ID: q.ID}.ReadCatalog(ctx, q.Pointer.Catalog)
+	if !rebuild || !backupstore.IsPermanentlyUnreadable(cause) {
 		return &layout{Catalog: catalog, id: q.ID}, cause
 	}
-	q.Compacted = s.Compacted(q.ID.Topic)
-	result, err := storereader.RebuildCatalog(ctx, lostAsCorruptStore{s.store}, backupstore.NewHistory(s.store).OriginOf, q)
+	q.Compacted = s.IsTopicCompacted(q.ID.Topic)
+	result, err := storereader.RebuildCatalog(ctx, lostAsCorruptStore{s.store}, backupstore.NewHistory(s.store).GenerationOrigin, q)
 	l := &layout{Catalog: result.Catalog, id: q.ID, rebuilt: true}
 	for _, r := range result.Lost {
-		l.gaps = append(l.gaps, plan.Gap{Range: r, Cause: fmt.Errorf("the records are not in any readable backup "+
+		l.gaps = append(l.gaps, plan.OffsetGap{OffsetRange: r, Cause: fmt.Errorf("the records are not in any readable backup "+
 			"object, and the partition's object list cannot be read: %w", cause)})
 	}
 	return l, err
@@ -96,14 +96,14 @@ func (s lostAsCorruptStore) GetRange(ctx context.Context, name string, offset in
 }
 
 func asCorruption(err error) error {
-	if backupstore.IsLost(err) {
+	if backupstore.IsPermanentlyUnreadable(err) {
 		return errors.Join(err, objstore.ErrCorrupt)
 	}
 	return err
 }
 
 // scan passes the batches and gaps of the offsets [span.Start, span.End) to v, in order.
-func (s *backupReader) scan(ctx context.Context, l *layout, span plan.Span, v visitor) (err error) {
+func (s *backupReader) scan(ctx context.Context, l *layout, span plan.IngestSpan, v visitor) (err error) {
 	from, gaps := span.Start, l.gaps
 	passGapsBelow := func(offset int64) error {
 		for ; len(gaps) > 0 && gaps[0].Start < offset; gaps = gaps[1:] {
@@ -116,7 +116,7 @@ func (s *backupReader) scan(ctx context.Context, l *layout, span plan.Span, v vi
 		}
 		return nil
 	}
-	for _, obj := range l.DataObjects[l.Find(from):] {
+	for _, obj := range l.DataObjects[l.FindByOffset(from):] {
 		if obj.Start >= span.End {
 			break
 		}
@@ -132,22 +132,22 @@ func (s *backupReader) scan(ctx context.Context, l *layout, span plan.Span, v vi
 	return passGapsBelow(span.End)
 }
 
-func (s *backupReader) scanDataObject(ctx context.Context, l *layout, obj archive.DataObject, span plan.Span, v visitor) error {
+func (s *backupReader) scanDataObject(ctx context.Context, l *layout, obj archive.DataObject, span plan.IngestSpan, v visitor) error {
 	from := span.Start
 	for cursor := s.openDataObject(l.id, obj, from); ; {
 		batches, err := cursor.Next(ctx)
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
-		case backupstore.IsLost(err) && v.gap != nil:
-			return v.gap(l, plan.GapOf(obj, from, err))
+		case backupstore.IsPermanentlyUnreadable(err) && v.gap != nil:
+			return v.gap(l, plan.GapFromLostObject(obj, from, err))
 		case err != nil:
 			return err
 		}
-		for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+		for b, rest, err := batch.SplitFirst(batches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 			from = b.NextOffset()
 		}
-		batches, stopped := span.Take(batches)
+		batches, stopped := span.BatchesWithinTimeLimit(batches)
 		if len(batches) > 0 {
 			err = v.batches(batches)
 		}
@@ -159,18 +159,18 @@ func (s *backupReader) scanDataObject(ctx context.Context, l *layout, obj archiv
 	}
 }
 
-func (s *backupReader) openDataObject(id metadata.PartitionID, obj archive.DataObject, from int64) *storereader.Cursor {
-	return storereader.Partition{Store: s.store, ID: id}.Open(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
+func (s *backupReader) openDataObject(id metadata.PartitionID, obj archive.DataObject, from int64) *storereader.BatchCursor {
+	return storereader.PartitionReader{Store: s.store, ID: id}.OpenCursor(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
 }
 
 // closeGap decides the outcome of the transactions that are open where a gap begins; see
-// plan.CloseGap.
-func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, producers []producer.Info,
-) (plan.ClosedGap, error) {
+// plan.EndTxnsInGap.
+func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.OffsetGap, producers []producer.Info,
+) (plan.GapWithTxnMarkers, error) {
 	open := slices.DeleteFunc(producers, func(p producer.Info) bool { return p.TxnFirst < 0 })
-	after := plan.AfterGap{Producers: l.ProducerInfos(), UnknownFrom: math.MaxInt64}
+	after := plan.TxnStateAfterGap{Producers: l.ProducerInfos(), UnknownFrom: math.MaxInt64}
 	if l.rebuilt {
-		after = plan.AfterGap{}
+		after = plan.TxnStateAfterGap{}
 	}
 	unknown := func(abortedFrom int64) {
 		if abortedFrom >= 0 {
@@ -182,20 +182,20 @@ func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, prod
 			unknown(later.AbortedFrom)
 		}
 	}
-	for obj := range l.WithAbortsIn(g.End, g.Start) {
+	for obj := range l.ObjectsWithAbortedTxns(g.End, g.Start) {
 		if len(open) == 0 {
 			break
 		}
-		switch index, err := (storereader.Partition{Store: s.store, ID: l.id}).Index(ctx, obj); {
-		case backupstore.IsLost(err):
+		switch index, err := (storereader.PartitionReader{Store: s.store, ID: l.id}).ReadIndex(ctx, obj); {
+		case backupstore.IsPermanentlyUnreadable(err):
 			unknown(obj.AbortedFrom)
 		case err != nil:
-			return plan.ClosedGap{}, err
+			return plan.GapWithTxnMarkers{}, err
 		default:
 			after.Aborted = append(after.Aborted, index.Aborted...)
 		}
 	}
-	return plan.CloseGap(g, open, after)
+	return plan.EndTxnsInGap(g, open, after)
 }
 
 // replayer is a visitor that keeps the state of the producers, for a reader that has no log. It
@@ -203,7 +203,7 @@ func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, prod
 type replayer struct {
 	producers *producer.State
 	each      func(batch.Batch) error
-	closed    []plan.ClosedGap
+	closed    []plan.GapWithTxnMarkers
 }
 
 func newReplayer(each func(batch.Batch) error) *replayer {
@@ -211,8 +211,8 @@ func newReplayer(each func(batch.Batch) error) *replayer {
 }
 
 func (r *replayer) visitor(ctx context.Context, s *backupReader) visitor {
-	return visitor{batches: r.replay, gap: func(l *layout, g plan.Gap) error {
-		closed, err := s.closeGap(ctx, l, g, r.producers.Infos())
+	return visitor{batches: r.replay, gap: func(l *layout, g plan.OffsetGap) error {
+		closed, err := s.closeGap(ctx, l, g, r.producers.DescribeProducers())
 		if err != nil {
 			return err
 		}
@@ -222,7 +222,7 @@ func (r *replayer) visitor(ctx context.Context, s *backupReader) visitor {
 }
 
 func (r *replayer) replay(batches []byte) error {
-	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(batches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		r.producers.Replay(b, 0)
 		if err := r.each(b); err != nil {
 			return err

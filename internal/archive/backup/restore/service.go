@@ -69,12 +69,12 @@ type Quorum interface {
 // Decider proposes a command that is computed from the current metadata. *cluster.Cluster
 // implements it.
 type Decider interface {
-	Decide(context.Context, func(controller.View) (metadata.Command, error)) error
+	ProposeDecision(context.Context, func(controller.View) (metadata.Command, error)) error
 }
 
 // Groups commits the offsets of groups in a restored topic. *metasync.Service implements it.
 type Groups interface {
-	CommitRestored(ctx context.Context, version uint64, groups []group.Restored) []*wire.PbGroupCopied
+	CommitRestoredOffsets(ctx context.Context, version uint64, groups []group.RestoredOffsets) []*wire.PbGroupCopied
 }
 
 // Options contains the dependencies of a Service.
@@ -88,7 +88,7 @@ type Options struct {
 
 	// An undelete needs these.
 	Retained *retained.Service
-	Levels   func() metadata.LevelSupport
+	Levels   func() metadata.SupportedLevels
 	AbortTxn func(context.Context, *metadata.Txn) error
 
 	Store    objstore.Store // the cluster's own object store, or nil
@@ -121,7 +121,7 @@ type Service struct {
 
 // New returns a Service, which does nothing until Run is called.
 func New(o Options) *Service {
-	s := &Service{o: o, changed: make(chan struct{}, 1), starts: tasks.New()}
+	s := &Service{o: o, changed: make(chan struct{}, 1), starts: tasks.NewGroup()}
 	s.pending.byRequest = map[kctlmsg.RestoreRequest]*pendingStart{}
 	return s
 }
@@ -159,7 +159,7 @@ type attempt struct {
 	// lastProgress and groups are used only on the controller. groups belongs to the goroutine of
 	// coordinate, and is nil until the groups' offsets have been read from the backup.
 	lastProgress atomic.Pointer[progress]
-	groups       *[]group.Restored
+	groups       *[]group.RestoredOffsets
 }
 
 // minPollInterval is the shortest delay between two calls that repeat makes, and errorBackoff is
@@ -216,7 +216,7 @@ func repeat(ctx context.Context, round func() error) {
 // proposeChange proposes a change of the restore's state to the metadata log. It proposes nothing
 // if the attempt is over, or if change returns an error.
 func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image, *metadata.AlterRestore) error) error {
-	return a.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
+	return a.o.Cluster.ProposeDecision(ctx, func(v controller.View) (metadata.Command, error) {
 		r := a.runningRestore(v.Image)
 		if r == nil {
 			return nil, nil
@@ -229,7 +229,7 @@ func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image
 
 // withRecoveryHint extends the error of a lost object with advice on how to continue the restore.
 func (a *attempt) withRecoveryHint(err error) error {
-	if a.initial.SkipUnreadable || a.initial.IsUndelete() || !backupstore.IsLost(err) {
+	if a.initial.SkipUnreadable || a.initial.IsUndelete() || !backupstore.IsPermanentlyUnreadable(err) {
 		return err
 	}
 	const resume = "`kctl backup restore --resume --partial` continues without the unreadable data and lists what is lost"
@@ -243,7 +243,7 @@ func (a *attempt) withRecoveryHint(err error) error {
 // failIfPermanent marks the restore as failed if retrying cannot resolve err. topic is the topic
 // that the error is about, or "".
 func (a *attempt) failIfPermanent(ctx context.Context, topic string, err error) {
-	if !backupstore.IsLost(err) && !errors.Is(err, objstore.ErrDenied) && !errors.Is(err, objstore.ErrRejected) &&
+	if !backupstore.IsPermanentlyUnreadable(err) && !errors.Is(err, objstore.ErrDenied) && !errors.Is(err, objstore.ErrRejected) &&
 		!errors.As(err, new(*archive.RejectedError)) && !errors.As(err, new(*commitlog.ContinuityError)) {
 		return
 	}
@@ -251,7 +251,7 @@ func (a *attempt) failIfPermanent(ctx context.Context, topic string, err error) 
 	_ = a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		// If this proposal fails, the next try meets the same error and proposes again.
 		c.Restore.Failure = metadata.RestoreNote{Topic: topic, Text: fmt.Sprintf("broker %d: %v", a.o.Self, err)}
-		if c.Restore.IsUndelete() && c.Restore.Phase == metadata.RestoreIngesting { // a new undelete can choose other logs
+		if c.Restore.IsUndelete() && c.Restore.Phase == metadata.RestorePhaseIngesting { // a new undelete can choose other logs
 			a.cancel(im, c)
 		}
 		return nil

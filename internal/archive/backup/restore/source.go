@@ -17,13 +17,13 @@ import (
 type logReader interface {
 	RangesOf(topic uuid.UUID, partition int32) plan.PartitionRanges
 	CommitMarkers(part plan.PartitionRanges, producers []producer.Info, nowMillis int64) []batch.Batch
-	scanBatches(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, v visitor) error
+	scanBatches(ctx context.Context, id metadata.PartitionID, span plan.IngestSpan, from int64, v visitor) error
 }
 
 // logs returns the reader of the restore's logs, or nil if its backup has not been read yet.
 func (a *attempt) logs() logReader {
 	if a.initial.IsUndelete() {
-		return retainedReader{plan.RetainedSource{Restore: a.initial}, a.o.Retained}
+		return retainedReader{plan.RetainedLogSource{Restore: a.initial}, a.o.Retained}
 	} else if src := a.source.Load(); src != nil {
 		return src
 	}
@@ -32,7 +32,7 @@ func (a *attempt) logs() logReader {
 
 // backupReader is an open object store, with the one or two backups in it that a restore reads.
 type backupReader struct {
-	plan.Source
+	plan.SourceBackups
 	store   objstore.Store
 	close   func()
 	partial bool // the restore skips lost objects
@@ -61,9 +61,9 @@ func (s *Service) reopenBackups(ctx context.Context, r *metadata.Restore) (*back
 	if err != nil {
 		return nil, err
 	}
-	var c plan.Choice
-	c.Base, _ = archive.ParseName(r.Backup) // an empty text gives the zero name
-	c.Next, _ = archive.ParseName(r.NextBackup)
+	var c plan.BackupChoice
+	c.Base, _ = archive.ParseObjectName(r.Backup) // an empty text gives the zero name
+	c.Next, _ = archive.ParseObjectName(r.NextBackup)
 	src.partial = r.SkipUnreadable
 	if _, err := src.read(ctx, c, r.UntilMillis); err != nil {
 		src.close()
@@ -74,8 +74,8 @@ func (s *Service) reopenBackups(ctx context.Context, r *metadata.Restore) (*back
 
 // read reads the backups of a choice. After an error it returns the name of the one that has
 // failed.
-func (s *backupReader) read(ctx context.Context, c plan.Choice, untilMillis int64) (_ metadata.ObjectName, err error) {
-	s.Source = plan.Source{UntilMillis: untilMillis}
+func (s *backupReader) read(ctx context.Context, c plan.BackupChoice, untilMillis int64) (_ metadata.ObjectName, err error) {
+	s.SourceBackups = plan.SourceBackups{UntilMillis: untilMillis}
 	if c.Base != (metadata.ObjectName{}) {
 		if s.Base, err = backupstore.Read(ctx, s.store, c.Base); err != nil {
 			return c.Base, err

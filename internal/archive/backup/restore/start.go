@@ -94,9 +94,9 @@ func (s *Service) begin(ctx context.Context, q kctlmsg.RestoreRequest, report fu
 	report("recording the restore in the metadata")
 	p, err := s.decide(ctx, in, q.DryRun)
 	if err == nil && !q.DryRun {
-		s.o.Logger.Info("restore begins", "point", archive.FormatName(src.Last().Name), "topics", len(p.Topics))
+		s.o.Logger.Info("restore begins", "point", archive.FormatObjectName(src.NewestBackup().Name), "topics", len(p.Topics))
 	}
-	p.ID, p.Backup = q.ID, backupstore.Describe(src.Last().BackupHeader)
+	p.ID, p.Backup = q.ID, backupstore.HeaderToMessage(src.NewestBackup().BackupHeader)
 	return p.RestorePlan, err
 }
 
@@ -107,7 +107,7 @@ func (s *Service) decide(ctx context.Context, in plan.Input, dry bool) (plan.Pla
 
 func (s *Service) decideWith(ctx context.Context, in plan.Input, dry bool, makePlan func(plan.Input) (plan.Plan, error),
 ) (p plan.Plan, _ error) {
-	err := s.o.Cluster.Decide(ctx, func(v controller.View) (_ metadata.Command, err error) {
+	err := s.o.Cluster.ProposeDecision(ctx, func(v controller.View) (_ metadata.Command, err error) {
 		if last := metadata.RestoreOf(v.Image); last.InProgress() {
 			return nil, busyError(last)
 		}
@@ -120,9 +120,9 @@ func (s *Service) decideWith(ctx context.Context, in plan.Input, dry bool, makeP
 	return p, err
 }
 
-func randomChoices() controller.RandomInputs {
+func randomChoices() controller.TopicRandomness {
 	id, _ := uuid.New(rand.Reader) // crypto/rand does not fail
-	return controller.RandomInputs{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
+	return controller.TopicRandomness{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }
 
 func busyError(r *metadata.Restore) error {
@@ -154,8 +154,8 @@ func (s *Service) joinRestore(ctx context.Context, r *metadata.Restore, q kctlms
 	if r.ID != q.ID && !src.matches(ctx, r, q) {
 		return kctlmsg.RestorePlan{}, busyError(r)
 	}
-	a := kctlmsg.RestorePlan{ID: r.ID, Backup: backupstore.Describe(src.Last().BackupHeader), Resumed: r.ID != q.ID}
-	a.Topics, a.Notes = src.Describe(r, s.o.Quorum.Image()), notesOf(r.Notes...)
+	a := kctlmsg.RestorePlan{ID: r.ID, Backup: backupstore.HeaderToMessage(src.NewestBackup().BackupHeader), Resumed: r.ID != q.ID}
+	a.Topics, a.Notes = src.RestoredTopics(r, s.o.Quorum.Image()), notesOf(r.Notes...)
 	if q.DryRun || r.IsRunning() || !r.InProgress() {
 		return a, nil
 	}
@@ -178,22 +178,22 @@ func (s *backupReader) matches(ctx context.Context, r *metadata.Restore, q kctlm
 		return r.NextBackup == ""
 	}
 	asked := newChooser(&backupReader{store: s.store}, q)
-	return asked.choose(ctx) == nil && asked.Names(q.From) == r.RestoreSource
+	return asked.choose(ctx) == nil && asked.ToRestoreSource(q.From) == r.RestoreSource
 }
 
 // Cancel ends a restore that has opened no topic yet, and deletes its topics. Cancelling a takeover
 // also releases the ownership of the object store. Otherwise the backups of this empty cluster
 // would replace the old cluster's, which are still needed.
 func (s *Service) Cancel(ctx context.Context, q kctlmsg.CancelRestoreRequest) (a kctlmsg.CancelledRestore, err error) {
-	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
+	err = s.o.Cluster.ProposeDecision(ctx, func(v controller.View) (metadata.Command, error) {
 		r := metadata.RestoreOf(v.Image)
 		switch named := r != nil && (q.ID == "" || q.ID == r.ID); {
-		case named && q.ID != "" && r.Phase == metadata.RestoreCancelled:
+		case named && q.ID != "" && r.Phase == metadata.RestorePhaseCancelled:
 			// The cancellation has succeeded already. The client repeats it because the response was lost.
 			return nil, nil
 		case !named || !r.InProgress():
 			return nil, archive.NotFoundf("no such restore is in progress")
-		case r.Phase != metadata.RestoreIngesting:
+		case r.Phase != metadata.RestorePhaseIngesting:
 			return nil, archive.Rejectedf("the restore can no longer be cancelled, because it has copied all data " +
 				"and its topics may already contain new records")
 		}
@@ -215,7 +215,7 @@ func (s *Service) Cancel(ctx context.Context, q kctlmsg.CancelRestoreRequest) (a
 // cancel turns c into the command that cancels its restore, and returns the topics that it deletes.
 func (s *Service) cancel(im *metadata.Image, c *metadata.AlterRestore) (deleted []string) {
 	r := &c.Restore
-	r.Phase, r.EndedMillis = metadata.RestoreCancelled, s.o.Wall().UnixMilli()
+	r.Phase, r.EndedMillis = metadata.RestorePhaseCancelled, s.o.Wall().UnixMilli()
 	for _, t := range r.Topics {
 		if _, ok := im.TopicByID(t.ID); ok {
 			c.With, deleted = append(c.With, metadata.DeleteTopic{ID: t.ID}), append(deleted, t.Name)
@@ -253,9 +253,9 @@ func (s *Service) Status() *kctlmsg.RestoreStatus {
 		a.Topic = r.Topics[0].Name
 	}
 	switch {
-	case r.Phase == metadata.RestoreDone:
+	case r.Phase == metadata.RestorePhaseDone:
 		a.State = kctlmsg.RestoreDone
-	case r.Phase == metadata.RestoreCancelled:
+	case r.Phase == metadata.RestorePhaseCancelled:
 		a.State = kctlmsg.RestoreCancelled
 		if r.IsUndelete() && r.Failure.Text != "" {
 			a.Errors = notesOf(r.Failure)

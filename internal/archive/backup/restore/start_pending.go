@@ -17,8 +17,8 @@ import (
 // not start a restore much later.
 
 const (
-	responseWait = kctlmsg.Timeout / 4
-	abandonAfter = kctlmsg.Timeout
+	responseWait = kctlmsg.WorkerTimeout / 4
+	abandonAfter = kctlmsg.WorkerTimeout
 )
 
 // pendingStart is the work on one request. plan and err are valid once done is closed.

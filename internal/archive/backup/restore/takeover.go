@@ -15,13 +15,13 @@ import (
 )
 
 // readOwner reads the store's owner. With partial, a corrupt owner object is treated as missing.
-func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.Owner, corrupt bool, _ error) {
+func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.StoreOwner, corrupt bool, _ error) {
 	owner, err := storereader.ReadOwner(ctx, s.store)
 	switch {
-	case !backupstore.IsLost(err):
+	case !backupstore.IsPermanentlyUnreadable(err):
 		return owner, false, err
 	case partial:
-		return archive.Owner{}, true, nil
+		return archive.StoreOwner{}, true, nil
 	}
 	if corruption, ok := errors.AsType[*archive.CorruptionError](err); ok {
 		err = fmt.Errorf("the object %q, which records the cluster that owns the object store, cannot be used: %s",
@@ -33,13 +33,13 @@ func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.O
 
 // checkOwnerIsGone rejects a takeover while the store's owner writes heartbeats. If the owner has
 // never written any, it adds a warning to in.
-func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in *plan.Input) error {
+func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.StoreOwner, in *plan.Input) error {
 	im := s.o.Quorum.Image()
-	isOwner := owner == archive.OwnerOf(im) && metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone
+	isOwner := owner == archive.ExpectedStoreOwner(im) && metadata.ArchivesOf(im).Ownership().State != metadata.OwnershipNone
 	if in.Request.OwnerIsGone || isOwner {
 		return nil
 	}
-	stale, err := backupstore.WatchOwner(ctx, s.o.Store, s.staleHeartbeat.Load())
+	stale, err := backupstore.WatchOwnerHeartbeat(ctx, s.o.Store, s.staleHeartbeat.Load())
 	if errors.Is(err, backupstore.ErrOwnerAlive) {
 		return archive.Rejectedf("cluster %s owns the object store and is still running. Stop that cluster first, or "+
 			"add --owner-is-gone to take over anyway. For a recovery drill, use --from on brokers that are not "+
@@ -55,7 +55,7 @@ func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in 
 	in.NowMillis = s.o.Wall().UnixMilli()
 	s.staleHeartbeat.Store(stale) // the request that follows a dry run need not wait again
 	// After a downgrade, the store still has the last heartbeat of the newer release.
-	if stale.Owner != owner || in.NewestMillis > stale.TimeMillis+backupstore.HeartbeatTimeout.Milliseconds() {
+	if stale.StoreOwner != owner || in.NewestMillis > stale.TimeMillis+backupstore.HeartbeatTimeout.Milliseconds() {
 		age := time.Duration(max(0, in.NowMillis-in.NewestMillis)) * time.Millisecond
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
 			"Cannot determine whether the cluster that owns the object store is still running, because it writes no "+

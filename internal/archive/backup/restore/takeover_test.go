@@ -24,8 +24,8 @@ import (
 var takeOver, takeAll = kctlmsg.RestoreRequest{TakeOver: true}, kctlmsg.RestoreRequest{TakeOver: true, Partial: true}
 
 func (c *oldCluster) writeHeartbeat() {
-	sign := archive.Heartbeat{Owner: archive.OwnerOf(c.im), TimeMillis: time.Now().UnixMilli()}
-	c.testCluster.store.SetRaw(archive.HeartbeatKey, sign.Encode())
+	sign := archive.OwnerHeartbeat{StoreOwner: archive.ExpectedStoreOwner(c.im), TimeMillis: time.Now().UnixMilli()}
+	c.testCluster.store.SetRawObject(archive.HeartbeatKey, sign.Encode())
 }
 
 func TestTakeoverIsRejectedWhileOwnerIsRunning(t *testing.T) {
@@ -44,7 +44,7 @@ func TestTakeoverIsRejectedWhileOwnerIsRunning(t *testing.T) {
 		}
 		began := time.Now()
 		r.start(kctlmsg.RestoreRequest{TakeOver: true, OwnerIsGone: true, DryRun: true})
-		if writes := r.store.Requests(objstore.Put); writes > 0 || time.Since(began) > 0 {
+		if writes := r.store.RequestCount(objstore.OpPut); writes > 0 || time.Since(began) > 0 {
 			t.Errorf("%d objects were written, and --owner-is-gone took %v", writes, time.Since(began))
 		}
 
@@ -61,7 +61,7 @@ func TestTakeoverIsRejectedWhileOwnerIsRunning(t *testing.T) {
 func TestStaleHeartbeatInLockedBucketIsInconclusive(t *testing.T) {
 	withTestCluster(t, func(t *testing.T, r *testCluster) {
 		r.backUpTopic().cluster.writeHeartbeat()
-		r.store.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.OpPut)
 		_, err := r.tryStart(kctlmsg.RestoreRequest{TakeOver: true, DryRun: true})
 		wantRejection(t, err, "cannot be overwritten")
 	})
@@ -104,7 +104,7 @@ func TestTakeoverWarnsAboutOwnerWithoutHeartbeats(t *testing.T) {
 			old := r.oldCluster()
 			p := old.topic("t", 1, tiered)[0]
 			if downgraded {
-				r.store.SetRaw(archive.HeartbeatKey, archive.Heartbeat{Owner: archive.OwnerOf(old.im), TimeMillis: old.nowMillis}.Encode())
+				r.store.SetRawObject(archive.HeartbeatKey, archive.OwnerHeartbeat{StoreOwner: archive.ExpectedStoreOwner(old.im), TimeMillis: old.nowMillis}.Encode())
 			}
 			old.backUp()
 			old.nowMillis = time.Now().Add(-2 * time.Hour).UnixMilli()
@@ -138,7 +138,7 @@ func TestTakeoverAdoptsAllUploadedRecords(t *testing.T) {
 			p.write(3)
 			p.upload()
 		}
-		r.store.SetRaw(first.catalog, nil) // as if the cluster had died before it wrote that
+		r.store.SetRawObject(first.catalog, nil) // as if the cluster had died before it wrote that
 
 		plan := r.start(takeAll)
 		r.settle(kctlmsg.RestoreDone)
@@ -207,7 +207,7 @@ func (p *oldPartition) adoptInNewCluster(generation uint32, pointer metadata.Arc
 	c := p.cluster
 	t, _ := c.im.TopicByID(p.id.Topic)
 	configs := c.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
-	c.im, c.epoch = metadata.Empty(), c.epoch+int32(metadata.EpochGap)
+	c.im, c.epoch = metadata.EmptyImage(), c.epoch+int32(metadata.EpochGapAfterIngest)
 	c.apply(metadata.SetClusterID{ID: uuid.UUID{0xc, byte(generation)}})
 	c.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	c.apply(metadata.CreateTopic{
@@ -215,9 +215,9 @@ func (p *oldPartition) adoptInNewCluster(generation uint32, pointer metadata.Arc
 		LeaderEpoch: metadata.LeaderEpoch(c.epoch),
 	})
 	c.apply(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: generation}})
-	adopted := []metadata.ArchiveAdoption{{PartitionID: p.id, Pointer: pointer}}
+	adopted := []metadata.ImportedArchivePointer{{PartitionID: p.id, Pointer: pointer}}
 	c.apply(metadata.AdoptArchives{Generation: generation, Entries: adopted})
-	c.testCluster.store.SetRaw(archive.OwnerKey, archive.OwnerOf(c.im).Encode())
+	c.testCluster.store.SetRawObject(archive.OwnerKey, archive.ExpectedStoreOwner(c.im).Encode())
 }
 
 func TestSecondTakeoverNeverServesAbandonedRecords(t *testing.T) {
@@ -243,8 +243,8 @@ func TestSecondTakeoverNeverServesAbandonedRecords(t *testing.T) {
 					if backup {
 						old.backUp()
 					}
-					r.store.SetRaw(p.catalog, nil)
-					r.store.SetRaw(p.dataObjects[2], nil)
+					r.store.SetRawObject(p.catalog, nil)
+					r.store.SetRawObject(p.dataObjects[2], nil)
 
 					_, err := r.tryStart(q)
 					switch {
@@ -259,7 +259,7 @@ func TestSecondTakeoverNeverServesAbandonedRecords(t *testing.T) {
 						r.start(takeAll)
 					}
 					r.settle(kctlmsg.RestoreDone)
-					r.wantRecords("t", p, archive.Range{Start: 4, End: 6})
+					r.wantRecords("t", p, archive.OffsetRange{Start: 4, End: 6})
 				})
 			})
 		}
@@ -277,13 +277,13 @@ func TestTakeoverDoesNotFallBackToEarlierOwnerAutomatically(t *testing.T) {
 		p.takeOverAt(kept)
 		p.write(2)
 		p.upload()
-		for _, key := range slices.Backward(r.store.Names()) {
-			if k, _ := archive.ParseKey(key); k.Kind == archive.KindBackup && k.Name.Generation == 2 {
-				r.store.SetRaw(key, nil)
+		for _, key := range slices.Backward(r.store.ObjectNames()) {
+			if k, _ := archive.ParseObjectKey(key); k.Kind == archive.KindBackup && k.Name.Generation == 2 {
+				r.store.SetRawObject(key, nil)
 			}
 		}
 		_, err := r.tryStart(takeAll)
-		wantRejection(t, err, "--point "+archive.FormatName(abandoned))
+		wantRejection(t, err, "--point "+archive.FormatObjectName(abandoned))
 	})
 }
 
@@ -293,7 +293,7 @@ func TestUploadsOfCancelledTakeoversDoNotBlockTheNextOne(t *testing.T) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, backedUp)[0]
 		p.write(2)
-		pointer, backup := p.upload(), archive.FormatName(old.backUp())
+		pointer, backup := p.upload(), archive.FormatObjectName(old.backUp())
 		for _, generation := range []uint32{2, 3} {
 			p.adoptInNewCluster(generation, pointer)
 			p.write(2)
@@ -302,10 +302,10 @@ func TestUploadsOfCancelledTakeoversDoNotBlockTheNextOne(t *testing.T) {
 		r.must(r.propose(metadata.SetStoreOwnership{Next: metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: 3}}))
 		r.must(r.propose(metadata.ReleaseStoreOwnership{}))
 
-		r.must(backupstore.WriteOrigin(t.Context(), r.store, archive.ContinuationOf(2, 1))) // so that takeover had finished
+		r.must(backupstore.WriteGenerationOrigin(t.Context(), r.store, archive.OriginFromParentGeneration(2, 1))) // so that takeover had finished
 		_, err := r.tryStart(takeOver)
 		wantRejection(t, err, "--point "+backup)
-		r.store.SetRaw(archive.OriginKey(2), nil)
+		r.store.SetRawObject(archive.OriginKey(2), nil)
 		if got := r.start(takeOver).Backup.Name; got != backup {
 			t.Errorf("the take-over restores %s, want %s", got, backup)
 		}
@@ -317,14 +317,14 @@ func TestTakeoverAdoptsNoUploadsAbandonedByRollback(t *testing.T) {
 		old := r.oldCluster()
 		p := old.topic("t", 1, tiered, backedUp)[0]
 		p.write(2)
-		origin := archive.Origin{Generation: 2, Last: old.backUp()}
+		origin := archive.GenerationOrigin{Generation: 2, Last: old.backUp()}
 		origin.LastMillis = old.nowMillis
 		p.write(2)
 		old.backUp()
-		r.must(backupstore.WriteOrigin(t.Context(), r.store, origin)) // and that generation's only backup is lost
-		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode())
+		r.must(backupstore.WriteGenerationOrigin(t.Context(), r.store, origin)) // and that generation's only backup is lost
+		r.store.SetRawObject(archive.OwnerKey, archive.StoreOwner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode())
 		_, err := r.tryStart(takeOver)
-		wantRejection(t, err, "--point "+archive.FormatName(origin.Last))
+		wantRejection(t, err, "--point "+archive.FormatObjectName(origin.Last))
 	})
 }
 
@@ -347,16 +347,16 @@ func TestStartTakesFewRequestsRegardlessOfBackupCount(t *testing.T) {
 				Resource: metadata.Resource{Type: metadata.ResourceBroker},
 				Set:      map[string]string{"num.partitions": fmt.Sprint(i + 1)},
 			})
-			names, times = append(names, archive.FormatName(old.backUp())), append(times, old.nowMillis)
+			names, times = append(names, archive.FormatObjectName(old.backUp())), append(times, old.nowMillis)
 		}
 		for q, want := range map[kctlmsg.RestoreRequest]int{
 			takeOver: 2999, topicT: 2999, {Topic: "t", Backup: names[7]}: 7, {TakeOver: true, Backup: names[1500]}: 1500,
 			{AtMs: times[1234]}: 1234, {Topic: "t", AtMs: times[2000], Exact: true}: 2001,
 		} {
-			before := r.store.Requests(objstore.Get) + r.store.Requests(objstore.List)
+			before := r.store.RequestCount(objstore.OpGet) + r.store.RequestCount(objstore.OpList)
 			q.DryRun = true
 			got := r.start(q).Backup.Name
-			if n := r.store.Requests(objstore.Get) + r.store.Requests(objstore.List) - before; n > 100 || got != names[want] {
+			if n := r.store.RequestCount(objstore.OpGet) + r.store.RequestCount(objstore.OpList) - before; n > 100 || got != names[want] {
 				t.Errorf("%+v takes %d requests, and gives %s, want %s", q, n, got, names[want])
 			}
 		}
@@ -370,10 +370,10 @@ func TestBackupChoiceByTimeFollowsLineageAfterRollback(t *testing.T) {
 				old := r.oldCluster()
 				p := old.topic("t", 1, backedUp)[0]
 				p.write(2)
-				kept, back := archive.FormatName(old.backUp()), old.nowMillis+1
+				kept, back := archive.FormatObjectName(old.backUp()), old.nowMillis+1
 				p.write(2)
 				old.topic("young", 1, backedUp)
-				abandoned, then := archive.FormatName(old.backUp()), old.nowMillis
+				abandoned, then := archive.FormatObjectName(old.backUp()), old.nowMillis
 				old.backUp()
 				r.putBackup = func() error {
 					old.im = r.image()
@@ -384,7 +384,7 @@ func TestBackupChoiceByTimeFollowsLineageAfterRollback(t *testing.T) {
 				}
 				r.start(kctlmsg.RestoreRequest{TakeOver: true, AtMs: back, Exact: exact})
 				r.settle(kctlmsg.RestoreDone)
-				r.store.SetRaw(lost, nil)
+				r.store.SetRawObject(lost, nil)
 
 				try := func(q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 					q.Topic, q.As, q.DryRun = cmp.Or(q.Topic, "t"), "copy", true

@@ -62,7 +62,7 @@ func (c *ingester) checkAdopted(ctx context.Context, failed bool) error {
 	}
 	if l.rebuilt || len(l.gaps) > 0 {
 		if !c.initial.SkipUnreadable {
-			return fmt.Errorf("offsets %v: %w", l.gaps[0].Range, l.gaps[0].Cause)
+			return fmt.Errorf("offsets %v: %w", l.gaps[0].OffsetRange, l.gaps[0].Cause)
 		} else if err := c.adoptReadable(ctx, l, pointer); err != nil {
 			return err
 		}
@@ -78,28 +78,28 @@ func (c *ingester) checkAdopted(ctx context.Context, failed bool) error {
 // checkDataObjects turns the unreadable data objects of l into gaps. It reads the batches of the
 // newest objects, up to limit bytes, and only the index of the others.
 func (c *ingester) checkDataObjects(ctx context.Context, l *layout, limit int64) error {
-	at, firstWhole := storereader.Partition{Store: c.source.Load().store, ID: l.id}, len(l.DataObjects)
+	at, firstWhole := storereader.PartitionReader{Store: c.source.Load().store, ID: l.id}, len(l.DataObjects)
 	for ; firstWhole > 0 && limit > 0; firstWhole-- {
 		limit -= l.DataObjects[firstWhole-1].Bytes
 	}
 	problems := make([]error, len(l.DataObjects))
-	if err := tasks.UntilError(checkers, len(l.DataObjects), func(i int) (err error) {
+	if err := tasks.RunParallelUntilError(checkers, len(l.DataObjects), func(i int) (err error) {
 		if i < firstWhole {
-			_, err = at.Index(ctx, l.DataObjects[i])
+			_, err = at.ReadIndex(ctx, l.DataObjects[i])
 		} else {
-			err = at.Check(ctx, l.DataObjects[i])
+			err = at.VerifyDataObject(ctx, l.DataObjects[i])
 		}
-		if backupstore.IsLost(err) {
+		if backupstore.IsPermanentlyUnreadable(err) {
 			problems[i], err = err, nil
 		}
 		return err
 	}); err != nil {
 		return err
 	}
-	var gaps []plan.Gap
+	var gaps []plan.OffsetGap
 	for i, problem := range problems {
 		if problem != nil {
-			gaps = append(gaps, plan.GapOf(l.DataObjects[i], l.Start, problem))
+			gaps = append(gaps, plan.GapFromLostObject(l.DataObjects[i], l.Start, problem))
 		}
 	}
 	l.addGaps(gaps)
@@ -116,15 +116,15 @@ func (c *ingester) checkDataObjects(ctx context.Context, l *layout, limit int64)
 }
 
 // addGaps replaces data objects with gaps. It ignores a gap that l has already.
-func (l *layout) addGaps(gaps []plan.Gap) {
+func (l *layout) addGaps(gaps []plan.OffsetGap) {
 	ends := map[int64]bool{}
 	for _, g := range gaps {
 		ends[g.End] = true
 	}
 	l.DataObjects = slices.DeleteFunc(l.DataObjects, func(p archive.DataObject) bool { return ends[p.End] })
 	l.gaps = append(l.gaps, gaps...)
-	slices.SortStableFunc(l.gaps, func(a, b plan.Gap) int { return cmp.Compare(a.End, b.End) })
-	l.gaps = slices.CompactFunc(l.gaps, func(a, b plan.Gap) bool { return a.End == b.End })
+	slices.SortStableFunc(l.gaps, func(a, b plan.OffsetGap) int { return cmp.Compare(a.End, b.End) })
+	l.gaps = slices.CompactFunc(l.gaps, func(a, b plan.OffsetGap) bool { return a.End == b.End })
 }
 
 // adoptReadable stores l as a new catalog, and replaces the pointer old with a pointer to that
@@ -139,20 +139,20 @@ func (c *ingester) adoptReadable(ctx context.Context, l *layout, old metadata.Ar
 		if len(gap.Markers) == 0 {
 			continue
 		}
-		if err := c.putFiller(ctx, l, gap, archive.NewName(im, rand.Uint64())); err != nil {
+		if err := c.putFiller(ctx, l, gap, archive.NewObjectName(im, rand.Uint64())); err != nil {
 			return err
 		}
 	}
 	// Consumers skip a gap only when they get a batch after it.
-	if n := len(l.gaps); n > 0 && l.gaps[n-1].End == l.End && l.Find(l.End-1) == len(l.DataObjects) {
-		if err := c.putFiller(ctx, l, plan.ClosedGap{Gap: l.gaps[n-1]}, archive.NewName(im, rand.Uint64())); err != nil {
+	if n := len(l.gaps); n > 0 && l.gaps[n-1].End == l.End && l.FindByOffset(l.End-1) == len(l.DataObjects) {
+		if err := c.putFiller(ctx, l, plan.GapWithTxnMarkers{OffsetGap: l.gaps[n-1]}, archive.NewObjectName(im, rand.Uint64())); err != nil {
 			return err
 		}
 	}
-	name := archive.NewName(im, rand.Uint64())
+	name := archive.NewObjectName(im, rand.Uint64())
 	object, pointer, err := l.Encode(l.id, name)
 	if err == nil {
-		err = c.o.Store.Put(ctx, archive.CatalogKey(l.id, name), objstore.Bytes(object))
+		err = c.o.Store.Put(ctx, archive.CatalogKey(l.id, name), objstore.BytesBody(object))
 	}
 	if err != nil {
 		return err
@@ -162,13 +162,13 @@ func (c *ingester) adoptReadable(ctx context.Context, l *layout, old metadata.Ar
 			return errNotReady
 		}
 		for _, g := range l.gaps {
-			plan.AddLoss(&change.Restore, c.local.Topic(), l.id.Partition, plan.ClosedGap{Gap: g})
+			plan.RecordLostOffsets(&change.Restore, c.local.Topic(), l.id.Partition, plan.GapWithTxnMarkers{OffsetGap: g})
 		}
 		for _, gap := range closed {
-			plan.AddLoss(&change.Restore, c.local.Topic(), l.id.Partition, gap)
+			plan.RecordLostOffsets(&change.Restore, c.local.Topic(), l.id.Partition, gap)
 		}
 		change.With = []metadata.Command{metadata.AdoptArchives{
-			Generation: c.initial.Generation, Entries: []metadata.ArchiveAdoption{{PartitionID: l.id, Pointer: pointer}},
+			Generation: c.initial.Generation, Entries: []metadata.ImportedArchivePointer{{PartitionID: l.id, Pointer: pointer}},
 		}}
 		return nil
 	})
@@ -177,8 +177,8 @@ func (c *ingester) adoptReadable(ctx context.Context, l *layout, old metadata.Ar
 // closeGaps finds the transactions that are open where the gaps begin, and decides how they end.
 // Readers of a tiered partition need only the aborted transactions, so such a partition is read
 // only from where those may begin.
-func (c *ingester) closeGaps(ctx context.Context, l *layout) ([]plan.ClosedGap, error) {
-	span, tiered := plan.Span{Start: l.End, UntilMillis: plan.NoLimit}, c.local.Settings().Topic.Archive.Tiered
+func (c *ingester) closeGaps(ctx context.Context, l *layout) ([]plan.GapWithTxnMarkers, error) {
+	span, tiered := plan.IngestSpan{Start: l.End, UntilMillis: plan.NoTimeLimit}, c.local.Settings().Topic.Archive.Tiered
 	for _, g := range l.gaps {
 		if !tiered {
 			span.Start, span.End = l.Start, g.End
@@ -189,25 +189,25 @@ func (c *ingester) closeGaps(ctx context.Context, l *layout) ([]plan.ClosedGap, 
 	src, r := c.source.Load(), newReplayer(func(batch.Batch) error { return nil })
 	err := src.scan(ctx, l, span, r.visitor(ctx, src))
 	for i, gap := range r.closed {
-		if at := l.Find(gap.End - 1); at < len(l.DataObjects) && l.DataObjects[at].End == gap.End {
+		if at := l.FindByOffset(gap.End - 1); at < len(l.DataObjects) && l.DataObjects[at].End == gap.End {
 			r.closed[i].Start = max(l.Start, l.DataObjects[at].Start) // the object was not read before, and is dropped entirely
 		}
-		l.addGaps([]plan.Gap{r.closed[i].Gap})
+		l.addGaps([]plan.OffsetGap{r.closed[i].OffsetGap})
 	}
 	return r.closed, err
 }
 
 // putFiller uploads a data object with the batches that advance a log past a gap, and adds it to l.
-func (c *ingester) putFiller(ctx context.Context, l *layout, gap plan.ClosedGap, name metadata.ObjectName) error {
+func (c *ingester) putFiller(ctx context.Context, l *layout, gap plan.GapWithTxnMarkers, name metadata.ObjectName) error {
 	var builder archive.DataObjectBuilder
 	batches := gap.FillerBatches(metadata.LeaderEpoch(max(0, files.EpochAt(l.Epochs, gap.End-1))))
-	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(batches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		if err := builder.Add(b); err != nil {
 			return err
 		}
 	}
 	obj, index := builder.Finish(l.id, name, gap.Aborted)
 	obj.UploadedMillis = c.o.Wall().UnixMilli()
-	l.DataObjects = slices.Insert(l.DataObjects, l.Find(obj.Start), obj)
-	return c.o.Store.Put(ctx, archive.DataObjectKey(l.id, name), objstore.Bytes(append(batches, index...)))
+	l.DataObjects = slices.Insert(l.DataObjects, l.FindByOffset(obj.Start), obj)
+	return c.o.Store.Put(ctx, archive.DataObjectKey(l.id, name), objstore.BytesBody(append(batches, index...)))
 }

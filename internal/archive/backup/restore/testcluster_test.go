@@ -36,11 +36,11 @@ import (
 // controller at first.
 type testCluster struct {
 	t       *testing.T
-	store   *objstoretest.Memory
+	store   *objstoretest.MemoryStore
 	brokers map[metadata.BrokerID]*broker
 
 	// commitGroups is a stub for the group coordinators. Set it before the restore starts.
-	commitGroups func([]group.Restored) []*wire.PbGroupCopied
+	commitGroups func([]group.RestoredOffsets) []*wire.PbGroupCopied
 	// writeFirstBackup is a stub for package backup. Set it before a takeover starts.
 	putBackup func() error
 
@@ -62,9 +62,9 @@ var newCluster = uuid.UUID{0xb}
 
 func withTestCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &testCluster{t: t, store: objstoretest.NewMemory(), brokers: map[metadata.BrokerID]*broker{}}
-		r.mu.im, r.mu.controller = metadata.Empty(), 1
-		r.commitGroups = func([]group.Restored) []*wire.PbGroupCopied { return nil }
+		r := &testCluster{t: t, store: objstoretest.NewMemoryStore(), brokers: map[metadata.BrokerID]*broker{}}
+		r.mu.im, r.mu.controller = metadata.EmptyImage(), 1
+		r.commitGroups = func([]group.RestoredOffsets) []*wire.PbGroupCopied { return nil }
 		r.putBackup = func() error { return nil }
 		parts := slices.Concat(r.addBroker(1), r.addBroker(2))
 		r.must(r.propose(metadata.SetClusterID{ID: newCluster}))
@@ -155,9 +155,9 @@ func (r *testCluster) electController(id metadata.BrokerID) {
 func (r *testCluster) electLeader(topic string, move bool) {
 	err := r.decide(func(v controller.View) (metadata.Command, error) {
 		t, _ := v.Image.Topic(topic)
-		p, kind := t.Partitions[0], metadata.ChangeClean
+		p, kind := t.Partitions[0], metadata.ElectionClean
 		if move {
-			p.Leader, kind = 3-p.Leader, metadata.ChangeUnclean
+			p.Leader, kind = 3-p.Leader, metadata.ElectionUnclean
 		}
 		leader, _ := v.Image.Broker(p.Leader)
 		return metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
@@ -181,7 +181,7 @@ func (r *testCluster) start(q kctlmsg.RestoreRequest) kctlmsg.RestorePlan {
 // tryStart repeats a request while the controller is busy, as kctl does.
 func (r *testCluster) tryStart(q kctlmsg.RestoreRequest) (kctlmsg.RestorePlan, error) {
 	for {
-		if plan, err := r.controller().Start(r.t.Context(), q); !plan.Busy() {
+		if plan, err := r.controller().Start(r.t.Context(), q); !plan.InProgress() {
 			return plan, err
 		}
 	}
@@ -202,8 +202,8 @@ func (r *testCluster) settle(want string) *kctlmsg.RestoreStatus {
 
 // failReads injects a fault into the reads of one object, and clears all other faults.
 func (r *testCluster) failReads(key string, fault objstoretest.Fault) {
-	r.store.SetFaults(func(q objstoretest.Request) objstoretest.Fault {
-		if q.Op == objstore.Get && q.Name == key {
+	r.store.SetFaultFunc(func(q objstoretest.Request) objstoretest.Fault {
+		if q.Op == objstore.OpGet && q.Name == key {
 			return fault
 		}
 		return objstoretest.Fault{}
@@ -271,11 +271,11 @@ func (b *broker) Propose(_ context.Context, cs ...metadata.Command) error {
 	return b.testCluster.propose(cs[0])
 }
 
-func (b *broker) Decide(_ context.Context, decision func(controller.View) (metadata.Command, error)) error {
+func (b *broker) ProposeDecision(_ context.Context, decision func(controller.View) (metadata.Command, error)) error {
 	return b.testCluster.decide(decision)
 }
 
-func (b *broker) CommitRestored(_ context.Context, _ uint64, groups []group.Restored) []*wire.PbGroupCopied {
+func (b *broker) CommitRestoredOffsets(_ context.Context, _ uint64, groups []group.RestoredOffsets) []*wire.PbGroupCopied {
 	return b.testCluster.commitGroups(groups)
 }
 

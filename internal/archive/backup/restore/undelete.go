@@ -56,7 +56,7 @@ func (e StaleGroupsError) Unwrap() error {
 type undelete struct {
 	*Service
 	in           plan.Input
-	topic        *retained.Topic
+	topic        *retained.DeletedTopic
 	unresponsive retained.BrokerErrors
 	logs         []metadata.UndeletedLog
 	notes        []kctlmsg.Note
@@ -70,7 +70,7 @@ func (s *Service) beginUndelete(ctx context.Context, q kctlmsg.RestoreRequest, r
 	draw := randomChoices() // every plan must give the topic the id with which the offsets are committed
 	u := &undelete{Service: s, in: plan.Input{
 		Request: q, HasStore: s.o.Store != nil, NowMillis: s.o.Wall().UnixMilli(),
-		NewRandomInputs: func() controller.RandomInputs { return draw },
+		NewRandomInputs: func() controller.TopicRandomness { return draw },
 	}}
 	report("verifying the retained logs")
 	if err := u.describe(ctx); err != nil {
@@ -136,7 +136,7 @@ func (u *undelete) describe(ctx context.Context) error {
 func (u *undelete) decide(ctx context.Context, dry bool) (plan.Plan, error) {
 	t := plan.DeletedTopic{
 		ID: u.topic.ID, ReplicationFactor: u.topic.ReplicationFactor, Settings: u.topic.Settings, Logs: u.logs,
-		CommittedProducers: u.topic.CommittedProducers(), FreeBytes: u.topic.FreeBytes,
+		CommittedProducers: u.topic.ProducersWithCommittedTxns(), FreeBytes: u.topic.FreeBytes,
 	}
 	for _, c := range slices.Concat(u.topic.Logs...) {
 		t.LeaderEpoch = max(t.LeaderEpoch, metadata.LeaderEpoch(c.LeaderEpoch))
@@ -147,8 +147,8 @@ func (u *undelete) decide(ctx context.Context, dry bool) (plan.Plan, error) {
 func (u *undelete) checkLevel(begin metadata.AlterRestore) error {
 	im := u.o.Quorum.Image()
 	raise, err := im.CheckLevel(begin, u.o.Levels)
-	founded, _ := strconv.Atoi(im.Configs(metadata.Resource{Type: metadata.ResourceBroker})[config.InitialLevelKey])
-	if len(raise) > 0 && metadata.Level(founded) < metadata.UndeleteLevel {
+	founded, _ := strconv.Atoi(im.Configs(metadata.Resource{Type: metadata.ResourceBroker})[config.InitialClusterLevelKey])
+	if len(raise) > 0 && metadata.ClusterLevel(founded) < metadata.UndeleteLevel {
 		u.notef("This restore raises the cluster level to %d. After that, the brokers cannot be rolled back to 0.8.0.",
 			metadata.UndeleteLevel)
 	}
@@ -250,17 +250,17 @@ func (s *Service) joinUndelete(r *metadata.Restore, q kctlmsg.RestoreRequest) (k
 	if !r.IsUndelete() || r.Topics[0].Source.String() != q.Deleted || r.Topics[0].Name != cmp.Or(q.As, q.Topic) {
 		return kctlmsg.RestorePlan{}, busyError(r)
 	}
-	topics := plan.RetainedSource{Restore: r}.Describe(s.o.Quorum.Image())
+	topics := plan.RetainedLogSource{Restore: r}.RestoredTopics(s.o.Quorum.Image())
 	return kctlmsg.RestorePlan{ID: r.ID, Resumed: r.ID != q.ID, Topics: topics, Notes: notesOf(r.Notes...)}, nil
 }
 
 // retainedReader reads the retained logs of an undelete.
 type retainedReader struct {
-	plan.RetainedSource
+	plan.RetainedLogSource
 	logs *retained.Service
 }
 
-func (r retainedReader) scanBatches(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, v visitor,
+func (r retainedReader) scanBatches(ctx context.Context, id metadata.PartitionID, span plan.IngestSpan, from int64, v visitor,
 ) error {
 	for from = max(from, span.Start); from < span.End; {
 		batches, err := r.logs.Read(ctx, r.Undeleted[id.Partition].Broker, id, from, span.End)

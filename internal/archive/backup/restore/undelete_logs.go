@@ -23,7 +23,7 @@ var errTiered = errors.New("its older records are only in the object store")
 // partition would be incomplete.
 func (u *undelete) chooseLogs(ctx context.Context) error {
 	problems := make([]error, len(u.logs))
-	tasks.Each(maxIngesters, len(u.logs), func(i int) { u.logs[i], problems[i] = u.chooseLog(ctx, int32(i)) })
+	tasks.RunParallel(maxIngesters, len(u.logs), func(i int) { u.logs[i], problems[i] = u.chooseLog(ctx, int32(i)) })
 	var lines []string
 	for i, problem := range problems {
 		if problem != nil {
@@ -64,7 +64,7 @@ func (u *undelete) chooseLog(ctx context.Context, partition int32) (best metadat
 	}
 	best = metadata.UndeletedLog{Broker: metadata.NoBroker, Start: start, End: start}
 	for _, c := range copies {
-		if !c.Complete() && !u.in.Request.Partial {
+		if !c.HasAllCommittedRecords() && !u.in.Request.Partial {
 			return best, cmp.Or(problem, outOfSync(c))
 		}
 		l, localStart, err := u.o.Retained.Verify(ctx, c.Broker, id)
@@ -75,7 +75,7 @@ func (u *undelete) chooseLog(ctx context.Context, partition int32) (best metadat
 			l.Start, err = localStart, errTiered
 		case l.End < c.End:
 			err = fmt.Errorf("the log on broker %d ends at offset %d instead of %d", c.Broker, l.End, c.End)
-		case !c.Complete():
+		case !c.HasAllCommittedRecords():
 			err = outOfSync(c)
 		default:
 			l.End = max(l.End, l.Start)
@@ -89,14 +89,14 @@ func (u *undelete) chooseLog(ctx context.Context, partition int32) (best metadat
 	return best, cmp.Or(problem, errors.New("no broker has its log"))
 }
 
-func outOfSync(c retained.Log) error {
+func outOfSync(c retained.PartitionLog) error {
 	return fmt.Errorf("the replica on broker %d was not in sync at the deletion", c.Broker)
 }
 
 // nextOffset returns the offset after some batches, or -1 if there are none.
 func nextOffset(batches []byte) int64 {
 	next := int64(-1)
-	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(batches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		next = b.NextOffset()
 	}
 	return next

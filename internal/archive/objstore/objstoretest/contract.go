@@ -40,7 +40,7 @@ func contents(t *testing.T, s objstore.Store) {
 	const k = 64 << 10
 	for _, size := range []int{0, 1, k - 1, k, k + 1, 5*k + 7} {
 		name, want := fmt.Sprintf("a/b-_/%d.piece", size), RandomBytes(1, size)
-		must(t, s.Put(t.Context(), name, objstore.Bytes(want)))
+		must(t, s.Put(t.Context(), name, objstore.BytesBody(want)))
 		if got, err := s.Get(t.Context(), name); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s has %d other bytes, or %v", name, len(got), err)
 		}
@@ -57,7 +57,7 @@ func contents(t *testing.T, s objstore.Store) {
 		}
 	}
 	for _, text := range []string{"first", "second"} {
-		must(t, s.Put(t.Context(), "owner", objstore.Bytes([]byte(text))))
+		must(t, s.Put(t.Context(), "owner", objstore.BytesBody([]byte(text))))
 		if got, err := s.Get(t.Context(), "owner"); string(got) != text {
 			t.Errorf("owner is %q, %v; want %q", got, err, text)
 		}
@@ -92,9 +92,9 @@ func listAndDelete(t *testing.T, s objstore.Store, many int) {
 		// directories.
 		name := fmt.Sprintf("topics/%s/%d/%d.catalog", []string{"t", "t-1", "u"}[i%3], i%7, i)
 		want[name], names = int64(i%5), append(names, name)
-		must(t, s.Put(t.Context(), name, objstore.Bytes(make([]byte, i%5))))
+		must(t, s.Put(t.Context(), name, objstore.BytesBody(make([]byte, i%5))))
 	}
-	must(t, s.Put(t.Context(), "topics2/other.piece", objstore.Bytes([]byte("x"))))
+	must(t, s.Put(t.Context(), "topics2/other.piece", objstore.BytesBody([]byte("x"))))
 	list := func(dir string) map[string]int64 {
 		got := map[string]int64{}
 		must(t, s.List(t.Context(), dir, func(o objstore.Object) error {

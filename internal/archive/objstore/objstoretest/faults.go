@@ -14,7 +14,7 @@ import (
 // ErrUnavailable is a temporary error, as from a store that cannot be reached.
 var ErrUnavailable = errors.New("the store is away")
 
-// Request describes a request to the rule of SetFaults. Name is the object's name as stored. For a
+// Request describes a request to the rule of SetFaultFunc. Name is the object's name as stored. For a
 // Delete it is the first of the names.
 type Request struct {
 	Op   objstore.Op
@@ -31,17 +31,17 @@ type Fault struct {
 	LoseResponse bool            // the request takes effect, but the caller gets ErrResponseLost
 }
 
-// Faults counts requests and applies a rule to them.
-type Faults struct {
+// FaultInjector counts requests and applies a rule to them.
+type FaultInjector struct {
 	mu       sync.Mutex
 	rule     func(Request) Fault
 	requests map[objstore.Op]int
 	bytes    map[objstore.Op]int64
 }
 
-// SetFaults makes rule decide the fault of each request from now on; nil ends all faults. The rule
+// SetFaultFunc makes rule decide the fault of each request from now on; nil ends all faults. The rule
 // is called concurrently, in the request's goroutine, and may block.
-func (f *Faults) SetFaults(rule func(Request) Fault) {
+func (f *FaultInjector) SetFaultFunc(rule func(Request) Fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.rule = rule
@@ -49,8 +49,8 @@ func (f *Faults) SetFaults(rule func(Request) Fault) {
 
 // SetFault gives the same fault to all requests of the kinds in ops. Without ops, it applies to
 // every request.
-func (f *Faults) SetFault(fault Fault, ops ...objstore.Op) {
-	f.SetFaults(func(r Request) Fault {
+func (f *FaultInjector) SetFault(fault Fault, ops ...objstore.Op) {
+	f.SetFaultFunc(func(r Request) Fault {
 		if len(ops) == 0 || slices.Contains(ops, r.Op) {
 			return fault
 		}
@@ -58,15 +58,15 @@ func (f *Faults) SetFault(fault Fault, ops ...objstore.Op) {
 	})
 }
 
-// Requests returns how many requests of a kind have arrived, failed ones included.
-func (f *Faults) Requests(op objstore.Op) int {
+// RequestCount returns how many requests of a kind have arrived, failed ones included.
+func (f *FaultInjector) RequestCount(op objstore.Op) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.requests[op]
 }
 
-// Bytes returns how many bytes of objects the requests of a kind have transferred.
-func (f *Faults) Bytes(op objstore.Op) int64 {
+// BytesTransferred returns how many bytes of objects the requests of a kind have transferred.
+func (f *FaultInjector) BytesTransferred(op objstore.Op) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.bytes[op]
@@ -75,7 +75,7 @@ func (f *Faults) Bytes(op objstore.Op) int64 {
 // Do is called by a test store for each request. It applies the rule's fault, and runs effect
 // unless the fault prevents that. effect executes the request, and returns the number of bytes that
 // it transferred.
-func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
+func (f *FaultInjector) Do(ctx context.Context, r Request, effect func() int64) error {
 	fault := f.arrive(r)
 	run := func(ctx context.Context) error {
 		if err := fault.wait(ctx); err != nil {
@@ -106,7 +106,7 @@ func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
 // ErrResponseLost is the error of a request whose response was lost.
 var ErrResponseLost = errors.New("the connection was lost")
 
-func (f *Faults) arrive(r Request) Fault {
+func (f *FaultInjector) arrive(r Request) Fault {
 	f.mu.Lock()
 	if f.requests == nil {
 		f.requests, f.bytes = map[objstore.Op]int{}, map[objstore.Op]int64{}

@@ -15,42 +15,42 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// Memory is an objstore.Store that tries each request once. It works in a synctest bubble.
-type Memory struct {
+// MemoryStore is an objstore.Store that tries each request once. It works in a synctest bubble.
+type MemoryStore struct {
 	*objstore.Client
-	*Faults
+	*FaultInjector
 	mu      sync.Mutex
 	objects map[string][]byte
 }
 
-// NewMemory returns an empty store.
-func NewMemory() *Memory {
-	m := &Memory{Faults: &Faults{}, objects: map[string][]byte{}}
+// NewMemoryStore returns an empty store.
+func NewMemoryStore() *MemoryStore {
+	m := &MemoryStore{FaultInjector: &FaultInjector{}, objects: map[string][]byte{}}
 	m.Client = objstore.New(m.Backend(), objstore.Options{Attempts: 1})
 	return m
 }
 
 // Backend returns the store's backend, so that a test can make another client for the same objects,
 // for example with encryption keys or retries.
-func (m *Memory) Backend() objstore.Backend { return backend{m} }
+func (m *MemoryStore) Backend() objstore.Backend { return backend{m} }
 
-// Names returns the names of all objects as they are stored, sorted. Like Raw and SetRaw, it is not
+// ObjectNames returns the names of all objects as they are stored, sorted. Like RawObject and SetRawObject, it is not
 // counted as a request and meets no fault.
-func (m *Memory) Names() []string {
+func (m *MemoryStore) ObjectNames() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Sorted(maps.Keys(m.objects))
 }
 
-// Raw returns a copy of an object as it is stored, or nil.
-func (m *Memory) Raw(name string) []byte {
+// RawObject returns a copy of an object as it is stored, or nil.
+func (m *MemoryStore) RawObject(name string) []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return bytes.Clone(m.objects[name])
 }
 
-// SetRaw replaces an object; nil removes it.
-func (m *Memory) SetRaw(name string, content []byte) {
+// SetRawObject replaces an object; nil removes it.
+func (m *MemoryStore) SetRawObject(name string, content []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.objects[name] = content
@@ -59,22 +59,22 @@ func (m *Memory) SetRaw(name string, content []byte) {
 	}
 }
 
-type backend struct{ m *Memory }
+type backend struct{ m *MemoryStore }
 
 func (b backend) Put(ctx context.Context, name string, body objstore.Body) error {
 	content, err := io.ReadAll(body.Open())
 	if err != nil {
 		return err
 	}
-	return b.m.Do(ctx, Request{Op: objstore.Put, Name: name}, func() int64 {
-		b.m.SetRaw(name, content)
+	return b.m.Do(ctx, Request{Op: objstore.OpPut, Name: name}, func() int64 {
+		b.m.SetRawObject(name, content)
 		return int64(len(content))
 	})
 }
 
 func (b backend) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
 	var content []byte
-	err := b.m.Do(ctx, Request{Op: objstore.Get, Name: name}, func() int64 {
+	err := b.m.Do(ctx, Request{Op: objstore.OpGet, Name: name}, func() int64 {
 		b.m.mu.Lock()
 		defer b.m.mu.Unlock()
 		content = b.m.objects[name]
@@ -95,7 +95,7 @@ func (b backend) Open(ctx context.Context, name string, offset, length int64) (i
 // List returns the objects in reverse order, to catch callers that rely on a sorted listing.
 func (b backend) List(ctx context.Context, dir, _ string) (page []objstore.Object, next string, err error) {
 	var found []objstore.Object
-	err = b.m.Do(ctx, Request{Op: objstore.List, Name: dir}, func() int64 {
+	err = b.m.Do(ctx, Request{Op: objstore.OpList, Name: dir}, func() int64 {
 		b.m.mu.Lock()
 		defer b.m.mu.Unlock()
 		for _, name := range slices.Backward(slices.Sorted(maps.Keys(b.m.objects))) {
@@ -127,9 +127,9 @@ func (b backend) ListAfter(ctx context.Context, dir, after string) (page []objst
 const pageObjects = 1000
 
 func (b backend) Delete(ctx context.Context, names []string) error {
-	return b.m.Do(ctx, Request{Op: objstore.Delete, Name: names[0]}, func() int64 {
+	return b.m.Do(ctx, Request{Op: objstore.OpDelete, Name: names[0]}, func() int64 {
 		for _, name := range names {
-			b.m.SetRaw(name, nil)
+			b.m.SetRawObject(name, nil)
 		}
 		return 0
 	})

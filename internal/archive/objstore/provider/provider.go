@@ -19,7 +19,7 @@ import (
 // Open returns a client for the object store that c describes. It reads the key and certificate
 // files that c names, but makes no request. It sets o.Keys and o.Timeout from c. Close the client
 // when it is no longer needed.
-func Open(c config.Store, o objstore.Options) (*objstore.Client, error) {
+func Open(c config.ObjectStore, o objstore.Options) (*objstore.Client, error) {
 	at, err := config.ParseStoreLocation(c.URL)
 	if err != nil {
 		return nil, err
@@ -29,7 +29,7 @@ func Open(c config.Store, o objstore.Options) (*objstore.Client, error) {
 	}
 	o.Timeout = c.Timeout
 	if at.Bucket == "" {
-		return objstore.New(objstore.NewDir(at.Path), o), nil
+		return objstore.New(objstore.NewDirBackend(at.Path), o), nil
 	}
 	var ca []byte
 	if c.CA != "" {
@@ -50,7 +50,7 @@ func OpenReadOnly(url string, settings map[string]string, warn func(string)) (*o
 	all := map[string]string{}
 	maps.Copy(all, settings)
 	all["karst.store"] = url
-	c, err := config.StoreOf(all)
+	c, err := config.ParseObjectStore(all)
 	if err != nil {
 		return nil, err
 	}
@@ -59,11 +59,11 @@ func OpenReadOnly(url string, settings map[string]string, warn func(string)) (*o
 
 // readKeys parses value as encryption keys, or as the path of a file with keys. Errors never quote
 // value, which may be secret.
-func readKeys(value string) (objstore.Keys, error) {
+func readKeys(value string) (objstore.EncryptionKeys, error) {
 	if value == "" {
 		return nil, nil
 	}
-	keys, err := objstore.ParseKeys(string(textfile.ToUTF8([]byte(value))))
+	keys, err := objstore.ParseEncryptionKeys(string(textfile.ToUTF8([]byte(value))))
 	if err == nil || strings.ContainsAny(value, "\n,") {
 		return keys, err
 	}
@@ -74,7 +74,7 @@ func readKeys(value string) (objstore.Keys, error) {
 	} else if readErr != nil {
 		return nil, readErr
 	}
-	return objstore.ParseKeys(string(text))
+	return objstore.ParseEncryptionKeys(string(text))
 }
 
 // adviceForKey returns the advice for an invalid karst.store.key. It recommends the existing key
@@ -93,5 +93,5 @@ func readText(file string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return textfile.Decode(b)
+	return textfile.DecodeText(b)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func TestKeyErrorAdvisesKeepingTheExistingKey(t *testing.T) {
-	_, err := Open(config.Store{URL: "file:///store", Key: t.TempDir() + "/missing"}, objstore.Options{})
+	_, err := Open(config.ObjectStore{URL: "file:///store", Key: t.TempDir() + "/missing"}, objstore.Options{})
 	if !strings.Contains(fmt.Sprint(err), "use the cluster's existing key") {
 		t.Errorf("a missing file: %v", err)
 	}

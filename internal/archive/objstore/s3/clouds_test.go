@@ -32,7 +32,7 @@ func (c cloud) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (c cloud) asGoogle(t *testing.T) *objstore.Client {
-	store := config.Store{Endpoint: "https://storage.googleapis.com", AccessKey: "a", SecretKey: "s"}
+	store := config.ObjectStore{Endpoint: "https://storage.googleapis.com", AccessKey: "a", SecretKey: "s"}
 	bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: "acme"}, Transport: c})
 	must(t, err)
 	return objstore.New(bucket, objstore.Options{})
@@ -53,12 +53,12 @@ func TestUnbatchedDeleteSendsOneRequestPerStoredObject(t *testing.T) {
 			deleted.Add(1)
 			return http.StatusNoContent, ""
 		}).asGoogle(t)
-		listed := make([]objstore.Object, objstore.DeleteBatch)
+		listed := make([]objstore.Object, objstore.MaxDeleteBatchSize)
 		for i := range listed {
 			listed[i] = objstore.Object{Name: fmt.Sprint(i, ".piece"), Encrypted: true}
 		}
 		must(t, errors.Join(s.DeleteListed(t.Context(), listed...), s.Delete(t.Context(), "unlisted.piece")))
-		if deleted.Load() != objstore.DeleteBatch+1 {
+		if deleted.Load() != objstore.MaxDeleteBatchSize+1 {
 			t.Errorf("%d deletions", deleted.Load())
 		}
 	})

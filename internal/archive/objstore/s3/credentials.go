@@ -15,7 +15,7 @@ import (
 // credentialChain hands the store's credentials to minio-go. Only with karst.store.credentials=role
 // does it ask a service for them.
 type credentialChain struct {
-	keys *awskeys.Chain
+	keys *awskeys.ProviderChain
 	role bool
 	warn func(string)
 }
@@ -27,14 +27,14 @@ func newCredentialChain(o Options, region string, transport func() http.RoundTri
 	})}
 }
 
-// IsExpired makes minio-go ask for each request, since awskeys.Chain does the caching.
+// IsExpired makes minio-go ask for each request, since awskeys.ProviderChain does the caching.
 func (credentialChain) IsExpired() bool { return true }
 
 func (c credentialChain) Retrieve() (credentials.Value, error) { return c.RetrieveWithCredContext(nil) }
 
 func (c credentialChain) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
 	// A refresh of the credentials must not be cancelled with the request that triggered it.
-	v, err := c.keys.Get(awskeys.WithWarnings(context.Background(), c.warn))
+	v, err := c.keys.Get(awskeys.WithWarningHandler(context.Background(), c.warn))
 	switch _, missing := errors.AsType[*awskeys.MissingError](err); {
 	case !missing:
 		return v, err

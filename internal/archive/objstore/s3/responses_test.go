@@ -25,22 +25,22 @@ func TestSuccessStatusRequiresAValidS3Response(t *testing.T) {
 		op               objstore.Op
 		etag, body, want string
 	}{
-		{objstore.Put, md5, "", "<nil>"},
-		{objstore.Put, `"of-a-kms-key"`, "\n", "<nil>"},
-		{objstore.Put, md5, "<PutObjectResult/>", "<nil>"},
-		{objstore.Put, "", failure, "InternalError"},
-		{objstore.Put, md5, "  " + failure, "InternalError"},
-		{objstore.Put, md5, "<Error><Code>Inter", "put a.piece"},
-		{objstore.Put, "", "", notS3},
-		{objstore.Put, `"1"`, page, notS3},
-		{objstore.Put, `W/"1"`, `{"error":"no backend"}`, notS3},
-		{objstore.Delete, "", "<DeleteResult/>", "<nil>"},
-		{objstore.Delete, "", failure, "InternalError"},
-		{objstore.Delete, "", page, notS3},
-		{objstore.Delete, "", "", notS3},
-		{objstore.Get, md5, "hello", "<nil>"},
-		{objstore.Get, "", failure, notS3},
-		{objstore.Get, `"1"`, page, notS3},
+		{objstore.OpPut, md5, "", "<nil>"},
+		{objstore.OpPut, `"of-a-kms-key"`, "\n", "<nil>"},
+		{objstore.OpPut, md5, "<PutObjectResult/>", "<nil>"},
+		{objstore.OpPut, "", failure, "InternalError"},
+		{objstore.OpPut, md5, "  " + failure, "InternalError"},
+		{objstore.OpPut, md5, "<Error><Code>Inter", "put a.piece"},
+		{objstore.OpPut, "", "", notS3},
+		{objstore.OpPut, `"1"`, page, notS3},
+		{objstore.OpPut, `W/"1"`, `{"error":"no backend"}`, notS3},
+		{objstore.OpDelete, "", "<DeleteResult/>", "<nil>"},
+		{objstore.OpDelete, "", failure, "InternalError"},
+		{objstore.OpDelete, "", page, notS3},
+		{objstore.OpDelete, "", "", notS3},
+		{objstore.OpGet, md5, "hello", "<nil>"},
+		{objstore.OpGet, "", failure, notS3},
+		{objstore.OpGet, `"1"`, page, notS3},
 	} {
 		s := (&recorder{resp: func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("ETag", c.etag)
@@ -49,9 +49,9 @@ func TestSuccessStatusRequiresAValidS3Response(t *testing.T) {
 		}}).client(t, withKeys)
 		var err error
 		switch c.op {
-		case objstore.Put:
+		case objstore.OpPut:
 			err = s.Put(t.Context(), "a.piece", hello)
-		case objstore.Delete:
+		case objstore.OpDelete:
 			err = s.Delete(t.Context(), "a.piece")
 		default:
 			_, err = s.Get(t.Context(), "a.piece")
@@ -92,7 +92,7 @@ func TestValidCredentialsAreKeptAfterAFailedRefresh(t *testing.T) {
 				_, _ = fmt.Fprintf(w, `{"AccessKeyId":%q,"SecretAccessKey":"s","Expiration":%q}`,
 					key, time.Now().Add(time.Hour).Format(time.RFC3339))
 			}}
-			s := rec.client(t, config.Store{Role: true})
+			s := rec.client(t, config.ObjectStore{Role: true})
 			expect := func(after time.Duration, want string, wantRenewals int) {
 				t.Helper()
 				time.Sleep(after)

@@ -35,7 +35,7 @@ import (
 // Options configures a Bucket. Settings that are empty in Store are taken from the AWS_*
 // environment variables.
 type Options struct {
-	Store     config.Store
+	Store     config.ObjectStore
 	Location  config.StoreLocation
 	CA        []byte            // PEM certificates to trust in addition to the system's
 	Transport http.RoundTripper // nil: the network
@@ -181,7 +181,7 @@ func (b *Bucket) List(ctx context.Context, dir, token string) (page []objstore.O
 	return b.list(ctx, dir, "", token)
 }
 
-// ListAfter implements objstore.Seeker.
+// ListAfter implements objstore.ListAfterBackend.
 func (b *Bucket) ListAfter(ctx context.Context, dir, after string) (page []objstore.Object, next string, err error) {
 	return b.list(ctx, dir, b.prefix+after, "")
 }
@@ -216,7 +216,7 @@ func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []obj
 	return page, next, nil
 }
 
-// DeletesSingly implements objstore.SingleDeleter: minio-go sends Google Cloud Storage no batches.
+// DeletesSingly implements objstore.PerObjectDeleter: minio-go sends Google Cloud Storage no batches.
 func (b *Bucket) DeletesSingly() bool { return s3utils.IsGoogleEndpoint(*b.endpoint) }
 
 // Delete implements objstore.Backend.

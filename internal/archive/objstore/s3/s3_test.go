@@ -43,17 +43,17 @@ func must(t testing.TB, err error) {
 	}
 }
 
-var hello = objstore.Bytes([]byte("hello"))
+var hello = objstore.BytesBody([]byte("hello"))
 
 // `make interop` runs this test on SeaweedFS.
 func TestBucketKeepsTheContract(t *testing.T) {
-	server := s3test.StartReal(t)
-	objstoretest.RunContractTests(t, server.Store(nil), 1010)
-	objstoretest.RunContractTests(t, server.Store(map[string]string{
+	server := s3test.StartSeaweedFSOrFake(t)
+	objstoretest.RunContractTests(t, server.DirectClient(nil), 1010)
+	objstoretest.RunContractTests(t, server.DirectClient(map[string]string{
 		"karst.store": s3test.URL + " 2/ü+%", "karst.store.key": strings.Repeat("01", 32),
 	}), 5)
 	if os.Getenv("WEED") != "" {
-		err := server.Store(map[string]string{"karst.store.secret.key": "wrong"}).Put(t.Context(), "a", hello)
+		err := server.DirectClient(map[string]string{"karst.store.secret.key": "wrong"}).Put(t.Context(), "a", hello)
 		if !errors.Is(err, objstore.ErrRejected) || !strings.Contains(err.Error(), "secret key is incorrect") {
 			t.Errorf("with a wrong secret: %v", err)
 		}
@@ -65,13 +65,13 @@ func TestRequestsAreRetriedAfterThrottlingLostResponseAndHang(t *testing.T) {
 		t.Run("", func(t *testing.T) {
 			t.Parallel()
 			server, requests := s3test.Start(t), atomic.Int32{}
-			server.SetFaults(func(objstoretest.Request) objstoretest.Fault {
+			server.SetFaultFunc(func(objstoretest.Request) objstoretest.Fault {
 				if requests.Add(1)%2 == 1 {
 					return fault
 				}
 				return objstoretest.Fault{}
 			})
-			store := config.Store{Endpoint: server.Endpoint, AccessKey: "a", SecretKey: "s"}
+			store := config.ObjectStore{Endpoint: server.Endpoint, AccessKey: "a", SecretKey: "s"}
 			bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: s3test.Bucket}})
 			must(t, err)
 			s, listed := objstore.New(bucket, objstore.Options{Timeout: 200 * time.Millisecond, Attempts: 9}), 0
@@ -107,16 +107,16 @@ func (rec *recorder) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func (rec *recorder) client(t *testing.T, store config.Store) *objstore.Client {
+func (rec *recorder) client(t *testing.T, store config.ObjectStore) *objstore.Client {
 	bucket, err := s3.New(s3.Options{Store: store, Location: config.StoreLocation{Bucket: "acme", Path: "k"}, Transport: rec})
 	must(t, err)
 	return objstore.New(bucket, objstore.Options{Attempts: 1})
 }
 
-var withKeys = config.Store{AccessKey: "SETTING", SecretKey: "s"}
+var withKeys = config.ObjectStore{AccessKey: "SETTING", SecretKey: "s"}
 
 func TestAnUploadIsOnePlainRequestWithItsChecksum(t *testing.T) {
-	store, err := config.StoreOf(map[string]string{
+	store, err := config.ParseObjectStore(map[string]string{
 		"karst.store.access.key": "a", "karst.store.secret.key": "s", "karst.store.region": "eu-west-1",
 		"karst.store.sse": "aws:kms:alias/karst",
 	})
@@ -240,23 +240,23 @@ func TestCredentialsComeOnlyFromConfiguredSources(t *testing.T) {
 			_, _ = io.WriteString(w, "karst")
 		}
 	}
-	role, err := config.StoreOf(map[string]string{"karst.store.credentials": "role"})
+	role, err := config.ParseObjectStore(map[string]string{"karst.store.credentials": "role"})
 	must(t, err)
 	variables := "AWS_ACCESS_KEY_ID=VARIABLE AWS_SECRET_ACCESS_KEY=s"
 	web := "AWS_ROLE_ARN=karst AWS_WEB_IDENTITY_TOKEN_FILE=" + write(t, "token")
 	shared := "AWS_SHARED_CREDENTIALS_FILE=" + write(t, "[default]\naws_access_key_id=FILE\naws_secret_access_key=s\n")
 	for _, c := range []struct {
 		name     string
-		store    config.Store
+		store    config.ObjectStore
 		env      string
 		want     string
 		requests int
 	}{
 		{"settings first", withKeys, variables, "=SETTING/", 1},
-		{"variables", config.Store{}, variables + " " + shared, "=VARIABLE/", 1},
-		{"the shared file", config.Store{}, shared, "=FILE/", 1},
-		{"a broken file", config.Store{}, "AWS_SHARED_CREDENTIALS_FILE=" + write(t, "hunter2"), "cannot be read", 0},
-		{"static asks no service", config.Store{}, web + " AWS_EC2_METADATA_DISABLED=", "no credentials", 0},
+		{"variables", config.ObjectStore{}, variables + " " + shared, "=VARIABLE/", 1},
+		{"the shared file", config.ObjectStore{}, shared, "=FILE/", 1},
+		{"a broken file", config.ObjectStore{}, "AWS_SHARED_CREDENTIALS_FILE=" + write(t, "hunter2"), "cannot be read", 0},
+		{"static asks no service", config.ObjectStore{}, web + " AWS_EC2_METADATA_DISABLED=", "no credentials", 0},
 		{"the instance is forbidden", role, "", "AWS_EC2_METADATA_DISABLED", 0},
 		{"web identity", role, web, "=WEB/", 2},
 		{"a container", role, "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI=/karst", "=ROLE/", 2},

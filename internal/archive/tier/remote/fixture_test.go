@@ -23,7 +23,7 @@ type fixture struct {
 	*Reader
 	t      testing.TB
 	store  objstore.Store
-	faults *objstoretest.Memory // nil if the test uses another kind of store
+	faults *objstoretest.MemoryStore // nil if the test uses another kind of store
 	budget *memory.Budget
 
 	guard    sync.Mutex
@@ -32,7 +32,7 @@ type fixture struct {
 }
 
 func newFixture(t testing.TB, cacheBytes int64) *fixture {
-	m := objstoretest.NewMemory()
+	m := objstoretest.NewMemoryStore()
 	r := newFixtureWithStore(t, m, cacheBytes)
 	r.faults = m
 	return r
@@ -107,7 +107,7 @@ func (p *part) put(batches []batch.Batch, aborted ...files.AbortedTxn) {
 		object = append(object, b...)
 	}
 	obj, index := w.Finish(p.id, p.name(), aborted)
-	p.must(p.store.Put(context.Background(), p.key(obj), objstore.Bytes(append(object, index...))))
+	p.must(p.store.Put(context.Background(), p.key(obj), objstore.BytesBody(append(object, index...))))
 	p.catalog.DataObjects = append(p.catalog.DataObjects, obj)
 }
 
@@ -132,22 +132,22 @@ func (p *part) commit(stable int64) {
 	name := p.name()
 	object, pointer, err := p.catalog.Encode(p.id, name)
 	p.must(err)
-	p.must(p.store.Put(context.Background(), archive.CatalogKey(p.id, name), objstore.Bytes(object)))
+	p.must(p.store.Put(context.Background(), archive.CatalogKey(p.id, name), objstore.BytesBody(object)))
 	p.guard.Lock()
 	defer p.guard.Unlock()
 	p.pointers[p.id] = pointer
 }
 
 // request returns a consumer's read of a partition whose records are all in the object store.
-func (p *part) request(from int64, maxBytes int) replica.RemoteRead {
-	return replica.RemoteRead{
+func (p *part) request(from int64, maxBytes int) replica.RemoteReadRequest {
+	return replica.RemoteReadRequest{
 		From: from, Before: math.MaxInt64, MaxBytes: maxBytes, WholeFirst: true,
 		LocalStart: p.catalog.End,
 	}
 }
 
 // await repeats a read until it is not pending.
-func (p *part) await(q replica.RemoteRead) (replica.RemoteResult, error) {
+func (p *part) await(q replica.RemoteReadRequest) (replica.RemoteReadResult, error) {
 	for {
 		res, err := p.Read(p.log(), q)
 		if res.Pending == nil {
@@ -158,7 +158,7 @@ func (p *part) await(q replica.RemoteRead) (replica.RemoteResult, error) {
 }
 
 // consume reads from an offset to the end, and compares each byte. between runs after each read.
-func (p *part) consume(q replica.RemoteRead, between func()) {
+func (p *part) consume(q replica.RemoteReadRequest, between func()) {
 	want := p.batches
 	for len(want) > 0 && want[0].NextOffset() <= q.From {
 		want = want[1:]

@@ -28,7 +28,7 @@ type table struct {
 	entry
 	pointer metadata.ArchivePointer // the pointer for which the catalog was read; zero for an index
 	catalog *archive.Catalog
-	index   *archive.Index
+	index   *archive.DataObjectIndex
 }
 
 // catalog returns a partition's catalog for reading offsets below localStart. A busy partition gets
@@ -46,7 +46,7 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 			return p.Catalog == pointer.Catalog || p.End >= localStart && p.Start <= pointer.Start && p.End <= pointer.End
 		},
 		read: func(ctx context.Context, l *table) (err error) {
-			if l.catalog, err = r.partition(id.PartitionID).Catalog(ctx, pointer.Catalog); err == nil {
+			if l.catalog, err = r.partition(id.PartitionID).ReadCatalog(ctx, pointer.Catalog); err == nil {
 				l.catalog.Producers = nil
 			}
 			return r.reportIfLost(archive.KindCatalog, id.PartitionID, pointer.Catalog, err)
@@ -74,11 +74,11 @@ func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) boo
 	return old
 }
 
-func (r *Reader) index(ctx context.Context, id replica.RemoteLog, obj archive.DataObject) (*archive.Index, error) {
+func (r *Reader) index(ctx context.Context, id replica.RemoteLog, obj archive.DataObject) (*archive.DataObjectIndex, error) {
 	l, err := r.getTable(ctx, tableKey{id, obj.Name}, tableLoad{
 		objectBytes: obj.IndexBytes,
 		read: func(ctx context.Context, l *table) (err error) {
-			l.index, err = r.partition(id.PartitionID).Index(ctx, obj)
+			l.index, err = r.partition(id.PartitionID).ReadIndex(ctx, obj)
 			return r.reportIfLost(archive.KindDataObject, id.PartitionID, obj.Name, err)
 		},
 	})

@@ -82,7 +82,7 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 		// A successful read of other offsets does not show that these offsets are readable again. So no
 		// success clears the reported failure; it only expires.
 		r.o.Failures.Report(taskhealth.Task{
-			Kind: taskhealth.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
+			Kind: taskhealth.KindArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
 			Grace: taskhealth.FailoverGrace, Expiry: taskhealth.RetryExpiry,
 		}, fmt.Errorf("offset %d: %w", s.from, err))
 	}
@@ -107,7 +107,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	if from < c.Start || from >= c.End {
 		return got, fmt.Errorf("the object store contains offsets %d to %d, but not offset %d", c.Start, c.End-1, from)
 	}
-	i := c.Find(from)
+	i := c.FindByOffset(from)
 	if i == len(c.DataObjects) {
 		r.setRange(s, []archive.Block{{Start: from, End: c.End, Bytes: 1}})
 		return loadResult{through: math.MaxInt64}, nil
@@ -124,7 +124,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	} else if c.End < s.localStart {
 		return got, errGap(c.End, s.localStart)
 	}
-	for p := range c.WithAbortsIn(start, end) {
+	for p := range c.ObjectsWithAbortedTxns(start, end) {
 		index, err := r.index(ctx, s.id, p)
 		if err != nil {
 			return got, err
@@ -139,9 +139,9 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		return got, err
 	}
 	if whole {
-		got.batches, err = r.partition(s.id.PartitionID).ReadAll(ctx, obj)
+		got.batches, err = r.partition(s.id.PartitionID).ReadDataObject(ctx, obj)
 	} else {
-		got.batches, err = r.partition(s.id.PartitionID).Blocks(ctx, obj, blocks, nil)
+		got.batches, err = r.partition(s.id.PartitionID).ReadBlocks(ctx, obj, blocks, nil)
 	}
 	r.metrics.loadedBytes.Add(float64(len(got.batches)))
 	return got, r.reportIfLost(archive.KindDataObject, s.id.PartitionID, obj.Name, err)
@@ -153,7 +153,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 func (r *Reader) chooseBlocks(ctx context.Context, s *span, obj archive.DataObject, from int64,
 ) (blocks []archive.Block, whole bool, err error) {
 	r.mu.Lock()
-	limit := int64(archive.BlockBytes)
+	limit := int64(archive.MaxBlockBytes)
 	if s.window > 0 {
 		limit = rangeBytes
 	}
@@ -165,7 +165,7 @@ func (r *Reader) chooseBlocks(ctx context.Context, s *span, obj archive.DataObje
 		if err != nil {
 			return nil, false, err
 		}
-		blocks, _ = storereader.LeadingBlocks(index.Blocks[index.Find(from):], limit)
+		blocks, _ = storereader.LeadingBlocks(index.Blocks[index.FindBlock(from):], limit)
 	}
 	if blocks = r.setRange(s, blocks); blocks == nil {
 		return nil, false, errSuperseded

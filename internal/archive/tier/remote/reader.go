@@ -60,11 +60,11 @@ type Options struct {
 	// Failures is nil.
 	Topic func(uuid.UUID) string
 	// OnLostObject, if set, is called for an object that is missing or corrupt. It must not block.
-	OnLostObject func(archive.Key)
+	OnLostObject func(archive.ObjectKey)
 	Registry     prometheus.Registerer // nil: metrics are not registered
 }
 
-// Reader implements replica.Remote. It has no goroutine or timer while its cache is empty.
+// Reader implements replica.RemoteStorage. It has no goroutine or timer while its cache is empty.
 type Reader struct {
 	o               Options
 	metrics         *metrics
@@ -86,7 +86,7 @@ type Reader struct {
 // New makes a Reader, which works until Run ends.
 func New(o Options) *Reader {
 	r := &Reader{
-		o: o, tasks: tasks.New(), spans: map[replica.RemoteLog]spanList{}, tables: map[tableKey]*table{},
+		o: o, tasks: tasks.NewGroup(), spans: map[replica.RemoteLog]spanList{}, tables: map[tableKey]*table{},
 	}
 	r.rate.Burst = time.Second
 	r.loads, r.searches = newWorkers(r.tasks, loadWorkers, maxLoads), newWorkers(r.tasks, searchWorkers, maxSearches)
@@ -107,15 +107,15 @@ func (r *Reader) Run(ctx context.Context) error {
 	return err
 }
 
-// SetRate applies remote.log.manager.fetch.max.bytes.per.second, which limits how fast batches are
+// SetFetchRateLimit applies remote.log.manager.fetch.max.bytes.per.second, which limits how fast batches are
 // loaded for readers.
-func (r *Reader) SetRate(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPerSecond)) }
+func (r *Reader) SetFetchRateLimit(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPerSecond)) }
 
-// Read implements replica.Remote.
-func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.RemoteResult, error) {
+// Read implements replica.RemoteStorage.
+func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteReadRequest) (replica.RemoteReadResult, error) {
 	s, pending, err := r.findOrLoadSpan(id, q)
 	if s == nil {
-		return replica.RemoteResult{Pending: pending, Lost: err != nil && storereader.IsMissingOrCorrupt(err)}, err
+		return replica.RemoteReadResult{Pending: pending, Lost: err != nil && storereader.IsMissingOrCorrupt(err)}, err
 	}
 	lowMemory := r.o.Memory.Clients.Responses.Full() && (q.WholeFirst || q.MaxBytes > smallBytes)
 	if lowMemory {
@@ -138,7 +138,7 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 	case res.Slice.Len() > 0:
 		r.spanCache.pin(&s.entry, time.Now().Add(shortPinTime))
 	case lowMemory:
-		return replica.RemoteResult{Pending: r.retryDelayLocked()}, nil
+		return replica.RemoteReadResult{Pending: r.retryDelayLocked()}, nil
 	}
 	return res, nil
 }
@@ -146,7 +146,7 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 // findOrLoadSpan returns one of three things: the loaded span that has the offset q.From, a context
 // that is done when the caller should try again, or the error of the span's load. It starts the
 // load if necessary.
-func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*span, context.Context, error) {
+func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteReadRequest) (*span, context.Context, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.spans[id].at(q.From)
@@ -185,14 +185,14 @@ func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*sp
 
 // serve returns the whole batches of a loaded span that a read asks for. last reports that the span
 // has no batches after them.
-func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteResult, last bool, err error) {
-	all, err := storereader.BatchesFrom(*s.batches, o.From)
+func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteReadResult, last bool, err error) {
+	all, err := storereader.BatchesFromOffset(*s.batches, o.From)
 	if err != nil || len(all) == 0 {
-		return replica.RemoteResult{End: s.end}, true, err
+		return replica.RemoteReadResult{End: s.end}, true, err
 	}
 	n := 0
 	for n < len(all) {
-		b, _, err := batch.Next(all[n:])
+		b, _, err := batch.SplitFirst(all[n:])
 		if err != nil {
 			return res, false, err
 		}
@@ -220,52 +220,52 @@ func (r *Reader) retryDelayLocked() context.Context {
 	return r.retryWait
 }
 
-func (r *Reader) partition(id metadata.PartitionID) storereader.Partition {
-	return storereader.Partition{Store: r.o.Store, ID: id}
+func (r *Reader) partition(id metadata.PartitionID) storereader.PartitionReader {
+	return storereader.PartitionReader{Store: r.o.Store, ID: id}
 }
 
 // reportIfLost reports the object on which a read has failed, if err means that the object is lost,
 // and returns err. A report of a catalog covers any of its data objects.
-func (r *Reader) reportIfLost(kind archive.Kind, id metadata.PartitionID, name metadata.ObjectName, err error) error {
-	k := archive.Key{Kind: kind, Partition: id, Name: name}
+func (r *Reader) reportIfLost(kind archive.ObjectKind, id metadata.PartitionID, name metadata.ObjectName, err error) error {
+	k := archive.ObjectKey{Kind: kind, Partition: id, Name: name}
 	if corruption, ok := errors.AsType[*archive.CorruptionError](err); ok {
-		k, _ = archive.ParseKey(corruption.Key)
+		k, _ = archive.ParseObjectKey(corruption.Key)
 	}
-	if r.o.OnLostObject != nil && (storereader.IsMissingOrCorrupt(err) || errors.Is(err, objstore.ErrWrongKey)) {
+	if r.o.OnLostObject != nil && (storereader.IsMissingOrCorrupt(err) || errors.Is(err, objstore.ErrWrongEncryptionKey)) {
 		r.o.OnLostObject(k)
 	}
 	return err
 }
 
-// State implements replica.Remote.
+// State implements replica.RemoteStorage.
 func (r *Reader) State(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer) (replica.RemoteState, error) {
-	c, err := r.partition(id).Catalog(ctx, at.Catalog)
+	c, err := r.partition(id).ReadCatalog(ctx, at.Catalog)
 	if err != nil {
 		return replica.RemoteState{}, r.reportIfLost(archive.KindCatalog, id, at.Catalog, err)
 	}
 	return replica.RemoteState{Epochs: c.Epochs, Producers: c.Producers}, nil
 }
 
-// HasNewerCatalog implements replica.Remote.
+// HasNewerCatalog implements replica.RemoteStorage.
 func (r *Reader) HasNewerCatalog(ctx context.Context, id metadata.PartitionID, than metadata.ArchivePointer) (found bool, err error) {
 	err = r.o.Store.List(ctx, archive.PartitionPrefix(id), func(o objstore.Object) error {
-		k, ok := archive.ParseKey(o.Name)
+		k, ok := archive.ParseObjectKey(o.Name)
 		found = found || ok && k.Kind == archive.KindCatalog && k.Name.Compare(than.Committed) >= 0
 		return nil
 	})
 	return found, err
 }
 
-// Batches implements replica.Remote. It bypasses the cache and the rate limit, because the new
+// Batches implements replica.RemoteStorage. It bypasses the cache and the rate limit, because the new
 // leader that calls it serves no clients until it returns.
 func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer, from int64,
 	f func([]byte) error,
 ) error {
-	c, err := r.partition(id).Catalog(ctx, at.Catalog)
+	c, err := r.partition(id).ReadCatalog(ctx, at.Catalog)
 	if err != nil {
 		return r.reportIfLost(archive.KindCatalog, id, at.Catalog, err)
 	}
-	cursor := r.partition(id).Open(c, from)
+	cursor := r.partition(id).OpenCursor(c, from)
 	cursor.RangeBytes = rangeBytes
 	for {
 		batches, err := cursor.Next(ctx)

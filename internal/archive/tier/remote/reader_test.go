@@ -53,7 +53,7 @@ func TestReadersGetEveryBatchOnceWithAnyCacheSize(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					random := rand.New(rand.NewPCG(seed, 1))
 					p := scattered(newFixture(t, cacheBytes), random)
-					p.faults.SetFaults(func(r objstoretest.Request) objstoretest.Fault {
+					p.faults.SetFaultFunc(func(r objstoretest.Request) objstoretest.Fault {
 						return objstoretest.Fault{Delay: time.Duration(r.Name[len(r.Name)-7]%8) * 10 * time.Millisecond}
 					})
 					var readers sync.WaitGroup
@@ -103,7 +103,7 @@ func TestReadRespectsItsLimits(t *testing.T) {
 func TestOnlySmallReadsAreServedWhileResponseMemoryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 64<<20).part(0, 0).fill(1, 100, 4<<10).fill(1, 1, 100<<10)
-		unread := p.budget.Clients.Responses.Force(int(p.budget.Clients.Responses.Size()))
+		unread := p.budget.Clients.Responses.ForceReserve(int(p.budget.Clients.Responses.Size()))
 		if res, err := p.await(p.request(0, 1<<20)); err != nil || res.Slice.Len() == 0 || res.Slice.Len() > smallBytes {
 			t.Errorf("%d bytes: %v", res.Slice.Len(), err)
 		}
@@ -137,7 +137,7 @@ func TestManyReadersDoNotThrashTheCache(t *testing.T) {
 			})
 		}
 		readers.Wait()
-		if got, need := r.faults.Bytes(objstore.Get), 500*parts[0].bytes(); got > need*11/10 {
+		if got, need := r.faults.BytesTransferred(objstore.OpGet), 500*parts[0].bytes(); got > need*11/10 {
 			t.Errorf("loaded %d bytes for %d", got, need)
 		}
 	})
@@ -160,7 +160,7 @@ func TestDepartedReadersPinTheCacheForAtMostTenSeconds(t *testing.T) {
 func TestAReaderThatNeverWaitsMakesProgressWhileThePointerChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1).part(0, 256).fill(3, 2, 200)
-		p.faults.SetFault(objstoretest.Fault{Delay: 2 * time.Second}, objstore.Get)
+		p.faults.SetFault(objstoretest.Fault{Delay: 2 * time.Second}, objstore.OpGet)
 		for from, polls := int64(0), 0; from < 6; polls++ {
 			res, err := p.Read(p.log(), p.request(from, 1<<20))
 			from = max(from, res.End)
@@ -186,13 +186,13 @@ func TestReadAheadHidesTheStoresLatency(t *testing.T) {
 					p.must(err)
 					q.From = res.End
 				}
-				if ahead := p.faults.Bytes(objstore.Get) - q.From*int64(len(p.batches[0])); ahead > rangeBytes {
+				if ahead := p.faults.BytesTransferred(objstore.OpGet) - q.From*int64(len(p.batches[0])); ahead > rangeBytes {
 					t.Errorf("loaded %d bytes that the log has", ahead)
 				}
 				res, err := p.await(p.request(q.From, rangeBytes))
 				p.must(err)
 				time.Sleep(time.Second)
-				if ahead := p.faults.Bytes(objstore.Get) - res.End*int64(len(p.batches[0])); ahead > aheadBytes {
+				if ahead := p.faults.BytesTransferred(objstore.OpGet) - res.End*int64(len(p.batches[0])); ahead > aheadBytes {
 					t.Errorf("loaded %d bytes ahead", ahead)
 				}
 				time.Sleep(2 * idleTime)
@@ -209,7 +209,7 @@ func TestReadAheadHidesTheStoresLatency(t *testing.T) {
 func TestRateLimitThrottlesLoads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newFixture(t, 1<<20).part(0, 10<<10).fill(20, 10, 1<<10)
-		p.SetRate(p.bytes() / 20)
+		p.SetFetchRateLimit(p.bytes() / 20)
 		began := time.Now()
 		p.consume(p.request(0, 1<<20), func() {})
 		if took := time.Since(began); took < 17*time.Second || took > 21*time.Second {
@@ -240,7 +240,7 @@ func TestAnAbortFarAheadIsFoundWithFewRequests(t *testing.T) {
 		if err != nil || !slices.Equal(res.Aborted, want) || res.AbortedBelow != math.MaxInt64 {
 			t.Errorf("aborted %v through %d: %v", res.Aborted, res.AbortedBelow, err)
 		}
-		if n := p.faults.Requests(objstore.Get); n != 4 { // the catalog, two indexes, the records
+		if n := p.faults.RequestCount(objstore.OpGet); n != 4 { // the catalog, two indexes, the records
 			t.Errorf("%d requests", n)
 		}
 	})
@@ -272,7 +272,7 @@ func TestMissingDataObjectIsLookedUpInTheCurrentCatalog(t *testing.T) {
 		_, err := p.await(p.request(0, 1))
 		p.must(err)
 		for _, obj := range p.catalog.DataObjects { // as if the objects were merged and then deleted
-			p.faults.SetRaw(p.key(obj), nil)
+			p.faults.SetRawObject(p.key(obj), nil)
 		}
 		p.catalog.DataObjects = nil
 		p.put(p.batches)
@@ -295,9 +295,9 @@ func TestReplacedLogIsNotServedFromStaleCache(t *testing.T) {
 func TestFailedReadReturnsAnErrorOncePerSecondAndSkipsNothing(t *testing.T) {
 	flip := func(key func(*part) string, at int) func(*part) {
 		return func(p *part) {
-			object := p.faults.Raw(key(p))
+			object := p.faults.RawObject(key(p))
 			object[(at+len(object))%len(object)] ^= 1
-			p.faults.SetRaw(key(p), object)
+			p.faults.SetRawObject(key(p), object)
 		}
 	}
 	obj := func(p *part) string { return p.key(p.catalog.DataObjects[1]) }
@@ -307,8 +307,8 @@ func TestFailedReadReturnsAnErrorOncePerSecondAndSkipsNothing(t *testing.T) {
 		wantText string
 	}{
 		"an outage":         {func(p *part) { p.faults.SetFault(objstoretest.Fault{Err: objstoretest.ErrUnavailable}) }, "away"},
-		"a missing piece":   {func(p *part) { p.faults.SetRaw(obj(p), nil) }, ".piece: no such object"},
-		"a missing catalog": {func(p *part) { p.faults.SetRaw(catalog(p), nil) }, ".catalog: no such object"},
+		"a missing piece":   {func(p *part) { p.faults.SetRawObject(obj(p), nil) }, ".piece: no such object"},
+		"a missing catalog": {func(p *part) { p.faults.SetRawObject(catalog(p), nil) }, ".catalog: no such object"},
 		"a changed offset":  {flip(obj, 7), ".piece cannot be used"},
 		"a changed index":   {flip(obj, -9), ".piece cannot be used"},
 		"a changed catalog": {flip(catalog, -9), ".catalog cannot be used"},
@@ -323,8 +323,8 @@ func TestFailedReadReturnsAnErrorOncePerSecondAndSkipsNothing(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newFixture(t, 1<<20).part(0, 0).fill(3, 2, 10)
 				q, pointer, saved := p.request(2, 1<<20), p.pointers[p.id], map[string][]byte{}
-				for _, name := range p.faults.Names() {
-					saved[name] = p.faults.Raw(name)
+				for _, name := range p.faults.ObjectNames() {
+					saved[name] = p.faults.RawObject(name)
 				}
 				c.harm(p)
 				for range 3 {
@@ -334,9 +334,9 @@ func TestFailedReadReturnsAnErrorOncePerSecondAndSkipsNothing(t *testing.T) {
 						t.Fatalf("after %v: up to offset %d, %v", time.Since(began), res.End, err)
 					}
 				}
-				p.faults.SetFaults(nil)
+				p.faults.SetFaultFunc(nil)
 				for name, object := range saved {
-					p.faults.SetRaw(name, object)
+					p.faults.SetRawObject(name, object)
 				}
 				p.pointers[p.id] = pointer
 				p.consume(q, func() {})
@@ -353,8 +353,8 @@ func TestEachWaitingReaderGetsLostObjectError(t *testing.T) {
 		if res, err := p.await(q); err == nil || res.Lost {
 			t.Errorf("an outage gives %+v, %v", res, err)
 		}
-		p.faults.SetFaults(nil)
-		p.faults.SetRaw(p.key(p.catalog.DataObjects[1]), nil)
+		p.faults.SetFaultFunc(nil)
+		p.faults.SetRawObject(p.key(p.catalog.DataObjects[1]), nil)
 		_, _ = p.await(q)
 		for q.Reader = 1; q.Reader < 4; q.Reader++ {
 			if res, err := p.Read(p.log(), q); err == nil || !res.Lost {
@@ -432,7 +432,7 @@ func TestOnlySearchesThatNeedTheStoreFailDuringAnOutage(t *testing.T) {
 
 // BenchmarkOneReader reads 128 MiB from a directory, as a consumer with default settings does.
 func BenchmarkOneReader(b *testing.B) {
-	store := objstore.New(objstore.NewDir(b.TempDir()), objstore.Options{})
+	store := objstore.New(objstore.NewDirBackend(b.TempDir()), objstore.Options{})
 	p := newFixtureWithStore(b, store, 32<<20).part(0, 0).fill(2, 4096, 16<<10)
 	b.SetBytes(p.bytes())
 	p.batches = nil
@@ -451,7 +451,7 @@ func TestNewerFindsOnlyCatalogsWrittenSincePointerCommit(t *testing.T) {
 		r := newFixture(t, 1<<20)
 		p, other := r.part(1, 1024).fill(1, 1, 10), r.part(10, 1024)
 		for index, want := range []bool{true, false} { // the catalog's stamp has index 0
-			than := metadata.ArchivePointer{Committed: metadata.Stamp{Generation: 1, Index: uint64(index)}}
+			than := metadata.ArchivePointer{Committed: metadata.ArchiveVersion{Generation: 1, Index: uint64(index)}}
 			newer, err := r.HasNewerCatalog(t.Context(), p.id, than)
 			elsewhere, _ := r.HasNewerCatalog(t.Context(), other.id, than)
 			if newer != want || elsewhere || err != nil {

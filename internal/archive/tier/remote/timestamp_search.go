@@ -11,18 +11,18 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Queue implements replica.Remote.
+// Queue implements replica.RemoteStorage.
 func (r *Reader) Queue(search func()) bool {
 	return r.searches.add(func(context.Context) { search() })
 }
 
-// OffsetForTime implements replica.Remote. If ts is later than all archived records, it makes no
+// OffsetForTime implements replica.RemoteStorage. If ts is later than all archived records, it makes no
 // request to the object store.
 func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts int64,
 ) (at commitlog.TimestampOffset, found bool, err error) {
 	err = r.searchCatalog(ctx, q, ts, func(c *archive.Catalog) error {
 		for from := q.Start; from < q.Before && !found; {
-			i := c.FindTime(from, ts)
+			i := c.FindByTimestamp(from, ts)
 			if i == len(c.DataObjects) || c.DataObjects[i].Start >= q.Before {
 				break
 			}
@@ -30,7 +30,7 @@ func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts in
 			if err != nil {
 				return err
 			}
-			for _, block := range index.Blocks[index.Find(from):] {
+			for _, block := range index.Blocks[index.FindBlock(from):] {
 				if block.MaxMillis >= ts && block.Start < q.Before && !found {
 					if at, found, err = r.firstRecord(ctx, q, block, ts); err != nil {
 						return err
@@ -50,7 +50,7 @@ func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block a
 		if found || b.MaxTimestamp() < ts {
 			return nil
 		}
-		reservation, err := r.o.Memory.Reading.WaitWeighted(ctx, batch.StoredDecodeBytes, len(b))
+		reservation, err := r.o.Memory.Reading.ReserveWeighted(ctx, batch.MaxStoredDecodeMemory, len(b))
 		if err != nil {
 			return err
 		}
@@ -61,11 +61,11 @@ func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block a
 	return at, found, err
 }
 
-// MaxTimestamp implements replica.Remote. The catalog has each data object's largest timestamp, so
+// MaxTimestamp implements replica.RemoteStorage. The catalog has each data object's largest timestamp, so
 // an object is read only if the log start offset lies inside it.
 func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor int64) (int64, error) {
 	err := r.searchCatalog(ctx, q, floor+1, func(c *archive.Catalog) error {
-		dataObjects := c.DataObjects[c.Find(q.Start):]
+		dataObjects := c.DataObjects[c.FindByOffset(q.Start):]
 		for _, p := range dataObjects {
 			if p.Start >= q.Start {
 				floor = max(floor, p.MaxMillis)
@@ -78,7 +78,7 @@ func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor 
 		if err != nil {
 			return err
 		}
-		blocks := index.Blocks[index.Find(q.Start):]
+		blocks := index.Blocks[index.FindBlock(q.Start):]
 		for _, b := range blocks[1:] {
 			floor = max(floor, b.MaxMillis)
 		}
@@ -119,7 +119,7 @@ func (r *Reader) searchCatalog(ctx context.Context, q replica.RemoteRange, ts in
 // the batches to be loaded.
 func (r *Reader) walkBlock(ctx context.Context, q replica.RemoteRange, block archive.Block, f func(batch.Batch) error,
 ) error {
-	read := replica.RemoteRead{LocalStart: q.LocalStart}
+	read := replica.RemoteReadRequest{LocalStart: q.LocalStart}
 	for read.From = max(q.Start, block.Start); read.From < block.End; {
 		s, pending, err := r.findOrLoadSpan(q.RemoteLog, read)
 		if err != nil {
@@ -136,10 +136,10 @@ func (r *Reader) walkBlock(ctx context.Context, q replica.RemoteRange, block arc
 		r.mu.Lock()
 		r.spanCache.pin(&s.entry, time.Time{})
 		r.mu.Unlock()
-		rest, err := storereader.BatchesFrom(*s.batches, read.From)
+		rest, err := storereader.BatchesFromOffset(*s.batches, read.From)
 		for read.From = s.end; err == nil && len(rest) > 0; {
 			var b batch.Batch
-			if b, rest, err = batch.Next(rest); err == nil {
+			if b, rest, err = batch.SplitFirst(rest); err == nil {
 				err = f(b)
 			}
 		}

@@ -8,18 +8,18 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 )
 
-// Pause keeps periodic uploads of backed-up partitions from starting until resume is called.
+// PauseBackupUploads keeps periodic uploads of backed-up partitions from starting until resume is called.
 // Uploads that are already running end at or below a high watermark that was read before the pause.
 // So no archive grows beyond an offset that a backup chooses during the pause.
-func (u *Uploader) Pause() (resume func()) {
+func (u *Uploader) PauseBackupUploads() (resume func()) {
 	u.pauses.Add(1)
 	return sync.OnceFunc(func() { u.pauses.Add(-1) })
 }
 
-// UploadTo uploads each partition exactly up to its target offset, and returns an error or nil for
+// UploadToOffsets uploads each partition exactly up to its target offset, and returns an error or nil for
 // each target. Call it during a Pause. If a log starts above its target, its archive is left empty.
 // A partition that was never archived and has no records gets no archive.
-func (u *Uploader) UploadTo(ctx context.Context, targets []archive.UploadTarget) []error {
+func (u *Uploader) UploadToOffsets(ctx context.Context, targets []archive.UploadTarget) []error {
 	errs := make([]error, len(targets))
 	var g sync.WaitGroup
 	for i, t := range targets {
@@ -64,9 +64,9 @@ func (u *Uploader) runJobs(ctx context.Context, first job) error {
 	return ctx.Err()
 }
 
-// Backlog estimates how many bytes wait for upload in the backed-up partitions that this broker
+// BacklogBytes estimates how many bytes wait for upload in the backed-up partitions that this broker
 // leads: in total, and in the partition that has most.
-func (u *Uploader) Backlog() (total, largest int64) {
+func (u *Uploader) BacklogBytes() (total, largest int64) {
 	for v := range u.ledPartitions(u.o.Replicas.Image()) {
 		if v.Backup {
 			lag := u.status(v).LagBytes

@@ -15,21 +15,21 @@ import (
 )
 
 func (p *part) uploadForBackup(end int64) error {
-	return p.UploadTo(p.t.Context(), []archive.UploadTarget{{PartitionID: p.id, Epoch: p.epoch(), End: end}})[0]
+	return p.UploadToOffsets(p.t.Context(), []archive.UploadTarget{{PartitionID: p.id, Epoch: p.epoch(), End: end}})[0]
 }
 
 func TestNoUploadPassesBackupEndOffset(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(2, backedUp)
-		r.store.SetFault(objstoretest.Fault{Delay: time.Second}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: time.Second}, objstore.OpPut)
 		p := r.part(0)
 		p.write(16*maxDataObjects*2 + 7)
 		pass(0) // an upload is under way
-		resume := r.Pause()
+		resume := r.PauseBackupUploads()
 		backupEnd, bytesAtBackupEnd := p.log().End(), len(p.written)
 		p.write(40)
 		pass(2 * time.Minute)
-		if total, largest := r.Backlog(); total != largest || total != int64(len(p.written))-p.pointer().Bytes {
+		if total, largest := r.BacklogBytes(); total != largest || total != int64(len(p.written))-p.pointer().Bytes {
 			t.Errorf("the backlog is %d and %d, and the pointer %+v", total, largest, p.pointer())
 		}
 		r.must(p.uploadForBackup(backupEnd))
@@ -42,14 +42,14 @@ func TestNoUploadPassesBackupEndOffset(t *testing.T) {
 		}
 		stale := archive.UploadTarget{PartitionID: p.id, Epoch: p.epoch(), End: backupEnd}
 		r.elect()
-		if r.UploadTo(t.Context(), []archive.UploadTarget{stale})[0] == nil {
+		if r.UploadToOffsets(t.Context(), []archive.UploadTarget{stale})[0] == nil {
 			t.Error("a cut of an earlier leader is reported as reached")
 		}
-		r.store.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Err: objstore.ErrDenied}, objstore.OpPut)
 		if err := p.uploadForBackup(backupEnd + 1); err == nil {
 			t.Error("a cut is reported as reached although nothing can be written")
 		}
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		resume()
 		pass(2 * time.Minute)
 		p.written = all
@@ -61,7 +61,7 @@ func TestNoUploadPassesBackupEndOffset(t *testing.T) {
 func (p *part) table() map[string]string {
 	table, reader := map[string]string{}, batch.NewReader(1<<20)
 	defer reader.Close()
-	for b, rest, err := batch.Next(p.archived()); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(p.archived()); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		for p.must(reader.Reset(b)); reader.Next(); {
 			r := reader.Record()
 			table[string(r.Key)] = string(r.Value)
@@ -100,7 +100,7 @@ func TestEveryBackupOfCompactedLogHasLatestValues(t *testing.T) {
 			pass(15 * time.Second)
 		}
 		r.alter(backedUp)
-		r.store.SetFault(objstoretest.Fault{Delay: 10 * time.Second}, objstore.Put) // compaction has time to interfere
+		r.store.SetFault(objstoretest.Fault{Delay: 10 * time.Second}, objstore.OpPut) // compaction has time to interfere
 		shrunk := false
 		for round := range 12 {
 			before := p.pointer().Bytes
@@ -108,7 +108,7 @@ func TestEveryBackupOfCompactedLogHasLatestValues(t *testing.T) {
 				p.update(table, random, 10)
 				pass(5 * time.Second)
 			}
-			resume := r.Pause()
+			resume := r.PauseBackupUploads()
 			backupEnd, want := p.log().End(), maps.Clone(table)
 			p.update(table, random, 10)
 			r.must(p.uploadForBackup(backupEnd))
@@ -127,7 +127,7 @@ func TestEveryBackupOfCompactedLogHasLatestValues(t *testing.T) {
 func TestCompactionWaitsForFullLogUpload(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
-		r.store.SetFault(objstoretest.Fault{Delay: 15 * time.Second}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: 15 * time.Second}, objstore.OpPut)
 		p := r.part(0)
 		for i := range 16 * 6 {
 			p.append(batch.BuilderOptions{}, fmt.Sprint(i), make([]byte, 960))
@@ -149,8 +149,8 @@ func TestCompactionWaitsForFullLogUpload(t *testing.T) {
 func TestFailedFullLogUploadCommitsAndLeaksNothing(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, compacted, backedUp)
-		r.store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
-			if q.Op == objstore.Put && r.store.Requests(objstore.Put) == 2 {
+		r.store.SetFaultFunc(func(q objstoretest.Request) (f objstoretest.Fault) {
+			if q.Op == objstore.OpPut && r.store.RequestCount(objstore.OpPut) == 2 {
 				f.Err = objstoretest.ErrUnavailable
 			}
 			return f
@@ -158,8 +158,8 @@ func TestFailedFullLogUploadCommitsAndLeaksNothing(t *testing.T) {
 		p := r.part(0)
 		p.write(40)
 		pass(0)
-		if p.pointer().Exists() || len(r.store.Names()) != 2 || len(p.uncollectable()) > 0 {
-			t.Errorf("the pointer is %+v, and the store has %v", p.pointer(), r.store.Names())
+		if p.pointer().Exists() || len(r.store.ObjectNames()) != 2 || len(p.uncollectable()) > 0 {
+			t.Errorf("the pointer is %+v, and the store has %v", p.pointer(), r.store.ObjectNames())
 		}
 		pass(interval)
 		p.checkArchived()
@@ -169,7 +169,7 @@ func TestFailedFullLogUploadCommitsAndLeaksNothing(t *testing.T) {
 func TestBackupUploadFailsIfCompactionPassedItsEnd(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, append(eager(), backedUp)...)
-		defer r.Pause()()
+		defer r.PauseBackupUploads()()
 		p := r.part(0)
 		for range 3 {
 			p.write(2)
@@ -201,7 +201,7 @@ func TestFullDiskUnblocksCompactionDespiteFailingBackup(t *testing.T) {
 		if p.pointer().Exists() || p.log().Size() > size/3 {
 			t.Fatalf("the full disk still has %d bytes, and the pointer is %+v", p.log().Size(), p.pointer())
 		}
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		pass(2 * time.Minute)
 		if !maps.Equal(p.table(), table) {
 			t.Error("the new archive has another table")
@@ -237,7 +237,7 @@ func TestFullDiskIsFreedByUploads(t *testing.T) {
 		if p.log().CheckWritable() == nil || p.log().LocalStart() != 0 {
 			t.Fatalf("the disk is not full: %+v", p.state())
 		}
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		pass(2 * time.Minute)
 		p.checkArchived()
 		p.write(1)

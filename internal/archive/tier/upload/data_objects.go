@@ -84,7 +84,7 @@ func (j *job) prepareDataObject(ctx context.Context, q dataObjectSpec, producers
 		return nil, err
 	}
 	defer j.u.verifying.Release()
-	reservation, err := j.u.o.Memory.Reading.Wait(ctx, j.part.BatchRules().MaxBytes)
+	reservation, err := j.u.o.Memory.Reading.Reserve(ctx, j.part.BatchRules().MaxBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (j *job) prepareDataObject(ctx context.Context, q dataObjectSpec, producers
 	visit := func(b batch.Batch) error {
 		d.sum, end = crc32.Update(d.sum, table, b), b.NextOffset()
 		if producers != nil {
-			w.Replay(producers, b, now)
+			w.ApplyToProducerState(producers, b, now)
 		}
 		return errors.Join(w.Add(b), ctx.Err())
 	}
@@ -181,7 +181,7 @@ func (s *checkedReader) Read(p []byte) (int, error) {
 // replaces the runs in the catalog c.
 func (j *job) mergeSmallDataObjects(ctx context.Context, c *archive.Catalog) error {
 	from := max(j.log.LocalStart(), j.log.Compactor().CompactedUpTo())
-	if len(c.DataObjects) < archive.MergeCount || from >= c.End {
+	if len(c.DataObjects) < archive.DataObjectsPerMerge || from >= c.End {
 		return nil
 	}
 	segments, err := spansOf(j.log, from, c.End)
@@ -189,17 +189,17 @@ func (j *job) mergeSmallDataObjects(ctx context.Context, c *archive.Catalog) err
 		return err
 	}
 	for range maxDataObjects {
-		first, ok := c.FindMergeable(segments, j.DataObjectBytes)
+		first, ok := c.FindMergeableObjects(segments, j.DataObjectBytes)
 		if !ok {
 			break
 		}
-		d, err := j.prepareDataObject(ctx, j.newSpec(c.DataObjects[first].Start, c.DataObjects[first+archive.MergeCount-1].End, 1), nil)
+		d, err := j.prepareDataObject(ctx, j.newSpec(c.DataObjects[first].Start, c.DataObjects[first+archive.DataObjectsPerMerge-1].End, 1), nil)
 		if err != nil || d == nil {
 			// The records may have been deleted or compacted meanwhile. Merging is optional, so
 			// that is no error.
 			break
 		}
-		if !c.Merge(first, d.DataObject) {
+		if !c.ReplaceWithMerged(first, d.DataObject) {
 			d.batches.Release()
 			break
 		}
@@ -229,7 +229,7 @@ func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
 // state is rebuilt from the log.
 func (j *job) setProducers(c *archive.Catalog, ps *producer.State) (err error) {
 	if ps == nil {
-		if ps, err = j.log.ProducersAt(c.End); err != nil {
+		if ps, err = j.log.ProducerStateAt(c.End); err != nil {
 			return err
 		}
 	}
@@ -237,7 +237,7 @@ func (j *job) setProducers(c *archive.Catalog, ps *producer.State) (err error) {
 	if err := j.log.Err(); err != nil {
 		return err
 	}
-	ps.KeepOnly(known)
-	c.SetProducers(ps)
+	ps.DropAllExcept(known)
+	c.SetProducerState(ps)
 	return nil
 }

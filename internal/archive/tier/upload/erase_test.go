@@ -48,7 +48,7 @@ func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 				setRetention = func() { r.SetBackupRetention(24 * deadline) }
 			}
 			setRetention()
-			if s := r.Status(kctlmsg.ArchiveRequest{}).Topics[0]; s.EraseMs != deadline.Milliseconds() {
+			if s := r.Status(kctlmsg.DescribeArchiveRequest{}).Topics[0]; s.EraseMs != deadline.Milliseconds() {
 				t.Errorf("%s: the status is %+v", limit, s)
 			}
 			for _, secret := range []string{"FIRST", "SECOND"} {
@@ -64,9 +64,9 @@ func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 				}
 			}
 			pass(2 * deadline) // the tombstone is removed too
-			puts := r.store.Requests(objstore.Put)
+			puts := r.store.RequestCount(objstore.OpPut)
 			pass(2 * deadline)
-			if more := r.store.Requests(objstore.Put) - puts; more > 0 {
+			if more := r.store.RequestCount(objstore.OpPut) - puts; more > 0 {
 				t.Errorf("%s: %d PUTs although nothing was removed", limit, more)
 			}
 		})
@@ -78,7 +78,7 @@ func TestBackupContainsNoRecordPastItsEraseDeadline(t *testing.T) {
 		p := newTable(r)
 		r.SetBackupRetention(deadline)
 		p.erase("SECRET")
-		defer r.Pause()()
+		defer r.PauseBackupUploads()()
 		pass(deadline)
 		r.must(p.uploadForBackup(p.log().End()))
 		if p.stores("SECRET") || len(p.table()) != 30 {
@@ -91,7 +91,7 @@ func TestEnablingTieringDoesNotResurrectErasedRecords(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		p := newTable(r)
 		p.erase("SECRET")
-		resume := r.Pause() // local retention comes first
+		resume := r.PauseBackupUploads() // local retention comes first
 		r.alter("cleanup.policy=delete", tiered, keepsNone)
 		pass(time.Minute)
 		resume()

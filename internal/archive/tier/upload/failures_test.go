@@ -19,7 +19,7 @@ func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
 		r.create(1, backedUp)
 		p := r.part(0)
 		p.write(40) // one data object is due, and more may follow if they are full
-		r.store.SetFault(objstoretest.Fault{Delay: 3 * interval}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: 3 * interval}, objstore.OpPut)
 		pass(0)
 		_, err := p.DeleteRecords(-1)
 		r.must(err)
@@ -38,9 +38,9 @@ func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
 func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		withKeys := func(digits ...string) *objstore.Client {
-			var keys objstore.Keys
+			var keys objstore.EncryptionKeys
 			for _, digit := range digits {
-				key, err := objstore.ParseKeys(strings.Repeat(digit, 64))
+				key, err := objstore.ParseEncryptionKeys(strings.Repeat(digit, 64))
 				r.must(err)
 				keys = append(keys, key...)
 			}
@@ -51,14 +51,14 @@ func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 		p.write(16)
 		pass(0)
 		key := archive.CatalogKey(p.id, p.pointer().Catalog)
-		catalog := r.store.Raw(key)
-		r.store.SetRaw(key, nil)
-		r.must(withKeys("1").Put(t.Context(), key, objstore.Bytes(catalog)))
+		catalog := r.store.RawObject(key)
+		r.store.SetRawObject(key, nil)
+		r.must(withKeys("1").Put(t.Context(), key, objstore.BytesBody(catalog)))
 		for store, want := range map[*objstore.Client]error{
-			withKeys("2"): objstore.ErrWrongKey, withKeys(): objstore.ErrNoKey, withKeys("2", "1"): nil,
+			withKeys("2"): objstore.ErrWrongEncryptionKey, withKeys(): objstore.ErrNoEncryptionKey, withKeys("2", "1"): nil,
 		} {
-			owner := &OwnerChecker{Store: store, Image: r.image, Logger: r.o.Logger}
-			if err := owner.await(t.Context()); !errors.Is(err, want) || !errors.Is(owner.Halted(), want) {
+			owner := &StoreOwnerChecker{Store: store, Image: r.image, Logger: r.o.Logger}
+			if err := owner.await(t.Context()); !errors.Is(err, want) || !errors.Is(owner.HaltReason(), want) {
 				t.Errorf("%v, want %v", err, want)
 			}
 		}

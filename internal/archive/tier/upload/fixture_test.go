@@ -54,7 +54,7 @@ type fixture struct {
 	disk   *vfs.Mem
 	dirs   *storage.Dirs
 	set    *replica.Set
-	store  *objstoretest.Memory
+	store  *objstoretest.MemoryStore
 	starts byte
 	stop   func()
 
@@ -71,7 +71,7 @@ type fixture struct {
 
 func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &fixture{t: t, im: metadata.Empty(), disk: vfs.NewMem(1), store: objstoretest.NewMemory()}
+		r := &fixture{t: t, im: metadata.EmptyImage(), disk: vfs.NewMem(1), store: objstoretest.NewMemoryStore()}
 		r.start()
 		t.Cleanup(func() { r.stop() })
 		test(t, r)
@@ -83,9 +83,9 @@ func (r *fixture) start() {
 	r.dirs = replicatest.OpenDirs(r.t, storage.DirsOptions{
 		FS: r.disk, RetentionInterval: interval, Cleaner: storage.CleanerOptions{Threads: 1, DedupeBytes: 1 << 16},
 	})
-	owner := &OwnerChecker{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
+	owner := &StoreOwnerChecker{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
 	r.set = replica.NewSet(replica.Options{
-		BrokerID: 1, Dirs: r.dirs, Logger: quiet, OwnsStore: func() bool { return owner.Halted() == nil },
+		BrokerID: 1, Dirs: r.dirs, Logger: quiet, OwnsStore: func() bool { return owner.HaltReason() == nil },
 		// Only uploads ask for a sync.
 		Static: map[string]string{"karst.flush.interval.ms": "0", "karst.durability": "cache"},
 	})
@@ -99,7 +99,7 @@ func (r *fixture) start() {
 			DataObjectBytes: dataObjectBytes, BlockBytes: 1024, UploadInterval: time.Minute, TaskInterval: interval,
 			CopyBytesPerSecond: math.MaxInt64,
 		},
-		RetentionCheck: r.minInterval, OnLostObject: func(archive.Key) { r.suspected.Add(1) },
+		RetentionCheck: r.minInterval, OnLostObject: func(archive.ObjectKey) { r.suspected.Add(1) },
 		Memory: memory.New(memory.Options{Cache: 1}), Wall: time.Now, Now: time.Now,
 		Logger: quiet, Registry: prometheus.NewRegistry(),
 	})
@@ -157,7 +157,7 @@ func (r *fixture) intercept(around func(propose func() error) error) {
 func (r *fixture) change(c metadata.Command) { r.t.Helper(); r.must(r.apply(c)) }
 
 func (r *fixture) claim(generation uint32) {
-	r.store.SetRaw(archive.OwnerKey, archive.Owner{Generation: generation}.Encode())
+	r.store.SetRawObject(archive.OwnerKey, archive.StoreOwner{Generation: generation}.Encode())
 	r.change(metadata.SetStoreOwnership{
 		Previous: metadata.ArchivesOf(r.image()).Ownership(),
 		Next:     metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: generation},
@@ -243,13 +243,13 @@ func (p *part) pointer() metadata.ArchivePointer {
 	return metadata.ArchivesOf(p.image()).Pointer(topicID, p.id.Partition)
 }
 
-func (p *part) stored() storereader.Partition {
-	return storereader.Partition{Store: p.store.Client, ID: p.id}
+func (p *part) stored() storereader.PartitionReader {
+	return storereader.PartitionReader{Store: p.store.Client, ID: p.id}
 }
 
 func (p *part) catalog() *archive.Catalog {
 	p.t.Helper()
-	c, err := p.stored().Catalog(p.t.Context(), p.pointer().Catalog)
+	c, err := p.stored().ReadCatalog(p.t.Context(), p.pointer().Catalog)
 	p.must(err)
 	return c
 }
@@ -257,7 +257,7 @@ func (p *part) catalog() *archive.Catalog {
 // archived returns the batches of all data objects.
 func (p *part) archived() (all []byte) {
 	p.t.Helper()
-	cursor := p.stored().Open(p.catalog(), 0)
+	cursor := p.stored().OpenCursor(p.catalog(), 0)
 	for {
 		batches, err := cursor.Next(p.t.Context())
 		if err == io.EOF {
@@ -296,8 +296,8 @@ func (p *part) uncollectable() (names []string) {
 			needed[obj.Name] = true
 		}
 	}
-	for _, name := range p.store.Names() {
-		key, _ := archive.ParseKey(name)
+	for _, name := range p.store.ObjectNames() {
+		key, _ := archive.ParseObjectKey(name)
 		if strings.HasPrefix(name, archive.PartitionPrefix(p.id)) && !needed[key.Name] &&
 			key.Name.Compare(pointer.Committed) >= 0 {
 			names = append(names, name)
@@ -307,7 +307,7 @@ func (p *part) uncollectable() (names []string) {
 }
 
 func (p *part) state() kctlmsg.ArchivedPartition {
-	return p.Status(kctlmsg.ArchiveRequest{Topic: "t"}).Topics[0].Partitions[p.id.Partition]
+	return p.Status(kctlmsg.DescribeArchiveRequest{Topic: "t"}).Topics[0].Partitions[p.id.Partition]
 }
 
 // pass lets at least d of the bubble's time pass, and returns between two scans of the uploader.

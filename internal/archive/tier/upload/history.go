@@ -35,10 +35,10 @@ type uploadHistory struct {
 
 type comparison struct {
 	start, logBytes int64
-	committed       metadata.Stamp
+	committed       metadata.ArchiveVersion
 }
 
-// ages returns the values for SinceUpload and SinceReset in archive.LeaderState.
+// ages returns the values for SinceUpload and SinceReset in archive.UploadPlanner.
 func (p uploadHistory) ages(now time.Time) (sinceUpload, sinceReset time.Duration) {
 	sinceUpload, sinceReset = math.MaxInt64, math.MaxInt64
 	if !p.uploaded.IsZero() {
@@ -96,7 +96,7 @@ func (u *Uploader) measureCompaction(v *partitionView) error {
 		return err
 	}
 	v.CatalogOutdated = v.log.MayResurrectRecords()
-	if !v.MayErase() || v.log.TombstoneRemovals().CompactedBelow() <= v.Start {
+	if !v.ShouldEraseCompactedRecords() || v.log.TombstoneRemovals().CompactedBelow() <= v.Start {
 		return nil
 	}
 	p, state := u.historyOf(v), comparison{v.Start, v.Bytes, v.Pointer.Committed}
@@ -105,7 +105,7 @@ func (u *Uploader) measureCompaction(v *partitionView) error {
 		if err != nil {
 			return err
 		}
-		surplus := archive.SpanBytes(spans) - v.Pointer.Bytes
+		surplus := archive.TotalSpanBytes(spans) - v.Pointer.Bytes
 		p = u.updateHistory(v, func(p *uploadHistory) {
 			if !p.known {
 				p.surplus, p.known = max(0, surplus), true
@@ -123,7 +123,7 @@ func (j *job) loadResetTime(ctx context.Context) error {
 	if !j.ArchiveHasRemoved || j.CatalogOutdated || j.SinceReset != math.MaxInt64 {
 		return nil
 	}
-	c, err := storereader.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
+	c, err := storereader.PartitionReader{Store: j.u.o.Store, ID: j.id}.ReadCatalog(ctx, j.Pointer.Catalog)
 	if storereader.IsMissingOrCorrupt(err) || err == nil && len(c.DataObjects) == 0 {
 		return nil
 	} else if err != nil {

@@ -93,7 +93,7 @@ func (j *job) prepare(ctx context.Context) (*metadata.ArchivePointer, error) {
 		j.complete = true
 		return &metadata.ArchivePointer{}, nil
 	}
-	if !j.plan.Write && !j.MayExpire(j.u.o.Now()) {
+	if !j.plan.Write && !j.IsRetentionDue(j.u.o.Now()) {
 		j.complete = true
 		return nil, nil
 	}
@@ -101,7 +101,7 @@ func (j *job) prepare(ctx context.Context) (*metadata.ArchivePointer, error) {
 		return nil, err
 	}
 	defer j.u.writers.Release()
-	reservation, err := j.u.o.Memory.StoreUpload.Wait(ctx, int(jobBytes+catalogFactor*j.Pointer.CatalogBytes))
+	reservation, err := j.u.o.Memory.StoreUpload.Reserve(ctx, int(jobBytes+catalogFactor*j.Pointer.CatalogBytes))
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (j *job) prepare(ctx context.Context) (*metadata.ArchivePointer, error) {
 		// the next job uploads them again.
 		return &metadata.ArchivePointer{}, err
 	} else if storereader.IsMissingOrCorrupt(err) {
-		j.u.o.OnLostObject(archive.Key{Kind: archive.KindCatalog, Partition: j.id, Name: j.Pointer.Catalog})
+		j.u.o.OnLostObject(archive.ObjectKey{Kind: archive.KindCatalog, Partition: j.id, Name: j.Pointer.Catalog})
 	}
 	if err == nil {
 		err = j.applyRetention(ctx, previous)
@@ -189,13 +189,13 @@ func (j *job) readCatalog(ctx context.Context) (*archive.Catalog, error) {
 	if !j.Pointer.Exists() || j.plan.Reset {
 		return &archive.Catalog{}, nil
 	}
-	return storereader.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
+	return storereader.PartitionReader{Store: j.u.o.Store, ID: j.id}.ReadCatalog(ctx, j.Pointer.Catalog)
 }
 
 // applyRetention raises the log start offset as far as retention asks, and then plans the job
 // again.
 func (j *job) applyRetention(ctx context.Context, c *archive.Catalog) error {
-	start := j.Expire(j.u.o.Now(), c.DataObjects)
+	start := j.RetentionStartOffset(j.u.o.Now(), c.DataObjects)
 	j.u.updateHistory(j.partitionView, func(p *uploadHistory) { p.uploadTimes = j.UploadTimes })
 	if start == j.Start || j.plan.FullLog { // the catalog was not read for an upload of the full log
 		return nil
@@ -230,7 +230,7 @@ func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*met
 	// Read the leader epochs before the upload, because the log forgets those below its start
 	// offset, which may rise meanwhile. An archive pointer with a wrong last epoch would make the
 	// next leader drop its records.
-	epochs, err := j.log.Epochs()
+	epochs, err := j.log.LeaderEpochs()
 	if err != nil {
 		return nil, err
 	}
@@ -242,7 +242,7 @@ func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*met
 	if failed != nil && (j.plan.FullLog || len(j.dataObjects) == 0) {
 		return nil, failed
 	}
-	next := previous.Next(j.Start, end, j.dataObjects, epochs)
+	next := previous.AfterUpload(j.Start, end, j.dataObjects, epochs)
 	if j.plan.Reset || end != previous.End {
 		if failed != nil { // the producer state already includes batches whose upload failed
 			producers = nil
@@ -258,7 +258,7 @@ func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*met
 	name := j.newName()
 	object, pointer, err := next.Encode(j.id, name)
 	if err == nil {
-		err = j.u.o.Store.Put(ctx, archive.CatalogKey(j.id, name), objstore.Bytes(object))
+		err = j.u.o.Store.Put(ctx, archive.CatalogKey(j.id, name), objstore.BytesBody(object))
 	}
 	if err != nil {
 		return nil, err
@@ -267,4 +267,4 @@ func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*met
 	return &pointer, failed
 }
 
-func (j *job) newName() metadata.ObjectName { return archive.NewName(j.im, rand.Uint64()) }
+func (j *job) newName() metadata.ObjectName { return archive.NewObjectName(j.im, rand.Uint64()) }

@@ -26,7 +26,7 @@ var (
 	errOwnerUnchecked = errors.New("this broker has not yet checked which cluster owns the object store")
 )
 
-// OwnerChecker checks periodically that the object store belongs to this cluster.
+// StoreOwnerChecker checks periodically that the object store belongs to this cluster.
 //
 // It compares the store's owner object with the ownership in the cluster's metadata. Until they are
 // known to agree, the broker is halted: it neither uploads nor deletes local segments. Otherwise it
@@ -34,7 +34,7 @@ var (
 // directory that the other brokers cannot see. A check by the controller alone would miss the
 // second case, so every broker makes its own. The broker must also be able to decrypt what the
 // cluster has written.
-type OwnerChecker struct {
+type StoreOwnerChecker struct {
 	Store    objstore.Store
 	Image    func() *metadata.Image
 	Interval time.Duration // remote.log.manager.task.interval.ms
@@ -44,23 +44,23 @@ type OwnerChecker struct {
 	OnOwnerMismatch func()
 
 	last atomic.Pointer[ownerCheck]
-	key  storereader.KeyCheck
+	key  storereader.EncryptionKeyCheck
 }
 
 type ownerCheck struct {
-	want archive.Owner
+	want archive.StoreOwner
 	at   time.Time
 	err  error
 }
 
-// Halted returns why this broker must not use the object store, or nil if it may. It uses the
+// HaltReason returns why this broker must not use the object store, or nil if it may. It uses the
 // result of the last check, and makes no request.
-func (o *OwnerChecker) Halted() error {
+func (o *StoreOwnerChecker) HaltReason() error {
 	im, last := o.Image(), o.last.Load()
 	switch err := errIfUnclaimed(im); {
 	case err != nil:
 		return err
-	case last == nil || last.want != archive.OwnerOf(im):
+	case last == nil || last.want != archive.ExpectedStoreOwner(im):
 		return errOwnerUnchecked
 	}
 	return last.err
@@ -71,7 +71,7 @@ func errIfUnclaimed(im *metadata.Image) error {
 	case metadata.OwnershipHeld:
 		return nil
 	case metadata.OwnershipReleased:
-		if storereader.TakeOverCancelled(im) {
+		if storereader.IsStoreTakeoverCancelled(im) {
 			return storereader.ErrTakeOverCancelled
 		}
 		return errReleased
@@ -81,36 +81,36 @@ func errIfUnclaimed(im *metadata.Image) error {
 
 // Run checks the store's owner object until ctx ends: once in each Interval while the broker is
 // halted, and otherwise less often.
-func (o *OwnerChecker) Run(ctx context.Context) error {
+func (o *StoreOwnerChecker) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		interval := o.Interval
 		switch {
 		case errIfUnclaimed(o.Image()) != nil: // polling the metadata costs no request to the store
 			interval = min(interval, timeutil.BaseInterval)
-		case o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval:
-			_ = o.check(ctx) // check saves its result for Halted
+		case o.HaltReason() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval:
+			_ = o.check(ctx) // check saves its result for HaltReason
 		}
 		timeutil.Sleep(ctx.Done(), timeutil.UntilTick(time.Now(), interval))
 	}
 	return nil
 }
 
-// await returns why this broker must not use the object store, like Halted. But a halted broker
+// await returns why this broker must not use the object store, like HaltReason. But a halted broker
 // first reads the store's owner object again, which the controller may just have written.
-func (o *OwnerChecker) await(ctx context.Context) error {
-	if o.Halted() == nil {
+func (o *StoreOwnerChecker) await(ctx context.Context) error {
+	if o.HaltReason() == nil {
 		return nil
 	}
 	return o.check(ctx)
 }
 
-// check reads the store's owner object now, and saves the result for Halted.
-func (o *OwnerChecker) check(ctx context.Context) error {
+// check reads the store's owner object now, and saves the result for HaltReason.
+func (o *StoreOwnerChecker) check(ctx context.Context) error {
 	im := o.Image()
 	if err := errIfUnclaimed(im); err != nil {
 		return err
 	}
-	v := &ownerCheck{want: archive.OwnerOf(im), at: time.Now()}
+	v := &ownerCheck{want: archive.ExpectedStoreOwner(im), at: time.Now()}
 	if v.err = storereader.CheckOwner(ctx, o.Store, im); v.err == nil {
 		v.err = o.key.Check(ctx, o.Store, im)
 	}

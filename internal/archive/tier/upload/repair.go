@@ -21,15 +21,15 @@ import (
 
 var errBehind = errors.New("the leader's high watermark is still below the end offset in the object store")
 
-// Repair uploads lost data objects again from this broker's replica, as far as the replica has
+// ReuploadLostObjects uploads lost data objects again from this broker's replica, as far as the replica has
 // their records. It returns the objects that it has stored under their original names.
-func (u *Uploader) Repair(ctx context.Context, m archive.RepairRequest) (repaired []metadata.ObjectName, err error) {
+func (u *Uploader) ReuploadLostObjects(ctx context.Context, m archive.RepairRequest) (repaired []metadata.ObjectName, err error) {
 	id := m.Catalog.Partition
 	p, err := u.o.Replicas.ByID(id.Topic, id.Partition)
 	if err != nil {
 		return nil, err
 	}
-	c, err := storereader.Partition{Store: u.o.Store, ID: id}.Catalog(ctx, m.Catalog.Name)
+	c, err := storereader.PartitionReader{Store: u.o.Store, ID: id}.ReadCatalog(ctx, m.Catalog.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (j *job) reupload(ctx context.Context, c *archive.Catalog) (repaired []meta
 // new objects in c.
 func (j *job) replaceLost(ctx context.Context, c *archive.Catalog) error {
 	for _, lost := range j.lost {
-		i, from := c.Find(lost.Start), j.ReplaceableFrom(lost)
+		i, from := c.FindByOffset(lost.Start), j.FirstRepairableOffset(lost)
 		if i == len(c.DataObjects) || c.DataObjects[i].Name != lost.Name || from == lost.End {
 			continue
 		}

@@ -14,9 +14,9 @@ import (
 
 // lose deletes data objects, and returns the request to repair them.
 func (p *part) lose(dataObjects ...archive.DataObject) archive.RepairRequest {
-	m := archive.RepairRequest{Catalog: archive.Key{Kind: archive.KindCatalog, Partition: p.id, Name: p.pointer().Catalog}}
+	m := archive.RepairRequest{Catalog: archive.ObjectKey{Kind: archive.KindCatalog, Partition: p.id, Name: p.pointer().Catalog}}
 	for _, obj := range dataObjects {
-		p.store.SetRaw(archive.DataObjectKey(p.id, obj.Name), nil)
+		p.store.SetRawObject(archive.DataObjectKey(p.id, obj.Name), nil)
 		m.DataObjects = append(m.DataObjects, obj.Name)
 	}
 	return m
@@ -25,7 +25,7 @@ func (p *part) lose(dataObjects ...archive.DataObject) archive.RepairRequest {
 func (p *part) repair(m archive.RepairRequest, replace bool) []metadata.ObjectName {
 	p.t.Helper()
 	m.Replace = replace
-	repaired, err := p.Repair(p.t.Context(), m)
+	repaired, err := p.ReuploadLostObjects(p.t.Context(), m)
 	p.must(err)
 	return repaired
 }
@@ -41,8 +41,8 @@ func TestLostDataObjectIsReuploadedByteForByte(t *testing.T) {
 		pass(2 * time.Minute)
 		dataObjects, before := p.catalog().DataObjects, p.pointer()
 		key := archive.DataObjectKey(p.id, dataObjects[1].Name)
-		object, m := r.store.Raw(key), p.lose(dataObjects...)
-		if repaired := p.repair(m, false); !slices.Equal(repaired, m.DataObjects) || !bytes.Equal(r.store.Raw(key), object) {
+		object, m := r.store.RawObject(key), p.lose(dataObjects...)
+		if repaired := p.repair(m, false); !slices.Equal(repaired, m.DataObjects) || !bytes.Equal(r.store.RawObject(key), object) {
 			t.Errorf("mended %v of %v, or with other bytes", repaired, m.DataObjects)
 		}
 		p.checkArchived()
@@ -55,7 +55,7 @@ func TestLostDataObjectIsReuploadedByteForByte(t *testing.T) {
 func TestDifferentRecordsAtSameOffsetsAreNotUsedForRepair(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
-		defer r.Pause()()
+		defer r.PauseBackupUploads()()
 		p := r.part(0)
 		p.write(2)
 		r.must(p.uploadForBackup(2))
@@ -98,20 +98,20 @@ func TestPlaceholderIsReplacedWhereLocalLogHasRecords(t *testing.T) {
 		p.write(4)
 		pass(2 * time.Minute)
 		c, name := p.catalog(), p.pointer().Catalog
-		placeholder := archive.Placeholder(metadata.ObjectName{Random: 1}, archive.Range{End: 8}, c.DataObjects[1].MaxMillis, -1)
+		placeholder := archive.LostDataPlaceholder(metadata.ObjectName{Random: 1}, archive.OffsetRange{End: 8}, c.DataObjects[1].MaxMillis, -1)
 		c.DataObjects = []archive.DataObject{placeholder}
 		object, _, err := c.Encode(p.id, name)
 		r.must(err)
-		r.store.SetRaw(archive.CatalogKey(p.id, name), object)
+		r.store.SetRawObject(archive.CatalogKey(p.id, name), object)
 		p.repair(p.lose(c.DataObjects...), true)
 		c = p.catalog()
 		if len(c.DataObjects) != 2 || !c.DataObjects[0].IsPlaceholder() || c.DataObjects[0].End != 4 {
 			t.Fatalf("the pieces are %+v", c.DataObjects)
 		}
-		got, err := p.stored().ReadAll(t.Context(), c.DataObjects[1])
-		puts := r.store.Requests(objstore.Put)
+		got, err := p.stored().ReadDataObject(t.Context(), c.DataObjects[1])
+		puts := r.store.RequestCount(objstore.OpPut)
 		p.repair(p.lose(c.DataObjects[0]), true)
-		if err != nil || !bytes.Equal(got, p.written) || r.store.Requests(objstore.Put) != puts {
+		if err != nil || !bytes.Equal(got, p.written) || r.store.RequestCount(objstore.OpPut) != puts {
 			t.Errorf("the new piece has other records, or a hopeless mending cost PUTs: %v", err)
 		}
 	})

@@ -35,7 +35,7 @@ func TestSmallUploadsRespectMinInterval(t *testing.T) {
 					time.Sleep(2 * time.Second)
 				}
 				// An upload has at most four small data objects and a catalog.
-				if puts := r.store.Requests(objstore.Put); puts > (rounds+1)*5 {
+				if puts := r.store.RequestCount(objstore.OpPut); puts > (rounds+1)*5 {
 					t.Errorf("%d PUTs in %d pauses", puts, rounds)
 				}
 				pass(3 * pause)
@@ -70,7 +70,7 @@ func TestFullDataObjectsUploadImmediatelyAndSpanSmallSegments(t *testing.T) {
 func TestBackupUploadFinishesWhileLogStartKeepsRising(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, backedUp)
-		defer r.Pause()()
+		defer r.PauseBackupUploads()()
 		p := r.part(0)
 		p.write(10)
 		r.intercept(func(propose func() error) error {
@@ -78,8 +78,8 @@ func TestBackupUploadFinishesWhileLogStartKeepsRising(t *testing.T) {
 			r.must(err)
 			return propose()
 		})
-		r.must(r.UploadTo(t.Context(), []archive.UploadTarget{{PartitionID: p.id, Epoch: p.epoch(), End: 10}})[0])
-		if puts := r.store.Requests(objstore.Put); puts != 2 {
+		r.must(r.UploadToOffsets(t.Context(), []archive.UploadTarget{{PartitionID: p.id, Epoch: p.epoch(), End: 10}})[0])
+		if puts := r.store.RequestCount(objstore.OpPut); puts != 2 {
 			t.Errorf("the cut took %d PUTs", puts)
 		}
 	})

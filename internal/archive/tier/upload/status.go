@@ -14,8 +14,8 @@ import (
 
 // Status reports the uploads of this broker, in the fields Halted and Topics. It touches neither a
 // disk nor the object store.
-func (u *Uploader) Status(q kctlmsg.ArchiveRequest) (a kctlmsg.ArchiveStatus) {
-	if err := u.o.Owner.Halted(); err != nil {
+func (u *Uploader) Status(q kctlmsg.DescribeArchiveRequest) (a kctlmsg.ArchiveStatus) {
+	if err := u.o.Owner.HaltReason(); err != nil {
 		a.HaltReason, a.Starting = err.Error(), errors.Is(err, errUnclaimed) || errors.Is(err, errOwnerUnchecked)
 		switch {
 		case errors.Is(err, errReleased), errors.Is(err, storereader.ErrNotOwner):
@@ -48,7 +48,7 @@ func (u *Uploader) settingsOf(im *metadata.Image, t *metadata.Topic) *config.Top
 	if p, err := u.o.Replicas.ByID(t.ID, int32(i)); err == nil {
 		return &p.Settings().Topic
 	}
-	c, _ := config.ParseTopic(u.o.Replicas.Layers(im, t.Name)) // the brokers with replicas log invalid settings
+	c, _ := config.ParseTopic(u.o.Replicas.ConfigLayers(im, t.Name)) // the brokers with replicas log invalid settings
 	return &c
 }
 
@@ -102,7 +102,7 @@ func (u *Uploader) status(v *partitionView) kctlmsg.UploadStatus {
 	if t.err != nil {
 		s.Error = t.err.Error()
 	}
-	at := v.FirstUnarchived()
+	at := v.FirstUnarchivedOffset()
 	for _, span := range t.spans {
 		if span.End > at {
 			s.LagBytes += estimateBytes(span.Bytes, span.End-at, span.End-span.Start)

@@ -45,7 +45,7 @@ type Options struct {
 	Self     metadata.BrokerID
 	Config   config.Archive
 	Store    objstore.Store
-	Owner    *OwnerChecker
+	Owner    *StoreOwnerChecker
 	Replicas *replica.Set
 	// Propose appends a command to the metadata log. It must return only once Image shows the
 	// command's effect, as quorum.Quorum does.
@@ -55,7 +55,7 @@ type Options struct {
 	// than that, so small uploads need not be more frequent either.
 	RetentionCheck time.Duration
 	// OnLostObject is called for a catalog that is missing or corrupt. It must not block.
-	OnLostObject func(archive.Key)
+	OnLostObject func(archive.ObjectKey)
 	Memory       *memory.Budget
 	Wall         func() time.Time // dates and schedules uploads
 	Now          func() time.Time // the clock by which records expire, which may be far behind
@@ -100,13 +100,13 @@ func New(o Options) *Uploader {
 	u.commits = committer{o: &u.o, queue: make(chan commit, maxJobs), proposals: u.metrics.commits}
 	u.mu.states = map[metadata.PartitionID]*partitionState{}
 	u.mu.histories = map[metadata.PartitionID]uploadHistory{}
-	u.SetRate(o.Config.CopyBytesPerSecond)
+	u.SetUploadRateLimit(o.Config.CopyBytesPerSecond)
 	u.SetBackupRetention(o.Config.BackupRetention)
 	return u
 }
 
-// SetRate applies remote.log.manager.copy.max.bytes.per.second.
-func (u *Uploader) SetRate(bytesPerSecond int64) { u.rate.SetRate(float64(bytesPerSecond)) }
+// SetUploadRateLimit applies remote.log.manager.copy.max.bytes.per.second.
+func (u *Uploader) SetUploadRateLimit(bytesPerSecond int64) { u.rate.SetRate(float64(bytesPerSecond)) }
 
 // Wake makes the uploader look for due uploads now.
 func (u *Uploader) Wake() { timeutil.Wake(u.wake) }
@@ -160,9 +160,9 @@ func (u *Uploader) needsJob(v *partitionView) bool {
 	if err == nil {
 		plan, err = v.PlanPeriodicUpload(u.o.Wall())
 	}
-	due := err != nil || plan != archive.UploadPlan{} || v.MayExpire(u.o.Now())
+	due := err != nil || plan != archive.UploadPlan{} || v.IsRetentionDue(u.o.Now())
 	if due && err == nil && !plan.Clear {
-		err = u.o.Owner.Halted()
+		err = u.o.Owner.HaltReason()
 	}
 	t := u.updateState(v, func(t *partitionState) { t.recordScan(now, due, err) })
 	u.reportOutcome(v, t.err)
@@ -173,7 +173,7 @@ func (u *Uploader) needsJob(v *partitionView) bool {
 // grace period covers the short time in which a broker has not yet read who owns the store.
 func (u *Uploader) reportOutcome(v *partitionView, err error) {
 	u.o.Failures.Report(taskhealth.Task{
-		Kind: taskhealth.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
+		Kind: taskhealth.KindUploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
 		Grace: taskhealth.FailoverGrace,
 	}, err)
 }
@@ -185,7 +185,7 @@ type partitionWork struct {
 	id metadata.PartitionID
 }
 
-func (t partitionWork) Ended() bool {
+func (t partitionWork) MirroringEnded() bool {
 	t.u.mu.Lock()
 	defer t.u.mu.Unlock()
 	return t.u.mu.states[t.id] == nil

@@ -24,8 +24,8 @@ import (
 )
 
 func (p *part) endTxn(id int64, commit bool) int64 {
-	b := batch.EndTxnMarker(batch.Marker{ProducerID: id, Commit: commit, Timestamp: time.Now().UnixMilli()})
-	a, err := p.AppendMarker(b, replica.MarkerOptions{Epoch: -1, Now: time.Now()})
+	b := batch.EndTxnMarker(batch.TxnMarker{ProducerID: id, Commit: commit, Timestamp: time.Now().UnixMilli()})
+	a, err := p.AppendTxnMarker(b, replica.TxnMarkerOptions{Epoch: -1, Now: time.Now()})
 	p.must(err)
 	p.written = append(p.written, b...)
 	return a.First
@@ -42,7 +42,7 @@ func TestArchiveMatchesLogDespiteStoreFailures(t *testing.T) {
 			r.create(1, tiered, "local.retention.ms=20000", "segment.ms=15000")
 			p, random := r.part(0), rand.New(rand.NewPCG(seed, 0))
 			var requests atomic.Uint64
-			r.store.SetFaults(func(objstoretest.Request) objstoretest.Fault {
+			r.store.SetFaultFunc(func(objstoretest.Request) objstoretest.Fault {
 				faults := [16]objstoretest.Fault{
 					{Err: objstoretest.ErrUnavailable}, {LoseResponse: true}, {Delay: 30 * time.Second, Late: true}, {Delay: 3 * time.Second},
 				}
@@ -77,18 +77,18 @@ func TestArchiveMatchesLogDespiteStoreFailures(t *testing.T) {
 					epochs = append(epochs, files.EpochStart{Epoch: epoch, Start: end})
 				}
 			}
-			r.store.SetFaults(nil)
+			r.store.SetFaultFunc(nil)
 			pass(3 * time.Minute)
 			p.checkArchived()
 
 			c, got := p.catalog(), []files.AbortedTxn(nil)
 			for _, obj := range c.DataObjects {
-				index, err := p.stored().Index(t.Context(), obj)
+				index, err := p.stored().ReadIndex(t.Context(), obj)
 				r.must(err)
 				got = append(got, index.Aborted...)
 			}
 			ps, _, _ := producer.DecodeSnapshot(c.Producers, 100)
-			diff := cmp.Diff(aborted, got) + cmp.Diff(epochs, c.Epochs) + cmp.Diff(p.log().Producers(), ps.Infos())
+			diff := cmp.Diff(aborted, got) + cmp.Diff(epochs, c.Epochs) + cmp.Diff(p.log().Producers(), ps.DescribeProducers())
 			if diff != "" {
 				t.Errorf("seed %d: %s", seed, diff)
 			}
@@ -106,7 +106,7 @@ func TestLeaderDeposedAtAnyStepCommitsNothing(t *testing.T) {
 			r.create(1, tiered, keepsNone)
 			p, release := r.part(0), make(chan struct{})
 			p.write(20)
-			r.store.SetFaults(func(q objstoretest.Request) objstoretest.Fault {
+			r.store.SetFaultFunc(func(q objstoretest.Request) objstoretest.Fault {
 				if strings.HasSuffix(q.Name, step) {
 					return objstoretest.Fault{Hold: release, Late: true}
 				}
@@ -141,7 +141,7 @@ func TestCommitWithLostResponseIsNotUploadedAgain(t *testing.T) {
 			p.write(3)
 			pass(0)
 			p.checkArchived()
-			puts := r.store.Requests(objstore.Put)
+			puts := r.store.RequestCount(objstore.OpPut)
 			if puts != 2 || p.state().UploadStatus != (kctlmsg.UploadStatus{LocalBytes: p.log().Size()}) {
 				t.Errorf("applied=%t: %d PUTs, and the status is %+v", applied, puts, p.state())
 			}
@@ -153,24 +153,24 @@ func TestCommitWithLostResponseIsNotUploadedAgain(t *testing.T) {
 func TestCommitsAreBatchedAndIdlePartitionsMakeNoRequests(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(60, tiered, keepsNone)
-		r.store.SetFault(objstoretest.Fault{Delay: 300 * time.Millisecond}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: 300 * time.Millisecond}, objstore.OpPut)
 		for i := range int32(50) {
 			r.part(i).write(1)
 		}
 		pass(2 * interval)
-		puts, gets, proposals := r.store.Requests(objstore.Put), r.store.Requests(objstore.Get), len(r.proposals)
+		puts, gets, proposals := r.store.RequestCount(objstore.OpPut), r.store.RequestCount(objstore.OpGet), len(r.proposals)
 		for i, at := range r.proposals[1:] {
 			if pause := at.Sub(r.proposals[i]); pause < time.Second {
 				t.Errorf("commit %d came after %s", i+1, pause)
 			}
 		}
-		s := r.Status(kctlmsg.ArchiveRequest{}).Topics[0]
+		s := r.Status(kctlmsg.DescribeArchiveRequest{}).Topics[0]
 		if puts != 100 || proposals < 2 || proposals > 5 || s.LagBytes != 0 {
 			t.Errorf("%d PUTs and %d commits for 50 partitions, and the status is %+v", puts, proposals, s)
 		}
 		pass(3 * time.Minute)
-		gets = r.store.Requests(objstore.Get) - gets
-		if r.store.Requests(objstore.Put) != puts || gets != 3 ||
+		gets = r.store.RequestCount(objstore.OpGet) - gets
+		if r.store.RequestCount(objstore.OpPut) != puts || gets != 3 ||
 			len(r.proposals) != proposals || len(r.Uploader.mu.states) != 0 {
 			t.Errorf("three idle minutes took %d GETs, or a PUT or commit; %d are tracked",
 				gets, len(r.Uploader.mu.states))
@@ -228,7 +228,7 @@ func TestFailingPartitionBacksOffWithoutBlockingOthers(t *testing.T) {
 		r.create(3, tiered, keepsNone)
 		hangs, fails, works := r.part(0), r.part(1), r.part(2)
 		var attempts atomic.Int32
-		r.store.SetFaults(func(q objstoretest.Request) (f objstoretest.Fault) {
+		r.store.SetFaultFunc(func(q objstoretest.Request) (f objstoretest.Fault) {
 			if strings.HasPrefix(q.Name, archive.PartitionPrefix(hangs.id)) {
 				f.Hold = make(chan struct{})
 			} else if strings.HasPrefix(q.Name, archive.PartitionPrefix(fails.id)) {
@@ -252,7 +252,7 @@ func TestFailingPartitionBacksOffWithoutBlockingOthers(t *testing.T) {
 		if n := attempts.Load(); n < 4 || n > 8 {
 			t.Errorf("%d attempts in 30 intervals", n)
 		}
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		pass(2 * time.Minute)
 		hangs.checkArchived()
 		fails.checkArchived()
@@ -271,11 +271,11 @@ func TestOutageDeletesNothingAndUploadsCatchUp(t *testing.T) {
 			p.write(5)
 			pass(0)
 		}
-		s := r.Status(kctlmsg.ArchiveRequest{})
+		s := r.Status(kctlmsg.DescribeArchiveRequest{})
 		if s.HaltReason == "" || s.Topics[0].LagMs < 100_000 || p.log().LocalStart() > 16 {
 			t.Errorf("the local log starts at %d, and the status is %+v", p.log().LocalStart(), s)
 		}
-		r.store.SetFaults(nil)
+		r.store.SetFaultFunc(nil)
 		pass(2 * time.Minute)
 		p.checkArchived()
 		if s := p.state(); s.LocalStart != p.log().End() || s.UploadStatus != (kctlmsg.UploadStatus{}) {
@@ -288,25 +288,25 @@ func TestOutageDeletesNothingAndUploadsCatchUp(t *testing.T) {
 func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 	for reason, owner := range map[string][]byte{
 		"the same mounted shared directory": nil,
-		"(generation 2)":                    archive.Owner{Generation: 2}.Encode(),
+		"(generation 2)":                    archive.StoreOwner{Generation: 2}.Encode(),
 		"cannot determine":                  []byte("x"),
 	} {
 		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, tiered, "local.retention.ms=30000")
-			p, ours := r.part(0), r.store.Raw(archive.OwnerKey)
+			p, ours := r.part(0), r.store.RawObject(archive.OwnerKey)
 			p.write(16)
 			pass(0)
-			r.store.SetRaw(archive.OwnerKey, owner) // the next upload is under way before the periodic check
+			r.store.SetRawObject(archive.OwnerKey, owner) // the next upload is under way before the periodic check
 			p.write(16)
 			pass(0)
-			puts := r.store.Requests(objstore.Put)
+			puts := r.store.RequestCount(objstore.OpPut)
 			pass(2 * time.Minute)
-			halted := r.Status(kctlmsg.ArchiveRequest{}).HaltReason
+			halted := r.Status(kctlmsg.DescribeArchiveRequest{}).HaltReason
 			s := p.state()
-			if !strings.Contains(halted, reason) || s.ArchivedEnd != 16 || r.store.Requests(objstore.Put) != puts {
+			if !strings.Contains(halted, reason) || s.ArchivedEnd != 16 || r.store.RequestCount(objstore.OpPut) != puts {
 				t.Errorf("halted is %q, want %q; the status is %+v", halted, reason, s)
 			}
-			r.store.SetRaw(archive.OwnerKey, ours)
+			r.store.SetRawObject(archive.OwnerKey, ours)
 			pass(2 * interval)
 			p.checkArchived()
 
@@ -314,7 +314,7 @@ func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 			p.write(16)
 			pass(0)
 			local := p.log().LocalStart()
-			r.store.SetRaw(archive.OwnerKey, owner) // nothing is to be uploaded now
+			r.store.SetRawObject(archive.OwnerKey, owner) // nothing is to be uploaded now
 			pass(time.Minute)
 			r.alter(keepsNone)
 			pass(time.Minute)
@@ -334,15 +334,15 @@ func TestOwnershipChangesTakeEffectImmediately(t *testing.T) {
 		log := p.log()
 		r.change(metadata.ReleaseStoreOwnership{})
 		pass(time.Minute)
-		halted := r.Status(kctlmsg.ArchiveRequest{}).HaltReason
+		halted := r.Status(kctlmsg.DescribeArchiveRequest{}).HaltReason
 		if !strings.Contains(halted, "store claim") || log.LocalStart() != 0 {
 			t.Errorf("halted is %q, and the local log starts at %d", halted, log.LocalStart())
 		}
 
 		r.claim(2)
 		time.Sleep(time.Second)
-		if r.o.Owner.Halted() != nil {
-			t.Errorf("a second after a new claim: %v", r.o.Owner.Halted())
+		if r.o.Owner.HaltReason() != nil {
+			t.Errorf("a second after a new claim: %v", r.o.Owner.HaltReason())
 		}
 		r.elect() // without a reader of the store, the leader of the recovered cluster has waited
 		r.alter(backedUp)
@@ -369,7 +369,7 @@ func TestDiskCorruptionIsNotArchived(t *testing.T) {
 				r.must(f.Close())
 			}
 			if c.whileWriting {
-				r.SetRate(dataObjectBytes / 10) // the second data object waits between its verification and its upload
+				r.SetUploadRateLimit(dataObjectBytes / 10) // the second data object waits between its verification and its upload
 				pass(0)
 			}
 			corrupt()
@@ -389,8 +389,8 @@ func TestSmallDataObjectsAreMerged(t *testing.T) {
 		p := r.part(0)
 		p.append(batch.BuilderOptions{ProducerID: 1, Transactional: true}, "k", []byte("v"))
 		p.endTxn(1, false)
-		defer r.Pause()()
-		for range 2*archive.MergeCount + 1 {
+		defer r.PauseBackupUploads()()
+		for range 2*archive.DataObjectsPerMerge + 1 {
 			p.append(batch.BuilderOptions{ProducerID: 2, BaseSequence: -1}, "k", nil)
 			r.must(p.uploadForBackup(p.log().End()))
 		}
@@ -413,7 +413,7 @@ func TestRetentionRaisesTheStartBeforeTheCatalogShrinks(t *testing.T) {
 		pass(interval)
 		p.checkArchived()
 
-		r.store.SetFault(objstoretest.Fault{Delay: interval}, objstore.Put)
+		r.store.SetFault(objstoretest.Fault{Delay: interval}, objstore.OpPut)
 		p.write(18)
 		pass(0)
 		if p.log().Start() != 16 || p.pointer().Start != 0 {
@@ -474,10 +474,10 @@ func TestBackfillLeavesTheDiskButStaysInTheStoreForTheGracePeriod(t *testing.T) 
 		if p.log().Start() != 0 || p.log().LocalStart() != 20 {
 			t.Fatalf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
 		}
-		reads := r.store.Requests(objstore.Get)
+		reads := r.store.RequestCount(objstore.OpGet)
 		pass(8 * time.Minute)
 		// The only reads that remain are the checks of the store's owner.
-		if n := r.store.Requests(objstore.Get) - reads; n > int(8*time.Minute/interval)+1 {
+		if n := r.store.RequestCount(objstore.OpGet) - reads; n > int(8*time.Minute/interval)+1 {
 			t.Errorf("%d reads during the grace period", n)
 		}
 		p.checkArchived()
@@ -494,8 +494,8 @@ func TestRestoreSuspendsRetentionButNotUploads(t *testing.T) {
 		p := r.part(0)
 		p.write(5)
 		r.change(metadata.AlterIngest{Changes: []metadata.IngestChange{{
-			TopicID: topicID, Step: metadata.BeginIngest,
-			Ingest: metadata.Ingest{Phase: metadata.IngestRunning, Owner: "a restore", HoldRetention: true},
+			TopicID: topicID, Step: metadata.IngestStepBegin,
+			Ingest: metadata.Ingest{Phase: metadata.IngestPhaseRunning, Owner: "a restore", HoldRetention: true},
 		}}})
 		pass(time.Minute)
 		p.checkArchived()
@@ -503,8 +503,8 @@ func TestRestoreSuspendsRetentionButNotUploads(t *testing.T) {
 			t.Errorf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
 		}
 		r.change(metadata.AlterIngest{Changes: []metadata.IngestChange{{
-			TopicID: topicID, Step: metadata.UpdateIngest,
-			Ingest: metadata.Ingest{Phase: metadata.IngestRunning, Owner: "a mirror"},
+			TopicID: topicID, Step: metadata.IngestStepUpdate,
+			Ingest: metadata.Ingest{Phase: metadata.IngestPhaseRunning, Owner: "a mirror"},
 		}}})
 		pass(interval)
 		if p.pointer().Start != 5 {
@@ -519,7 +519,7 @@ func TestArchiveIsResetIfCatalogIsLostOrAllRecordsAreDeleted(t *testing.T) {
 		p := r.part(0)
 		p.write(16)
 		pass(0)
-		r.store.SetRaw(archive.CatalogKey(p.id, p.pointer().Catalog), nil)
+		r.store.SetRawObject(archive.CatalogKey(p.id, p.pointer().Catalog), nil)
 		p.write(16)
 		pass(3 * interval)
 		p.checkArchived()
@@ -538,11 +538,11 @@ func TestArchiveIsResetIfCatalogIsLostOrAllRecordsAreDeleted(t *testing.T) {
 }
 
 func TestPointerKeepsItsEpochIfLogStartPassesTheUpload(t *testing.T) {
-	for _, step := range []objstore.Op{objstore.Get, objstore.Put} {
+	for _, step := range []objstore.Op{objstore.OpGet, objstore.OpPut} {
 		withFixture(t, func(t *testing.T, r *fixture) {
 			r.create(1, backedUp)
 			p := r.part(0)
-			defer r.Pause()()
+			defer r.PauseBackupUploads()()
 			for range 2 {
 				r.elect()
 				p.write(1)
@@ -550,7 +550,7 @@ func TestPointerKeepsItsEpochIfLogStartPassesTheUpload(t *testing.T) {
 			}
 			r.elect()
 			p.write(2)
-			r.store.SetFaults(func(q objstoretest.Request) objstoretest.Fault {
+			r.store.SetFaultFunc(func(q objstoretest.Request) objstoretest.Fault {
 				if q.Op == step {
 					_, err := p.DeleteRecords(3)
 					r.must(err)
@@ -577,7 +577,7 @@ func TestTieredPartitionKeepsAPointerWhoseCatalogIsMissing(t *testing.T) {
 		p.write(16)
 		pass(0)
 		before := p.pointer()
-		r.store.SetRaw(archive.CatalogKey(p.id, before.Catalog), nil)
+		r.store.SetRawObject(archive.CatalogKey(p.id, before.Catalog), nil)
 		p.write(16)
 		pass(time.Minute)
 		if p.pointer() != before || !strings.Contains(p.state().Error, ".catalog") || r.suspected.Load() == 0 {
@@ -606,14 +606,14 @@ func TestArchiveThatDivergedFromLogIsReplaced(t *testing.T) {
 func TestUploadsRespectRateLimit(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.create(1, tiered)
-		r.SetRate(dataObjectBytes / 10)
+		r.SetUploadRateLimit(dataObjectBytes / 10)
 		p := r.part(0)
 		p.write(16 * 10)
 		pass(40 * time.Second)
-		if r.store.Requests(objstore.Put) < 4 || r.store.Requests(objstore.Put) > 5 {
-			t.Errorf("%d pieces in 45 s, at one in 10 s", r.store.Requests(objstore.Put))
+		if r.store.RequestCount(objstore.OpPut) < 4 || r.store.RequestCount(objstore.OpPut) > 5 {
+			t.Errorf("%d pieces in 45 s, at one in 10 s", r.store.RequestCount(objstore.OpPut))
 		}
-		r.SetRate(1 << 30)
+		r.SetUploadRateLimit(1 << 30)
 		pass(0)
 		p.checkArchived()
 	})

@@ -20,7 +20,7 @@ import (
 // on an upload. Every scan makes one for each partition, so making it neither loads an idle log nor
 // touches a disk. Uploader.measureBacklog fills in the fields that do need the log.
 type partitionView struct {
-	archive.LeaderState
+	archive.UploadPlanner
 	id    metadata.PartitionID
 	topic string
 	epoch metadata.LeaderEpoch
@@ -105,7 +105,7 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	// a LocalStart above Start, as if some records were only in the object store.
 	v.LocalStart = v.log.LocalStart()
 	v.Start, v.End, v.Bytes = max(v.log.Start(), v.Pointer.Start), v.log.HighWatermark(), v.log.Size()
-	v.MissingRecords = u.o.Replicas.HasUndismissedHoles(p, incomplete.Range{From: v.Start, To: v.Pointer.End})
+	v.MissingRecords = u.o.Replicas.HasOpenDataLossReport(p, incomplete.Range{From: v.Start, To: v.Pointer.End})
 	_, v.DiskFull = errors.AsType[*files.FullError](v.log.CheckWritable())
 	if c := t.Partitions[p.Index()].Ingest; c != nil {
 		v.Hold = c.HoldRetention
@@ -119,11 +119,11 @@ func (u *Uploader) eraseWithin(c *config.TopicConfig) time.Duration {
 
 // idle reports whether the partition has no records to upload or expire, and no archive to drop.
 func (v *partitionView) idle(now, expiry time.Time) bool {
-	if v.End > v.FirstUnarchived() || !v.logContinuesArchive() {
+	if v.End > v.FirstUnarchivedOffset() || !v.logContinuesArchive() {
 		return false
 	}
 	plan, err := v.PlanPeriodicUpload(now)
-	return err == nil && plan == archive.UploadPlan{} && !v.MayExpire(expiry)
+	return err == nil && plan == archive.UploadPlan{} && !v.IsRetentionDue(expiry)
 }
 
 // logContinuesArchive reports whether the local log continues the archive: it reaches the archive's
@@ -145,8 +145,8 @@ func (v *partitionView) logContinuesArchive() bool {
 func (u *Uploader) measureBacklog(v *partitionView) error {
 	t := u.updateState(v, func(*partitionState) {})
 	v.Diverged = !v.logContinuesArchive()
-	v.LossAccepted = max(v.Start, v.Pointer.End) < v.LocalStart && v.log.LossAccepted(v.LocalStart)
-	from, spans, last := v.FirstUnarchived(), t.spans, len(t.spans)-1
+	v.LossAccepted = max(v.Start, v.Pointer.End) < v.LocalStart && v.log.SegmentLossAccepted(v.LocalStart)
+	from, spans, last := v.FirstUnarchivedOffset(), t.spans, len(t.spans)-1
 	switch {
 	case from >= v.End:
 		spans = nil
@@ -171,7 +171,7 @@ func (u *Uploader) measureBacklog(v *partitionView) error {
 }
 
 func spansOf(log commitlog.UploadSource, from, before int64) (all []archive.SegmentSpan, err error) {
-	spans, err := log.Spans(from, before)
+	spans, err := log.SegmentSpans(from, before)
 	for _, s := range spans {
 		all = append(all, archive.SegmentSpan(s))
 	}

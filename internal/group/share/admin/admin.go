@@ -29,7 +29,7 @@ type Admin struct {
 
 // New makes an Admin, and lets the coordinator use it.
 func New(groups *coordinator.Coordinator, states *store.Store, logger *slog.Logger) *Admin {
-	a := &Admin{groups: groups, store: states, logger: logger, tasks: tasks.New(), busy: map[string]chan struct{}{}}
+	a := &Admin{groups: groups, store: states, logger: logger, tasks: tasks.NewGroup(), busy: map[string]chan struct{}{}}
 	groups.SyncShare = func(ctx context.Context, id string, request share.SyncStates) error {
 		return a.withGroupLock(ctx, id, func() error { return a.requestAndApplyOps(ctx, id, request, a.applyWithStartOffsets) })
 	}
@@ -39,9 +39,9 @@ func New(groups *coordinator.Coordinator, states *store.Store, logger *slog.Logg
 // Run lets the Admin's background work run until ctx ends.
 func (a *Admin) Run(ctx context.Context) error { return a.tasks.Run(ctx) }
 
-// SyncInBackground carries out a group's outstanding operations on the share states in the background. It
+// SyncStatesInBackground carries out a group's outstanding operations on the share states in the background. It
 // does nothing while another change of the group runs; a later heartbeat then calls it again.
-func (a *Admin) SyncInBackground(id string) {
+func (a *Admin) SyncStatesInBackground(id string) {
 	if a.tryLock(id) != nil {
 		return
 	}
@@ -56,8 +56,8 @@ func (a *Admin) SyncInBackground(id string) {
 	}
 }
 
-// Reset sets start offsets in an empty group, which it creates if need be.
-func (a *Admin) Reset(ctx context.Context, id string, positions []share.PartitionOffset) error {
+// ResetStartOffsets sets start offsets in an empty group, which it creates if need be.
+func (a *Admin) ResetStartOffsets(ctx context.Context, id string, positions []share.PartitionOffset) error {
 	return a.withGroupLock(ctx, id, func() error {
 		if err := a.requestAndApplyOps(ctx, id, share.SyncStates{}, a.apply); err != nil && !errors.Is(err, group.ErrNotFound) {
 			return err
@@ -81,7 +81,7 @@ func (a *Admin) DeleteGroup(ctx context.Context, id string) error {
 	return a.withGroupLock(ctx, id, func() error {
 		_, err := a.deleteStates(ctx, id, share.DeleteStates{All: true})
 		if err == nil {
-			_, err = a.call(ctx, id, &group.Delete{})
+			_, err = a.call(ctx, id, &group.DeleteRequest{})
 		}
 		return err
 	})
@@ -113,7 +113,7 @@ func (a *Admin) requestAndApplyOps(ctx context.Context, id string, request any,
 }
 
 func (a *Admin) apply(ctx context.Context, ops []share.Op) error {
-	return firstError(a.store.Do(ctx, ops...))
+	return firstError(a.store.ApplyOps(ctx, ops...))
 }
 
 func firstError(results []store.Result) error {
@@ -127,7 +127,7 @@ func firstError(results []store.Result) error {
 
 func (a *Admin) callShareGroup(ctx context.Context, id string, body any) (group.Response, error) {
 	_, create := body.(share.ResetOffsets)
-	return a.call(ctx, id, &group.MembershipRequest{Type: group.Share, Create: create, Body: body})
+	return a.call(ctx, id, &group.MembershipRequest{Type: group.TypeShare, Create: create, Body: body})
 }
 
 func (a *Admin) call(ctx context.Context, id string, r group.Request) (group.Response, error) {

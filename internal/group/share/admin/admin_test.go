@@ -34,7 +34,7 @@ type fixture struct {
 
 func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet, im, feed := slog.New(slog.DiscardHandler), metadata.Empty(), make(replicatest.Updates, 10)
+		quiet, im, feed := slog.New(slog.DiscardHandler), metadata.EmptyImage(), make(replicatest.Updates, 10)
 		r, dirs := &fixture{t: t}, replicatest.OpenDirs(t, storage.DirsOptions{})
 		t.Cleanup(func() { r.is(dirs.Close(), nil) })
 		set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Static: replicatest.CacheDurabilitySettings(), Logger: quiet})
@@ -44,7 +44,7 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 			feed <- u
 		}
 		r.change(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
-		r.change(metadata.CreateTopic{ID: uuid.UUID{3}, Name: coordinator.Topic, Partitions: [][]metadata.BrokerID{{1}}})
+		r.change(metadata.CreateTopic{ID: uuid.UUID{3}, Name: coordinator.OffsetsTopic, Partitions: [][]metadata.BrokerID{{1}}})
 		for name, id := range topics {
 			r.change(metadata.CreateTopic{ID: id, Name: name, Partitions: [][]metadata.BrokerID{{1}, {1}}})
 		}
@@ -66,7 +66,7 @@ func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 }
 
 func (r *fixture) openStore() {
-	r.change(metadata.CreateTopic{ID: uuid.UUID{4}, Name: store.Topic, Partitions: [][]metadata.BrokerID{{1}}})
+	r.change(metadata.CreateTopic{ID: uuid.UUID{4}, Name: store.ShareStateTopic, Partitions: [][]metadata.BrokerID{{1}}})
 }
 
 func (r *fixture) is(err, want error) {
@@ -84,7 +84,7 @@ func (r *fixture) gone() bool {
 // reset moves the start of partition 0.
 func (r *fixture) reset(topic string, offset int64) error {
 	at := share.PartitionOffset{Name: topic, Topic: topics[topic], Offset: offset}
-	return r.Reset(r.t.Context(), "g", []share.PartitionOffset{at})
+	return r.ResetStartOffsets(r.t.Context(), "g", []share.PartitionOffset{at})
 }
 
 // starts returns the stored start offsets of a topic.
@@ -92,7 +92,7 @@ func (r *fixture) starts(topic string) string {
 	var starts []int64
 	for p := range int32(2) {
 		key := share.Key{Group: "g", Topic: topics[topic], Partition: p}
-		result := r.store.Do(r.t.Context(), share.Op{Kind: share.OpSummary, Key: key})[0]
+		result := r.store.ApplyOps(r.t.Context(), share.Op{Kind: share.OpReadSummary, Key: key})[0]
 		r.is(result.Err, nil)
 		if result.State != nil {
 			starts = append(starts, result.State.Start)
@@ -133,7 +133,7 @@ func TestGroupWithAMemberKeepsItsStates(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.openStore()
 		r.is(r.reset("jobs", 5), nil)
-		_, err := r.callShareGroup(t.Context(), "g", &share.Heartbeat{MemberID: "m", Topics: []string{"jobs"}})
+		_, err := r.callShareGroup(t.Context(), "g", &share.HeartbeatRequest{MemberID: "m", Topics: []string{"jobs"}})
 		r.is(err, nil)
 		r.is(r.reset("jobs", 0), group.ErrNonEmpty)
 		_, err = r.DeleteOffsets(t.Context(), "g", []string{"jobs"})
@@ -148,7 +148,7 @@ func TestPendingChangeSurvivesStoreFailure(t *testing.T) {
 		r.is(r.reset("jobs", 5), store.ErrNotAvailable)
 		r.openStore()
 		r.wantStarts("[]", "[]")
-		r.SyncInBackground("g")
+		r.SyncStatesInBackground("g")
 		testkit.Eventually(t, "the states to exist", func() bool { return r.starts("jobs") == "[0 0]" })
 	})
 }

@@ -27,7 +27,7 @@ func (a *Admin) applyWithStartOffsets(ctx context.Context, ops []share.Op) error
 	_ = a.groups.ChooseShareStartOffsets(ctx, ops) // a leader that does not respond is asked again below
 	var results []store.Result
 	for range startAttempts {
-		results = a.store.Do(ctx, ops...)
+		results = a.store.ApplyOps(ctx, ops...)
 		if !errors.Is(firstError(results), store.ErrNotAvailable) || ctx.Err() != nil {
 			break
 		}

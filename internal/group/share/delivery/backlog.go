@@ -15,7 +15,7 @@ func (q *queue) setTimerLocked(due time.Duration) {
 	switch left := due - q.s.now(); {
 	case left > 2*sweepInterval || len(q.waiters) == 0:
 	case q.timer == nil:
-		q.timer = time.AfterFunc(left, func() { q.update(func(p *share.Partition) { p.Expire(q.s.now()) }) })
+		q.timer = time.AfterFunc(left, func() { q.update(func(p *share.Partition) { p.ExpireLocksAndDelays(q.s.now()) }) })
 	default:
 		q.timer.Reset(left)
 	}
@@ -36,7 +36,7 @@ func (s *Service) Backlog(key share.Key, stored kctlmsg.LagQuery, logEnd int64) 
 		q.update(func(p *share.Partition) {
 			if own := p.Backlog(logEnd); own.Created == stored.ResetMs {
 				b, loaded = own, true
-				b.Counted = new(p.Discarded())
+				b.Counted = new(p.DiscardedRecords())
 			} else {
 				p.MarkDirty() // the save will fail, which notifies the queue of the reset
 			}

@@ -41,7 +41,7 @@ var errNoDeadLetterTopic = errors.New("the records reached the delivery limit, a
 // stays in flight until its dead-letter record is committed and synced, so a failover or a power
 // loss may duplicate a dead-letter record but cannot lose one.
 func (q *queue) forwardDeadLetters(ctx context.Context) {
-	work := q.failingWork(taskhealth.DeadLetters)
+	work := q.failingWork(taskhealth.KindDeadLetters)
 	defer q.s.o.Failures.Report(work, nil)
 	for failure := error(nil); !q.closed.Load(); {
 		due, conf := q.dueDeadLetters()
@@ -68,11 +68,11 @@ func (q *queue) forwardDeadLetters(ctx context.Context) {
 // dueDeadLetters returns the next records to write to the dead-letter topic, and ends the
 // forwarding if there are none. If a user has unset the dead-letter topic, the records that were
 // waiting for it are discarded.
-func (q *queue) dueDeadLetters() (due []share.Batch, conf *config.ShareGroup) {
+func (q *queue) dueDeadLetters() (due []share.StateBatch, conf *config.ShareGroup) {
 	q.update(func(p *share.Partition) {
 		if conf = p.Config; conf.DeadLetters.Topic == "" {
-			q.s.metrics.deadLettersDropped.Add(float64(p.Count(share.Archiving)))
-			p.Archive([]share.Batch{{Last: math.MaxInt64 - 1}})
+			q.s.metrics.deadLettersDropped.Add(float64(p.CountInState(share.RecordArchiving)))
+			p.Archive([]share.StateBatch{{Last: math.MaxInt64 - 1}})
 		}
 		due = p.PendingDeadLetters(maxDeadLetters)
 		q.forwarding = len(due) > 0
@@ -85,7 +85,7 @@ func (q *queue) dueDeadLetters() (due []share.Batch, conf *config.ShareGroup) {
 func (q *queue) newDeadLetterWriter(ctx context.Context, conf *config.ShareGroup) (*deadLetterWriter, error) {
 	im, name := q.s.o.Set.Image(), conf.DeadLetters.Topic
 	topic, exists := im.Topic(name)
-	layers := q.s.o.Set.Layers(im, name)
+	layers := q.s.o.Set.ConfigLayers(im, name)
 	if f := share.CheckDeadLetterTopic(conf.DeadLetters, layers, exists, name == q.part.Topic()).Fault; f.BlocksWrites() {
 		return nil, fmt.Errorf("%w: it %s", errDeadLetterTopic, f)
 	}
@@ -124,14 +124,14 @@ type deadLetterWriter struct {
 }
 
 // write writes the dead-letter records, and archives the original records.
-func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
+func (l *deadLetterWriter) write(ctx context.Context, due []share.StateBatch) error {
 	if err := l.flush().wait(ctx); err != nil { // a deposed leader writes no dead-letter records
 		return err
 	}
-	reader := batch.NewReader(0) // NextWithin bounds the memory
+	reader := batch.NewReader(0) // NextWithSizeLimit bounds the memory
 	defer reader.Close()
 	err := l.part.ScanCommitted(ctx, l.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
-		var here []share.Batch
+		var here []share.StateBatch
 		for _, d := range due {
 			d.First, d.Last = max(d.First, b.BaseOffset()), min(d.Last, b.LastOffset())
 			if d.Len() > 0 {
@@ -149,12 +149,12 @@ func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
 	if err := l.send(ctx); err != nil {
 		return err
 	}
-	ends, err := l.part.Ends(l.epoch)
+	ends, err := l.part.OffsetBounds(l.epoch)
 	if err != nil {
 		return err
 	}
 	l.update(func(p *share.Partition) { // the log no longer has the others
-		p.Trim(ends.Start)
+		p.DiscardBelowLogStart(ends.Start)
 		p.Archive(due)
 	})
 	l.flush()
@@ -163,13 +163,13 @@ func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
 
 // addBatch adds the dead-letter records for offsets of one record batch. If the batch cannot be
 // decompressed, they contain no copy of the original record.
-func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b batch.Batch, due []share.Batch) error {
+func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b batch.Batch, due []share.StateBatch) error {
 	readErr := reader.Reset(b)
-	more := readErr == nil && reader.NextWithin(l.maxBytes)
+	more := readErr == nil && reader.NextWithSizeLimit(l.maxBytes)
 	for _, d := range due {
 		for offset := d.First; offset <= d.Last; offset++ {
 			for more && reader.Record().Offset < offset {
-				more = reader.NextWithin(l.maxBytes)
+				more = reader.NextWithSizeLimit(l.maxBytes)
 			}
 			original, omitted := &batch.Record{Offset: offset}, unreadable
 			if more && reader.Record().Offset == offset {
@@ -248,13 +248,13 @@ func (l *deadLetterWriter) send(ctx context.Context) error {
 		return nil
 	}
 	build := batch.NewBuilder(batch.BuilderOptions{})
-	var sent []share.Batch
+	var sent []share.StateBatch
 	for _, r := range l.pending {
 		if err := build.Append(r); err != nil {
 			build.Discard()
 			return err
 		}
-		sent = append(sent, share.Batch{First: r.Offset, Last: r.Offset})
+		sent = append(sent, share.StateBatch{First: r.Offset, Last: r.Offset})
 	}
 	b, err := build.Build()
 	if err != nil {
@@ -276,7 +276,7 @@ func (s *Service) produce(ctx context.Context, t *metadata.Topic, partition int3
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.o.Config.WriteTimeout)
 	defer cancel()
-	resp, err := wire.DeadLetters.Call(ctx, s.o.Peers, leader, &wire.PbDeadLetters{Topic: t.ID[:], Partition: partition, Batch: b})
+	resp, err := wire.WriteDeadLettersRPC.Call(ctx, s.o.Peers, leader, &wire.PbDeadLetters{Topic: t.ID[:], Partition: partition, Batch: b})
 	if err != nil || resp.GetFailure() == "" {
 		return err
 	}
@@ -289,8 +289,8 @@ func (s *Service) appendDeadLetters(ctx context.Context, topic uuid.UUID, partit
 		return err
 	}
 	now, rules := s.o.Wall(), *part.BatchRules()
-	rules.Now, rules.BeforeMax, rules.AfterMax = now.UnixMilli(), batch.NoLimit, batch.NoLimit
-	admitted, err := batch.Admit(b, &rules)
+	rules.Now, rules.BeforeMax, rules.AfterMax = now.UnixMilli(), batch.NoTimestampLimit, batch.NoTimestampLimit
+	admitted, err := batch.ValidateProduced(b, &rules)
 	if err != nil {
 		return fmt.Errorf("the dead-letter topic rejected the records: %w", err)
 	}
@@ -303,17 +303,17 @@ func (s *Service) appendDeadLetters(ctx context.Context, topic uuid.UUID, partit
 	return part.WaitDurable(ctx, a.Epoch, a.Last+1)
 }
 
-// API returns the route that accepts dead-letter records from other brokers on the cluster port.
+// DeadLetterAPI returns the route that accepts dead-letter records from other brokers on the cluster port.
 // The handler blocks its connection until they are committed.
-func (s *Service) API() protocol.API {
-	api := wire.DeadLetters.Route(func(c *protocol.Call, req *wire.PbDeadLetters) {
+func (s *Service) DeadLetterAPI() protocol.API {
+	api := wire.WriteDeadLettersRPC.Handler(func(c *protocol.Call, req *wire.PbDeadLetters) {
 		var topic uuid.UUID
 		copy(topic[:], req.GetTopic())
 		resp := &wire.PbDeadLettersStored{}
 		if err := s.appendDeadLetters(c.Ctx(), topic, req.GetPartition(), req.GetBatch()); err != nil {
 			resp.Failure = err.Error()
 		}
-		wire.DeadLetters.Reply(c, resp)
+		wire.WriteDeadLettersRPC.Reply(c, resp)
 	})
 	api.MaxBodyBytes = maxDeadLetterBytes + 1<<10
 	return api

@@ -27,7 +27,7 @@ func (x *shareCall) fetch(ctx context.Context) {
 		}
 	}
 	wake := make(signal, 1)
-	appends := replica.Waiter{Wake: func() { timeutil.Wake(wake) }}
+	appends := replica.FetchWaiter{Wake: func() { timeutil.Wake(wake) }}
 	deadline := time.NewTimer(time.Until(x.Fetch.Deadline))
 	defer deadline.Stop()
 	for done := false; !done; {
@@ -47,7 +47,7 @@ func (x *shareCall) fetch(ctx context.Context) {
 			case <-ctx.Done():
 			}
 			appends.Disarm()
-			appends.Unpark()
+			appends.RemoveFromPartitions()
 		}
 		for _, src := range fetchable {
 			src.unwatch(wake)
@@ -69,7 +69,7 @@ func (x *shareCall) shortenWaitForAcks(fetchable []fetchedPartition) {
 			continue
 		}
 		src.mu.Lock()
-		held, ok := src.sharePartition.WindowBlockedBy(x.s.now(), x.Member)
+		held, ok := src.sharePartition.MemberBlocksInFlightWindow(x.s.now(), x.Member)
 		src.mu.Unlock()
 		if soon := time.Now().Add(held.Abs() / 4); ok && soon.Before(x.Fetch.Deadline) {
 			x.Fetch.Deadline = soon
@@ -78,12 +78,12 @@ func (x *shareCall) shortenWaitForAcks(fetchable []fetchedPartition) {
 }
 
 // park makes the waiter appends fire when one of the partitions has more to read.
-func park(appends *replica.Waiter, partitions []fetchedPartition) {
+func park(appends *replica.FetchWaiter, partitions []fetchedPartition) {
 	appends.Arm(1, len(partitions))
 	for _, src := range partitions {
-		src.part.Park(appends, src.seen)
+		src.part.AddFetchWaiter(appends, src.seen)
 		if src.pending != nil {
-			appends.FireAfter(src.pending)
+			appends.WakeWhenDone(src.pending)
 		}
 	}
 }
@@ -94,8 +94,8 @@ func (x *shareCall) watchPartitions(wake signal) (fetchable []fetchedPartition, 
 	for _, tp := range x.fetchable {
 		q, err := x.queue(tp)
 		if err == nil {
-			_ = q.part.AwaitConfirmed() // ConfirmedEnds reports the same error, in the right order
-			_, err = q.part.ConfirmedEnds(q.epoch)
+			_ = q.part.AwaitLeadershipConfirmed() // ConfirmedOffsetBounds reports the same error, in the right order
+			_, err = q.part.ConfirmedOffsetBounds(q.epoch)
 		}
 		if err != nil {
 			x.result(tp).Err, failed = err, true

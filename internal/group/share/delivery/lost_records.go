@@ -22,16 +22,16 @@ const maxRefreshBatches = 1000
 
 // refresh brings a loaded queue up to date with the time and the log.
 func (q *queue) refresh() {
-	ends, err := q.part.Ends(q.epoch)
+	ends, err := q.part.OffsetBounds(q.epoch)
 	if err != nil {
 		return
 	}
 	from, committed := ends.HighWatermark, false
 	q.update(func(p *share.Partition) {
-		p.Observe(q.s.clocks(), ends.HighWatermark)
-		p.DismissLosses(q.dismissedMs.Load())
-		p.Trim(ends.Start)
-		from, committed = p.FirstUndelivered(), p.Config.ReadCommitted
+		p.ObserveLogEnd(q.s.clocks(), ends.HighWatermark)
+		p.ResetLostRecordCount(q.dismissedMs.Load())
+		p.DiscardBelowLogStart(ends.Start)
+		from, committed = p.FirstUndeliveredOffset(), p.Config.ReadCommitted
 	})
 	if q.deliverable.Load() == from+1 {
 		return
@@ -41,14 +41,14 @@ func (q *queue) refresh() {
 		q.deliverable.Store(to + 1)
 	}
 	if to > from {
-		q.update(func(p *share.Partition) { p.Skip(from, to-1) })
+		q.update(func(p *share.Partition) { p.SkipOffsets(from, to-1) })
 	}
 }
 
 // skipUndeliverable starts at an offset, skips up to the given number of batches that have nothing
 // for a consumer, and returns the offset after them. found reports whether a record comes next. It
 // reads only the local log.
-func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, committed bool, batches int,
+func skipUndeliverable(part *replica.Partition, ends replica.OffsetBounds, at int64, committed bool, batches int,
 ) (next int64, found bool) {
 	end := ends.HighWatermark
 	if committed {
@@ -70,7 +70,7 @@ func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, com
 			return at, true
 		}
 		whole, _ := part.PeekBatches(at, 1, true) // after an error, Next fails too
-		if b, _, err = batch.Next(whole); err != nil || b.Check() != nil || !isUndeliverable(b, aborted) {
+		if b, _, err = batch.SplitFirst(whole); err != nil || b.Check() != nil || !isUndeliverable(b, aborted) {
 			break // a corrupt header must not archive records
 		}
 		at, read = b.NextOffset(), read+len(b)
@@ -83,11 +83,11 @@ func skipUndeliverable(part *replica.Partition, ends replica.Ends, at int64, com
 // its mirror would mistake the change for a read by the group.
 func (s *Service) loadIfOutdated(key share.Key, part *replica.Partition, stored kctlmsg.LagQuery) (counts bool) {
 	t, ok := s.o.Set.Image().TopicByID(key.Topic)
-	ends, err := part.Ends(-1)
+	ends, err := part.OffsetBounds(-1)
 	if !ok || err != nil || int(key.Partition) >= len(t.Partitions) || t.Partitions[key.Partition].Ingest != nil {
 		return false
 	}
-	next, layers := max(stored.Offset, ends.Start), s.o.Set.Layers(s.o.Set.Image(), t.Name)
+	next, layers := max(stored.Offset, ends.Start), s.o.Set.ConfigLayers(s.o.Set.Image(), t.Name)
 	// Where retention deletes nothing, no marker can come to look like a lost record.
 	if !layers.TopicValueEquals("cleanup.policy", "compact") {
 		next, _ = skipUndeliverable(part, ends, next, s.o.Settings(key.Group).ReadCommitted, 1)

@@ -33,7 +33,7 @@ func newMetrics(s *Service) *metrics {
 		Name: "karst_share_locked_records", Help: "Records that share group members have acquired but not yet acknowledged.",
 	}, func() (n float64) {
 		for _, q := range s.allQueues() {
-			q.update(func(p *share.Partition) { n += float64(p.Count(share.Acquired)) })
+			q.update(func(p *share.Partition) { n += float64(p.CountInState(share.RecordAcquired)) })
 		}
 		return n
 	})
@@ -62,8 +62,8 @@ func newMetrics(s *Service) *metrics {
 	}
 }
 
-func (m *metrics) count(q *queue, e share.Events) {
-	if e == (share.Events{}) {
+func (m *metrics) count(q *queue, e share.DeliveryCounts) {
+	if e == (share.DeliveryCounts{}) {
 		return
 	}
 	m.accepted.Add(float64(e.Accepted))
@@ -77,7 +77,7 @@ func (m *metrics) count(q *queue, e share.Events) {
 	}
 }
 
-func (m *metrics) countDeliveries(batches []share.Batch) {
+func (m *metrics) countDeliveries(batches []share.StateBatch) {
 	for _, b := range batches {
 		if b.Deliveries > 1 {
 			m.redelivered.Add(float64(b.Len()))

@@ -27,7 +27,7 @@ const (
 var errClosed = &replica.NotLeaderError{Leader: metadata.NoBroker, Epoch: -1}
 
 // queue is a share partition in memory. It lives for as long as this broker owns the stored state
-// (see share.OpClaim).
+// (see share.OpTakeOwnership).
 type queue struct {
 	s     *Service
 	key   share.Key
@@ -129,14 +129,14 @@ func (q *queue) update(f func(*share.Partition)) {
 	if p == nil {
 		return
 	}
-	before, wasOpen := p.NextAvailable(0)
+	before, wasOpen := p.NextAvailableOffset(0)
 	p.Config = conf
 	f(p)
-	q.s.metrics.count(q, p.TakeEvents())
+	q.s.metrics.count(q, p.TakeDeliveryCounts())
 	if share.HasBackoffOrDelay(conf) {
-		q.setTimerLocked(p.NextDue())
+		q.setTimerLocked(p.NextWaitDeadline())
 	}
-	if after, open := p.NextAvailable(0); open && (!wasOpen || after < before) {
+	if after, open := p.NextAvailableOffset(0); open && (!wasOpen || after < before) {
 		q.wakeLocked()
 	}
 }
@@ -184,11 +184,11 @@ func (q *queue) loadAndSaveState(ctx context.Context) {
 		q.mu.Lock()
 	}
 	for q.next != nil {
-		w, op := q.next, share.Op{Kind: share.OpSave, Key: q.key, State: q.sharePartition.Snapshot()}
+		w, op := q.next, share.Op{Kind: share.OpWriteAsOwner, Key: q.key, State: q.sharePartition.Snapshot()}
 		q.saving, q.next = w, nil
 		q.mu.Unlock()
 		began := time.Now()
-		w.err = q.s.o.Store.Do(ctx, op)[0].Err
+		w.err = q.s.o.Store.ApplyOps(ctx, op)[0].Err
 		q.s.metrics.saveSeconds.Observe(time.Since(began).Seconds())
 		q.mu.Lock()
 		if w.err != nil {
@@ -213,7 +213,7 @@ func (q *queue) noteOutcomeLocked(err error) {
 		if q.failure != nil {
 			q.wakeLocked()
 		}
-		if !q.forwarding && q.sharePartition.Count(share.Archiving) > 0 {
+		if !q.forwarding && q.sharePartition.CountInState(share.RecordArchiving) > 0 {
 			q.forwarding = q.s.tasks.Go(q.forwardDeadLetters)
 		}
 	case errors.Is(err, store.ErrNotAvailable):
@@ -226,7 +226,7 @@ func (q *queue) noteOutcomeLocked(err error) {
 	if !errors.Is(err, store.ErrNotAvailable) {
 		err = nil // other errors concern the group, and are not a coordinator failure
 	}
-	work := q.failingWork(taskhealth.ShareCoordinator)
+	work := q.failingWork(taskhealth.KindShareCoordinator)
 	work.Expiry = taskhealth.RetryExpiry // it is tried again only while members fetch
 	q.s.o.Failures.Report(work, err)
 }
@@ -238,22 +238,22 @@ func (q *queue) failingWork(part taskhealth.Kind) taskhealth.Task {
 	}
 }
 
-// Ended reports whether the queue is closed.
-func (q *queue) Ended() bool { return q.closed.Load() }
+// MirroringEnded reports whether the queue is closed.
+func (q *queue) MirroringEnded() bool { return q.closed.Load() }
 
 func (q *queue) warn(message string, err error) {
 	q.s.o.Logger.Warn(message, "group", q.key.Group, "topic", q.part.Topic(), "partition", q.key.Partition, "err", err)
 }
 
 func (q *queue) load(ctx context.Context) (*share.Partition, error) {
-	if _, ok := q.s.o.Set.Image().Topic(store.Topic); !ok { // a fetch alone does not create it
+	if _, ok := q.s.o.Set.Image().Topic(store.ShareStateTopic); !ok { // a fetch alone does not create it
 		return nil, share.ErrNoState
 	}
-	ends, err := q.part.ConfirmedEnds(q.epoch)
+	ends, err := q.part.ConfirmedOffsetBounds(q.epoch)
 	if err = errors.Join(err, ends.HighWatermarkErr); err != nil {
 		return nil, err
 	}
-	r := q.s.o.Store.Do(ctx, share.Op{Kind: share.OpClaim, Key: q.key, LeaderEpoch: int32(q.epoch)})[0]
+	r := q.s.o.Store.ApplyOps(ctx, share.Op{Kind: share.OpTakeOwnership, Key: q.key, LeaderEpoch: int32(q.epoch)})[0]
 	if r.Err != nil {
 		return nil, r.Err
 	}
@@ -278,7 +278,7 @@ func (q *queue) withoutLostRecords(s share.State) share.State {
 		return s
 	}
 	if first, ok := q.part.FirstOffsetAfterEpoch(metadata.LeaderEpoch(s.UnseenEpoch - 1)); ok {
-		return s.Truncated(first)
+		return s.TruncatedTo(first)
 	}
 	return s
 }
@@ -286,7 +286,7 @@ func (q *queue) withoutLostRecords(s share.State) share.State {
 // sweep does the queue's periodic work: it expires locks, saves changes, and closes the queue if it
 // is idle, could not be loaded or has lost its leadership.
 func (q *queue) sweep() {
-	ends, err := q.part.Ends(q.epoch)
+	ends, err := q.part.OffsetBounds(q.epoch)
 	if err != nil {
 		q.close()
 		return
@@ -305,7 +305,7 @@ func (q *queue) sweep() {
 	case needed && now-q.saved >= verifyInterval:
 		p.MarkDirty()
 	case !needed && !q.forwarding && !p.Dirty() &&
-		now-time.Duration(q.used.Load()) >= idleTimeout && p.Count(share.Acquired) == 0:
+		now-time.Duration(q.used.Load()) >= idleTimeout && p.CountInState(share.RecordAcquired) == 0:
 		q.closeLocked()
 	}
 	q.mu.Unlock()

@@ -53,15 +53,15 @@ type partitionRead struct {
 
 // readNext reads the log from the first available offset at or after from. The result is empty if there is none.
 func (q *queue) readNext(from int64, maxBytes int) (res replica.ReadResult, at int64, err error) {
-	ends, err := q.part.Ends(q.epoch)
+	ends, err := q.part.OffsetBounds(q.epoch)
 	if err != nil {
 		return res, 0, err
 	}
 	var open, committed bool
 	q.update(func(p *share.Partition) {
-		p.Observe(q.s.clocks(), ends.HighWatermark)
-		p.Trim(ends.Start)
-		at, open = p.NextAvailable(from)
+		p.ObserveLogEnd(q.s.clocks(), ends.HighWatermark)
+		p.DiscardBelowLogStart(ends.Start)
+		at, open = p.NextAvailableOffset(from)
 		committed = p.Config.ReadCommitted
 	})
 	if !open || at >= ends.HighWatermark {
@@ -98,7 +98,7 @@ func (r *partitionRead) run(ctx context.Context, pool *memory.Pool) (more bool, 
 		if total += n; total > chunkBytes && n > reserved {
 			reservation.Release()
 			reserved = max(n, usualBatchBytes)
-			if reservation, err = pool.WaitWeighted(ctx, reserved, n); err != nil {
+			if reservation, err = pool.ReserveWeighted(ctx, reserved, n); err != nil {
 				res.Slice.Release()
 				return false, nil // the fetch is over
 			}
@@ -140,8 +140,8 @@ func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int6
 	// A marker is consumed with the last record before it. If it remained, its deletion would look
 	// like a loss.
 	for !r.Full() || len(chunk) >= batch.HeaderSize && batch.Batch(chunk).Control() {
-		b, rest, err := batch.Next(chunk)
-		if errors.Is(err, batch.ErrShort) {
+		b, rest, err := batch.SplitFirst(chunk)
+		if errors.Is(err, batch.ErrTruncated) {
 			return at, true, nil
 		}
 		if err == nil {
@@ -149,20 +149,20 @@ func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int6
 		}
 		open := err == nil
 		if open && at < b.NextOffset() {
-			at, open = p.NextAvailable(at)
+			at, open = p.NextAvailableOffset(at)
 		}
 		if !open {
 			return at, false, err
 		}
-		p.Skip(at, b.BaseOffset()-1)
+		p.SkipOffsets(at, b.BaseOffset()-1)
 		switch {
 		case at >= b.NextOffset(): // none of its records is available
 		case isUndeliverable(b, res.Aborted):
-			p.Skip(b.BaseOffset(), b.LastOffset())
+			p.SkipOffsets(b.BaseOffset(), b.LastOffset())
 		case r.bytes+len(b) > r.maxBytes && (r.bytes > 0 || !r.wholeFirst):
 			return at, false, nil
 		default:
-			p.ApplyDelay(now, b.LastOffset(), b.MaxTimestamp())
+			p.ApplyDeliveryDelay(now, b.LastOffset(), b.MaxTimestamp())
 			if p.Acquire(now, &r.Acquisition, b.BaseOffset(), b.LastOffset()) {
 				r.addToResponse(&res.Slice, res.Slice.Len()-len(chunk), len(b))
 			}

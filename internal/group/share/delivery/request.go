@@ -17,7 +17,7 @@ type Request struct {
 	Epoch         int32
 	Renewing      bool
 	Partitions    []PartitionAcks
-	Fetch         *Fetch // nil if the request only acknowledges
+	Fetch         *FetchParams // nil if the request only acknowledges
 	// Authorize returns an error if the client may not read a topic.
 	Authorize func(topic string) error
 }
@@ -29,8 +29,8 @@ type PartitionAcks struct {
 	Acks []share.Ack
 }
 
-// Fetch holds the parameters of a ShareFetch.
-type Fetch struct {
+// FetchParams holds the parameters of a ShareFetch.
+type FetchParams struct {
 	Deadline              time.Time
 	MinBytes, MaxBytes    int
 	MaxRecords, BatchSize int64
@@ -43,16 +43,16 @@ type Fetch struct {
 // error.
 type Response struct {
 	LockDuration time.Duration
-	Results      []*Result
+	Results      []*PartitionResult
 }
 
-// Result is the outcome for one partition.
-type Result struct {
+// PartitionResult is the outcome for one partition.
+type PartitionResult struct {
 	share.TopicPartition
 	Err, AckErr error
 	Records     []protocol.FileRange // whole record batches; the receiver of the Response must release them
 	Bytes       int                  // of Records
-	Acquired    []share.Batch
+	Acquired    []share.StateBatch
 
 	acked *queue     // the queue that took the acknowledgements
 	saved *stateSave // the write that stores the acknowledgements
@@ -66,14 +66,14 @@ type shareCall struct {
 	waiting   context.Context        // ends when the fetch must acquire no more
 	fetchable []share.TopicPartition // to fetch from
 	added     []share.TopicPartition // new in the session
-	results   []*Result
-	index     map[share.TopicPartition]*Result
+	results   []*PartitionResult
+	index     map[share.TopicPartition]*PartitionResult
 }
 
 // Serve advances the session and applies the acknowledgements. Unless it returns an error, it calls reply from another
 // goroutine once the acknowledgements and the acquisitions are stored.
 func (s *Service) Serve(r Request, reply func(Response)) error {
-	x := &shareCall{Request: r, s: s, index: map[share.TopicPartition]*Result{}}
+	x := &shareCall{Request: r, s: s, index: map[share.TopicPartition]*PartitionResult{}}
 	if err := s.advanceSession(x); err != nil {
 		return err
 	}
@@ -89,9 +89,9 @@ func (s *Service) Serve(r Request, reply func(Response)) error {
 	return nil
 }
 
-func (x *shareCall) result(tp share.TopicPartition) *Result {
+func (x *shareCall) result(tp share.TopicPartition) *PartitionResult {
 	if x.index[tp] == nil {
-		x.index[tp] = &Result{TopicPartition: tp}
+		x.index[tp] = &PartitionResult{TopicPartition: tp}
 		x.results = append(x.results, x.index[tp])
 	}
 	return x.index[tp]
@@ -108,7 +108,7 @@ func (x *shareCall) queue(tp share.TopicPartition) (*queue, error) {
 	return x.s.queue(share.Key{Group: x.Group, TopicPartition: tp})
 }
 
-func (x *shareCall) acknowledge(res *Result, acks []share.Ack) error {
+func (x *shareCall) acknowledge(res *PartitionResult, acks []share.Ack) error {
 	q, err := x.queue(res.TopicPartition)
 	if err != nil {
 		return err
@@ -139,7 +139,7 @@ func (x *shareCall) flushAcks() {
 
 func (x *shareCall) finish(ctx context.Context) Response {
 	switch {
-	case x.Epoch == CloseSession:
+	case x.Epoch == CloseSessionEpoch:
 		x.s.releaseRecords(x.session)
 	case x.Fetch != nil && x.Fetch.MaxRecords > 0:
 		x.fetch(ctx)

@@ -66,7 +66,7 @@ type Service struct {
 // New makes a Service.
 func New(o Options) *Service {
 	s := &Service{
-		o: o, tasks: tasks.New(), started: time.Now(), queues: map[share.Key]*queue{}, sessions: map[sessionKey]*session{},
+		o: o, tasks: tasks.NewGroup(), started: time.Now(), queues: map[share.Key]*queue{}, sessions: map[sessionKey]*session{},
 	}
 	s.metrics = newMetrics(s)
 	return s
@@ -82,7 +82,9 @@ func (s *Service) KeepLocksOnDisconnect() { s.stopping.Store(true) }
 func (s *Service) now() time.Duration { return time.Since(s.started) }
 
 // clocks reads the wall clock first, so that no timestamp seems older than it is.
-func (s *Service) clocks() group.Now { return group.Now{Wall: s.o.Wall().UnixMilli(), Mono: s.now()} }
+func (s *Service) clocks() group.ClockReading {
+	return group.ClockReading{Wall: s.o.Wall().UnixMilli(), Mono: s.now()}
+}
 
 // queue returns the queue of a partition that this broker leads. A new one loads in the background.
 func (s *Service) queue(key share.Key) (*queue, error) {
@@ -92,7 +94,7 @@ func (s *Service) queue(key share.Key) (*queue, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ends, err := part.Ends(-1)
+	ends, err := part.OffsetBounds(-1)
 	if err != nil {
 		return nil, err
 	}

@@ -13,16 +13,16 @@ import (
 
 // Errors of share sessions.
 var (
-	ErrNoSession    = errors.New("the share session does not exist")
-	ErrSessionEpoch = errors.New("invalid share session epoch")
-	ErrSessionLimit = errors.New("the broker has reached its share session limit (group.share.max.share.sessions)")
-	ErrSessionSize  = errors.New("the share session lists more partitions than exist in the cluster")
+	ErrNoSession           = errors.New("the share session does not exist")
+	ErrInvalidSessionEpoch = errors.New("invalid share session epoch")
+	ErrSessionLimit        = errors.New("the broker has reached its share session limit (group.share.max.share.sessions)")
+	ErrSessionTooLarge     = errors.New("the share session lists more partitions than exist in the cluster")
 )
 
 // The share session epochs that have a special meaning.
 const (
-	OpenSession  = 0
-	CloseSession = -1
+	OpenSessionEpoch  = 0
+	CloseSessionEpoch = -1
 )
 
 // maxUnknownPartitions is how many partitions a session may name beyond those that exist, for topics being created or deleted.
@@ -54,21 +54,21 @@ func (s *Service) advanceSession(x *shareCall) error {
 	defer s.mu.Unlock()
 	ss := s.sessions[key]
 	switch {
-	case x.Epoch == OpenSession && x.Fetch == nil:
-		return ErrSessionEpoch
-	case x.Epoch == OpenSession && ss == nil:
+	case x.Epoch == OpenSessionEpoch && x.Fetch == nil:
+		return ErrInvalidSessionEpoch
+	case x.Epoch == OpenSessionEpoch && ss == nil:
 		if len(s.sessions) >= s.o.Config.MaxSessions {
 			return ErrSessionLimit
 		}
 		ss = &session{key: key, holds: map[share.TopicPartition]struct{}{}, unhook: func() bool { return false }, interrupt: func() {}}
 	case ss == nil:
 		return ErrNoSession
-	case x.Epoch == CloseSession:
+	case x.Epoch == CloseSessionEpoch:
 		x.session = ss
 		s.removeLocked(ss)
 		return nil
-	case x.Epoch != OpenSession && x.Epoch != ss.epoch:
-		return ErrSessionEpoch
+	case x.Epoch != OpenSessionEpoch && x.Epoch != ss.epoch:
+		return ErrInvalidSessionEpoch
 	}
 	if x.Fetch != nil {
 		if err := s.beginFetchLocked(ss, x); err != nil {
@@ -76,7 +76,7 @@ func (s *Service) advanceSession(x *shareCall) error {
 		}
 	}
 	conn := x.Conn
-	if x.Epoch == OpenSession { // a member that opens its session again keeps its locks
+	if x.Epoch == OpenSessionEpoch { // a member that opens its session again keeps its locks
 		ss.unhook()
 		ss.conn, ss.unhook = conn, context.AfterFunc(conn, func() { s.endOnDisconnect(ss, conn) })
 		s.sessions[key] = ss
@@ -88,7 +88,7 @@ func (s *Service) advanceSession(x *shareCall) error {
 // beginFetchLocked updates the partitions of a session. A session has one waiting fetch at most.
 func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 	partitions := ss.partitions
-	if x.Epoch == OpenSession {
+	if x.Epoch == OpenSessionEpoch {
 		partitions = nil
 	}
 	if len(x.Partitions)+len(x.Fetch.Forget) > 0 {
@@ -105,7 +105,7 @@ func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 			delete(wanted, tp)
 		}
 		if len(wanted) > max(len(partitions), s.o.Set.Image().PartitionCount()+maxUnknownPartitions) {
-			return ErrSessionSize
+			return ErrSessionTooLarge
 		}
 		partitions = slices.DeleteFunc(slices.Concat(partitions, x.added), func(tp share.TopicPartition) bool { return !wanted[tp] })
 	}
@@ -168,7 +168,7 @@ func (s *Service) releaseRecords(ss *session) {
 			}
 		}
 		if q := s.queues[share.Key{Group: ss.key.group, TopicPartition: tp}]; q != nil {
-			q.update(func(p *share.Partition) { p.ReleaseAll(s.now(), ss.key.member) })
+			q.update(func(p *share.Partition) { p.ReleaseMemberRecords(s.now(), ss.key.member) })
 			q.flush()
 		}
 	}

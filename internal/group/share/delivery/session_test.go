@@ -35,7 +35,7 @@ func withSessions(t *testing.T, test func(*testing.T, *sessions)) {
 }
 
 // send submits a request for the given partitions. Without a fetch it is an acknowledgement.
-func (s *sessions) send(member string, epoch int32, fetch *Fetch, want error, partitions ...int32) *shareCall {
+func (s *sessions) send(member string, epoch int32, fetch *FetchParams, want error, partitions ...int32) *shareCall {
 	s.t.Helper()
 	x := &shareCall{Conn: s.conn, Group: "g", Member: member, Epoch: epoch, Fetch: fetch}
 	for _, p := range partitions {
@@ -60,16 +60,16 @@ func (s *sessions) wantSources(x *shareCall, want string) {
 
 func TestSessionEpochs(t *testing.T) {
 	withSessions(t, func(_ *testing.T, s *sessions) {
-		s.send("a", 1, &Fetch{}, ErrNoSession)
-		s.send("a", OpenSession, nil, ErrSessionEpoch)
-		s.send("a", OpenSession, &Fetch{}, nil)
-		s.send("a", 2, &Fetch{}, ErrSessionEpoch)
+		s.send("a", 1, &FetchParams{}, ErrNoSession)
+		s.send("a", OpenSessionEpoch, nil, ErrInvalidSessionEpoch)
+		s.send("a", OpenSessionEpoch, &FetchParams{}, nil)
+		s.send("a", 2, &FetchParams{}, ErrInvalidSessionEpoch)
 		x := s.send("a", 1, nil, nil)
-		s.send("a", 1, nil, ErrSessionEpoch)
+		s.send("a", 1, nil, ErrInvalidSessionEpoch)
 		x.session.epoch = math.MaxInt32
 		s.send("a", math.MaxInt32, nil, nil)
 		s.send("a", 1, nil, nil) // not 0, which would open it again
-		s.send("a", CloseSession, nil, nil)
+		s.send("a", CloseSessionEpoch, nil, nil)
 		s.send("a", 2, nil, ErrNoSession)
 	})
 }
@@ -80,34 +80,34 @@ func TestSessionsAreBounded(t *testing.T) {
 		for i := range many {
 			many[i] = int32(i)
 		}
-		s.send("large", OpenSession, &Fetch{}, ErrSessionSize, many...) // and it does not count towards the session limit
-		s.send("a", OpenSession, &Fetch{}, nil, many[1:]...)
-		s.send("a", 1, &Fetch{}, ErrSessionSize, 0)
-		s.send("b", OpenSession, &Fetch{}, nil)
-		s.send("c", OpenSession, &Fetch{}, ErrSessionLimit)
-		s.send("b", OpenSession, &Fetch{}, nil)
-		s.send("b", CloseSession, nil, nil)
-		s.send("c", OpenSession, &Fetch{}, nil)
+		s.send("large", OpenSessionEpoch, &FetchParams{}, ErrSessionTooLarge, many...) // and it does not count towards the session limit
+		s.send("a", OpenSessionEpoch, &FetchParams{}, nil, many[1:]...)
+		s.send("a", 1, &FetchParams{}, ErrSessionTooLarge, 0)
+		s.send("b", OpenSessionEpoch, &FetchParams{}, nil)
+		s.send("c", OpenSessionEpoch, &FetchParams{}, ErrSessionLimit)
+		s.send("b", OpenSessionEpoch, &FetchParams{}, nil)
+		s.send("b", CloseSessionEpoch, nil, nil)
+		s.send("c", OpenSessionEpoch, &FetchParams{}, nil)
 	})
 }
 
 func TestFetchRotatesTheFirstPartition(t *testing.T) {
 	withSessions(t, func(_ *testing.T, s *sessions) {
-		s.wantSources(s.send("a", OpenSession, &Fetch{}, nil, 0, 1, 2, 1), "[0 1 2]")
-		s.wantSources(s.send("a", 1, &Fetch{}, nil), "[1 2 0]")
-		s.wantSources(s.send("a", 2, &Fetch{Forget: []share.TopicPartition{{Partition: 1}}}, nil, 3), "[3 0 2]")
-		s.wantSources(s.send("a", OpenSession, &Fetch{}, nil, 9), "[9]")
+		s.wantSources(s.send("a", OpenSessionEpoch, &FetchParams{}, nil, 0, 1, 2, 1), "[0 1 2]")
+		s.wantSources(s.send("a", 1, &FetchParams{}, nil), "[1 2 0]")
+		s.wantSources(s.send("a", 2, &FetchParams{Forget: []share.TopicPartition{{Partition: 1}}}, nil, 3), "[3 0 2]")
+		s.wantSources(s.send("a", OpenSessionEpoch, &FetchParams{}, nil, 9), "[9]")
 	})
 }
 
 func TestNewFetchInterruptsThePreviousFetch(t *testing.T) {
 	withSessions(t, func(t *testing.T, s *sessions) {
-		first := s.send("a", OpenSession, &Fetch{}, nil)
+		first := s.send("a", OpenSessionEpoch, &FetchParams{}, nil)
 		s.send("a", 1, nil, nil)
 		if first.waiting.Err() != nil {
 			t.Fatal("an acknowledgement ended the wait")
 		}
-		if second := s.send("a", 2, &Fetch{}, nil); first.waiting.Err() == nil || second.waiting.Err() != nil {
+		if second := s.send("a", 2, &FetchParams{}, nil); first.waiting.Err() == nil || second.waiting.Err() != nil {
 			t.Errorf("the waits are %v and %v", first.waiting.Err(), second.waiting.Err())
 		}
 	})
@@ -118,7 +118,7 @@ func TestSessionEndsWithTheConnectionThatOpenedItLast(t *testing.T) {
 		var closers [2]context.CancelFunc
 		for i := range closers {
 			s.conn, closers[i] = context.WithCancel(t.Context())
-			s.send("a", OpenSession, &Fetch{}, nil)
+			s.send("a", OpenSessionEpoch, &FetchParams{}, nil)
 		}
 		for i, want := range []error{nil, ErrNoSession} {
 			closers[i]()

@@ -13,7 +13,7 @@ import (
 // wait.
 func (s *Service) FirstOffset(part *replica.Partition, group string, unseen int32) (offset int64, found bool) {
 	conf := s.o.Settings(group)
-	ends, err := part.Ends(-1)
+	ends, err := part.OffsetBounds(-1)
 	if err != nil || conf.OffsetReset == "by_duration" && ends.Start < ends.LocalStart {
 		return 0, false
 	}
@@ -25,7 +25,7 @@ func (s *Service) FirstOffset(part *replica.Partition, group string, unseen int3
 
 // firstOffset applies share.auto.offset.reset for a group that started at the time began, and
 // before the leader epoch unseen (0 if unknown).
-func firstOffset(ctx context.Context, part *replica.Partition, ends replica.Ends, conf *config.ShareGroup,
+func firstOffset(ctx context.Context, part *replica.Partition, ends replica.OffsetBounds, conf *config.ShareGroup,
 	began time.Time, unseen int32,
 ) (int64, error) {
 	end := ends.HighWatermark

@@ -102,7 +102,7 @@ func (l *opQueue) flush() {
 
 func (l *opQueue) call(ops []share.Op) []Result {
 	s := l.store
-	_, leader, err := s.Locate(ops[0].Key.String())
+	_, leader, err := s.FindCoordinator(ops[0].Key.String())
 	if err != nil || leader < 0 {
 		return failedResults(len(ops), ErrNotAvailable)
 	}

@@ -15,7 +15,7 @@ import (
 // outcomes lists the errors of an operation. An error's index is its code between brokers, so add
 // new errors only at the end.
 var outcomes = []error{
-	nil, ErrNotAvailable, ErrNotCoordinator, share.ErrNoState, share.ErrStateEpoch, share.ErrLeaderEpoch, share.ErrInvalidState,
+	nil, ErrNotAvailable, ErrNotCoordinator, share.ErrNoState, share.ErrFencedStateEpoch, share.ErrFencedLeaderEpoch, share.ErrInvalidState,
 }
 
 func (s *Store) callPeer(ctx context.Context, to metadata.BrokerID, ops []share.Op) ([]Result, error) {
@@ -24,7 +24,7 @@ func (s *Store) callPeer(ctx context.Context, to metadata.BrokerID, ops []share.
 		r := share.StateRecord{Key: ops[i].Key, State: &ops[i].State}
 		req.Ops = append(req.Ops, &wire.PbShareOp{Kind: int32(ops[i].Kind), Key: r.EncodeKey(), State: r.EncodeValue()})
 	}
-	resp, err := wire.ShareOps.Call(ctx, s.o.Peers, to, req)
+	resp, err := wire.ShareGroupOpsRPC.Call(ctx, s.o.Peers, to, req)
 	if err != nil {
 		return nil, err
 	}
@@ -45,25 +45,25 @@ func (s *Store) callPeer(ctx context.Context, to metadata.BrokerID, ops []share.
 	return results, nil
 }
 
-// API serves the operations of other brokers on the cluster port. It blocks its connection until they are committed.
-func (s *Store) API() protocol.API {
-	return wire.ShareOps.Route(func(c *protocol.Call, req *wire.PbShareOps) {
+// PeerAPI serves the operations of other brokers on the cluster port. It blocks its connection until they are committed.
+func (s *Store) PeerAPI() protocol.API {
+	return wire.ShareGroupOpsRPC.Handler(func(c *protocol.Call, req *wire.PbShareOps) {
 		var ops []share.Op
 		for _, op := range req.GetOps() {
 			r, err := share.DecodeStateRecord(op.GetKey(), op.GetState())
 			if err != nil || r.State == nil {
-				c.Fail(errors.Join(share.ErrInvalidState, err))
+				c.CloseWithError(errors.Join(share.ErrInvalidState, err))
 				return
 			}
 			ops = append(ops, share.Op{Kind: share.OpKind(op.GetKind()), Key: r.Key, State: *r.State})
 		}
 		resp := &wire.PbShareResults{}
-		for _, r := range s.DoLocal(ops) {
+		for _, r := range s.ApplyLocalOps(ops) {
 			resp.Results = append(resp.Results, &wire.PbShareResult{
 				Outcome: int32(slices.IndexFunc(outcomes, func(e error) bool { return errors.Is(r.Err, e) })),
 				State:   share.StateRecord{State: r.State}.EncodeValue(),
 			})
 		}
-		wire.ShareOps.Reply(c, resp)
+		wire.ShareGroupOpsRPC.Reply(c, resp)
 	})
 }

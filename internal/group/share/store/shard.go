@@ -59,13 +59,13 @@ func unavailable(err error) error {
 // shard returns the shard of the current leader epoch, once all records of earlier leaders are
 // committed.
 func (s *Store) shard(partition int32) (*shard, error) {
-	part, err := s.o.Set.Get(Topic, partition)
+	part, err := s.o.Set.Get(ShareStateTopic, partition)
 	if err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ends, err := part.ConfirmedEnds(-1)
+	ends, err := part.ConfirmedOffsetBounds(-1)
 	if err = errors.Join(err, ends.HighWatermarkErr, replica.AsIngester(part).ProduceError(), s.ctx.Err()); err != nil {
 		return nil, err
 	}
@@ -98,28 +98,28 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if err := sh.loadLocked(); err != nil {
-		return nil, 0, 0, fmt.Errorf("cannot load %s-%d: %w", Topic, sh.part.Index(), err)
+		return nil, 0, 0, fmt.Errorf("cannot load %s-%d: %w", ShareStateTopic, sh.part.Index(), err)
 	}
 	now, im := sh.store.o.Wall().UnixMilli(), sh.store.o.Set.Image()
-	_, limit := sh.part.GroupBatchBytes()
+	_, limit := sh.part.CoordinatorBatchLimits()
 	changed, needsSync := map[share.Key]*share.State{}, false
 	for _, op := range ops {
 		old, ok := changed[op.Key]
 		if !ok {
 			old = sh.states[op.Key]
 		}
-		op.IsLatestEpoch = op.Kind == share.OpClaim && hasCurrentEpoch(im, &op)
+		op.IsLatestEpoch = op.Kind == share.OpTakeOwnership && hasCurrentEpoch(im, &op)
 		next, err := op.Apply(old, now)
 		if size := recordSize(op.Key, next); next != old && size > limit-batch.HeaderSize {
 			next, err = old, fmt.Errorf("%w: the state record (%d bytes) exceeds max.message.bytes of topic %s",
-				ErrNotAvailable, size, Topic)
-			sh.store.o.Failures.Report(sh.part.GroupWriteTask(op.Key.Group), err)
+				ErrNotAvailable, size, ShareStateTopic)
+			sh.store.o.Failures.Report(sh.part.GroupWriteHealthTask(op.Key.Group), err)
 		}
 		if next != old {
 			changed[op.Key], needsSync = next, needsSync || mustSync(&op, old, next)
 		}
-		if next != nil && op.Kind != share.OpRead && op.Kind != share.OpClaim {
-			next = next.Summary()
+		if next != nil && op.Kind != share.OpRead && op.Kind != share.OpTakeOwnership {
+			next = next.WithoutBatches()
 		}
 		results = append(results, Result{State: next, Err: err})
 	}
@@ -141,7 +141,7 @@ func (sh *shard) loadLocked() error {
 		return nil
 	}
 	work := taskhealth.Task{
-		Kind: taskhealth.ShareCoordinator, Topic: Topic, Partition: sh.part.Index(), Owner: sh, Grace: taskhealth.FailoverGrace,
+		Kind: taskhealth.KindShareCoordinator, Topic: ShareStateTopic, Partition: sh.part.Index(), Owner: sh, Grace: taskhealth.FailoverGrace,
 	}
 	err := sh.load()
 	if err == nil {
@@ -157,9 +157,9 @@ func (sh *shard) loadLocked() error {
 	return err
 }
 
-// Ended reports whether the leadership is over.
-func (sh *shard) Ended() bool {
-	_, err := sh.part.Ends(sh.epoch)
+// MirroringEnded reports whether the leadership is over.
+func (sh *shard) MirroringEnded() bool {
+	_, err := sh.part.OffsetBounds(sh.epoch)
 	return err != nil
 }
 
@@ -189,7 +189,7 @@ func recordSize(k share.Key, s *share.State) int {
 // append writes records in as few batches as possible, and applies those that the log accepted.
 func (sh *shard) append(records []share.StateRecord) error {
 	now := sh.store.o.Wall()
-	usual, _ := sh.part.GroupBatchBytes()
+	usual, _ := sh.part.CoordinatorBatchLimits()
 	for len(records) > 0 {
 		build, n := batch.NewBuilder(batch.BuilderOptions{Codec: batch.Codec(sh.store.o.Config.Codec)}), 0
 		for room := usual - batch.HeaderSize; n < len(records); n++ {
@@ -206,7 +206,7 @@ func (sh *shard) append(records []share.StateRecord) error {
 		if err != nil {
 			return err
 		}
-		a, err := sh.part.AppendIn(sh.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: n})
+		a, err := sh.part.AppendInEpoch(sh.epoch, b, replica.AppendOptions{Acks: -1, Now: now, Records: n})
 		if err != nil {
 			return err
 		}
@@ -220,7 +220,7 @@ func (sh *shard) append(records []share.StateRecord) error {
 
 // load reads the log. It replaces Kafka's update records by snapshots, because compaction keeps only the last update.
 func (sh *shard) load() error {
-	ends, err := sh.part.Ends(sh.epoch)
+	ends, err := sh.part.OffsetBounds(sh.epoch)
 	if err != nil {
 		return err
 	}
@@ -256,7 +256,7 @@ func (sh *shard) load() error {
 	}
 	if corrupt > 0 {
 		sh.store.o.Logger.Warn("skipped unreadable records in the share group state topic; some state may be lost",
-			"topic", Topic, "partition", sh.part.Index(), "records", corrupt)
+			"topic", ShareStateTopic, "partition", sh.part.Index(), "records", corrupt)
 	}
 	var records []share.StateRecord
 	for key, live := range updated {

@@ -18,9 +18,9 @@ func randomState(rng *rand.Rand) *share.State {
 	}
 	s := &share.State{Complete: rng.Int32N(3) - 1, UnseenEpoch: rng.Int32N(3)}
 	s.Discarded.Records = rng.Int64N(3)
-	s.Batches = make([]share.Batch, rng.IntN(1<<rng.IntN(12)))
+	s.Batches = make([]share.StateBatch, rng.IntN(1<<rng.IntN(12)))
 	member := strings.Repeat("m", rng.IntN(1<<rng.IntN(16)))
-	s.Locks = slices.Repeat([]share.Lock{{Member: member}}, rng.IntN(1<<rng.IntN(18))/(19+len(member)))
+	s.Locks = slices.Repeat([]share.AcquisitionLock{{Member: member}}, rng.IntN(1<<rng.IntN(18))/(19+len(member)))
 	return s
 }
 
@@ -53,7 +53,7 @@ func TestStateWithTheMostLocksFitsTheDefaultLimit(t *testing.T) {
 		r.do(op(share.OpInitialize, "g", 0), nil)
 		write := op(share.OpWrite, "g", 0)
 		for at := range int64(64 << 10 / 20) { // a leader stores 64 KiB of locks, and each of these has 20 bytes
-			write.Locks = append(write.Locks, share.Lock{First: at, Last: at, Deliveries: 1, Member: "m"})
+			write.Locks = append(write.Locks, share.AcquisitionLock{First: at, Last: at, Deliveries: 1, Member: "m"})
 		}
 		r.do(write, nil)
 		r.register(1)

@@ -1,6 +1,6 @@
 // Package store is the share coordinator: it stores the state of share partitions in the topic
 // __share_group_state. The leader of the partition that a key hashes to applies the operations on
-// that key, and Store.Do routes them there.
+// that key, and Store.ApplyOps routes them there.
 //
 // Every change is written as one of Kafka's snapshot records, so the topic is compacted and needs
 // no pruning. Kafka's update records are read after an import.
@@ -23,8 +23,8 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// Topic is the internal topic that stores the state of share partitions.
-const Topic = metadata.ShareStateTopic
+// ShareStateTopic is the internal topic that stores the state of share partitions.
+const ShareStateTopic = metadata.ShareStateTopic
 
 // Errors that a retry can fix. The operation may have taken effect.
 var (
@@ -76,7 +76,7 @@ func (s *Store) Run(ctx context.Context) error {
 	for timeutil.Sleep(ctx.Done(), time.Minute) {
 		s.mu.Lock()
 		for i, sh := range s.shards {
-			if sh.Ended() {
+			if sh.MirroringEnded() {
 				delete(s.shards, i)
 			}
 		}
@@ -85,9 +85,9 @@ func (s *Store) Run(ctx context.Context) error {
 	return nil
 }
 
-// Locate returns the partition of Topic that holds a key, given as text, and its leader. The first call creates the topic.
-func (s *Store) Locate(key string) (int32, metadata.BrokerID, error) {
-	t, ok := s.o.Set.Image().Topic(Topic)
+// FindCoordinator returns the partition of Topic that holds a key, given as text, and its leader. The first call creates the topic.
+func (s *Store) FindCoordinator(key string) (int32, metadata.BrokerID, error) {
+	t, ok := s.o.Set.Image().Topic(ShareStateTopic)
 	if !ok {
 		s.o.CreateTopic()
 		return 0, metadata.NoBroker, ErrNotAvailable
@@ -96,11 +96,11 @@ func (s *Store) Locate(key string) (int32, metadata.BrokerID, error) {
 	return i, t.Partitions[i].Leader, nil
 }
 
-// Do applies operations wherever their state is, and returns their committed results in order. It retries for
+// ApplyOps applies operations wherever their state is, and returns their committed results in order. It retries for
 // share.coordinator.write.timeout.ms.
-func (s *Store) Do(ctx context.Context, ops ...share.Op) []Result {
+func (s *Store) ApplyOps(ctx context.Context, ops ...share.Op) []Result {
 	for deadline := time.Now().Add(s.o.Config.WriteTimeout); len(ops) > 0; {
-		_, _, err := s.Locate("")
+		_, _, err := s.FindCoordinator("")
 		if err == nil {
 			break
 		}
@@ -111,14 +111,14 @@ func (s *Store) Do(ctx context.Context, ops ...share.Op) []Result {
 	return s.runPerPartition(ops, func(partition int32, ops []share.Op) []Result { return s.queueFor(partition).do(ops) })
 }
 
-// DoLocal applies operations on this broker only. Unlike Do, it neither forwards nor retries them.
-func (s *Store) DoLocal(ops []share.Op) []Result { return s.runPerPartition(ops, s.apply) }
+// ApplyLocalOps applies operations on this broker only. Unlike ApplyOps, it neither forwards nor retries them.
+func (s *Store) ApplyLocalOps(ops []share.Op) []Result { return s.runPerPartition(ops, s.apply) }
 
 // runPerPartition runs f concurrently for the operations of each partition of Topic.
 func (s *Store) runPerPartition(ops []share.Op, f func(int32, []share.Op) []Result) []Result {
 	places := map[int32][]int{}
 	for i := range ops {
-		partition, _, err := s.Locate(ops[i].Key.String())
+		partition, _, err := s.FindCoordinator(ops[i].Key.String())
 		if err != nil {
 			return failedResults(len(ops), err)
 		}

@@ -35,7 +35,7 @@ type fixture struct {
 func withFixture(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := slog.New(slog.DiscardHandler)
-		r := &fixture{t: t, im: metadata.Empty(), dirs: replicatest.OpenDirs(t, storage.DirsOptions{})}
+		r := &fixture{t: t, im: metadata.EmptyImage(), dirs: replicatest.OpenDirs(t, storage.DirsOptions{})}
 		t.Cleanup(func() { r.is(r.dirs.Close(), nil) })
 		r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Static: replicatest.CacheDurabilitySettings(), Logger: quiet})
 		r.register(1)
@@ -61,7 +61,7 @@ func (r *fixture) register(id metadata.BrokerID) {
 
 // createTopic creates the state topic with one partition for each leader.
 func (r *fixture) createTopic(configs map[string]string, leaders ...metadata.BrokerID) {
-	c := metadata.CreateTopic{ID: uuid.UUID{8}, Name: Topic, Configs: configs}
+	c := metadata.CreateTopic{ID: uuid.UUID{8}, Name: ShareStateTopic, Configs: configs}
 	for _, id := range leaders {
 		c.Partitions = append(c.Partitions, []metadata.BrokerID{id})
 	}
@@ -77,12 +77,12 @@ func (r *fixture) is(err, want error) {
 
 func (r *fixture) do(op share.Op, want error) *share.State {
 	r.t.Helper()
-	result := r.Do(r.t.Context(), op)[0]
+	result := r.ApplyOps(r.t.Context(), op)[0]
 	r.is(result.Err, want)
 	return result.State
 }
 
-func op(kind share.OpKind, group string, start int64, batches ...share.Batch) share.Op {
+func op(kind share.OpKind, group string, start int64, batches ...share.StateBatch) share.Op {
 	key := share.Key{Group: group, Topic: jobs}
 	return share.Op{Kind: kind, Key: key, Start: start, Batches: batches}
 }
@@ -91,7 +91,7 @@ func TestNextLeaderLoadsWhatWasWritten(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.startSyncing()
 		r.createTopic(nil, 1)
-		done := share.Batch{First: 5, Last: 6, Status: share.Acknowledged, Deliveries: 1}
+		done := share.StateBatch{First: 5, Last: 6, Status: share.RecordAcknowledged, Deliveries: 1}
 		r.do(op(share.OpInitialize, "kept", 3), nil)
 		r.do(op(share.OpInitialize, "deleted", 4), nil)
 
@@ -99,7 +99,7 @@ func TestNextLeaderLoadsWhatWasWritten(t *testing.T) {
 		r.is(junk.Append(batch.Record{Key: []byte{0}, Value: []byte("?")}), nil)
 		b, err := junk.Build()
 		r.is(err, nil)
-		part, err := r.set.Get(Topic, 0)
+		part, err := r.set.Get(ShareStateTopic, 0)
 		r.is(err, nil)
 		_, err = part.Append(b, replica.AppendOptions{Acks: -1, Now: time.Now(), Records: 1})
 		r.is(err, nil)
@@ -108,7 +108,7 @@ func TestNextLeaderLoadsWhatWasWritten(t *testing.T) {
 		r.do(op(share.OpDelete, "deleted", 0), nil)
 		before := r.shards[0]
 		r.register(1)
-		if s := r.do(op(share.OpRead, "kept", 0), nil); s.Start != 4 || !slices.Equal(s.Batches, []share.Batch{done}) {
+		if s := r.do(op(share.OpRead, "kept", 0), nil); s.Start != 4 || !slices.Equal(s.Batches, []share.StateBatch{done}) {
 			t.Errorf("after the election the state is %+v", s)
 		}
 		r.do(op(share.OpRead, "deleted", 0), share.ErrNoState)
@@ -126,7 +126,7 @@ func TestResultsKeepTheOrderOfOperationsAcrossPartitions(t *testing.T) {
 		for i := range int64(20) {
 			ops = append(ops, op(share.OpInitialize, string(rune('a'+i)), i))
 		}
-		for i, result := range r.Do(t.Context(), ops...) {
+		for i, result := range r.ApplyOps(t.Context(), ops...) {
 			if result.Err != nil || result.State.Start != int64(i) {
 				t.Errorf("result %d is %+v, %v", i, result.State, result.Err)
 			}
@@ -141,11 +141,11 @@ func TestOnlyUnrepeatableChangesWaitForDiskSync(t *testing.T) {
 	withFixture(t, func(t *testing.T, r *fixture) {
 		r.createTopic(nil, 1)
 		for _, change := range []share.Op{
-			op(share.OpEnsure, "g", share.NoStartOffset), op(share.OpWrite, "g", 3), op(share.OpInitialize, "g", 1),
+			op(share.OpInitializeIfAbsent, "g", share.NoStartOffset), op(share.OpWrite, "g", 3), op(share.OpInitialize, "g", 1),
 		} {
 			r.do(change, ErrNotAvailable)
 			r.do(op(share.OpRead, "g", 0), ErrNotAvailable) // it would expose a change that a power loss can undo
-			l, _ := r.dirs.Get(files.TopicPartition{Topic: Topic})
+			l, _ := r.dirs.Get(files.TopicPartition{Topic: ShareStateTopic})
 			r.is(l.Sync(), nil)
 			r.do(op(share.OpRead, "g", 0), nil)
 		}
@@ -172,7 +172,7 @@ func TestPartitionLedByAnotherBrokerIsNotWrittenLocally(t *testing.T) {
 	withFixture(t, func(_ *testing.T, r *fixture) {
 		r.register(2)
 		r.createTopic(nil, 2)
-		r.is(r.DoLocal([]share.Op{op(share.OpInitialize, "g", 0)})[0].Err, ErrNotCoordinator)
+		r.is(r.ApplyLocalOps([]share.Op{op(share.OpInitialize, "g", 0)})[0].Err, ErrNotCoordinator)
 	})
 }
 
@@ -181,9 +181,9 @@ func TestStateAboveMaxMessageSizeIsRejected(t *testing.T) {
 		r.startSyncing()
 		r.createTopic(map[string]string{"max.message.bytes": "1000"}, 1)
 		r.do(op(share.OpInitialize, "g", 0), nil)
-		var gaps []share.Batch
+		var gaps []share.StateBatch
 		for at := int64(1); at < 200; at += 2 {
-			gaps = append(gaps, share.Batch{First: at, Last: at, Status: share.Acknowledged})
+			gaps = append(gaps, share.StateBatch{First: at, Last: at, Status: share.RecordAcknowledged})
 		}
 		r.do(op(share.OpWrite, "g", 0, gaps...), ErrNotAvailable)
 		if s := r.do(op(share.OpRead, "g", 0), nil); len(s.Batches) > 0 {
@@ -206,7 +206,7 @@ func TestOnlyCurrentLeaderOverridesAHigherStoredEpoch(t *testing.T) {
 		}
 		r.do(op(share.OpInitialize, "g", 0), nil)
 		r.do(at(share.OpRead, 50), nil)
-		r.do(at(share.OpClaim, topic.Partitions[0].LeaderEpoch-1), share.ErrLeaderEpoch)
-		r.do(at(share.OpClaim, topic.Partitions[0].LeaderEpoch), nil)
+		r.do(at(share.OpTakeOwnership, topic.Partitions[0].LeaderEpoch-1), share.ErrFencedLeaderEpoch)
+		r.do(at(share.OpTakeOwnership, topic.Partitions[0].LeaderEpoch), nil)
 	})
 }

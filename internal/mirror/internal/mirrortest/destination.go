@@ -31,8 +31,8 @@ import (
 
 // The id of a Destination's only broker, and the name of its only mirror.
 const (
-	BrokerID = 1
-	Mirror   = "m"
+	BrokerID   = 1
+	MirrorName = "m"
 )
 
 // SetParallelism sets the default of -test.parallel. Call it from TestMain. Tests of a mirror mostly
@@ -90,7 +90,7 @@ func NewDestination(t testing.TB, settings map[string]string) *Destination {
 	})
 	t.Cleanup(testkit.Run(t, d.Groups.Run, d.Fetchers.Run))
 	testkit.Eventually(t, "the coordinator to load", func() bool {
-		return d.Groups.View("any", func(*group.Group) {}) == nil
+		return d.Groups.WithGroup("any", func(*group.Group) {}) == nil
 	})
 	return d
 }
@@ -118,7 +118,7 @@ func (d *Destination) build(dirs *storage.Dirs, static map[string]string) {
 	d.MetaSync = metasync.New(metasync.Options{
 		ID: BrokerID, Image: d.Quorum.Image, Propose: propose, Wall: time.Now, Replicas: d.Replicas, Groups: d.Groups,
 		EnsureTopic: func() {}, Retention: d.Config.Groups.Retention, Authorization: config.Authorization{Enabled: true},
-		HasUser: func(string) bool { return false }, View: d.Cluster.View,
+		HasUser: func(string) bool { return false }, View: d.Cluster.ControllerView,
 	})
 }
 
@@ -139,15 +139,15 @@ func (d *Destination) Propose(c metadata.Command) {
 // filters are further settings of the mirror, and may be nil.
 func (d *Destination) AddMirror(source *Source, filters map[string]string) {
 	d.t.Helper()
-	m := &metadata.Mirror{Name: Mirror}
+	m := &metadata.Mirror{Name: MirrorName}
 	m.Settings = map[string]string{"bootstrap.servers": source.Address()}
 	maps.Copy(m.Settings, filters)
 	settings, err := mirror.ParseSettings(m.Settings)
 	d.must(err)
 	var drawn byte
-	poll := mirror.Poll{View: d.Cluster.View(), Mirror: m, Settings: settings, RandomInputs: func() controller.RandomInputs {
+	poll := mirror.SourceSnapshot{View: d.Cluster.ControllerView(), Mirror: m, Settings: settings, RandomInputs: func() controller.TopicRandomness {
 		drawn++
-		return controller.RandomInputs{ID: uuid.UUID{0xd0, drawn}}
+		return controller.TopicRandomness{ID: uuid.UUID{0xd0, drawn}}
 	}}
 	source.WithState(func(st *State) {
 		m.SourceID = st.ClusterID
@@ -168,10 +168,10 @@ func (d *Destination) AddMirror(source *Source, filters map[string]string) {
 	d.Propose(change)
 }
 
-// Target returns the whole mirror as it is now.
-func (d *Destination) Target() mirror.Target {
+// TopicSelection returns the whole mirror as it is now.
+func (d *Destination) TopicSelection() mirror.TopicSelection {
 	d.t.Helper()
-	t, err := mirror.ResolveTarget(d.Quorum.Image(), Mirror, nil)
+	t, err := mirror.SelectTopics(d.Quorum.Image(), MirrorName, nil)
 	d.must(err)
 	return t
 }
@@ -179,13 +179,13 @@ func (d *Destination) Target() mirror.Target {
 // StoredPartition returns what the metadata holds about one partition of the mirror.
 func (d *Destination) StoredPartition(topic string, index int32) metadata.MirrorPartition {
 	d.t.Helper()
-	t, _ := d.Target().Mirror.Topic(topic)
+	t, _ := d.TopicSelection().Mirror.Topic(topic)
 	return t.Partition(index)
 }
 
 // Progress returns the fetchers' report on a partition; the zero value if they have none.
 func (d *Destination) Progress(topic string, index int32) mirror.Progress {
-	for _, p := range d.Fetchers.Progress(Mirror) {
+	for _, p := range d.Fetchers.Progress(MirrorName) {
 		if p.Topic == topic && p.Partition == index {
 			return p
 		}
@@ -210,11 +210,11 @@ func (d *Destination) AwaitFailed(topic string, index int32) metadata.MirrorPart
 	return d.StoredPartition(topic, index)
 }
 
-// Offset returns the offset that a group has committed here in partition 0 of a topic, or -1.
-func (d *Destination) Offset(id, topic string) int64 {
+// CommittedOffset returns the offset that a group has committed here in partition 0 of a topic, or -1.
+func (d *Destination) CommittedOffset(id, topic string) int64 {
 	d.t.Helper()
 	offset := int64(-1)
-	d.must(d.Groups.View(id, func(g *group.Group) {
+	d.must(d.Groups.WithGroup(id, func(g *group.Group) {
 		for _, o := range g.Offsets() {
 			if o.Topic == topic && o.Partition == 0 {
 				offset = o.Offset.Offset

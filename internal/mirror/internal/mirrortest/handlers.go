@@ -53,7 +53,7 @@ func (s *Source) handle(broker int32, req kmsg.Request, resp kmsg.Response) {
 		st.describeGroups(req.(*kmsg.DescribeGroupsRequest), r)
 	case *kmsg.OffsetFetchResponse:
 		st.groupOffsets(req.(*kmsg.OffsetFetchRequest), r)
-	case *kmsg.DescribeShareGroupOffsetsResponse: // the state has no share groups, so the test uses Intercept
+	case *kmsg.DescribeShareGroupOffsetsResponse: // the state has no share groups, so the test uses InterceptResponses
 	case *kmsg.DescribeACLsResponse:
 		r.Resources = slices.Clone(st.ACLs)
 	case *kmsg.DescribeClientQuotasResponse:

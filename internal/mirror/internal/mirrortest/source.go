@@ -102,17 +102,17 @@ func (s *Source) SetDown(down bool) {
 	}
 }
 
-// Intercept lets edit change every response of type R before it is sent, until undo is called. It
+// InterceptResponses lets edit change every response of type R before it is sent, until undo is called. It
 // replaces an earlier interceptor for that type.
-func Intercept[R kmsg.Response](s *Source, edit func(broker int32, resp R)) (undo func()) {
+func InterceptResponses[R kmsg.Response](s *Source, edit func(broker int32, resp R)) (undo func()) {
 	var none R
 	key := kmsg.Key(none.Key())
 	s.WithState(func(*State) { s.interceptors[key] = func(broker int32, resp kmsg.Response) { edit(broker, resp.(R)) } })
 	return func() { s.WithState(func(*State) { delete(s.interceptors, key) }) }
 }
 
-// Requests returns the requests of type R that the source has served, oldest first.
-func Requests[R kmsg.Request](s *Source) (found []R) {
+// ServedRequests returns the requests of type R that the source has served, oldest first.
+func ServedRequests[R kmsg.Request](s *Source) (found []R) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, req := range s.requests {
@@ -127,9 +127,9 @@ func Requests[R kmsg.Request](s *Source) (found []R) {
 // client that sends the second one has handled the response to the first.
 func AwaitRequests[R kmsg.Request](s *Source, n int) []R {
 	s.t.Helper()
-	before := len(Requests[R](s))
-	testkit.Eventually(s.t, "more requests at the source", func() bool { return len(Requests[R](s)) >= before+n })
-	return Requests[R](s)[before:]
+	before := len(ServedRequests[R](s))
+	testkit.Eventually(s.t, "more requests at the source", func() bool { return len(ServedRequests[R](s)) >= before+n })
+	return ServedRequests[R](s)[before:]
 }
 
 func (s *Source) accept(broker int32, l net.Listener) {

@@ -76,8 +76,8 @@ func (p *Partition) Truncate(end int64) {
 	p.End = end
 }
 
-// Elect makes a broker the leader, in a new epoch.
-func (p *Partition) Elect(broker int32) { p.Leader, p.Epoch = broker, p.Epoch+1 }
+// ElectLeader makes a broker the leader, in a new epoch.
+func (p *Partition) ElectLeader(broker int32) { p.Leader, p.Epoch = broker, p.Epoch+1 }
 
 // endOfEpoch returns the largest leader epoch at or below the given one, and where it ends.
 func (p *Partition) endOfEpoch(epoch int32) (found int32, end int64) {

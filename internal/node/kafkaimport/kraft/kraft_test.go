@@ -60,7 +60,7 @@ func summary(s *State) (lines []string) {
 		case metadata.ACL:
 			add("%s", strings.ToLower(acl.Binding(r).String()))
 		case metadata.Quota:
-			add("%s: %s=%v", quota.Describe(quota.Parts(r.Entity)), r.Key, r.Value)
+			add("%s: %s=%v", quota.FormatEntity(quota.EntityParts(r.Entity)), r.Key, r.Value)
 		default:
 			add("%v", r)
 		}
@@ -107,7 +107,7 @@ func TestCorruptionIsReported(t *testing.T) {
 	log := fixture(t, segment)
 	flipped := bytes.Clone(log)
 	flipped[len(log)-5] ^= 1
-	_, withoutFirst, _ := batch.Next(log)
+	_, withoutFirst, _ := batch.SplitFirst(log)
 	for cause, files := range map[string]map[string][]byte{
 		"crc":        {segment: flipped},
 		"missing":    {segment: withoutFirst},
@@ -143,7 +143,7 @@ func TestOnlyCommittedTransactionsAreApplied(t *testing.T) {
 func FuzzRecord(f *testing.F) {
 	records := batch.NewReader(0)
 	defer records.Close()
-	for b, rest, err := batch.Next(fixture(f, segment)); err == nil; b, rest, err = batch.Next(rest) {
+	for b, rest, err := batch.SplitFirst(fixture(f, segment)); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		for _ = records.Reset(b); records.Next(); {
 			f.Add(bytes.Clone(records.Record().Value))
 		}
@@ -154,8 +154,8 @@ func FuzzRecord(f *testing.F) {
 			return
 		}
 		for _, r := range s.Records {
-			entry := metadata.Encode([]metadata.Command{metadata.AlterSecurity{Put: []metadata.SecurityRecord{r}}})
-			if _, err := metadata.Decode(entry); err != nil {
+			entry := metadata.EncodeCommands([]metadata.Command{metadata.AlterSecurity{Put: []metadata.SecurityRecord{r}}})
+			if _, err := metadata.DecodeCommands(entry); err != nil {
 				t.Errorf("%v cannot be stored: %v", r, err)
 			}
 		}

@@ -27,8 +27,8 @@ func (s *State) InSync(p *Partition, broker int32) bool {
 		slices.Contains(p.ELR, broker) || hasLeft && hasStopped && left >= stopped)
 }
 
-// ReadTags reads the tagged fields that end a structure in Kafka's flexible format.
-func ReadTags(r *kbin.Reader) map[uint32]*kbin.Reader {
+// ReadTaggedFields reads the tagged fields that end a structure in Kafka's flexible format.
+func ReadTaggedFields(r *kbin.Reader) map[uint32]*kbin.Reader {
 	tags := map[uint32]*kbin.Reader{}
 	for n := r.Uvarint(); n > 0 && r.Ok(); n-- {
 		tag := r.Uvarint()
@@ -56,7 +56,7 @@ func (s *State) applyPartition(r *kbin.Reader) error {
 	if s.version >= 1 {
 		r.Span(len(topic) * int(max(0, r.CompactArrayLen()))) // directories
 	}
-	if elr := ReadTags(r)[tagELR]; elr != nil {
+	if elr := ReadTaggedFields(r)[tagELR]; elr != nil {
 		p.ELR = readBrokers(elr)
 	}
 	if s.Partitions[topic] == nil {
@@ -73,7 +73,7 @@ func (s *State) changePartition(r *kbin.Reader) error {
 	if p == nil {
 		return errors.New("the metadata record changes a partition that does not exist")
 	}
-	for tag, field := range ReadTags(r) {
+	for tag, field := range ReadTaggedFields(r) {
 		switch tag {
 		case tagISR:
 			p.setISR(readBrokers(field), s.batch)
@@ -115,7 +115,7 @@ func (s *State) changeBroker(r *kbin.Reader) error {
 	const tagFenced, tagShutdown = 0, 1
 	broker := r.Int32()
 	r.Int64() // its epoch
-	tags := ReadTags(r)
+	tags := ReadTaggedFields(r)
 	switch fenced := tags[tagFenced]; {
 	case fenced != nil && fenced.Int8() < 0:
 		delete(s.stopped, broker)

@@ -210,7 +210,7 @@ func (s *State) applyQuota(r *kbin.Reader) error {
 	var parts []quota.Part
 	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
 		parts = append(parts, quota.Part{Type: r.CompactString(), Name: r.CompactNullableString()})
-		ReadTags(r)
+		ReadTaggedFields(r)
 	}
 	entity, err := quota.NewEntity(parts)
 	key := metadata.Quota{Entity: entity, Key: r.CompactString()}

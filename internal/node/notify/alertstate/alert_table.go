@@ -98,8 +98,8 @@ func (e *entry) isPresent() bool    { return e.Episode != "" }
 func (e *entry) isAlerting() bool   { return e.PendingSeverity != "" || e.FiredSeverity != "" }
 func (e *entry) isActionable() bool { return e.isPresent() && e.Finding.NeedsAttention() }
 
-// Change is the start or the end of a finding, for the event history.
-type Change struct {
+// FindingTransition is the start or the end of a finding, for the event history.
+type FindingTransition struct {
 	Episode   string // shared by the start and the end of one occurrence
 	Ended     bool
 	At, Since time.Time
@@ -120,14 +120,14 @@ func (b *alertTable) entry(key string) *entry {
 
 // failedCheckFinding returns the finding that represents a health check without a result.
 func failedCheckFinding(why string) health.Finding {
-	return health.DataGap{What: "the cluster", Why: "the controller cannot run the health checks: " + why}.Finding()
+	return health.MissingInput{What: "the cluster", Why: "the controller cannot run the health checks: " + why}.Finding()
 }
 
 // observe updates the alert table with the result of a health check. step is the time since the
 // previous one.
 func (l *Tracker) observe(now time.Time, step time.Duration, r health.Result) {
 	b := &l.state.Table
-	found := slices.DeleteFunc(slices.Clone(r.Findings), health.Finding.IsDenial)
+	found := slices.DeleteFunc(slices.Clone(r.Findings), health.Finding.IsAuthorizationFailure)
 	if r.Err != nil {
 		found = []health.Finding{failedCheckFinding(r.Err.Error())}
 	}
@@ -256,7 +256,7 @@ func (l *Tracker) noteRestarts() (restarted []string, isRolling bool) {
 	for _, id := range slices.Sorted(maps.Keys(now)) {
 		if b.Incarnations != nil && b.Incarnations[id] != now[id] {
 			isRolling = isRolling || b.Restarted == nil || *b.Restarted != id
-			b.Restarted, restarted = &id, append(restarted, health.BrokerSubject(id))
+			b.Restarted, restarted = &id, append(restarted, health.FindingSubjectForBroker(id))
 		}
 	}
 	if !maps.Equal(b.Incarnations, now) {
@@ -271,7 +271,7 @@ func (l *Tracker) noteRestarts() (restarted []string, isRolling bool) {
 func followsRestarts(f health.Finding) bool {
 	return slices.Contains([]string{
 		"under-replicated", "under-min-isr", "leaderless", "voters-missing", "rack-holds-quorum", "too-few-brokers",
-		"balance-paused", health.NotifyDiffersID, health.NotCheckedID,
+		"balance-paused", health.FindingIDNotifyDiffers, health.FindingIDNotChecked,
 	}, f.ID)
 }
 
@@ -337,7 +337,7 @@ func (l *Tracker) trackSeverity(now time.Time, step time.Duration, e *entry) {
 	switch g := e.Finding.Urgency(); {
 	case g > e.RecordedUrgency:
 		e.RecordedUrgency, e.LessUrgentFor = g, 0
-		l.o.Record(Change{Episode: e.Episode, At: now, Since: now, Finding: e.withOtherSubjects()})
+		l.o.Record(FindingTransition{Episode: e.Episode, At: now, Since: now, Finding: e.withOtherSubjects()})
 		l.bumpRevision()
 	case g >= max(e.RecordedUrgency, e.FiredUrgency):
 		e.LessUrgentFor = 0
@@ -367,11 +367,11 @@ func (l *Tracker) markAbsent(step time.Duration, e *entry) {
 
 func (l *Tracker) begin(now time.Time, e *entry) {
 	e.Episode, e.Since, e.RecordedUrgency = l.newID(), now.Add(-e.Finding.For), e.Finding.Urgency()
-	l.o.Record(Change{Episode: e.Episode, At: now, Since: e.Since, Finding: e.withOtherSubjects()})
+	l.o.Record(FindingTransition{Episode: e.Episode, At: now, Since: e.Since, Finding: e.withOtherSubjects()})
 }
 
 func (l *Tracker) end(now time.Time, e *entry) {
-	l.o.Record(Change{Episode: e.Episode, Ended: true, At: now, Since: e.Since, Finding: e.Finding})
+	l.o.Record(FindingTransition{Episode: e.Episode, Ended: true, At: now, Since: e.Since, Finding: e.Finding})
 	e.Episode = ""
 	if !l.o.HasWebhook { // or a webhook that is configured later would get stale alerts
 		e.PendingSeverity = ""

@@ -157,7 +157,7 @@ func TestFlappingFindingFiresWithoutFlooding(t *testing.T) {
 			s.run(off)
 		}
 		s.run(time.Hour)
-		if n := len(s.shown); n < 2 || n > 6 || s.shown[n-1].Event != Resolved {
+		if n := len(s.shown); n < 2 || n > 6 || s.shown[n-1].Event != EventResolved {
 			t.Errorf("%v on and %v off: %d messages", on, off, n)
 		}
 	}

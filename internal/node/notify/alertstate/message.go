@@ -16,10 +16,10 @@ type Event string
 
 // The events.
 const (
-	Fired     Event = "began"
-	Resolved  Event = "ended"
-	Test      Event = "test"
-	Heartbeat Event = "heartbeat"
+	EventFired     Event = "began"
+	EventResolved  Event = "ended"
+	EventTest      Event = "test"
+	EventHeartbeat Event = "heartbeat"
 )
 
 const (
@@ -86,14 +86,14 @@ func (m Message) heading() string {
 
 // TestMessage returns the message of `kctl notify test`.
 func (l *Tracker) TestMessage(now time.Time) Message {
-	m := l.newMessage(now, Test)
+	m := l.newMessage(now, EventTest)
 	m.Text = m.heading() + fmt.Sprintf("this is a test message from broker %d.", l.o.Broker)
 	return m
 }
 
 // HeartbeatMessage returns the message for the heartbeat URL.
 func (l *Tracker) HeartbeatMessage(now time.Time) Message {
-	m := l.newMessage(now, Heartbeat)
+	m := l.newMessage(now, EventHeartbeat)
 	m.Text = m.heading() + fmt.Sprintf("broker %d is the controller, and has run the health checks.", l.o.Broker)
 	return m
 }
@@ -126,14 +126,14 @@ func (l *Tracker) message(now time.Time, event Event, entries []*entry, effects 
 	m.Effects = effects
 	for i, e := range entries {
 		listed := e.messageFindings()
-		if event == Resolved && len(e.FiredFindings) > 0 {
+		if event == EventResolved && len(e.FiredFindings) > 0 {
 			listed = e.FiredFindings
-		} else if event == Fired && i < maxDetailed {
+		} else if event == EventFired && i < maxDetailed {
 			listed[0].Evidence, listed[0].Fix = e.withOtherSubjects().Evidence, e.Finding.Fix
 		}
 		m.Findings = append(m.Findings, listed...)
 	}
-	if event == Fired {
+	if event == EventFired {
 		m.Text = l.firedText(m, entries)
 	} else {
 		m.Text = l.resolvedText(m, entries)

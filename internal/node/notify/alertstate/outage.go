@@ -70,11 +70,11 @@ func (l *Tracker) watchController(now time.Time) (polls bool) {
 
 // reportsOutage reports whether this broker is the one that sends alerts for a cluster without a
 // controller, and if so records the outage.
-func (l *Tracker) reportsOutage(now time.Time, responses []Status) bool {
-	if slices.ContainsFunc(responses, func(a Status) bool { return a.HasController }) {
+func (l *Tracker) reportsOutage(now time.Time, responses []PeerStatus) bool {
+	if slices.ContainsFunc(responses, func(a PeerStatus) bool { return a.HasController }) {
 		l.lostSince = time.Time{} // only this broker is cut off, which that controller reports
 	}
-	hasPriority := func(a Status) bool {
+	hasPriority := func(a PeerStatus) bool {
 		if a.HasWebhook != l.o.HasWebhook {
 			return a.Ready && a.HasWebhook
 		}
@@ -96,7 +96,7 @@ func (l *Tracker) reportsOutage(now time.Time, responses []Status) bool {
 	e, earlier := s.Outage.Entry, s.Table.entry(keyOf(f))
 	if l.o.HasWebhook && s.Outage.Message == nil && lasted >= l.o.Delay && !s.isDeliveredAsFiring(earlier) {
 		e.Finding = f
-		m := l.message(now, Fired, []*entry{&e}, nil)
+		m := l.message(now, EventFired, []*entry{&e}, nil)
 		s.Outage, l.unshared = &outage{ID: m.ID, Entry: e, Message: &m}, true
 	}
 	return true

@@ -23,9 +23,9 @@ type Outcome int
 
 // The outcomes.
 const (
-	Delivered Outcome = iota
-	Failed            // the webhook is down or busy
-	Rejected          // the webhook returned an error that may be due to this message
+	OutcomeDelivered Outcome = iota
+	OutcomeFailed            // the webhook is down or busy
+	OutcomeRejected          // the webhook returned an error that may be due to this message
 )
 
 // Delivery is one attempt to send a message to the webhook.
@@ -75,9 +75,9 @@ func (l *Tracker) compose(now time.Time) {
 			e.FiredSeverity, e.PendingSeverity, e.Flapped = e.PendingSeverity, "", 0
 			e.recordFired()
 		}
-		b.Outbox = append(b.Outbox, l.message(now, Fired, began, b.effectsOf(began)))
+		b.Outbox = append(b.Outbox, l.message(now, EventFired, began, b.effectsOf(began)))
 	case len(ended) > 0:
-		b.Outbox = append(b.Outbox, l.message(now, Resolved, ended, nil))
+		b.Outbox = append(b.Outbox, l.message(now, EventResolved, ended, nil))
 		for _, e := range ended {
 			e.FiredSeverity, e.FiredFindings, e.FiredUrgency, e.Flapped = "", nil, 0, 0
 		}
@@ -111,8 +111,8 @@ func (l *Tracker) waiting() (messages []Message) {
 	return slices.DeleteFunc(messages, l.state.isDelivered)
 }
 
-// HasPending reports whether this broker has a message to deliver.
-func (l *Tracker) HasPending() bool { return len(l.waiting()) > 0 }
+// HasPendingMessage reports whether this broker has a message to deliver.
+func (l *Tracker) HasPendingMessage() bool { return len(l.waiting()) > 0 }
 
 func (c *sender) isFree(now time.Time) bool { return c.sending == "" && !now.Before(c.nextTry) }
 
@@ -146,13 +146,13 @@ func (l *Tracker) FinishDelivery(now time.Time, outcome Outcome) (dropped bool) 
 	c := &l.sender
 	id := c.sending
 	c.sending = ""
-	if outcome == Rejected {
+	if outcome == OutcomeRejected {
 		dropped = c.recordRejection(id)
 	}
-	if outcome == Delivered || dropped {
+	if outcome == OutcomeDelivered || dropped {
 		l.state.Delivered, l.unshared = appendID(l.state.Delivered, id), true
 	}
-	if outcome != Delivered {
+	if outcome != OutcomeDelivered {
 		c.nextTry, c.failures = now.Add(l.o.Backoff(c.failures)), c.failures+1
 		return dropped
 	}

@@ -10,14 +10,14 @@ import (
 )
 
 func TestRateLimitAndFullOutboxMergeAlertsWithoutLoss(t *testing.T) {
-	for outcome, most := range map[Outcome]int{Delivered: 36, Failed: maxOutbox + 3, Rejected: maxOutbox + 3} {
+	for outcome, most := range map[Outcome]int{OutcomeDelivered: 36, OutcomeFailed: maxOutbox + 3, OutcomeRejected: maxOutbox + 3} {
 		s := newSimCluster(t, 1)
 		s.webhookResponds(outcome)
 		for i := range 60 {
 			s.run(10*time.Second, lasting(warning("clients-refused", fmt.Sprint(i)), time.Minute))
 		}
 		s.run(2 * time.Hour)
-		s.webhookResponds(Delivered)
+		s.webhookResponds(OutcomeDelivered)
 		s.run(5 * time.Minute)
 		if alerted := s.checkMessageOrder(nil); len(alerted) != 60 || len(s.shown) > most {
 			t.Errorf("outcome %d: %d messages tell of %d findings", outcome, len(s.shown), len(alerted))
@@ -33,15 +33,15 @@ func TestRejectedMessageDoesNotBlockOthers(t *testing.T) {
 		s, poison := newSimCluster(t, 1), warning("clients-refused", "poison")
 		s.respond = func(m Message) (Outcome, time.Duration) {
 			if strings.Contains(m.Text, word) {
-				return Rejected, 0
+				return OutcomeRejected, 0
 			}
-			return Delivered, 0
+			return OutcomeDelivered, 0
 		}
 		s.run(5*time.Minute, poison)
 		s.run(5*time.Minute, poison, disk)
 		s.run(5*time.Minute, poison, disk, down)
 		s.wantShown(want...)
-		if s.brokers[0].HasPending() {
+		if s.brokers[0].HasPendingMessage() {
 			t.Errorf("a message with %q waits for ever", word)
 		}
 	}

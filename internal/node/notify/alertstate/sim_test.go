@@ -31,7 +31,7 @@ type simCluster struct {
 	between func(from *broker)
 
 	shown   []Message
-	history []Change
+	history []FindingTransition
 }
 
 type broker struct {
@@ -48,7 +48,7 @@ type broker struct {
 
 func newSimCluster(t *testing.T, brokers int32) *simCluster {
 	s := &simCluster{T: t, now: time.Unix(1_800_000_000, 0), after: time.Minute, incarnations: map[int32]string{}}
-	s.webhookResponds(Delivered)
+	s.webhookResponds(OutcomeDelivered)
 	for id := range brokers {
 		s.brokers = append(s.brokers, &broker{id: id, skew: time.Duration(id%3-1) * 50 * time.Hour})
 		s.start(s.brokers[id])
@@ -67,7 +67,7 @@ func (s *simCluster) start(b *broker) {
 	b.Tracker = New(Options{
 		Broker: b.id, Cluster: "main", ClusterID: "id", IDPrefix: fmt.Sprint(s.starts), Delay: s.after,
 		HasWebhook: !b.noWebhook, Backoff: func(n int) time.Duration { return time.Second << min(n, 4) },
-		Record: func(c Change) { s.history = append(s.history, c) },
+		Record: func(c FindingTransition) { s.history = append(s.history, c) },
 	})
 	if b.stored != nil {
 		s.must(b.Merge(b.stored))
@@ -104,7 +104,7 @@ func (s *simCluster) restart(b *broker) {
 	s.start(b)
 }
 
-func (s *simCluster) exchange(b *broker) (responses []Status) {
+func (s *simCluster) exchange(b *broker) (responses []PeerStatus) {
 	b.stored = b.Status().State
 	for _, peer := range s.brokers {
 		if s.between != nil {
@@ -134,14 +134,14 @@ func (s *simCluster) run(d time.Duration, found ...health.Finding) {
 
 func (s *simCluster) step(b *broker) {
 	now := s.now.Add(b.skew)
-	v := View{Ready: true, IsController: s.controller == b.id, HasController: s.controller != nobody && !b.cutOff}
+	v := ClusterView{Ready: true, IsController: s.controller == b.id, HasController: s.controller != nobody && !b.cutOff}
 	if v.IsController {
 		v.Incarnations, v.Voters = s.incarnations, slices.Collect(maps.Keys(s.incarnations))
 		v.HasController = true
 	}
 	if v.IsController && s.now.Unix()%10 == 0 {
 		s.result.Began = now
-		b.RecordResult(s.result)
+		b.RecordHealthResult(s.result)
 	}
 	if !b.respondAt.IsZero() && !s.now.Before(b.respondAt) {
 		b.respondAt = time.Time{}
@@ -155,10 +155,10 @@ func (s *simCluster) step(b *broker) {
 		if b.Tracker == nil {
 			return
 		}
-		if d := b.FinishExchange(now, responses); d != nil {
+		if d := b.FinishPeerExchange(now, responses); d != nil {
 			outcome, delay := s.respond(d.Message)
 			b.outcome, b.respondAt = outcome, s.now.Add(delay)
-			if outcome == Delivered {
+			if outcome == OutcomeDelivered {
 				s.shown = append(s.shown, d.Message)
 			}
 		}

@@ -63,11 +63,11 @@ func (l *Tracker) firedText(m Message, entries []*entry) string {
 func acceptLine(f health.MergedFinding, others map[string][]string) string {
 	var subjects []string
 	for _, one := range f.All {
-		subjects = append(append(subjects, one.ExactSubject()), others[one.IncidentKey()]...)
+		subjects = append(append(subjects, one.SubjectWithKind()), others[one.IncidentKey()]...)
 	}
-	command := health.AcceptCommand(f.ID, subjects)
+	command := health.AcceptFindingsCommand(f.ID, subjects)
 	if len(sanitize(command)) > maxLine {
-		command = health.AcceptCommand(f.ID, []string{"SUBJECT"})
+		command = health.AcceptFindingsCommand(f.ID, []string{"SUBJECT"})
 	}
 	return line("  to silence: ", command, maxLine)
 }

@@ -46,11 +46,11 @@ type Options struct {
 	Delay              time.Duration // karst.notify.after.ms
 	HasWebhook         bool
 	Backoff            func(failures int) time.Duration // after failed deliveries
-	Record             func(Change)
+	Record             func(FindingTransition)
 }
 
-// View is what a broker knows about the cluster at one moment.
-type View struct {
+// ClusterView is what a broker knows about the cluster at one moment.
+type ClusterView struct {
 	Ready         bool // the broker has started, and is not stopping
 	IsController  bool
 	HasController bool
@@ -60,8 +60,8 @@ type View struct {
 	HandshakeError string
 }
 
-// Status is what brokers send each other in an exchange, in both directions.
-type Status struct {
+// PeerStatus is what brokers send each other in an exchange, in both directions.
+type PeerStatus struct {
 	Broker                           int32
 	Ready, HasController, HasWebhook bool
 	Sending                          bool   // the broker is waiting for the webhook
@@ -92,7 +92,7 @@ type state struct {
 type Tracker struct {
 	o     Options
 	state state
-	view  View
+	view  ClusterView
 	ids   int
 
 	ballot       ballot // this broker's ballot; zero unless it is the controller
@@ -129,9 +129,9 @@ func (l *Tracker) bumpRevision() {
 }
 
 // Status returns what to send to other brokers. Store its State first.
-func (l *Tracker) Status() Status {
+func (l *Tracker) Status() PeerStatus {
 	encoded, _ := json.Marshal(l.state) // fails only for a year above 9999, and Merge rejects nil
-	return Status{
+	return PeerStatus{
 		Broker: l.o.Broker, Ready: l.view.Ready, HasController: l.view.HasController, HasWebhook: l.o.HasWebhook,
 		Sending: l.sender.sending != "", State: encoded,
 	}
@@ -175,13 +175,13 @@ func appendID(ids []string, id string) []string {
 	return append(ids[max(0, len(ids)+1-maxIDs):], id)
 }
 
-// RecordResult takes the result of a health check. Step applies it if this broker is the
+// RecordHealthResult takes the result of a health check. Step applies it if this broker is the
 // controller.
-func (l *Tracker) RecordResult(r health.Result) { l.result = &r }
+func (l *Tracker) RecordHealthResult(r health.Result) { l.result = &r }
 
 // Step advances the state to now. If it returns true, the caller sends Status to all other brokers,
-// and passes their responses to FinishExchange before the next Step.
-func (l *Tracker) Step(now time.Time, v View) (exchange bool) {
+// and passes their responses to FinishPeerExchange before the next Step.
+func (l *Tracker) Step(now time.Time, v ClusterView) (exchange bool) {
 	l.view = v
 	switch {
 	case !v.Ready || !v.IsController:
@@ -196,7 +196,7 @@ func (l *Tracker) Step(now time.Time, v View) (exchange bool) {
 	if now.Before(l.nextExchange) {
 		return false
 	}
-	exchange = l.unshared || polls || l.ownsTable && l.HasPending() && l.sender.isFree(now)
+	exchange = l.unshared || polls || l.ownsTable && l.HasPendingMessage() && l.sender.isFree(now)
 	l.unshared = false
 	return exchange
 }
@@ -219,9 +219,9 @@ func (l *Tracker) updateTable(now time.Time) {
 // more.
 func (l *Tracker) HasUnsharedChanges() bool { return l.unshared }
 
-// FinishExchange takes the responses of the brokers that were reached. If it returns a Delivery,
+// FinishPeerExchange takes the responses of the brokers that were reached. If it returns a Delivery,
 // the caller makes that attempt, and reports the outcome to FinishDelivery.
-func (l *Tracker) FinishExchange(now time.Time, responses []Status) *Delivery {
+func (l *Tracker) FinishPeerExchange(now time.Time, responses []PeerStatus) *Delivery {
 	shared, agree := l.state.Outage, []int32{l.o.Broker}
 	for _, a := range responses {
 		if accepted, err := l.merge(a.State); err == nil && accepted == l.ballot {
@@ -243,7 +243,7 @@ func (l *Tracker) FinishExchange(now time.Time, responses []Status) *Delivery {
 		l.bumpRevision()
 		return nil
 	}
-	if slices.ContainsFunc(responses, func(a Status) bool { return a.Sending }) {
+	if slices.ContainsFunc(responses, func(a PeerStatus) bool { return a.Sending }) {
 		l.nextExchange = now.Add(exchangeInterval)
 		return nil
 	}

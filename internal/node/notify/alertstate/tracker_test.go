@@ -26,14 +26,14 @@ func (s *simCluster) checkMessageOrder(mayRepeat map[string]bool) map[string]Eve
 		texts[m.ID] = m.Text
 		for _, f := range m.Findings {
 			before := last[f.Subject]
-			if (m.Event == Resolved) != (before == Fired) || before == Resolved && f.ID != "no-controller" {
+			if (m.Event == EventResolved) != (before == EventFired) || before == EventResolved && f.ID != "no-controller" {
 				s.Errorf("%s: %q follows %q", f.Subject, m.Event, before)
 			}
 			last[f.Subject] = m.Event
 		}
 	}
 	for subject, event := range last {
-		if event != Resolved {
+		if event != EventResolved {
 			s.Errorf("the end of %s is lost", subject)
 		}
 	}
@@ -86,9 +86,9 @@ func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
 			receiverIsUp := true
 			s.respond = func(Message) (Outcome, time.Duration) {
 				if !receiverIsUp || s.IntN(4) == 0 {
-					return Failed + Outcome(s.IntN(2)), time.Duration(s.IntN(5)) * time.Second
+					return OutcomeFailed + Outcome(s.IntN(2)), time.Duration(s.IntN(5)) * time.Second
 				}
-				return Delivered, time.Duration(s.IntN(10)) * time.Second
+				return OutcomeDelivered, time.Duration(s.IntN(10)) * time.Second
 			}
 			s.between = func(b *broker) {
 				if s.crashes && s.controller == b.id && len(s.up()) == len(s.brokers) && s.IntN(30) == 0 {
@@ -115,7 +115,7 @@ func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
 			if alerted := s.checkMessageOrder(s.mayRepeat); len(alerted) != problems {
 				t.Errorf("told: %v", alerted)
 			}
-			changes := slices.DeleteFunc(s.history, func(c Change) bool { return c.Finding.ID != "sync-overdue" })
+			changes := slices.DeleteFunc(s.history, func(c FindingTransition) bool { return c.Finding.ID != "sync-overdue" })
 			if !s.crashes && len(changes) != 2*problems {
 				t.Errorf("the history has %d beginnings and ends", len(changes))
 			}
@@ -146,7 +146,7 @@ func TestQuorumLossFiresOnceAndResolvesOnce(t *testing.T) {
 			s.controller = nobody
 		},
 	} {
-		for _, outcome := range []Outcome{Delivered, Failed} {
+		for _, outcome := range []Outcome{OutcomeDelivered, OutcomeFailed} {
 			t.Run(fmt.Sprint(name, outcome), func(t *testing.T) {
 				s, want := newSimCluster(t, 5), []string{"began the cluster", "ended the cluster"}
 				s.webhookResponds(outcome)
@@ -154,7 +154,7 @@ func TestQuorumLossFiresOnceAndResolvesOnce(t *testing.T) {
 					s.crash(b)
 				}
 				s.run(70 * time.Second)
-				if outcome == Delivered {
+				if outcome == OutcomeDelivered {
 					s.wantShown(want[0])
 					want = want[1:]
 				}
@@ -164,7 +164,7 @@ func TestQuorumLossFiresOnceAndResolvesOnce(t *testing.T) {
 				s.start(s.brokers[1])
 				s.controller = 0
 				s.run(time.Minute)
-				s.webhookResponds(Delivered)
+				s.webhookResponds(OutcomeDelivered)
 				s.run(time.Minute)
 				s.wantShown(want...)
 				if len(s.history) != 2 || s.history[0].Episode != s.history[1].Episode {
@@ -204,7 +204,7 @@ func TestBrokerReportsNoOutageIfPeersHaveController(t *testing.T) {
 	s.run(time.Minute)
 	b := s.brokers[0]
 	for now := s.now; now.Sub(s.now) < 5*time.Minute; now = now.Add(time.Second) {
-		if b.Step(now, View{Ready: true}) && b.FinishExchange(now, s.exchange(b)) != nil {
+		if b.Step(now, ClusterView{Ready: true}) && b.FinishPeerExchange(now, s.exchange(b)) != nil {
 			t.Fatal("it tells of a lost quorum")
 		}
 	}

@@ -35,7 +35,7 @@ func (j Job) awaitGroups(ctx context.Context) (groups []group, err error) {
 	err = ops.Retry{Retriable: isActive, Backoff: 200 * time.Millisecond, Timeout: j.Local.Timeout}.Do(ctx, func() error {
 		var described []groupops.ConsumerGroup
 		if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-			return sourcecluster.WithAllCoordinators(ctx, j.Local.Kafka, func() (err error) {
+			return sourcecluster.WithStableCoordinators(ctx, j.Local.Kafka, func() (err error) {
 				described, err = groupops.DescribeGroups(ctx, j.Local, nil)
 				return err
 			})
@@ -57,7 +57,7 @@ func (j Job) groupsReadingTopics(ctx context.Context, described []groupops.Consu
 		if !j.Groups(d.ID) {
 			continue
 		}
-		g := group{name: d.ID, share: d.Kind == groupops.Share}
+		g := group{name: d.ID, share: d.Kind == groupops.TypeShare}
 		if g.offsets, err = offsetsOf(ctx, j.Local, d.ID); err != nil {
 			return nil, err
 		}
@@ -69,7 +69,7 @@ func (j Job) groupsReadingTopics(ctx context.Context, described []groupops.Consu
 		for _, m := range d.Members {
 			if reads || slices.ContainsFunc(m.Assigned, func(p ops.TopicPartition) bool { return ours[p.Topic] }) {
 				return nil, &operr.Error{
-					Kind: operr.Precondition, Err: fmt.Errorf("group %s %w", d.ID, errActive),
+					Kind: operr.KindPrecondition, Err: fmt.Errorf("group %s %w", d.ID, errActive),
 					Advice: "stop the group's consumers; " + humanize.Command("`kctl group members %s`", d.ID) + " lists them",
 				}
 			}
@@ -94,7 +94,7 @@ func offsetsOf(ctx context.Context, c ops.Client, name string) (offsets kadm.Off
 
 // sendOffsets commits the local groups' positions at the source cluster, translated into the
 // source's offsets.
-func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
+func (j Job) sendOffsets(ctx context.Context, rows []PartitionResult) error {
 	groups, err := j.awaitGroups(ctx)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	}); err != nil {
 		return err
 	}
-	return operr.ForEach(groups, func(g group) error {
+	return operr.ForEachJoinErrors(groups, func(g group) error {
 		var offsets kadm.Offsets
 		for i, r := range rows {
 			if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {
@@ -121,14 +121,14 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	})
 }
 
-func (j Job) translateOffsets(ctx context.Context, r *Row, groups []group) (map[int64]int64, error) {
+func (j Job) translateOffsets(ctx context.Context, r *PartitionResult, groups []group) (map[int64]int64, error) {
 	var offsets []int64
 	for _, g := range groups {
 		if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {
 			offsets = append(offsets, o.At)
 		}
 	}
-	to, exact, err := r.sender.Translate(ctx, offsets)
+	to, exact, err := r.sender.TranslateOffsets(ctx, offsets)
 	r.Groups = len(offsets)
 	if err == nil && !exact {
 		j.Local.Warn("%s: group offsets cannot be translated exactly into the source's offsets, because "+
@@ -172,7 +172,7 @@ func (j Job) commit(ctx context.Context, g group) error {
 	})
 	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.NonEmptyGroup) {
 		return &operr.Error{
-			Kind: operr.Precondition, Err: err,
+			Kind: operr.KindPrecondition, Err: err,
 			Text: "cannot commit offsets for group " + g.name + ", which already has active members",
 		}
 	}

@@ -31,15 +31,15 @@ const (
 // Job sends the new records of some mirrored topics back to the old source. Each step can be
 // repeated, so a job that was killed or has failed is simply run again.
 type Job struct {
-	rawlog.Clusters
+	rawlog.ClusterPair
 	Mirror string
 	Topics []kctlmsg.MirrorTopic // STOPPED or RETURNING
 	Groups func(name string) bool
 	DryRun bool
 }
 
-// Row is the outcome for one partition.
-type Row struct {
+// PartitionResult is the outcome for one partition.
+type PartitionResult struct {
 	ops.TopicPartition
 	CutoverOffset int64 // the offset at which mirroring ended
 	End           int64 // of the local log
@@ -61,7 +61,7 @@ type Row struct {
 
 // Run first makes all checks that it can. Only then does it make the local topics read-only, make
 // the source's topics writable again, and send the records and the groups' offsets.
-func (j Job) Run(ctx context.Context) ([]Row, error) {
+func (j Job) Run(ctx context.Context) ([]PartitionResult, error) {
 	topics, rows, err := j.checkTopics(ctx)
 	if err != nil {
 		return nil, operr.Wrap("nothing was changed", err)
@@ -93,18 +93,18 @@ func adviceFor(mirror string, err error) string {
 // Cancel makes the local topics writable again. The records that were sent stay at the source, and
 // a later run continues after them.
 func (j Job) Cancel(ctx context.Context) error {
-	_, err := j.requestStep(ctx, kctlmsg.FailbackCancel)
+	_, err := j.requestStep(ctx, kctlmsg.FailbackStepCancel)
 	return err
 }
 
-func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
-	state, err := j.requestStep(ctx, kctlmsg.FailbackRead)
+func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []PartitionResult, error) {
+	state, err := j.requestStep(ctx, kctlmsg.FailbackStepRead)
 	if err != nil {
 		return nil, nil, err
 	}
 	topics, errs := make([]rawlog.Topic, len(j.Topics)), make([]error, len(j.Topics))
-	tasks.Each(workers, len(topics), func(i int) {
-		if topics[i], errs[i] = j.Open(ctx, j.Topics[i]); errs[i] == nil {
+	tasks.RunParallel(workers, len(topics), func(i int) {
+		if topics[i], errs[i] = j.OpenTopic(ctx, j.Topics[i]); errs[i] == nil {
 			errs[i] = j.checkTopic(topics[i], len(state.Topics[i].Partitions))
 		}
 		errs[i] = operr.Wrap("topic "+j.Topics[i].Name, errs[i])
@@ -113,7 +113,7 @@ func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 		return nil, nil, err
 	}
 	var storing sync.Mutex
-	var rows []Row
+	var rows []PartitionResult
 	var of []*rawlog.Topic
 	for i, t := range topics {
 		for n, local := range t.Local {
@@ -122,7 +122,7 @@ func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 				BatchBytes: batchBytes(t), OtherRunTimeout: j.Source.Timeout,
 				Compacted: t.Compacted(), NowMs: j.Local.Now().UnixMilli(), keyBytes: maxKeyBytes,
 			}
-			rows, of = append(rows, Row{TopicPartition: local.TopicPartition, sender: sender, local: local}), append(of, &topics[i])
+			rows, of = append(rows, PartitionResult{TopicPartition: local.TopicPartition, sender: sender, local: local}), append(of, &topics[i])
 		}
 	}
 	if err := forEachPartition(rows, func(i int) error { return rows[i].locateProgress(ctx, of[i]) }); err != nil {
@@ -140,16 +140,16 @@ func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 	switch {
 	case len(t.Local) != partitions:
 		return &operr.Error{
-			Kind: operr.Conflict, Text: "partitions are being added to the topic",
+			Kind: operr.KindConflict, Text: "partitions are being added to the topic",
 			Advice: "run the command again",
 		}
 	case len(t.Source) < len(t.Local):
 		return &operr.Error{
-			Kind: operr.Precondition, Advice: "add the missing partitions on the source",
+			Kind: operr.KindPrecondition, Advice: "add the missing partitions on the source",
 			Text: fmt.Sprintf("the topic has %d partitions in this cluster but %d on the source", len(t.Local), len(t.Source)),
 		}
 	case t.SourceID != "" && t.SourceID != ops.TopicID(t.Source[0].ID):
-		return &operr.Error{Kind: operr.Conflict, Text: "the topic was deleted and recreated on the source"}
+		return &operr.Error{Kind: operr.KindConflict, Text: "the topic was deleted and recreated on the source"}
 	case strings.HasPrefix(format, "0.") && !strings.HasPrefix(format, "0.11"):
 		warn("topic %s has message.format.version=%s on the source; if the source is older than Kafka 3.0, raise "+
 			"this setting to 0.11.0 or later so that the failback can write to the topic",
@@ -174,8 +174,8 @@ func batchBytes(t rawlog.Topic) int {
 	return min(maxBatchBytes, limit/2)
 }
 
-func (r *Row) locateProgress(ctx context.Context, t *rawlog.Topic) (err error) {
-	if r.CutoverOffset, err = t.MirroredTo(ctx, int(r.Partition)); err != nil {
+func (r *PartitionResult) locateProgress(ctx context.Context, t *rawlog.Topic) (err error) {
+	if r.CutoverOffset, err = t.MirrorEndOffset(ctx, int(r.Partition)); err != nil {
 		return err
 	}
 	r.sender.CutoverOffset = r.CutoverOffset
@@ -190,29 +190,29 @@ func (r *Row) locateProgress(ctx context.Context, t *rawlog.Topic) (err error) {
 	}
 	r.Start = min(b.Start, r.CutoverOffset)
 	r.OnlyAtSource = max(0, r.Start-source.Start)
-	err = r.sender.FindProgress(ctx)
-	r.Sent = r.sender.Sent()
+	err = r.sender.RecoverProgress(ctx)
+	r.Sent = r.sender.SentRecords()
 	return err
 }
 
 // countTombstones determines how many tombstones a run would recreate. Clients may still be writing
 // to the local log, so it is read only up to the last stable offset.
-func (r *Row) countTombstones(ctx context.Context) error {
+func (r *PartitionResult) countTombstones(ctx context.Context) error {
 	b, err := r.local.Bounds(ctx)
 	if err != nil {
 		return err
 	}
-	keys, err := r.sender.RemovedTombstones(ctx, b.Stable)
+	keys, err := r.sender.KeysWithRemovedTombstones(ctx, b.Stable)
 	r.Tombstones = len(keys)
 	return err
 }
 
-func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, rows []Row) error {
+func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, rows []PartitionResult) error {
 	producerID, err := j.producerID(ctx)
 	if err != nil {
 		return operr.Wrap("failed to get a producer ID from the source", err)
 	}
-	state, err := j.requestStep(ctx, kctlmsg.FailbackBegin)
+	state, err := j.requestStep(ctx, kctlmsg.FailbackStepBegin)
 	if err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, r
 			return fmt.Errorf("partitions were added to topic %s while the command was running", t.Name)
 		}
 		for n, local := range t.Local {
-			local.RequireEpoch(state.Topics[i].Partitions[n].LeaderEpoch)
+			local.RequireLeaderEpoch(state.Topics[i].Partitions[n].LeaderEpoch)
 		}
 	}
 	// The source becomes writable only after the local logs have their final end, so that the two
@@ -245,10 +245,10 @@ func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, r
 		return err
 	}
 	failpoint.At("back-finish", j.Mirror)
-	if err := forEachPartition(rows, func(i int) error { return rows[i].sender.FindProgress(ctx) }); err != nil {
+	if err := forEachPartition(rows, func(i int) error { return rows[i].sender.RecoverProgress(ctx) }); err != nil {
 		return err
 	}
-	_, err = j.requestStep(ctx, kctlmsg.FailbackDone)
+	_, err = j.requestStep(ctx, kctlmsg.FailbackStepDone)
 	return err
 }
 
@@ -266,20 +266,20 @@ func (j Job) producerID(ctx context.Context) (id int64, err error) {
 
 // awaitEnd finds the final end offset of a read-only log. A leader reports no end before all
 // records of earlier epochs are committed (KIP-207), and after that only markers can follow.
-func (r *Row) awaitEnd(ctx context.Context, timeout time.Duration) error {
+func (r *PartitionResult) awaitEnd(ctx context.Context, timeout time.Duration) error {
 	errOpen := errors.New("a transaction is still open; see `kctl txn list`")
 	isOpen := func(err error) bool { return errors.Is(err, errOpen) }
 	return ops.Retry{Retriable: isOpen, Backoff: 100 * time.Millisecond, Timeout: timeout}.Do(ctx, func() error {
 		b, err := r.local.Bounds(ctx)
 		if err == nil && b.Stable < b.End {
-			return &operr.Error{Kind: operr.Precondition, Err: errOpen}
+			return &operr.Error{Kind: operr.KindPrecondition, Err: errOpen}
 		}
 		r.End, r.Deleted = b.End, max(0, b.Start-r.CutoverOffset)
 		return err
 	})
 }
 
-func (r *Row) send(ctx context.Context, producerID int64) error {
+func (r *PartitionResult) send(ctx context.Context, producerID int64) error {
 	r.sender.ProducerID = producerID
 	var err error
 	// A new leader may be missing a tombstone that the old one had when the keys were compared.
@@ -287,7 +287,7 @@ func (r *Row) send(ctx context.Context, producerID int64) error {
 		epoch = r.local.Epoch
 		err = r.sender.Send(ctx, r.End)
 	}
-	r.Sent, r.Shift, r.Tombstones = r.sender.Sent(), r.sender.Shift(), len(r.sender.tombstoneOffsets)
+	r.Sent, r.Shift, r.Tombstones = r.sender.SentRecords(), r.sender.OffsetDelta(), len(r.sender.tombstoneOffsets)
 	if err != nil {
 		return err
 	}
@@ -295,9 +295,9 @@ func (r *Row) send(ctx context.Context, producerID int64) error {
 }
 
 // forEachPartition runs a step for all partitions. A partition that fails does not stop the others.
-func forEachPartition(rows []Row, do func(i int) error) error {
-	tasks.Each(workers, len(rows), func(i int) { rows[i].Err = do(i) })
-	return operr.ForEach(rows, func(r Row) error { return operr.Wrap(r.String(), r.Err) })
+func forEachPartition(rows []PartitionResult, do func(i int) error) error {
+	tasks.RunParallel(workers, len(rows), func(i int) { rows[i].Err = do(i) })
+	return operr.ForEachJoinErrors(rows, func(r PartitionResult) error { return operr.Wrap(r.String(), r.Err) })
 }
 
 func (j Job) requestStep(ctx context.Context, step kctlmsg.FailbackStep) (kctlmsg.FailbackState, error) {
@@ -310,9 +310,9 @@ func (j Job) requestStep(ctx context.Context, step kctlmsg.FailbackStep) (kctlms
 
 // markStore returns the function that stores the progress marks of a topic in the mirror. It sends
 // one mark at a time, because concurrent changes of a mirror conflict.
-func (j Job) markStore(topic string, turn *sync.Mutex) MarkStore {
+func (j Job) markStore(topic string, turn *sync.Mutex) CheckpointStore {
 	return func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error) {
-		q := kctlmsg.FailbackRequest{Name: j.Mirror, Step: kctlmsg.FailbackSaveCheckpoint, Topics: []string{topic}, Prev: prev, Next: next}
+		q := kctlmsg.FailbackRequest{Name: j.Mirror, Step: kctlmsg.FailbackStepSaveCheckpoint, Topics: []string{topic}, Prev: prev, Next: next}
 		if prev != next && prev.To != 0 {
 			failpoint.At("back-sent", j.Mirror)
 		}
@@ -334,7 +334,7 @@ func (j Job) sendRequest(ctx context.Context, q kctlmsg.FailbackRequest) (state 
 		}
 		switch state.Code {
 		case kerr.InvalidRequest.Code, kerr.PolicyViolation.Code, kerr.ResourceNotFound.Code:
-			return &operr.Error{Kind: operr.Precondition, Text: state.Reason}
+			return &operr.Error{Kind: operr.KindPrecondition, Text: state.Reason}
 		}
 		return state.Err() // such as no controller, or a conflicting change; both are retried
 	})
@@ -344,11 +344,11 @@ func (j Job) sendRequest(ctx context.Context, q kctlmsg.FailbackRequest) (state 
 // unfreezeSource makes the source's topics writable again. A local broker lifts the freeze with the
 // mirror's credentials, and the job waits until each broker of the source shows the change.
 func (j Job) unfreezeSource(ctx context.Context, topics []rawlog.Topic) error {
-	if _, err := j.requestStep(ctx, kctlmsg.FailbackUnfreeze); err != nil {
+	if _, err := j.requestStep(ctx, kctlmsg.FailbackStepUnfreeze); err != nil {
 		return operr.Wrap("failed to unfreeze the source topics", err)
 	}
 	errs := make([]error, len(topics))
-	tasks.Each(workers, len(topics), func(i int) {
+	tasks.RunParallel(workers, len(topics), func(i int) {
 		t := topics[i]
 		if !t.Frozen {
 			return

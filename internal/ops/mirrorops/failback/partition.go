@@ -30,25 +30,25 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Target is the source's partition.
-type Target interface {
+// TargetPartition is the source's partition.
+type TargetPartition interface {
 	rawlog.Log
 	Append(ctx context.Context, b batch.Batch) (base int64, err error)
 }
 
-// MarkStore is a compare-and-swap of the progress mark: it stores next if the stored mark equals
+// CheckpointStore is a compare-and-swap of the progress mark: it stores next if the stored mark equals
 // prev. It returns the mark that is stored afterwards.
-type MarkStore func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error)
+type CheckpointStore func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error)
 
 // PartitionSender sends the new records of one partition back to the old source. The local log must be
 // read-only.
 type PartitionSender struct {
 	Local         rawlog.Log
-	Source        Target
+	Source        TargetPartition
 	CutoverOffset int64 // the offset at which mirroring ended
 	// Mark is the progress mark that is stored in the mirror. Before the first batch, its To is 0.
 	Mark       kctlmsg.FailbackCheckpoint
-	StoreMark  MarkStore
+	StoreMark  CheckpointStore
 	ProducerID int64 // from the source, for the first mark
 	BatchBytes int   // before compression; a larger record is sent alone
 	// OtherRunTimeout is how long to wait for a batch that another run has sent to appear at the source.
@@ -76,9 +76,9 @@ type position struct {
 // batch.
 var errConcurrentRun = errors.New("another `kctl mirror back` is sending the same records")
 
-// FindProgress determines how far earlier runs have progressed. It fails if another producer has
+// RecoverProgress determines how far earlier runs have progressed. It fails if another producer has
 // written to the source.
-func (p *PartitionSender) FindProgress(ctx context.Context) error {
+func (p *PartitionSender) RecoverProgress(ctx context.Context) error {
 	for {
 		err := p.locateProgress(ctx)
 		if err == nil {
@@ -103,7 +103,7 @@ func (p *PartitionSender) locateProgress(ctx context.Context) error {
 	}
 	if b.End < m.Source {
 		return &operr.Error{
-			Kind: operr.Conflict, Text: fmt.Sprintf("the source has lost records: its end offset is %d, expected %d",
+			Kind: operr.KindConflict, Text: fmt.Sprintf("the source has lost records: its end offset is %d, expected %d",
 				b.End, m.Source),
 		}
 	}
@@ -151,7 +151,7 @@ var errOtherProducer = errors.New("another producer has written to the source")
 
 func otherProducerError(from, end int64) error {
 	return &operr.Error{
-		Kind: operr.Conflict, Err: fmt.Errorf("%w, between offsets %d and %d", errOtherProducer, from, end-1),
+		Kind: operr.KindConflict, Err: fmt.Errorf("%w, between offsets %d and %d", errOtherProducer, from, end-1),
 		Advice: "stop the producer that is writing to the source. Each cluster has records that are missing from " +
 			"the other, so the two logs cannot be merged in order",
 	}
@@ -162,7 +162,7 @@ func addToSequence(sequence int32, n int64) int32 {
 	return int32((int64(sequence) + n) & math.MaxInt32)
 }
 
-// Send sends the committed records below end that have not arrived. FindProgress must be called
+// Send sends the committed records below end that have not arrived. RecoverProgress must be called
 // first.
 func (p *PartitionSender) Send(ctx context.Context, end int64) error {
 	for waited := time.Duration(0); ; {
@@ -174,12 +174,12 @@ func (p *PartitionSender) Send(ctx context.Context, end int64) error {
 		const interval = 50 * time.Millisecond
 		waited += interval
 		if waited > p.OtherRunTimeout || !timeutil.Sleep(ctx.Done(), interval) {
-			return &operr.Error{Kind: operr.Conflict, Err: err, Advice: "wait for the other command to finish"}
+			return &operr.Error{Kind: operr.KindConflict, Err: err, Advice: "wait for the other command to finish"}
 		}
 		if p.Mark, err = p.StoreMark(ctx, p.Mark, p.Mark); err != nil {
 			return err
 		}
-		if err := p.FindProgress(ctx); err != nil {
+		if err := p.RecoverProgress(ctx); err != nil {
 			return err
 		}
 		if p.at != before {
@@ -189,7 +189,7 @@ func (p *PartitionSender) Send(ctx context.Context, end int64) error {
 }
 
 func (p *PartitionSender) send(ctx context.Context, end int64) error {
-	deleted, err := p.RemovedTombstones(ctx, end)
+	deleted, err := p.KeysWithRemovedTombstones(ctx, end)
 	if err != nil {
 		return err
 	}
@@ -325,24 +325,24 @@ func (p *PartitionSender) storeMarkAndAppend(ctx context.Context, m kctlmsg.Fail
 	return p.Source.Append(ctx, b)
 }
 
-// Sent returns how many records the source has received from all runs.
-func (p *PartitionSender) Sent() int64 { return p.at.source - p.CutoverOffset }
+// SentRecords returns how many records the source has received from all runs.
+func (p *PartitionSender) SentRecords() int64 { return p.at.source - p.CutoverOffset }
 
-// Shift returns the last record's local offset minus its offset at the source. If that is 0, every
+// OffsetDelta returns the last record's local offset minus its offset at the source. If that is 0, every
 // record has the same offset in both clusters.
-func (p *PartitionSender) Shift() int64 { return p.at.local - p.at.source }
+func (p *PartitionSender) OffsetDelta() int64 { return p.at.local - p.at.source }
 
-// Translate maps the local offsets of groups to the source's offsets, once Send is done. The result
+// TranslateOffsets maps the local offsets of groups to the source's offsets, once Send is done. The result
 // is not exact if this replica has other records than the replica from which they were sent. Groups
 // then read some records again, and skip none.
-func (p *PartitionSender) Translate(ctx context.Context, offsets []int64) (to map[int64]int64, exact bool, err error) {
+func (p *PartitionSender) TranslateOffsets(ctx context.Context, offsets []int64) (to map[int64]int64, exact bool, err error) {
 	to = map[int64]int64{}
 	var within []int64
 	for _, o := range slices.Sorted(slices.Values(offsets)) {
 		switch {
 		case o >= p.at.local:
 			to[o] = p.at.source
-		case o <= p.CutoverOffset || p.Shift() == 0:
+		case o <= p.CutoverOffset || p.OffsetDelta() == 0:
 			to[o] = o
 		default:
 			within = append(within, o)
@@ -361,12 +361,12 @@ func (p *PartitionSender) Translate(ctx context.Context, offsets []int64) (to ma
 	for _, o := range left {
 		to[o] = next
 	}
-	exact = n+int64(len(p.tombstoneOffsets)) == p.Sent()
+	exact = n+int64(len(p.tombstoneOffsets)) == p.SentRecords()
 	for _, o := range slices.Compact(within) {
 		tombstones, _ := slices.BinarySearch(p.tombstoneOffsets, o)
 		to[o] += int64(tombstones)
 		if !exact {
-			to[o] = max(p.CutoverOffset, o-p.Shift())
+			to[o] = max(p.CutoverOffset, o-p.OffsetDelta())
 		}
 	}
 	return to, exact, err

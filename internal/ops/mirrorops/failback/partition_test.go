@@ -93,7 +93,7 @@ func (w *fakeSource) accept(b batch.Batch) (int64, error) {
 	case last.LastSequence()+1 != b.BaseSequence():
 		return 0, kerr.OutOfOrderSequenceNumber
 	}
-	base := w.Add(b)
+	base := w.AppendBatch(b)
 	w.last[b.ProducerID()] = w.Batches[len(w.Batches)-1]
 	return base, nil
 }
@@ -105,7 +105,7 @@ func (w *fakeSource) run(t *testing.T, log *rawlogtest.Log) (*PartitionSender, e
 		Local: log, Source: w, CutoverOffset: 2, Mark: w.mark, StoreMark: w.store, ProducerID: 100 + w.runs, BatchBytes: 80,
 		OtherRunTimeout: time.Second,
 	}
-	if err := p.FindProgress(t.Context()); err != nil {
+	if err := p.RecoverProgress(t.Context()); err != nil {
 		return p, err
 	}
 	return p, p.Send(t.Context(), log.End)
@@ -158,8 +158,8 @@ func TestEachRecordArrivesOnceAfterTwoKillsAtAnyStep(t *testing.T) {
 					t.Fatalf("a run has only %d steps", first)
 				}
 				w.killAfter(t, second, log)
-				if p := w.mustRun(t, log); w.script(t) != want || p.Sent() != 8 || p.Shift() != 3 {
-					t.Fatalf("killed at %d and %d: %s; sent %d, shift %d", first, second, w.script(t), p.Sent(), p.Shift())
+				if p := w.mustRun(t, log); w.script(t) != want || p.SentRecords() != 8 || p.OffsetDelta() != 3 {
+					t.Fatalf("killed at %d and %d: %s; sent %d, shift %d", first, second, w.script(t), p.SentRecords(), p.OffsetDelta())
 				}
 			}
 		}
@@ -169,8 +169,8 @@ func TestEachRecordArrivesOnceAfterTwoKillsAtAnyStep(t *testing.T) {
 func TestResumesFromAReplicaThatIsCompactedDifferently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		whole, compacted := rawlogtest.New(local), rawlogtest.New(local)
-		compacted.Remove(2)
-		compacted.Remove(5)
+		compacted.CompactBatch(2)
+		compacted.CompactBatch(5)
 		for steps := range 16 {
 			for _, logs := range [][2]*rawlogtest.Log{{whole, compacted}, {compacted, whole}} {
 				w := newFakeSource()
@@ -181,7 +181,7 @@ func TestResumesFromAReplicaThatIsCompactedDifferently(t *testing.T) {
 					strings.Count(got, "a=") > 3 || strings.Count(got, "c=") > 1 {
 					t.Fatalf("killed at %d: %s", steps, got)
 				}
-				to, _, err := p.Translate(t.Context(), []int64{8})
+				to, _, err := p.TranslateOffsets(t.Context(), []int64{8})
 				if d := int64(strings.Count(got[:strings.Index(got, "d=1")], " ")); err != nil || to[8] > d {
 					t.Fatalf("killed at %d: a group before d=1 goes to %d of %s: %v", steps, to[8], got, err)
 				}
@@ -198,7 +198,7 @@ func TestFailbackStopsIfAnotherProducerWritesToTheSource(t *testing.T) {
 		for steps := range 16 {
 			w := newFakeSource()
 			w.killAfter(t, steps, log)
-			w.Write("foreign=1")
+			w.AppendScript("foreign=1")
 			before := w.script(t)
 			if _, err := w.run(t, log); err == nil || !strings.Contains(err.Error(), "another producer") || w.script(t) != before {
 				t.Fatalf("killed at %d: %v; the source has %s", steps, err, w.script(t))
@@ -207,7 +207,7 @@ func TestFailbackStopsIfAnotherProducerWritesToTheSource(t *testing.T) {
 		w := newFakeSource()
 		log.BeforeFetch = func(offset int64) error {
 			if offset == 10 {
-				w.Write("foreign=1")
+				w.AppendScript("foreign=1")
 			}
 			return nil
 		}
@@ -243,13 +243,13 @@ func TestGroupOffsetsAreTranslatedByCountingRecords(t *testing.T) {
 	for o := range wanted {
 		offsets = append(offsets, o, o) // two groups at the same offset
 	}
-	to, exact, err := newFakeSource().mustRun(t, rawlogtest.New(local)).Translate(t.Context(), offsets)
+	to, exact, err := newFakeSource().mustRun(t, rawlogtest.New(local)).TranslateOffsets(t.Context(), offsets)
 	if err != nil || !exact || !maps.Equal(to, wanted) {
 		t.Errorf("%v, exact %v, %v; want %v", to, exact, err, wanted)
 	}
 	for script, wanted := range map[string]string{"": "0 0", "abort": "0 0", "a=1 +b=1 commit": "2 0"} {
 		p := newFakeSource().mustRun(t, rawlogtest.New(copied+" "+script))
-		if got := fmt.Sprint(p.Sent(), p.Shift()); got != wanted {
+		if got := fmt.Sprint(p.SentRecords(), p.OffsetDelta()); got != wanted {
 			t.Errorf("%q: sent and shift %s, want %s", script, got, wanted)
 		}
 	}

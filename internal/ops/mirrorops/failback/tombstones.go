@@ -26,17 +26,17 @@ const maxKeyBytes = 32 << 20
 // keyOverhead is about what a map needs for an entry besides the key.
 const keyOverhead = 64
 
-// RemovedTombstones returns the sorted keys that have a value at the source, but were deleted
-// locally by a tombstone that is not among the records still to be sent below end. FindProgress
+// KeysWithRemovedTombstones returns the sorted keys that have a value at the source, but were deleted
+// locally by a tombstone that is not among the records still to be sent below end. RecoverProgress
 // must be called first.
-func (p *PartitionSender) RemovedTombstones(ctx context.Context, end int64) (keys []string, _ error) {
+func (p *PartitionSender) KeysWithRemovedTombstones(ctx context.Context, end int64) (keys []string, _ error) {
 	if !p.Compacted {
 		return nil, nil
 	}
 	if whole, err := p.isUncompacted(ctx, end); whole || err != nil {
 		return nil, operr.Wrap("failed to read records from this cluster", err)
 	}
-	values := rawlog.NewKeyTable[string, int64](p.keyBytes, func(key string) int { return len(key) + keyOverhead })
+	values := rawlog.NewMultiPassKeyTable[string, int64](p.keyBytes, func(key string) int { return len(key) + keyOverhead })
 	for more := true; more; more = values.NextPass() {
 		err := rawlog.NewCursor(p.Source, 0, p.at.source).Each(ctx, func(r *rawlog.Record) {
 			switch {
@@ -71,7 +71,7 @@ func (p *PartitionSender) isUncompacted(ctx context.Context, end int64) (bool, e
 			passed++
 		}
 	})
-	return present >= end-p.CutoverOffset && passed == p.Sent(), err
+	return present >= end-p.CutoverOffset && passed == p.SentRecords(), err
 }
 
 // deletedLocally returns those keys of values that have no value in the local log, and no record
@@ -133,7 +133,7 @@ func (o *outgoingRecords) nextRecord(ctx context.Context) (r *rawlog.Record, err
 func unsentTombstonesError(keys []string) error {
 	const named = 10
 	return &operr.Error{
-		Kind: operr.Precondition,
+		Kind: operr.KindPrecondition,
 		Text: fmt.Sprintf("the source still has values for keys that were deleted from this cluster (%d in total): "+
 			"%.100q; cancel the failback, and produce new tombstones for those keys in this cluster",
 			len(keys), keys[:min(len(keys), named)]),

@@ -22,7 +22,7 @@ func (w *fakeSource) runCompacted(t *testing.T, log *rawlogtest.Log) (*Partition
 		Local: log, Source: w, CutoverOffset: 2, Mark: w.mark, StoreMark: w.store, ProducerID: 100 + w.runs, BatchBytes: 80,
 		OtherRunTimeout: time.Second, Compacted: true, NowMs: 5000, keyBytes: 1,
 	}
-	err := p.FindProgress(t.Context())
+	err := p.RecoverProgress(t.Context())
 	if err == nil {
 		err = p.Send(t.Context(), log.End)
 	}
@@ -69,7 +69,7 @@ func TestKillAtAnyStepLosesNoTombstoneAndSkipsNoRecord(t *testing.T) {
 			if got := w.script(t); err != nil || got != copied+" a=1 b=1 x c=1 y d=1" {
 				t.Fatalf("killed at %d: %s: %v", steps, got, err)
 			}
-			if to, _, err := p.Translate(t.Context(), []int64{5}); err != nil || to[5] != 5 {
+			if to, _, err := p.TranslateOffsets(t.Context(), []int64{5}); err != nil || to[5] != 5 {
 				t.Fatalf("killed at %d: a group before c=1 goes to %d: %v", steps, to[5], err)
 			}
 		}
@@ -82,7 +82,7 @@ func TestOffsetTranslationCountsRecreatedTombstones(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := map[int64]int64{3: 3, 5: 4, 6: 5, 7: 5, 8: 6}
-	to, exact, err := p.Translate(t.Context(), []int64{3, 5, 5, 6, 7, 8})
+	to, exact, err := p.TranslateOffsets(t.Context(), []int64{3, 5, 5, 6, 7, 8})
 	if err != nil || !exact || !maps.Equal(to, want) {
 		t.Errorf("%v, exact %v, %v; want %v", to, exact, err, want)
 	}
@@ -94,7 +94,7 @@ func TestKeysAreReportedIfNoOffsetIsLeftForTheirTombstones(t *testing.T) {
 	if _, err := w.runCompacted(t, log); err == nil || !strings.Contains(err.Error(), `["x"]`) {
 		t.Fatalf("the source has %s: %v", w.script(t), err)
 	}
-	if _, err := w.runCompacted(t, log.Write("x")); err != nil || w.script(t) != copied+" a=1 x" {
+	if _, err := w.runCompacted(t, log.AppendScript("x")); err != nil || w.script(t) != copied+" a=1 x" {
 		t.Fatalf("after the advice the source has %s: %v", w.script(t), err)
 	}
 }
@@ -102,14 +102,14 @@ func TestKeysAreReportedIfNoOffsetIsLeftForTheirTombstones(t *testing.T) {
 func TestFinalProgressMarkRecordsTheSourceEndOffset(t *testing.T) {
 	w, log := newFakeSource(), rawlogtest.New(copied+" +a=1 commit b=1")
 	for _, more := range []string{"", "+c=1 commit d=1", ""} {
-		if _, err := w.runCompacted(t, log.Write(more)); err != nil || w.mark.Source+w.mark.To-w.mark.From != w.End {
+		if _, err := w.runCompacted(t, log.AppendScript(more)); err != nil || w.mark.Source+w.mark.To-w.mark.From != w.End {
 			t.Fatalf("the mark is %+v, and the source ends at %d: %v", w.mark, w.End, err)
 		}
 	}
 	if got := w.script(t); got != copied+" a=1 b=1 c=1 d=1" {
 		t.Error(got)
 	}
-	w.Write("foreign=1")
+	w.AppendScript("foreign=1")
 	if _, err := w.runCompacted(t, log); !errors.Is(err, errOtherProducer) {
 		t.Errorf("after another producer: %v", err)
 	}

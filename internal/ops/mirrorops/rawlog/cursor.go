@@ -1,5 +1,5 @@
 // Package rawlog reads and writes single partitions of any Kafka-compatible cluster by offset.
-// Partition is a Log in a cluster, Cursor iterates over the records of a Log, and Clusters opens a
+// Partition is a Log in a cluster, Cursor iterates over the records of a Log, and ClusterPair opens a
 // topic on both sides of a mirror.
 //
 // A consumer hides what a comparison of two logs must know: whether offsets were really absent,
@@ -26,14 +26,14 @@ type Log interface {
 	Bounds(ctx context.Context) (Bounds, error)
 	// Fetch reads at an offset below Bounds.Stable. The page has at least one whole batch, unless
 	// its Start is above the offset.
-	Fetch(ctx context.Context, offset int64) (Page, error)
+	Fetch(ctx context.Context, offset int64) (FetchedPage, error)
 }
 
 // Bounds are the log start, the last stable offset and the high watermark.
 type Bounds struct{ Start, Stable, End int64 }
 
-// Page is the response to one fetch.
-type Page struct {
+// FetchedPage is the response to one fetch.
+type FetchedPage struct {
 	Start   int64 // of the log
 	Batches []byte
 	Filter  batch.AbortFilter // knows the aborted transactions among Batches
@@ -64,7 +64,7 @@ type Cursor struct {
 
 	log       Log
 	next, end int64 // the offsets that are not decoded yet
-	page      Page
+	page      FetchedPage
 	records   []Record
 }
 

@@ -66,7 +66,9 @@ type page []byte
 
 func (p page) Bounds(context.Context) (rawlog.Bounds, error) { return rawlog.Bounds{}, nil }
 
-func (p page) Fetch(context.Context, int64) (rawlog.Page, error) { return rawlog.Page{Batches: p}, nil }
+func (p page) Fetch(context.Context, int64) (rawlog.FetchedPage, error) {
+	return rawlog.FetchedPage{Batches: p}, nil
+}
 
 func records(t *testing.T, log rawlog.Log) (all []*rawlog.Record) {
 	t.Helper()

@@ -2,9 +2,9 @@ package rawlog
 
 import "hash/maphash"
 
-// KeyTable stores a value for each key of a log, in bounded memory. When it is full, it defers half
+// MultiPassKeyTable stores a value for each key of a log, in bounded memory. When it is full, it defers half
 // of the keys to a later pass over the log, trading time for memory.
-type KeyTable[K comparable, V any] struct {
+type MultiPassKeyTable[K comparable, V any] struct {
 	Entries map[K]V // the entries of this pass; modify directly only after the last Put
 
 	cost        func(K) int
@@ -16,17 +16,17 @@ type KeyTable[K comparable, V any] struct {
 // shard is the set of keys whose hash, masked with mask, equals value.
 type shard struct{ mask, value uint64 }
 
-// NewKeyTable returns a table whose keys together cost at most limit.
-func NewKeyTable[K comparable, V any](limit int, cost func(K) int) *KeyTable[K, V] {
-	return &KeyTable[K, V]{Entries: map[K]V{}, cost: cost, limit: limit, seed: maphash.MakeSeed(), shards: []shard{{}}}
+// NewMultiPassKeyTable returns a table whose keys together cost at most limit.
+func NewMultiPassKeyTable[K comparable, V any](limit int, cost func(K) int) *MultiPassKeyTable[K, V] {
+	return &MultiPassKeyTable[K, V]{Entries: map[K]V{}, cost: cost, limit: limit, seed: maphash.MakeSeed(), shards: []shard{{}}}
 }
 
-func (t *KeyTable[K, V]) inPass(key K) bool {
+func (t *MultiPassKeyTable[K, V]) inPass(key K) bool {
 	return maphash.Comparable(t.seed, key)&t.shards[0].mask == t.shards[0].value
 }
 
 // Put stores a value, if its key belongs to this pass.
-func (t *KeyTable[K, V]) Put(key K, value V) {
+func (t *MultiPassKeyTable[K, V]) Put(key K, value V) {
 	if t.inPass(key) {
 		t.Delete(key)
 		t.Entries[key], t.size = value, t.size+t.cost(key)
@@ -44,7 +44,7 @@ func (t *KeyTable[K, V]) Put(key K, value V) {
 }
 
 // Delete removes a key.
-func (t *KeyTable[K, V]) Delete(key K) {
+func (t *MultiPassKeyTable[K, V]) Delete(key K) {
 	if _, has := t.Entries[key]; has {
 		t.size -= t.cost(key)
 		delete(t.Entries, key)
@@ -52,7 +52,7 @@ func (t *KeyTable[K, V]) Delete(key K) {
 }
 
 // NextPass empties the table, and reports whether keys are left for another pass.
-func (t *KeyTable[K, V]) NextPass() bool {
+func (t *MultiPassKeyTable[K, V]) NextPass() bool {
 	clear(t.Entries)
 	t.size, t.shards = 0, t.shards[1:]
 	return len(t.shards) > 0

@@ -23,7 +23,7 @@ type Partition struct {
 	// PartitionLog holds the result of the last metadata lookup, without Start and End. Leader is
 	// -1 when the next call must look it up. Epoch is -1 if the cluster reports none, and ID is
 	// zero before Kafka 2.8.
-	ops.PartitionLog
+	ops.LogRange
 
 	client   ops.Client
 	minEpoch int32
@@ -31,7 +31,7 @@ type Partition struct {
 
 // open returns the partitions of a topic, in order, and its settings.
 func open(ctx context.Context, c ops.Client, topic string) (out []*Partition, _ map[string]ops.ConfigRow, err error) {
-	var logs []ops.PartitionLog
+	var logs []ops.LogRange
 	err = Retry(ctx, c, func(ctx context.Context) (err error) {
 		logs, err = leaders(ctx, c, topic)
 		return err
@@ -40,7 +40,7 @@ func open(ctx context.Context, c ops.Client, topic string) (out []*Partition, _ 
 		return nil, nil, err
 	}
 	for _, log := range logs {
-		out = append(out, &Partition{PartitionLog: log, client: c, minEpoch: -1})
+		out = append(out, &Partition{LogRange: log, client: c, minEpoch: -1})
 	}
 	settings := map[string]ops.ConfigRow{}
 	return out, settings, Retry(ctx, c, func(ctx context.Context) error {
@@ -52,11 +52,11 @@ func open(ctx context.Context, c ops.Client, topic string) (out []*Partition, _ 
 	})
 }
 
-// leaders is logread.Leaders, with an error for a missing topic that Retry does not repeat.
-func leaders(ctx context.Context, c ops.Client, topic string) ([]ops.PartitionLog, error) {
-	logs, err := logread.Leaders(ctx, c, topic)
+// leaders is logread.PartitionLeaders, with an error for a missing topic that Retry does not repeat.
+func leaders(ctx context.Context, c ops.Client, topic string) ([]ops.LogRange, error) {
+	logs, err := logread.PartitionLeaders(ctx, c, topic)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
-		err = &operr.Error{Kind: operr.NotFound, Text: "topic " + topic + " does not exist"}
+		err = &operr.Error{Kind: operr.KindNotFound, Text: "topic " + topic + " does not exist"}
 	}
 	return logs, err
 }
@@ -84,8 +84,8 @@ func isRetriable(err error) bool {
 	return (!ok || f.Kind == 0) && !operr.IsDenied(err)
 }
 
-// RequireEpoch makes later calls wait for a leader whose leader epoch is at least the given one.
-func (p *Partition) RequireEpoch(epoch int32) {
+// RequireLeaderEpoch makes later calls wait for a leader whose leader epoch is at least the given one.
+func (p *Partition) RequireLeaderEpoch(epoch int32) {
 	p.minEpoch = epoch
 	if p.Epoch < epoch {
 		p.Leader = -1
@@ -102,7 +102,7 @@ func (p *Partition) atLeader(ctx context.Context, ask func(context.Context) erro
 			case err != nil:
 				return err
 			case logs[0].ID != p.ID:
-				return &operr.Error{Kind: operr.Conflict, Text: "topic " + p.Topic + " was deleted and recreated"}
+				return &operr.Error{Kind: operr.KindConflict, Text: "topic " + p.Topic + " was deleted and recreated"}
 			case int(p.Partition) >= len(logs):
 				return kerr.UnknownTopicOrPartition
 			}
@@ -110,7 +110,7 @@ func (p *Partition) atLeader(ctx context.Context, ask func(context.Context) erro
 			if now.Leader < 0 || now.Epoch < p.minEpoch {
 				return kerr.LeaderNotAvailable
 			}
-			p.PartitionLog = now
+			p.LogRange = now
 		}
 		err := ask(ctx)
 		if err != nil {
@@ -122,7 +122,7 @@ func (p *Partition) atLeader(ctx context.Context, ask func(context.Context) erro
 
 func (p *Partition) reader(committed bool) logread.Reader {
 	return logread.Reader{
-		Send: logread.NoRetry(p.client.Kafka), Committed: committed, CheckEpoch: true,
+		Send: logread.TransportWithoutRetries(p.client.Kafka), Committed: committed, CheckEpoch: true,
 		MaxBytes: pageBytes, Wait: 500 * time.Millisecond,
 	}
 }
@@ -130,13 +130,13 @@ func (p *Partition) reader(committed bool) logread.Reader {
 // Bounds is part of Log.
 func (p *Partition) Bounds(ctx context.Context) (b Bounds, err error) {
 	err = p.atLeader(ctx, func(ctx context.Context) (err error) {
-		if b.Start, err = p.reader(false).Offset(ctx, p.PartitionLog, logread.Start); err != nil {
+		if b.Start, err = p.reader(false).ListOffset(ctx, p.LogRange, logread.EarliestTimestamp); err != nil {
 			return err
 		}
-		if b.Stable, err = p.reader(true).Offset(ctx, p.PartitionLog, logread.End); err != nil {
+		if b.Stable, err = p.reader(true).ListOffset(ctx, p.LogRange, logread.LatestTimestamp); err != nil {
 			return err
 		}
-		b.End, err = p.reader(false).Offset(ctx, p.PartitionLog, logread.End)
+		b.End, err = p.reader(false).ListOffset(ctx, p.LogRange, logread.LatestTimestamp)
 		return err
 	})
 	return b, err
@@ -158,7 +158,7 @@ func (p *Partition) EndOfEpoch(ctx context.Context, epoch int32) (end int64, err
 			return err
 		}
 		if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			return operr.ErrNoResult
+			return operr.ErrMissingFromResponse
 		}
 		end = resp.Topics[0].Partitions[0].EndOffset
 		return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
@@ -167,19 +167,19 @@ func (p *Partition) EndOfEpoch(ctx context.Context, epoch int32) (end int64, err
 }
 
 // Fetch is part of Log.
-func (p *Partition) Fetch(ctx context.Context, offset int64) (page Page, err error) {
+func (p *Partition) Fetch(ctx context.Context, offset int64) (page FetchedPage, err error) {
 	err = p.atLeader(ctx, func(ctx context.Context) error {
-		f, err := p.reader(true).Fetch(ctx, p.PartitionLog, offset)
+		f, err := p.reader(true).Fetch(ctx, p.LogRange, offset)
 		switch {
 		case errors.Is(err, kerr.OffsetOutOfRange):
-			page.Start, err = p.reader(false).Offset(ctx, p.PartitionLog, logread.Start)
+			page.Start, err = p.reader(false).ListOffset(ctx, p.LogRange, logread.EarliestTimestamp)
 			if err == nil && page.Start <= offset {
 				return fmt.Errorf("the log was truncated, and now ends before offset %d", offset)
 			}
 		case err == nil && firstBatch(f.RecordBatches) == nil:
 			return fmt.Errorf("the broker returned no records at offset %d", offset)
 		case err == nil:
-			page = Page{Start: f.LogStartOffset, Batches: f.RecordBatches, Filter: logread.AbortFilter(f)}
+			page = FetchedPage{Start: f.LogStartOffset, Batches: f.RecordBatches, Filter: logread.AbortedTxnFilter(f)}
 		}
 		return err
 	})
@@ -213,7 +213,7 @@ func (p *Partition) produce(ctx context.Context, b batch.Batch) (int64, error) {
 		return 0, err
 	}
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		return 0, operr.ErrNoResult
+		return 0, operr.ErrMissingFromResponse
 	}
 	result := resp.Topics[0].Partitions[0]
 	return result.BaseOffset, operr.FromCode(result.ErrorCode, result.ErrorMessage)

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Clusters holds the clients for the two clusters of a mirror. Local is the destination.
-type Clusters struct {
+// ClusterPair holds the clients for the two clusters of a mirror. Local is the destination.
+type ClusterPair struct {
 	Local, Source ops.Client
 	// Progress is called with the number of partitions that have been read, by one goroutine at a
 	// time.
@@ -21,7 +21,7 @@ type Clusters struct {
 }
 
 // ProgressCounter returns the function to call when one of n partitions is done.
-func (s Clusters) ProgressCounter(n int) (oneDone func()) {
+func (s ClusterPair) ProgressCounter(n int) (oneDone func()) {
 	var mu sync.Mutex
 	done := 0
 	return func() {
@@ -40,15 +40,15 @@ type Topic struct {
 	LocalSettings, SourceSettings map[string]ops.ConfigRow
 }
 
-// CheckSource returns an error unless Source is the cluster that the mirror was created for.
-func (s Clusters) CheckSource(ctx context.Context, m kctlmsg.Mirror) error {
+// CheckSourceClusterID returns an error unless Source is the cluster that the mirror was created for.
+func (s ClusterPair) CheckSourceClusterID(ctx context.Context, m kctlmsg.Mirror) error {
 	return Retry(ctx, s.Source, func(ctx context.Context) error {
 		found, err := s.Source.Admin.BrokerMetadata(ctx)
 		if err != nil || found.Cluster == m.SourceID {
 			return operr.Wrap("the source", err)
 		}
 		return &operr.Error{
-			Kind: operr.Conflict, Advice: "specify the correct address with --from",
+			Kind: operr.KindConflict, Advice: "specify the correct address with --from",
 			Text: "the source address belongs to cluster " + found.Cluster + ", but the mirror's source cluster is " +
 				m.SourceID,
 		}
@@ -75,8 +75,8 @@ func UnmirroredTopics(ctx context.Context, c ops.Client, mirrored []kctlmsg.Mirr
 	return names, err
 }
 
-// Open looks up a mirrored topic in both clusters.
-func (s Clusters) Open(ctx context.Context, status kctlmsg.MirrorTopic) (t Topic, err error) {
+// OpenTopic looks up a mirrored topic in both clusters.
+func (s ClusterPair) OpenTopic(ctx context.Context, status kctlmsg.MirrorTopic) (t Topic, err error) {
 	t.MirrorTopic = status
 	if t.Local, t.LocalSettings, err = open(ctx, s.Local, t.Name); err != nil {
 		return t, operr.Wrap("the destination", err)
@@ -98,16 +98,16 @@ func (t Topic) Compacted() bool {
 	return strings.Contains(ConfigValue(t.LocalSettings, "cleanup.policy")+ConfigValue(t.SourceSettings, "cleanup.policy"), "compact")
 }
 
-// StillMirroring is the result of MirroredTo while the mirror is running.
-const StillMirroring = math.MaxInt64
+// OffsetStillMirroring is the result of MirrorEndOffset while the mirror is running.
+const OffsetStillMirroring = math.MaxInt64
 
-// MirroredTo returns the offset at which the mirroring of a partition ended. A failover does not
+// MirrorEndOffset returns the offset at which the mirroring of a partition ended. A failover does not
 // record that offset, but it can be found because records that were written locally have leader
 // epochs far above all of the source's.
-func (t Topic) MirroredTo(ctx context.Context, partition int) (int64, error) {
+func (t Topic) MirrorEndOffset(ctx context.Context, partition int) (int64, error) {
 	switch {
 	case !mirrorops.HasEnded(t.State):
-		return StillMirroring, nil
+		return OffsetStillMirroring, nil
 	case partition < len(t.Ends):
 		return t.Ends[partition], nil
 	case len(t.Ends) > 0:
@@ -115,7 +115,7 @@ func (t Topic) MirroredTo(ctx context.Context, partition int) (int64, error) {
 	}
 	end, err := t.Local[partition].EndOfEpoch(ctx, max(0, t.Source[partition].Epoch))
 	if err == nil && end < 0 {
-		err = &operr.Error{Kind: operr.Precondition, Text: "the partition leader cannot determine the offset at " +
+		err = &operr.Error{Kind: operr.KindPrecondition, Text: "the partition leader cannot determine the offset at " +
 			"which mirroring ended"}
 	}
 	return end, operr.Wrap("the destination", err)

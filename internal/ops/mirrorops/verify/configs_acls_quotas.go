@@ -21,7 +21,7 @@ import (
 // only the brokers know which rules the mirror has created, and what it leaves out.
 
 // compareAtBroker returns a local broker's findings about a part of the source.
-func (j Job) compareAtBroker(ctx context.Context, q kctlmsg.CompareRequest) (found []finding, _ error) {
+func (j Job) compareAtBroker(ctx context.Context, q kctlmsg.CompareMirrorRequest) (found []finding, _ error) {
 	resp, err := j.askBroker(ctx, q)
 	for _, f := range resp.Findings {
 		found = append(found, finding{f, f.Topic + " " + f.Text})
@@ -29,7 +29,7 @@ func (j Job) compareAtBroker(ctx context.Context, q kctlmsg.CompareRequest) (fou
 	return found, err
 }
 
-func (j Job) askBroker(ctx context.Context, q kctlmsg.CompareRequest) (resp kctlmsg.CompareResponse, _ error) {
+func (j Job) askBroker(ctx context.Context, q kctlmsg.CompareMirrorRequest) (resp kctlmsg.CompareMirrorResponse, _ error) {
 	q.Name = j.Mirror.Name
 	err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
 		b, err := j.Local.BrokerSupporting(ctx, kctlmsg.CompareMirrorKey, mirrorops.ErrUnsupported)
@@ -54,7 +54,7 @@ func (j Job) checkTopicSettings(ctx context.Context) ([]finding, error) {
 	if len(names) == 0 {
 		return nil, errNothingToCompare
 	}
-	var q kctlmsg.CompareRequest
+	var q kctlmsg.CompareMirrorRequest
 	var unread []finding
 	for some := range slices.Chunk(names, sourcecluster.TopicsPerRequest) {
 		var read map[string]mirror.Fact[sourcecluster.SettingValues]
@@ -70,7 +70,7 @@ func (j Job) checkTopicSettings(ctx context.Context) ([]finding, error) {
 				f.Topic = topic
 				unread = append(unread, f)
 			} else {
-				q.Topics = append(q.Topics, kctlmsg.SourceSettings{Name: topic, Settings: read[topic].Value()})
+				q.Topics = append(q.Topics, kctlmsg.SourceTopicSettings{Name: topic, Settings: read[topic].Value()})
 			}
 		}
 	}
@@ -87,28 +87,28 @@ func (j Job) checkACLs(ctx context.Context) ([]finding, error) {
 	if j.Mirror.Settings[mirror.ACLsExclude] == ".*" {
 		return nil, errNothingToCompare
 	}
-	var acls sourcecluster.Rules
+	var acls sourcecluster.SecurityRules
 	err := j.askSource(ctx, func(ctx context.Context) error {
 		acls = sourcecluster.ACLs(ctx, j.Source.Kafka)
 		return acls.Err()
 	})
-	var groups sourcecluster.Groups
+	var groups sourcecluster.GroupQueryResult
 	switch {
 	case errors.Is(err, kerr.SecurityDisabled):
 		return nil, errNothingToCompare
 	case operr.IsDenied(err):
 		return []finding{missingPermission("the ACLs", "Describe on the cluster")}, nil
-	case err == nil && mirror.NarrowsAccess(j.Mirror.Settings):
+	case err == nil && mirror.CopiesOnlyExclusiveACLs(j.Mirror.Settings):
 		groups, err = j.sourceGroups(ctx, j.groupQuery())
 	}
 	if err != nil {
 		return nil, err
 	}
-	return j.compareRules(ctx, kctlmsg.CompareRequest{ACLsKnown: true, Readers: groups.IDsWithOffsets()}, acls)
+	return j.compareRules(ctx, kctlmsg.CompareMirrorRequest{ACLsKnown: true, Readers: groups.IDsWithOffsets()}, acls)
 }
 
 func (j Job) checkQuotas(ctx context.Context) ([]finding, error) {
-	var quotas sourcecluster.Rules
+	var quotas sourcecluster.SecurityRules
 	var skipped []string
 	err := j.askSource(ctx, func(ctx context.Context) error {
 		quotas, skipped = sourcecluster.Quotas(ctx, j.Source.Kafka)
@@ -120,20 +120,20 @@ func (j Job) checkQuotas(ctx context.Context) ([]finding, error) {
 	case err != nil:
 		return nil, err
 	}
-	found, err := j.compareRules(ctx, kctlmsg.CompareRequest{QuotasKnown: true}, quotas)
+	found, err := j.compareRules(ctx, kctlmsg.CompareMirrorRequest{QuotasKnown: true}, quotas)
 	for _, text := range skipped {
-		found = append(found, finding{MirrorFinding: kctlmsg.FindingIntended.Finding("%s", text)})
+		found = append(found, finding{MirrorFinding: kctlmsg.MirrorFindingIntended.NewFinding("%s", text)})
 	}
 	return found, err
 }
 
 func missingPermission(what, permission string) finding {
-	return finding{kctlmsg.FindingUnknown.Finding("not compared: %s; the source user does not have %s",
+	return finding{kctlmsg.MirrorFindingUnknown.NewFinding("not compared: %s; the source user does not have %s",
 		what, permission), what}
 }
 
 // compareRules adds the source's ACLs or quotas and its origins to q, and compares them.
-func (j Job) compareRules(ctx context.Context, q kctlmsg.CompareRequest, rules sourcecluster.Rules) ([]finding, error) {
+func (j Job) compareRules(ctx context.Context, q kctlmsg.CompareMirrorRequest, rules sourcecluster.SecurityRules) ([]finding, error) {
 	origins, err := j.sourceOrigins(ctx)
 	if err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func (j Job) sourceOrigins(ctx context.Context) (origins mirror.Origins, _ error
 		return origins, err
 	}
 	defer source.Close()
-	var q kctlmsg.OriginsRequest
+	var q kctlmsg.MirrorOriginsRequest
 	for _, t := range j.Mirror.Topics {
 		if j.Mirror.Restored && t.AdoptedAtMs != 0 {
 			q.RestoredTopics = append(q.RestoredTopics, t.ID)
@@ -162,7 +162,7 @@ func (j Job) sourceOrigins(ctx context.Context) (origins mirror.Origins, _ error
 	}
 	err = rawlog.Retry(ctx, j.Source, func(ctx context.Context) (err error) {
 		if q.ClusterID, err = sourcecluster.ClusterID(ctx, j.Local.Kafka); err == nil {
-			origins, err = sourcecluster.Origins(ctx, source, q)
+			origins, err = sourcecluster.ReadOrigins(ctx, source, q)
 		}
 		return err
 	})

@@ -31,7 +31,7 @@ func (j Job) checkGroupSettings(ctx context.Context) (found []finding, _ error) 
 	// note about an unused group is lost then.
 	var local []string
 	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-		listed := sourcecluster.ConfiguredGroups(ctx, j.Local.Kafka)
+		listed := sourcecluster.ListGroupsWithSettings(ctx, j.Local.Kafka)
 		local = listed.Value()
 		return listed.Err()
 	}); err != nil {
@@ -53,14 +53,14 @@ func (j Job) checkGroupSettings(ctx context.Context) (found []finding, _ error) 
 	return append(found, compared...), err
 }
 
-func (j Job) compareGroupSettings(ctx context.Context, read sourcecluster.GroupSettings, source sourcecluster.Groups,
+func (j Job) compareGroupSettings(ctx context.Context, read sourcecluster.GroupSettings, source sourcecluster.GroupQueryResult,
 	here map[string]localGroup,
 ) (found []finding, _ error) {
 	origins, err := j.sourceOrigins(ctx)
 	if err != nil || len(read.ByGroup) == 0 {
 		return nil, err
 	}
-	var q kctlmsg.CompareRequest
+	var q kctlmsg.CompareMirrorRequest
 	topics, copiedFromHere := j.topicsByName(), origins.RunningTopics()
 	for _, name := range slices.Sorted(maps.Keys(read.ByGroup)) {
 		what, values := fmt.Sprintf("the settings of group %.200q", name), read.ByGroup[name]

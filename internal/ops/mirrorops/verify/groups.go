@@ -27,11 +27,11 @@ type localGroup struct {
 // localGroups reads the selected groups of the destination cluster from their coordinators.
 func (j Job) localGroups(ctx context.Context) (groups map[string]localGroup, err error) {
 	err = rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-		return sourcecluster.WithAllCoordinators(ctx, j.Local.Kafka, func() error {
+		return sourcecluster.WithStableCoordinators(ctx, j.Local.Kafka, func() error {
 			listed, err := sourcecluster.ListGroups(ctx, j.Local.Kafka)
 			maps.DeleteFunc(listed, func(id string, _ *sourcecluster.Group) bool { return !j.Settings.Groups.Match(id) })
 			all, read := slices.Collect(maps.Values(listed)), make([]localGroup, len(listed))
-			tasks.Each(2*workers, len(all), func(i int) { read[i] = j.localGroup(ctx, all[i]) })
+			tasks.RunParallel(2*workers, len(all), func(i int) { read[i] = j.localGroup(ctx, all[i]) })
 			groups = map[string]localGroup{}
 			for i, g := range all {
 				groups[g.ID] = read[i]
@@ -43,10 +43,10 @@ func (j Job) localGroups(ctx context.Context) (groups map[string]localGroup, err
 }
 
 func (j Job) localGroup(ctx context.Context, listed *sourcecluster.Group) localGroup {
-	q := kctlmsg.GroupsRequest{Groups: []string{listed.ID}}
+	q := kctlmsg.DescribeGroupsRequest{Groups: []string{listed.ID}}
 	resp, err := kctlmsg.DescribeGroups.Call(ctx, j.Local.Kafka.Broker(int(listed.Broker)), q)
 	if err != nil || len(resp.Groups) != 1 {
-		return localGroup{err: operr.Wrap("the destination", cmp.Or(err, operr.ErrNoResult))}
+		return localGroup{err: operr.Wrap("the destination", cmp.Or(err, operr.ErrMissingFromResponse))}
 	}
 	described, g := resp.Groups[0], localGroup{hasMembers: listed.HasMembers(), share: listed.IsShare()}
 	if described.Code != kerr.GroupIDNotFound.Code {
@@ -68,9 +68,9 @@ func (j Job) groupQuery() sourcecluster.GroupQuery {
 	return sourcecluster.NewGroupQuery(j.Mirror.Settings, j.Settings, topics)
 }
 
-func (j Job) sourceGroups(ctx context.Context, q sourcecluster.GroupQuery) (groups sourcecluster.Groups, err error) {
+func (j Job) sourceGroups(ctx context.Context, q sourcecluster.GroupQuery) (groups sourcecluster.GroupQueryResult, err error) {
 	err = j.askSource(ctx, func(ctx context.Context) error {
-		return sourcecluster.WithAllCoordinators(ctx, j.Source.Kafka, func() error {
+		return sourcecluster.WithStableCoordinators(ctx, j.Source.Kafka, func() error {
 			groups = q.Read(ctx, j.Source.Kafka)
 			return groups.Err
 		})

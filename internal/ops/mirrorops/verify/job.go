@@ -24,26 +24,26 @@ import (
 // subject is compared in repeated rounds, and only a difference that persists in every round until
 // the wait is over is reported.
 
-// Subject is a category of data that is compared.
-type Subject string
+// Category is a category of data that is compared.
+type Category string
 
 // The subjects.
 const (
-	Records       Subject = "records"
-	TopicSettings Subject = "topic-settings"
-	GroupOffsets  Subject = "group-offsets"
-	GroupSettings Subject = "group-settings"
-	ACLs          Subject = "acls"
-	Quotas        Subject = "quotas"
-	NotMirrored   Subject = "missing"
+	CategoryRecords       Category = "records"
+	CategoryTopicSettings Category = "topic-settings"
+	CategoryGroupOffsets  Category = "group-offsets"
+	CategoryGroupSettings Category = "group-settings"
+	CategoryACLs          Category = "acls"
+	CategoryQuotas        Category = "quotas"
+	CategoryNotMirrored   Category = "missing"
 )
 
 // Text names the subject in a sentence.
-func (s Subject) Text() string {
-	return map[Subject]string{
-		Records: "records", TopicSettings: "topic settings", GroupOffsets: "group offsets",
-		GroupSettings: "group settings", ACLs: "ACLs", Quotas: "quotas",
-		NotMirrored: "resources that clients need but the mirror does not copy",
+func (s Category) Text() string {
+	return map[Category]string{
+		CategoryRecords: "records", CategoryTopicSettings: "topic settings", CategoryGroupOffsets: "group offsets",
+		CategoryGroupSettings: "group settings", CategoryACLs: "ACLs", CategoryQuotas: "quotas",
+		CategoryNotMirrored: "resources that clients need but the mirror does not copy",
 	}[s]
 }
 
@@ -52,7 +52,7 @@ const maxFindings = 20
 
 // Job compares the destination cluster of a mirror with its source.
 type Job struct {
-	rawlog.Clusters
+	rawlog.ClusterPair
 	Mirror   kctlmsg.Mirror // with the topics that are to be compared
 	Settings mirror.Settings
 	Selects  func(topic string) bool // the source topics that must be mirrored
@@ -69,28 +69,28 @@ type finding struct {
 // data.
 type compareFunc func(context.Context) ([]finding, error)
 
-var errNothingToCompare error = &operr.Error{Kind: operr.Precondition, Text: "there is nothing to compare"}
+var errNothingToCompare error = &operr.Error{Kind: operr.KindPrecondition, Text: "there is nothing to compare"}
 
 // Run compares everything. It waits up to wait for new topics and partitions to be mirrored, and
 // then as long again for the destination to catch up with what the source holds at that moment. It
 // returns a row for each partition, and at least one for each other subject that the source has.
-func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
+func (j Job) Run(ctx context.Context, wait time.Duration) ([]ReportRow, error) {
 	uncopied, err := j.awaitMirrorTopics(ctx, wait)
 	if err != nil {
 		return nil, err
 	}
 	deadline, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	var records []Row
+	var records []ReportRow
 	var reading sync.WaitGroup
-	reading.Go(func() { records = compareTopics(ctx, j.Clusters, j.Mirror.Topics, wait) })
+	reading.Go(func() { records = compareTopics(ctx, j.ClusterPair, j.Mirror.Topics, wait) })
 	offsets := j.newOffsetCheck()
 	subjects, found := j.compareSubjects(ctx, deadline.Done(), offsets)
 	reading.Wait()
 	if offsets.heldByRecords { // those records have arrived by now, so the offsets must follow
 		deadline, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
-		found[GroupOffsets], _ = compareUntilStable(ctx, deadline.Done(), GroupOffsets, offsets.compare)
+		found[CategoryGroupOffsets], _ = compareUntilStable(ctx, deadline.Done(), CategoryGroupOffsets, offsets.compare)
 	}
 	rows := append(records, uncopied...)
 	for _, s := range subjects {
@@ -99,10 +99,10 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 	return append(rows, j.missingRows(ctx)...), ctx.Err()
 }
 
-// Changes describes the settings, offsets, ACLs and quotas that one side has changed or removed
+// ChangesSinceMirrorEnded describes the settings, offsets, ACLs and quotas that one side has changed or removed
 // since mirroring ended, and the processed records that the source would deliver to share groups
 // again. unknown lists what cannot be compared. It reads no records and does not wait.
-func (j Job) Changes(ctx context.Context) (changes, unknown []string) {
+func (j Job) ChangesSinceMirrorEnded(ctx context.Context) (changes, unknown []string) {
 	over := make(chan struct{})
 	close(over)
 	subjects, found := j.compareSubjects(ctx, over, j.newOffsetCheck())
@@ -119,8 +119,8 @@ func splitChanges(found []finding) (changes, unknown []string) {
 			f.Text = "topic " + f.Topic + ": " + f.Text
 		}
 		switch f.Kind {
-		case kctlmsg.FindingIntended:
-		case kctlmsg.FindingUnknown, kctlmsg.FindingIncomplete:
+		case kctlmsg.MirrorFindingIntended:
+		case kctlmsg.MirrorFindingUnknown, kctlmsg.MirrorFindingIncomplete:
 			unknown = append(unknown, f.Text)
 		default:
 			changes = append(changes, f.Text)
@@ -131,11 +131,11 @@ func splitChanges(found []finding) (changes, unknown []string) {
 
 // compareSubjects compares all but the records. It returns the subjects that the source has.
 func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offsets *offsetCheck,
-) ([]Subject, map[Subject][]finding) {
-	subjects := []Subject{TopicSettings, GroupOffsets, GroupSettings, ACLs, Quotas}
-	comparers := map[Subject]compareFunc{
-		TopicSettings: j.checkTopicSettings, GroupOffsets: offsets.compare,
-		GroupSettings: j.checkGroupSettings, ACLs: j.checkACLs, Quotas: j.checkQuotas,
+) ([]Category, map[Category][]finding) {
+	subjects := []Category{CategoryTopicSettings, CategoryGroupOffsets, CategoryGroupSettings, CategoryACLs, CategoryQuotas}
+	comparers := map[Category]compareFunc{
+		CategoryTopicSettings: j.checkTopicSettings, CategoryGroupOffsets: offsets.compare,
+		CategoryGroupSettings: j.checkGroupSettings, CategoryACLs: j.checkACLs, CategoryQuotas: j.checkQuotas,
 	}
 	results, exists := make([][]finding, len(subjects)), make([]bool, len(subjects))
 	var comparing sync.WaitGroup
@@ -143,8 +143,8 @@ func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offs
 		comparing.Go(func() { results[i], exists[i] = compareUntilStable(ctx, deadline, s, comparers[s]) })
 	}
 	comparing.Wait()
-	var compared []Subject
-	found := map[Subject][]finding{}
+	var compared []Category
+	found := map[Category][]finding{}
 	for i, s := range subjects {
 		if exists[i] {
 			compared, found[s] = append(compared, s), results[i]
@@ -156,8 +156,10 @@ func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offs
 // compareUntilStable repeats a comparison until no difference is left that has appeared in every
 // round, or until the channel deadline is closed. An error becomes a finding. exists is false if
 // there is nothing to compare.
-func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Subject, compare compareFunc) (_ []finding, exists bool) {
-	waits := func(f finding) bool { return f.Kind == kctlmsg.FindingDiffers || f.Kind == kctlmsg.FindingIncomplete }
+func compareUntilStable(ctx context.Context, deadline <-chan struct{}, s Category, compare compareFunc) (_ []finding, exists bool) {
+	waits := func(f finding) bool {
+		return f.Kind == kctlmsg.MirrorFindingDiffers || f.Kind == kctlmsg.MirrorFindingIncomplete
+	}
 	backoff := timeutil.Backoff{First: 100 * time.Millisecond, Max: time.Second}
 	var open map[string]bool
 	for n, last, complete := 0, false, false; ; n++ {
@@ -188,16 +190,16 @@ const unreadKey = "unread"
 
 // failureFinding returns the finding for something that could not be compared because of an error.
 func failureFinding(what string, err error) finding {
-	kind := kctlmsg.FindingIncomplete
+	kind := kctlmsg.MirrorFindingIncomplete
 	if operr.IsDenied(err) || operr.IsUnsupported(err) {
-		kind = kctlmsg.FindingUnknown
+		kind = kctlmsg.MirrorFindingUnknown
 	}
-	return finding{kind.Finding("not compared: %s: %s", what, operr.Text(err)), unreadKey}
+	return finding{kind.NewFinding("not compared: %s: %s", what, operr.Text(err)), unreadKey}
 }
 
 // rowsOf returns one row for each topic that has findings, and one for the findings that concern no
 // topic. If there are no findings, it returns a single row with the outcome Equal.
-func rowsOf(s Subject, found []finding) (rows []Row) {
+func rowsOf(s Category, found []finding) (rows []ReportRow) {
 	byTopic, topics := map[string][]finding{}, []string{}
 	for _, f := range found {
 		if byTopic[f.Topic] == nil {
@@ -210,23 +212,23 @@ func rowsOf(s Subject, found []finding) (rows []Row) {
 	}
 	for _, topic := range topics {
 		at := ops.TopicPartition{Topic: topic, Partition: -1}
-		rows = append(rows, Row{TopicPartition: at, Subject: s, Result: resultOf(byTopic[topic])})
+		rows = append(rows, ReportRow{TopicPartition: at, Subject: s, Result: resultOf(byTopic[topic])})
 	}
 	return rows
 }
 
 // resultOf summarizes findings. The most severe come first in the notes, and determine the outcome.
 func resultOf(found []finding) Result {
-	r := Result{Outcome: Equal}
+	r := Result{Outcome: OutcomeEqual}
 	for _, grade := range []struct {
-		kind    kctlmsg.FindingKind
+		kind    kctlmsg.MirrorFindingKind
 		outcome Outcome
 	}{
-		{kctlmsg.FindingDiffers, Different},
-		{kctlmsg.FindingIncomplete, Incomplete},
-		{kctlmsg.FindingUnknown, Unknown},
-		{kctlmsg.FindingChanged, Equal},
-		{kctlmsg.FindingIntended, Equal},
+		{kctlmsg.MirrorFindingDiffers, OutcomeDifferent},
+		{kctlmsg.MirrorFindingIncomplete, OutcomeIncomplete},
+		{kctlmsg.MirrorFindingUnknown, OutcomeUnknown},
+		{kctlmsg.MirrorFindingChanged, OutcomeEqual},
+		{kctlmsg.MirrorFindingIntended, OutcomeEqual},
 	} {
 		for _, f := range found {
 			if f.Kind != grade.kind {
@@ -235,7 +237,7 @@ func resultOf(found []finding) Result {
 			if len(r.Notes) == 0 {
 				r.Outcome = grade.outcome
 			}
-			if f.Kind == kctlmsg.FindingDiffers {
+			if f.Kind == kctlmsg.MirrorFindingDiffers {
 				r.Differences++
 			}
 			r.Notes = append(r.Notes, f.Text)
@@ -249,7 +251,7 @@ func resultOf(found []finding) Result {
 
 // awaitMirrorTopics waits until the mirror has the source's selected topics with all their partitions,
 // and adds them to j.Mirror. It returns a row for each topic that is still missing.
-func (j *Job) awaitMirrorTopics(ctx context.Context, wait time.Duration) (uncopied []Row, _ error) {
+func (j *Job) awaitMirrorTopics(ctx context.Context, wait time.Duration) (uncopied []ReportRow, _ error) {
 	var topics []kmsg.MetadataResponseTopic
 	if err := rawlog.Retry(ctx, j.Source, func(ctx context.Context) (err error) {
 		topics, err = j.Source.Topics(ctx, nil, false)
@@ -286,7 +288,7 @@ func (j *Job) missingTopics(source []kmsg.MetadataResponseTopic) (missing []stri
 		case !j.Selects(*t.Topic):
 		case !copied:
 			missing, awaited = append(missing, *t.Topic), true
-		case c.PartitionCount < len(t.Partitions) && c.State == kctlmsg.StateMirroring:
+		case c.PartitionCount < len(t.Partitions) && c.State == kctlmsg.MirrorStateMirroring:
 			awaited = true
 		}
 	}
@@ -301,7 +303,7 @@ func (j *Job) isOpeningPartitions(local []kmsg.MetadataResponseTopic) bool {
 		shown[*t.Topic] = len(t.Partitions)
 	}
 	return slices.ContainsFunc(j.Mirror.Topics, func(c kctlmsg.MirrorTopic) bool {
-		return c.State == kctlmsg.StateMirroring && c.Name != kctlmsg.HiddenName && shown[c.Name] < c.PartitionCount
+		return c.State == kctlmsg.MirrorStateMirroring && c.Name != kctlmsg.HiddenName && shown[c.Name] < c.PartitionCount
 	})
 }
 
@@ -331,17 +333,17 @@ func (j Job) topicsByName() map[string]kctlmsg.MirrorTopic {
 
 // missingRows returns a row for each resource that clients need, but that the mirror does not copy
 // to the destination.
-func (j Job) missingRows(ctx context.Context) (rows []Row) {
-	resp, err := j.askBroker(ctx, kctlmsg.CompareRequest{Missing: true, Patterns: j.Patterns})
+func (j Job) missingRows(ctx context.Context) (rows []ReportRow) {
+	resp, err := j.askBroker(ctx, kctlmsg.CompareMirrorRequest{Missing: true, Patterns: j.Patterns})
 	if err != nil {
-		f := failureFinding(NotMirrored.Text(), err)
-		f.Kind = kctlmsg.FindingUnknown // the list never decides the outcome
-		return rowsOf(NotMirrored, []finding{f})
+		f := failureFinding(CategoryNotMirrored.Text(), err)
+		f.Kind = kctlmsg.MirrorFindingUnknown // the list never decides the outcome
+		return rowsOf(CategoryNotMirrored, []finding{f})
 	}
 	for _, m := range resp.Missing {
-		rows = append(rows, Row{
-			Topic: m.Note("").Topic, Partition: -1, Subject: NotMirrored,
-			Outcome: Missing, Notes: []string{m.String()}, Missing: []kctlmsg.MissingItem{m},
+		rows = append(rows, ReportRow{
+			Topic: m.ToMirrorNote("").Topic, Partition: -1, Subject: CategoryNotMirrored,
+			Outcome: OutcomeMissing, Notes: []string{m.String()}, Missing: []kctlmsg.UnmirroredItem{m},
 		})
 	}
 	return rows

@@ -36,12 +36,12 @@ const none = -1
 
 type keyTracker struct {
 	seeds    [2]maphash.Seed
-	suspects *rawlog.KeyTable[digest, lastOffsets]
+	suspects *rawlog.MultiPassKeyTable[digest, lastOffsets]
 }
 
 func newKeyTracker(limit int) *keyTracker {
 	seeds := [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
-	return &keyTracker{seeds, rawlog.NewKeyTable[digest, lastOffsets](limit, func(digest) int { return 1 })}
+	return &keyTracker{seeds, rawlog.NewMultiPassKeyTable[digest, lastOffsets](limit, func(digest) int { return 1 })}
 }
 
 // digestOf returns the digest of a record's key. It returns false if there is no record, or if the

@@ -23,7 +23,7 @@ type Retention struct {
 
 // hasExpired reports whether retention may have deleted a record. It reads the clock at each call,
 // since records expire while the logs are read.
-func (p Pair) hasExpired(r *rawlog.Record) bool {
+func (p PartitionPair) hasExpired(r *rawlog.Record) bool {
 	return p.Retention.Ms >= 0 && r.Timestamp < p.Now().UnixMilli()-p.Retention.Ms
 }
 

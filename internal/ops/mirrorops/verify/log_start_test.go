@@ -24,36 +24,36 @@ func TestDifferencesBelowTheLogStartOffset(t *testing.T) {
 		note               string
 	}{
 		{
-			"a later marker decides", "+a=1 abort +b=1 commit", "+a=1 gap +b=1 commit", sourceFrom(2), Incomplete,
+			"a later marker decides", "+a=1 abort +b=1 commit", "+a=1 gap +b=1 commit", sourceFrom(2), OutcomeIncomplete,
 			"transaction that starts at offset 0 is unknown",
 		},
 		{
 			"that marker is trimmed too", "+a=1 abort +b=1 commit c=1", "+a=1 gap +b=1 commit c=1", sourceFrom(4),
-			Incomplete, "transaction that starts at offset 0 is unknown",
+			OutcomeIncomplete, "transaction that starts at offset 0 is unknown",
 		},
-		{"no marker follows", "+a=1 commit b=1", "+a=1 gap b=1", sourceFrom(2), Different, "starts at offset 0 is open in the destination"},
-		{"nothing follows", "+a=1 commit", "+a=1 gap", sourceFrom(2), Different, "starts at offset 0 is open in the destination"},
+		{"no marker follows", "+a=1 commit b=1", "+a=1 gap b=1", sourceFrom(2), OutcomeDifferent, "starts at offset 0 is open in the destination"},
+		{"nothing follows", "+a=1 commit", "+a=1 gap", sourceFrom(2), OutcomeDifferent, "starts at offset 0 is open in the destination"},
 		{
 			"a gap between transactions", "+a=1 commit x=1 +b=1 commit", "+a=1 commit gap +b=1 commit", sourceFrom(3),
-			Equal, "offsets below 3",
+			OutcomeEqual, "offsets below 3",
 		},
-		{"a transaction across the start", "+a=1 +b=1 commit", "+a=1 +b=1 commit", sourceFrom(1), Equal, "offsets below 1"},
+		{"a transaction across the start", "+a=1 +b=1 commit", "+a=1 +b=1 commit", sourceFrom(1), OutcomeEqual, "offsets below 1"},
 		{
 			"the partition has failed", "a=1 b=1", "a=1 x=1", func(l logs) { l.source.Start, l.pair.Failure = 2, "why" },
-			Different, "has failed: why",
+			OutcomeDifferent, "has failed: why",
 		},
-		{"the marker is not copied yet", "+a=1 commit", "+a=1", nil, Incomplete, "which follow an open transaction"},
+		{"the marker is not copied yet", "+a=1 commit", "+a=1", nil, OutcomeIncomplete, "which follow an open transaction"},
 
-		{"the copy is as large as retention.bytes", six, six, keepsBytes(4), Equal, "2 records below offset 2"},
-		{"the copy is smaller than retention.bytes", six, six, keepsBytes(5), Different, "is missing offset 1"},
+		{"the copy is as large as retention.bytes", six, six, keepsBytes(4), OutcomeEqual, "2 records below offset 2"},
+		{"the copy is smaller than retention.bytes", six, six, keepsBytes(5), OutcomeDifferent, "is missing offset 1"},
 		{
 			"one record has not expired", six, six, func(l logs) { l.dest.Start, l.pair.Retention.Ms = 2, 999 },
-			Different, "is missing offset 1",
+			OutcomeDifferent, "is missing offset 1",
 		},
-		{"trimmed by a client", six, six, func(l logs) { l.dest.Start, l.pair.MirroredTo = 2, 6 }, Equal, "below offset 2"},
+		{"trimmed by a client", six, six, func(l logs) { l.dest.Start, l.pair.MirroredTo = 2, 6 }, OutcomeEqual, "below offset 2"},
 
-		{"deleted after the cut-over", "a=1 b=1", ". b=1 . c=1", cutOver, Equal, "1 key that may have been deleted"},
-		{"lost before the cut-over", "a=1 b=1", ". b=1 c=1", cutOver, Different, "at offset 0, is missing"},
+		{"deleted after the cut-over", "a=1 b=1", ". b=1 . c=1", cutOver, OutcomeEqual, "1 key that may have been deleted"},
+		{"lost before the cut-over", "a=1 b=1", ". b=1 c=1", cutOver, OutcomeDifferent, "at offset 0, is missing"},
 	} {
 		r := run(t, c.source, c.dest, maxKeys, c.change)
 		if r.Outcome != c.outcome || !strings.Contains(strings.Join(r.Notes, "; "), c.note) {
@@ -64,15 +64,15 @@ func TestDifferencesBelowTheLogStartOffset(t *testing.T) {
 
 func TestRecordsMayExpireWhileTheLogsAreCompared(t *testing.T) {
 	now, copied := time.UnixMilli(1000), rawlogtest.New("a=1 b=1 c=1")
-	c, err := PlanCheck(t.Context(), Pair{
-		Source: rawlogtest.New("a=1 b=1 c=1"), Destination: copied, MirroredTo: rawlog.StillMirroring,
+	c, err := PlanPartitionCheck(t.Context(), PartitionPair{
+		Source: rawlogtest.New("a=1 b=1 c=1"), Destination: copied, MirroredTo: rawlog.OffsetStillMirroring,
 		Retention: Retention{Ms: 100, Bytes: -1}, Now: func() time.Time { return now },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	now, copied.Start = time.UnixMilli(1102), 2
-	if r := c.Run(t.Context(), nil); r.Outcome != Equal {
+	if r := c.Run(t.Context(), nil); r.Outcome != OutcomeEqual {
 		t.Errorf("%+v", r)
 	}
 }

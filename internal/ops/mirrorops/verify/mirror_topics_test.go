@@ -11,7 +11,7 @@ import (
 func TestMirrorTopicIsAwaitedUntilClientsSeeItsPartitions(t *testing.T) {
 	var j Job
 	j.Mirror.Topics = []kctlmsg.MirrorTopic{
-		{Name: "t", State: kctlmsg.StateMirroring, PartitionCount: 2}, {Name: "gone", State: kctlmsg.StateFailed, PartitionCount: 1},
+		{Name: "t", State: kctlmsg.MirrorStateMirroring, PartitionCount: 2}, {Name: "gone", State: kctlmsg.MirrorStateFailed, PartitionCount: 1},
 	}
 	for shown := range 3 {
 		local := []kmsg.MetadataResponseTopic{

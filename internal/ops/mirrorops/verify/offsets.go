@@ -79,7 +79,7 @@ func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
 		case theirs.Denied():
 			f := missingPermission(what, "Describe on the group")
 			if slices.Contains(named, name) { // the mirror's settings name this group explicitly
-				f.Kind = kctlmsg.FindingIncomplete
+				f.Kind = kctlmsg.MirrorFindingIncomplete
 			}
 			found = append(found, f)
 		case theirs.Err != nil:
@@ -95,11 +95,11 @@ func (c *offsetCheck) compare(ctx context.Context) (found []finding, _ error) {
 
 // readSource reads the source's groups. If an offset that the mirror manages in the destination is
 // missing there, it has the source confirm the absence.
-func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup) (sourcecluster.Groups, error) {
+func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup) (sourcecluster.GroupQueryResult, error) {
 	q, managed, topics := c.groupQuery(), map[string][]group.TopicPartition{}, map[string]uuid.UUID{}
 	for name, g := range here {
 		for tp, lag := range g.offsets {
-			if t, mirrored := c.topics[tp.Topic]; mirrored && !t.Ended() && !localOffset(lag, t).CommittedLocally() {
+			if t, mirrored := c.topics[tp.Topic]; mirrored && !t.MirroringEnded() && !localOffset(lag, t).CommittedLocally() {
 				q.Known[name] = sourcecluster.NewGroup(name, g.share)
 				managed[name] = append(managed[name], group.TopicPartition(tp))
 				topics[t.Name], _ = uuid.Parse(t.SourceID) // it is empty if the source has no ids
@@ -112,13 +112,13 @@ func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup
 	}
 	unconfirmed := slices.DeleteFunc(slices.Clone(source.All), func(g *sourcecluster.Group) bool {
 		isMissing := func(tp group.TopicPartition) bool { return !g.Offset(tp).IsPresent() }
-		return !q.CanConfirmAbsent(source, g) || !slices.ContainsFunc(managed[g.ID], isMissing)
+		return !q.CanConfirmAbsentOffsets(source, g) || !slices.ContainsFunc(managed[g.ID], isMissing)
 	})
 	err = c.askSource(ctx, func(ctx context.Context) (err error) {
 		if !q.ListsAllByName() { // unlike mirroring, verification cannot trust the permission on a prefix
 			source.Hidden, err = sourcecluster.HidesGroups(ctx, c.Source.Kafka)
 		}
-		return cmp.Or(err, q.ConfirmAbsent(ctx, c.Source.Kafka, unconfirmed, topics))
+		return cmp.Or(err, q.ConfirmAbsentOffsets(ctx, c.Source.Kafka, unconfirmed, topics))
 	})
 	return source, err
 }
@@ -153,7 +153,7 @@ func (c *offsetCheck) compareGroup(name string, source *sourcecluster.Group, her
 			c.first[o.at] = o.source
 		}
 		o.first, o.readsAtSource, o.share = c.first[o.at], source.Topics[tp.Topic], here.share
-		c.heldByRecords = c.heldByRecords || o.isBeyondMirrored() && !topic.Ended()
+		c.heldByRecords = c.heldByRecords || o.isBeyondMirrored() && !topic.MirroringEnded()
 		copiedThere, _ := origins.Topic(tp.Topic)
 		o.wasAtSource = slices.Contains(copiedThere.Groups, name)
 		if f := o.evaluate(); f.Kind != "" {
@@ -175,13 +175,13 @@ type offsetPair struct {
 	sourceBusy    bool  // the group has members at the source
 	wasAtSource   bool  // the source has once mirrored the group's offsets from the destination
 
-	local     mirror.LocalOffset
+	local     mirror.LocalGroupOffset
 	end       int64 // the offset past which the mirror copies no group's offset; -1: unknown
 	inUse     bool  // the group has members in the destination
 	movedHere bool  // the group has members in the destination, or has committed there in this topic
 }
 
-func localOffset(lag kctlmsg.GroupLag, topic kctlmsg.MirrorTopic) mirror.LocalOffset {
+func localOffset(lag kctlmsg.GroupLag, topic kctlmsg.MirrorTopic) mirror.LocalGroupOffset {
 	return mirror.OffsetHistory{
 		WrittenMillis: lag.CommittedMs, AdoptedMillis: topic.AdoptedAtMs, ByMirror: lag.Mirrored != nil && *lag.Mirrored,
 		Unread: lag.Unread,
@@ -191,29 +191,29 @@ func localOffset(lag kctlmsg.GroupLag, topic kctlmsg.MirrorTopic) mirror.LocalOf
 // evaluate returns the finding about the pair, or the zero value if there is none.
 func (o offsetPair) evaluate() kctlmsg.MirrorFinding {
 	here := o.local.Offset
-	source := mirror.SourceOffset{Offset: o.source}
+	source := mirror.SourceGroupOffset{Offset: o.source}
 	switch {
-	case !o.local.Exists && o.topic.Ended():
-		return o.finding(kctlmsg.FindingChanged, "")
+	case !o.local.Exists && o.topic.MirroringEnded():
+		return o.finding(kctlmsg.MirrorFindingChanged, "")
 	case !o.local.Exists:
-		return o.finding(kctlmsg.FindingDiffers, "")
-	case o.readsAtSource && !o.inUse && !o.topic.Ended() && mirror.WouldSkipRecords(source, o.local):
-		return o.finding(kctlmsg.FindingDiffers, "; "+mirror.SkipAdvice(o.at.group, o.at.Topic, o.share))
+		return o.finding(kctlmsg.MirrorFindingDiffers, "")
+	case o.readsAtSource && !o.inUse && !o.topic.MirroringEnded() && mirror.WouldSkipRecords(source, o.local):
+		return o.finding(kctlmsg.MirrorFindingDiffers, "; "+mirror.SkippedRecordsAdvice(o.at.group, o.at.Topic, o.share))
 	case !o.atSource.IsPresent():
 		return o.evaluateLocalOnly()
 	case min(o.first, o.source) <= here && here <= max(o.first, o.source):
 		return kctlmsg.MirrorFinding{}
 	case o.isBeyondMirrored() && here >= o.end:
-		return o.finding(kctlmsg.FindingIntended, "; the offset in this cluster is at the end of the copied records")
-	case o.topic.Ended():
+		return o.finding(kctlmsg.MirrorFindingIntended, "; the offset in this cluster is at the end of the copied records")
+	case o.topic.MirroringEnded():
 		return o.evaluateEnded()
-	case !mirror.MayWrite(source, o.local) || o.inUse && !mirror.WouldLosePosition(source, o.local):
-		return o.finding(kctlmsg.FindingIntended,
+	case !mirror.MayCommitOffset(source, o.local) || o.inUse && !mirror.WouldLosePosition(source, o.local):
+		return o.finding(kctlmsg.MirrorFindingIntended,
 			"; the group is in use in this cluster, so the mirror does not overwrite its offset")
 	case here < o.source && (o.sourceBusy || o.first != o.source || o.isBeyondMirrored()):
-		return o.finding(kctlmsg.FindingIncomplete, "; the mirror has not caught up")
+		return o.finding(kctlmsg.MirrorFindingIncomplete, "; the mirror has not caught up")
 	}
-	return o.finding(kctlmsg.FindingDiffers, "")
+	return o.finding(kctlmsg.MirrorFindingDiffers, "")
 }
 
 func (o offsetPair) isBeyondMirrored() bool { return o.end >= 0 && o.source > o.end }
@@ -222,14 +222,14 @@ func (o offsetPair) isBeyondMirrored() bool { return o.end >= 0 && o.source > o.
 func (o offsetPair) evaluateLocalOnly() kctlmsg.MirrorFinding {
 	unconfirmed := mirror.LocalOnlyOffset{Confirmed: true, CopiedFromHere: o.wasAtSource}
 	switch {
-	case o.topic.Ended():
+	case o.topic.MirroringEnded():
 		return kctlmsg.MirrorFinding{}
 	case !unconfirmed.ShouldRemove(o.local, o.movedHere):
-		return o.finding(kctlmsg.FindingIntended, "; the mirror does not delete this offset")
+		return o.finding(kctlmsg.MirrorFindingIntended, "; the mirror does not delete this offset")
 	case o.atSource.IsAbsent():
-		return o.finding(kctlmsg.FindingDiffers, ", although the mirror should have deleted this offset")
+		return o.finding(kctlmsg.MirrorFindingDiffers, ", although the mirror should have deleted this offset")
 	}
-	return o.finding(kctlmsg.FindingIncomplete,
+	return o.finding(kctlmsg.MirrorFindingIncomplete,
 		"; cannot confirm that the source has no offset: "+o.atSource.Err().Error())
 }
 
@@ -240,20 +240,20 @@ func (o offsetPair) evaluateEnded() kctlmsg.MirrorFinding {
 	switch {
 	case o.local.Offset > o.source:
 		return kctlmsg.MirrorFinding{}
-	case (o.local.Copied || o.local.Stale) && o.topic.State == kctlmsg.StateStopped:
-		return o.finding(kctlmsg.FindingDiffers, "")
+	case (o.local.Copied || o.local.Stale) && o.topic.State == kctlmsg.MirrorStateStopped:
+		return o.finding(kctlmsg.MirrorFindingDiffers, "")
 	}
-	return o.finding(kctlmsg.FindingChanged, "")
+	return o.finding(kctlmsg.MirrorFindingChanged, "")
 }
 
 // finding describes both offsets. why continues the sentence.
-func (o offsetPair) finding(kind kctlmsg.FindingKind, why string) kctlmsg.MirrorFinding {
+func (o offsetPair) finding(kind kctlmsg.MirrorFindingKind, why string) kctlmsg.MirrorFinding {
 	offset := func(has bool, n int64) string {
 		if has {
 			return fmt.Sprint("offset ", n)
 		}
 		return "no offset"
 	}
-	return kind.Finding("%s has %s on the source and %s in this cluster%s",
+	return kind.NewFinding("%s has %s on the source and %s in this cluster%s",
 		o.at, offset(o.atSource.IsPresent(), o.source), offset(o.local.Exists, o.local.Offset), why)
 }

@@ -25,34 +25,34 @@ func TestGroupOffsetFindings(t *testing.T) {
 		return kctlmsg.GroupLag{Committed: at, CommittedMs: ms, End: 100, Mirrored: new(false)}
 	}
 	missing := kctlmsg.GroupLag{Committed: none}
-	running := kctlmsg.MirrorTopic{State: kctlmsg.StateMirroring}
-	adopted := kctlmsg.MirrorTopic{State: kctlmsg.StateMirroring, AdoptedAtMs: adoptedAt}
-	cutOver := kctlmsg.MirrorTopic{State: kctlmsg.StateStopped, Ends: []int64{90}}
+	running := kctlmsg.MirrorTopic{State: kctlmsg.MirrorStateMirroring}
+	adopted := kctlmsg.MirrorTopic{State: kctlmsg.MirrorStateMirroring, AdoptedAtMs: adoptedAt}
+	cutOver := kctlmsg.MirrorTopic{State: kctlmsg.MirrorStateStopped, Ends: []int64{90}}
 	for _, c := range []struct {
 		name   string
 		topic  kctlmsg.MirrorTopic
 		source []int64 // in each round
 		here   kctlmsg.GroupLag
-		want   kctlmsg.FindingKind
+		want   kctlmsg.MirrorFindingKind
 	}{
 		{"equal", running, []int64{5}, byMirror(5), ""},
-		{"missing", running, []int64{5}, missing, kctlmsg.FindingDiffers},
-		{"behind", running, []int64{7, 7}, byMirror(5), kctlmsg.FindingDiffers},
-		{"rewound at the source", running, []int64{3}, byMirror(5), kctlmsg.FindingDiffers},
-		{"left out by the source", running, []int64{none}, byMirror(5), kctlmsg.FindingIncomplete},
+		{"missing", running, []int64{5}, missing, kctlmsg.MirrorFindingDiffers},
+		{"behind", running, []int64{7, 7}, byMirror(5), kctlmsg.MirrorFindingDiffers},
+		{"rewound at the source", running, []int64{3}, byMirror(5), kctlmsg.MirrorFindingDiffers},
+		{"left out by the source", running, []int64{none}, byMirror(5), kctlmsg.MirrorFindingIncomplete},
 		{"trailing a consumer", running, []int64{4, 9}, byMirror(5), ""},
-		{"far behind a consumer", running, []int64{7, 9}, byMirror(5), kctlmsg.FindingIncomplete},
-		{"at the end of the copy", running, []int64{120}, byMirror(100), kctlmsg.FindingIntended},
-		{"waiting for records", running, []int64{120}, byMirror(80), kctlmsg.FindingIncomplete},
-		{"this cluster's own", running, []int64{none}, byClient(5, 2000), kctlmsg.FindingIntended},
-		{"tested here", running, []int64{3}, byClient(5, 2000), kctlmsg.FindingDiffers},
-		{"from before the adoption", adopted, []int64{3}, byClient(5, 500), kctlmsg.FindingDiffers},
-		{"tested here after the adoption", adopted, []int64{3}, byClient(5, 2000), kctlmsg.FindingDiffers},
+		{"far behind a consumer", running, []int64{7, 9}, byMirror(5), kctlmsg.MirrorFindingIncomplete},
+		{"at the end of the copy", running, []int64{120}, byMirror(100), kctlmsg.MirrorFindingIntended},
+		{"waiting for records", running, []int64{120}, byMirror(80), kctlmsg.MirrorFindingIncomplete},
+		{"this cluster's own", running, []int64{none}, byClient(5, 2000), kctlmsg.MirrorFindingIntended},
+		{"tested here", running, []int64{3}, byClient(5, 2000), kctlmsg.MirrorFindingDiffers},
+		{"from before the adoption", adopted, []int64{3}, byClient(5, 500), kctlmsg.MirrorFindingDiffers},
+		{"tested here after the adoption", adopted, []int64{3}, byClient(5, 2000), kctlmsg.MirrorFindingDiffers},
 		{"read on after the cut-over", cutOver, []int64{3}, byClient(5, 2000), ""},
-		{"rewound after the cut-over", cutOver, []int64{7}, byClient(5, 2000), kctlmsg.FindingChanged},
-		{"deleted after the cut-over", cutOver, []int64{7}, missing, kctlmsg.FindingChanged},
+		{"rewound after the cut-over", cutOver, []int64{7}, byClient(5, 2000), kctlmsg.MirrorFindingChanged},
+		{"deleted after the cut-over", cutOver, []int64{7}, missing, kctlmsg.MirrorFindingChanged},
 		{"cleaned up at the source", cutOver, []int64{none}, byMirror(5), ""},
-		{"a forgotten consumer", cutOver, []int64{7}, byMirror(5), kctlmsg.FindingDiffers},
+		{"a forgotten consumer", cutOver, []int64{7}, byMirror(5), kctlmsg.MirrorFindingDiffers},
 	} {
 		c.topic.Name = "t"
 		check := Job{Mirror: kctlmsg.Mirror{Topics: []kctlmsg.MirrorTopic{c.topic}}}.newOffsetCheck()
@@ -66,7 +66,7 @@ func TestGroupOffsetFindings(t *testing.T) {
 			if offset != none {
 				source.Topics = map[string]bool{"t": true}
 				at := group.Position{Offset: offset}
-				source.Offsets[group.TopicPartition(tp)] = mirror.SourceOffset{Position: at}
+				source.Offsets[group.TopicPartition(tp)] = mirror.SourceGroupOffset{Position: at}
 			}
 			found = check.compareGroup("g", source, here, mirror.Origins{})
 		}
@@ -87,12 +87,12 @@ func TestOnlyPersistentDifferencesAreReported(t *testing.T) {
 				keys[1] = "changed later"
 			}
 			for _, key := range keys {
-				found = append(found, finding{kctlmsg.FindingDiffers.Finding("%s", key), key})
+				found = append(found, finding{kctlmsg.MirrorFindingDiffers.NewFinding("%s", key), key})
 			}
-			return append(found, finding{MirrorFinding: kctlmsg.FindingIntended.Finding("a note")}), nil
+			return append(found, finding{MirrorFinding: kctlmsg.MirrorFindingIntended.NewFinding("a note")}), nil
 		}
-		found, _ := compareUntilStable(t.Context(), deadline.Done(), GroupOffsets, compare)
-		if r := resultOf(found); r.Outcome != Different || !slices.Equal(r.Notes, []string{"stuck", "a note"}) {
+		found, _ := compareUntilStable(t.Context(), deadline.Done(), CategoryGroupOffsets, compare)
+		if r := resultOf(found); r.Outcome != OutcomeDifferent || !slices.Equal(r.Notes, []string{"stuck", "a note"}) {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -101,14 +101,14 @@ func TestOnlyPersistentDifferencesAreReported(t *testing.T) {
 func TestPartiallyFailedComparisonHidesNoDifference(t *testing.T) {
 	over := make(chan struct{})
 	close(over)
-	differs, unread := finding{kctlmsg.FindingDiffers.Finding("offset"), "offset"}, failureFinding("g", kerr.NotCoordinator)
+	differs, unread := finding{kctlmsg.MirrorFindingDiffers.NewFinding("offset"), "offset"}, failureFinding("g", kerr.NotCoordinator)
 	for _, comparers := range [][]finding{{differs, unread}, {unread, differs}} {
 		n := -1
-		found, _ := compareUntilStable(t.Context(), over, GroupOffsets, func(context.Context) ([]finding, error) {
+		found, _ := compareUntilStable(t.Context(), over, CategoryGroupOffsets, func(context.Context) ([]finding, error) {
 			n++
 			return []finding{comparers[min(n, 1)]}, nil
 		})
-		if resultOf(found).Outcome == Equal {
+		if resultOf(found).Outcome == OutcomeEqual {
 			t.Errorf("the looks %+v end as equal", comparers)
 		}
 	}

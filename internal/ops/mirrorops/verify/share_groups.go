@@ -15,9 +15,9 @@ import (
 // their start offsets. A failback can transfer only the start offsets, so the source would deliver
 // those records again.
 func (j Job) checkProcessedRecords(ctx context.Context) []finding {
-	var groups sourcecluster.Groups
+	var groups sourcecluster.GroupQueryResult
 	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-		return sourcecluster.WithAllCoordinators(ctx, j.Local.Kafka, func() error {
+		return sourcecluster.WithStableCoordinators(ctx, j.Local.Kafka, func() error {
 			groups = j.groupQuery().Read(ctx, j.Local.Kafka)
 			return groups.Err
 		})
@@ -33,12 +33,12 @@ func processedRecordFindings(groups []*sourcecluster.Group) (found []finding) {
 		if g.IsShare() && g.Err != nil {
 			found = append(found, failureFinding("the acknowledged records of "+name, g.Err))
 		}
-		for _, jobs := range mirror.Redeliveries(g.ID, g.Finished) {
-			f := kctlmsg.FindingChanged.Finding("after a failback, %s would receive about %s again on the source; to "+
+		for _, jobs := range mirror.RedeliveryEntries(g.ID, g.Finished) {
+			f := kctlmsg.MirrorFindingChanged.NewFinding("after a failback, %s would receive about %s again on the source; to "+
 				"avoid that, first let its consumers process the remaining records in this cluster",
 				name, humanize.Count(jobs.Count, "already processed record"))
 			if jobs.Unknown {
-				f = kctlmsg.FindingUnknown.Finding("cannot determine whether %s would receive already processed "+
+				f = kctlmsg.MirrorFindingUnknown.NewFinding("cannot determine whether %s would receive already processed "+
 					"records again after a failback: the group's lag is unknown", name)
 			}
 			f.Topic = jobs.Topics[0]

@@ -19,27 +19,27 @@ import (
 // workers is how many partitions are compared concurrently.
 const workers = 4
 
-// Row is the result for a partition's records, or for another subject. Partition is -1 for a topic
+// ReportRow is the result for a partition's records, or for another subject. Partition is -1 for a topic
 // that could not be opened, and for the other subjects. Topic is "" if the row is not about a
 // single topic.
-type Row struct {
+type ReportRow struct {
 	ops.TopicPartition
-	Subject Subject
+	Subject Category
 	Result
-	Missing []kctlmsg.MissingItem // has one entry if the outcome is Missing
+	Missing []kctlmsg.UnmirroredItem // has one entry if the outcome is Missing
 	check   *PartitionCheck
 }
 
 // compareTopics compares all partitions of some topics. It waits up to wait for the destination to
 // catch up with what the source held at the beginning.
-func compareTopics(ctx context.Context, sides rawlog.Clusters, topics []kctlmsg.MirrorTopic, wait time.Duration) []Row {
-	planned := make([][]Row, len(topics))
-	tasks.Each(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
+func compareTopics(ctx context.Context, sides rawlog.ClusterPair, topics []kctlmsg.MirrorTopic, wait time.Duration) []ReportRow {
+	planned := make([][]ReportRow, len(topics))
+	tasks.RunParallel(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
 	rows := slices.Concat(planned...)
 	deadline, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	oneDone := sides.ProgressCounter(len(rows))
-	tasks.Each(workers, len(rows), func(i int) {
+	tasks.RunParallel(workers, len(rows), func(i int) {
 		defer oneDone()
 		if r := &rows[i]; r.check != nil {
 			r.Result = r.check.Run(ctx, deadline.Done())
@@ -49,26 +49,26 @@ func compareTopics(ctx context.Context, sides rawlog.Clusters, topics []kctlmsg.
 }
 
 // notCompared is the row of a topic or partition that cannot be compared.
-func notCompared(topic string, partition int32, why error) Row {
-	return Row{
+func notCompared(topic string, partition int32, why error) ReportRow {
+	return ReportRow{
 		Topic: topic, Partition: partition,
-		Subject: Records,
-		Outcome: Incomplete, Notes: []string{"not compared: " + operr.Text(why)},
+		Subject: CategoryRecords,
+		Outcome: OutcomeIncomplete, Notes: []string{"not compared: " + operr.Text(why)},
 	}
 }
 
-func planTopic(ctx context.Context, sides rawlog.Clusters, status kctlmsg.MirrorTopic) (rows []Row) {
-	if status.Deleted && status.Ended() {
+func planTopic(ctx context.Context, sides rawlog.ClusterPair, status kctlmsg.MirrorTopic) (rows []ReportRow) {
+	if status.Deleted && status.MirroringEnded() {
 		row := notCompared(status.Name, -1, errors.New("the topic was deleted from this cluster after mirroring ended"))
-		row.Outcome = Empty
-		return []Row{row}
+		row.Outcome = OutcomeEmpty
+		return []ReportRow{row}
 	}
-	t, err := sides.Open(ctx, status)
+	t, err := sides.OpenTopic(ctx, status)
 	if err != nil {
-		return []Row{notCompared(status.Name, -1, err)}
+		return []ReportRow{notCompared(status.Name, -1, err)}
 	}
 	for i, source := range t.Source {
-		row := Row{TopicPartition: source.TopicPartition, Subject: Records}
+		row := ReportRow{TopicPartition: source.TopicPartition, Subject: CategoryRecords}
 		if row.check, err = planPartition(ctx, t, i, sides.Local.Now); err != nil {
 			row = notCompared(t.Name, source.Partition, err)
 		}
@@ -77,7 +77,7 @@ func planTopic(ctx context.Context, sides rawlog.Clusters, status kctlmsg.Mirror
 	for _, local := range t.Local[min(len(t.Source), len(t.Local)):] {
 		row := notCompared(t.Name, local.Partition, errors.New("the source has no such partition"))
 		if mirrorops.HasEnded(status.State) {
-			row.Outcome = Empty // it was added in the destination after mirroring ended
+			row.Outcome = OutcomeEmpty // it was added in the destination after mirroring ended
 		}
 		rows = append(rows, row)
 	}
@@ -88,19 +88,19 @@ func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.T
 	if i >= len(t.Local) {
 		return nil, errors.New("the destination has no such partition")
 	}
-	end, err := t.MirroredTo(ctx, i)
+	end, err := t.MirrorEndOffset(ctx, i)
 	if err != nil {
 		return nil, err
 	}
 	var failure string
 	for _, p := range t.Partitions {
-		if int(p.Partition) == i && p.State == kctlmsg.StateFailed {
+		if int(p.Partition) == i && p.State == kctlmsg.MirrorStateFailed {
 			failure = p.Error
 		}
 	}
-	return PlanCheck(ctx, Pair{
+	return PlanPartitionCheck(ctx, PartitionPair{
 		Source: t.Source[i], Destination: t.Local[i], MirroredTo: end, Compacted: t.Compacted(), Failure: failure,
-		Returned:  t.State == kctlmsg.StateReturning || t.State == kctlmsg.StateReturned,
+		Returned:  t.State == kctlmsg.MirrorStateFailingBack || t.State == kctlmsg.MirrorStateFailedBack,
 		Retention: commonRetention(t.LocalSettings, t.SourceSettings), Now: now,
 	})
 }

@@ -26,19 +26,19 @@ type Outcome string
 
 // The outcomes.
 const (
-	Equal      Outcome = "equal"      // in the part of the range that both logs hold
-	Empty      Outcome = "empty"      // no record is on both sides, and none is missing
-	Incomplete Outcome = "incomplete" // no difference so far, but a part could not be compared
-	Different  Outcome = "different"
-	Unknown    Outcome = "unknown" // not permitted or not supported; never for records
-	Missing    Outcome = "missing" // not mirrored, although clients need it
+	OutcomeEqual      Outcome = "equal"      // in the part of the range that both logs hold
+	OutcomeEmpty      Outcome = "empty"      // no record is on both sides, and none is missing
+	OutcomeIncomplete Outcome = "incomplete" // no difference so far, but a part could not be compared
+	OutcomeDifferent  Outcome = "different"
+	OutcomeUnknown    Outcome = "unknown" // not permitted or not supported; never for records
+	OutcomeMissing    Outcome = "missing" // not mirrored, although clients need it
 )
 
-// Pair is a partition in the source cluster together with its mirror partition in the destination.
-type Pair struct {
+// PartitionPair is a partition in the source cluster together with its mirror partition in the destination.
+type PartitionPair struct {
 	Source, Destination rawlog.Log
 	Compacted           bool // on either side
-	// MirroredTo is the offset at which mirroring ended, or rawlog.StillMirroring.
+	// MirroredTo is the offset at which mirroring ended, or rawlog.OffsetStillMirroring.
 	MirroredTo int64
 	// Returned means that a failback has sent the source its records from MirroredTo on.
 	Returned bool
@@ -67,7 +67,7 @@ const maxDescribed = 3
 
 // PartitionCheck is the comparison of one partition.
 type PartitionCheck struct {
-	pair      Pair
+	pair      PartitionPair
 	maxKeys   int
 	source    rawlog.Bounds // when the comparison was planned
 	target    int64         // the end of what is to be compared
@@ -75,9 +75,9 @@ type PartitionCheck struct {
 	result    Result
 }
 
-// PlanCheck prepares the comparison of a partition. The range to compare is all that the source holds
+// PlanPartitionCheck prepares the comparison of a partition. The range to compare is all that the source holds
 // now.
-func PlanCheck(ctx context.Context, p Pair) (*PartitionCheck, error) {
+func PlanPartitionCheck(ctx context.Context, p PartitionPair) (*PartitionCheck, error) {
 	// The destination's offsets are read before the source's. In the other order, the destination
 	// could seem to be ahead of a healthy source.
 	copied, source, err := p.bounds(ctx)
@@ -100,7 +100,7 @@ func PlanCheck(ctx context.Context, p Pair) (*PartitionCheck, error) {
 	return c, nil
 }
 
-func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err error) {
+func (p PartitionPair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err error) {
 	if copied, err = p.Destination.Bounds(ctx); err != nil {
 		return copied, source, fmt.Errorf("the destination: %w", err)
 	}
@@ -128,16 +128,16 @@ func (c *PartitionCheck) Run(ctx context.Context, deadline <-chan struct{}) Resu
 	r.Remaining = max(0, c.target-r.To)
 	switch {
 	case r.Differences > 0:
-		r.Outcome = Different
+		r.Outcome = OutcomeDifferent
 	case err != nil || r.Remaining > 0 || c.uncertain:
-		r.Outcome = Incomplete
+		r.Outcome = OutcomeIncomplete
 	case c.pair.Failure != "": // the difference is among the records that the source has deleted
 		c.addDifference("mirroring has failed: %s", c.pair.Failure)
-		r.Outcome = Different
+		r.Outcome = OutcomeDifferent
 	case r.Records == 0:
-		r.Outcome = Empty
+		r.Outcome = OutcomeEmpty
 	default:
-		r.Outcome = Equal
+		r.Outcome = OutcomeEqual
 	}
 	return *r
 }
@@ -178,7 +178,7 @@ func (c *PartitionCheck) compare(ctx context.Context) error {
 		case s.trimmed:
 			r.Trimmed++
 			// Once mirroring has ended, clients may trim the destination.
-			if s.dest == nil && c.pair.MirroredTo == rawlog.StillMirroring && !c.pair.hasExpired(one) {
+			if s.dest == nil && c.pair.MirroredTo == rawlog.OffsetStillMirroring && !c.pair.hasExpired(one) {
 				early, lastEarly = early+1, one.Offset
 			}
 		case c.pair.Compacted:

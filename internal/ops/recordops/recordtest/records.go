@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// SameRecord compares the fields that a JSON line carries, and returns a description of the
+// DiffRecords compares the fields that a JSON line carries, and returns a description of the
 // difference or "". Nil and empty differ, as they do on the wire.
-func SameRecord(want, got *kgo.Record) string {
+func DiffRecords(want, got *kgo.Record) string {
 	same := func(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 	headers := slices.EqualFunc(want.Headers, got.Headers, func(a, b kgo.RecordHeader) bool {
 		return a.Key == b.Key && same(a.Value, b.Value)
@@ -33,8 +33,8 @@ func SameRecord(want, got *kgo.Record) string {
 	return cmp.Diff(of(want), of(got)) + "differ"
 }
 
-// Samples are byte strings that a careless encoding would not preserve.
-var Samples = [][]byte{
+// EdgeCaseBytes are byte strings that a careless encoding would not preserve.
+var EdgeCaseBytes = [][]byte{
 	nil,
 	{},
 	[]byte("a"), []byte("null"), []byte(`""`), []byte("true"), []byte("17"), []byte("1e400"),
@@ -50,8 +50,8 @@ var Samples = [][]byte{
 	[]byte(`[1e999]`), []byte(`{"b64":"aGk="}` + "\n"),
 }
 
-// DeeplyNested is JSON nested just below the decoder's limit.
-var DeeplyNested = append(bytes.Repeat([]byte("["), 9999), bytes.Repeat([]byte("]"), 9999)...)
+// DeeplyNestedJSON is JSON nested just below the decoder's limit.
+var DeeplyNestedJSON = append(bytes.Repeat([]byte("["), 9999), bytes.Repeat([]byte("]"), 9999)...)
 
 // RandomRecord returns a record whose key, value and headers can each be null, empty, text, JSON or
 // binary. Headers may have equal names.
@@ -73,7 +73,7 @@ func RandomRecord(rng *rand.Rand) *kgo.Record {
 func randomBytes(rng *rand.Rand) []byte {
 	switch rng.IntN(4) {
 	case 0:
-		return Samples[rng.IntN(len(Samples))]
+		return EdgeCaseBytes[rng.IntN(len(EdgeCaseBytes))]
 	case 1:
 		b := make([]byte, rng.IntN(40))
 		for i := range b {

@@ -1,11 +1,11 @@
 package recordtest
 
-// Example is a schema, and a JSON value that round-trips through it exactly.
-type Example struct{ Type, Schema, Message, JSON string }
+// SchemaExample is a schema, and a JSON value that round-trips through it exactly.
+type SchemaExample struct{ Type, Schema, Message, JSON string }
 
-// Examples has one order in each format. The ids have more digits than a float keeps.
-func Examples() []Example {
-	return []Example{
+// SchemaExamples has one order in each format. The ids have more digits than a float keeps.
+func SchemaExamples() []SchemaExample {
+	return []SchemaExample{
 		{
 			Type: "AVRO", JSON: `{"id":9007199254740993,"status":"REFUNDED","total":"1.50"}`,
 			Schema: `{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},{"name":"status","type":"string"},` +
@@ -37,8 +37,8 @@ message Order {
   google.protobuf.Timestamp at = 2;
 }
 `
-	UnframedLine  = "\x0a\x01A\x12\x02\x08\x07"
-	UnframedOrder = "\x0a\x07" + UnframedLine + "\x12\x02\x08\x3c"
-	LineJSON      = `{"sku":"A","price":{"cents":7}}`
-	OrderJSON     = `{"lines":[` + LineJSON + `],"at":"1970-01-01T00:01:00Z"}`
+	OrderLineProtoBytes = "\x0a\x01A\x12\x02\x08\x07"
+	OrderProtoBytes     = "\x0a\x07" + OrderLineProtoBytes + "\x12\x02\x08\x3c"
+	OrderLineJSON       = `{"sku":"A","price":{"cents":7}}`
+	OrderJSON           = `{"lines":[` + OrderLineJSON + `],"at":"1970-01-01T00:01:00Z"}`
 )

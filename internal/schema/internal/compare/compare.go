@@ -35,9 +35,9 @@ type State[N comparable] struct {
 func (r *State[N]) CheckPair(reader, writer N, check func() Incompatibilities) Incompatibilities {
 	pair := [2]N{reader, writer}
 	if r.depth > maxDepth {
-		r.steps += schema.MaxSteps
+		r.steps += schema.MaxCompatibilityCheckSteps
 	}
-	if found, ok := r.results[pair]; !r.AddSteps(1) || ok {
+	if found, ok := r.results[pair]; !r.ConsumeStepBudget(1) || ok {
 		return found
 	}
 	if r.results == nil {
@@ -58,28 +58,28 @@ func (r *State[N]) CheckPair(reader, writer N, check func() Incompatibilities) I
 	return r.results[pair]
 }
 
-// AddSteps counts steps against the limit of the comparison, and reports whether the comparison may
+// ConsumeStepBudget counts steps against the limit of the comparison, and reports whether the comparison may
 // continue.
-func (r *State[N]) AddSteps(steps int) bool {
+func (r *State[N]) ConsumeStepBudget(steps int) bool {
 	r.steps += steps
-	return r.steps <= schema.MaxSteps
+	return r.steps <= schema.MaxCompatibilityCheckSteps
 }
 
-// Reject returns one incompatibility for the pair that is being compared.
-func (r *State[N]) Reject(rule, format string, args ...any) Incompatibilities {
-	r.AddSteps(4) // account for the result's memory
+// NewIncompatibility returns one incompatibility for the pair that is being compared.
+func (r *State[N]) NewIncompatibility(rule, format string, args ...any) Incompatibilities {
+	r.ConsumeStepBudget(4) // account for the result's memory
 	return Incompatibilities{{Rule: rule, Message: fmt.Sprintf(format, args...)}}
 }
 
-// Add appends the incompatibilities that were found in a part of the schema, and prefixes their
+// AppendWithPathPrefix appends the incompatibilities that were found in a part of the schema, and prefixes their
 // paths with step.
-func (r *State[N]) Add(to Incompatibilities, step string, found Incompatibilities) Incompatibilities {
+func (r *State[N]) AppendWithPathPrefix(to Incompatibilities, step string, found Incompatibilities) Incompatibilities {
 	for _, inc := range found {
 		if len(to) == schema.MaxIncompatibilities {
 			break
 		}
 		inc.Path = step + inc.Path
-		r.AddSteps(1 + len(inc.Path)/64)
+		r.ConsumeStepBudget(1 + len(inc.Path)/64)
 		to = append(to, inc)
 	}
 	return to
@@ -87,13 +87,13 @@ func (r *State[N]) Add(to Incompatibilities, step string, found Incompatibilitie
 
 // Result ends the comparison. root is the path of the whole schema.
 func (r *State[N]) Result(root string, found Incompatibilities) (Incompatibilities, error) {
-	if !r.AddSteps(0) {
+	if !r.ConsumeStepBudget(0) {
 		return nil, schema.ErrTooComplex
 	}
-	return r.Add(nil, root, found), nil
+	return r.AppendWithPathPrefix(nil, root, found), nil
 }
 
-// Warnings converts the result of a comparison into the list that a schema.WarningChecker returns.
+// Warnings converts the result of a comparison into the list that a schema.CompatibilityWarner returns.
 func Warnings(found Incompatibilities, err error) (warnings []string) {
 	if err != nil {
 		return []string{"the check for warnings did not finish: " + err.Error()}

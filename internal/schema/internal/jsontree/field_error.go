@@ -20,7 +20,7 @@ func Errorf(format string, args ...any) *FieldError {
 
 // InField prefixes the error's path with the name of an object member.
 func (f *FieldError) InField(name string) *FieldError {
-	return &FieldError{text: "." + Truncate(name), inner: f}
+	return &FieldError{text: "." + TruncateForError(name), inner: f}
 }
 
 // AtIndex prefixes the error's path with an array index.
@@ -48,5 +48,5 @@ func (f *FieldError) Err() error {
 	if path.Len() == 0 {
 		return fmt.Errorf("%s", f.text)
 	}
-	return fmt.Errorf("field %s: %s", Quote(strings.TrimPrefix(path.String(), ".")), f.text)
+	return fmt.Errorf("field %s: %s", QuoteForError(strings.TrimPrefix(path.String(), ".")), f.text)
 }

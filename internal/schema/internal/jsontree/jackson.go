@@ -20,13 +20,13 @@ func ParseAsJackson(text []byte) (*Value, error) {
 
 func jacksonNumber(text string) Value {
 	if !strings.ContainsAny(text, ".eE") {
-		return Value{Kind: Number, Text: javanum.BigDecimal(text)} // -0 is 0
+		return Value{Kind: Number, Text: javanum.FormatBigDecimal(text)} // -0 is 0
 	}
 	f, _ := strconv.ParseFloat(text, 64) // out of range gives an infinity
 	if math.IsInf(f, 0) {
-		return Value{Kind: String, Text: javanum.Double(f)}
+		return Value{Kind: String, Text: javanum.FormatDouble(f)}
 	}
-	return Value{Kind: Number, Text: javanum.Double(f)}
+	return Value{Kind: Number, Text: javanum.FormatDouble(f)}
 }
 
 // jacksonString returns the content of a valid string, which is given without its quotes.
@@ -67,10 +67,10 @@ func UTF16(s string) []uint16 {
 	return chars
 }
 
-// JacksonBytes prints v as Jackson does when it writes to a byte stream, with all surrogates
+// MarshalAsJackson prints v as Jackson does when it writes to a byte stream, with all surrogates
 // escaped.
-func (v *Value) JacksonBytes() (b []byte) {
-	for _, c := range UTF16(string(v.Append(nil, AsGiven))) {
+func (v *Value) MarshalAsJackson() (b []byte) {
+	for _, c := range UTF16(string(v.Append(nil, StyleAsGiven))) {
 		if utf16.IsSurrogate(rune(c)) {
 			b = fmt.Appendf(b, `\u%X`, c)
 		} else {

@@ -89,21 +89,21 @@ func ParseStrict(text []byte) (*Value, error) {
 }
 
 func (p *parser) parse(text []byte, maxDepth int) (*Value, error) {
-	p.in, p.text = textfile.NewParser(text), string(text)
+	p.in, p.text = textfile.NewJSONParser(text), string(text)
 	defer p.in.Close()
 	v := p.value(maxDepth)
-	if p.tooDeep || p.in.End() != nil {
-		return nil, Check(text, maxDepth)
+	if p.tooDeep || p.in.ExpectEnd() != nil {
+		return nil, CheckSyntax(text, maxDepth)
 	}
 	return &v, p.err
 }
 
-// Check returns an error if text is not valid JSON. It does not build a tree.
-func Check(text []byte, maxDepth int) error {
+// CheckSyntax returns an error if text is not valid JSON. It does not build a tree.
+func CheckSyntax(text []byte, maxDepth int) error {
 	if !utf8.Valid(text) {
 		return errors.New("not valid JSON: the text is not UTF-8")
 	}
-	if textfile.ExceedsDepth(text, maxDepth) {
+	if textfile.ExceedsJSONDepth(text, maxDepth) {
 		return fmt.Errorf("the JSON is nested deeper than %d levels", maxDepth)
 	}
 	if !json.Valid(text) {
@@ -127,7 +127,7 @@ func syntaxError(text []byte) error {
 
 // parser builds the tree of a text.
 type parser struct {
-	in      *textfile.Parser
+	in      *textfile.JSONParser
 	text    string  // a copy of the input, which the tree's strings share
 	stack   []Value // the items of the open arrays and objects
 	tooDeep bool
@@ -139,13 +139,13 @@ type parser struct {
 
 // value reads a value with at most the given number of nesting levels.
 func (p *parser) value(levels int) Value {
-	switch p.in.Kind() {
+	switch p.in.PeekKind() {
 	case '{':
 		return Value{Kind: Object, Items: p.withoutDuplicateKeys(p.items(levels))}
 	case '[':
 		return Value{Kind: Array, Items: p.items(levels)}
 	}
-	literal := p.in.Value()
+	literal := p.in.ReadValue()
 	switch literal[0] {
 	case '"':
 		return Value{Kind: String, Text: p.unquote(literal)}
@@ -185,7 +185,7 @@ func (p *parser) items(levels int) []Value {
 
 // literalString converts the literal that was just read to a string, without allocating.
 func (p *parser) literalString(literal []byte) string {
-	end := len(p.in.Consumed())
+	end := len(p.in.ConsumedText())
 	return p.text[end-len(literal) : end]
 }
 
@@ -197,7 +197,7 @@ func (p *parser) unquote(literal []byte) string {
 	} else if p.jackson {
 		return jacksonString(content)
 	}
-	return string(textfile.Unquote(literal))
+	return string(textfile.UnquoteJSON(literal))
 }
 
 func (p *parser) withoutDuplicateKeys(members []Value) []Value {
@@ -207,8 +207,8 @@ func (p *parser) withoutDuplicateKeys(members []Value) []Value {
 	at, kept := map[string]int{}, members[:0]
 	for _, m := range members {
 		if i, ok := at[m.Name]; ok {
-			if p.strict && p.err == nil && !slices.Equal(kept[i].Append(nil, Canonical), m.Append(nil, Canonical)) {
-				p.err = fmt.Errorf("an object has the duplicate key %s", Quote(m.Name))
+			if p.strict && p.err == nil && !slices.Equal(kept[i].Append(nil, StyleCanonical), m.Append(nil, StyleCanonical)) {
+				p.err = fmt.Errorf("an object has the duplicate key %s", QuoteForError(m.Name))
 			}
 			kept[i] = m
 			continue

@@ -14,10 +14,10 @@ func TestPrint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for style, want := range map[Style]string{
-		AsGiven:   `{"b":[1.50,true,null,{}],"a":"<éé>/\n\u001F\""}`,
-		Sorted:    `{"a":"<éé>/\n\u001F\"","b":[1.50,true,null,{}]}`,
-		Canonical: `{"a":"<éé>/\n\u001F\"","b":[15e-1,true,null,{}]}`,
+	for style, want := range map[PrintStyle]string{
+		StyleAsGiven:   `{"b":[1.50,true,null,{}],"a":"<éé>/\n\u001F\""}`,
+		StyleSorted:    `{"a":"<éé>/\n\u001F\"","b":[1.50,true,null,{}]}`,
+		StyleCanonical: `{"a":"<éé>/\n\u001F\"","b":[15e-1,true,null,{}]}`,
 	} {
 		if got := string(v.Append(nil, style)); got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -56,7 +56,7 @@ func TestDecimalsAreExact(t *testing.T) {
 		}
 	})
 	huge := (&Value{Text: "1e99999999999999999999"}).Decimal()
-	if _, ok := huge.Scaled(0, 19); ok || !huge.IsMultipleOf((&Value{Text: "0.125"}).Decimal()) {
+	if _, ok := huge.ScaleToBigInt(0, 19); ok || !huge.IsMultipleOf((&Value{Text: "0.125"}).Decimal()) {
 		t.Errorf("%v", huge)
 	}
 }

@@ -6,22 +6,22 @@ import (
 	"strings"
 )
 
-// Style is a way to print a value. All are compact.
-type Style uint8
+// PrintStyle is a way to print a value. All are compact.
+type PrintStyle uint8
 
 // The styles.
 const (
-	AsGiven   Style = iota
-	Sorted          // members sorted by name
-	Canonical       // sorted, with canonical numbers: equal values print identically
+	StyleAsGiven   PrintStyle = iota
+	StyleSorted               // members sorted by name
+	StyleCanonical            // sorted, with canonical numbers: equal values print identically
 )
 
 // Append prints v.
-func (v *Value) Append(b []byte, style Style) []byte {
+func (v *Value) Append(b []byte, style PrintStyle) []byte {
 	switch {
 	case v.Kind == String:
 		return AppendString(b, v.Text)
-	case v.Kind == Number && style == Canonical:
+	case v.Kind == Number && style == StyleCanonical:
 		return v.Decimal().append(b)
 	case v.Kind == Array:
 		b = append(b, '[')
@@ -36,19 +36,19 @@ func (v *Value) Append(b []byte, style Style) []byte {
 }
 
 // AppendMembers adds members to an open object.
-func AppendMembers(b []byte, members []Value, style Style) []byte {
-	if style != AsGiven {
+func AppendMembers(b []byte, members []Value, style PrintStyle) []byte {
+	if style != StyleAsGiven {
 		members = slices.Clone(members)
 		slices.SortFunc(members, func(x, y Value) int { return strings.Compare(x.Name, y.Name) })
 	}
 	for i := range members {
-		b = members[i].Append(AppendName(b, members[i].Name), style)
+		b = members[i].Append(AppendMemberName(b, members[i].Name), style)
 	}
 	return b
 }
 
-// AppendName begins a member of an open object.
-func AppendName(b []byte, name string) []byte {
+// AppendMemberName begins a member of an open object.
+func AppendMemberName(b []byte, name string) []byte {
 	return append(AppendString(AppendComma(b), name), ':')
 }
 
@@ -83,16 +83,16 @@ func (v *Value) Summary() string {
 	case Array, Object:
 		return "an " + v.Kind.String()
 	case String:
-		return Quote(v.Text)
+		return QuoteForError(v.Text)
 	}
-	return Truncate(v.Text)
+	return TruncateForError(v.Text)
 }
 
-// Quote truncates and quotes user input for an error message.
-func Quote(s string) string { return strconv.Quote(Truncate(s)) }
+// QuoteForError truncates and quotes user input for an error message.
+func QuoteForError(s string) string { return strconv.Quote(TruncateForError(s)) }
 
-// Truncate shortens user input for an error message.
-func Truncate(s string) string {
+// TruncateForError shortens user input for an error message.
+func TruncateForError(s string) string {
 	const limit = 120
 	if len(s) <= limit {
 		return s
@@ -105,7 +105,7 @@ func Truncate(s string) string {
 func (v *Value) AppendIndented(b []byte, depth int) []byte {
 	const width, maxBytes = 100, 4 << 20 // indentation could make a deep text a hundred times longer
 	if len(v.Items) == 0 || len(b) > maxBytes || depth >= 2 && v.columnsLeft(width-2*depth) >= 0 {
-		return v.Append(b, AsGiven)
+		return v.Append(b, StyleAsGiven)
 	}
 	brackets := "[]"
 	if v.Kind == Object {

@@ -21,7 +21,7 @@ func on(op state.Operation, topic string) state.Permission {
 // Every route has a row. The row's permission alone is sufficient, and all other permissions
 // together are not.
 func TestEveryRouteChecksItsPermission(t *testing.T) {
-	describe, configure, alter := on(state.Describe, "t"), on(state.AlterConfigs, "t"), on(state.Alter, "")
+	describe, configure, alter := on(state.OperationDescribe, "t"), on(state.OperationAlterConfigs, "t"), on(state.OperationAlter, "")
 	const level, readOnly = `{"compatibility":"NONE"}`, `{"mode":"READONLY"}`
 	type row struct {
 		need    state.Permission // zero: every user may call it
@@ -53,9 +53,9 @@ func TestEveryRouteChecksItsPermission(t *testing.T) {
 		"GET config/{subject}":                                     {need: describe},
 		"GET mode/{subject}":                                       {need: describe},
 
-		"POST subjects/{subject}/versions":             {need: on(state.Write, "t"), body: v2},
-		"DELETE subjects/{subject}":                    {need: on(state.Delete, "t")},
-		"DELETE subjects/{subject}/versions/{version}": {need: on(state.Delete, "t")},
+		"POST subjects/{subject}/versions":             {need: on(state.OperationWrite, "t"), body: v2},
+		"DELETE subjects/{subject}":                    {need: on(state.OperationDelete, "t")},
+		"DELETE subjects/{subject}/versions/{version}": {need: on(state.OperationDelete, "t")},
 		"PUT config/{subject}":                         {need: configure, body: level},
 		"DELETE config/{subject}":                      {need: configure},
 		"PUT mode/{subject}":                           {need: configure, body: readOnly},
@@ -115,7 +115,7 @@ func TestReferenceGrantsAccessOnlyToReferencedVersion(t *testing.T) {
 	if a := r.call("GET /schemas/ids/5"); strings.Contains(string(a.Body), "secret") {
 		t.Errorf("a refusal names the subject: %s", a.Body)
 	}
-	r.grant(on(state.Describe, "t"), on(state.Write, "t"))
+	r.grant(on(state.OperationDescribe, "t"), on(state.OperationWrite, "t"))
 	r.want("GET /subjects/shared/versions/1", `…"id":1,…`)
 	r.want("GET /schemas/ids/1?subject=secret-key", `{"subject":"shared",…`)
 	r.want("GET /schemas/ids/1/subjects", `["shared"]`)
@@ -186,7 +186,7 @@ func TestImportNeedsAlterOnTheCluster(t *testing.T) {
 	r := newRegistry(t)
 	r.may = func(n state.Permission) bool { return n.Topic != "" }
 	r.want(`PUT /mode/t-value {"mode":"import"}`, "E40301 cluster")
-	r.grant(on(state.Alter, ""))
+	r.grant(on(state.OperationAlter, ""))
 	r.want(`PUT /mode/t-value {"mode":"IMPORT"}`, "…")
 	r.register("t-value", body(`"int"`, `"id":9`), 1, 9)
 	r.may = func(n state.Permission) bool { return n.Topic != "" }

@@ -30,29 +30,29 @@ func newRegistry(t testing.TB) *registry {
 
 func (r *registry) ClusterID() string { return "cluster" }
 
-func (r *registry) Admit(ctx context.Context, check func(state.View) error) error {
+func (r *registry) Admit(ctx context.Context, check func(state.UserView) error) error {
 	return r.Read(ctx, false, check)
 }
 
-func (r *registry) AllPatterns() bool { return true }
+func (r *registry) EnforcesAllRegexPatterns() bool { return true }
 
 func (r *registry) Warn(v state.Version) { r.warned = append(r.warned, v.Warnings...) }
 
 func (r *registry) Reserve(context.Context, int) error { return nil }
 
-func (r *registry) Read(_ context.Context, _ bool, query func(state.View) error) error {
-	return query(state.View{State: r.state, Allowed: r.may})
+func (r *registry) Read(_ context.Context, _ bool, query func(state.UserView) error) error {
+	return query(state.UserView{State: r.state, Allowed: r.may})
 }
 
-func (r *registry) Write(_ context.Context, c state.Change) (state.Result, error) {
-	c, _, err := state.View{State: r.state, Allowed: r.may}.Authorize(c)
+func (r *registry) Write(_ context.Context, c state.Change) (state.ChangeResult, error) {
+	c, _, err := state.UserView{State: r.state, Allowed: r.may}.Authorize(c)
 	if err != nil {
-		return state.Result{}, err
+		return state.ChangeResult{}, err
 	}
-	d, err := r.state.Decide(jsonRoundTrip(r.t, c))
+	d, err := r.state.PlanChange(jsonRoundTrip(r.t, c))
 	r.append(d.Records...)
 	if c.MaybeWritten = r.retryWrites; c.MaybeWritten && err == nil {
-		d, err = r.state.Decide(jsonRoundTrip(r.t, c))
+		d, err = r.state.PlanChange(jsonRoundTrip(r.t, c))
 		r.append(d.Records...)
 	}
 	return jsonRoundTrip(r.t, d.Result), err
@@ -60,7 +60,7 @@ func (r *registry) Write(_ context.Context, c state.Change) (state.Result, error
 
 // jsonRoundTrip encodes and decodes a value, as a call between brokers does.
 func jsonRoundTrip[T any](t testing.TB, v T) (arrived T) {
-	if err := json.Unmarshal(state.JSON(v), &arrived); err != nil {
+	if err := json.Unmarshal(state.EncodeJSON(v), &arrived); err != nil {
 		t.Fatal(err)
 	}
 	return arrived
@@ -151,7 +151,7 @@ func (r *registry) register(subject, body string, version, id int) {
 
 // body returns the body of a registration; more holds additional JSON members.
 func body(text string, more ...string) string {
-	return "{" + strings.Join(append([]string{`"schema":` + string(state.JSON(text))}, more...), ",") + "}"
+	return "{" + strings.Join(append([]string{`"schema":` + string(state.EncodeJSON(text))}, more...), ",") + "}"
 }
 
 // record returns an Avro record in its stored form. A field is "name:type" or "name:type=default".

@@ -22,7 +22,7 @@ func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory
 	if c.Method == http.MethodHead {
 		c.Method = http.MethodGet
 	}
-	body := slowclient.Body{Pool: bodies, MaxBytes: MaxBodyBytes, Copies: 1} // Backend.Reserve covers further copies
+	body := slowclient.BodyReader{Pool: bodies, MaxBytes: MaxBodyBytes, Copies: 1} // Backend.Reserve covers further copies
 	defer body.Release()
 	sent = serveBody(r.Context(), b, c, func() ([]byte, error) {
 		text, err := body.Read(w, r)

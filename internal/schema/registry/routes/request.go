@@ -60,7 +60,7 @@ func (r *request) qualify(subject string) string {
 	if r.context == "." {
 		return subject
 	}
-	return state.Qualify(r.context, subject)
+	return state.QualifySubject(r.context, subject)
 }
 
 // version returns the version that the request's path names, or 0 if it names none.
@@ -70,10 +70,10 @@ func (r *request) version() int32 {
 		return 0
 	}
 	if strings.EqualFold(text, "latest") {
-		return state.Latest
+		return state.LatestVersion
 	}
 	n, err := strconv.ParseInt(text, 10, 32)
-	if err != nil || n < 1 && n != state.Latest {
+	if err != nil || n < 1 && n != state.LatestVersion {
 		r.fail(state.CodeInvalidVersion, `Invalid version %.100q: it must be from 1 to 2147483647, or "latest"`, text)
 	}
 	return int32(n)
@@ -144,10 +144,10 @@ func (r *request) filter(prefix string) state.Filter {
 
 // authorizedBody returns the request body. It first checks that the user may send one, and then
 // reserves the memory needed to process it.
-func (r *request) authorizedBody(may func(v state.View, subject string) error) ([]byte, error) {
+func (r *request) authorizedBody(may func(v state.UserView, subject string) error) ([]byte, error) {
 	// About this much is allocated for each byte of a schema, and for each value of the JSON.
 	const perByte, perValue = 32, 512
-	if err := r.backend.Admit(r.ctx, func(v state.View) error { return may(v, r.subject()) }); err != nil {
+	if err := r.backend.Admit(r.ctx, func(v state.UserView) error { return may(v, r.subject()) }); err != nil {
 		return nil, err
 	}
 	body, err := r.readBody()
@@ -155,12 +155,12 @@ func (r *request) authorizedBody(may func(v state.View, subject string) error) (
 		return nil, err
 	}
 	body = textfile.ToUTF8(body)
-	values := min(textfile.CountValues(body), maxBodyValues)
+	values := min(textfile.CountJSONValues(body), maxBodyValues)
 	return body, r.backend.Reserve(r.ctx, max(perByte*len(body), perValue*values))
 }
 
 // decodeVersion is decode for a body with a schema.
-func decodeVersion(r *request, may func(v state.View, subject string) error) state.Version {
+func decodeVersion(r *request, may func(v state.UserView, subject string) error) state.Version {
 	body := decode[struct {
 		state.Version
 		Add       []json.RawMessage `json:"schemaTagsToAdd"`
@@ -172,7 +172,7 @@ func decodeVersion(r *request, may func(v state.View, subject string) error) sta
 			"propagateSchemaTags: put the tags in the schema text or in metadata.tags")
 	}
 	v := body.Version
-	if v.Type != schema.Protobuf && textfile.CheckValueCount([]byte(v.Text), maxSchemaValues) != nil {
+	if v.Type != schema.Protobuf && textfile.CheckJSONValueCount([]byte(v.Text), maxSchemaValues) != nil {
 		r.fail(state.CodeTooLarge, "The schema is too large: it has more than %d JSON values, counting every "+
 			"string, number, array and object", maxSchemaValues)
 	}
@@ -181,7 +181,7 @@ func decodeVersion(r *request, may func(v state.View, subject string) error) sta
 
 // decode decodes the body into a struct. may checks the permission that is required regardless of
 // the body's content.
-func decode[T any](r *request, may func(v state.View, subject string) error) (v T) {
+func decode[T any](r *request, may func(v state.UserView, subject string) error) (v T) {
 	var body []byte
 	if r.err == nil {
 		body, r.err = r.authorizedBody(may)
@@ -192,7 +192,7 @@ func decode[T any](r *request, may func(v state.View, subject string) error) (v 
 	if !utf8.Valid(body) {
 		r.fail(state.CodeBadRequest, "The body is not valid UTF-8")
 	}
-	err := textfile.DecodeJSON(body, maxBodyValues, &v)
+	err := textfile.DecodeJSONWithLimit(body, maxBodyValues, &v)
 	if _, ok := errors.AsType[*textfile.TooManyValuesError](err); ok {
 		r.fail(state.CodeTooLarge, "The request is too large: it has more than %d JSON values, such as references, "+
 			"tags and rules", maxBodyValues)
@@ -217,11 +217,11 @@ func decode[T any](r *request, may func(v state.View, subject string) error) (v 
 }
 
 // read runs a query, unless a parameter was invalid.
-func read[T any](r *request, immutable bool, query func(state.View) (T, error)) (result T, err error) {
+func read[T any](r *request, immutable bool, query func(state.UserView) (T, error)) (result T, err error) {
 	if r.err != nil {
 		return result, r.err
 	}
-	err = r.backend.Read(r.ctx, immutable, func(v state.View) (err error) {
+	err = r.backend.Read(r.ctx, immutable, func(v state.UserView) (err error) {
 		result, err = query(v)
 		return err
 	})
@@ -229,9 +229,9 @@ func read[T any](r *request, immutable bool, query func(state.View) (T, error)) 
 }
 
 // write makes a change, unless a parameter was invalid.
-func (r *request) write(c state.Change) (state.Result, error) {
+func (r *request) write(c state.Change) (state.ChangeResult, error) {
 	if r.err != nil {
-		return state.Result{}, r.err
+		return state.ChangeResult{}, r.err
 	}
 	c.Subject = r.subject()
 	return r.backend.Write(r.ctx, c)
@@ -241,12 +241,12 @@ func jsonResponse[T any](v T, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return state.JSON(v), nil
+	return state.EncodeJSON(v), nil
 }
 
 // pagedList runs a query and returns the part of its result that the parameters offset and limit
 // select.
-func pagedList[T any](r *request, query func(state.View) ([]T, error)) ([]byte, error) {
+func pagedList[T any](r *request, query func(state.UserView) ([]T, error)) ([]byte, error) {
 	number := func(name string) int {
 		n, err := strconv.Atoi(r.query.Get(name))
 		if err != nil && r.query.Get(name) != "" {

@@ -30,19 +30,19 @@ const (
 type Backend interface {
 	// Admit runs a permission check before the request body is read, and returns its error. The
 	// check may pass on a stale state, because Read and Write check again.
-	Admit(ctx context.Context, check func(state.View) error) error
+	Admit(ctx context.Context, check func(state.UserView) error) error
 	// Reserve reserves the memory to decode a body, and to parse and compare its schema.
 	Reserve(ctx context.Context, bytes int) error
 	// Read calls query on a state that has every write acknowledged so far, and returns the query's
 	// error. immutable marks a lookup by id or GUID. If there is no leader, such a query may get a
 	// stale state, and a status of 404 must then become CodeNoLeader.
-	Read(ctx context.Context, immutable bool, query func(state.View) error) error
+	Read(ctx context.Context, immutable bool, query func(state.UserView) error) error
 	// Write authorizes a change, and returns once it is committed.
-	Write(ctx context.Context, c state.Change) (state.Result, error)
+	Write(ctx context.Context, c state.Change) (state.ChangeResult, error)
 	// ClusterID is the id of the Kafka cluster.
 	ClusterID() string
-	// AllPatterns reports whether patterns that need backtracking are enforced.
-	AllPatterns() bool
+	// EnforcesAllRegexPatterns reports whether patterns that need backtracking are enforced.
+	EnforcesAllRegexPatterns() bool
 	// Warn logs the warnings of a new version, because serializers do not show them.
 	Warn(state.Version)
 }
@@ -144,7 +144,7 @@ func serveBody(ctx context.Context, b Backend, c Call, readBody func() ([]byte, 
 // internal error.
 func ErrorResponse(err error) Response {
 	e := state.AsError(err)
-	return Response{Status: e.Status(), Body: state.JSON(e), Err: e}
+	return Response{Status: e.Status(), Body: state.EncodeJSON(e), Err: e}
 }
 
 // serve dispatches a call to its route. It splits the path before unescaping it, because subjects
@@ -194,6 +194,6 @@ func constantHandler(body string) func(*request) ([]byte, error) {
 }
 
 func clusterID(r *request) ([]byte, error) {
-	return []byte(`{"scope":{"path":[],"clusters":{"kafka-cluster":` + string(state.JSON(r.backend.ClusterID())) +
+	return []byte(`{"scope":{"path":[],"clusters":{"kafka-cluster":` + string(state.EncodeJSON(r.backend.ClusterID())) +
 		`,"schema-registry-cluster":"schema-registry"}},"id":""}`), nil
 }

@@ -45,7 +45,7 @@ type ModeBody struct {
 }
 
 func getConfig(r *request) ([]byte, error) {
-	return jsonResponse(read(r, false, func(v state.View) (state.Config, error) {
+	return jsonResponse(read(r, false, func(v state.UserView) (state.Config, error) {
 		return v.Config(r.subject(), r.wantsInherited())
 	}))
 }
@@ -56,31 +56,31 @@ func getConfig(r *request) ([]byte, error) {
 func (r *request) wantsInherited() bool { return r.flag("defaultToGlobal") || len(r.variables) == 0 }
 
 func setConfig(r *request) ([]byte, error) {
-	body := decode[configBody](r, state.View.AuthorizeSetConfig)
+	body := decode[configBody](r, state.UserView.AuthorizeSetConfig)
 	body.Level = cmp.Or(body.Compatibility, body.Level)
-	result, err := r.write(state.Change{Kind: state.SetConfig, Config: body.Config, Unset: body.unset})
+	result, err := r.write(state.Change{Kind: state.ChangeSetConfig, Config: body.Config, Unset: body.unset})
 	set := ConfigUpdate{result.Config.Level, result.Config}
 	set.Level = ""
 	return jsonResponse(set, err)
 }
 
 func deleteConfig(r *request) ([]byte, error) {
-	result, err := r.write(state.Change{Kind: state.DeleteConfig})
+	result, err := r.write(state.Change{Kind: state.ChangeDeleteConfig})
 	return jsonResponse(result.Config, err)
 }
 
 func getMode(r *request) ([]byte, error) {
-	mode, err := read(r, false, func(v state.View) (state.Mode, error) { return v.Mode(r.subject(), r.wantsInherited()) })
+	mode, err := read(r, false, func(v state.UserView) (state.Mode, error) { return v.Mode(r.subject(), r.wantsInherited()) })
 	return jsonResponse(ModeBody{mode}, err)
 }
 
 func setMode(r *request) ([]byte, error) {
-	body := decode[ModeBody](r, state.View.AuthorizeSetMode)
-	result, err := r.write(state.Change{Kind: state.SetMode, Mode: body.Mode, Force: r.flag("force")})
+	body := decode[ModeBody](r, state.UserView.AuthorizeSetMode)
+	result, err := r.write(state.Change{Kind: state.ChangeSetMode, Mode: body.Mode, Force: r.flag("force")})
 	return jsonResponse(ModeBody{result.Mode}, err)
 }
 
 func deleteMode(r *request) ([]byte, error) {
-	result, err := r.write(state.Change{Kind: state.DeleteMode})
+	result, err := r.write(state.Change{Kind: state.ChangeDeleteMode})
 	return jsonResponse(ModeBody{result.Mode}, err)
 }

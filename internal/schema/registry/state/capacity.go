@@ -42,20 +42,20 @@ func (s *State) StoredBytes() int {
 
 // CheckSpace rejects a change if its principal has no space left for the records in d. A change
 // that needs no additional space is always allowed, and so are the settings of the whole registry.
-func (s *State) CheckSpace(c Change, d Decision, limit int) error {
+func (s *State) CheckSpace(c Change, d ChangePlan, limit int) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	var more, moreContexts int
 	switch v := d.Result.Version; {
 	case len(d.Records) == 0, c.Subject == "":
-	case c.Kind == Register && find(s.mu.subjects[v.Subject], v.Version) == nil:
+	case c.Kind == ChangeRegister && find(s.mu.subjects[v.Subject], v.Version) == nil:
 		more = (&entry{Schema: v.Schema, subject: v.Subject}).sizeInBytes() + versionOverhead
 		if context := contextOf(v.Subject); context != defaultContext && !s.mu.contexts[context] {
 			moreContexts = contextBytes(context)
 		}
-	case c.Kind == SetConfig:
+	case c.Kind == ChangeSetConfig:
 		more = s.mu.growthOfSetting(key{Type: keyConfig, Subject: c.Subject}, d.Records[0])
-	case c.Kind == SetMode:
+	case c.Kind == ChangeSetMode:
 		more = s.mu.growthOfSetting(key{Type: keyMode, Subject: c.Subject}, d.Records[0])
 	}
 	if !s.mu.space.Allows(c.Principal, more, limit) {
@@ -63,7 +63,7 @@ func (s *State) CheckSpace(c Change, d Decision, limit int) error {
 			"broker memory. Only users whose own total stays within %s can still add more, until a small reserve "+
 			"runs out. Permanently delete unused schemas, or increase karst.memory.limit. `kctl doctor` lists the "+
 			"largest subjects.",
-			humanize.Size(int64(limit)), humanize.Size(int64(fairshare.PerPrincipal(limit))))
+			humanize.Size(int64(limit)), humanize.Size(int64(fairshare.PerPrincipalLimit(limit))))
 	}
 	if !s.mu.contextSpace.Allows(c.Principal, moreContexts, maxContextBytes) {
 		return Errorf(CodeTooLarge, "The registry has too many contexts; use an existing context")
@@ -89,7 +89,7 @@ type SubjectSize struct {
 
 // LargestSubjects returns the n largest subjects that the user may describe. Versions that are
 // soft-deleted count.
-func (v View) LargestSubjects(n int) []SubjectSize {
+func (v UserView) LargestSubjects(n int) []SubjectSize {
 	sizes := map[string]int{}
 	for subject, versions := range cloneMap(v.State, v.State.mu.subjects) {
 		for _, e := range versions {

@@ -18,7 +18,7 @@ type testRegistry struct {
 
 func (r *testRegistry) change(principal string, c Change) error {
 	c.Principal = principal
-	d, err := r.Decide(c)
+	d, err := r.PlanChange(c)
 	if err == nil {
 		err = r.CheckSpace(c, d, testLimit)
 	}
@@ -30,7 +30,7 @@ func (r *testRegistry) change(principal string, c Change) error {
 }
 
 func registration(subject string) Change {
-	return Change{Kind: Register, Subject: subject, Schema: Schema{Text: `"int"`}}
+	return Change{Kind: ChangeRegister, Subject: subject, Schema: Schema{Text: `"int"`}}
 }
 
 // fill repeats a change until it is rejected, and returns the number of successes.
@@ -65,8 +65,10 @@ func (r *testRegistry) compacted() *testRegistry {
 func TestOnePrincipalCannotExhaustRegistryCapacity(t *testing.T) {
 	for name, change := range map[string]func(string) Change{
 		"versions": registration,
-		"configs":  func(s string) Change { return Change{Kind: SetConfig, Subject: s, Config: Config{Level: "NONE"}} },
-		"modes":    func(s string) Change { return Change{Kind: SetMode, Subject: ":." + s + ":t", Mode: ReadOnly} },
+		"configs":  func(s string) Change { return Change{Kind: ChangeSetConfig, Subject: s, Config: Config{Level: "NONE"}} },
+		"modes": func(s string) Change {
+			return Change{Kind: ChangeSetMode, Subject: ":." + s + ":t", Mode: ModeReadOnly}
+		},
 	} {
 		for _, greedy := range []string{"", "ann"} { // "" is unauthenticated, or stored by an earlier release
 			r := &testRegistry{State: New(0)}
@@ -83,7 +85,7 @@ func TestOnePrincipalCannotExhaustRegistryCapacity(t *testing.T) {
 					t.Errorf("%s: %s registers %d beside %q", name, other, n, greedy)
 				}
 			}
-			if err := r.change(greedy, Change{Kind: SetMode, Mode: ReadOnly}); err != nil {
+			if err := r.change(greedy, Change{Kind: ChangeSetMode, Mode: ModeReadOnly}); err != nil {
 				t.Errorf("%s: the mode of a full registry: %v", name, err)
 			}
 		}
@@ -98,16 +100,16 @@ func TestSpaceStaysChargedUntilAPermanentDeletion(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	must("ann", Change{Kind: SetConfig, Subject: "a", Config: Config{Level: "NONE"}})
+	must("ann", Change{Kind: ChangeSetConfig, Subject: "a", Config: Config{Level: "NONE"}})
 	r.fill(t, "ann", registration)
-	must("ann", Change{Kind: SetConfig, Subject: "a", Config: Config{Level: "BACKWARD_TRANSITIVE"}})
+	must("ann", Change{Kind: ChangeSetConfig, Subject: "a", Config: Config{Level: "BACKWARD_TRANSITIVE"}})
 	must("bob", registration("b"))
 	r.fill(t, "bob", registration)
-	must("ann", Change{Kind: DeleteVersion, Subject: "b", Version: 1})
+	must("ann", Change{Kind: ChangeDeleteVersion, Subject: "b", Version: 1})
 	if r = r.compacted(); r.fill(t, "bob", registration) != 0 {
 		t.Error("a soft deletion by another user has freed space")
 	}
-	must("ann", Change{Kind: DeleteVersion, Subject: "b", Version: 1, Permanent: true})
+	must("ann", Change{Kind: ChangeDeleteVersion, Subject: "b", Version: 1, Permanent: true})
 	if n := r.fill(t, "bob", registration); n != 1 {
 		t.Errorf("a permanent deletion has made room for %d", n)
 	}
@@ -141,7 +143,7 @@ func TestLargestSubjectsOmitsUnauthorizedSubjects(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got := View{State: r.State, Allowed: func(n Permission) bool { return n.Topic != "secret" }}.LargestSubjects(2)
+	got := UserView{State: r.State, Allowed: func(n Permission) bool { return n.Topic != "secret" }}.LargestSubjects(2)
 	if len(got) != 2 || got[0].Subject != "longest" || got[1].Subject != "longer" {
 		t.Errorf("%+v", got)
 	}

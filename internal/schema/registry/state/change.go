@@ -10,16 +10,16 @@ type ChangeKind string
 
 // The kinds of changes. Their values are sent between brokers and appear in the audit log.
 const (
-	Register      ChangeKind = "register"
-	DeleteVersion ChangeKind = "delete-version"
-	DeleteSubject ChangeKind = "delete-subject"
-	SetConfig     ChangeKind = "set-config"
-	DeleteConfig  ChangeKind = "delete-config"
-	SetMode       ChangeKind = "set-mode"
-	DeleteMode    ChangeKind = "delete-mode"
+	ChangeRegister      ChangeKind = "register"
+	ChangeDeleteVersion ChangeKind = "delete-version"
+	ChangeDeleteSubject ChangeKind = "delete-subject"
+	ChangeSetConfig     ChangeKind = "set-config"
+	ChangeDeleteConfig  ChangeKind = "delete-config"
+	ChangeSetMode       ChangeKind = "set-mode"
+	ChangeDeleteMode    ChangeKind = "delete-mode"
 )
 
-// Change is a request to modify the registry. It is sent to the topic's leader as JSON.
+// Change is a request to modify the registry. It is sent to the topic's leader as EncodeJSON.
 type Change struct {
 	Kind ChangeKind `json:"kind"`
 	// For settings, Subject may also be a context; "" is then the default context.
@@ -27,21 +27,21 @@ type Change struct {
 	Version   int32  `json:"version,omitempty"`   // to delete, or to register as
 	ID        int32  `json:"id,omitempty"`        // to register with, in IMPORT mode
 	Schema    Schema `json:"schema,omitzero"`     // to register
-	Normalize bool   `json:"normalize,omitempty"` // for Register
+	Normalize bool   `json:"normalize,omitempty"` // for ChangeRegister
 	Deleted   bool   `json:"deleted,omitempty"`   // import the version as soft-deleted
-	Permanent bool   `json:"permanent,omitempty"` // for DeleteVersion and DeleteSubject
+	Permanent bool   `json:"permanent,omitempty"` // for ChangeDeleteVersion and ChangeDeleteSubject
 	Config    Config `json:"config,omitzero"`     // the fields to set
 	Mode      Mode   `json:"mode,omitempty"`
 
-	// Force lets SetMode enter IMPORT mode although there are live versions, and lets Register
+	// Force lets ChangeSetMode enter IMPORT mode although there are live versions, and lets ChangeRegister
 	// import one version in READWRITE mode. Both need the same permission.
 	Force bool `json:"force,omitempty"`
 
 	// SourceMaxID is the highest id in the registry from which a version with an ID is imported.
-	// The version's context then assigns no id up to IDGapEnd.
+	// The version's context then assigns no id up to LastSkippedSchemaID.
 	SourceMaxID int32 `json:"sourceMaxId,omitempty"`
 
-	// Unset lists the JSON names of the Config fields that SetConfig removes.
+	// Unset lists the EncodeJSON names of the Config fields that ChangeSetConfig removes.
 	Unset []string `json:"unset,omitempty"`
 
 	// Principal is charged for the space that the change uses. It is "" for an unauthenticated
@@ -56,24 +56,24 @@ type Change struct {
 
 	// MaybeWritten indicates that an earlier attempt may have been written. A deletion that finds
 	// nothing to delete then returns Expected, which Authorize has set.
-	MaybeWritten bool   `json:"repeat,omitempty"`
-	Expected     Result `json:"expected,omitzero"`
+	MaybeWritten bool         `json:"repeat,omitempty"`
+	Expected     ChangeResult `json:"expected,omitzero"`
 }
 
-// Result is the response to a Change.
-type Result struct {
+// ChangeResult is the response to a Change.
+type ChangeResult struct {
 	Version  Version `json:"version,omitzero"`   // the version that was registered or found
 	Versions []int32 `json:"versions,omitempty"` // the versions that were deleted
 	Config   Config  `json:"config,omitzero"`    // the settings that were set or deleted
 	Mode     Mode    `json:"mode,omitempty"`     // the mode that was set or deleted
 }
 
-// Decision is the outcome of a Change: the records to write, and the response.
-type Decision struct {
+// ChangePlan is the outcome of a Change: the records to write, and the response.
+type ChangePlan struct {
 	// Records must be appended as one batch. There are none if nothing changes.
 	Records []Record
 	// Result may be returned to the client once the records are committed.
-	Result Result
+	Result ChangeResult
 }
 
 func (k ChangeKind) deletes() bool { return strings.HasPrefix(string(k), "delete-") }
@@ -81,9 +81,9 @@ func (k ChangeKind) deletes() bool { return strings.HasPrefix(string(k), "delete
 // Authorize checks the user's permissions on the broker that received a change, and returns the
 // permission that allows it. It resolves aliases and "latest" to their current targets, so that the
 // leader and each retry act on exactly what was authorized.
-func (v View) Authorize(c Change) (Change, Permission, error) {
+func (v UserView) Authorize(c Change) (Change, Permission, error) {
 	c.Subject, c.Mode = canonical(c.Subject), Mode(strings.ToUpper(string(c.Mode)))
-	if c.Kind == Register || c.Kind == DeleteVersion || c.Kind == DeleteSubject {
+	if c.Kind == ChangeRegister || c.Kind == ChangeDeleteVersion || c.Kind == ChangeDeleteSubject {
 		v, c.Subject = v.followAlias(c.Subject)
 	}
 	need := c.neededPermission()
@@ -92,17 +92,17 @@ func (v View) Authorize(c Change) (Change, Permission, error) {
 	case err != nil:
 	case !utf8.ValidString(c.Subject): // JSON encoding would alter the name
 		err = checkName(c.Subject)
-	case c.Kind == Register && !c.amendsLatest(): // only the leader knows which schema is amended
+	case c.Kind == ChangeRegister && !c.amendsLatest(): // only the leader knows which schema is amended
 		if c.Schema, err = v.checkSubmitted(c.Subject, c.Schema); err == nil {
 			c.SimilarIDs = v.maybeEquivalentIDs(c)
 		}
-	case c.Kind == SetConfig && alias != nil && *alias != "":
-		err = v.require(permissionFor(Describe, Qualify(contextOf(c.Subject), *alias)))
+	case c.Kind == ChangeSetConfig && alias != nil && *alias != "":
+		err = v.require(permissionFor(OperationDescribe, QualifySubject(contextOf(c.Subject), *alias)))
 	case c.Kind.deletes():
-		var d Decision
+		var d ChangePlan
 		d, err = v.State.decide(c)
 		c.Expected = d.Result
-		if err == nil && c.Kind == DeleteVersion {
+		if err == nil && c.Kind == ChangeDeleteVersion {
 			c.Version = d.Result.Versions[0]
 		}
 	}
@@ -111,27 +111,27 @@ func (v View) Authorize(c Change) (Change, Permission, error) {
 
 func (c Change) neededPermission() Permission {
 	switch {
-	case isContext(c.Subject), c.Kind == Register && c.ID > 0, c.Kind == SetMode && c.Mode == Import:
-		return Permission{Operation: Alter}
-	case c.Kind == Register:
-		return permissionFor(Write, c.Subject)
-	case c.Kind == DeleteVersion || c.Kind == DeleteSubject:
-		return permissionFor(Delete, c.Subject)
+	case isContext(c.Subject), c.Kind == ChangeRegister && c.ID > 0, c.Kind == ChangeSetMode && c.Mode == ModeImport:
+		return Permission{Operation: OperationAlter}
+	case c.Kind == ChangeRegister:
+		return permissionFor(OperationWrite, c.Subject)
+	case c.Kind == ChangeDeleteVersion || c.Kind == ChangeDeleteSubject:
+		return permissionFor(OperationDelete, c.Subject)
 	}
-	return permissionFor(AlterConfigs, c.Subject)
+	return permissionFor(OperationAlterConfigs, c.Subject)
 }
 
-// Decide returns the records for a change that Authorize returned. It does not change the state.
+// PlanChange returns the records for a change that Authorize returned. It does not change the state.
 // The caller must append them directly after the last record that the state has applied.
-func (s *State) Decide(c Change) (Decision, error) {
+func (s *State) PlanChange(c Change) (ChangePlan, error) {
 	d, err := s.decide(c)
 	if err == nil {
 		return d, nil
 	}
 	if code := AsError(err).Code; c.MaybeWritten && c.Kind.deletes() && isAlreadyDeleted(code) {
-		return Decision{Result: c.Expected}, nil
+		return ChangePlan{Result: c.Expected}, nil
 	}
-	return Decision{}, err
+	return ChangePlan{}, err
 }
 
 // isAlreadyDeleted reports whether this is the error code that a deletion gets when it is repeated
@@ -140,24 +140,24 @@ func isAlreadyDeleted(code int) bool {
 	return code == CodeNoSubject || code == CodeNoVersion || code == CodeSubjectDeleted || code == CodeVersionDeleted
 }
 
-func (s *State) decide(c Change) (Decision, error) {
+func (s *State) decide(c Change) (ChangePlan, error) {
 	switch c.Kind {
-	case Register:
+	case ChangeRegister:
 		d, err := s.register(c)
 		d.Records = append(d.Records, s.gapRecords(c)...)
 		return d, err
-	case DeleteVersion:
+	case ChangeDeleteVersion:
 		return s.deleteVersion(c.Subject, c.Version, c.Permanent)
-	case DeleteSubject:
+	case ChangeDeleteSubject:
 		return s.deleteSubject(c.Subject, c.Permanent)
-	case SetConfig:
+	case ChangeSetConfig:
 		return s.setConfig(c.Subject, c.Config, c.Unset, c.Principal)
-	case DeleteConfig:
+	case ChangeDeleteConfig:
 		return s.deleteSetting(keyConfig, c.Subject)
-	case SetMode:
+	case ChangeSetMode:
 		return s.setMode(c.Subject, c.Mode, c.Force, c.Principal)
-	case DeleteMode:
+	case ChangeDeleteMode:
 		return s.deleteSetting(keyMode, c.Subject)
 	}
-	return Decision{}, Errorf(CodeInternal, "Internal error: unknown registry operation %q", c.Kind)
+	return ChangePlan{}, Errorf(CodeInternal, "Internal error: unknown registry operation %q", c.Kind)
 }

@@ -12,15 +12,15 @@ import (
 // CompatibilityResult is the result of a compatibility check.
 type CompatibilityResult struct {
 	Reasons  []string // why the schema is not compatible
-	Warnings []string // only for a compatible schema; see schema.WarningChecker
+	Warnings []string // only for a compatible schema; see schema.CompatibilityWarner
 }
 
 // CheckCompatibility checks whether a schema is compatible with a version of a subject, under the
 // subject's compatibility level. Version 0 checks against the same versions as a registration. A
 // subject without live versions accepts every valid schema.
-func (v View) CheckCompatibility(subject string, version int32, s Schema, normalize bool) (CompatibilityResult, error) {
+func (v UserView) CheckCompatibility(subject string, version int32, s Schema, normalize bool) (CompatibilityResult, error) {
 	v, subject = v.followAlias(subject)
-	if err := v.require(permissionFor(Describe, subject)); err != nil {
+	if err := v.require(permissionFor(OperationDescribe, subject)); err != nil {
 		return CompatibilityResult{}, err
 	}
 	s, err := v.checkSubmitted(subject, s)
@@ -28,7 +28,7 @@ func (v View) CheckCompatibility(subject string, version int32, s Schema, normal
 		return CompatibilityResult{}, err
 	}
 	live := v.State.versions(subject, false)
-	c := v.State.candidate(subject, s.inherit(find(live, Latest)), normalize)
+	c := v.State.candidate(subject, s.inherit(find(live, LatestVersion)), normalize)
 	if version != 0 && len(live) > 0 {
 		e := find(live, version)
 		if e == nil {
@@ -80,7 +80,7 @@ func (c *candidate) compare(versions []*entry, warn bool) (CompatibilityResult, 
 			for _, r := range incompatibilities {
 				reasons = append(reasons, r.String()+about)
 			}
-			if w, ok := pair.reader.(schema.WarningChecker); ok && warn && len(reasons) == 0 && len(warnings) < schema.MaxIncompatibilities {
+			if w, ok := pair.reader.(schema.CompatibilityWarner); ok && warn && len(reasons) == 0 && len(warnings) < schema.MaxIncompatibilities {
 				for _, text := range w.Warnings(pair.writer) {
 					warnings = append(warnings, text+about)
 				}

@@ -5,23 +5,23 @@ import (
 	"slices"
 )
 
-func (s *State) deleteVersion(subject string, version int32, permanent bool) (Decision, error) {
-	versions := s.versions(subject, permanent || version != Latest)
+func (s *State) deleteVersion(subject string, version int32, permanent bool) (ChangePlan, error) {
+	versions := s.versions(subject, permanent || version != LatestVersion)
 	e := find(versions, version)
 	switch {
 	case len(versions) == 0:
-		return Decision{}, noSubject(subject)
+		return ChangePlan{}, noSubject(subject)
 	case e == nil:
-		return Decision{}, noVersion(subject, version)
+		return ChangePlan{}, noVersion(subject, version)
 	case permanent && !e.deleted.Load():
-		return Decision{}, Errorf(CodeVersionNotDeleted,
+		return ChangePlan{}, Errorf(CodeVersionNotDeleted,
 			"Version %d of subject '%s' must be soft deleted before it can be permanently deleted", e.version, subject)
 	case !permanent && e.deleted.Load():
-		return Decision{}, Errorf(CodeVersionDeleted,
+		return ChangePlan{}, Errorf(CodeVersionDeleted,
 			"Version %d of subject '%s' was soft deleted; set permanent=true to delete it permanently", e.version, subject)
 	}
 	gone := []*entry{e}
-	d := Decision{Result: Result{Versions: versionNumbers(gone)}}
+	d := ChangePlan{Result: ChangeResult{Versions: versionNumbers(gone)}}
 	if permanent {
 		d.Records = s.hardDeleteRecords(gone, len(versions) == 1)
 	} else {
@@ -30,30 +30,30 @@ func (s *State) deleteVersion(subject string, version int32, permanent bool) (De
 	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(gone, permanent))
 }
 
-func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) {
+func (s *State) deleteSubject(subject string, permanent bool) (ChangePlan, error) {
 	all := s.versions(subject, true)
 	live := visibleVersions(all, false)
 	switch {
 	case len(all) == 0:
-		return Decision{}, noSubject(subject)
+		return ChangePlan{}, noSubject(subject)
 	case permanent && len(live) > 0:
-		return Decision{}, Errorf(CodeSubjectNotDeleted,
+		return ChangePlan{}, Errorf(CodeSubjectNotDeleted,
 			"Subject '%s' must be soft deleted before it can be permanently deleted", subject)
 	case permanent:
-		d := Decision{s.hardDeleteRecords(all, true), Result{Versions: versionNumbers(all)}}
+		d := ChangePlan{s.hardDeleteRecords(all, true), ChangeResult{Versions: versionNumbers(all)}}
 		return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(all, true))
 	case len(live) == 0:
-		return Decision{}, Errorf(CodeSubjectDeleted, "Subject '%s' was soft deleted; set permanent=true to delete "+
+		return ChangePlan{}, Errorf(CodeSubjectDeleted, "Subject '%s' was soft deleted; set permanent=true to delete "+
 			"it permanently", subject)
 	}
 	// Compaction will drop the subject's earlier DELETE_SUBJECT record, so the new record must
 	// replace it: it also covers the versions that are already deleted. Versions that a
 	// CLEAR_SUBJECT record hides get tombstones.
-	d := Decision{Result: Result{Versions: versionNumbers(live)}}
+	d := ChangePlan{Result: ChangeResult{Versions: versionNumbers(live)}}
 	if len(get(s, s.mu.cleared, subject)) > 0 {
 		d.Records = append([]Record{s.highestIDsRecord()}, s.clearedTombstones(subject)...)
 	}
-	mark := subjectValue{Subject: subject, Version: find(all, Latest).version}
+	mark := subjectValue{Subject: subject, Version: find(all, LatestVersion).version}
 	d.Records = append(d.Records, subjectRecord(keyDeleteSubject, mark, ""))
 	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(live, false))
 }

@@ -13,7 +13,7 @@ import (
 
 // checkSubmitted runs the checks on a submitted schema that need no parser. It returns the schema
 // with its type set, and with references to the latest version resolved to version numbers.
-func (v View) checkSubmitted(subject string, s Schema) (Schema, error) {
+func (v UserView) checkSubmitted(subject string, s Schema) (Schema, error) {
 	var err error
 	if s.Type, err = schema.ParseType(string(s.Type)); err != nil {
 		return s, invalidSchemaError(err)
@@ -84,9 +84,9 @@ func (c *candidate) parse(isNew bool) error {
 	if err != nil {
 		return invalidSchemaError(err)
 	}
-	form := schema.FormStored
+	form := schema.TextFormStored
 	if c.normalize {
-		form = schema.FormNormalized
+		form = schema.TextFormNormalized
 	}
 	c.parsed, c.Text = parsed, parsed.Text(form)
 	return nil
@@ -191,15 +191,15 @@ func (c *candidate) sameReferences(e *entry) bool {
 }
 
 // Lookup returns the version of a subject that is the same schema as s.
-func (v View) Lookup(subject string, s Schema, normalize, deleted bool) (Version, error) {
-	return v.inAnyContext(subject, func(v View, subject string) (Version, error) {
+func (v UserView) Lookup(subject string, s Schema, normalize, deleted bool) (Version, error) {
+	return v.inAnyContext(subject, func(v UserView, subject string) (Version, error) {
 		return v.lookup(subject, v.State.versions(subject, deleted), s, normalize)
 	})
 }
 
-func (v View) lookup(subject string, versions []*entry, s Schema, normalize bool) (Version, error) {
+func (v UserView) lookup(subject string, versions []*entry, s Schema, normalize bool) (Version, error) {
 	none, missing := noSubject(subject), Errorf(CodeNoSchema, "Schema not found in subject '%s'", subject)
-	if err := v.require(permissionFor(Describe, subject)); err != nil {
+	if err := v.require(permissionFor(OperationDescribe, subject)); err != nil {
 		versions, none, missing = filter(versions, v.mayRead), err, err
 	}
 	if len(versions) == 0 {
@@ -214,7 +214,7 @@ func (v View) lookup(subject string, versions []*entry, s Schema, normalize bool
 	if e == nil && err == nil && c.normalize && c.Type == schema.Avro {
 		// Only the submitted schema is converted to the lossy form, so two stored schemas that
 		// differ in a default remain distinct.
-		s.Text = c.parsed.Text(schema.FormLossy)
+		s.Text = c.parsed.Text(schema.TextFormLossy)
 		e, _ = v.State.candidate(subject, s, true).findMatch(versions) // the lossy form may be invalid
 	}
 	if e == nil {
@@ -226,16 +226,16 @@ func (v View) lookup(subject string, versions []*entry, s Schema, normalize bool
 // FindRegistered returns the live version that satisfies a registration without any change. That
 // needs only the permission to read the subject, so producers that register their schema at startup
 // work with a read-only registry.
-func (v View) FindRegistered(c Change) (Version, bool) {
+func (v UserView) FindRegistered(c Change) (Version, bool) {
 	v, c.Subject = v.followAlias(c.Subject)
 	found, ok := v.findRegistered(c)
 	return found, ok && v.State.gapRecords(c) == nil
 }
 
-func (v View) findRegistered(c Change) (Version, bool) {
+func (v UserView) findRegistered(c Change) (Version, bool) {
 	live, s := v.State.versions(c.Subject, false), v.State.submitted(c)
 	if c.Version == 0 && c.amendsLatest() {
-		c.Version = Latest
+		c.Version = LatestVersion
 	}
 	lookUpIn := func(version int32) (Version, bool) {
 		asked := find(live, version)
@@ -251,5 +251,5 @@ func (v View) findRegistered(c Change) (Version, bool) {
 	// A wrong version number in the metadata is replaced when the schema is stored, and a retried
 	// request must not add a version.
 	s.Metadata = s.Metadata.withVersionProperty("")
-	return lookUpIn(cmp.Or(c.Version, Latest))
+	return lookUpIn(cmp.Or(c.Version, LatestVersion))
 }

@@ -31,9 +31,9 @@ func contextOf(subject string) string {
 	return context
 }
 
-// Qualify returns the canonical name of a subject that is given within a context, such as
+// QualifySubject returns the canonical name of a subject that is given within a context, such as
 // ".staging". A subject that names its own context keeps that context.
-func Qualify(context, subject string) string {
+func QualifySubject(context, subject string) string {
 	for context == defaultContext || strings.HasPrefix(subject, ":.") {
 		if !strings.HasPrefix(subject, ":.") {
 			return subject
@@ -45,7 +45,7 @@ func Qualify(context, subject string) string {
 	return ":" + context + ":" + subject
 }
 
-func canonical(subject string) string { return Qualify(defaultContext, subject) }
+func canonical(subject string) string { return QualifySubject(defaultContext, subject) }
 
 // isContext reports whether a canonical name denotes a context rather than a subject.
 func isContext(subject string) bool {

@@ -27,8 +27,8 @@ func (s *State) Parse(subject string, version int32) (_ schema.Schema, bytes int
 	return p.schema, p.bytes, p.err
 }
 
-// Print returns the text of a version in the given form.
-func (s *State) Print(v Version, form schema.Form) (string, error) {
+// FormatSchema returns the text of a version in the given form.
+func (s *State) FormatSchema(v Version, form schema.TextForm) (string, error) {
 	// The version may have been deleted since the query returned it.
 	e := find(s.versions(v.Subject, true), v.Version)
 	if e == nil || !e.equal(v.Schema) {
@@ -57,7 +57,7 @@ func (s *State) load(e *entry) *parsed {
 	if err != nil {
 		return &parsed{err: unusable(err)} // not cached: the reference may yet arrive
 	}
-	p := &parsed{bytes: source.ParsedBytes()}
+	p := &parsed{bytes: source.EstimateParsedSize()}
 	if p.schema, err = formats.Parse(source); err != nil {
 		p.err = unusable(err)
 	}
@@ -67,7 +67,7 @@ func (s *State) load(e *entry) *parsed {
 
 // source collects what the parser needs for a schema of a subject.
 func (s *State) source(subject string, sch Schema) (schema.Source, error) {
-	imports, err := schema.Resolve(qualified(subject, sch.References),
+	imports, err := schema.ResolveReferences(qualified(subject, sch.References),
 		func(r schema.Reference) (string, []schema.Reference, error) {
 			e := find(s.versions(r.Subject, true), r.Version)
 			if e == nil {
@@ -113,7 +113,7 @@ func (s *State) hasKey(e *entry, form keyForm, want [sha256.Size]byte) bool {
 	}
 	p, err := s.parse(e)
 	if err == nil && form >= expandedKey {
-		p, err = formats.Parse(schema.Source{Type: e.Type, Text: p.Text(schema.FormResolved)})
+		p, err = formats.Parse(schema.Source{Type: e.Type, Text: p.Text(schema.TextFormResolved)})
 	}
 	if err != nil {
 		return false

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// View is a State as one user sees it.
-type View struct {
+// UserView is a State as one user sees it.
+type UserView struct {
 	State *State
 	// Allowed reports whether the user has a permission. If it is nil, everything is allowed. Lists
 	// call it for each subject that they filter, so it must not write to the audit log;
@@ -29,11 +29,11 @@ type Operation string
 
 // The ACL operations that the registry checks.
 const (
-	Describe     Operation = "Describe"
-	Write        Operation = "Write"
-	Delete       Operation = "Delete"
-	AlterConfigs Operation = "AlterConfigs"
-	Alter        Operation = "Alter" // only on the cluster
+	OperationDescribe     Operation = "Describe"
+	OperationWrite        Operation = "Write"
+	OperationDelete       Operation = "Delete"
+	OperationAlterConfigs Operation = "AlterConfigs"
+	OperationAlter        Operation = "Alter" // only on the cluster
 )
 
 // permissionFor returns the permission for an operation on a subject. The subjects T-key and
@@ -49,11 +49,13 @@ func permissionFor(op Operation, subject string) Permission {
 	return Permission{op, name}
 }
 
-func (v View) may(n Permission) bool { return v.Allowed == nil || v.Allowed(n) }
+func (v UserView) may(n Permission) bool { return v.Allowed == nil || v.Allowed(n) }
 
-func (v View) mayDescribe(subject string) bool { return v.may(permissionFor(Describe, subject)) }
+func (v UserView) mayDescribe(subject string) bool {
+	return v.may(permissionFor(OperationDescribe, subject))
+}
 
-func (v View) require(n Permission) error {
+func (v UserView) require(n Permission) error {
 	if v.may(n) {
 		return nil
 	}
@@ -63,15 +65,15 @@ func (v View) require(n Permission) error {
 // followAlias resolves an alias. It returns the view to continue with, and the subject that the
 // name resolves to. An alias's target is one of its settings, so a user who may not read those
 // settings gets the same errors as for an ordinary subject of that name.
-func (v View) followAlias(subject string) (View, string) {
+func (v UserView) followAlias(subject string) (UserView, string) {
 	target := v.State.resolveAlias(subject)
 	if subject = canonical(subject); target != subject && !v.mayDescribe(subject) && !v.mayDescribe(target) {
-		v.aliasTopic, v.hiddenTopic = permissionFor(Describe, subject).Topic, permissionFor(Describe, target).Topic
+		v.aliasTopic, v.hiddenTopic = permissionFor(OperationDescribe, subject).Topic, permissionFor(OperationDescribe, target).Topic
 	}
 	return v, target
 }
 
-func (v View) deniedError(n Permission) error {
+func (v UserView) deniedError(n Permission) error {
 	resource := fmt.Sprintf("the topic %q", n.Topic)
 	switch n.Topic {
 	case "":
@@ -87,7 +89,7 @@ func (v View) deniedError(n Permission) error {
 
 // mayRead reports whether the user may describe the subject of a version, or may read a version
 // that references it. A consumer cannot decode a record without the references of its schema.
-func (v View) mayRead(e *entry) bool {
+func (v UserView) mayRead(e *entry) bool {
 	if v.mayDescribe(e.subject) {
 		return true
 	}
@@ -109,7 +111,7 @@ func (v View) mayRead(e *entry) bool {
 // firstReadable returns the first of the versions that the user may read. It prefers live versions,
 // and does not depend on their order, which compaction changes. Its error does not reveal a
 // subject.
-func (v View) firstReadable(entries []*entry) (*entry, error) {
+func (v UserView) firstReadable(entries []*entry) (*entry, error) {
 	var best *entry
 	for _, e := range entries {
 		if (best == nil || isPreferred(e, best)) && v.mayRead(e) {
@@ -117,7 +119,7 @@ func (v View) firstReadable(entries []*entry) (*entry, error) {
 		}
 	}
 	if best == nil {
-		n := permissionFor(Describe, slices.MinFunc(entries, byName).subject)
+		n := permissionFor(OperationDescribe, slices.MinFunc(entries, byName).subject)
 		return nil, &Error{
 			Code: CodeDenied, Denied: &n,
 			Message: "Access denied: this operation requires Describe on a topic whose subject contains the schema",
@@ -133,21 +135,21 @@ func isPreferred(a, b *entry) bool {
 	return byName(a, b) < 0
 }
 
-// TopicOf returns the topic whose ACLs apply to a subject.
-func TopicOf(subject string) string { return permissionFor(Describe, subject).Topic }
+// TopicOfSubject returns the topic whose ACLs apply to a subject.
+func TopicOfSubject(subject string) string { return permissionFor(OperationDescribe, subject).Topic }
 
 // The following methods reject a call before its body is read, so that a user without any
 // permission consumes no memory. Each rejects the call only if no body could succeed.
 
-// AuthorizeCheck returns an error unless the user may check a schema against a subject.
-func (v View) AuthorizeCheck(subject string) error {
+// AuthorizeCompatibilityCheck returns an error unless the user may check a schema against a subject.
+func (v UserView) AuthorizeCompatibilityCheck(subject string) error {
 	v, subject = v.followAlias(subject)
-	return v.require(permissionFor(Describe, subject))
+	return v.require(permissionFor(OperationDescribe, subject))
 }
 
 // AuthorizeLookup returns an error unless the user may read some version of a subject.
-func (v View) AuthorizeLookup(subject string) error {
-	err := v.AuthorizeCheck(subject)
+func (v UserView) AuthorizeLookup(subject string) error {
+	err := v.AuthorizeCompatibilityCheck(subject)
 	if err != nil && slices.ContainsFunc(v.State.versions(v.State.resolveAlias(subject), true), v.mayRead) {
 		return nil
 	}
@@ -156,23 +158,23 @@ func (v View) AuthorizeLookup(subject string) error {
 
 // AuthorizeRegister returns an error unless the user may add a version to a subject, import one, or
 // register a schema that the subject already has.
-func (v View) AuthorizeRegister(subject string) error {
-	if v.AuthorizeLookup(subject) == nil || v.may(Permission{Operation: Alter}) {
+func (v UserView) AuthorizeRegister(subject string) error {
+	if v.AuthorizeLookup(subject) == nil || v.may(Permission{Operation: OperationAlter}) {
 		return nil
 	}
 	v, subject = v.followAlias(subject)
-	return v.require(Change{Kind: Register, Subject: canonical(subject)}.neededPermission())
+	return v.require(Change{Kind: ChangeRegister, Subject: canonical(subject)}.neededPermission())
 }
 
 // AuthorizeSetConfig returns an error unless the user may change the settings of a subject or context.
-func (v View) AuthorizeSetConfig(subject string) error {
-	return v.require(Change{Kind: SetConfig, Subject: canonical(subject)}.neededPermission())
+func (v UserView) AuthorizeSetConfig(subject string) error {
+	return v.require(Change{Kind: ChangeSetConfig, Subject: canonical(subject)}.neededPermission())
 }
 
 // AuthorizeSetMode returns an error unless the user may set at least one mode on a subject or
 // context.
-func (v View) AuthorizeSetMode(subject string) error {
-	if v.may(Permission{Operation: Alter}) { // for IMPORT
+func (v UserView) AuthorizeSetMode(subject string) error {
+	if v.may(Permission{Operation: OperationAlter}) { // for IMPORT
 		return nil
 	}
 	return v.AuthorizeSetConfig(subject)

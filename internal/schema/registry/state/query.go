@@ -56,7 +56,7 @@ func versionNumbers(entries []*entry) []int32 {
 
 // Subjects returns the sorted subjects that the user may describe. With DeletedOnly, they are those
 // without a live version.
-func (v View) Subjects(f Filter) []string {
+func (v UserView) Subjects(f Filter) []string {
 	prefix, anywhere := strings.CutPrefix(f.Prefix, AllContexts)
 	context, prefix := splitContext(prefix)
 	list := []string{}
@@ -75,7 +75,7 @@ func (v View) Subjects(f Filter) []string {
 }
 
 // Schemas returns the versions of the subjects that the user may describe, sorted.
-func (v View) Schemas(f Filter) []Version {
+func (v UserView) Schemas(f Filter) []Version {
 	var entries []*entry
 	for _, subject := range v.Subjects(Filter{Prefix: f.Prefix, Deleted: true}) {
 		entries = append(entries, f.apply(v.State.versions(subject, true))...)
@@ -85,7 +85,7 @@ func (v View) Schemas(f Filter) []Version {
 
 // Contexts returns the default context and the others, sorted. It leaves out a context that has
 // subjects if the user may describe none of them.
-func (v View) Contexts() []string {
+func (v UserView) Contexts() []string {
 	shown := cloneMap(v.State, v.State.mu.contexts)
 	subjects := cloneMap(v.State, v.State.mu.subjects)
 	for subject := range subjects {
@@ -100,9 +100,9 @@ func (v View) Contexts() []string {
 }
 
 // subject returns the versions of a subject or its alias, if the user may describe it.
-func (v View) subject(subject string, deleted bool) ([]*entry, error) {
+func (v UserView) subject(subject string, deleted bool) ([]*entry, error) {
 	v, subject = v.followAlias(subject)
-	if err := v.require(permissionFor(Describe, subject)); err != nil {
+	if err := v.require(permissionFor(OperationDescribe, subject)); err != nil {
 		return nil, err
 	}
 	if versions := v.State.versions(subject, deleted); len(versions) > 0 {
@@ -112,13 +112,13 @@ func (v View) subject(subject string, deleted bool) ([]*entry, error) {
 }
 
 // Versions returns the numbers of a subject's versions.
-func (v View) Versions(subject string, f Filter) ([]int32, error) {
+func (v UserView) Versions(subject string, f Filter) ([]int32, error) {
 	versions, err := v.subject(subject, f.Deleted || f.DeletedOnly)
 	return versionNumbers(f.apply(versions)), err
 }
 
 // VersionsDeletedAsNegative returns the numbers of all versions of a subject, the soft-deleted ones negated.
-func (v View) VersionsDeletedAsNegative(subject string) ([]int32, error) {
+func (v UserView) VersionsDeletedAsNegative(subject string) ([]int32, error) {
 	versions, err := v.subject(subject, true)
 	numbers := versionNumbers(versions)
 	for i, e := range versions {
@@ -130,8 +130,8 @@ func (v View) VersionsDeletedAsNegative(subject string) ([]int32, error) {
 }
 
 // Version returns one version of a subject; with deleted, also a soft-deleted one.
-func (v View) Version(subject string, version int32, deleted bool) (Version, error) {
-	return v.inAnyContext(subject, func(v View, subject string) (Version, error) {
+func (v UserView) Version(subject string, version int32, deleted bool) (Version, error) {
+	return v.inAnyContext(subject, func(v UserView, subject string) (Version, error) {
 		e, err := v.version(subject, version, deleted)
 		if err != nil {
 			return Version{}, err
@@ -144,14 +144,14 @@ func (v View) Version(subject string, version int32, deleted bool) (Version, err
 // does not exist in the default context, it returns the result from the first other context in
 // which the query succeeds. A subject in the default context hides the others, because locateID
 // could mistake their ids for its own.
-func (v View) inAnyContext(name string, query func(View, string) (Version, error)) (Version, error) {
+func (v UserView) inAnyContext(name string, query func(UserView, string) (Version, error)) (Version, error) {
 	v, subject := v.followAlias(name)
 	found, err := query(v, subject)
 	if err == nil || strings.HasPrefix(name, ":.") || len(v.State.versions(subject, true)) > 0 {
 		return found, err
 	}
 	for _, context := range slices.Sorted(maps.Keys(cloneMap(v.State, v.State.mu.highestIDs))) {
-		if other := Qualify(context, subject); len(v.State.versions(other, true)) > 0 {
+		if other := QualifySubject(context, subject); len(v.State.versions(other, true)) > 0 {
 			if found, err := query(v, other); err == nil {
 				return found, nil
 			}
@@ -160,17 +160,17 @@ func (v View) inAnyContext(name string, query func(View, string) (Version, error
 	return found, err
 }
 
-func (v View) version(subject string, version int32, deleted bool) (*entry, error) {
+func (v UserView) version(subject string, version int32, deleted bool) (*entry, error) {
 	versions := v.State.versions(subject, deleted)
 	// A soft-deleted version is the latest only if there is no live one.
-	if live := visibleVersions(versions, !deleted); version == Latest && len(live) > 0 {
+	if live := visibleVersions(versions, !deleted); version == LatestVersion && len(live) > 0 {
 		versions = live
 	}
 	switch e := find(versions, version); {
 	case e != nil && v.mayRead(e):
 		return e, nil
 	case e != nil || !v.mayDescribe(subject):
-		return nil, v.deniedError(permissionFor(Describe, subject))
+		return nil, v.deniedError(permissionFor(OperationDescribe, subject))
 	case len(versions) == 0:
 		return nil, noSubject(subject)
 	}
@@ -178,7 +178,7 @@ func (v View) version(subject string, version int32, deleted bool) (*entry, erro
 }
 
 // LatestWithProperties returns the latest version whose metadata has all the properties.
-func (v View) LatestWithProperties(subject string, properties map[string]string, deleted bool) (Version, error) {
+func (v UserView) LatestWithProperties(subject string, properties map[string]string, deleted bool) (Version, error) {
 	versions, err := v.subject(subject, deleted)
 	if err != nil {
 		return Version{}, err
@@ -190,7 +190,7 @@ func (v View) LatestWithProperties(subject string, properties map[string]string,
 		return Version{}, Errorf(CodeNoSchema,
 			"Schema not found: no version of '%s' has the requested metadata properties", subject)
 	}
-	return find(versions, Latest).toVersion(), nil
+	return find(versions, LatestVersion).toVersion(), nil
 }
 
 func (s Schema) property(name string) string {
@@ -201,7 +201,7 @@ func (s Schema) property(name string) string {
 }
 
 // ReferencedBy returns the sorted ids of the readable schemas that reference a version.
-func (v View) ReferencedBy(subject string, version int32, deleted bool) ([]int32, error) {
+func (v UserView) ReferencedBy(subject string, version int32, deleted bool) ([]int32, error) {
 	v, subject = v.followAlias(subject)
 	e, err := v.version(subject, version, true)
 	if err != nil {
@@ -215,9 +215,9 @@ func (v View) ReferencedBy(subject string, version int32, deleted bool) ([]int32
 	return slices.Compact(ids), nil
 }
 
-// ByID returns a live or soft-deleted version with the given id. hint is a subject, a context or
+// SchemaByID returns a live or soft-deleted version with the given id. hint is a subject, a context or
 // "". It selects the context, and the subject among those that have the id.
-func (v View) ByID(id int32, hint string) (Version, error) {
+func (v UserView) SchemaByID(id int32, hint string) (Version, error) {
 	holders, hinted := v.State.locateID(id, hint)
 	if len(holders) == 0 {
 		return Version{}, Errorf(CodeNoSchema, "Schema %d not found", id)
@@ -255,16 +255,16 @@ func (s *State) locateID(id int32, hint string) (holders []*entry, hinted *entry
 		return holders, hinted
 	}
 	for _, context := range slices.Sorted(maps.Keys(cloneMap(s, s.mu.highestIDs))) {
-		if others, e := under(Qualify(context, subject)); e != nil {
+		if others, e := under(QualifySubject(context, subject)); e != nil {
 			return others, e
 		}
 	}
 	return holders, nil
 }
 
-// VersionsByID returns the readable versions that have an id, sorted. hint is as for ByID.
-func (v View) VersionsByID(id int32, hint string, deleted bool) ([]Version, error) {
-	if _, err := v.ByID(id, hint); err != nil {
+// VersionsByID returns the readable versions that have an id, sorted. hint is as for SchemaByID.
+func (v UserView) VersionsByID(id int32, hint string, deleted bool) ([]Version, error) {
+	if _, err := v.SchemaByID(id, hint); err != nil {
 		return nil, err
 	}
 	holders, _ := v.State.locateID(id, hint)
@@ -273,8 +273,8 @@ func (v View) VersionsByID(id int32, hint string, deleted bool) ([]Version, erro
 	return toVersions(holders), nil
 }
 
-// ByGUID returns a version, live or soft-deleted, that has a GUID.
-func (v View) ByGUID(guid [16]byte) (Version, error) {
+// SchemaByGUID returns a version, live or soft-deleted, that has a GUID.
+func (v UserView) SchemaByGUID(guid [16]byte) (Version, error) {
 	holders := get(v.State, v.State.mu.guids, guid)
 	if len(holders) == 0 {
 		return Version{}, Errorf(CodeNoSchema, "Schema %s not found", schema.FormatGUID(guid))
@@ -293,8 +293,8 @@ type ContextID struct {
 }
 
 // IDsByGUID returns the sorted ids of the readable versions that have a GUID.
-func (v View) IDsByGUID(guid [16]byte) ([]ContextID, error) {
-	if _, err := v.ByGUID(guid); err != nil {
+func (v UserView) IDsByGUID(guid [16]byte) ([]ContextID, error) {
+	if _, err := v.SchemaByGUID(guid); err != nil {
 		return nil, err
 	}
 	var ids []ContextID

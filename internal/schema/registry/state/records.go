@@ -123,7 +123,7 @@ func readSchemaValue(value []byte) (schemaValue, error) {
 	return v, err
 }
 
-// unquote returns the content of a JSON string, if b is exactly one valid string.
+// unquote returns the content of a EncodeJSON string, if b is exactly one valid string.
 func unquote(b []byte) (string, bool) {
 	text, err := jsontext.AppendUnquote(make([]byte, 0, 4<<10), b) // on the stack, if it fits
 	return string(text), err == nil
@@ -154,15 +154,15 @@ func (v Version) Record() Record { return v.record("") }
 
 func (v Version) record(principal string) Record {
 	k := key{Type: keySchema, Subject: v.Subject, Version: v.Version}
-	return Record{k.bytes(), JSON(schemaValue{v.Subject, v.Version, v.ID, v.Schema, v.Deleted}), principal}
+	return Record{k.bytes(), EncodeJSON(schemaValue{v.Subject, v.Version, v.ID, v.Schema, v.Deleted}), principal}
 }
 
 func subjectRecord(keyType string, v subjectValue, principal string) Record {
-	return Record{key{Type: keyType, Subject: v.Subject}.bytes(), JSON(v), principal}
+	return Record{key{Type: keyType, Subject: v.Subject}.bytes(), EncodeJSON(v), principal}
 }
 
-// JSON encodes a record's value or a response of the API. It does not escape <, > and &.
-func JSON[T any](v T) []byte {
+// EncodeJSON encodes a record's value or a response of the API. It does not escape <, > and &.
+func EncodeJSON[T any](v T) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)

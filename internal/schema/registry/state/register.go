@@ -13,32 +13,32 @@ import (
 	"github.com/karstlog/karst/internal/schema/formats"
 )
 
-func (s *State) register(c Change) (Decision, error) {
+func (s *State) register(c Change) (ChangePlan, error) {
 	if isContext(c.Subject) {
-		return Decision{}, Errorf(CodeInvalidSubject, "Invalid subject %q: the name is empty", c.Subject)
+		return ChangePlan{}, Errorf(CodeInvalidSubject, "Invalid subject %q: the name is empty", c.Subject)
 	}
 	if err := checkName(c.Subject); err != nil {
-		return Decision{}, err
+		return ChangePlan{}, err
 	}
-	if c.Version < Latest {
-		return Decision{}, Errorf(CodeInvalidVersion, "Invalid version %d: it must be the next version number or -1", c.Version)
+	if c.Version < LatestVersion {
+		return ChangePlan{}, Errorf(CodeInvalidVersion, "Invalid version %d: it must be the next version number or -1", c.Version)
 	}
-	if known, ok := (View{State: s}).findRegistered(c); ok {
-		return Decision{Result: Result{Version: known}}, nil
+	if known, ok := (UserView{State: s}).findRegistered(c); ok {
+		return ChangePlan{Result: ChangeResult{Version: known}}, nil
 	}
 	var err error
-	if c.Schema, err = (View{State: s}).checkSubmitted(c.Subject, s.submitted(c)); err != nil {
-		return Decision{}, err
+	if c.Schema, err = (UserView{State: s}).checkSubmitted(c.Subject, s.submitted(c)); err != nil {
+		return ChangePlan{}, err
 	}
 	switch mode := s.mode(c.Subject); {
-	case c.ID > 0 && (mode == Import || mode == ReadWrite && c.Force):
+	case c.ID > 0 && (mode == ModeImport || mode == ModeReadWrite && c.Force):
 		return s.importVersion(c)
-	case mode == Import:
-		return Decision{}, Errorf(CodeNotPermitted, "Subject '%s' is in IMPORT mode, so a schema id is required", c.Subject)
-	case mode != ReadWrite:
-		return Decision{}, s.checkWritable(c.Subject)
+	case mode == ModeImport:
+		return ChangePlan{}, Errorf(CodeNotPermitted, "Subject '%s' is in IMPORT mode, so a schema id is required", c.Subject)
+	case mode != ModeReadWrite:
+		return ChangePlan{}, s.checkWritable(c.Subject)
 	case c.ID > 0:
-		return Decision{}, Errorf(CodeNotPermitted, "Subject '%s' accepts an id only in IMPORT mode", c.Subject)
+		return ChangePlan{}, Errorf(CodeNotPermitted, "Subject '%s' accepts an id only in IMPORT mode", c.Subject)
 	}
 	return s.addVersion(c)
 }
@@ -53,45 +53,45 @@ func (c Change) amendsLatest() bool {
 
 // submitted returns the schema of a registration, completed from the version that it amends.
 func (s *State) submitted(c Change) Schema {
-	e, sch := find(s.versions(c.Subject, false), Latest), c.Schema
+	e, sch := find(s.versions(c.Subject, false), LatestVersion), c.Schema
 	if c.amendsLatest() && e != nil && (sch.Type == "" || strings.EqualFold(string(sch.Type), string(e.Type))) {
 		sch.Type, sch.Text, sch.References = e.Type, e.Text, e.References
 	}
 	return sch
 }
 
-func (s *State) addVersion(c Change) (Decision, error) {
+func (s *State) addVersion(c Change) (ChangePlan, error) {
 	all := s.versions(c.Subject, true)
 	live := visibleVersions(all, false)
 	next, err := nextVersion(all)
 	if err != nil {
-		return Decision{}, err
+		return ChangePlan{}, err
 	}
-	sch := c.Schema.inherit(find(live, Latest))
+	sch := c.Schema.inherit(find(live, LatestVersion))
 	if c.Version != 0 || sch.property(versionProperty) != "" {
 		sch.Metadata = sch.Metadata.withVersionProperty(versionText(next))
 	}
 	cand := s.candidate(c.Subject, sch, c.Normalize)
 	if err := cmp.Or(s.checkNoDefaults(c.Subject), cand.checkNew()); err != nil {
-		return Decision{}, err
+		return ChangePlan{}, err
 	}
 	compat, err := cand.compare(live, false)
 	if err != nil {
-		return Decision{}, err
+		return ChangePlan{}, err
 	}
 	if len(compat.Reasons) > 0 {
-		return Decision{}, Errorf(CodeIncompatible, "The schema is incompatible with an earlier schema for subject '%s': %s",
+		return ChangePlan{}, Errorf(CodeIncompatible, "The schema is incompatible with an earlier schema for subject '%s': %s",
 			c.Subject, strings.Join(compat.Reasons, "; "))
 	}
 	v := Version{Subject: c.Subject, Version: next, Schema: cand.Schema}
 	if c.Version > 0 && c.Version != v.Version {
-		return Decision{}, Errorf(CodeInvalidSchema, "The next version of subject '%s' is %d, not %d",
+		return ChangePlan{}, Errorf(CodeInvalidSchema, "The next version of subject '%s' is %d, not %d",
 			c.Subject, v.Version, c.Version)
 	}
 	if e := cand.findReusableID(all, c.SimilarIDs); e != nil {
 		v.ID, v.Schema = e.id, e.Schema
 	} else if v.ID = get(s, s.mu.highestIDs, contextOf(c.Subject)) + 1; v.ID < 0 {
-		return Decision{}, Errorf(CodeNotPermitted, "Context '%s' has run out of schema ids: %d is already in use",
+		return ChangePlan{}, Errorf(CodeNotPermitted, "Context '%s' has run out of schema ids: %d is already in use",
 			contextOf(c.Subject), math.MaxInt32)
 	}
 	d := s.decideNewVersion(v, c.Principal)
@@ -150,7 +150,7 @@ func (c *candidate) parseNew(source schema.Source) (schema.Schema, error) {
 	}
 	if validate := c.state.config(c.subject).Validate; validate != nil {
 		source.Lax = !*validate
-	} else if latest := find(c.state.versions(c.subject, false), Latest); latest != nil {
+	} else if latest := find(c.state.versions(c.subject, false), LatestVersion); latest != nil {
 		source.Previous = c.state.load(latest).schema
 	}
 	parsed, err := formats.Parse(source)
@@ -165,7 +165,7 @@ func (c *candidate) parseNew(source schema.Source) (schema.Schema, error) {
 }
 
 func nextVersion(all []*entry) (int32, error) {
-	latest := find(all, Latest)
+	latest := find(all, LatestVersion)
 	switch {
 	case latest == nil:
 		return 1, nil
@@ -180,11 +180,11 @@ func nextVersion(all []*entry) (int32, error) {
 const maxSimilarIDs = 100
 
 // maybeEquivalentIDs returns the newest ids whose schemas may be equivalent to the schema being
-// registered. Avro and JSON Schema are stored in a canonical form, so their GUID finds them.
+// registered. Avro and EncodeJSON Schema are stored in a canonical form, so their GUID finds them.
 // Protobuf is stored as given, so it is looked up by the name of its message. A subject that reuses
 // an id also gets that id's text, comments included, so only ids that the user may already read
 // count.
-func (v View) maybeEquivalentIDs(c Change) (ids []int32) {
+func (v UserView) maybeEquivalentIDs(c Change) (ids []int32) {
 	if c.Schema.Type != schema.Protobuf {
 		return nil
 	}
@@ -194,7 +194,7 @@ func (v View) maybeEquivalentIDs(c Change) (ids []int32) {
 	}
 	parts := strings.Split(cand.parsed.RecordName([]int{0}), ".")
 	slices.Reverse(parts) // the message's own name is the most selective part
-	for _, e := range v.State.versionsInScope(Qualify(contextOf(c.Subject), "")) {
+	for _, e := range v.State.versionsInScope(QualifySubject(contextOf(c.Subject), "")) {
 		isMissing := func(part string) bool { return !strings.Contains(e.Text, part) }
 		if e.Type == cand.Type && !slices.ContainsFunc(parts, isMissing) && cand.sameReferences(e) && v.mayRead(e) {
 			ids = append(ids, e.id)
@@ -236,21 +236,21 @@ func (c *candidate) findReusableID(own []*entry, similarIDs []int32) *entry {
 
 // importVersion stores a schema under a given id. The text is stored unchanged, which preserves the
 // GUID. It need not parse, because other registries have accepted schemas that Karst cannot read.
-func (s *State) importVersion(c Change) (Decision, error) {
+func (s *State) importVersion(c Change) (ChangePlan, error) {
 	if c.Schema.Type != schema.Protobuf && !json.Valid([]byte(c.Schema.Text)) {
-		return Decision{}, invalidSchemaError(errors.New("cannot import the schema: it is not valid JSON"))
+		return ChangePlan{}, invalidSchemaError(errors.New("cannot import the schema: it is not valid JSON"))
 	}
 	if e := first(s.versionsWithID(schemaID{contextOf(c.Subject), c.ID})); e != nil && !e.equal(c.Schema) {
-		return Decision{}, Errorf(CodeNotPermitted, "Id %d already belongs to another schema", c.ID)
+		return ChangePlan{}, Errorf(CodeNotPermitted, "Id %d already belongs to another schema", c.ID)
 	}
 	all := s.versions(c.Subject, true)
 	v := Version{Subject: c.Subject, Version: c.Version, ID: c.ID, Schema: c.Schema, Deleted: c.Deleted}
 	if v.Version <= 0 {
 		var err error
-		if e := find(filter(visibleVersions(all, c.Deleted), func(e *entry) bool { return e.id == c.ID }), Latest); e != nil {
+		if e := find(filter(visibleVersions(all, c.Deleted), func(e *entry) bool { return e.id == c.ID }), LatestVersion); e != nil {
 			v.Version = e.version
 		} else if v.Version, err = nextVersion(all); err != nil {
-			return Decision{}, err
+			return ChangePlan{}, err
 		}
 	}
 	e := find(all, v.Version)
@@ -258,10 +258,10 @@ func (s *State) importVersion(c Change) (Decision, error) {
 	case e == nil:
 		return s.decideNewVersion(v, c.Principal), nil
 	case e.id != c.ID || !e.equal(c.Schema):
-		return Decision{}, Errorf(CodeNotPermitted, "Version %d of subject '%s' cannot be imported: it "+
+		return ChangePlan{}, Errorf(CodeNotPermitted, "Version %d of subject '%s' cannot be imported: it "+
 			"already exists and contains the schema with id %d", e.version, c.Subject, e.id)
 	}
-	d := Decision{Result: Result{Version: e.toVersion()}}
+	d := ChangePlan{Result: ChangeResult{Version: e.toVersion()}}
 	if d.Result.Version.Deleted && !c.Deleted {
 		d.Result.Version.Deleted = false
 		d.Records = s.softDeleteRecords(e, false)
@@ -270,11 +270,11 @@ func (s *State) importVersion(c Change) (Decision, error) {
 }
 
 // decideNewVersion returns the records that store a new version.
-func (s *State) decideNewVersion(v Version, principal string) Decision {
-	var d Decision
+func (s *State) decideNewVersion(v Version, principal string) ChangePlan {
+	var d ChangePlan
 	if context := contextOf(v.Subject); context != defaultContext && !get(s, s.mu.contexts, context) {
 		k := key{Type: keyContext, Context: context}
-		d.Records = []Record{{k.bytes(), JSON(contextValue{"default", context}), principal}}
+		d.Records = []Record{{k.bytes(), EncodeJSON(contextValue{"default", context}), principal}}
 	}
 	if slices.Contains(get(s, s.mu.cleared, v.Subject), v.Version) {
 		d.Records = append(d.Records, s.highestIDsRecord()) // the new record replaces one with another id

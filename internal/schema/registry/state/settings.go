@@ -11,18 +11,18 @@ import (
 
 // Config holds the settings of a subject, a context or the registry. A zero field is not set.
 type Config struct {
-	Alias     *string            `json:"alias,omitempty"`
-	Normalize *bool              `json:"normalize,omitempty"`
-	Level     CompatibilityLevel `json:"compatibilityLevel,omitempty"`
-	Policy    schema.Policy      `json:"compatibilityPolicy,omitempty"`
-	Group     *string            `json:"compatibilityGroup,omitempty"`
-	Validate  *bool              `json:"validateNewSchemas,omitempty"`
-	ConfluentOnly
+	Alias     *string                    `json:"alias,omitempty"`
+	Normalize *bool                      `json:"normalize,omitempty"`
+	Level     CompatibilityLevel         `json:"compatibilityLevel,omitempty"`
+	Policy    schema.CompatibilityPolicy `json:"compatibilityPolicy,omitempty"`
+	Group     *string                    `json:"compatibilityGroup,omitempty"`
+	Validate  *bool                      `json:"validateNewSchemas,omitempty"`
+	ConfluentOnlyConfig
 }
 
-// ConfluentOnly holds the settings that only Confluent's registry can set. Karst preserves and
+// ConfluentOnlyConfig holds the settings that only Confluent's registry can set. Karst preserves and
 // returns them.
-type ConfluentOnly struct {
+type ConfluentOnlyConfig struct {
 	AliasForDEKs     *json.RawMessage `json:"aliasForDeks,omitempty"`
 	ValidateFields   *json.RawMessage `json:"validateFields,omitempty"`
 	ValidateRules    *json.RawMessage `json:"validateRules,omitempty"`
@@ -34,11 +34,11 @@ type ConfluentOnly struct {
 
 // withDefaults returns c with its unset fields filled in from other.
 func (c Config) withDefaults(other Config) Config {
-	f, o := c.ConfluentOnly, other.ConfluentOnly
+	f, o := c.ConfluentOnlyConfig, other.ConfluentOnlyConfig
 	return Config{
 		cmp.Or(c.Alias, other.Alias), cmp.Or(c.Normalize, other.Normalize), cmp.Or(c.Level, other.Level),
 		cmp.Or(c.Policy, other.Policy), cmp.Or(c.Group, other.Group), cmp.Or(c.Validate, other.Validate),
-		ConfluentOnly{
+		ConfluentOnlyConfig{
 			cmp.Or(f.AliasForDEKs, o.AliasForDEKs), cmp.Or(f.ValidateFields, o.ValidateFields),
 			cmp.Or(f.ValidateRules, o.ValidateRules),
 			cmp.Or(f.DefaultMetadata, o.DefaultMetadata), cmp.Or(f.OverrideMetadata, o.OverrideMetadata),
@@ -47,14 +47,14 @@ func (c Config) withDefaults(other Config) Config {
 	}
 }
 
-// without returns c without the settings that have these names in JSON.
+// without returns c without the settings that have these names in EncodeJSON.
 func (c Config) without(names []string) (rest Config) {
 	var members map[string]json.RawMessage
-	_ = json.Unmarshal(JSON(c), &members) // cannot fail on JSON encoded here
+	_ = json.Unmarshal(EncodeJSON(c), &members) // cannot fail on EncodeJSON encoded here
 	for _, name := range names {
 		delete(members, name)
 	}
-	_ = json.Unmarshal(JSON(members), &rest)
+	_ = json.Unmarshal(EncodeJSON(members), &rest)
 	return rest
 }
 
@@ -70,11 +70,11 @@ func CompatibilityLevels() []CompatibilityLevel {
 // Mode specifies which changes a subject accepts.
 type Mode string
 
-// The modes. Any other mode that another registry has stored is treated as ReadOnly.
+// The modes. Any other mode that another registry has stored is treated as ModeReadOnly.
 const (
-	ReadWrite Mode = "READWRITE"
-	ReadOnly  Mode = "READONLY"
-	Import    Mode = "IMPORT"
+	ModeReadWrite Mode = "READWRITE"
+	ModeReadOnly  Mode = "READONLY"
+	ModeImport    Mode = "IMPORT"
 )
 
 // setting returns the CONFIG or MODE record of a subject or context.
@@ -88,7 +88,7 @@ func (s *State) setting(keyType, scope string) (subjectValue, bool) {
 // settingScopes returns the scopes from which a subject or context inherits its settings, the most
 // specific first.
 func settingScopes(subject string) []string {
-	return []string{subject, Qualify(contextOf(subject), ""), Qualify(globalContext, "")}
+	return []string{subject, QualifySubject(contextOf(subject), ""), QualifySubject(globalContext, "")}
 }
 
 // config returns the effective settings of a subject or context.
@@ -108,20 +108,20 @@ func (s *State) mode(subject string) Mode {
 			return v.Mode
 		}
 	}
-	return ReadWrite
+	return ModeReadWrite
 }
 
 // resolveAlias returns the subject that a name resolves to. An alias of an alias is not followed.
 func (s *State) resolveAlias(subject string) string {
 	subject = canonical(subject)
 	if v, _ := s.setting(keyConfig, subject); v.Alias != nil && *v.Alias != "" && !isContext(subject) {
-		return Qualify(contextOf(subject), *v.Alias)
+		return QualifySubject(contextOf(subject), *v.Alias)
 	}
 	return subject
 }
 
 func (s *State) checkWritable(subject string) error {
-	if m := s.mode(subject); m != ReadWrite && m != Import {
+	if m := s.mode(subject); m != ModeReadWrite && m != ModeImport {
 		return Errorf(CodeNotPermitted, "%s is in %s mode and does not accept changes", describe(subject), m)
 	}
 	return nil
@@ -141,7 +141,7 @@ func describe(subject string) string {
 // Config returns the settings of a subject or context. If inherited is set, or the subject is "",
 // it returns the effective settings, including inherited ones. Every user may read the settings of
 // a context.
-func (v View) Config(subject string, inherited bool) (Config, error) {
+func (v UserView) Config(subject string, inherited bool) (Config, error) {
 	subject = canonical(subject)
 	own, err := v.setting(keyConfig, subject, inherited)
 	if err == nil && (inherited || subject == "") {
@@ -151,7 +151,7 @@ func (v View) Config(subject string, inherited bool) (Config, error) {
 }
 
 // Mode returns the mode of a subject or context, by the same rules as Config.
-func (v View) Mode(subject string, inherited bool) (Mode, error) {
+func (v UserView) Mode(subject string, inherited bool) (Mode, error) {
 	subject = canonical(subject)
 	if _, err := v.setting(keyMode, subject, inherited); err != nil {
 		return "", err
@@ -159,9 +159,9 @@ func (v View) Mode(subject string, inherited bool) (Mode, error) {
 	return v.State.mode(subject), nil
 }
 
-func (v View) setting(keyType, subject string, inherited bool) (subjectValue, error) {
+func (v UserView) setting(keyType, subject string, inherited bool) (subjectValue, error) {
 	if !isContext(subject) && !v.mayDescribe(subject) {
-		return subjectValue{}, v.deniedError(permissionFor(Describe, subject))
+		return subjectValue{}, v.deniedError(permissionFor(OperationDescribe, subject))
 	}
 	own, ok := v.State.setting(keyType, subject)
 	switch {
@@ -173,28 +173,28 @@ func (v View) setting(keyType, subject string, inherited bool) (subjectValue, er
 	return own, Errorf(CodeNoConfig, "%s has no settings of its own", describe(subject))
 }
 
-func (s *State) setConfig(subject string, c Config, unset []string, principal string) (Decision, error) {
-	c.Level, c.Policy = CompatibilityLevel(strings.ToUpper(string(c.Level))), schema.Policy(strings.ToUpper(string(c.Policy)))
+func (s *State) setConfig(subject string, c Config, unset []string, principal string) (ChangePlan, error) {
+	c.Level, c.Policy = CompatibilityLevel(strings.ToUpper(string(c.Level))), schema.CompatibilityPolicy(strings.ToUpper(string(c.Policy)))
 	if c == (Config{}) && len(unset) == 0 {
-		return Decision{}, Errorf(CodeInvalidConfig, "The request must set at least one of compatibility, "+
+		return ChangePlan{}, Errorf(CodeInvalidConfig, "The request must set at least one of compatibility, "+
 			"compatibilityGroup, compatibilityPolicy, normalize, validateNewSchemas or alias")
 	}
 	if err := cmp.Or(checkName(subject), checkConfig(subject, c), s.checkWritable(subject)); err != nil {
-		return Decision{}, err
+		return ChangePlan{}, err
 	}
 	own, _ := s.setting(keyConfig, subject)
 	merged := c.withDefaults(own.without(unset))
 	if merged == (Config{}) {
-		return Decision{Records: s.tombstones(key{Type: keyConfig, Subject: subject})}, nil
+		return ChangePlan{Records: s.tombstones(key{Type: keyConfig, Subject: subject})}, nil
 	}
 	record := subjectRecord(keyConfig, subjectValue{Subject: subject, Config: merged}, principal)
-	return Decision{[]Record{record}, Result{Config: c}}, nil
+	return ChangePlan{[]Record{record}, ChangeResult{Config: c}}, nil
 }
 
 func checkConfig(subject string, c Config) error {
 	switch {
-	case c.ConfluentOnly != ConfluentOnly{}:
-		return Errorf(CodeInvalidConfig, "Karst does not support these settings: %.300s", JSON(c.ConfluentOnly))
+	case c.ConfluentOnlyConfig != ConfluentOnlyConfig{}:
+		return Errorf(CodeInvalidConfig, "Karst does not support these settings: %.300s", EncodeJSON(c.ConfluentOnlyConfig))
 	case c.Level != "" && !slices.Contains(CompatibilityLevels(), c.Level):
 		return Errorf(CodeInvalidConfig, "Invalid compatibility level %.100q: it must be one of %v", c.Level, CompatibilityLevels())
 	case c.Policy != "" && c.Policy != schema.PolicyStrict && c.Policy != schema.PolicyLenient:
@@ -210,31 +210,31 @@ func checkConfig(subject string, c Config) error {
 	return checkName(canonical(*c.Alias))
 }
 
-func (s *State) setMode(subject string, m Mode, force bool, principal string) (Decision, error) {
+func (s *State) setMode(subject string, m Mode, force bool, principal string) (ChangePlan, error) {
 	if err := checkName(subject); err != nil {
-		return Decision{}, err
+		return ChangePlan{}, err
 	}
-	if m != ReadWrite && m != ReadOnly && m != Import {
-		return Decision{}, Errorf(CodeInvalidMode, "Invalid mode %.100q: it must be READWRITE, READONLY or IMPORT", m)
+	if m != ModeReadWrite && m != ModeReadOnly && m != ModeImport {
+		return ChangePlan{}, Errorf(CodeInvalidMode, "Invalid mode %.100q: it must be READWRITE, READONLY or IMPORT", m)
 	}
-	if m == Import && !force && s.mode(subject) != Import && len(visibleVersions(s.versionsInScope(subject), false)) > 0 {
-		return Decision{}, Errorf(CodeNotPermitted, "%s already has schemas, so IMPORT mode requires force=true",
+	if m == ModeImport && !force && s.mode(subject) != ModeImport && len(visibleVersions(s.versionsInScope(subject), false)) > 0 {
+		return ChangePlan{}, Errorf(CodeNotPermitted, "%s already has schemas, so IMPORT mode requires force=true",
 			describe(subject))
 	}
 	record := subjectRecord(keyMode, subjectValue{Subject: subject, Mode: m}, principal)
-	return Decision{[]Record{record}, Result{Mode: m}}, nil
+	return ChangePlan{[]Record{record}, ChangeResult{Mode: m}}, nil
 }
 
 // deleteSetting returns the records that delete a subject's CONFIG or MODE record. The result holds
 // the setting that is removed.
-func (s *State) deleteSetting(keyType, subject string) (Decision, error) {
+func (s *State) deleteSetting(keyType, subject string) (ChangePlan, error) {
 	own, ok := s.setting(keyType, subject)
 	if subject == "" {
 		own.Config, own.Mode = s.config(""), s.mode("")
 	} else if !ok {
-		return Decision{}, Errorf(CodeNoSubject, "%s has no %s of its own", describe(subject), strings.ToLower(keyType))
+		return ChangePlan{}, Errorf(CodeNoSubject, "%s has no %s of its own", describe(subject), strings.ToLower(keyType))
 	}
-	d := Decision{s.tombstones(key{Type: keyType, Subject: subject}), Result{Config: own.Config, Mode: own.Mode}}
+	d := ChangePlan{s.tombstones(key{Type: keyType, Subject: subject}), ChangeResult{Config: own.Config, Mode: own.Mode}}
 	if keyType == keyMode {
 		return d, nil
 	}

@@ -1,6 +1,6 @@
 // Package state implements the rules of the schema registry without any I/O. Apply builds a State
 // from the records of the registry's topic, which use Confluent's format, and is the only way to
-// modify it. A View runs queries and authorizes changes with one user's permissions. State.Decide
+// modify it. A View runs queries and authorizes changes with one user's permissions. State.PlanChange
 // computes the records that a Change requires, which the caller appends to the topic.
 package state
 
@@ -80,7 +80,7 @@ func (e *entry) toVersion() Version {
 
 // referencedKey returns the key of the version that a subject's reference points to.
 func referencedKey(subject string, r schema.Reference) key {
-	return key{Type: keySchema, Subject: Qualify(contextOf(subject), r.Subject), Version: r.Version}
+	return key{Type: keySchema, Subject: QualifySubject(contextOf(subject), r.Subject), Version: r.Version}
 }
 
 // New returns an empty registry that keeps about cacheBytes of parsed schemas.
@@ -296,7 +296,7 @@ func search(versions []*entry, version int32) (int, bool) {
 
 // find returns a version among those of one subject, or nil.
 func find(versions []*entry, version int32) *entry {
-	if version == Latest && len(versions) > 0 {
+	if version == LatestVersion && len(versions) > 0 {
 		return versions[len(versions)-1]
 	}
 	if i, ok := search(versions, version); ok {

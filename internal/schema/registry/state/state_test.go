@@ -16,7 +16,7 @@ func version(subject string, n, id int32) Record {
 }
 
 func TestParseCacheIsBoundedAndDropsReplacedVersions(t *testing.T) {
-	s := New(10 * schema.Source{}.ParsedBytes())
+	s := New(10 * schema.Source{}.EstimateParsedSize())
 	for i := range int32(50) {
 		s.Apply(version("s", i+1, i+1))
 		first, _, err := s.Parse("s", i+1)
@@ -29,7 +29,7 @@ func TestParseCacheIsBoundedAndDropsReplacedVersions(t *testing.T) {
 		t.Errorf("%d schemas are cached", len(kept))
 	}
 	s.Apply(Version{Subject: "s", Version: 50, ID: 51, Text: `"int"`}.record(""))
-	if p, _, err := s.Parse("s", 50); err != nil || p.Text(schema.FormStored) != `"int"` {
+	if p, _, err := s.Parse("s", 50); err != nil || p.Text(schema.TextFormStored) != `"int"` {
 		t.Errorf("a replaced version is still cached: %v", err)
 	}
 }
@@ -72,9 +72,9 @@ func TestIDStaysVisibleWhileItMovesBetweenVersions(t *testing.T) {
 		}
 	})
 	for range 500 {
-		v, err := View{State: s}.ByID(1, "s")
+		v, err := UserView{State: s}.SchemaByID(1, "s")
 		if err == nil {
-			_, err = s.Print(v, schema.FormResolved)
+			_, err = s.FormatSchema(v, schema.TextFormResolved)
 		}
 		if err != nil {
 			t.Error(err)

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/schema"
 )
 
-// Latest is the version number that selects a subject's highest version.
-const Latest = -1
+// LatestVersion is the version number that selects a subject's highest version.
+const LatestVersion = -1
 
 // Version is one version of a subject, as the API returns it. It is also the body of a
 // registration, which has an ID only in IMPORT mode. Its slices and maps are shared and must not be
@@ -111,7 +111,7 @@ func (s Schema) attachedBytes() int {
 	if s.References == nil && s.Metadata == nil && s.RuleSet == nil {
 		return 0
 	}
-	return len(JSON(s))
+	return len(EncodeJSON(s))
 }
 
 // equal reports whether two schemas would be stored identically.
@@ -130,7 +130,7 @@ func (m *Metadata) canonical() string {
 	for path, tags := range m.Tags {
 		c.Tags[path] = sortedUnique(tags)
 	}
-	return string(JSON(c))
+	return string(EncodeJSON(c))
 }
 
 // canonical returns a text that is equal for equal rule sets. It is "{}" if there is no rule set.
@@ -146,7 +146,7 @@ func (rs *RuleSet) canonical() string {
 			(*rules)[i].Kind, (*rules)[i].Mode = cmp.Or(r.Kind, "TRANSFORM"), cmp.Or(r.Mode, "WRITEREAD")
 		}
 	}
-	return string(JSON(c))
+	return string(EncodeJSON(c))
 }
 
 func sortedUnique(texts []string) []string {

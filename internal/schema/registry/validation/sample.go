@@ -44,8 +44,8 @@ func SampleSchemaUses(s *state.State, topic string, records []batch.Record) (use
 		suffix, header string
 		data           func(batch.Record) []byte
 	}{
-		{"-key", schema.KeyHeader, func(r batch.Record) []byte { return r.Key }},
-		{"-value", schema.ValueHeader, func(r batch.Record) []byte { return r.Value }},
+		{"-key", schema.KeySchemaIDHeader, func(r batch.Record) []byte { return r.Key }},
+		{"-value", schema.ValueSchemaIDHeader, func(r batch.Record) []byte { return r.Value }},
 	} {
 		for _, f := range framesOf(records, part.header, part.data) {
 			u := useOf(s, topic, topic+part.suffix, f)
@@ -95,9 +95,9 @@ func isLikelyID(id int32, data []byte, timestamp int64) bool {
 }
 
 func useOf(s *state.State, topic, subject string, f schema.Frame) SchemaUse {
-	view := state.View{State: s}
+	view := state.UserView{State: s}
 	if f.ByGUID { // a GUID is a hash of the schema, so it cannot denote another one
-		_, err := view.ByGUID(f.GUID)
+		_, err := view.SchemaByGUID(f.GUID)
 		return SchemaUse{ID: schema.FormatGUID(f.GUID), Known: err == nil, Decodes: err == nil}
 	}
 	u := SchemaUse{ID: strconv.Itoa(int(f.ID))}
@@ -107,7 +107,7 @@ func useOf(s *state.State, topic, subject string, f schema.Frame) SchemaUse {
 	}
 	u.Known, u.Decodes = true, decodes(s, versions[0], f)
 	for _, v := range versions {
-		owner := state.TopicOf(v.Subject)
+		owner := state.TopicOfSubject(v.Subject)
 		if owner == topic || strings.HasSuffix(v.Subject, owner) {
 			u.Owners = nil
 			break

@@ -45,7 +45,7 @@ func TestSampleDistinguishesSchemaIDsFromOtherBytes(t *testing.T) {
 		}
 	}
 	guid[1]++
-	keyed := batch.Record{Key: []byte("k"), Headers: []batch.Header{{Key: []byte(schema.KeyHeader), Value: guid}}}
+	keyed := batch.Record{Key: []byte("k"), Headers: []batch.Header{{Key: []byte(schema.KeySchemaIDHeader), Value: guid}}}
 	if got := SampleSchemaUses(s, "t", []batch.Record{keyed}); len(got) != 1 || got[0].Known {
 		t.Errorf("an unknown GUID in a header gives %v", got)
 	}

@@ -24,7 +24,7 @@ import (
 const payloadBytes = 1 << 20
 
 // schemaMismatch precedes the schema's name in a validation error. The text after that name may
-// quote the record; see RedactRecord.
+// quote the record; see RedactRecordFromError.
 const schemaMismatch = "it does not match schema "
 
 // maxParsedBytes bounds the parsed schemas of one batch, not counting the first key schema and value
@@ -33,19 +33,19 @@ const maxParsedBytes = 128 << 20
 
 // Registry is a broker's local copy of the schema registry.
 type Registry interface {
-	// Current returns the local copy without updating it, or nil if it is not loaded. If due is
+	// CachedState returns the local copy without updating it, or nil if it is not loaded. If due is
 	// set, the caller must call CatchUp, so that deletions take effect.
-	Current() (s *state.State, due bool)
+	CachedState() (s *state.State, due bool)
 	// CatchUp brings the local copy of the registry up to date, and waits for at most a second.
 	// miss indicates that a schema was not found. In that case a nil error means that the copy has
 	// every write that was acknowledged before the call.
 	CatchUp(ctx context.Context, miss bool) error
-	// AllPatterns reports whether patterns that need backtracking are enforced.
-	AllPatterns() bool
+	// EnforcesAllRegexPatterns reports whether patterns that need backtracking are enforced.
+	EnforcesAllRegexPatterns() bool
 }
 
 // BatchValidator is the batch.RecordCheck of one batch. It never blocks. If the local copy of the
-// registry may be stale, it returns batch.ErrUndecided, and the caller retries after CatchUp.
+// registry may be stale, it returns batch.ErrValidationUnavailable, and the caller retries after CatchUp.
 type BatchValidator struct {
 	registry   Registry
 	state      *state.State // may be nil
@@ -60,7 +60,7 @@ type BatchValidator struct {
 	// amount for the next attempt.
 	reserved, wanted int
 	extraSchemaBytes int // parsedBytes without the first key schema and value schema
-	patternBudget    schema.PatternBudget
+	patternBudget    schema.RegexTimeBudget
 
 	refreshDue bool  // a periodic refresh must come first
 	caughtUp   bool  // the copy is up to date, so a missing schema is an error
@@ -75,7 +75,7 @@ type version struct {
 // keyOrValue holds the state for checking either the keys or the values. It remembers the last
 // schema that passed, which is nearly always that of the next record too.
 type keyOrValue struct {
-	config.SchemaRule
+	config.SchemaValidation
 	name, header string
 
 	hasLast bool
@@ -88,20 +88,20 @@ type keyOrValue struct {
 // New returns the validator for one batch of a topic.
 func New(r Registry, topic string, rules *config.TopicSchemas, now func() time.Time) *BatchValidator {
 	c := &BatchValidator{
-		registry: r, topic: topic, payload: rules.Payload, patternBudget: schema.PatternBudget{Now: now},
-		key:   keyOrValue{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
-		value: keyOrValue{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
+		registry: r, topic: topic, payload: rules.Payload, patternBudget: schema.RegexTimeBudget{Now: now},
+		key:   keyOrValue{SchemaValidation: rules.Key, name: "key", header: schema.KeySchemaIDHeader},
+		value: keyOrValue{SchemaValidation: rules.Value, name: "value", header: schema.ValueSchemaIDHeader},
 	}
-	c.state, c.refreshDue = r.Current()
+	c.state, c.refreshDue = r.CachedState()
 	if c.payload {
 		c.reserved = payloadBytes
 	}
 	return c
 }
 
-// CatchUp updates the local copy of the registry after batch.ErrUndecided. It reports whether
+// RefreshRegistry updates the local copy of the registry after batch.ErrValidationUnavailable. It reports whether
 // another attempt may have a different result.
-func (c *BatchValidator) CatchUp(ctx context.Context) bool {
+func (c *BatchValidator) RefreshRegistry(ctx context.Context) bool {
 	// Release the parsed schemas, so that they take no memory while the caller waits.
 	c.parsedSchemas, c.parsedBytes, c.extraSchemaBytes, c.key.hasLast, c.value.hasLast = nil, 0, 0, false, false
 	if c.wanted > c.reserved {
@@ -115,7 +115,7 @@ func (c *BatchValidator) CatchUp(ctx context.Context) bool {
 	if !c.refreshDue { // after a failed periodic refresh, the stale copy is used
 		c.caughtUp, c.failure = err == nil, err
 	}
-	c.state, _ = c.registry.Current()
+	c.state, _ = c.registry.CachedState()
 	c.refreshDue = false
 	return true
 }
@@ -128,22 +128,24 @@ func (c *BatchValidator) Bytes() int { return c.reserved }
 func (c *BatchValidator) checkReservedMemory(treeBytes int) error {
 	if need := c.extraSchemaBytes + treeBytes; need > c.reserved {
 		c.wanted = max(need, 2*c.reserved)
-		return batch.ErrUndecided
+		return batch.ErrValidationUnavailable
 	}
 	return nil
 }
 
 // Needs implements batch.RecordCheck.
-func (c *BatchValidator) Needs() (key, value batch.Need) { return c.needs(&c.key), c.needs(&c.value) }
+func (c *BatchValidator) Needs() (key, value batch.RequiredContent) {
+	return c.needs(&c.key), c.needs(&c.value)
+}
 
-func (c *BatchValidator) needs(s *keyOrValue) batch.Need {
+func (c *BatchValidator) needs(s *keyOrValue) batch.RequiredContent {
 	switch {
 	case !s.Validate:
-		return batch.NeedsNothing
+		return batch.RequiresNoContent
 	case c.payload || s.Strategy != config.TopicNameStrategy:
-		return batch.NeedsAll
+		return batch.RequiresFullContent
 	}
-	return batch.NeedsPrefix
+	return batch.RequiresContentPrefix
 }
 
 // Check implements batch.RecordCheck. A null key or value is always accepted.
@@ -165,7 +167,7 @@ func (c *BatchValidator) check(s *keyOrValue, data []byte, headers []batch.Heade
 	if err == nil {
 		err = c.checkFrame(s, f)
 	}
-	if err == nil || errors.Is(err, batch.ErrUndecided) {
+	if err == nil || errors.Is(err, batch.ErrValidationUnavailable) {
 		return err
 	}
 	return fmt.Errorf("schema validation rejected the record %s: %w", s.name, err)
@@ -173,7 +175,7 @@ func (c *BatchValidator) check(s *keyOrValue, data []byte, headers []batch.Heade
 
 func (c *BatchValidator) checkFrame(s *keyOrValue, f schema.Frame) error {
 	if c.refreshDue {
-		return batch.ErrUndecided
+		return batch.ErrValidationUnavailable
 	}
 	if f.ByGUID {
 		f.ID = -1
@@ -202,7 +204,7 @@ func (c *BatchValidator) checkFrame(s *keyOrValue, f schema.Frame) error {
 		return nil
 	}
 	if s.parsed.Type() == schema.JSON {
-		tree, _ := schema.CheckValueCount(p.Bytes) // Validate returns the same error without building a tree
+		tree, _ := schema.CheckJSONValueCount(p.Bytes) // Validate returns the same error without building a tree
 		if err := c.checkReservedMemory(tree); err != nil {
 			return err
 		}
@@ -222,7 +224,7 @@ func (c *BatchValidator) checkFrame(s *keyOrValue, f schema.Frame) error {
 func (c *BatchValidator) findSchema(s *keyOrValue, f schema.Frame) (err error) {
 	s.hasLast, s.parsed = false, nil
 	var v state.Version
-	view := (state.View{State: c.state})
+	view := (state.UserView{State: c.state})
 	switch {
 	case c.state == nil:
 		return c.missingSchemaError("the registry is not loaded")
@@ -232,14 +234,14 @@ func (c *BatchValidator) findSchema(s *keyOrValue, f schema.Frame) (err error) {
 			return c.missingSchemaError("schema %s is not registered under subject %s", nameOf(f), subject)
 		}
 	case f.ByGUID:
-		v, err = view.ByGUID(f.GUID)
+		v, err = view.SchemaByGUID(f.GUID)
 	default:
-		v, err = view.ByID(f.ID, "")
+		v, err = view.SchemaByID(f.ID, "")
 	}
 	if err != nil {
 		return c.missingSchemaError("schema %s does not exist in the registry", nameOf(f))
 	}
-	if c.needs(s) == batch.NeedsAll {
+	if c.needs(s) == batch.RequiresFullContent {
 		if s.parsed, err = c.parseAndKeep(version{v.Subject, v.Version}, f); err != nil {
 			return err
 		}
@@ -259,7 +261,7 @@ func (c *BatchValidator) parseAndKeep(v version, f schema.Frame) (schema.Schema,
 	if err != nil {
 		return nil, c.missingSchemaError("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
 	}
-	if s, ok := parsed.(schema.JSONSchema); ok && c.payload && c.registry.AllPatterns() {
+	if s, ok := parsed.(schema.JSONSchema); ok && c.payload && c.registry.EnforcesAllRegexPatterns() {
 		parsed = s.WithAllPatterns(&c.patternBudget)
 	}
 	if c.parsedSchemas == nil {
@@ -289,15 +291,15 @@ func (c *BatchValidator) checkRecordName(s *keyOrValue, f schema.Frame, message 
 }
 
 // missingSchemaError returns the error for a missing schema. It rejects the record only if the
-// local copy is known to be up to date, and otherwise returns batch.ErrUndecided.
+// local copy is known to be up to date, and otherwise returns batch.ErrValidationUnavailable.
 func (c *BatchValidator) missingSchemaError(format string, args ...any) error {
 	switch {
 	case c.caughtUp:
 		return fmt.Errorf(format, args...)
 	case c.failure != nil:
-		return fmt.Errorf("%w: %v", batch.ErrUndecided, c.failure)
+		return fmt.Errorf("%w: %v", batch.ErrValidationUnavailable, c.failure)
 	}
-	return batch.ErrUndecided
+	return batch.ErrValidationUnavailable
 }
 
 func nameOf(f schema.Frame) string {
@@ -307,8 +309,8 @@ func nameOf(f schema.Frame) string {
 	return strconv.Itoa(int(f.ID))
 }
 
-// RedactRecord removes the part of a validation error message that may quote the record.
-func RedactRecord(reason string) string {
+// RedactRecordFromError removes the part of a validation error message that may quote the record.
+func RedactRecordFromError(reason string) string {
 	before, after, found := strings.Cut(reason, schemaMismatch)
 	if !found {
 		return reason

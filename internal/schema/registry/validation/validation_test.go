@@ -23,9 +23,9 @@ type laggingRegistry struct {
 	catchUps     int
 }
 
-func (l *laggingRegistry) Current() (*state.State, bool) { return l.copy, l.due }
+func (l *laggingRegistry) CachedState() (*state.State, bool) { return l.copy, l.due }
 
-func (*laggingRegistry) AllPatterns() bool { return true }
+func (*laggingRegistry) EnforcesAllRegexPatterns() bool { return true }
 
 func (l *laggingRegistry) CatchUp(context.Context, bool) error {
 	l.catchUps++
@@ -48,9 +48,9 @@ func registry(t *testing.T) (s *state.State, guid []byte) {
 		{Subject: "t-p.E.Y", Schema: state.Schema{Type: schema.Protobuf, Text: protoText}},
 		{Subject: "t-J", Schema: state.Schema{Type: schema.JSON, Text: `{"title":"J","type":"integer"}`}},
 	} {
-		c.Kind = state.Register
-		c, _, err := state.View{State: s}.Authorize(c)
-		d, rejection := s.Decide(c)
+		c.Kind = state.ChangeRegister
+		c, _, err := state.UserView{State: s}.Authorize(c)
+		d, rejection := s.PlanChange(c)
 		if err != nil || rejection != nil {
 			t.Fatal(err, rejection)
 		}
@@ -68,11 +68,11 @@ func validateBatch(r Registry, rules config.TopicSchemas, headers []batch.Header
 	c := New(r, "t", &rules, time.Now)
 	for {
 		for _, v := range values {
-			if err = c.Check([]byte("key"), []byte(v), headers); errors.Is(err, batch.ErrUndecided) {
+			if err = c.Check([]byte("key"), []byte(v), headers); errors.Is(err, batch.ErrValidationUnavailable) {
 				break
 			}
 		}
-		if !errors.Is(err, batch.ErrUndecided) || !c.CatchUp(context.Background()) {
+		if !errors.Is(err, batch.ErrValidationUnavailable) || !c.RefreshRegistry(context.Background()) {
 			return err
 		}
 	}
@@ -113,9 +113,9 @@ func TestRecordsAreAcceptedOrRejected(t *testing.T) {
 	} {
 		var headers []batch.Header
 		if c.header != "" {
-			headers = []batch.Header{{Key: []byte(schema.ValueHeader), Value: []byte(c.header)}}
+			headers = []batch.Header{{Key: []byte(schema.ValueSchemaIDHeader), Value: []byte(c.header)}}
 		}
-		rules := config.TopicSchemas{Payload: c.payload, Value: config.SchemaRule{Strategy: c.strategy}}
+		rules := config.TopicSchemas{Payload: c.payload, Value: config.SchemaValidation{Strategy: c.strategy}}
 		err := validateBatch(&laggingRegistry{leader: s}, rules, headers, c.values...)
 		if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
@@ -141,7 +141,7 @@ func TestUnknownSchemaIsRejectedOnlyAfterCatchUp(t *testing.T) {
 	} {
 		got := "passes"
 		err := validateBatch(&c.laggingRegistry, config.TopicSchemas{}, nil, "\x00\x00\x00\x00\x01")
-		if errors.Is(err, batch.ErrUndecided) {
+		if errors.Is(err, batch.ErrValidationUnavailable) {
 			got = "retried"
 		} else if err != nil {
 			got = "refused"
@@ -154,7 +154,7 @@ func TestUnknownSchemaIsRejectedOnlyAfterCatchUp(t *testing.T) {
 
 func TestErrorDoesNotLeakAnotherTopicsSchema(t *testing.T) {
 	s, _ := registry(t)
-	rules := config.TopicSchemas{Payload: true, Value: config.SchemaRule{Strategy: config.RecordNameStrategy}}
+	rules := config.TopicSchemas{Payload: true, Value: config.SchemaValidation{Strategy: config.RecordNameStrategy}}
 	err := validateBatch(&laggingRegistry{copy: s}, rules, nil, "\x00\x00\x00\x00\x02\x02\x02\x0a\x00")
 	if err == nil || !strings.HasSuffix(err.Error(), "it does not match schema 2") {
 		t.Error(err)
@@ -199,8 +199,8 @@ func TestMemoryReservationCoversJSONTree(t *testing.T) {
 	const values, nodeBytes = 50_000, 64
 	record := schema.EncodeFrame(1, schema.Payload{Bytes: []byte("[" + strings.Repeat("1,", values) + "1]")})
 	r := &laggingRegistry{copy: s}
-	c := New(r, "t", &config.TopicSchemas{Payload: true, Value: config.SchemaRule{Validate: true}}, time.Now)
-	if err := c.Check(nil, record, nil); !errors.Is(err, batch.ErrUndecided) || !c.CatchUp(t.Context()) {
+	c := New(r, "t", &config.TopicSchemas{Payload: true, Value: config.SchemaValidation{Validate: true}}, time.Now)
+	if err := c.Check(nil, record, nil); !errors.Is(err, batch.ErrValidationUnavailable) || !c.RefreshRegistry(t.Context()) {
 		t.Fatalf("with a claim of %d bytes: %v", c.Bytes(), err)
 	}
 	if err := c.Check(nil, record, nil); err != nil || c.Bytes() < 3*values*nodeBytes || r.catchUps > 0 {

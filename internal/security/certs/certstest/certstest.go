@@ -17,16 +17,16 @@ import (
 	"time"
 )
 
-// Pair is a key with its certificate.
-type Pair struct {
+// KeyPair is a key with its certificate.
+type KeyPair struct {
 	Key             *ecdsa.PrivateKey
 	Cert            *x509.Certificate
 	KeyPEM, CertPEM string
 }
 
 // NewCA returns a self-signed CA.
-func NewCA(name string, edits ...func(*x509.Certificate)) *Pair {
-	return (*Pair)(nil).Issue(name, append(edits, AsCA)...)
+func NewCA(name string, edits ...func(*x509.Certificate)) *KeyPair {
+	return (*KeyPair)(nil).Issue(name, append(edits, AsCA)...)
 }
 
 // AsCA makes Issue return an intermediate CA.
@@ -39,13 +39,13 @@ func ValidDays(from, to int) func(*x509.Certificate) {
 	}
 }
 
-// OnlyUsage limits a certificate to one usage.
-func OnlyUsage(usage x509.ExtKeyUsage) func(*x509.Certificate) {
+// WithOnlyKeyUsage limits a certificate to one usage.
+func WithOnlyKeyUsage(usage x509.ExtKeyUsage) func(*x509.Certificate) {
 	return func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{usage} }
 }
 
 // KeyStore returns a key store in PEM, with further certificates.
-func (ca *Pair) KeyStore(others ...*Pair) string {
+func (ca *KeyPair) KeyStore(others ...*KeyPair) string {
 	parts := []string{ca.KeyPEM, ca.CertPEM}
 	for _, p := range others {
 		parts = append(parts, p.CertPEM)
@@ -54,13 +54,13 @@ func (ca *Pair) KeyStore(others ...*Pair) string {
 }
 
 // Issue returns a client and server certificate for 127.0.0.1 that is valid for 30 days.
-func (ca *Pair) Issue(name string, edits ...func(*x509.Certificate)) *Pair {
-	return ca.Certify(Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), name, edits...)
+func (ca *KeyPair) Issue(name string, edits ...func(*x509.Certificate)) *KeyPair {
+	return ca.IssueForKey(Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), name, edits...)
 }
 
-// Certify is Issue for an existing key, as when a CA is renewed or cross-signed.
-func (ca *Pair) Certify(key *ecdsa.PrivateKey, name string, edits ...func(*x509.Certificate)) *Pair {
-	p := &Pair{Key: key, Cert: &x509.Certificate{
+// IssueForKey is Issue for an existing key, as when a CA is renewed or cross-signed.
+func (ca *KeyPair) IssueForKey(key *ecdsa.PrivateKey, name string, edits ...func(*x509.Certificate)) *KeyPair {
+	p := &KeyPair{Key: key, Cert: &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(30 * 24 * time.Hour),
 	}}
@@ -77,7 +77,7 @@ func (ca *Pair) Certify(key *ecdsa.PrivateKey, name string, edits ...func(*x509.
 }
 
 // CRL returns a revocation list in PEM that was issued at a time and is due a day later.
-func (ca *Pair) CRL(at time.Time, revoked ...*Pair) string {
+func (ca *KeyPair) CRL(at time.Time, revoked ...*KeyPair) string {
 	list := &x509.RevocationList{Number: big.NewInt(at.UnixMilli()), ThisUpdate: at, NextUpdate: at.Add(24 * time.Hour)}
 	for _, p := range revoked {
 		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries,
@@ -90,14 +90,14 @@ func (ca *Pair) CRL(at time.Time, revoked ...*Pair) string {
 }
 
 // Pool returns a pool that trusts only ca.
-func (ca *Pair) Pool() *x509.CertPool {
+func (ca *KeyPair) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(ca.Cert)
 	return pool
 }
 
-// File writes a temporary file and returns its path.
-func File(t testing.TB, content string) string {
+// WriteTempFile writes a temporary file and returns its path.
+func WriteTempFile(t testing.TB, content string) string {
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
@@ -105,9 +105,9 @@ func File(t testing.TB, content string) string {
 	return path
 }
 
-// Swap replaces path with a symbolic link to a new file in one step, as Kubernetes does.
-func Swap(t testing.TB, path, content string) {
-	err := os.Symlink(File(t, content), path+".new")
+// ReplaceViaSymlink replaces path with a symbolic link to a new file in one step, as Kubernetes does.
+func ReplaceViaSymlink(t testing.TB, path, content string) {
+	err := os.Symlink(WriteTempFile(t, content), path+".new")
 	if err == nil {
 		err = os.Rename(path+".new", path)
 	}

@@ -31,7 +31,7 @@ type Claims map[string]any
 // may hold JSON that changes the ID token, and "userinfo" JSON that changes the UserInfo response.
 type Provider struct {
 	*httptest.Server
-	key   *certstest.Pair
+	key   *certstest.KeyPair
 	codes sync.Map // the login's form, by code
 	infos sync.Map // the UserInfo response, by access token
 }
@@ -44,9 +44,9 @@ func Start(t testing.TB) *Provider {
 	return p
 }
 
-// Settings make a broker's console use the provider. The principal is the claim "name".
-func (p *Provider) Settings(t testing.TB) []string {
-	trust := certstest.File(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw})))
+// BrokerSettings make a broker's console use the provider. The principal is the claim "name".
+func (p *Provider) BrokerSettings(t testing.TB) []string {
+	trust := certstest.WriteTempFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw})))
 	return []string{
 		"karst.console.oidc.client.id=" + clientID, "karst.console.oidc.client.secret=" + clientSecret,
 		"sasl.oauthbearer.expected.issuer=" + p.URL, "sasl.oauthbearer.expected.audience=kafka",
@@ -55,8 +55,8 @@ func (p *Provider) Settings(t testing.TB) []string {
 	}
 }
 
-// Token returns an access token with a header's typ.
-func (p *Provider) Token(typ, name string, changes Claims) string {
+// AccessToken returns an access token with a header's typ.
+func (p *Provider) AccessToken(typ, name string, changes Claims) string {
 	now := time.Now().Unix()
 	claims := Claims{"iss": p.URL, "aud": "kafka", "sub": "42", "name": name, "iat": now, "exp": now + 3600}
 	maps.Copy(claims, changes)
@@ -120,5 +120,5 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 	_ = json.Unmarshal([]byte(login.Get("userinfo")), &info) // usually empty
 	p.infos.Store(access, info)
 	fmt.Fprintf(w, `{"token_type":"Bearer","access_token":%q,"id_token":%q}`,
-		access, p.Token("JWT", login.Get("name"), claims))
+		access, p.AccessToken("JWT", login.Get("name"), claims))
 }

@@ -1,6 +1,6 @@
 // Package plan makes the decisions of a restore, without any I/O: which backups it reads (Choices),
 // which topics it creates (Make), which offsets each partition ingests (PartitionRanges), how open
-// transactions end (Source.CommitMarkers, CloseGap), and what the controller does next (Next).
+// transactions end (Source.CommitMarkers, EndTxnsInGap), and what the controller does next (Next).
 // Package restore executes them.
 package plan
 
@@ -35,14 +35,14 @@ func ValidateRequest(q kctlmsg.RestoreRequest) error {
 	return &controller.RequestError{Reason: reason}
 }
 
-// Choice identifies the one or two backups that a restore reads; see Source. A zero name means no
+// BackupChoice identifies the one or two backups that a restore reads; see Source. A zero name means no
 // backup.
-type Choice struct{ Base, Next metadata.ObjectName }
+type BackupChoice struct{ Base, Next metadata.ObjectName }
 
-// CanChoose reports whether the headers of some consecutive backups yield the same first choice as
+// HasEnoughHeadersToChoose reports whether the headers of some consecutive backups yield the same first choice as
 // the headers of all backups would. hasOldest and hasNewest indicate that the store has no earlier
 // and no later backup, respectively.
-func CanChoose(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, hasOldest, hasNewest bool) bool {
+func HasEnoughHeadersToChoose(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, hasOldest, hasNewest bool) bool {
 	earlier, later := false, hasNewest
 	for _, h := range heads {
 		usable := (!h.Partial || q.Partial) && !isLastResort(h, q)
@@ -61,10 +61,10 @@ func isLastResort(h archive.BackupHeader, q kctlmsg.RestoreRequest) bool {
 	return h.Deletion && q.Topic == ""
 }
 
-// Choices lists the backups that match a request, the best first. The restore of a single topic
+// BackupChoices lists the backups that match a request, the best first. The restore of a single topic
 // takes the first choice that has the topic. heads are the headers of consecutive backups, oldest
-// first, for which CanChoose is true. lineage is the lineage of the store's owner.
-func Choices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage archive.Lineage) ([]Choice, error) {
+// first, for which HasEnoughHeadersToChoose is true. lineage is the lineage of the store's owner.
+func BackupChoices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage archive.GenerationLineage) ([]BackupChoice, error) {
 	if q.Backup != "" && !q.Exact {
 		return choicesByName(heads, q)
 	}
@@ -73,7 +73,7 @@ func Choices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage arc
 	if others := slices.DeleteFunc(slices.Clone(usable), passed); len(others) > 0 {
 		usable = others
 	}
-	var choices []Choice
+	var choices []BackupChoice
 	var next metadata.ObjectName
 	for _, h := range slices.Backward(usable) {
 		if q.AtMs == 0 || h.TimeMillis <= q.AtMs {
@@ -85,7 +85,7 @@ func Choices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage arc
 				return nil, archive.Rejectedf("--exact requires a backup that follows the one taken at %s: %s",
 					humanize.Timestamp(h.TimeMillis), advice)
 			}
-			choices = append(choices, Choice{Base: h.Name})
+			choices = append(choices, BackupChoice{Base: h.Name})
 			if q.Exact && next.Generation == h.Name.Generation {
 				// Backups of different owners of the store are not combined: after a takeover, the
 				// same offsets may hold different records.
@@ -101,7 +101,7 @@ func Choices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage arc
 	case len(choices) > 0:
 		return choices, nil
 	case q.Exact && len(usable) > 0:
-		return []Choice{{Next: next}}, nil
+		return []BackupChoice{{Next: next}}, nil
 	case len(usable) > 0:
 		return nil, archive.NotFoundf("there is no backup at or before %s, and the oldest was taken at %s; use "+
 			"--exact to restore records from the oldest backup, up to the requested time",
@@ -125,7 +125,7 @@ func checkNotEmptied(usable []archive.BackupHeader, q kctlmsg.RestoreRequest) er
 		if h.Topics > 0 && i < len(usable)-1 {
 			return archive.Rejectedf("the newest backup contains no topics; to restore the last backup that has "+
 				"topics, use --point %s (taken at %s)",
-				archive.FormatName(h.Name), humanize.Timestamp(h.TimeMillis))
+				archive.FormatObjectName(h.Name), humanize.Timestamp(h.TimeMillis))
 		} else if h.Topics > 0 {
 			break
 		}
@@ -152,9 +152,9 @@ func skippedPartial(heads []archive.BackupHeader, chosen metadata.ObjectName, q 
 	return newest, false
 }
 
-// TopicNotFound returns the error for a topic that none of the backups from Choices has. The
+// TopicNotFoundError returns the error for a topic that none of the backups from BackupChoices has. The
 // message mentions which backups were not searched.
-func TopicNotFound(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) error {
+func TopicNotFoundError(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) error {
 	if q.Backup != "" && !q.Exact {
 		return archive.NotFoundf("backup %s does not contain topic %s", q.Backup, q.Topic)
 	}
@@ -169,8 +169,8 @@ func TopicNotFound(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) error
 		"karst.backup=true%s", when, q.Topic, partial)
 }
 
-func choicesByName(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) ([]Choice, error) {
-	i := slices.IndexFunc(heads, func(h archive.BackupHeader) bool { return archive.FormatName(h.Name) == q.Backup })
+func choicesByName(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) ([]BackupChoice, error) {
+	i := slices.IndexFunc(heads, func(h archive.BackupHeader) bool { return archive.FormatObjectName(h.Name) == q.Backup })
 	switch {
 	case i < 0:
 		return nil, archive.NotFoundf("backup %q not found; run `kctl backup list` to see the names", q.Backup)
@@ -178,5 +178,5 @@ func choicesByName(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) ([]Ch
 		return nil, archive.Rejectedf("backup %s is partial, so it may be missing records or contain incomplete "+
 			"transactions; add --partial to accept that", q.Backup)
 	}
-	return []Choice{{Base: heads[i].Name}}, nil
+	return []BackupChoice{{Base: heads[i].Name}}, nil
 }

@@ -19,8 +19,8 @@ import (
 // uploads, including those of topics that are only backed up, and of topics and partitions that are
 // in no backup. A note reports whatever is not restored.
 
-// TakesOverNewest reports whether a request is for a takeover of the store's newest state.
-func TakesOverNewest(q kctlmsg.RestoreRequest) bool {
+// IsTakeoverOfNewestState reports whether a request is for a takeover of the store's newest state.
+func IsTakeoverOfNewestState(q kctlmsg.RestoreRequest) bool {
 	return q.TakeOver && q.Backup == "" && q.AtMs == 0
 }
 
@@ -29,12 +29,12 @@ func TakesOverNewest(q kctlmsg.RestoreRequest) bool {
 // this cluster has cancelled do not count, because they have uploaded only copies of existing
 // records.
 func (p *planner) checkLastOwner() error {
-	chosen, claim := p.Source.Main().Name, metadata.ArchivesOf(p.View.Image).Ownership()
+	chosen, claim := p.Source.MetadataBackup().Name, metadata.ArchivesOf(p.View.Image).Ownership()
 	uploaded := slices.ContainsFunc(p.LaterUploads.Generations, func(g uint32) bool {
-		cancelledHere := claim.State == metadata.OwnershipReleased && g <= claim.Generation && !p.Lineage.GenerationFinished(g)
+		cancelledHere := claim.State == metadata.OwnershipReleased && g <= claim.Generation && !p.Lineage.OwnershipChangeFinished(g)
 		return !cancelledHere
 	})
-	if !TakesOverNewest(p.Request) || p.Generation <= chosen.Generation && !uploaded && !p.SkipsAbandoned {
+	if !IsTakeoverOfNewestState(p.Request) || p.Generation <= chosen.Generation && !uploaded && !p.SkipsAbandoned {
 		return nil
 	}
 	has := "no readable backup"
@@ -43,12 +43,12 @@ func (p *planner) checkLastOwner() error {
 	}
 	return archive.Rejectedf("the object store changed owners after the last complete backup was written, and the "+
 		"new owner has written %s. To restore the state from before the change of owner, use --point %s",
-		has, archive.FormatName(chosen))
+		has, archive.FormatObjectName(chosen))
 }
 
 // countLaterPartitions returns the number of partitions that each topic needs for its later
 // uploads.
-func countLaterPartitions(later archive.LaterUploads) map[uuid.UUID]int {
+func countLaterPartitions(later archive.UploadsAfterBackup) map[uuid.UUID]int {
 	counts := map[uuid.UUID]int{}
 	for id := range later.Partitions {
 		counts[id.Topic] = max(counts[id.Topic], int(id.Partition)+1)
@@ -57,7 +57,7 @@ func countLaterPartitions(later archive.LaterUploads) map[uuid.UUID]int {
 }
 
 // withLaterPartitions adds the partitions that a topic got after the backup, if they are adopted.
-func (p *planner) withLaterPartitions(t Topic) Topic {
+func (p *planner) withLaterPartitions(t BackupTopic) BackupTopic {
 	n := p.laterTopics[t.ID]
 	if n <= len(t.Partitions) || metadata.IsKarstInternal(t.Name) {
 		return t
@@ -75,7 +75,7 @@ func (p *planner) withLaterPartitions(t Topic) Topic {
 // and their ids, but only a backup would have their names and settings.
 func (p *planner) planLaterTopics() error {
 	for _, id := range slices.SortedFunc(maps.Keys(p.laterTopics), uuid.UUID.Compare) {
-		if _, known := p.Source.Main().Image.TopicByID(id); known {
+		if _, known := p.Source.MetadataBackup().Image.TopicByID(id); known {
 			continue
 		}
 		name := "recovered-" + id.String()
@@ -87,9 +87,9 @@ func (p *planner) planLaterTopics() error {
 		p.warnf(name, "The topic with the id %s was created after the backup, so its name and settings are unknown. "+
 			"It is restored as %s.", id, name)
 		// It gets as many replicas as the old cluster would have chosen.
-		first := metadata.Partition{Replicas: make([]metadata.BrokerID, min(3, len(p.Source.Main().Image.Brokers())))}
+		first := metadata.Partition{Replicas: make([]metadata.BrokerID, min(3, len(p.Source.MetadataBackup().Image.Brokers())))}
 		t := &metadata.Topic{ID: id, Name: name, Partitions: slices.Repeat([]metadata.Partition{first}, p.laterTopics[id])}
-		if err := p.topic(Topic{t, p.Source.Main()}, name); err != nil {
+		if err := p.topic(BackupTopic{t, p.Source.MetadataBackup()}, name); err != nil {
 			return err
 		}
 	}
@@ -98,7 +98,7 @@ func (p *planner) planLaterTopics() error {
 
 // enableTieringForLaterUploads enables tiered storage for a topic that began to upload only after
 // the backup.
-func (p *planner) enableTieringForLaterUploads(t Topic, configs map[string]string, settings config.TopicConfig) (changed bool) {
+func (p *planner) enableTieringForLaterUploads(t BackupTopic, configs map[string]string, settings config.TopicConfig) (changed bool) {
 	_, known := t.Backup.Image.TopicByID(t.ID)
 	archived := settings.Archive.Tiered || settings.Archive.Backup || settings.Retention.Compact
 	if !p.Request.Partial || p.laterTopics[t.ID] == 0 || metadata.IsKarstInternal(t.Name) || known && archived {
@@ -116,15 +116,15 @@ func (p *planner) enableTieringForLaterUploads(t Topic, configs map[string]strin
 
 // adoptedPointers returns the pointer that each partition of a topic adopts, and warns about later
 // uploads that are not restored. The topic adopts none unless it is tiered or backed up.
-func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.ArchivePointer {
-	pointers, all := make([]metadata.ArchivePointer, len(t.Partitions)), make([]archive.LaterPartition, len(t.Partitions))
+func (p *planner) adoptedPointers(t BackupTopic, a config.TopicArchive) []metadata.ArchivePointer {
+	pointers, all := make([]metadata.ArchivePointer, len(t.Partitions)), make([]archive.PartitionUploadsAfterBackup, len(t.Partitions))
 	transactions := false
 	for i := range t.Partitions {
 		all[i] = p.LaterUploads.Partitions[metadata.PartitionID{Topic: t.ID, Partition: int32(i)}]
 		transactions = transactions || all[i].HasTransactions
 	}
 	adopts := a.Tiered || a.Backup
-	takesLater := adopts && p.Request.Partial || a.Tiered && (!transactions || !t.BackedUp())
+	takesLater := adopts && p.Request.Partial || a.Tiered && (!transactions || !t.IsBackedUp())
 	var left, beyond bool
 	for i, later := range all {
 		base := p.Source.RangesOf(t.ID, int32(i)).Base
@@ -133,7 +133,7 @@ func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.Arc
 		}
 		// Without a catalog, the data objects of a compacted log may be only part of an upload of
 		// the full log.
-		if p.Request.Partial && (a.Tiered || !p.Source.Compacted(t.ID)) {
+		if p.Request.Partial && (a.Tiered || !p.Source.IsTopicCompacted(t.ID)) {
 			later.Pointer = later.ExtendedPointer
 		}
 		if takesLater && later.Pointer.End > base.End {
@@ -147,7 +147,7 @@ func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.Arc
 		if later.ExtendedPointer.End > end {
 			left = true
 			p.notef(t.Name, "%s-%d ends at offset %d. Offsets %v were uploaded later, and are not restored.",
-				t.Name, i, end, archive.Range{Start: end, End: later.ExtendedPointer.End})
+				t.Name, i, end, archive.OffsetRange{Start: end, End: later.ExtendedPointer.End})
 		}
 		if later.Unreadable {
 			p.warnf(t.Name, "Partition %s-%d may be missing records from offset %d onward, because an object that "+

@@ -17,19 +17,19 @@ func TestEachRestoreUsesHigherLeaderEpochsThanEarlierOnes(t *testing.T) {
 		var last metadata.LeaderEpoch
 		producerIDs := map[int64]bool{}
 		for i := range byte(20) {
-			backup := backupWith(t, 0, 10, map[string]string{config.RegistryOwner: "true"})
+			backup := backupWith(t, 0, 10, map[string]string{config.RegistryOwnerKey: "true"})
 			var newestMillis int64 // only a whole restore reads it
 			if q.Topic == "" {
 				newestMillis = time.Hour.Milliseconds()
 				backup.TimeMillis = int64(i%2) * newestMillis // the newest backup, or an older one
 			}
-			im := apply(t, metadata.Empty(), metadata.SetClusterID{ID: uuid.UUID{2, i}},
+			im := apply(t, metadata.EmptyImage(), metadata.SetClusterID{ID: uuid.UUID{2, i}},
 				metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 			p, err := Make(Input{
-				View: controller.View{Image: im, Self: 1}, Request: q, Source: Source{Base: backup},
+				View: controller.View{Image: im, Self: 1}, Request: q, Source: SourceBackups{Base: backup},
 				Newest: backup.Image, NewestMillis: newestMillis,
 				NowMillis:       (24*time.Hour + time.Duration(i)*time.Minute).Milliseconds(),
-				NewRandomInputs: func() controller.RandomInputs { return controller.RandomInputs{ID: uuid.UUID{8}} },
+				NewRandomInputs: func() controller.TopicRandomness { return controller.TopicRandomness{ID: uuid.UUID{8}} },
 			})
 			if err != nil {
 				t.Fatal(err)

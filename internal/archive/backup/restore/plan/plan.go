@@ -26,7 +26,7 @@ func IngestState(phase metadata.IngestPhase) metadata.Ingest {
 type Input struct {
 	View    controller.View
 	Request kctlmsg.RestoreRequest
-	Source  Source
+	Source  SourceBackups
 	Headers []archive.BackupHeader // the headers of the backups near the chosen one, oldest first
 	// EarlierTopicBackup is an older backup that has a different topic with the requested name,
 	// such as one that was deleted and recreated. It is nil if none was found.
@@ -37,9 +37,9 @@ type Input struct {
 	// Generation is the highest ownership generation in the store's backups, and OwnerGeneration is
 	// that of its owner object.
 	Generation, OwnerGeneration uint32
-	NewestMillis                int64                // the time of the newest object that is known
-	LaterUploads                archive.LaterUploads // set only if TakesOverNewest is true, or with Skipped
-	Lineage                     archive.Lineage      // the lineage of the store's owner
+	NewestMillis                int64                      // the time of the newest object that is known
+	LaterUploads                archive.UploadsAfterBackup // set only if IsTakeoverOfNewestState is true, or with Skipped
+	Lineage                     archive.GenerationLineage  // the lineage of the store's owner
 	// SkipsAbandoned indicates that later backups of the same generation are abandoned.
 	SkipsAbandoned bool
 	// Skipped is the error of a newer backup that matched the request, but cannot be read.
@@ -49,7 +49,7 @@ type Input struct {
 	DataObjectBytes int64
 	HasStore        bool // this cluster has its own object store
 	NowMillis       int64
-	NewRandomInputs func() controller.RandomInputs
+	NewRandomInputs func() controller.TopicRandomness
 }
 
 // Plan has the metadata command that begins a restore, and a description of the restore for the
@@ -70,7 +70,7 @@ type planner struct {
 	Input
 	Plan
 	ageMillis   int64
-	adoptions   []metadata.ArchiveAdoption
+	adoptions   []metadata.ImportedArchivePointer
 	laterTopics map[uuid.UUID]int // see countLaterPartitions
 	// fewerReplicas counts the topics that had more replicas than this cluster has brokers.
 	fewerReplicas int
@@ -81,7 +81,7 @@ func newPlanner(in Input) *planner {
 	p, q := &planner{Input: in}, in.Request
 	r := &p.Begin.Restore
 	*r = metadata.Restore{
-		ID: q.ID, RestoreSource: in.Source.Names(q.From), WholeCluster: q.Topic == "", SkipUnreadable: q.Partial,
+		ID: q.ID, RestoreSource: in.Source.ToRestoreSource(q.From), WholeCluster: q.Topic == "", SkipUnreadable: q.Partial,
 		StartedMillis: in.NowMillis,
 	}
 	if last := metadata.RestoreOf(in.View.Image); last != nil {
@@ -94,8 +94,8 @@ func newPlanner(in Input) *planner {
 // in.Source must have that topic.
 func Make(in Input) (Plan, error) {
 	p := newPlanner(in)
-	p.ageMillis = max(0, in.NowMillis-in.Source.Main().TimeMillis)
-	if TakesOverNewest(in.Request) {
+	p.ageMillis = max(0, in.NowMillis-in.Source.MetadataBackup().TimeMillis)
+	if IsTakeoverOfNewestState(in.Request) {
 		p.laterTopics = countLaterPartitions(in.LaterUploads)
 	}
 	q, r := in.Request, &p.Begin.Restore
@@ -114,7 +114,7 @@ func Make(in Input) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
-	if h, ok := skippedPartial(in.Headers, in.Source.Last().Name, q); ok {
+	if h, ok := skippedPartial(in.Headers, in.Source.NewestBackup().Name, q); ok {
 		p.warnf("", "A newer backup, taken at %s, was skipped because it is partial. To restore that backup instead, "+
 			"add --partial.",
 			humanize.Timestamp(h.TimeMillis))
@@ -139,15 +139,15 @@ func (p *planner) warnAboutFewerReplicas() {
 	}
 }
 
-// Names returns the names of the backups and the URL of their store, as the metadata records them
+// ToRestoreSource returns the names of the backups and the URL of their store, as the metadata records them
 // for a restore.
-func (s Source) Names(from string) metadata.RestoreSource {
+func (s SourceBackups) ToRestoreSource(from string) metadata.RestoreSource {
 	names := metadata.RestoreSource{From: from}
 	if s.Base != nil {
-		names.Backup = archive.FormatName(s.Base.Name)
+		names.Backup = archive.FormatObjectName(s.Base.Name)
 	}
 	if s.Next != nil {
-		names.NextBackup, names.UntilMillis = archive.FormatName(s.Next.Name), s.UntilMillis
+		names.NextBackup, names.UntilMillis = archive.FormatObjectName(s.Next.Name), s.UntilMillis
 	}
 	return names
 }
@@ -199,12 +199,12 @@ func (p *planner) planSingleTopic() error {
 		return fmt.Errorf("%w %s", &metadata.TopicExistsError{Name: name},
 			cmp.Or(alreadyRestoredHint(p.View.Image, there), "Use --as to restore it under an unused name."))
 	}
-	if !t.BackedUp() && !q.Partial {
+	if !t.IsBackedUp() && !q.Partial {
 		return archive.Rejectedf("topic %s was tiered but not backed up, so its newest records are missing; add "+
 			"--partial to accept that", q.Topic)
 	}
 	if h := p.EarlierTopicBackup; h != nil {
-		flags := "--point " + archive.FormatName(h.Name)
+		flags := "--point " + archive.FormatObjectName(h.Name)
 		if h.Partial {
 			flags += " --partial"
 		}
@@ -224,7 +224,7 @@ const noGroups = "Group offsets are not restored, because they are not in the ba
 	"karst.backup=true is the broker default."
 
 func (p *planner) planWholeCluster() error {
-	from, here := p.Source.Main().Image, p.View.Image
+	from, here := p.Source.MetadataBackup().Image, p.View.Image
 	if err := cmp.Or(checkEmpty(here), p.checkLastOwner()); err != nil {
 		return err
 	}
@@ -255,12 +255,12 @@ func (p *planner) planWholeCluster() error {
 		}
 		return nil
 	}
-	if defaults, _ := config.ParseTopic(p.View.Layers()); !defaults.Archive.Backup &&
-		p.Source.Main().Defaults["karst.backup"] == "true" {
+	if defaults, _ := config.ParseTopic(p.View.ConfigLayers()); !defaults.Archive.Backup &&
+		p.Source.MetadataBackup().Defaults["karst.backup"] == "true" {
 		p.warnf("", "The old cluster had karst.backup=true as the broker default, but this cluster does not. Topics "+
 			"that relied on that default are not backed up until you set it on the brokers.")
 	}
-	if !TakesOverNewest(p.Request) && len(p.adoptions) > 0 {
+	if !IsTakeoverOfNewestState(p.Request) && len(p.adoptions) > 0 {
 		p.notef("", "Data uploaded after this backup is not restored, and its offsets will be reused.")
 	}
 	// The cluster's ownership of the store starts as pending. The controller confirms the ownership
@@ -319,7 +319,7 @@ func (p *planner) planClusterTopic(name string) error {
 }
 
 // topic adds the command that creates a topic.
-func (p *planner) topic(t Topic, name string) error {
+func (p *planner) topic(t BackupTopic, name string) error {
 	create, err := p.createTopicCommand(t, name)
 	if err != nil {
 		return err
@@ -340,7 +340,7 @@ func (p *planner) topic(t Topic, name string) error {
 		part := p.Source.RangesOf(t.ID, int32(i))
 		bytes, copied := part.RemainingBytes(0), part.RemainingBytes(0)
 		if pointer.Exists() {
-			p.adoptions = append(p.adoptions, metadata.ArchiveAdoption{PartitionID: part.ID, Pointer: pointer})
+			p.adoptions = append(p.adoptions, metadata.ImportedArchivePointer{PartitionID: part.ID, Pointer: pointer})
 			if pointer.End > part.Base.End {
 				bytes, copied = pointer.Bytes, pointer.Bytes
 			}
@@ -349,17 +349,17 @@ func (p *planner) topic(t Topic, name string) error {
 			}
 		}
 		shown.Bytes, shown.CopyBytes = shown.Bytes+bytes, shown.CopyBytes+copied
-		if window := TieringWindow(&settings, p.DataObjectBytes); window > 0 {
+		if window := MaxBytesAwaitingUpload(&settings, p.DataObjectBytes); window > 0 {
 			shown.TieredBytes += max(0, copied-window)
 		}
 		p.warnAboutPartition(t, name, part, max(part.Base.End, pointer.End))
 	}
 	switch {
-	case t.BackedUp():
-	case t.Backup.Deletion && !TakesOverNewest(p.Request):
+	case t.IsBackedUp():
+	case t.Backup.Deletion && !IsTakeoverOfNewestState(p.Request):
 		p.warnf(name, "Topic %s is restored with only the records that had been uploaded to the object store by %s.",
 			name, humanize.Timestamp(t.Backup.TimeMillis))
-	case TakesOverNewest(p.Request):
+	case IsTakeoverOfNewestState(p.Request):
 		p.warnf(name, "Topic %s was not backed up. Only records that had been uploaded to the object store are "+
 			"restored, so the topic may be empty.", name)
 	default:
@@ -373,21 +373,21 @@ func (p *planner) topic(t Topic, name string) error {
 	return p.addCommands(create)
 }
 
-// TieringWindow returns how many bytes of a partition a restore lets accumulate on a disk before it
+// MaxBytesAwaitingUpload returns how many bytes of a partition a restore lets accumulate on a disk before it
 // waits for their upload. It is 0 for a topic that stays on the disks.
-func TieringWindow(c *config.TopicConfig, dataObjectBytes int64) int64 {
+func MaxBytesAwaitingUpload(c *config.TopicConfig, dataObjectBytes int64) int64 {
 	if policy := (archive.UploadPolicy{TopicArchive: c.Archive}); !policy.Tiered || !policy.UploadsEnabled() {
 		return 0
 	}
 	return min(dataObjectBytes, 8*int64(c.Segment.Bytes)) // small segments suggest small disks
 }
 
-func (p *planner) warnAboutPartition(t Topic, name string, part PartitionRanges, end int64) {
+func (p *planner) warnAboutPartition(t BackupTopic, name string, part PartitionRanges, end int64) {
 	if later := p.LaterUploads.Partitions[part.ID].ExtendedPointer; p.Skipped != nil && later.End > end {
-		gap := Gap{Start: end, End: later.End, Cause: p.Skipped}
-		AddLoss(&p.Begin.Restore, name, part.ID.Partition, ClosedGap{Gap: gap})
+		gap := OffsetGap{Start: end, End: later.End, Cause: p.Skipped}
+		RecordLostOffsets(&p.Begin.Restore, name, part.ID.Partition, GapWithTxnMarkers{OffsetGap: gap})
 	}
-	if c, _ := t.Backup.RangeOf(part.ID); c.Lagging {
+	if c, _ := t.Backup.PartitionRange(part.ID); c.Lagging {
 		p.warnf(name, "Partition %s-%d was not fully backed up, so its records from offset %d onward are missing.",
 			name, part.ID.Partition, end)
 	}
@@ -395,12 +395,12 @@ func (p *planner) warnAboutPartition(t Topic, name string, part PartitionRanges,
 		return
 	}
 	then := humanize.Timestamp(p.Source.Base.TimeMillis)
-	switch next, later := p.Source.Last().RangeOf(part.ID); {
+	switch next, later := p.Source.NewestBackup().PartitionRange(part.ID); {
 	case part.HasGap && later && next.Start < next.End:
 		p.warnf(name, "Partition %s-%d is restored only to its state at %s, because offsets %v were deleted before "+
 			"the next backup was taken. That backup contains the records after those offsets. To restore it, use "+
 			"--point %s instead of --at and --exact.", name, part.ID.Partition, then,
-			archive.Range{Start: part.Base.End, End: next.Start}, archive.FormatName(p.Source.Last().Name))
+			archive.OffsetRange{Start: part.Base.End, End: next.Start}, archive.FormatObjectName(p.Source.NewestBackup().Name))
 	case part.HasGap || !later || p.Source.Next == nil:
 		p.warnf(name, "Partition %s-%d is restored only to its state at %s, because any later records were deleted "+
 			"before the next backup was taken.",
@@ -411,10 +411,10 @@ func (p *planner) warnAboutPartition(t Topic, name string, part PartitionRanges,
 // createTopicCommand returns the command that creates a topic of a backup. Topics keep their ids only
 // in the restore of a whole cluster. An internal topic gets a new id even then, because the topic that
 // it replaces may have the old id.
-func (p *planner) createTopicCommand(t Topic, name string) (metadata.CreateTopic, error) {
+func (p *planner) createTopicCommand(t BackupTopic, name string) (metadata.CreateTopic, error) {
 	first := &t.Partitions[0]
 	c, err := p.placeTopic(name, len(t.Partitions), len(first.Replicas)-len(first.Adding),
-		t.restoredSettings(p.View.Layers(), p.HasStore, p.ageMillis))
+		t.restoredSettings(p.View.ConfigLayers(), p.HasStore, p.ageMillis))
 	if err != nil {
 		return c, err
 	}
@@ -422,7 +422,7 @@ func (p *planner) createTopicCommand(t Topic, name string) (metadata.CreateTopic
 		c.ID = t.ID
 	}
 	p.setRegistryOwnership(t, name, c.Configs)
-	c.Ingest = new(IngestState(metadata.IngestRunning))
+	c.Ingest = new(IngestState(metadata.IngestPhaseRunning))
 	return c, nil
 }
 
@@ -455,8 +455,8 @@ func (p *planner) placeTopic(name string, partitions, replicas int, settings map
 	return c, nil
 }
 
-// Describe lists the topics of a restore that has begun.
-func (s Source) Describe(r *metadata.Restore, im *metadata.Image) (topics []kctlmsg.RestoredTopic) {
+// RestoredTopics lists the topics of a restore that has begun.
+func (s SourceBackups) RestoredTopics(r *metadata.Restore, im *metadata.Image) (topics []kctlmsg.RestoredTopic) {
 	for _, restored := range r.Topics {
 		t, ok := im.TopicByID(restored.ID)
 		if !ok {

@@ -33,7 +33,7 @@ func apply(t *testing.T, im *metadata.Image, cs ...metadata.Command) *metadata.I
 }
 
 func emptyCluster(t *testing.T) *metadata.Image {
-	return apply(t, metadata.Empty(), metadata.SetClusterID{ID: uuid.UUID{1}},
+	return apply(t, metadata.EmptyImage(), metadata.SetClusterID{ID: uuid.UUID{1}},
 		metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 }
 
@@ -58,15 +58,15 @@ func backupWith(t *testing.T, start, end int64, configs map[string]string) *arch
 func restored(t *testing.T, in Input) (*metadata.Image, Plan) {
 	t.Helper()
 	in.View, in.NowMillis, in.HasStore = controller.View{Image: emptyCluster(t), Self: 1, StaticConfig: in.View.StaticConfig}, 61_000, true
-	in.NewRandomInputs = func() controller.RandomInputs { return controller.RandomInputs{ID: uuid.UUID{8}} }
+	in.NewRandomInputs = func() controller.TopicRandomness { return controller.TopicRandomness{ID: uuid.UUID{8}} }
 	if in.Newest == nil {
-		in.Newest = in.Source.Last().Image
+		in.Newest = in.Source.NewestBackup().Image
 	}
 	p, err := Make(in)
 	if err != nil {
 		t.Fatal(err)
 	}
-	sent, err := metadata.Decode(metadata.Encode([]metadata.Command{p.Begin}))
+	sent, err := metadata.DecodeCommands(metadata.EncodeCommands([]metadata.Command{p.Begin}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestRestoredRecordsDoNotExpireImmediately(t *testing.T) {
 		}
 		backup := backupWith(t, 0, 10, own)
 		backup.Defaults = map[string]string{retentionMs: c.brokers, "cleanup.policy": "compact,delete"}
-		im, _ := restored(t, Input{Source: Source{Base: backup}, Request: kctlmsg.RestoreRequest{Topic: "orders"}})
+		im, _ := restored(t, Input{Source: SourceBackups{Base: backup}, Request: kctlmsg.RestoreRequest{Topic: "orders"}})
 		got := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "orders"})
 		if l := (config.Layers{Topic: got}); !l.TopicValueEquals(retentionMs, c.want) ||
 			!l.TopicValueEquals("cleanup.policy", "compact,delete") {
@@ -109,7 +109,7 @@ func TestTakeoverUsesNewLeaderEpochsAndGeneration(t *testing.T) {
 		ID: ordersID, Name: "orders", Partitions: [][]metadata.BrokerID{{1}}, LeaderEpoch: 50_000_000,
 	})
 	im, p := restored(t, Input{
-		Source: Source{Base: backup}, Request: kctlmsg.RestoreRequest{TakeOver: true}, Newest: newest,
+		Source: SourceBackups{Base: backup}, Request: kctlmsg.RestoreRequest{TakeOver: true}, Newest: newest,
 		OwnerGeneration: 4,
 	})
 	topic, _ := im.TopicByID(ordersID)
@@ -143,9 +143,9 @@ func TestChoices(t *testing.T) {
 		{kctlmsg.RestoreRequest{AtMs: 19, Exact: true}, "1+2 "},
 		{kctlmsg.RestoreRequest{AtMs: 25, Exact: true}, "requires a backup that follows"},
 		{kctlmsg.RestoreRequest{AtMs: 45, Exact: true, Partial: true}, "4+5 3+0 2+3 1+2 "},
-		{kctlmsg.RestoreRequest{Backup: archive.FormatName(nameOf(1, 3))}, "add --partial"},
+		{kctlmsg.RestoreRequest{Backup: archive.FormatObjectName(nameOf(1, 3))}, "add --partial"},
 	} {
-		choices, err := Choices(heads, c.q, nil)
+		choices, err := BackupChoices(heads, c.q, nil)
 		got := ""
 		for _, choice := range choices {
 			got += fmt.Sprintf("%d+%d ", choice.Base.Index, choice.Next.Index)
@@ -160,7 +160,7 @@ func TestExactRestoreContinuesFromTheEarlierBackup(t *testing.T) {
 	for _, c := range []struct {
 		nextStartOffset, wantEnd int64
 	}{{0, 30}, {10, 30}, {11, 10}} { // the last case would leave a gap in the offsets
-		p := Source{backupWith(t, 5, 10, nil), backupWith(t, c.nextStartOffset, 30, nil), 500}.RangesOf(ordersID, 0)
+		p := SourceBackups{backupWith(t, 5, 10, nil), backupWith(t, c.nextStartOffset, 30, nil), 500}.RangesOf(ordersID, 0)
 		if p.Base.Start != 5 || p.Base.End != 10 || p.Base.UntilMillis != math.MaxInt64 ||
 			p.Next.Start != 10 || p.Next.End != c.wantEnd || p.Next.UntilMillis != 500 {
 			t.Errorf("the next point begins at %d: %+v", c.nextStartOffset, p)
@@ -196,7 +196,7 @@ func TestOnlyDecidedTransactionsAreCommitted(t *testing.T) {
 		}
 		open = append(open, producer.Info{ID: int64(id), TxnFirst: 7 + int64(id)})
 	}
-	s := Source{Base: backup}
+	s := SourceBackups{Base: backup}
 	if got := outcomes(t, s.CommitMarkers(s.RangesOf(ordersID, 0), open, 0)); got != "1:true " {
 		t.Errorf("the markers are %s", got)
 	}
@@ -224,12 +224,12 @@ func TestSkippedNewerPartialBackupsAreReported(t *testing.T) {
 		want  string
 	}{{1, 0, ""}, {3, 0, "03.000Z"}, {4, 0, ""}, {4, 2500, "02.000Z"}, {4, 1500, ""}} {
 		q := kctlmsg.RestoreRequest{AtMs: c.at}
-		_, p := restored(t, Input{Source: Source{Base: backup}, Headers: heads[:c.heads], Request: q})
+		_, p := restored(t, Input{Source: SourceBackups{Base: backup}, Headers: heads[:c.heads], Request: q})
 		if hasNote(p, c.want+", was skipped because it is partial") != (c.want != "") {
 			t.Errorf("%+v: %v", c, p.Notes)
 		}
 	}
-	if err := TopicNotFound(heads, kctlmsg.RestoreRequest{Topic: "young"}); !strings.Contains(err.Error(), "--partial") {
+	if err := TopicNotFoundError(heads, kctlmsg.RestoreRequest{Topic: "young"}); !strings.Contains(err.Error(), "--partial") {
 		t.Errorf("a topic that only partial backups may have: %v", err)
 	}
 }
@@ -238,7 +238,7 @@ func TestRestoreWithoutTakeoverFlagWarns(t *testing.T) {
 	for q, want := range map[kctlmsg.RestoreRequest]bool{
 		{}: true, {TakeOver: true}: false, {From: "file:///other"}: false, {Topic: "orders"}: false,
 	} {
-		_, p := restored(t, Input{Source: Source{Base: backupWith(t, 0, 10, nil)}, Request: q})
+		_, p := restored(t, Input{Source: SourceBackups{Base: backupWith(t, 0, 10, nil)}, Request: q})
 		if hasNote(p, "Without --take-over") != want {
 			t.Errorf("%+v: %v", q, p.Notes)
 		}
@@ -252,12 +252,12 @@ func TestEmptiedClusterIsRestoredOnlyOnRequest(t *testing.T) {
 		{Name: nameOf(1, 3), TimeMillis: 30},
 		{Name: nameOf(1, 4), TimeMillis: 40},
 	}
-	_, err := Choices(heads, kctlmsg.RestoreRequest{}, nil)
-	if !strings.Contains(fmt.Sprint(err), archive.FormatName(heads[1].Name)) {
+	_, err := BackupChoices(heads, kctlmsg.RestoreRequest{}, nil)
+	if !strings.Contains(fmt.Sprint(err), archive.FormatObjectName(heads[1].Name)) {
 		t.Errorf("got %v", err)
 	}
-	for _, q := range []kctlmsg.RestoreRequest{{Topic: "t"}, {AtMs: 40}, {Backup: archive.FormatName(heads[3].Name)}} {
-		if choices, err := Choices(heads, q, nil); err != nil || choices[0].Base != heads[3].Name {
+	for _, q := range []kctlmsg.RestoreRequest{{Topic: "t"}, {AtMs: 40}, {Backup: archive.FormatObjectName(heads[3].Name)}} {
+		if choices, err := BackupChoices(heads, q, nil); err != nil || choices[0].Base != heads[3].Name {
 			t.Errorf("%+v: %v, %v", q, choices, err)
 		}
 	}
@@ -266,7 +266,7 @@ func TestEmptiedClusterIsRestoredOnlyOnRequest(t *testing.T) {
 func TestRestoredClusterKeepsItsJSONKeyEncoding(t *testing.T) {
 	founded := apply(t, emptyCluster(t), metadata.SetInitialLevels())
 	for from, want := range map[*metadata.Image]bool{founded: true, emptyCluster(t): false} {
-		restored := controller.View{Image: apply(t, founded, clusterSettings(from, founded, true)...)}.Layers()
+		restored := controller.View{Image: apply(t, founded, clusterSettings(from, founded, true)...)}.ConfigLayers()
 		if got := restored.BrokerBool("karst.json.confluent"); got != want {
 			t.Errorf("karst.json.confluent is %v, and was %v", got, want)
 		}
@@ -276,7 +276,7 @@ func TestRestoredClusterKeepsItsJSONKeyEncoding(t *testing.T) {
 func TestRestoredShareGroupKeepsItsBackoffAndDelaySettings(t *testing.T) {
 	waits := metadata.SetConfigs{
 		Resource: metadata.Resource{Type: metadata.ResourceGroup, Name: "workers"},
-		Set:      map[string]string{config.ShareBackoff: "1", config.ShareMaxBackoff: "2", config.ShareDelay: "3"},
+		Set:      map[string]string{config.ShareRetryBackoffKey: "1", config.ShareMaxRetryBackoffKey: "2", config.ShareDeliveryDelayKey: "3"},
 	}
 	here := emptyCluster(t)
 	restored := apply(t, here, clusterSettings(apply(t, here, waits), here, true)...)

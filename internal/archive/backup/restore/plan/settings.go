@@ -19,15 +19,15 @@ const retentionMs = "retention.ms"
 // cluster's defaults, which must not always apply: a default retention of seven days, for example,
 // would delete records that the old brokers kept indefinitely. ageMillis is the backup's age, which
 // is added to retention.ms so that no record expires as soon as it is restored.
-func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int64) map[string]string {
+func (t BackupTopic) restoredSettings(here config.Layers, hasStore bool, ageMillis int64) map[string]string {
 	set := map[string]string{}
 	for name, was := range t.Backup.Defaults {
-		if config.CarryPolicyOf(config.ScopeTopic, name).WithDefault() && !metadata.IsKarstInternal(t.Name) {
+		if config.CopyPolicyOf(config.ScopeTopic, name).IncludesBrokerDefault() && !metadata.IsKarstInternal(t.Name) {
 			set[name] = config.StoredValue{Value: was, Origin: config.OriginInherited}.Text()
 		}
 	}
 	for name, own := range t.Backup.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}) {
-		if config.CarryPolicyOf(config.ScopeTopic, name).Restored(hasStore) {
+		if config.CopyPolicyOf(config.ScopeTopic, name).AppliesToRestore(hasStore) {
 			set[name] = own
 		}
 	}
@@ -44,9 +44,9 @@ func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int
 // raiseLimit stores a higher retention limit, together with the original value. Reverting to that
 // value deletes records, so it is left to the user, who is reminded by a finding.
 func raiseLimit(set map[string]string, name string, to int64) {
-	old := config.ParseStored(set[name])
-	raised := config.StoredValue{Value: strconv.FormatInt(to, 10), Origin: config.OriginRaisedByRestore, Before: old.Before}
-	if old.Origin != config.OriginRaisedByRestore {
+	old := config.ParseStoredValue(set[name])
+	raised := config.StoredValue{Value: strconv.FormatInt(to, 10), Origin: config.OriginRetentionRaisedByRestore, Before: old.Before}
+	if old.Origin != config.OriginRetentionRaisedByRestore {
 		option, _ := config.Lookup(config.ScopeTopic, name)
 		raised.Before, _ = option.Canonical(old.Value) // "" if the topic has none
 	}
@@ -58,15 +58,15 @@ func raiseLimit(set map[string]string, name string, to int64) {
 // warnAboutWeakerDefaults reports each default of this cluster that gives a restored topic weaker
 // guarantees than it had. Such settings are the operator's choice, so the restore does not override
 // them.
-func (p *planner) warnAboutWeakerDefaults(t Topic, c metadata.CreateTopic) {
-	layers := p.View.Layers()
+func (p *planner) warnAboutWeakerDefaults(t BackupTopic, c metadata.CreateTopic) {
+	layers := p.View.ConfigLayers()
 	layers.Topic, layers.DefaultMinISR = c.Configs, metadata.DefaultMinISR(len(c.Partitions[0]))
 	for _, name := range slices.Sorted(maps.Keys(t.Backup.Defaults)) {
 		here, known := layers.TopicValue(name)
 		if !known || here.Source == config.SourceTopic || slices.Contains(p.weaker, name) {
 			continue
 		}
-		if harm := here.Option.WeakeningEffect(here.Value, t.Backup.Defaults[name]); harm != "" {
+		if harm := here.Option.DescribeLostGuarantee(here.Value, t.Backup.Defaults[name]); harm != "" {
 			p.weaker = append(p.weaker, name)
 			p.warnf("", "The old cluster had the default %s=%s, but this cluster's default is %s, so %s. To keep the "+
 				"old value, set it on the restored topics or on the brokers.",
@@ -78,7 +78,7 @@ func (p *planner) warnAboutWeakerDefaults(t Topic, c metadata.CreateTopic) {
 // extendRetention raises a topic's retention to cover the records that it gets beyond the backup
 // from which its settings come. The old cluster kept those records, perhaps because its retention
 // was raised after that backup.
-func (p *planner) extendRetention(t Topic, c metadata.CreateTopic, s config.TopicConfig, adopted []metadata.ArchivePointer) {
+func (p *planner) extendRetention(t BackupTopic, c metadata.CreateTopic, s config.TopicConfig, adopted []metadata.ArchivePointer) {
 	if !s.Retention.Delete || metadata.IsKarstInternal(t.Name) {
 		return
 	}
@@ -119,7 +119,7 @@ func (p *planner) extendRetention(t Topic, c metadata.CreateTopic, s config.Topi
 // broker would then ignore all settings of the topic, including its retention.
 func (p *planner) reconcileSettings(topic string, configs map[string]string) config.TopicConfig {
 	const minLag, maxLag = "min.compaction.lag.ms", "max.compaction.lag.ms"
-	layers := p.View.Layers()
+	layers := p.View.ConfigLayers()
 	for layers.Topic = configs; ; {
 		settings, err := config.ParseTopic(layers)
 		limit, _ := layers.TopicValue(maxLag)
@@ -159,7 +159,7 @@ func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.C
 		}
 		maps.DeleteFunc(set, func(name, _ string) bool {
 			_, have := here.Configs(r)[name]
-			return have || name == metadata.LevelSetting || !config.CarryPolicyOf(scope, name).Restored(hasStore)
+			return have || name == metadata.LevelSetting || !config.CopyPolicyOf(scope, name).AppliesToRestore(hasStore)
 		})
 		if len(set) > 0 {
 			cs = append(cs, metadata.SetConfigs{Resource: r, Set: set})
@@ -167,10 +167,10 @@ func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.C
 	}
 	// New records with JSON keys must be encoded to the same bytes as the restored ones.
 	defaults := metadata.Resource{Type: metadata.ResourceBroker}
-	if from.Configs(defaults)[config.InitialLevelKey] == "" && here.Configs(defaults)[config.InitialLevelKey] != "" {
-		cs = append(cs, metadata.SetConfigs{Resource: defaults, Delete: []string{config.InitialLevelKey}})
+	if from.Configs(defaults)[config.InitialClusterLevelKey] == "" && here.Configs(defaults)[config.InitialClusterLevelKey] != "" {
+		cs = append(cs, metadata.SetConfigs{Resource: defaults, Delete: []string{config.InitialClusterLevelKey}})
 	}
-	cs = append(cs, metadata.AuthStateOf(from).MissingFrom(here)...)
+	cs = append(cs, metadata.AuthStateOf(from).CopyRevocationsTo(here)...)
 	return cs
 }
 
@@ -220,7 +220,7 @@ const maxSecretsListed = 50
 
 // warnAboutSecrets lists the secret settings that the old cluster had, and that no backup contains.
 func (p *planner) warnAboutSecrets() {
-	settings := p.Source.Main().OmittedSecrets()
+	settings := p.Source.MetadataBackup().OmittedSecrets()
 	if more := len(settings) - maxSecretsListed; more > 0 {
 		settings = append(settings[:maxSecretsListed], fmt.Sprintf("and %d more", more))
 	}

@@ -18,7 +18,7 @@ func TestOldBrokerDefaultsAreKeptOrReported(t *testing.T) {
 	backup.Defaults = map[string]string{
 		"karst.durability": "fsync", "max.compaction.lag.ms": "86400000", "segment.ms": "604800000",
 	}
-	in := Input{Source: Source{Base: backup}, Request: kctlmsg.RestoreRequest{Topic: "orders"}}
+	in := Input{Source: SourceBackups{Base: backup}, Request: kctlmsg.RestoreRequest{Topic: "orders"}}
 	in.View.StaticConfig = map[string]string{"karst.durability": "cache"}
 	im, p := restored(t, in)
 	got := maps.Clone(im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "orders"}))
@@ -38,8 +38,8 @@ func TestSecondRestoreRemembersTheOriginalRetention(t *testing.T) {
 	for before, set := range map[string]map[string]string{"": {}, "5": {retentionMs: "5"}} {
 		raiseLimit(set, retentionMs, 60)
 		raiseLimit(set, retentionMs, 70)
-		want := config.StoredValue{Value: "70", Origin: config.OriginRaisedByRestore, Before: before}
-		if got := config.ParseStored(set[retentionMs]); got != want {
+		want := config.StoredValue{Value: "70", Origin: config.OriginRetentionRaisedByRestore, Before: before}
+		if got := config.ParseStoredValue(set[retentionMs]); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}

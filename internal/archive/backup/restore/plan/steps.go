@@ -13,8 +13,8 @@ type PartitionRef struct {
 	Partition int32
 }
 
-// UnopenedPartitions yields the partitions that a restore has not opened for producers yet.
-func UnopenedPartitions(r *metadata.Restore, im *metadata.Image) iter.Seq2[PartitionRef, *metadata.Partition] {
+// PartitionsNotYetWritable yields the partitions that a restore has not opened for producers yet.
+func PartitionsNotYetWritable(r *metadata.Restore, im *metadata.Image) iter.Seq2[PartitionRef, *metadata.Partition] {
 	return func(yield func(PartitionRef, *metadata.Partition) bool) {
 		for n := range r.Topics {
 			t, ok := im.TopicByID(r.Topics[n].ID)
@@ -37,38 +37,38 @@ func CountPartitions(r *metadata.Restore, im *metadata.Image) (n int) {
 	return max(1, n)
 }
 
-// Step is what the controller does next in a restore.
-type Step int8
+// RestoreStep is what the controller does next in a restore.
+type RestoreStep int8
 
 // The steps, in their order.
 const (
-	StepTakeOver    Step = iota // take over the ownership of the object store
-	StepAwaitIngest             // wait while the leaders append batches and markers
-	StepRequestSync             // make the replicas sync immediately
+	StepTakeOverStore RestoreStep = iota // take over the ownership of the object store
+	StepAwaitIngest                      // wait while the leaders append batches and markers
+	StepRequestSync                      // make the replicas sync immediately
 	StepAwaitSync
-	StepOpen // open the topics; the restore of a single topic first commits the groups' offsets
-	StepAwaitOpen
+	StepOpenTopics // open the topics; the restore of a single topic first commits the groups' offsets
+	StepAwaitTopicsOpen
 	StepWriteBackup // write the first backup of the store's new owner
 	StepFinish
 )
 
-// Counts counts the partitions that are still being restored. A partition whose leader has not
+// PendingPartitionCounts counts the partitions that are still being restored. A partition whose leader has not
 // reported counts in both fields.
-type Counts struct {
+type PendingPartitionCounts struct {
 	Ingesting int // partitions whose log is not complete
 	Unsynced  int // partitions that are not complete on the disks of all in-sync replicas
 }
 
-// Next returns the controller's next step, and the topics that the step applies to.
+// NextStep returns the controller's next step, and the topics that the step applies to.
 //
-// Nothing is ingested once a topic is open, so StepOpen waits until all records are synced and
+// Nothing is ingested once a topic is open, so StepOpenTopics waits until all records are synced and
 // cannot be lost in a power loss. The internal topics are opened last, so that coordinators load
 // their groups only after all other topics are open.
-func Next(r *metadata.Restore, im *metadata.Image, c Counts) (Step, []metadata.RestoredTopic) {
+func NextStep(r *metadata.Restore, im *metadata.Image, c PendingPartitionCounts) (RestoreStep, []metadata.RestoredTopic) {
 	var users, internal []metadata.RestoredTopic
 	var running, usersEnd, anyEnds bool
-	for at, p := range UnopenedPartitions(r, im) {
-		running = running || p.Ingest.Phase == metadata.IngestRunning
+	for at, p := range PartitionsNotYetWritable(r, im) {
+		running = running || p.Ingest.Phase == metadata.IngestPhaseRunning
 		switch t := r.Topics[at.Topic]; {
 		case p.Ingest.Ending():
 			usersEnd, anyEnds = usersEnd || !metadata.IsKarstInternal(t.Name), true
@@ -81,7 +81,7 @@ func Next(r *metadata.Restore, im *metadata.Image, c Counts) (Step, []metadata.R
 	}
 	switch claim := metadata.ArchivesOf(im).Ownership(); {
 	case claim == metadata.StoreOwnership{State: metadata.OwnershipPending, Generation: r.Generation}:
-		return StepTakeOver, nil
+		return StepTakeOverStore, nil
 	case c.Ingesting > 0:
 		return StepAwaitIngest, nil
 	case running:
@@ -89,11 +89,11 @@ func Next(r *metadata.Restore, im *metadata.Image, c Counts) (Step, []metadata.R
 	case c.Unsynced > 0:
 		return StepAwaitSync, nil
 	case len(users) > 0:
-		return StepOpen, users
+		return StepOpenTopics, users
 	case len(internal) > 0 && !usersEnd:
-		return StepOpen, internal
+		return StepOpenTopics, internal
 	case anyEnds:
-		return StepAwaitOpen, nil
+		return StepAwaitTopicsOpen, nil
 	case claim == metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: r.Generation}:
 		return StepWriteBackup, nil
 	}

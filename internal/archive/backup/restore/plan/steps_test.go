@@ -16,14 +16,14 @@ func TestTopicsOpenWhenSyncedAndGroupsLast(t *testing.T) {
 	im := apply(t, emptyCluster(t), metadata.SetStoreOwnership{Next: pending})
 	for _, topic := range r.Topics {
 		im = apply(t, im, metadata.CreateTopic{
-			ID: topic.ID, Name: topic.Name, Partitions: [][]metadata.BrokerID{{1}}, Ingest: new(IngestState(metadata.IngestRunning)),
+			ID: topic.ID, Name: topic.Name, Partitions: [][]metadata.BrokerID{{1}}, Ingest: new(IngestState(metadata.IngestPhaseRunning)),
 		})
 	}
 	// next checks the controller's next step, and then changes the ingest state of that step's
 	// topics.
-	next := func(c Counts, want Step, names string, steps ...metadata.IngestStep) (topics []metadata.RestoredTopic) {
+	next := func(c PendingPartitionCounts, want RestoreStep, names string, steps ...metadata.IngestStep) (topics []metadata.RestoredTopic) {
 		t.Helper()
-		step, topics := Next(r, im, c)
+		step, topics := NextStep(r, im, c)
 		got := ""
 		for _, topic := range topics {
 			got += topic.Name
@@ -36,25 +36,25 @@ func TestTopicsOpenWhenSyncedAndGroupsLast(t *testing.T) {
 		}
 		return topics
 	}
-	next(Counts{}, StepTakeOver, "")
+	next(PendingPartitionCounts{}, StepTakeOverStore, "")
 	held := metadata.StoreOwnership{State: metadata.OwnershipHeld, Generation: 2}
 	im = apply(t, im, metadata.SetStoreOwnership{Previous: pending, Next: held})
-	next(Counts{Ingesting: 1, Unsynced: 1}, StepAwaitIngest, "")
-	next(Counts{Unsynced: 1}, StepRequestSync, "orders"+metadata.OffsetsTopic, metadata.UpdateIngest)
-	next(Counts{Unsynced: 1}, StepAwaitSync, "")
+	next(PendingPartitionCounts{Ingesting: 1, Unsynced: 1}, StepAwaitIngest, "")
+	next(PendingPartitionCounts{Unsynced: 1}, StepRequestSync, "orders"+metadata.OffsetsTopic, metadata.IngestStepUpdate)
+	next(PendingPartitionCounts{Unsynced: 1}, StepAwaitSync, "")
 	for _, name := range []string{"orders", metadata.OffsetsTopic} {
-		opened := next(Counts{}, StepOpen, name, metadata.EndIngest)
-		next(Counts{}, StepAwaitOpen, "")
-		im = change(t, im, opened[0], metadata.ClearIngest)
+		opened := next(PendingPartitionCounts{}, StepOpenTopics, name, metadata.IngestStepEnd)
+		next(PendingPartitionCounts{}, StepAwaitTopicsOpen, "")
+		im = change(t, im, opened[0], metadata.IngestStepClear)
 	}
-	next(Counts{}, StepWriteBackup, "")
+	next(PendingPartitionCounts{}, StepWriteBackup, "")
 	r.Generation = 0
-	next(Counts{}, StepFinish, "")
+	next(PendingPartitionCounts{}, StepFinish, "")
 }
 
 func change(t *testing.T, im *metadata.Image, topic metadata.RestoredTopic, step metadata.IngestStep) *metadata.Image {
 	now, _ := im.TopicByID(topic.ID)
 	return apply(t, im, metadata.AlterIngest{Changes: []metadata.IngestChange{
-		{TopicID: topic.ID, Step: step, Ingest: IngestState(metadata.IngestDraining), LeaderEpoch: now.Partitions[0].LeaderEpoch},
+		{TopicID: topic.ID, Step: step, Ingest: IngestState(metadata.IngestPhaseDraining), LeaderEpoch: now.Partitions[0].LeaderEpoch},
 	}})
 }

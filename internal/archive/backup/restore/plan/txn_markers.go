@@ -15,10 +15,10 @@ import (
 
 // CommitMarkers returns a commit marker for each producer of a restored log whose open transaction had
 // been decided to commit when the backup was made.
-func (s Source) CommitMarkers(part PartitionRanges, producers []producer.Info, nowMillis int64) (markers []batch.Batch) {
+func (s SourceBackups) CommitMarkers(part PartitionRanges, producers []producer.Info, nowMillis int64) (markers []batch.Batch) {
 	for _, p := range producers {
 		beforeBackupEnd := p.TxnFirst >= 0 && p.TxnFirst < part.Base.End
-		if beforeBackupEnd && s.Base != nil && s.Base.ShouldCommit(part.ID, p.ID, p.Epoch) {
+		if beforeBackupEnd && s.Base != nil && s.Base.ShouldCommitOpenTxn(part.ID, p.ID, p.Epoch) {
 			markers = append(markers, commitMarker(p, nowMillis))
 		}
 	}
@@ -26,16 +26,16 @@ func (s Source) CommitMarkers(part PartitionRanges, producers []producer.Info, n
 }
 
 func commitMarker(p producer.Info, nowMillis int64) batch.Batch {
-	return batch.EndTxnMarker(batch.Marker{
+	return batch.EndTxnMarker(batch.TxnMarker{
 		ProducerID: p.ID, ProducerEpoch: p.Epoch, Commit: true, CoordinatorEpoch: max(p.CoordinatorEpoch, 0),
 		Timestamp: nowMillis,
 	})
 }
 
-// AssignOffsets gives the markers consecutive offsets, starting at end, and a leader epoch, and
+// AssignMarkerOffsets gives the markers consecutive offsets, starting at end, and a leader epoch, and
 // concatenates them. The backed-up cluster must never have used that epoch, because it later wrote
 // different records at these offsets.
-func AssignOffsets(markers []batch.Batch, end int64, epoch metadata.LeaderEpoch) (batches []byte) {
+func AssignMarkerOffsets(markers []batch.Batch, end int64, epoch metadata.LeaderEpoch) (batches []byte) {
 	for i, b := range markers {
 		b.SetBaseOffset(end + int64(i))
 		b.SetLeaderEpoch(int32(epoch))

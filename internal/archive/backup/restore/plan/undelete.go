@@ -45,8 +45,8 @@ func MakeUndelete(in Input, t DeletedTopic) (Plan, error) {
 	}
 	settings := maps.Clone(t.Settings)
 	maps.DeleteFunc(settings, func(setting, _ string) bool {
-		return !config.CarryPolicyOf(config.ScopeTopic, setting).Restored(in.HasStore) ||
-			setting == config.RegistryOwner && name != in.Request.Topic
+		return !config.CopyPolicyOf(config.ScopeTopic, setting).AppliesToRestore(in.HasStore) ||
+			setting == config.RegistryOwnerKey && name != in.Request.Topic
 	})
 	create, err := p.placeTopic(name, len(t.Logs), t.ReplicationFactor, settings)
 	if err != nil {
@@ -54,7 +54,7 @@ func MakeUndelete(in Input, t DeletedTopic) (Plan, error) {
 	}
 	p.reconcileSettings(name, create.Configs)
 	p.warnAboutFewerReplicas()
-	create.LeaderEpoch, create.Ingest = t.LeaderEpoch+metadata.EpochGap, new(IngestState(metadata.IngestDraining))
+	create.LeaderEpoch, create.Ingest = t.LeaderEpoch+metadata.EpochGapAfterIngest, new(IngestState(metadata.IngestPhaseDraining))
 	if err := t.checkDiskSpace(create); err != nil {
 		return Plan{}, err
 	}
@@ -68,7 +68,7 @@ func MakeUndelete(in Input, t DeletedTopic) (Plan, error) {
 	if err := p.addCommands(create); err != nil {
 		return Plan{}, err
 	}
-	p.Topics = RetainedSource{r}.Describe(p.View.Image)
+	p.Topics = RetainedLogSource{r}.RestoredTopics(p.View.Image)
 	return p.Plan, nil
 }
 
@@ -92,22 +92,22 @@ func (t DeletedTopic) checkDiskSpace(create metadata.CreateTopic) error {
 	return nil
 }
 
-// RetainedSource is the counterpart of Source for an undelete: the retained logs that it reads.
-type RetainedSource struct{ *metadata.Restore }
+// RetainedLogSource is the counterpart of Source for an undelete: the retained logs that it reads.
+type RetainedLogSource struct{ *metadata.Restore }
 
 // RangesOf returns the range of offsets that the restore ingests for one partition.
-func (r RetainedSource) RangesOf(topic uuid.UUID, partition int32) PartitionRanges {
+func (r RetainedLogSource) RangesOf(topic uuid.UUID, partition int32) PartitionRanges {
 	l := r.Undeleted[partition]
 	sizes := metadata.ArchivePointer{Start: l.Start, End: l.End, LastEpoch: l.LastEpoch, Bytes: l.Bytes}
 	return PartitionRanges{
 		ID:   metadata.PartitionID{Topic: topic, Partition: partition},
-		Base: Span{Pointer: sizes, Start: l.Start, End: l.End, UntilMillis: NoLimit},
+		Base: IngestSpan{Pointer: sizes, Start: l.Start, End: l.End, UntilMillis: NoTimeLimit},
 	}
 }
 
 // CommitMarkers returns a commit marker for each producer of a restored log whose open transaction was
 // committed, possibly after the deletion.
-func (r RetainedSource) CommitMarkers(_ PartitionRanges, producers []producer.Info, nowMillis int64) (markers []batch.Batch) {
+func (r RetainedLogSource) CommitMarkers(_ PartitionRanges, producers []producer.Info, nowMillis int64) (markers []batch.Batch) {
 	for _, p := range producers {
 		if p.TxnFirst >= 0 && slices.Contains(r.CommittedProducers, p.ID) {
 			markers = append(markers, commitMarker(p, nowMillis))
@@ -116,8 +116,8 @@ func (r RetainedSource) CommitMarkers(_ PartitionRanges, producers []producer.In
 	return markers
 }
 
-// Describe lists the topic of the undelete, unless it has been deleted again.
-func (r RetainedSource) Describe(im *metadata.Image) []kctlmsg.RestoredTopic {
+// RestoredTopics lists the topic of the undelete, unless it has been deleted again.
+func (r RetainedLogSource) RestoredTopics(im *metadata.Image) []kctlmsg.RestoredTopic {
 	restored := r.Topics[0]
 	t, ok := im.TopicByID(restored.ID)
 	if !ok {

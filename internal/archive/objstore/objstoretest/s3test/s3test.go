@@ -39,7 +39,7 @@ var ErrThrottled = errors.New("slow down")
 // Server is an S3 server with one bucket. A fault rule sees object names without the store's
 // prefix, and no name for a Delete.
 type Server struct {
-	*objstoretest.Faults
+	*objstoretest.FaultInjector
 	Endpoint string
 	t        testing.TB
 	s3       http.Handler
@@ -53,7 +53,7 @@ func Start(t testing.TB) *Server {
 	if err := backend.CreateBucket(Bucket); err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{Faults: &objstoretest.Faults{}, t: t, s3: gofakes3.New(backend).Server()}
+	s := &Server{FaultInjector: &objstoretest.FaultInjector{}, t: t, s3: gofakes3.New(backend).Server()}
 	s.Endpoint = listen(t, s)
 	return s
 }
@@ -67,8 +67,8 @@ func listen(t testing.TB, h http.Handler) string {
 	return server.URL
 }
 
-// Settings returns the options of a broker that uses this store.
-func (s *Server) Settings() map[string]string { return settings(s.Endpoint) }
+// BrokerSettings returns the options of a broker that uses this store.
+func (s *Server) BrokerSettings() map[string]string { return settings(s.Endpoint) }
 
 func settings(endpoint string) map[string]string {
 	return map[string]string{
@@ -77,24 +77,24 @@ func settings(endpoint string) map[string]string {
 	}
 }
 
-// Store returns a client for the test's own use: its requests meet no fault and are not counted.
+// DirectClient returns a client for the test's own use: its requests meet no fault and are not counted.
 // The settings in the parameter more, such as karst.store.key, override the defaults.
-func (s *Server) Store(more map[string]string) objstore.Store {
+func (s *Server) DirectClient(more map[string]string) objstore.Store {
 	s.t.Helper()
 	all := settings(listen(s.t, s.s3))
 	maps.Copy(all, more)
 	return Open(s.t, all)
 }
 
-// SetRaw writes an object under the prefix as it is, as another program would.
-func (s *Server) SetRaw(name string, content []byte) {
+// SetRawObject writes an object under the prefix as it is, as another program would.
+func (s *Server) SetRawObject(name string, content []byte) {
 	s.t.Helper()
 	if s.raw == nil {
-		c, _ := config.StoreOf(settings(listen(s.t, s.s3))) // these settings are always valid
+		c, _ := config.ParseObjectStore(settings(listen(s.t, s.s3))) // these settings are always valid
 		s.raw, _ = s3.New(s3.Options{Store: c, Location: config.StoreLocation{Bucket: Bucket, Path: prefix}})
 		s.t.Cleanup(s.raw.CloseIdleConnections)
 	}
-	if err := s.raw.Put(s.t.Context(), name, objstore.Bytes(content)); err != nil {
+	if err := s.raw.Put(s.t.Context(), name, objstore.BytesBody(content)); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -102,7 +102,7 @@ func (s *Server) SetRaw(name string, content []byte) {
 // Open returns a client of the store that the settings name.
 func Open(t testing.TB, settings map[string]string) *objstore.Client {
 	t.Helper()
-	c, err := config.StoreOf(settings)
+	c, err := config.ParseObjectStore(settings)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,14 +149,14 @@ func describe(r *http.Request) objstoretest.Request {
 	name := strings.TrimPrefix(r.URL.Path, strings.TrimPrefix(URL, "s3:/")+"/")
 	switch {
 	case r.Method == http.MethodPut:
-		return objstoretest.Request{Op: objstore.Put, Name: name}
+		return objstoretest.Request{Op: objstore.OpPut, Name: name}
 	case r.Method != http.MethodGet:
-		return objstoretest.Request{Op: objstore.Delete}
+		return objstoretest.Request{Op: objstore.OpDelete}
 	case r.URL.Query().Has("list-type"):
 		_, dir, _ := strings.Cut(r.URL.Query().Get("prefix"), "/")
-		return objstoretest.Request{Op: objstore.List, Name: dir}
+		return objstoretest.Request{Op: objstore.OpList, Name: dir}
 	}
-	return objstoretest.Request{Op: objstore.Get, Name: name}
+	return objstoretest.Request{Op: objstore.OpGet, Name: name}
 }
 
 func writeError(w http.ResponseWriter, status int, code string) {

@@ -22,9 +22,9 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// StartReal is like Start, but uses SeaweedFS as the server if the environment variable WEED names
+// StartSeaweedFSOrFake is like Start, but uses SeaweedFS as the server if the environment variable WEED names
 // its program, as it does under `make interop`. SeaweedFS checks signatures and checksums.
-func StartReal(t testing.TB) *Server {
+func StartSeaweedFSOrFake(t testing.TB) *Server {
 	t.Helper()
 	program := os.Getenv("WEED")
 	if program == "" {
@@ -42,7 +42,7 @@ func StartReal(t testing.TB) *Server {
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	}
-	s := &Server{Faults: &objstoretest.Faults{}, t: t, s3: proxy}
+	s := &Server{FaultInjector: &objstoretest.FaultInjector{}, t: t, s3: proxy}
 	s.Endpoint = listen(t, s)
 	return s
 }

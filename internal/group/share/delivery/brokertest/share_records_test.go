@@ -22,7 +22,7 @@ func (s *shareSession) batches(maxBytes int32) (offsets []int64) {
 	s.want(p.ErrorCode, 0)
 	s.want(len(p.AcquiredRecords) > 0, len(p.Records) > 0)
 	for rest := p.Records; len(rest) > 0; {
-		b, after, err := batch.Next(rest)
+		b, after, err := batch.SplitFirst(rest)
 		s.want(err, nil)
 		s.want(b.Check(), nil)
 		offsets, rest = append(offsets, b.BaseOffset()), after

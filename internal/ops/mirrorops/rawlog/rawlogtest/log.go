@@ -23,25 +23,25 @@ type Log struct {
 
 const txnProducer = 7
 
-// New creates a log from the words of a script. See Write.
-func New(script string) *Log { return new(Log).Write(script) }
+// New creates a log from the words of a script. See AppendScript.
+func New(script string) *Log { return new(Log).AppendScript(script) }
 
-// Write appends an offset for each word: "k=v" is a record, "k" a tombstone, "+k=v" a record of a
+// AppendScript appends an offset for each word: "k=v" is a record, "k" a tombstone, "+k=v" a record of a
 // transaction, "commit" and "abort" are markers, "." is a record that compaction has removed, and
 // "gap" is an offset that a mirror could not copy.
-func (l *Log) Write(script string) *Log {
+func (l *Log) AppendScript(script string) *Log {
 	for word := range strings.FieldsSeq(script) {
 		switch word {
 		case ".":
-			l.Add(batch.WithoutRecords(Batch(batch.BuilderOptions{}, batch.Record{})))
+			l.AppendBatch(batch.WithoutRecords(BuildBatch(batch.BuilderOptions{}, batch.Record{})))
 		case "gap":
-			l.Add(batch.NewFiller(0, 1, 0))
+			l.AppendBatch(batch.NewGapFiller(0, 1, 0))
 		case "commit", "abort":
 			if word == "abort" && l.open != nil {
 				l.aborted = append(l.aborted, [2]int64{l.open[0], l.End})
 			}
 			l.open = nil
-			l.Add(batch.EndTxnMarker(batch.Marker{ProducerID: txnProducer, Commit: word == "commit"}))
+			l.AppendBatch(batch.EndTxnMarker(batch.TxnMarker{ProducerID: txnProducer, Commit: word == "commit"}))
 		default:
 			l.writeRecord(word)
 		}
@@ -61,11 +61,11 @@ func (l *Log) writeRecord(word string) {
 	if hasValue {
 		r.Value = []byte(value)
 	}
-	l.Add(Batch(o, r))
+	l.AppendBatch(BuildBatch(o, r))
 }
 
-// Batch builds a batch of valid records.
-func Batch(o batch.BuilderOptions, records ...batch.Record) batch.Batch {
+// BuildBatch builds a batch of valid records.
+func BuildBatch(o batch.BuilderOptions, records ...batch.Record) batch.Batch {
 	w := batch.NewBuilder(o)
 	for _, r := range records {
 		_ = w.Append(r) // Build returns the first error
@@ -77,16 +77,16 @@ func Batch(o batch.BuilderOptions, records ...batch.Record) batch.Batch {
 	return b
 }
 
-// Add appends a batch and returns its base offset.
-func (l *Log) Add(b batch.Batch) int64 {
+// AppendBatch appends a batch and returns its base offset.
+func (l *Log) AppendBatch(b batch.Batch) int64 {
 	b = slices.Clone(b)
 	b.SetBaseOffset(l.End)
 	l.Batches, l.End = append(l.Batches, b), b.NextOffset()
 	return b.BaseOffset()
 }
 
-// Remove removes the records of the batch at an offset, as compaction does.
-func (l *Log) Remove(offset int64) {
+// CompactBatch removes the records of the batch at an offset, as compaction does.
+func (l *Log) CompactBatch(offset int64) {
 	for i, b := range l.Batches {
 		if b.BaseOffset() == offset {
 			l.Batches[i] = batch.WithoutRecords(b)
@@ -100,13 +100,13 @@ func (l *Log) Bounds(context.Context) (rawlog.Bounds, error) {
 }
 
 // Fetch is part of rawlog.Log.
-func (l *Log) Fetch(_ context.Context, offset int64) (rawlog.Page, error) {
+func (l *Log) Fetch(_ context.Context, offset int64) (rawlog.FetchedPage, error) {
 	if l.BeforeFetch != nil {
 		if err := l.BeforeFetch(offset); err != nil {
-			return rawlog.Page{}, err
+			return rawlog.FetchedPage{}, err
 		}
 	}
-	page, n := rawlog.Page{Start: l.Start}, 0
+	page, n := rawlog.FetchedPage{Start: l.Start}, 0
 	for _, b := range l.Batches {
 		if offset >= l.Start && b.LastOffset() >= offset && n < 2 {
 			page.Batches, n = append(page.Batches, b...), n+1
