@@ -4,7 +4,7 @@ import "github.com/karstlog/karst/internal/util/uuid"
 
 // Command is one change to the image, with its precondition. Only types of this package are
 // commands. A broker of an older release stops at a command type or field that it does not know, so
-// a new one needs a row in levelFeatures (level.go).
+// a new one needs a row in levelFeatures (cluster_level.go).
 type Command interface{ isCommand() }
 
 // SetClusterID sets the cluster's id. Setting the same id again is no error, but a different id

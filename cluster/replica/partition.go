@@ -86,7 +86,7 @@
 // A rewind truncates an ingesting partition whose source has lost records. It leaves the leader
 // alone in the ISR and stays in the metadata, so each replica truncates however late it returns. A
 // replica that has missed two rewinds, or has compacted past the offset, starts again with an empty
-// log. See rewind.go.
+// log. See ingest_rewind.go.
 package replica
 
 import (
@@ -143,7 +143,7 @@ type Partition struct {
 	// quarantinePending is set while records that the leader is missing have yet to be quarantined.
 	quarantinePending atomic.Bool
 	formerLossEpoch   int32                     // the epoch of the incomplete.LossPoint in the intact log that this one replaces
-	formerEnd         atomic.Pointer[formerEnd] // see loss_confirm.go
+	formerEnd         atomic.Pointer[formerEnd] // see data_loss_confirm.go
 	// reopenable is set if the partition went offline because its log could not be prepared for its
 	// role, which may work later.
 	reopenable atomic.Bool

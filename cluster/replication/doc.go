@@ -23,7 +23,7 @@
 // A [Leader] has one ISR change in flight at a time. The proposed members already hold the high
 // watermark back, because the controller may elect them as soon as the change commits. A leader
 // also verifies after a restart that no records are missing at the end of its log
-// (leader_verify.go), and needs regular confirmation that it has not been replaced
+// (leader_verify_log.go), and needs regular confirmation that it has not been replaced
 // (leader_confirm.go).
 //
 // # Followers

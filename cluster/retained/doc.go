@@ -16,9 +16,9 @@
 // No broker knows all retained logs, so every operation calls all brokers and merges their
 // responses.
 //
-//	observer.go  collects the deletions and outcomes from the metadata log
-//	retain.go    takes the logs out of service, and writes the notes
+//	metadata_observer.go  collects the deletions and outcomes from the metadata log
+//	retain_logs.go    takes the logs out of service, and writes the notes
 //	server.go    handles the requests of other brokers
 //	client.go    calls all brokers
-//	topic.go     merges their responses
+//	deleted_topic.go     merges their responses
 package retained

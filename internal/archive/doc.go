@@ -1,6 +1,6 @@
 // Package archive defines the formats of the objects that tiered storage and backups keep in an
 // object store, and decides what to upload, merge, expire and delete. It does no I/O, so the
-// simulator runs the same code as the broker. frame.go documents the byte layouts.
+// simulator runs the same code as the broker. object_framing.go documents the byte layouts.
 //
 // # Terms
 //

@@ -21,7 +21,7 @@ import (
 // All bytes in the logs count as available, including those that do not fit into this response. As
 // in Kafka, records in a later segment or in the archive always satisfy min bytes; archived records
 // wake the fetch once they are loaded. Records that must be read from disk may be throttled; see
-// fetch_replay_quota.go.
+// fetch_cold_read_quota.go.
 //
 // v0-v1 message sets of magic 0
 // v2-v3 message sets of magic 1 (KIP-31, KIP-32)

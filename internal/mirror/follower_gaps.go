@@ -21,7 +21,7 @@ import (
 // hour to get rid of tombstones. Elapsed time therefore decides only what can no longer be read
 // from the source: the keys below its log start offset (see StaleKeyRisk), and the markers of
 // transactions that have no records left there (see OpenTxnCheck). The only exception is offsets
-// that never had a record; see follower_hidden_offsets.go.
+// that never had a record; see follower_skipped_offsets.go.
 
 // SourceCleanupConfig has the settings of the source's topic that determine what its log cleaner removes.
 // The local settings may differ, because they are copied later or not at all. The zero value means

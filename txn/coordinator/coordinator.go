@@ -9,7 +9,7 @@
 //
 // Begin, VerifyPartitions and WriteMarkers run on every broker, against its own image. A partition's leader
 // uses them to check a batch's transaction and to write the markers that the coordinator requests.
-// The leader also rewrites the markers that were destroyed by a power loss (outcomes.go), and ends
+// The leader also rewrites the markers that were destroyed by a power loss (unsynced_outcomes.go), and ends
 // the transactions that were lost in a metadata rollback (rollback_recovery.go).
 package coordinator
 

@@ -12,8 +12,8 @@
 //	source.go      one mirror's clients and goroutines
 //	router.go      finds the leaders at the source
 //	session*.go    checks the local logs against the source, fetches, and watches its end offsets
-//	recorder.go    advances log start offsets, and stores failures in the metadata
-//	comparer.go    compares the keys with the source's after a gap
+//	state_recorder.go    advances log start offsets, and stores failures in the metadata
+//	key_comparer.go    compares the keys with the source's after a gap
 //	compaction.go  lets leaders and followers compact what the source compacts
 //	partition.go   one partition's state
 package fetcher

@@ -9,7 +9,7 @@ import (
 
 // checkEmptyProtections reports the protections that an empty value disables, whatever its source.
 // Earlier releases ran with such values, so they are treated like the misread values of
-// misread_values.go. b is nil if the settings have other errors.
+// ambiguous_values.go. b is nil if the settings have other errors.
 func (l *misreadChecker) checkEmptyProtections(b *config.Broker) {
 	if b == nil {
 		return

@@ -74,7 +74,7 @@ type CallID struct {
 	Received int64
 }
 
-// Limits of events per second. They bound the queue; budget.go bounds the bytes.
+// Limits of events per second. They bound the queue; rate_limit.go bounds the bytes.
 const (
 	maxChanges = 20_000 // allowed changes of one principal: one request can hold thousands
 	maxOthers  = 2_000  // other allowed events of one principal, and denials of all principals

@@ -7,11 +7,11 @@
 // their progress, and opens the topics once all logs are complete and synced. Every step is derived
 // from the metadata and the logs, so any broker may be killed at any time.
 //
-//	start.go            handles users' requests; start_pending.go runs them
-//	choose_backup.go    finds the backups; exact.go and takeover.go check them
-//	scan.go             reads their batches, and skips lost objects
+//	start.go            handles users' requests; start_request.go runs them
+//	choose_backup.go    finds the backups; exact_time_checks.go and store_takeover.go check them
+//	scan_archive.go             reads their batches, and skips lost objects
 //	ingest.go           ingests the partitions that this broker leads
-//	takeover_verify.go  verifies the objects that a takeover leaves in the store
+//	store_takeover_verify.go  verifies the objects that a takeover leaves in the store
 //	controller.go       executes the controller's steps
 //	group_offsets.go    restores group offsets for a single topic
 //	undelete.go         restores a deleted topic; undelete_logs.go chooses its logs
