@@ -40,7 +40,7 @@ func (RateLimitError) Temporary() bool { return true }
 // DialFunc opens a connection to a broker. It is the function type that kgo.Dialer takes.
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// RetryOnRateLimit returns a DialFunc whose connections retry an MechanismAWSIAM authentication that MSK has
+// RetryOnRateLimit returns a DialFunc whose connections retry an IAM authentication that MSK has
 // rejected because of its rate limit for new connections. Each rejection calls onLimit. For other
 // mechanisms it returns connect.
 //

@@ -17,7 +17,7 @@ func iamSettings() Settings {
 	return Settings{SettingBootstrapServers: "127.0.0.1:1", SettingSecurityProtocol: "sasl_ssl", SettingSASLMechanism: "aws_msk_iam"}
 }
 
-// signFor returns the MechanismAWSIAM authentication message that a broker would send to an address, or the
+// signFor returns the IAM authentication message that a broker would send to an address, or the
 // error. It opens no connection.
 func signFor(t *testing.T, s Settings, addr string, allowed ...string) string {
 	opts, err := s.OptionsInsideBroker(allowed)

@@ -1,4 +1,4 @@
-// Package sasl implements the server side of the SASL mechanisms PLAIN, StartSCRAM and OAUTHBEARER, and
+// Package sasl implements the server side of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, and
 // parses JAAS configurations. Accounts verifies passwords and delegation tokens, and throttles
 // failed attempts. Bearer validates OAuth tokens with the keys of a KeySet. Package protocol
 // transports the messages and holds the session.
@@ -94,7 +94,7 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 	return ok
 }
 
-// runThrottledStep runs the StartSCRAM step that checks the client's proof, and throttles failures as
+// runThrottledStep runs the SCRAM step that checks the client's proof, and throttles failures as
 // CheckPassword does.
 func (a *Accounts) runThrottledStep(ctx context.Context, user string, check func() protocol.SASLStep) protocol.SASLStep {
 	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
@@ -110,7 +110,7 @@ func (a *Accounts) decoy(name string, m scram.Mechanism) scram.Credential {
 	return a.store.Decoys().ForUser(name, m, a.saltSeed)
 }
 
-// derive computes the StartSCRAM credential of a password, using the salt and iteration count of an
+// derive computes the SCRAM credential of a password, using the salt and iteration count of an
 // existing credential. It caches the result if the password is correct. Changing a user's password
 // changes the stored key, so old cache entries never match.
 func (a *Accounts) derive(

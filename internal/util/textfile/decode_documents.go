@@ -85,7 +85,7 @@ func DecodeJSONDocument[T any](text []byte, line int, v *T, warn WarnFunc) error
 	return json.Unmarshal(text, v)
 }
 
-// jsonTree converts valid DecodeJSONDocument to DecodeYAMLDocuments's nodes, which have line numbers, so that one check serves both formats.
+// jsonTree converts valid JSON to YAML's nodes, which have line numbers, so that one check serves both formats.
 type jsonTree struct {
 	decoder *json.Decoder
 	text    []byte

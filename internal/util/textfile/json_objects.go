@@ -10,14 +10,14 @@ import (
 	"slices"
 )
 
-// JSONObjectReader reads a stream of DecodeJSONDocument objects: one on each line, indented over several lines, or inside arrays.
+// JSONObjectReader reads a stream of JSON objects: one on each line, indented over several lines, or inside arrays.
 type JSONObjectReader struct {
 	in      *countingReader
 	decoder *jsontext.Decoder
 	last    json.RawMessage
 }
 
-// NewJSONObjectReader returns a reader of DecodeJSONDocument objects. It rejects an object of more than about
+// NewJSONObjectReader returns a reader of JSON objects. It rejects an object of more than about
 // maxBytes.
 func NewJSONObjectReader(r io.Reader, maxBytes int) *JSONObjectReader {
 	in := &countingReader{r: r, limit: maxBytes}
@@ -95,7 +95,7 @@ func jsonError(err error) error {
 	return fmt.Errorf("not valid JSON: %w", err)
 }
 
-// VisitJSONFields calls visit for each field of one DecodeJSONDocument object, with its name in lower case, until visit
+// VisitJSONFields calls visit for each field of one JSON object, with its name in lower case, until visit
 // fails. The values share the object's memory. A repeated name is an error, and a syntax error
 // takes precedence over the error of visit. It is meant for objects with few fields.
 func VisitJSONFields(object []byte, visit func(name string, value json.RawMessage) error) (err error) {

@@ -18,10 +18,10 @@ var (
 	lenient = []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
 )
 
-// NewJSONDecoder returns a decoder for a stream of DecodeJSONDocument values. It accepts what encoding/json does.
+// NewJSONDecoder returns a decoder for a stream of JSON values. It accepts what encoding/json does.
 func NewJSONDecoder(r io.Reader) *jsontext.Decoder { return jsontext.NewDecoder(r, lenient...) }
 
-// JSONParser validates a DecodeJSONDocument text and splits it into values in one pass. The values share the text's
+// JSONParser validates a JSON text and splits it into values in one pass. The values share the text's
 // memory.
 //
 // After an error, every value reads as null and every object or array ends. Check ExpectEnd or Failed
@@ -37,7 +37,7 @@ type JSONParser struct {
 
 var parsers = sync.Pool{New: func() any { return new(JSONParser) }}
 
-// NewJSONParser returns a parser for DecodeJSONDocument in UTF-8. The caller must call Close.
+// NewJSONParser returns a parser for JSON in UTF-8. The caller must call Close.
 func NewJSONParser(text []byte) *JSONParser {
 	// The decoder's UTF-8 check saves a pass, but it also rejects an escaped unpaired surrogate.
 	if bytes.Contains(text, []byte(`\u`)) {
@@ -69,7 +69,7 @@ func (p *JSONParser) Failed() bool { return p.failed }
 // ConsumedText returns the text up to the end of the last value or token that was read.
 func (p *JSONParser) ConsumedText() []byte { return p.text[:p.decoder.InputOffset()] }
 
-// ExpectEnd returns an error unless the text is exactly one DecodeJSONDocument value. The error is ErrNotUTF8 or a
+// ExpectEnd returns an error unless the text is exactly one JSON value. The error is ErrNotUTF8 or a
 // *json.SyntaxError.
 func (p *JSONParser) ExpectEnd() error {
 	if p.decoder.InputOffset() == 0 {
@@ -80,7 +80,7 @@ func (p *JSONParser) ExpectEnd() error {
 	} else if !utf8.Valid(p.text) {
 		return ErrNotUTF8
 	}
-	return json.Unmarshal(p.text, new(json.RawMessage)) // for the same message as for other DecodeJSONDocument
+	return json.Unmarshal(p.text, new(json.RawMessage)) // for the same message as for other JSON
 }
 
 // PeekKind returns the kind of the next value without reading it.
@@ -165,7 +165,7 @@ func (p *JSONParser) ReadCompactValue() (value, compact []byte) {
 	return value, append(compact, p.text[from:end]...)
 }
 
-// UnquoteJSON returns the content of a valid DecodeJSONDocument string. An unpaired surrogate becomes U+FFFD.
+// UnquoteJSON returns the content of a valid JSON string. An unpaired surrogate becomes U+FFFD.
 func UnquoteJSON(quoted []byte) []byte {
 	if bytes.IndexByte(quoted, '\\') < 0 {
 		return quoted[1 : len(quoted)-1]
@@ -177,7 +177,7 @@ func UnquoteJSON(quoted []byte) []byte {
 // LowerJSONFieldName returns a quoted name from Items in lower case.
 func LowerJSONFieldName(quoted []byte) string { return strings.ToLower(string(UnquoteJSON(quoted))) }
 
-// ExceedsJSONDepth reports whether a DecodeJSONDocument text nests more than limit objects and arrays before its first
+// ExceedsJSONDepth reports whether a JSON text nests more than limit objects and arrays before its first
 // syntax error, if it has one.
 func ExceedsJSONDepth(text []byte, limit int) bool {
 	if bytes.Count(text, []byte("{"))+bytes.Count(text, []byte("[")) <= limit {

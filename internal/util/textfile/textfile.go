@@ -1,4 +1,4 @@
-// Package textfile reads tables, DecodeJSONDocument and DecodeYAMLDocuments in the forms in which editors, Windows programs and
+// Package textfile reads tables, JSON and YAML in the forms in which editors, Windows programs and
 // spreadsheets save them. A file either gives the same result as its plain UTF-8 form, or fails
 // with the line number and the cause. Error messages never mention Go types.
 package textfile

@@ -19,7 +19,7 @@ const (
 	ChangeDeleteMode    ChangeKind = "delete-mode"
 )
 
-// Change is a request to modify the registry. It is sent to the topic's leader as EncodeJSON.
+// Change is a request to modify the registry. It is sent to the topic's leader as JSON.
 type Change struct {
 	Kind ChangeKind `json:"kind"`
 	// For settings, Subject may also be a context; "" is then the default context.
@@ -41,7 +41,7 @@ type Change struct {
 	// The version's context then assigns no id up to LastSkippedSchemaID.
 	SourceMaxID int32 `json:"sourceMaxId,omitempty"`
 
-	// Unset lists the EncodeJSON names of the Config fields that ChangeSetConfig removes.
+	// Unset lists the JSON names of the Config fields that ChangeSetConfig removes.
 	Unset []string `json:"unset,omitempty"`
 
 	// Principal is charged for the space that the change uses. It is "" for an unauthenticated

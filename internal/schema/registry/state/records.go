@@ -123,7 +123,7 @@ func readSchemaValue(value []byte) (schemaValue, error) {
 	return v, err
 }
 
-// unquote returns the content of a EncodeJSON string, if b is exactly one valid string.
+// unquote returns the content of a JSON string, if b is exactly one valid string.
 func unquote(b []byte) (string, bool) {
 	text, err := jsontext.AppendUnquote(make([]byte, 0, 4<<10), b) // on the stack, if it fits
 	return string(text), err == nil

@@ -180,7 +180,7 @@ func nextVersion(all []*entry) (int32, error) {
 const maxSimilarIDs = 100
 
 // maybeEquivalentIDs returns the newest ids whose schemas may be equivalent to the schema being
-// registered. Avro and EncodeJSON Schema are stored in a canonical form, so their GUID finds them.
+// registered. Avro and JSON Schema are stored in a canonical form, so their GUID finds them.
 // Protobuf is stored as given, so it is looked up by the name of its message. A subject that reuses
 // an id also gets that id's text, comments included, so only ids that the user may already read
 // count.

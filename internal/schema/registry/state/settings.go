@@ -47,10 +47,10 @@ func (c Config) withDefaults(other Config) Config {
 	}
 }
 
-// without returns c without the settings that have these names in EncodeJSON.
+// without returns c without the settings that have these names in JSON.
 func (c Config) without(names []string) (rest Config) {
 	var members map[string]json.RawMessage
-	_ = json.Unmarshal(EncodeJSON(c), &members) // cannot fail on EncodeJSON encoded here
+	_ = json.Unmarshal(EncodeJSON(c), &members) // cannot fail on JSON encoded here
 	for _, name := range names {
 		delete(members, name)
 	}
