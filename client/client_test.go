@@ -120,7 +120,9 @@ func TestSendReturnsTheCauseOfAFailure(t *testing.T) {
 func TestPartitioners(t *testing.T) {
 	b := karsttest.Start(t, noRebalanceDelay, karsttest.Topic("t", 4))
 	where := func(p client.Partitioner, records ...*client.Record) []int32 {
-		if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Partitioner: p}).Send(contextWithTimeout(t), records...); err != nil {
+		if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap(), Partitioner: p}).Send(
+			contextWithTimeout(t), records...,
+		); err != nil {
 			t.Fatal(err)
 		}
 		var out []int32

@@ -205,7 +205,8 @@ func TestCreatePartitionsReturnsResultPerTopic(t *testing.T) {
 		}
 	}
 	for _, validateOnly := range []bool{true, false} {
-		errs := r.CreatePartitions(context.Background(), []controller.NewPartitions{{Name: "b", Count: 9_000}, {Name: "c", Count: 9_000}}, validateOnly)
+		errs := r.CreatePartitions(context.Background(),
+			[]controller.NewPartitions{{Name: "b", Count: 9_000}, {Name: "c", Count: 9_000}}, validateOnly)
 		if errs[0] != nil || !errors.As(errs[1], new(*controller.TooManyPartitionsError)) {
 			t.Errorf("two times 9,000, validate only %v: %v", validateOnly, errs)
 		}

@@ -116,7 +116,8 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 	}
 	t.raisedAt = im.Index()
 	t.addRegistryTopicReplicas(ctx, now)
-	offsets, share := t.offsetsRemovals.recentlyLostReplica(im, metadata.OffsetsTopic, now), t.shareRemovals.recentlyLostReplica(im, metadata.ShareStateTopic, now)
+	offsets, share := t.offsetsRemovals.recentlyLostReplica(im, metadata.OffsetsTopic, now),
+		t.shareRemovals.recentlyLostReplica(im, metadata.ShareStateTopic, now)
 	if offsets || share {
 		t.raisedAt = 0
 		return

@@ -41,7 +41,10 @@ func (s *testCluster) registerUnverified() {
 		b, _ := s.leader().Image().Broker(id)
 		again := *b
 		again.Incarnation = incarnationOf(id, 9)
-		cmds = append(cmds, metadata.RegisterBroker{Broker: again, KnownIncarnations: []uuid.UUID{incarnationOf(id, 1), incarnationOf(id, 9)}, Completeness: metadata.LogCompletenessSynced})
+		cmds = append(cmds, metadata.RegisterBroker{
+			Broker: again, KnownIncarnations: []uuid.UUID{incarnationOf(id, 1), incarnationOf(id, 9)},
+			Completeness: metadata.LogCompletenessSynced,
+		})
 	}
 	for _, m := range s.members {
 		m.mu.Lock()

@@ -100,7 +100,10 @@ func (s *testCluster) start(id metadata.BrokerID, l net.Listener, n byte) *membe
 	}
 	m.Cluster, err = New(Options{
 		Quorum: m.quorum, BrokerID: id, ClusterID: uuid.UUID{5}, Peers: m.link, Config: &config.Broker{Topics: config.Topics{NumPartitions: 3}}, Static: s.static,
-		Startup:     StartupInfo{Incarnation: incarnationOf(id, n), StartupIDs: []uuid.UUID{incarnationOf(id, n-1), incarnationOf(id, n)}, Completeness: metadata.LogCompletenessFull},
+		Startup: StartupInfo{
+			Incarnation: incarnationOf(id, n), StartupIDs: []uuid.UUID{incarnationOf(id, n-1), incarnationOf(id, n)},
+			Completeness: metadata.LogCompletenessFull,
+		},
 		CannotWrite: m.full.Load,
 		MeasureSync: func() time.Duration { return time.Millisecond + time.Duration(m.syncTime.Load()) },
 		MetadataProblem: func() error {
@@ -343,7 +346,8 @@ func TestReplacedProcessStops(t *testing.T) {
 	victim := s.other(s.leader())
 	fence, _ := victim.ControllerView().FenceBroker(victim.id)
 	twin := metadata.RegisterBroker{
-		Broker: metadata.Broker{ID: victim.id, Incarnation: incarnationOf(victim.id, 99)}, KnownIncarnations: []uuid.UUID{incarnationOf(victim.id, 1)}, Completeness: metadata.LogCompletenessFull,
+		Broker:            metadata.Broker{ID: victim.id, Incarnation: incarnationOf(victim.id, 99)},
+		KnownIncarnations: []uuid.UUID{incarnationOf(victim.id, 1)}, Completeness: metadata.LogCompletenessFull,
 	}
 	if err := s.leader().quorum.Propose(s.within(), fence, twin); err != nil {
 		t.Fatal(err)
@@ -450,7 +454,8 @@ func TestReassignmentCompletesWhenNewReplicaJoinsISR(t *testing.T) {
 		t.Fatalf("begun: %s", cmpString(p))
 	}
 	begin(nil)
-	if p := partition(by.Image(), 0); controller.IsReassigning(&p) || !slices.Contains(p.Replicas, 1) || slices.Contains(p.Replicas, 3) || p.Leader != 1 {
+	if p := partition(by.Image(), 0); controller.IsReassigning(&p) || !slices.Contains(p.Replicas, 1) ||
+		slices.Contains(p.Replicas, 3) || p.Leader != 1 {
 		t.Fatalf("cancelled: %s", cmpString(p))
 	}
 	begin([]metadata.BrokerID{2, 3})
@@ -535,7 +540,11 @@ func TestPreferredLeaderIsElected(t *testing.T) {
 	topic, _ := lead.Image().Topic("t")
 	errs := lead.ChangeISR(s.within(), []controller.ISRChange{{
 		TopicID: topic.ID, Partition: int32(mine), LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
-		ISR: []metadata.Member{{Broker: 1, Incarnation: incarnationOf(1, 1)}, {Broker: 2, Incarnation: incarnationOf(2, 1)}, {Broker: 3, Incarnation: incarnationOf(3, 1)}},
+		ISR: []metadata.Member{
+			{Broker: 1, Incarnation: incarnationOf(1, 1)},
+			{Broker: 2, Incarnation: incarnationOf(2, 1)},
+			{Broker: 3, Incarnation: incarnationOf(3, 1)},
+		},
 	}})
 	if errs[0] != nil {
 		t.Fatal(errs[0])

@@ -125,7 +125,8 @@ func (l *process) Members() []gossip.Member {
 		r := h.run.bootstrapper.Membership()
 		m := gossip.Member{
 			Name:   h.joinOptions.Addr,
-			Broker: int32(h.joinOptions.Node), Directory: r.Directory, ClusterAddr: h.joinOptions.Addr, Expect: h.joinOptions.Expect, ClusterID: r.ClusterID,
+			Broker: int32(h.joinOptions.Node), Directory: r.Directory, ClusterAddr: h.joinOptions.Addr,
+			Expect: h.joinOptions.Expect, ClusterID: r.ClusterID,
 		}
 		if h.member != nil {
 			m.ClusterID, m.Broker = h.member.ClusterID, int32(h.member.Node)
@@ -305,31 +306,79 @@ func TestNextStep(t *testing.T) {
 			true, stepFail, "omit --bootstrap",
 		},
 		{"join, nobody there", me, JoinOptions{Node: none}, nil, true, stepWait, "cannot join a cluster"},
-		{"join, only others that join", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.MemberMeta{Broker: -1})}, true, stepWait, ""},
+		{
+			"join, only others that join", me,
+			JoinOptions{Node: none},
+			[]gossip.Member{other(1, gossip.MemberMeta{Broker: -1})},
+			true, stepWait, "",
+		},
 		{"join a cluster", me, JoinOptions{Node: none}, []gossip.Member{other(1, gossip.MemberMeta{ClusterID: id(9)})}, true, stepJoin, ""},
-		{"expecting, a cluster is there", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(1, gossip.MemberMeta{ClusterID: id(9)})}, true, stepJoin, ""},
-		{"too few", me, JoinOptions{Node: none, Expect: 3}, []gossip.Member{other(9, gossip.MemberMeta{Broker: -1, Expect: 3})}, true, stepWait, "2 of the 3"},
+		{
+			"expecting, a cluster is there", me,
+			JoinOptions{Node: none, Expect: 3},
+			[]gossip.Member{other(1, gossip.MemberMeta{ClusterID: id(9)})},
+			true, stepJoin, "",
+		},
+		{
+			"too few", me,
+			JoinOptions{Node: none, Expect: 3},
+			[]gossip.Member{other(9, gossip.MemberMeta{Broker: -1, Expect: 3})},
+			true, stepWait, "2 of the 3",
+		},
 		{
 			"an earlier life of the same broker", me,
 			JoinOptions{Node: none, Expect: 3},
 			[]gossip.Member{
-				other(9, gossip.MemberMeta{Broker: -1, Expect: 3}), other(9, gossip.MemberMeta{Broker: -1, Expect: 3}), other(5, gossip.MemberMeta{Broker: -1, Expect: 3}),
+				other(9, gossip.MemberMeta{Broker: -1, Expect: 3}), other(9, gossip.MemberMeta{Broker: -1, Expect: 3}),
+				other(5, gossip.MemberMeta{Broker: -1, Expect: 3}),
 			},
 			true, stepWait, "2 of the 3",
 		},
-		{"lowest directory", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(9, gossip.MemberMeta{Broker: -1, Expect: 2})}, true, stepInitiate, ""},
-		{"not the lowest", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 2})}, true, stepWait, "host1 is forming"},
-		{"an id wins over the directory", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 2})}, true, stepInitiate, ""},
-		{"same id twice", me, JoinOptions{Node: 7, Expect: 2}, []gossip.Member{other(1, gossip.MemberMeta{Broker: 7, Expect: 2})}, true, stepFail, "--id 7"},
-		{"other size", me, JoinOptions{Node: none, Expect: 2}, []gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 3})}, true, stepFail, "must be the same"},
+		{
+			"lowest directory", me,
+			JoinOptions{Node: none, Expect: 2},
+			[]gossip.Member{other(9, gossip.MemberMeta{Broker: -1, Expect: 2})},
+			true, stepInitiate, "",
+		},
+		{
+			"not the lowest", me,
+			JoinOptions{Node: none, Expect: 2},
+			[]gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 2})},
+			true, stepWait, "host1 is forming",
+		},
+		{
+			"an id wins over the directory", me,
+			JoinOptions{Node: 7, Expect: 2},
+			[]gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 2})},
+			true, stepInitiate, "",
+		},
+		{
+			"same id twice", me,
+			JoinOptions{Node: 7, Expect: 2},
+			[]gossip.Member{other(1, gossip.MemberMeta{Broker: 7, Expect: 2})},
+			true, stepFail, "--id 7",
+		},
+		{
+			"other size", me,
+			JoinOptions{Node: none, Expect: 2},
+			[]gossip.Member{other(1, gossip.MemberMeta{Broker: -1, Expect: 3})},
+			true, stepFail, "must be the same",
+		},
 		{
 			"promised",
-			Membership{Directory: id(5), Promise: &FormationPromise{ClusterID: id(8), Initiator: id(1), Members: []FoundingBroker{{Directory: id(1), Addr: "host1"}}}},
+			Membership{Directory: id(5), Promise: &FormationPromise{
+				ClusterID: id(8), Initiator: id(1), Members: []FoundingBroker{{Directory: id(1), Addr: "host1"}},
+			}},
 			JoinOptions{Expect: 3},
 			nil, true,
 			stepPollInitiator, "--forget-promise",
 		},
-		{"asked before", Membership{Directory: id(5), Promise: &FormationPromise{ClusterID: id(8), Initiator: id(5)}}, JoinOptions{Expect: 3}, nil, true, stepInitiate, ""},
+		{
+			"asked before",
+			Membership{Directory: id(5), Promise: &FormationPromise{ClusterID: id(8), Initiator: id(5)}},
+			JoinOptions{Expect: 3},
+			nil, true, stepInitiate, "",
+		},
 		{
 			"asked before, another cluster is there",
 			Membership{Directory: id(5), Promise: &FormationPromise{ClusterID: id(8), Initiator: id(5)}},

@@ -140,7 +140,10 @@ func decodeMembership(b []byte) (Membership, error) {
 		return Membership{}, err
 	}
 	var p idParser
-	r := Membership{Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false), Node: metadata.BrokerID(f.Node), HasSeenLog: f.HasSeenLog}
+	r := Membership{
+		Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false),
+		Node: metadata.BrokerID(f.Node), HasSeenLog: f.HasSeenLog,
+	}
 	r.FromVoters, r.ClusterPort, r.AdvertisesHostName = f.FromVoters, f.ClusterPort, f.AdvertisesHostName
 	if f.Promise != nil {
 		r.Promise = &FormationPromise{ClusterID: p.id(f.Promise.Cluster, true), Initiator: p.id(f.Promise.Initiator, true)}

@@ -17,7 +17,8 @@ func BenchmarkDecisions(b *testing.B) {
 	}
 	for i := range 1000 {
 		v := View{Image: im, Self: 1, Defaults: config.Topics{NumPartitions: 100}}
-		c, err := v.CreateTopic(NewTopic{Name: fmt.Sprintf("t%d", i), Partitions: 100, ReplicationFactor: 3}, TopicRandomness{ID: uuid.UUID{1, byte(i >> 8), byte(i)}})
+		c, err := v.CreateTopic(NewTopic{Name: fmt.Sprintf("t%d", i), Partitions: 100, ReplicationFactor: 3},
+			TopicRandomness{ID: uuid.UUID{1, byte(i >> 8), byte(i)}})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -71,7 +71,8 @@ func TestExitSeenBeforeTheControllerTermFencesTheBroker(t *testing.T) {
 func TestSilentBrokerIsFencedAfterTimeout(t *testing.T) {
 	b := newLivenessFixture()
 	v, after := b.run(5*time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), FenceReasonUnresponsive}) || after < silenceTimeout || after > silenceTimeout+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), FenceReasonUnresponsive}) ||
+		after < silenceTimeout || after > silenceTimeout+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }
@@ -87,7 +88,8 @@ func TestGossipAloneDoesNotFenceABroker(t *testing.T) {
 		t.Errorf("brokers that answer are dead: %v", v)
 	}
 	v, after := b.run(5*time.Second, 2, 4)
-	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), FenceReasonGossip}) || after < suspectedTimeout || after > suspectedTimeout+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(3), FenceReasonGossip}) ||
+		after < suspectedTimeout || after > suspectedTimeout+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 	b.RecordGossip(b.member(3), true, b.now)
@@ -127,7 +129,8 @@ func TestHungControllerIsFencedByItsSuccessor(t *testing.T) {
 	b.now = b.now.Add(time.Second)
 	b.BeginTerm(b.now)
 	v, after := b.run(5*time.Second, 2, 3)
-	if len(v) != 1 || v[0] != (FenceDecision{b.member(4), FenceReasonUnresponsive}) || after > silenceTimeout-time.Second+100*time.Millisecond {
+	if len(v) != 1 || v[0] != (FenceDecision{b.member(4), FenceReasonUnresponsive}) ||
+		after > silenceTimeout-time.Second+100*time.Millisecond {
 		t.Errorf("%v after %s", v, after)
 	}
 }

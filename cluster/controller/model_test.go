@@ -43,7 +43,8 @@ const brokers, partitions = 4, 3
 
 func newModel(t *rapid.T) *model {
 	w := &model{
-		t: t, im: metadata.EmptyImage(), incarnationNo: map[metadata.BrokerID]byte{}, hw: map[int32]int{}, has: map[replica]int{}, known: map[int32][]metadata.BrokerID{},
+		t: t, im: metadata.EmptyImage(), incarnationNo: map[metadata.BrokerID]byte{},
+		hw: map[int32]int{}, has: map[replica]int{}, known: map[int32][]metadata.BrokerID{},
 		seen: map[string]int{},
 	}
 	for id := metadata.BrokerID(1); id <= brokers; id++ {

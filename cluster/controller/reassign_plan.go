@@ -202,7 +202,10 @@ const maxThrottlesPerCommand = 10_000
 // finished, were replaced or can no longer start.
 func DeleteEndedThrottles(v View) []metadata.Command {
 	throttles := metadata.ThrottlesOf(v.Image)
-	c := metadata.SetConfigs{Resource: metadata.ReassignmentThrottlesResource, CheckVersion: true, Version: v.Image.ConfigVersion(metadata.ReassignmentThrottlesResource)}
+	c := metadata.SetConfigs{
+		Resource: metadata.ReassignmentThrottlesResource, CheckVersion: true,
+		Version: v.Image.ConfigVersion(metadata.ReassignmentThrottlesResource),
+	}
 	for _, of := range slices.SortedFunc(maps.Keys(throttles), metadata.PartitionID.Compare) {
 		t, ok := v.Image.TopicByID(of.Topic)
 		if ok && int(of.Partition) < len(t.Partitions) {

@@ -100,7 +100,10 @@ func TestFenceAllSkipsStaleDecisions(t *testing.T) {
 
 func TestOnlyOtherBrokersOfOneRackAreFencedTogether(t *testing.T) {
 	v := placementView(t, "aaba--b", ".......")
-	want := [][]FenceDecision{silentDecisions(v, 2, 4), silentDecisions(v, 3, 7), silentDecisions(v, 5), silentDecisions(v, 6), silentDecisions(v, 1)}
+	want := [][]FenceDecision{
+		silentDecisions(v, 2, 4), silentDecisions(v, 3, 7),
+		silentDecisions(v, 5), silentDecisions(v, 6), silentDecisions(v, 1),
+	}
 	if got := v.GroupFenceDecisions(silentDecisions(v, 2, 3, 4, 5, 6, 7, 1)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -133,7 +136,10 @@ func TestAvoidImpairedSkipsPartitionsOnHealthyBrokers(t *testing.T) {
 func TestAvoidImpairedSkipsNoPartitionThatNeedsAChange(t *testing.T) {
 	v, random := threeRacks(t, 9, 1, 36), rand.New(rand.NewPCG(1, 1))
 	topic, _ := v.Image.Topic("t0")
-	causes := []impairment.Cause{impairment.CauseUnreachable, impairment.CausePacketLoss, impairment.CauseMetadataUnwritable, impairment.CauseLogDirUnwritable, impairment.CauseMetadataBehind}
+	causes := []impairment.Cause{
+		impairment.CauseUnreachable, impairment.CausePacketLoss, impairment.CauseMetadataUnwritable,
+		impairment.CauseLogDirUnwritable, impairment.CauseMetadataBehind,
+	}
 	for range 200 {
 		v.Impaired = impairment.State{Controller: 1}
 		for a := metadata.BrokerID(1); a <= 9; a++ {

@@ -81,7 +81,8 @@ func (s *script) line(cmd string, words []string) string {
 		return "ok"
 	case "brokers":
 		s.apply(metadata.RegisterBroker{Broker: metadata.Broker{
-			ID: metadata.BrokerID(num("id", 0)), Incarnation: uuid.UUID{byte(num("incarnation", 1))}, Rack: fields["rack"], Fenced: slices.Contains(bare, "fenced"),
+			ID: metadata.BrokerID(num("id", 0)), Incarnation: uuid.UUID{byte(num("incarnation", 1))},
+			Rack: fields["rack"], Fenced: slices.Contains(bare, "fenced"),
 		}})
 		return "ok"
 	case "create":
@@ -281,7 +282,10 @@ func configValues(text string) []ConfigValue {
 	return out
 }
 
-var opNames = map[string]ConfigOpType{"set": ConfigOpSet, "delete": ConfigOpDelete, "append": ConfigOpAppend, "subtract": ConfigOpSubtract, "op7": 7}
+var opNames = map[string]ConfigOpType{
+	"set": ConfigOpSet, "delete": ConfigOpDelete,
+	"append": ConfigOpAppend, "subtract": ConfigOpSubtract, "op7": 7,
+}
 
 // configChange reads "topic:t set a=1 append b=2 delete c".
 func configChange(words []string, replace bool) ConfigChange {

@@ -96,7 +96,8 @@ func TestRestrictRegistration(t *testing.T) {
 		c := newCluster(t, SyncedTopics{})
 		c.create("a", x.own, 2, 1)
 		c.create("b", durability("fsync"), 2, 3)
-		got, complete := LimitRegistrationToSyncedTopics(c.im, metadata.RegisterBroker{Broker: metadata.Broker{ID: 1}, Completeness: metadata.LogCompletenessSynced}, x.stored)
+		got, complete := LimitRegistrationToSyncedTopics(c.im,
+			metadata.RegisterBroker{Broker: metadata.Broker{ID: 1}, Completeness: metadata.LogCompletenessSynced}, x.stored)
 		if got.Completeness != x.proof || got.Fsync != x.fsync || complete != x.complete {
 			t.Errorf("%s: proof %d, fsync %t, complete %t", name, got.Completeness, got.Fsync, complete)
 		}

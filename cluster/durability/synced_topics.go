@@ -89,7 +89,9 @@ func (s SyncedTopics) withSettingsOf(im *metadata.Image, topics []string) (_ Syn
 // the topics that its previous run stored as synced. It sets the registration's Proof and Fsync to
 // the strongest values under which the controller trusts no other topic. It also reports whether
 // all logs of the broker are known to be complete.
-func LimitRegistrationToSyncedTopics(im *metadata.Image, c metadata.RegisterBroker, synced SyncedTopics) (_ metadata.RegisterBroker, complete bool) {
+func LimitRegistrationToSyncedTopics(
+	im *metadata.Image, c metadata.RegisterBroker, synced SyncedTopics,
+) (_ metadata.RegisterBroker, complete bool) {
 	if c.Completeness != metadata.LogCompletenessSynced {
 		return c, c.Completeness == metadata.LogCompletenessFull
 	}

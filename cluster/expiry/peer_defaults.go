@@ -137,7 +137,8 @@ func (s *State) DefaultMismatches(im *metadata.Image, now ClockReading) (found [
 func (s *State) WrongClocks(im *metadata.Image) map[metadata.BrokerID]time.Duration {
 	off, sure := s.ClockSkews()
 	maps.DeleteFunc(off, func(id metadata.BrokerID, skew time.Duration) bool {
-		return !sure || skew.Abs() <= MaxClockSkew || !rejectsCorrectTimestamp(im, PeerDefaults{}.ConfigLayers(im, id, s.reports.byID[id].Static), skew)
+		return !sure || skew.Abs() <= MaxClockSkew ||
+			!rejectsCorrectTimestamp(im, PeerDefaults{}.ConfigLayers(im, id, s.reports.byID[id].Static), skew)
 	})
 	return off
 }

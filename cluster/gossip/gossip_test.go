@@ -175,7 +175,10 @@ func TestBrokerRejoinsImmediatelyAtNewAddress(t *testing.T) {
 func TestTwoClustersDoNotMerge(t *testing.T) {
 	var log strings.Builder
 	one, two := newID(t), newID(t)
-	a := start(t, Options{Meta: MemberMeta{ClusterID: one, Broker: 1, ClusterAddr: "a:9093"}, Logger: slog.New(slog.NewTextHandler(&lockedWriter{w: &log}, nil))})
+	a := start(t, Options{
+		Meta:   MemberMeta{ClusterID: one, Broker: 1, ClusterAddr: "a:9093"},
+		Logger: slog.New(slog.NewTextHandler(&lockedWriter{w: &log}, nil)),
+	})
 	b := start(t, Options{Meta: MemberMeta{ClusterID: two, Broker: 1, ClusterAddr: "b:9093"}})
 	_, err := b.Join(t.Context(), []string{a.Addr()})
 	var foreign *ForeignClusterError

@@ -227,7 +227,8 @@ func (o *Observer) Report() HealthReport {
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {
 		p := o.peers[id]
 		r.Peers = append(r.Peers, PeerReport{
-			ID: id, Responding: o.last.Sub(p.lastResponse) < 2*overdueAfter, Silent: p.waited(o.last) >= UnreachableAfter, ReverseSilent: p.reverseSilent,
+			ID: id, Responding: o.last.Sub(p.lastResponse) < 2*overdueAfter,
+			Silent: p.waited(o.last) >= UnreachableAfter, ReverseSilent: p.reverseSilent,
 			Lost: bits.OnesCount64(p.lost), RoundTrip: slices.Min(p.roundTrips[:]),
 		})
 	}

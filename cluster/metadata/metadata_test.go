@@ -196,7 +196,8 @@ func genCommand(t *rapid.T) Command {
 			Broker: Broker{
 				ID: broker(-1), Incarnation: id(2), Fenced: rapid.Bool().Draw(t, "fenced"), RaftServer: rapid.SampledFrom([]string{"", "a"}).Draw(t, "server"),
 			},
-			KnownIncarnations: rapid.SliceOfN(rapid.Just(id(2)), 0, 2).Draw(t, "starts"), Completeness: LogCompleteness(rapid.Int8Range(0, 2).Draw(t, "proof")),
+			KnownIncarnations: rapid.SliceOfN(rapid.Just(id(2)), 0, 2).Draw(t, "starts"),
+			Completeness:      LogCompleteness(rapid.Int8Range(0, 2).Draw(t, "proof")),
 		}
 	case 2:
 		return CreateTopic{

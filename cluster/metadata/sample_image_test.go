@@ -23,8 +23,14 @@ func sampleImage() *Image {
 			{TopicID: uuid.UUID{1}, Partition: 2, Leader: 2, ISR: []Member{{Broker: 2}}, Replicas: []BrokerID{3, 2}, MinInsync: 1},
 			{TopicID: uuid.UUID{1}, Partition: 1, Leader: 2, ISR: []Member{{Broker: 2}}, ELR: []BrokerID{3}, Replicas: []BrokerID{2, 3}, MinInsync: 2},
 		}},
-		RegisterBroker{Broker: Broker{ID: 2, Incarnation: uuid.UUID{2}, ClusterAddr: "b:9093", RaftServer: "2-x"}, KnownIncarnations: []uuid.UUID{{1}, {2}}},
-		RegisterBroker{Broker: Broker{ID: 3, Incarnation: uuid.UUID{2}, ClusterAddr: "c:9093", RaftServer: "3-x"}, KnownIncarnations: []uuid.UUID{{1}, {2}}},
+		RegisterBroker{
+			Broker:            Broker{ID: 2, Incarnation: uuid.UUID{2}, ClusterAddr: "b:9093", RaftServer: "2-x"},
+			KnownIncarnations: []uuid.UUID{{1}, {2}},
+		},
+		RegisterBroker{
+			Broker:            Broker{ID: 3, Incarnation: uuid.UUID{2}, ClusterAddr: "c:9093", RaftServer: "3-x"},
+			KnownIncarnations: []uuid.UUID{{1}, {2}},
+		},
 		ReserveBrokerID{Request: uuid.UUID{8}, Want: NoBroker},
 	} {
 		var err error

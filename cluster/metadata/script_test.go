@@ -203,7 +203,9 @@ func parseCommand(t *testing.T, line string) Command {
 				c.KnownIncarnations = append(c.KnownIncarnations, uuid.UUID{0: byte(n)})
 			}
 		}
-		c.Completeness = map[string]LogCompleteness{"": LogCompletenessUnknown, "full": LogCompletenessFull, "synced": LogCompletenessSynced}[fields["completeness"]]
+		c.Completeness = map[string]LogCompleteness{
+			"": LogCompletenessUnknown, "full": LogCompletenessFull, "synced": LogCompletenessSynced,
+		}[fields["completeness"]]
 		return c
 	case "create":
 		c := CreateTopic{ID: id, Partitions: parseReplicas(t, fields["partitions"]), LeaderEpoch: LeaderEpoch(num("epoch"))}
@@ -393,7 +395,8 @@ func show(im *Image) string {
 			fmt.Fprintf(&b, "  %d replicas=%v isr=%v leader=%d leader-epoch=%d partition-epoch=%d\n", i, p.Replicas, p.ISR, p.Leader,
 				p.LeaderEpoch, p.PartitionEpoch)
 			if len(p.ELR)+len(p.Adding)+len(p.Removing)+len(p.LastKnown) > 0 || p.Unverified {
-				fmt.Fprintf(&b, "    elr=%v adding=%v removing=%v last-known=%v unverified=%v\n", p.ELR, p.Adding, p.Removing, p.LastKnown, p.Unverified)
+				fmt.Fprintf(&b, "    elr=%v adding=%v removing=%v last-known=%v unverified=%v\n",
+					p.ELR, p.Adding, p.Removing, p.LastKnown, p.Unverified)
 			}
 		}
 	}

@@ -144,7 +144,8 @@ func TestPreparedDecisionFromOldSnapshotCoversBothEpochs(t *testing.T) {
 	r := newTxnFixture(t)
 	r.run(true, 1, 0)
 	r.prepare(true, 1, 0)
-	if d := UnsyncedTxnsOf(EmptyImage()).PreparedDecision(r.txn()); d.CoversProducer(7, 0) || !d.CoversProducer(7, 1) || !d.CoversProducer(7, 2) || d.EpochBumped {
+	if d := UnsyncedTxnsOf(EmptyImage()).PreparedDecision(r.txn()); d.CoversProducer(7, 0) ||
+		!d.CoversProducer(7, 1) || !d.CoversProducer(7, 2) || d.EpochBumped {
 		t.Errorf("%+v", d)
 	}
 }

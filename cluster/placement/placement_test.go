@@ -206,7 +206,9 @@ func TestPlansRespectRolesDiskSpaceAndFixedPartitions(t *testing.T) {
 		r.Goal, r.KeepRacks = Goal(rapid.IntRange(0, int(GoalEvenLoad)).Draw(t, "goal")), true
 		for i := range r.Brokers {
 			b := &r.Brokers[i]
-			b.Role = rapid.SampledFrom([]BrokerRole{RoleAcceptsReplicas, RoleAcceptsReplicas, RoleAcceptsReplicas, RoleNoNewReplicas, RoleLeaving}).Draw(t, "role")
+			b.Role = rapid.SampledFrom([]BrokerRole{
+				RoleAcceptsReplicas, RoleAcceptsReplicas, RoleAcceptsReplicas, RoleNoNewReplicas, RoleLeaving,
+			}).Draw(t, "role")
 			b.Capacity, b.Used = 100<<30, rapid.Int64Range(0, 100).Draw(t, "used")<<30
 		}
 		for i := range r.Partitions {

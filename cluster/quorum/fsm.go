@@ -128,7 +128,9 @@ func (m *stateMachine) reportDeletions(index uint64, before *metadata.Image, cha
 }
 
 // applyEntry applies an entry's commands and collects the outcomes of this node's proposals.
-func (m *stateMachine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerger, outcomes *[]appliedProposal) (*metadata.Image, *entryResult) {
+func (m *stateMachine) applyEntry(
+	im *metadata.Image, l *raft.Log, changes *deltaMerger, outcomes *[]appliedProposal,
+) (*metadata.Image, *entryResult) {
 	if m.failed != nil {
 		return im, &entryResult{err: m.failed}
 	}

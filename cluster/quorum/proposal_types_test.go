@@ -56,7 +56,8 @@ type quorumConfig struct {
 func newTestQuorum(t testing.TB, s quorumConfig) *testQuorum {
 	tr := &testQuorum{t: t, pipes: s.pipes}
 	tr.mu.nodes = map[metadata.BrokerID]*member{}
-	tr.mu.cut, tr.mu.lostResponses, tr.mu.blockedStreams, tr.mu.sent = map[direction]bool{}, map[direction]bool{}, map[direction]bool{}, map[direction]int{}
+	tr.mu.cut, tr.mu.lostResponses, tr.mu.blockedStreams, tr.mu.sent = map[direction]bool{}, map[direction]bool{},
+		map[direction]bool{}, map[direction]int{}
 	for i := 1; i <= s.nodes; i++ {
 		dir := ""
 		if s.disk {

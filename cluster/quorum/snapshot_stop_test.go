@@ -10,7 +10,9 @@ func TestShutdownSnapshotAvoidsLongReplay(t *testing.T) {
 	testkit.Slow(t)
 	dir := t.TempDir()
 	for _, step := range []struct{ from, to, inSnapshot int }{
-		{0, 1, 0}, {1, shutdownSnapshotCommands, shutdownSnapshotCommands}, {shutdownSnapshotCommands, shutdownSnapshotCommands + 1, shutdownSnapshotCommands},
+		{0, 1, 0},
+		{1, shutdownSnapshotCommands, shutdownSnapshotCommands},
+		{shutdownSnapshotCommands, shutdownSnapshotCommands + 1, shutdownSnapshotCommands},
 	} {
 		r := start(t, Options{Dir: dir})
 		r.create(t, step.from, step.to)

@@ -131,7 +131,10 @@ func (s *Set) blocksISR(p *Partition, r *role) bool {
 
 // requestISRRemoval takes this broker out of the ISRs of the given partitions, by calling the function ask.
 // If that succeeds, it logs the given message.
-func (s *Set) requestISRRemoval(ctx context.Context, why string, ask func(context.Context, []controller.TopicPartition) error, from []controller.TopicPartition) {
+func (s *Set) requestISRRemoval(
+	ctx context.Context, why string, ask func(context.Context, []controller.TopicPartition) error,
+	from []controller.TopicPartition,
+) {
 	if len(from) == 0 || ask == nil {
 		return
 	}

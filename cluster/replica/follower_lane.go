@@ -203,7 +203,9 @@ func (f *FollowerSession) NotifyWhenResponseDue(lane replication.FetchLane, dead
 // batch, and appends the results to the given slice. The rest stays queued. A partition can switch
 // from the main lane to the bulk lane while records are in flight, so the follower must first
 // handle the main lane's responses up to the number in the result after.
-func (f *FollowerSession) BuildResponse(lane replication.FetchLane, maxBytes int, into []FollowerPartitionResponse) (_ []FollowerPartitionResponse, after int64) {
+func (f *FollowerSession) BuildResponse(
+	lane replication.FetchLane, maxBytes int, into []FollowerPartitionResponse,
+) (_ []FollowerPartitionResponse, after int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	l := &f.mu.lanes[lane]

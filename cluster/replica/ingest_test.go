@@ -90,7 +90,10 @@ func TestIngestingPartitionRejectsLocalWrites(t *testing.T) {
 	if guard, _ := p.ProducerTxnState(7); err != nil || !marker.Committed || guard.First >= 0 || s.state(0).End != 1001 {
 		t.Errorf("a local marker: %+v, %v, guard %+v", marker, err, guard)
 	}
-	s.step(metadata.IngestChange{Step: metadata.IngestStepUpdate, Ingest: metadata.Ingest{Phase: metadata.IngestPhaseDraining, HoldRetention: true}})
+	s.step(metadata.IngestChange{
+		Step:   metadata.IngestStepUpdate,
+		Ingest: metadata.Ingest{Phase: metadata.IngestPhaseDraining, HoldRetention: true},
+	})
 	if _, err := p.Append(records(t, 1, 1), AppendOptions{}); !is[*IngestEndingError](err) || !p.log.Config().SuspendCleanup {
 		t.Errorf("draining: %v, %+v", err, p.log.Config())
 	}

@@ -56,7 +56,10 @@ func (c *leadershipConfirmer) evidence() replication.LeaseState {
 	if c.lease == nil {
 		return replication.LeaseState{}
 	}
-	return replication.LeaseState{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), LastControllerContact: c.lease.LastControllerContact()}
+	return replication.LeaseState{
+		Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(),
+		LastControllerContact: c.lease.LastControllerContact(),
+	}
 }
 
 // unconfirmedAfterPause reports whether the process was paused and the controller has not confirmed

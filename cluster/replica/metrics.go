@@ -241,7 +241,8 @@ func oneIf(yes bool) int {
 func (s *Set) isrProposalCounts() map[string]int64 {
 	all := map[string]int64{"applied": 0, "refused": 0, "unknown": 0}
 	if q := s.changes; q != nil {
-		all["applied"], all["refused"], all["unknown"] = q.ended[replication.ProposalApplied].Load(), q.ended[replication.ProposalRejected].Load(),
+		all["applied"], all["refused"], all["unknown"] = q.ended[replication.ProposalApplied].Load(),
+			q.ended[replication.ProposalRejected].Load(),
 			q.ended[replication.ProposalUncertain].Load()
 	}
 	return all

@@ -171,7 +171,10 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, matched b
 	if !p.log.IncompleteMark().LossPoint.Holes.Empty() {
 		c.sentHW = -1 // respond even without changes: the follower may have skipped the last response to quarantine records
 	}
-	f := replication.FollowerFetchState{Member: m, End: q.From, Committable: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
+	f := replication.FollowerFetchState{
+		Member: m, End: q.From, Committable: q.From,
+		LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session,
+	}
 	f.LeaderSynced = p.log.SyncedEnd()
 	f.Synced = q.syncedEnd
 	if p.Settings().Log.Fsync {

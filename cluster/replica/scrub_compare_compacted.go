@@ -263,7 +263,9 @@ func (p *Partition) progressAfterMarkerWait(ctx context.Context, mine, theirs co
 
 // askLeaderChecksum sends a request to the leader, and repeats it for as long as the outcome is
 // KeyChecksumPending.
-func (t *CompactedLogComparer) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID, q KeyChecksumRequest) (KeyChecksumResponse, error) {
+func (t *CompactedLogComparer) askLeaderChecksum(
+	ctx context.Context, leader metadata.BrokerID, q KeyChecksumRequest,
+) (KeyChecksumResponse, error) {
 	backoff := timeutil.Backoff{First: minBackoff, Max: time.Second}
 	for n := 0; ; n++ {
 		call, cancel := context.WithTimeout(ctx, compareTimeout)

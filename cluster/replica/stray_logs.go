@@ -233,7 +233,11 @@ func (j *strayCleaner) checkStray(ctx context.Context, stray storage.StrayLog, l
 	case stray.HasKeepFile: // the reason is not stored, because an operator may remove the file
 		return strayStatus{final: true}
 	}
-	return strayStatus{reason: reason, final: retention != replication.StrayRetentionPending && retention != replication.StrayRetentionAskLeader, last: last}
+	return strayStatus{
+		reason: reason,
+		final:  retention != replication.StrayRetentionPending && retention != replication.StrayRetentionAskLeader,
+		last:   last,
+	}
 }
 
 // fetchCoverage asks the leader whether it has the stray log's records, and sets info.Coverage. If

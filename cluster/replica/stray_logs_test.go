@@ -59,7 +59,8 @@ func TestPartitionAssignedAgainIsNotAStray(t *testing.T) {
 			applied <- s.Apply(context.Background(), im, delta)
 		}()
 		<-begun
-		for end := time.Now().Add(100 * time.Millisecond); s.Image() != im && time.Now().Before(end); { // it has to wait until the log is quarantined
+		// it has to wait until the log is quarantined
+		for end := time.Now().Add(100 * time.Millisecond); s.Image() != im && time.Now().Before(end); {
 			time.Sleep(time.Millisecond)
 		}
 	}})

@@ -112,7 +112,8 @@ func TestFollowerBelowTheLocalStartRestartsAtTheArchive(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}
-	if !tieredArchive.ShouldSkipFetching(LogState{}) || tieredArchive.ShouldSkipFetching(LogState{End: 1}) || archive.ShouldSkipFetching(LogState{}) {
+	if !tieredArchive.ShouldSkipFetching(LogState{}) || tieredArchive.ShouldSkipFetching(LogState{End: 1}) ||
+		archive.ShouldSkipFetching(LogState{}) {
 		t.Error("exactly the empty followers of tiered topics skip what is archived")
 	}
 }

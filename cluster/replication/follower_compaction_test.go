@@ -26,14 +26,29 @@ func TestFollowerThatMissedTombstonesRebuildsLog(t *testing.T) {
 	}{
 		{"it has the last removed offset", LogState{End: 51}, FetchResponse{Removals: removed}, appends(CompactionRemovals{Version: 7})},
 		{"it lacks it", LogState{End: 50}, FetchResponse{Removals: removed}, again},
-		{"it may be elected", LogState{End: 50, Eligible: true}, FetchResponse{Removals: removed}, FollowerAction{Kind: ActionWait, Resign: true}},
+		{
+			"it may be elected",
+			LogState{End: 50, Eligible: true},
+			FetchResponse{Removals: removed},
+			FollowerAction{Kind: ActionWait, Resign: true},
+		},
 		{"it is empty", LogState{Start: 50, End: 50}, FetchResponse{Removals: removed}, appends(removed)},
 		{"it is empty, with an open transaction", LogState{Start: 50, End: 50, HasOpenTxn: true}, FetchResponse{Removals: removed}, again},
 		{"it is copying", LogState{End: 50, InheritedVersion: 7}, FetchResponse{Removals: removed}, appends(removed)},
 		{"more was removed meanwhile", LogState{End: 50, InheritedVersion: 6}, FetchResponse{Removals: removed}, again},
-		{"it must truncate below the removals", LogState{End: 60, InheritedVersion: 7}, FetchResponse{Removals: removed, Diverging: diverging}, again},
+		{
+			"it must truncate below the removals",
+			LogState{End: 60, InheritedVersion: 7},
+			FetchResponse{Removals: removed, Diverging: diverging},
+			again,
+		},
 		{"it must truncate what it has compacted", LogState{End: 50, CompactedBelow: 41}, FetchResponse{Diverging: diverging}, again},
-		{"it must truncate above that", LogState{End: 50, CompactedBelow: 40}, FetchResponse{Diverging: diverging}, FollowerAction{Kind: ActionTruncate, To: 40}},
+		{
+			"it must truncate above that",
+			LogState{End: 50, CompactedBelow: 40},
+			FetchResponse{Diverging: diverging},
+			FollowerAction{Kind: ActionTruncate, To: 40},
+		},
 	} {
 		c.log.LastEpoch = 6
 		c.a.Request, c.a.LogStart, c.a.AgreedStart = f.NextFetch(c.log), 3, 3

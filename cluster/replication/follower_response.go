@@ -23,7 +23,9 @@ func (f *Follower) HandleResponse(a FetchResponse, log LogState, endOf func(meta
 // decide chooses the action for a response. The first case that applies wins; the package comment
 // lists them. The parameter quarantine holds the records near the log's end that the leader is
 // missing.
-func (f *Follower) decide(a FetchResponse, log LogState, end endComparison, start startComparison, quarantine QuarantineRange) FollowerAction {
+func (f *Follower) decide(
+	a FetchResponse, log LogState, end endComparison, start startComparison, quarantine QuarantineRange,
+) FollowerAction {
 	all, agreed := quarantine, a.newAgreedStart(log)
 	if start.state == leaderMaybeMissingOld {
 		all, agreed = f.extendQuarantine(quarantine, start.missing, log), 0

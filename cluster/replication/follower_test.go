@@ -58,7 +58,11 @@ func TestFollowerActionForFetchResponse(t *testing.T) {
 		{"the leader has less of an older one", log, FetchResponse{Diverging: &EpochEnd{2, 15}}, FollowerAction{Kind: ActionTruncate, To: 15}},
 		{"nothing in common", log, FetchResponse{Diverging: &EpochEnd{1, 7}}, FollowerAction{Kind: ActionTruncate, To: 0}},
 		{"older than all the leader has", log, FetchResponse{Diverging: &EpochEnd{-1, 60}}, FollowerAction{Kind: ActionTruncate, To: 0}},
-		{"below the leader's start", log, FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 70, LeaderEnd: 90}, FollowerAction{Kind: ActionTruncateFully, To: 70}},
+		{
+			"below the leader's start", log,
+			FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 70, LeaderEnd: 90},
+			FollowerAction{Kind: ActionTruncateFully, To: 70},
+		},
 		{
 			"above the leader's end, epochs decide", log,
 			FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 0, LeaderEnd: 30},
@@ -69,18 +73,34 @@ func TestFollowerActionForFetchResponse(t *testing.T) {
 			FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 0, LeaderEnd: 30},
 			FollowerAction{Kind: ActionTruncate, To: 30},
 		},
-		{"inside the leader's log after all", log, FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 0, LeaderEnd: 90}, FollowerAction{Kind: ActionWait}},
+		{
+			"inside the leader's log after all", log,
+			FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 0, LeaderEnd: 90},
+			FollowerAction{Kind: ActionWait},
+		},
 		{"in sync, down to the high watermark", inSync, FetchResponse{Diverging: &EpochEnd{5, 30}}, FollowerAction{Kind: ActionTruncate, To: 30}},
-		{"in sync, below the high watermark", inSync, FetchResponse{Diverging: &EpochEnd{5, 29}}, FollowerAction{Kind: ActionRejectTruncation, To: 29}},
+		{
+			"in sync, below the high watermark", inSync,
+			FetchResponse{Diverging: &EpochEnd{5, 29}},
+			FollowerAction{Kind: ActionRejectTruncation, To: 29},
+		},
 		{"in sync, the leader is empty", inSync, FetchResponse{Diverging: &EpochEnd{-1, 0}}, FollowerAction{Kind: ActionRejectTruncation, To: 0}},
-		{"in sync, the leader deleted its epochs", inSync, FetchResponse{Diverging: &EpochEnd{-1, 45}}, FollowerAction{Kind: ActionTruncate, To: 45}},
+		{
+			"in sync, the leader deleted its epochs", inSync,
+			FetchResponse{Diverging: &EpochEnd{-1, 45}},
+			FollowerAction{Kind: ActionTruncate, To: 45},
+		},
 		{"in sync, below the leader's start", inSync, FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 70}, waits},
 		{"in sync, the leader begins later", inSync, FetchResponse{Diverging: &EpochEnd{-1, 60}}, FollowerAction{Kind: ActionRejectTruncation}},
 		{"in sync, at the leader's start", inSync, FetchResponse{Diverging: &EpochEnd{-1, 50}}, waits},
 		// The follower ends below the leader's log start.
 		{"deleted, at epoch 0", log, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, FollowerAction{Kind: ActionTruncate}},
 		{"in sync, deleted, at epoch 0", inSync, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, waits},
-		{"in sync and empty", emptyInSync, FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 70, LeaderEnd: 90}, FollowerAction{Kind: ActionTruncateFully, To: 70}},
+		{
+			"in sync and empty", emptyInSync,
+			FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 70, LeaderEnd: 90},
+			FollowerAction{Kind: ActionTruncateFully, To: 70},
+		},
 		{"not the leader", log, FetchResponse{Failure: FetchFailureLeaderUnavailable}, FollowerAction{Kind: ActionWait}},
 	} {
 		c.a.Request = f.NextFetch(c.log)
@@ -104,7 +124,9 @@ func TestFollowerTruncatesToHighWatermarkOnlyWithoutEpochs(t *testing.T) {
 	if a := f.InitialTruncation(LogState{End: 50, HighWatermark: 30, LastEpoch: 6}, &LogTailVerification{}); a.Kind != ActionIgnore {
 		t.Errorf("with epochs: %+v", a)
 	}
-	if a := f.InitialTruncation(LogState{End: 50, HighWatermark: 30, LastEpoch: -1}, &LogTailVerification{}); a != (FollowerAction{Kind: ActionTruncate, To: 30}) {
+	if a := f.InitialTruncation(
+		LogState{End: 50, HighWatermark: 30, LastEpoch: -1}, &LogTailVerification{},
+	); a != (FollowerAction{Kind: ActionTruncate, To: 30}) {
 		t.Errorf("without: %+v", a)
 	}
 	if a := f.InitialTruncation(LogState{End: 30, HighWatermark: 30, LastEpoch: -1}, &LogTailVerification{}); a.Kind != ActionIgnore {

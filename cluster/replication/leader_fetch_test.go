@@ -39,11 +39,25 @@ func TestValidateFetchComparesEpochsBeforeOffsets(t *testing.T) {
 		{"in sync up to what was deleted", other, FetchRequest{10, 1, 5}, FetchResponse{}},
 		{"longer and diverging is not out of range", other, FetchRequest{99, 3, 5}, FetchResponse{Diverging: &EpochEnd{2, 20}}},
 		{"below the start", other, FetchRequest{5, -1, 5}, FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 10, LeaderEnd: 30}},
-		{"above the end without an epoch", other, FetchRequest{31, -1, 5}, FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 10, LeaderEnd: 30}},
+		{
+			"above the end without an epoch", other,
+			FetchRequest{31, -1, 5},
+			FetchResponse{Failure: FetchFailureOutOfRange, LogStart: 10, LeaderEnd: 30},
+		},
 		{"an older leadership", other, FetchRequest{30, 5, 4}, FetchResponse{Failure: FetchFailureLeaderUnavailable}},
 		{"a newer leadership", other, FetchRequest{30, 5, 6}, FetchResponse{Failure: FetchFailureLeaderUnavailable}},
-		{"an earlier start of the broker", Member{Broker: 2, Incarnation: [16]byte{9}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: FetchFailureLeaderUnavailable}},
-		{"not a replica", Member{Broker: 3, Incarnation: [16]byte{3}}, FetchRequest{30, 5, 5}, FetchResponse{Failure: FetchFailureLeaderUnavailable}},
+		{
+			"an earlier start of the broker",
+			Member{Broker: 2, Incarnation: [16]byte{9}},
+			FetchRequest{30, 5, 5},
+			FetchResponse{Failure: FetchFailureLeaderUnavailable},
+		},
+		{
+			"not a replica",
+			Member{Broker: 3, Incarnation: [16]byte{3}},
+			FetchRequest{30, 5, 5},
+			FetchResponse{Failure: FetchFailureLeaderUnavailable},
+		},
 	} {
 		c.want.Request = c.q
 		got, _ := l.ValidateFetch(FollowerFetchState{Member: c.from, End: c.q.From}, c.q, log, time.Time{})

@@ -94,7 +94,8 @@ func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 		fmt.Fprintf(&s.out, "appends=%v confirmed=%v just-now=%v\n", !s.l.IsVerifyingLog(s.now), s.l.Confirmed(s.now), s.l.ConfirmedSince(s.now))
 	case "check":
 		st := s.l.CheckLeadership(s.evidence, s.now)
-		fmt.Fprintf(&s.out, "unconfirmed=%s expired=%v appends=%v needs-controller=%v\n", st.Reason, st.Expired, st.AllowsAppends(), st.NeedsController)
+		fmt.Fprintf(&s.out, "unconfirmed=%s expired=%v appends=%v needs-controller=%v\n",
+			st.Reason, st.Expired, st.AllowsAppends(), st.NeedsController)
 	case "controller":
 		s.evidence = LeaseState{Confirmed: s.now, LastControllerContact: s.now}
 		s.l.RecordControllerConfirmation(s.now)

@@ -108,7 +108,8 @@ func (l *Leader) logEndUnverified() bool {
 func (l *Leader) followerAhead() *follower {
 	for i := range l.followers {
 		f := &l.followers[i]
-		if f.extraRecords != noExtraRecords && f.mayJoinISR && (f.extraRecords != committedOnIneligible || l.end == l.epochStart) && !l.supersedes(f) {
+		if f.extraRecords != noExtraRecords && f.mayJoinISR &&
+			(f.extraRecords != committedOnIneligible || l.end == l.epochStart) && !l.supersedes(f) {
 			return f
 		}
 	}

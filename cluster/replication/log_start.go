@@ -41,7 +41,9 @@ type LogStartDecision struct {
 
 // CheckFollowerLogStart compares a follower's log start offset with that of the leader's log, which
 // ended at epochStart when the leadership began.
-func CheckFollowerLogStart(x FollowerFetchState, q FetchRequest, eligible bool, epochStart int64, log LogState, inspector LogStartInspector) (v LogStartDecision) {
+func CheckFollowerLogStart(
+	x FollowerFetchState, q FetchRequest, eligible bool, epochStart int64, log LogState, inspector LogStartInspector,
+) (v LogStartDecision) {
 	// After a metadata recovery, even an ISR member may have deleted offsets that are in use again.
 	eligible = eligible && x.AgreedStart <= epochStart
 	// An empty log matches any other. Its start offset may predate a data loss, after which the

@@ -49,7 +49,9 @@ func TestLeaderChecksFollowerLogStart(t *testing.T) {
 }
 
 func TestLeaderAdoptsLogStartInsideBatch(t *testing.T) {
-	if got := CheckFollowerLogStart(FollowerFetchState{LogStart: 55}, FetchRequest{}, true, 50, LogState{}, fakeStartInspector{}); got != (LogStartDecision{AdoptOffset: 55}) {
+	if got := CheckFollowerLogStart(
+		FollowerFetchState{LogStart: 55}, FetchRequest{}, true, 50, LogState{}, fakeStartInspector{},
+	); got != (LogStartDecision{AdoptOffset: 55}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -70,10 +72,13 @@ func TestFollowerChecksLeaderLogStart(t *testing.T) {
 		agreed         int64
 		kept, reported bool
 	}{
-		"an emptied leader":  {change: func(*input) {}, want: ActionTakeOverLeadership},
-		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = 50 }, agreed: 50},
-		"expired records":    {change: func(x *input) { x.o.StartInspector = fakeStartInspector{keptFrom: 50} }, agreed: 50},
-		"unreadable records": {change: func(x *input) { x.o.StartInspector = fakeStartInspector{50, errors.New("bad")} }, want: ActionTakeOverLeadership},
+		"an emptied leader": {change: func(*input) {}, want: ActionTakeOverLeadership},
+		"an agreed start":   {change: func(x *input) { x.a.AgreedStart = 50 }, agreed: 50},
+		"expired records":   {change: func(x *input) { x.o.StartInspector = fakeStartInspector{keptFrom: 50} }, agreed: 50},
+		"unreadable records": {
+			change: func(x *input) { x.o.StartInspector = fakeStartInspector{50, errors.New("bad")} },
+			want:   ActionTakeOverLeadership,
+		},
 		"inside a batch":     {change: func(x *input) { x.a.LogStart = 55 }, agreed: 55},
 		"an accepted leader": {change: func(x *input) { x.phase = PhaseFollowing }, agreed: 50},
 		"before a restart":   {change: func(x *input) { x.log.LastEpoch = 2 }, agreed: 50},

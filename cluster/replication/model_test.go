@@ -150,7 +150,9 @@ func (w *clusterModel) fetch(r, from *modelReplica) {
 	var records []entry
 	if a.Failure == FetchFailureNone && a.Diverging == nil {
 		from.lead.RecordAppend(end, end)
-		w.effects(from, from.lead.RecordFetch(FollowerFetchState{Session: FollowerContact{w.now, w.now}, Member: w.member(r.id), End: q.From, Committable: q.From}, w.now))
+		w.effects(from, from.lead.RecordFetch(FollowerFetchState{
+			Session: FollowerContact{w.now, w.now}, Member: w.member(r.id), End: q.From, Committable: q.From,
+		}, w.now))
 		n := min(end, q.From+int64(rapid.IntRange(0, 3).Draw(w.t, "records")))
 		records = slices.Clone(from.log[q.From:n])
 		a.HighWatermark = from.lead.HighWatermark()

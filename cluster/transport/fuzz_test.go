@@ -13,7 +13,10 @@ import (
 // Arbitrary bytes decode to a handshake message or an error, and a decoded message encodes to the
 // same bytes.
 func FuzzHandshake(f *testing.F) {
-	full := handshakeMessage{identity: BrokerIdentity{ClusterID: cluster, Broker: 3, Incarnation: uuid.UUID{1, 2}, Generation: 7}, rejected: true, reason: "two clusters"}
+	full := handshakeMessage{
+		identity: BrokerIdentity{ClusterID: cluster, Broker: 3, Incarnation: uuid.UUID{1, 2}, Generation: 7},
+		rejected: true, reason: "two clusters",
+	}
 	f.Add(full.append(nil))
 	f.Add(handshakeMessage{}.append(nil))
 	f.Add(append(binary.BigEndian.AppendUint16(nil, handshakeFixedBytes+5), append(full.append(nil)[2:2+handshakeFixedBytes], "later"...)...))

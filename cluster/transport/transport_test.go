@@ -290,7 +290,11 @@ func TestIncompatiblePeersAreRejected(t *testing.T) {
 		hello   BrokerIdentity
 		reports string
 	}{
-		{"another cluster", BrokerIdentity{ClusterID: uuid.UUID{9}, Broker: 2, Incarnation: uuid.UUID{2}}, "the two brokers belong to different clusters"},
+		{
+			"another cluster",
+			BrokerIdentity{ClusterID: uuid.UUID{9}, Broker: 2, Incarnation: uuid.UUID{2}},
+			"the two brokers belong to different clusters",
+		},
 		{"the same id", BrokerIdentity{ClusterID: cluster, Broker: 1, Incarnation: uuid.UUID{2}}, "two processes are running as broker 1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

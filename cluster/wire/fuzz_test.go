@@ -21,7 +21,9 @@ func FuzzMessages(f *testing.F) {
 		func() kmsg.Request { return LogChecksumRPC.request(new(PbTable)) },
 	}
 	f.Add(uint8(0), ProposeRPC.request(&PbPropose{Proposer: 1 << 60, First: 3, Term: 2, Commands: [][]byte{{1, 2}, {3}}}).AppendTo(nil))
-	f.Add(uint8(1), FormClusterRPC.request(&PbForm{ClusterId: make([]byte, 16), Members: []*PbCandidate{{Node: 3, Addr: "h:1"}}}).AppendTo(nil))
+	f.Add(uint8(1), FormClusterRPC.request(&PbForm{
+		ClusterId: make([]byte, 16), Members: []*PbCandidate{{Node: 3, Addr: "h:1"}},
+	}).AppendTo(nil))
 	f.Add(uint8(3), HeartbeatRPC.request(&PbHeartbeat{Broker: 1, Incarnation: make([]byte, 16), Index: 9, Checksum: 1 << 63}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, which uint8, b []byte) {
 		req := empty[int(which)%len(empty)]()

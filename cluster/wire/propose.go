@@ -9,7 +9,9 @@ import (
 )
 
 // ProposalForwarder implements quorum.Network.Forward with a Caller. notSent reports whether an error guarantees that nothing was sent.
-func ProposalForwarder(c Caller, notSent func(error) bool) func(context.Context, metadata.BrokerID, quorum.Proposal) (quorum.ProposalResponse, error) {
+func ProposalForwarder(
+	c Caller, notSent func(error) bool,
+) func(context.Context, metadata.BrokerID, quorum.Proposal) (quorum.ProposalResponse, error) {
 	return func(ctx context.Context, leader metadata.BrokerID, p quorum.Proposal) (quorum.ProposalResponse, error) {
 		a, err := ProposeRPC.Call(ctx, c, leader, &PbPropose{Proposer: p.Proposer, First: p.First, Term: p.Term, Commands: p.Commands})
 		if err != nil {

@@ -42,7 +42,8 @@ quotas: [{client_id: batch, set: {produce: 5}}]`), 0)
 	s.expect(pruneAccess+files+asCheck, exit.ChangesPending, "user retired +delete .*planned", "!still has 1 ACL")
 	s.expect(pruneAccess+exported+asCheck, 0, "nothing to change", "!warning")
 
-	s.expect(pruneAccess+files, 0, "CN=x.*widens access", "customers will have no ACLs left", "batch loses its producer_byte_rate limit", "!failed")
+	s.expect(pruneAccess+files, 0, "CN=x.*widens access", "customers will have no ACLs left",
+		"batch loses its producer_byte_rate limit", "!failed")
 	s.assertACLs("TOPIC LITERAL orders ALLOW User:app * READ")
 	s.assertQuotas()
 	s.assertAuthenticates("retired", "secret", false, false)

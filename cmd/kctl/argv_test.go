@@ -336,7 +336,8 @@ func TestErrorsHaveExitStatusAndAdvice(t *testing.T) {
 
 func TestBrokenPipeIsSuccessOnlyOnStdout(t *testing.T) {
 	s, _, _ := clitest.NewSession("", nil)
-	if stdout, broker := s.ReportError(&os.PathError{Err: syscall.EPIPE}), s.ReportError(&net.OpError{Err: syscall.EPIPE}); stdout != 0 || broker == 0 {
+	if stdout, broker := s.ReportError(&os.PathError{Err: syscall.EPIPE}),
+		s.ReportError(&net.OpError{Err: syscall.EPIPE}); stdout != 0 || broker == 0 {
 		t.Errorf("a broken pipe exits with %d on stdout and with %d on a connection", stdout, broker)
 	}
 }

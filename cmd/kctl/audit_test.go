@@ -183,5 +183,6 @@ func TestRestoreUnderNewNameListsUsersWhoGainReadAccess(t *testing.T) {
 	a.backUp()
 	a.expect("backup restore --topic pay --as safe --dry-run", 0, "!will be able to read")
 	a.expect("backup restore --topic pay --as open --dry-run -o json", 0, `"new_readers": \[\s*"User:ann"`)
-	a.expect("backup restore --topic pay --as open", 0, "User:ann will be able to read the restored topic open, despite having no access to pay")
+	a.expect("backup restore --topic pay --as open", 0,
+		"User:ann will be able to read the restored topic open, despite having no access to pay")
 }

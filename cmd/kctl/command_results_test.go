@@ -32,7 +32,8 @@ func TestKafkaToolsSelectByTimeAndState(t *testing.T) {
 	}
 	w.expect("kafka-get-offsets --topic t --time 1500", 0, "^t:0:1\n$")
 	w.expect("kafka-get-offsets --topic t --time 3001", 0, `!t:0:\d`)
-	w.expect("kafka-delete-records --offset-json-file "+w.file(`{"partitions":[{"topic":"t","partition":0,"offset":2}]}`), 0, "low_watermark: 2")
+	w.expect("kafka-delete-records --offset-json-file "+w.file(`{"partitions":[{"topic":"t","partition":0,"offset":2}]}`),
+		0, "low_watermark: 2")
 	if starts, err := w.adm.ListStartOffsets(t.Context(), "t"); err != nil || starts["t"][0].Offset != 2 {
 		t.Errorf("start offsets %v, %v", starts, err)
 	}

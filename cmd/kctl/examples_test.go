@@ -196,8 +196,12 @@ func (e *examples) arrange(line string) (undo func()) {
 		return e.startCluster
 	case has(`--forget-promise`):
 		id := uuid.UUID{1}
-		promise := &bootstrap.FormationPromise{ClusterID: id, Initiator: id, Members: []bootstrap.FoundingBroker{{Directory: id, Node: 1, Addr: e.addr}}}
-		e.check(bootstrap.SaveMembership(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"), bootstrap.Membership{Directory: id, Node: 1, Promise: promise}))
+		promise := &bootstrap.FormationPromise{
+			ClusterID: id, Initiator: id,
+			Members: []bootstrap.FoundingBroker{{Directory: id, Node: 1, Addr: e.addr}},
+		}
+		e.check(bootstrap.SaveMembership(vfs.OS(), filepath.Join(e.dir, "var/lib/karst"),
+			bootstrap.Membership{Directory: id, Node: 1, Promise: promise}))
 		return func() { e.stoppedBroker("var/lib/karst") }
 	case has(`storage import`):
 		e.check(os.RemoveAll(filepath.Join(e.dir, "karst-data")))

@@ -81,7 +81,8 @@ func TestCommandsOnAStreamsGroup(t *testing.T) {
 	w.expect(tool+"--delete --delete-all-internal-topics", 1, "could not be deleted")
 
 	w.expect("kafka-streams-application-reset --application-id app --input-topics t --to-offset 1 --force", 0)
-	w.expect(tool+"--reset-offsets --all-input-topics --to-latest --delete-all-internal-topics --dry-run", 0, `would also delete .*\[app-log\]`)
+	w.expect(tool+"--reset-offsets --all-input-topics --to-latest --delete-all-internal-topics --dry-run",
+		0, `would also delete .*\[app-log\]`)
 	w.expect(tool+"--reset-offsets --input-topic t --to-latest --delete-internal-topic t --execute", 1, "not among")
 	w.assertOffset("app", 1)
 	w.expect(tool+"--reset-offsets --all-input-topics --to-latest --execute", 0)

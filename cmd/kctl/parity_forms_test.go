@@ -202,7 +202,9 @@ func (s consoleHarness) inKctl(c formCase) (got changeOutcome) {
 
 // applyChange makes the change through one frontend. It then waits until what is stored matches
 // c.stored.
-func (s consoleHarness) applyChange(c formCase, name string, frontend func(consoleHarness, formCase) changeOutcome) (got changeOutcome, stored string) {
+func (s consoleHarness) applyChange(
+	c formCase, name string, frontend func(consoleHarness, formCase) changeOutcome,
+) (got changeOutcome, stored string) {
 	if c.cluster != nil {
 		s = c.cluster(s.T)
 	}

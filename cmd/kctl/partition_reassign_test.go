@@ -88,12 +88,14 @@ func TestInvalidPlanReportsEveryErrorAndReassignsNothing(t *testing.T) {
 	w.expect("partition reassign --yes --file "+file, exit.Usage, all...)
 	w.expect("kafka-reassign-partitions --execute --throttle 5 --reassignment-json-file "+file, 1, all...)
 	w.expect("kafka-reassign-partitions --verify --reassignment-json-file "+file, 1, all...)
-	w.expect("partition reassign --yes --file "+w.file(`{"partitions":[{"topic":"t","partiton":3,"replicas":[2]}]}`), exit.Usage, "line 1: partition is missing")
+	w.expect("partition reassign --yes --file "+w.file(`{"partitions":[{"topic":"t","partiton":3,"replicas":[2]}]}`),
+		exit.Usage, "line 1: partition is missing")
 	w.expect("partition list t -o go={{.replicas}}", 0, "!2")
 	w.expect("config list", 0, "!throttled")
 
 	// An empty list is not "all", and a missing partition is not partition 0.
 	w.expect("kafka-leader-election --election-type unclean --path-to-json-file "+w.file(`{"partitions":[]}`), 1, "contains no partitions")
-	w.expect("kafka-reassign-partitions --generate --broker-list 2 --topics-to-move-json-file "+w.file(`{"topics":[]}`), 1, "contains no topics")
+	w.expect("kafka-reassign-partitions --generate --broker-list 2 --topics-to-move-json-file "+w.file(`{"topics":[]}`),
+		1, "contains no topics")
 	w.expect("kafka-delete-records --offset-json-file "+w.file(`{"partitions":[{"topic":"t","offset":-1}]}`), 1, "partition is missing")
 }

@@ -57,7 +57,8 @@ func TestDelayedShareRecordsRaiseNoFinding(t *testing.T) {
 	s.write(s.cl, "jobs", 1, 98)
 	s.acknowledge(worker, 98, kgo.AckRelease)
 	s.write(s.cl, "jobs", 1, 1)
-	s.expectDiagnosis("retries", "window-full", "The group is receiving no new records from 1 partition, because the limit on in-flight records has been reached.")
+	s.expectDiagnosis("retries", "window-full",
+		"The group is receiving no new records from 1 partition, because the limit on in-flight records has been reached.")
 	s.expect("config set group later karst.share.delivery.delay.ms=1m", 0)
 	s.expect("check lag later --warn 1", 1, "is 306 records and 120.0s behind")
 

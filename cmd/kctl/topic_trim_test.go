@@ -30,7 +30,8 @@ func TestTrimReportsFreedSpace(t *testing.T) {
 		return err == nil && dirs.Size() == 0
 	})
 	w.expect("topic trim __consumer_offsets --before-offset end --dry-run", exit.PreconditionFailed, "kctl group delete")
-	w.expect("topic trim table --before-offset end --dry-run", exit.PreconditionFailed, "kctl topic alter table -c cleanup.policy=compact,delete")
+	w.expect("topic trim table --before-offset end --dry-run", exit.PreconditionFailed,
+		"kctl topic alter table -c cleanup.policy=compact,delete")
 	w.expect("topic alter table -c cleanup.policy=compact,delete", 0)
 	w.expect("produce table --gen keys=1", 0)
 	w.expect("topic trim table --before-offset end --yes", 0, "done")

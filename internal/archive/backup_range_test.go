@@ -72,7 +72,9 @@ func TestNoTxnEndedBetweenDetectsEachTransactionEnd(t *testing.T) {
 
 func TestBackupEndsAtHighWatermarkUnlessItMayLag(t *testing.T) {
 	for at, want := range map[LeaderLogPosition]int64{
-		{HighWatermark: 5, End: 9}: 5, {HighWatermark: 5, End: 9, HighWatermarkMayLag: true}: 9, {HighWatermark: 5, End: 9, HasTxnOutcome: true}: 9,
+		{HighWatermark: 5, End: 9}:                            5,
+		{HighWatermark: 5, End: 9, HighWatermarkMayLag: true}: 9,
+		{HighWatermark: 5, End: 9, HasTxnOutcome: true}:       9,
 	} {
 		if got := at.BackupEndOffset(); got != want {
 			t.Errorf("%+v is cut at %d, want %d", at, got, want)

@@ -189,7 +189,10 @@ func TestCatalogFindsDataObjects(t *testing.T) {
 		{Start: 25, End: 30, MaxMillis: 300, AbortedFrom: 26},
 		{Start: 30, End: 40, MaxMillis: 200, AbortedFrom: 12},
 	}}
-	got := []int{c.FindByOffset(9), c.FindByOffset(20), c.FindByOffset(40), c.FindByTimestamp(0, 300), c.FindByTimestamp(10, 300), c.FindByTimestamp(10, 301)}
+	got := []int{
+		c.FindByOffset(9), c.FindByOffset(20), c.FindByOffset(40),
+		c.FindByTimestamp(0, 300), c.FindByTimestamp(10, 300), c.FindByTimestamp(10, 301),
+	}
 	if want := []int{0, 2, 4, 0, 2, 4}; !slices.Equal(got, want) {
 		t.Errorf("found %v, want %v", got, want)
 	}

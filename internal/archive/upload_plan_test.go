@@ -23,8 +23,11 @@ func tieredLeader() UploadPlanner {
 	return UploadPlanner{
 		Tiered: true, LocalAge: -1, LocalBytes: -1,
 		Retention: config.Retention{Delete: true, Age: -1, Bytes: -1}, DataObjectBytes: 1000, MaxWait: time.Hour,
-		Pointer: metadata.ArchivePointer{Catalog: metadata.ObjectName{ArchiveVersion: metadata.ArchiveVersion{Generation: 1}}, End: 100, Bytes: 500},
-		End:     110, Bytes: 550, Pending: []SegmentSpan{{Start: 100, End: 110, Bytes: 50, TimestampMillis: ago(time.Minute)}},
+		Pointer: metadata.ArchivePointer{
+			Catalog: metadata.ObjectName{ArchiveVersion: metadata.ArchiveVersion{Generation: 1}},
+			End:     100, Bytes: 500,
+		},
+		End: 110, Bytes: 550, Pending: []SegmentSpan{{Start: 100, End: 110, Bytes: 50, TimestampMillis: ago(time.Minute)}},
 	}
 }
 
@@ -190,7 +193,13 @@ func TestPlanBackupUpload(t *testing.T) {
 			"",
 		},
 		{"the archive has passed it", changes{backedUp}, 99, UploadPlan{}, "must end at offset 99 to be consistent"},
-		{"compaction has passed it", changes{compacted, func(l *UploadPlanner) { l.CompactedUpTo = 106 }}, 105, UploadPlan{}, "already compacted"},
+		{
+			"compaction has passed it",
+			changes{compacted, func(l *UploadPlanner) { l.CompactedUpTo = 106 }},
+			105,
+			UploadPlan{},
+			"already compacted",
+		},
 		{"it is not committed", changes{backedUp}, 111, UploadPlan{}, "but the backup ends at offset 111"},
 		{"no backup", nil, 105, UploadPlan{}, "no longer backed up"},
 	} {

@@ -102,7 +102,8 @@ func (a *adminAPI) requestedTopics(
 			t = unknownTopic(nil, w.id, responseCode(c, errNoTopicName))
 		default:
 			t = a.topicByName(c, im, req, w.name)
-			if t.ErrorCode == codeUnknownTopic && a.mayAutoCreateTopics(req) && a.quotas.chargeAutoCreate(c, a.admin.ControllerView().Defaults.NumPartitions) {
+			if t.ErrorCode == codeUnknownTopic && a.mayAutoCreateTopics(req) &&
+				a.quotas.chargeAutoCreate(c, a.admin.ControllerView().Defaults.NumPartitions) {
 				create = append(create, w.name)
 			}
 		}

@@ -27,7 +27,8 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 	o := &offsetCommit{call: c, resp: kmsg.NewPtrOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 10}}
 	o.set.authz, o.set.denied = h.authz, h.authz.checkCommit(c, req, o.set.im)
 	r := &group.CommitRequest{
-		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, SupportsMemberEpoch: req.Version >= 9,
+		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
+		Retention: -1, SupportsMemberEpoch: req.Version >= 9,
 		Reset: req.Generation < 0 && isKctlClient(c), ClientID: c.ClientID(), Committer: principalHash(c),
 	}
 	if req.RetentionTimeMillis >= 0 && req.Version >= 2 && req.Version <= 4 {

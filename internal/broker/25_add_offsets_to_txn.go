@@ -35,5 +35,6 @@ func (h *txnAPI) addOffsets(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequest) 
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	return h.txns.AddPartitions(ctx, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, []metadata.TxnPartition{at})
+	return h.txns.AddPartitions(ctx, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch},
+		[]metadata.TxnPartition{at})
 }

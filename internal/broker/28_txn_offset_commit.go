@@ -25,7 +25,10 @@ func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequ
 	o := &txnOffsetCommit{call: c, resp: kmsg.NewPtrTxnOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 6}}
 	o.set.authz, o.set.denied = h.authz, h.mayCommitOffsets(c, req.TransactionalID, req.Group)
 	p := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
-	r := &group.TxnCommitRequest{Producer: group.Producer(p), MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
+	r := &group.TxnCommitRequest{
+		Producer: group.Producer(p), MemberID: req.MemberID,
+		InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
+	}
 	r.Committer = principalHash(c)
 	if req.Version < 3 {
 		r.Generation = -1

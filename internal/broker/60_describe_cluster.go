@@ -13,7 +13,8 @@ import (
 func (a *adminAPI) describeCluster(c *protocol.Call, req *kmsg.DescribeClusterRequest) {
 	resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)
 	resp.EndpointType = req.EndpointType
-	resp.ClusterAuthorizedOperations = a.authz.authorizedOperations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster, acl.ClusterResourceName)
+	resp.ClusterAuthorizedOperations = a.authz.authorizedOperations(c, req.IncludeClusterAuthorizedOperations,
+		acl.Cluster, acl.ClusterResourceName)
 	resp.ControllerID = -1
 	if req.Version >= 1 && req.EndpointType != 1 {
 		resp.ErrorCode, resp.ErrorMessage = codeOf(errEndpointType), errorMessage(errEndpointType)

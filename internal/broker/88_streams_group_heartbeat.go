@@ -151,7 +151,10 @@ func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []s
 			failure = cmp.Or(failure, "; the member is not authorized to create "+t.Name)
 			continue
 		}
-		topic := controller.NewTopic{Name: t.Name, Partitions: t.Partitions, ReplicationFactor: cmp.Or(t.ReplicationFactor, controller.UseDefault)}
+		topic := controller.NewTopic{
+			Name: t.Name, Partitions: t.Partitions,
+			ReplicationFactor: cmp.Or(t.ReplicationFactor, controller.UseDefault),
+		}
 		for _, p := range t.Configs {
 			topic.Configs = append(topic.Configs, controller.ConfigValue{Name: p.Key, Value: &p.Value})
 		}

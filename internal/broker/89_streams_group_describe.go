@@ -64,7 +64,9 @@ func wireTopology(t *streams.Topology) *kmsg.StreamsGroupDescribeResponseGroupTo
 	topic := func(t streams.InternalTopic) kmsg.TopicInfo {
 		return kmsg.TopicInfo{
 			Topic: t.Name, NumPartitions: t.Partitions, ReplicationFactor: t.ReplicationFactor,
-			Configs: convertAll(t.Configs, func(p streams.KeyValue) kmsg.TopicInfoConfig { return kmsg.TopicInfoConfig{Key: p.Key, Value: p.Value} }),
+			Configs: convertAll(t.Configs, func(p streams.KeyValue) kmsg.TopicInfoConfig {
+				return kmsg.TopicInfoConfig{Key: p.Key, Value: p.Value}
+			}),
 		}
 	}
 	type subtopology = kmsg.StreamsGroupDescribeResponseGroupTopologySubtopology

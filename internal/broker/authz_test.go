@@ -339,7 +339,8 @@ func TestKctlRequestsNeedClusterPermissions(t *testing.T) {
 		}
 		changes := []bool{
 			deniedToAlice(s, kctlmsg.DrainBroker, kctlmsg.DrainRequest{}), deniedToAlice(s, kctlmsg.RemoveBroker, kctlmsg.RemoveBrokerRequest{}),
-			deniedToAlice(s, kctlmsg.TransferRaftLeadership, kctlmsg.EmptyRequest{}), deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{}),
+			deniedToAlice(s, kctlmsg.TransferRaftLeadership, kctlmsg.EmptyRequest{}),
+			deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{}),
 			deniedToAlice(s, kctlmsg.Decommission, kctlmsg.DecommissionRequest{Status: true, Cancel: true}),
 			deniedToAlice(s, kctlmsg.PruneStrayLogs, kctlmsg.PruneStrayLogsRequest{}),
 		}

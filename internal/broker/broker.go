@@ -99,7 +99,8 @@ func New(o Options) *Broker {
 	fetches := &fetchAPI{
 		set: o.Set, hint: hint, metrics: m, authz: o.Authorizer,
 		sessions: newSessionCache(o.SessionSlots, sessionPartitionLimit(o.SessionBytes)),
-		maxBytes: o.FetchMaxBytes, converting: newConversions(), checkInterval: connectionCheckInterval, pool: &sync.Pool{New: newFetch}, quotas: o.Quotas,
+		maxBytes: o.FetchMaxBytes, converting: newConversions(), checkInterval: connectionCheckInterval,
+		pool: &sync.Pool{New: newFetch}, quotas: o.Quotas,
 	}
 	m.watchFetches(fetches)
 	verify := new(atomic.Bool)

@@ -133,7 +133,8 @@ func (n *testNode) start() {
 	}
 	n.starts = append(n.starts, inc)
 	n.c.apply(metadata.RegisterBroker{
-		Broker: metadata.Broker{ID: n.id, Incarnation: inc, Rack: fmt.Sprintf("rack-%d", n.id)}, KnownIncarnations: n.starts, Completeness: metadata.LogCompletenessFull,
+		Broker:            metadata.Broker{ID: n.id, Incarnation: inc, Rack: fmt.Sprintf("rack-%d", n.id)},
+		KnownIncarnations: n.starts, Completeness: metadata.LogCompletenessFull,
 	})
 }
 

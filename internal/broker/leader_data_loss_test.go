@@ -73,7 +73,8 @@ func TestInSyncFollowerKeepsItsLogIfLeaderStartsPastItsEnd(t *testing.T) {
 	c.elect("t", 1)
 	c.until("the follower's report", func() bool {
 		troubles := c.nodes[2].set.Problems()
-		return len(troubles) == 1 && troubles[0].AheadOfLeader != nil && *troubles[0].AheadOfLeader == replica.DivergentRange{From: 0, To: 10, Leader: 1}
+		return len(troubles) == 1 && troubles[0].AheadOfLeader != nil &&
+			*troubles[0].AheadOfLeader == replica.DivergentRange{From: 0, To: 10, Leader: 1}
 	})
 	if got := c.contents(2, "t"); !bytes.Equal(got, committed) {
 		t.Errorf("the follower has %d of %d bytes", len(got), len(committed))

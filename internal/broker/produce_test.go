@@ -139,7 +139,8 @@ func TestProduceSeveralPartitions(t *testing.T) {
 	r.topic("u", 1, nil)
 	c := r.dial()
 	req := produceReq(9, -1,
-		part{"t", 0, plainBatch(t, 1)}, part{"t", 2, plainBatch(t, 1)}, part{"t", 9, plainBatch(t, 1)}, part{"u", 0, plainBatch(t, 2)}, part{"t", 0, plainBatch(t, 1)})
+		part{"t", 0, plainBatch(t, 1)}, part{"t", 2, plainBatch(t, 1)}, part{"t", 9, plainBatch(t, 1)},
+		part{"u", 0, plainBatch(t, 2)}, part{"t", 0, plainBatch(t, 1)})
 	resp := c.ask(req).(*kmsg.ProduceResponse)
 	var codes []int16
 	for _, topic := range resp.Topics {

@@ -64,7 +64,9 @@ func subtopologyOf(s kmsg.StreamsGroupHeartbeatRequestTopologySubtopology) strea
 		Changelogs: convertAll(s.StateChangelogTopics, topic), RepartitionSources: convertAll(s.RepartitionSourceTopics, topic),
 	}
 	for _, g := range s.CopartitionGroups {
-		out.Copartitions = append(out.Copartitions, streams.CopartitionGroup{Sources: g.SourceTopics, RepartitionSources: g.RepartitionSourceTopics})
+		out.Copartitions = append(out.Copartitions, streams.CopartitionGroup{
+			Sources: g.SourceTopics, RepartitionSources: g.RepartitionSourceTopics,
+		})
 	}
 	return out
 }

@@ -45,7 +45,10 @@ func ImpairmentsToMessage(s impairment.State, im *metadata.Image, now time.Time)
 // blamedEnd returns the broker whose own impairment best explains an impaired link, or
 // kctlmsg.BlamedOnNetwork. A disk problem never explains one.
 func blamedEnd(l impairment.Link, causes map[metadata.BrokerID]impairment.Cause) int32 {
-	for _, cause := range []impairment.Cause{impairment.CauseUnreachable, impairment.CausePacketLoss, impairment.CauseMetadataBehind, impairment.CauseCPUStarved} {
+	for _, cause := range []impairment.Cause{
+		impairment.CauseUnreachable, impairment.CausePacketLoss,
+		impairment.CauseMetadataBehind, impairment.CauseCPUStarved,
+	} {
 		switch cause {
 		case causes[l.A]:
 			return int32(l.A)
@@ -84,7 +87,8 @@ func impairmentGauges(s impairment.State, im *metadata.Image, gauge func(*promet
 	ofLinks := []impairment.Cause{impairment.CauseUnreachable, impairment.CausePacketLoss}
 	ofBrokers := []impairment.Cause{
 		impairment.CauseLogDirUnwritable, impairment.CauseMetadataUnwritable, impairment.CauseClockSkew,
-		impairment.CauseUnreachable, impairment.CausePacketLoss, impairment.CauseMetadataBehind, impairment.CauseSlowDisk, impairment.CauseSlowNetwork, impairment.CauseCPUStarved,
+		impairment.CauseUnreachable, impairment.CausePacketLoss, impairment.CauseMetadataBehind,
+		impairment.CauseSlowDisk, impairment.CauseSlowNetwork, impairment.CauseCPUStarved,
 	}
 	described := ImpairmentsToMessage(s, im, time.Time{})
 	for _, b := range im.Brokers() {

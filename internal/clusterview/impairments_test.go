@@ -74,8 +74,10 @@ func TestEachImpairmentCauseHasMetricAndOneAlert(t *testing.T) {
 	}
 	excluded := regexp.MustCompile("^(" + string(selector[1]) + ")$")
 	for cause, isDisk := range map[impairment.Cause]bool{
-		impairment.CauseUnreachable: false, impairment.CauseMetadataBehind: false, impairment.CausePacketLoss: false, impairment.CauseSlowDisk: false,
-		impairment.CauseSlowNetwork: false, impairment.CauseCPUStarved: false, impairment.CauseMetadataUnwritable: true, impairment.CauseLogDirUnwritable: true,
+		impairment.CauseUnreachable: false, impairment.CauseMetadataBehind: false,
+		impairment.CausePacketLoss: false, impairment.CauseSlowDisk: false,
+		impairment.CauseSlowNetwork: false, impairment.CauseCPUStarved: false,
+		impairment.CauseMetadataUnwritable: true, impairment.CauseLogDirUnwritable: true,
 	} {
 		s := impairment.State{Brokers: []impairment.Broker{{ID: 2, Cause: cause}}}
 		got := gaugesOf(s, threeBrokers(t), impairedDesc)

@@ -60,7 +60,8 @@ func (m *Service) RecordHistory(minute time.Time, v *View) {
 func historyValues(self int32, before, v *View) map[history.SeriesKey]int64 {
 	values := map[history.SeriesKey]int64{Series{Of: SeriesLag, Cluster: true}.key(): int64(v.Lag)}
 	put := func(name string, cluster bool, r Rates) {
-		values[Series{SeriesBytesIn, name, cluster}.key()], values[Series{SeriesBytesOut, name, cluster}.key()] = int64(r.BytesIn), int64(r.BytesOut)
+		values[Series{SeriesBytesIn, name, cluster}.key()],
+			values[Series{SeriesBytesOut, name, cluster}.key()] = int64(r.BytesIn), int64(r.BytesOut)
 	}
 	var total Rates
 	for _, t := range v.Topics {

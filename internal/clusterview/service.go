@@ -168,7 +168,9 @@ func (m *Service) buildView(ctx context.Context, since time.Time) (*View, time.T
 
 // MeasureConsumerLags returns freshly measured consumer lag for kctl. The caller must remove from each group's
 // Progress whatever the user's ACLs hide.
-func (m *Service) MeasureConsumerLags(ctx context.Context, q kctlmsg.GroupLagsRequest, seesGroup, seesTopic func(string) bool) kctlmsg.GroupLagsResponse {
+func (m *Service) MeasureConsumerLags(
+	ctx context.Context, q kctlmsg.GroupLagsRequest, seesGroup, seesTopic func(string) bool,
+) kctlmsg.GroupLagsResponse {
 	groups, complete := m.freshGroups(ctx, q, seesGroup)
 	a := kctlmsg.GroupLagsResponse{Groups: map[string]kctlmsg.TotalLag{}, Partial: !complete}
 	for _, g := range groups {

@@ -210,16 +210,17 @@ type Cluster struct {
 	// Enabled reports that a setting below was given, which opens the cluster and gossip ports. Otherwise the broker runs
 	// standalone, unless its data belongs to a multi-broker cluster.
 	Enabled                       bool
-	Name                          string   // karst.cluster.name
-	ClusterAddr, ClusterAdvertise string   // karst.cluster.addr, karst.cluster.advertise; the first one is never empty
-	GossipAddr, GossipAdvertise   string   // karst.gossip.addr, karst.gossip.advertise; the first one is never empty
-	GossipKeyFile                 string   // karst.gossip.key.file
-	TLS                           string   // karst.cluster.tls: ClusterTLSOff, ClusterTLSAllow, ClusterTLSRequire, or empty if neither it nor a certificate is set
-	TLSCert, TLSKey, TLSCA        string   // karst.cluster.tls.*: all or none
-	TLSCRL                        string   // karst.cluster.tls.crl
-	Bootstrap                     bool     // karst.bootstrap
-	BootstrapExpect               int32    // karst.bootstrap.expect
-	Join                          []string // karst.join
+	Name                          string // karst.cluster.name
+	ClusterAddr, ClusterAdvertise string // karst.cluster.addr, karst.cluster.advertise; the first one is never empty
+	GossipAddr, GossipAdvertise   string // karst.gossip.addr, karst.gossip.advertise; the first one is never empty
+	GossipKeyFile                 string // karst.gossip.key.file
+	// karst.cluster.tls: ClusterTLSOff, ClusterTLSAllow, ClusterTLSRequire, or empty if neither it nor a certificate is set
+	TLS                    string
+	TLSCert, TLSKey, TLSCA string   // karst.cluster.tls.*: all or none
+	TLSCRL                 string   // karst.cluster.tls.crl
+	Bootstrap              bool     // karst.bootstrap
+	BootstrapExpect        int32    // karst.bootstrap.expect
+	Join                   []string // karst.join
 	// FromVoters is set if these settings were derived from Kafka's controller quorum. With
 	// AnyClusterPort, the port of ClusterAddr is only a preference.
 	FromVoters, AnyClusterPort bool

@@ -22,7 +22,8 @@ func TestWeakeningEffectDescribesWeakerValues(t *testing.T) {
 		{"karst.durability", "cache", "fsync"}, {"flush.ms", "1s", "999"}, {"min.insync.replicas", "2", "10"},
 	} {
 		o, _ := Lookup(ScopeTopic, c[0])
-		if o.DescribeLostGuarantee(c[1], c[2]) == "" || o.DescribeLostGuarantee(c[2], c[1])+o.DescribeLostGuarantee(c[1], c[1])+o.DescribeLostGuarantee(c[1], "") != "" {
+		if o.DescribeLostGuarantee(c[1], c[2]) == "" ||
+			o.DescribeLostGuarantee(c[2], c[1])+o.DescribeLostGuarantee(c[1], c[1])+o.DescribeLostGuarantee(c[1], "") != "" {
 			t.Errorf("%s: only %s in place of %s is weaker", c[0], c[1], c[2])
 		}
 	}

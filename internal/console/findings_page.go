@@ -172,7 +172,8 @@ func doctorPage(v *request) error {
 		}}
 		c := v.healthCluster()
 		r := health.Result{Findings: slices.DeleteFunc(v.healthResult().Findings, func(f health.Finding) bool {
-			return f.RequiredSnapshotParts()&(health.SnapshotMirrors|health.SnapshotArchive) == 0 && !f.IsAboutMissingInput(health.SnapshotMirrors|health.SnapshotArchive)
+			return f.RequiredSnapshotParts()&(health.SnapshotMirrors|health.SnapshotArchive) == 0 &&
+				!f.IsAboutMissingInput(health.SnapshotMirrors|health.SnapshotArchive)
 		})}
 		r.Findings = r.MergeQuickCheckFindings(v.redact(health.QuickCheck(c, time.Now())))
 		showFindings(v, c, r)

@@ -20,7 +20,8 @@ import (
 )
 
 var mirrorTones = map[string]page.Tone{
-	kctlmsg.MirrorStateMirroring: page.ToneGood, kctlmsg.MirrorStatePaused: page.ToneWarn, kctlmsg.MirrorStateStopping: page.ToneWarn, kctlmsg.MirrorStateFailed: page.ToneBad,
+	kctlmsg.MirrorStateMirroring: page.ToneGood, kctlmsg.MirrorStatePaused: page.ToneWarn,
+	kctlmsg.MirrorStateStopping: page.ToneWarn, kctlmsg.MirrorStateFailed: page.ToneBad,
 }
 
 // progressInfo is the mirroring progress of a mirror, a topic or a partition.

@@ -68,7 +68,8 @@ func TestConsoleWorksWhileABrokerIsDown(t *testing.T) {
 	u.await(200, "/topic/producers?name=t", "no leader for 1 of 3 partitions")
 	u.await(200, "/transactions", "None found, but some partitions cannot be reached.")
 	u.await(200, "/topic/producers?name=t&format=json", `"partition":0`)
-	u.expectResult(200, "/topic?name=t", "do=Delete records&partition=0&before=1&confirm=t", "Deleted the records before offset 1 in partition 0 of t")
+	u.expectResult(200, "/topic?name=t", "do=Delete records&partition=0&before=1&confirm=t",
+		"Deleted the records before offset 1 in partition 0 of t")
 
 	// A reassignment to the stopped broker cannot finish.
 	change := func(form string) {
@@ -213,7 +214,8 @@ func TestConsoleShowsSecurityAndIsAudited(t *testing.T) {
 	})
 	b := karsttest.Start(t, append(settings(secured...), settings(
 		"karst.audit.log="+trail, "delegation.token.secret.key=key", "listener.security.protocol.map=PLAINTEXT:SASL_SSL",
-		"ssl.keystore.type=PEM", "ssl.keystore.location="+certstest.WriteTempFile(t, server.KeyPEM+server.CertPEM), "sasl.enabled.mechanisms=PLAIN",
+		"ssl.keystore.type=PEM", "ssl.keystore.location="+certstest.WriteTempFile(t, server.KeyPEM+server.CertPEM),
+		"sasl.enabled.mechanisms=PLAIN",
 		"listener.name.plaintext.plain.sasl.jaas.config="+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="first-secret" user_app="second-secret";`,
 	)...)...)

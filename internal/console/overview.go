@@ -97,7 +97,9 @@ func overviewPage(v *request) error {
 		showGettingStarted(v)
 	} else if v.ExportFormat() == "" {
 		v.addCharts([]clusterview.Series{
-			{Of: clusterview.SeriesBytesIn, Cluster: true}, {Of: clusterview.SeriesBytesOut, Cluster: true}, {Of: clusterview.SeriesLag, Cluster: true},
+			{Of: clusterview.SeriesBytesIn, Cluster: true},
+			{Of: clusterview.SeriesBytesOut, Cluster: true},
+			{Of: clusterview.SeriesLag, Cluster: true},
 		}, view.BytesIn, view.BytesOut, view.Lag)
 		slowestGroups(v)
 		busiestTopics(v)

@@ -7,20 +7,22 @@ import (
 
 // The errors with which a group rejects a request. The comments name Kafka's error codes.
 var (
-	ErrInvalidGroupID         = errors.New("group id is empty or too long")                                       // INVALID_GROUP_ID
-	ErrNameTooLong            = errors.New("a name in the request is too long to be stored")                      // INVALID_REQUEST
-	ErrUnknownMember          = errors.New("member is not in the group")                                          // UNKNOWN_MEMBER_ID
-	ErrIllegalGeneration      = errors.New("generation id does not match the group's current generation")         // ILLEGAL_GENERATION
-	ErrGenerationWithoutGroup = errors.New("a generation id is specified, but the group does not exist")          // GROUP_ID_NOT_FOUND, formerly ILLEGAL_GENERATION
-	ErrInvalidSessionTimeout  = errors.New("session timeout is outside the allowed range")                        // INVALID_SESSION_TIMEOUT
-	ErrRebalanceInProgress    = errors.New("group is rebalancing; rejoin the group")                              // REBALANCE_IN_PROGRESS
-	ErrInconsistentProtocol   = errors.New("protocol type or protocols are incompatible with those of the group") // INCONSISTENT_GROUP_PROTOCOL
-	ErrMetadataTooLarge       = errors.New("offset commit metadata is too large")                                 // OFFSET_METADATA_TOO_LARGE
-	ErrNonEmpty               = errors.New("group is not empty")                                                  // NON_EMPTY_GROUP
-	ErrNotFound               = errors.New("group does not exist")                                                // GROUP_ID_NOT_FOUND
-	ErrMaxSizeReached         = errors.New("group has reached its maximum size")                                  // GROUP_MAX_SIZE_REACHED
-	ErrFencedInstance         = errors.New("another member has taken over this group instance id")                // FENCED_INSTANCE_ID
-	ErrSubscribedToTopic      = errors.New("group is subscribed to the topic whose offsets are to be deleted")    // GROUP_SUBSCRIBED_TO_TOPIC
+	ErrInvalidGroupID    = errors.New("group id is empty or too long")                               // INVALID_GROUP_ID
+	ErrNameTooLong       = errors.New("a name in the request is too long to be stored")              // INVALID_REQUEST
+	ErrUnknownMember     = errors.New("member is not in the group")                                  // UNKNOWN_MEMBER_ID
+	ErrIllegalGeneration = errors.New("generation id does not match the group's current generation") // ILLEGAL_GENERATION
+	// GROUP_ID_NOT_FOUND, formerly ILLEGAL_GENERATION
+	ErrGenerationWithoutGroup = errors.New("a generation id is specified, but the group does not exist")
+	ErrInvalidSessionTimeout  = errors.New("session timeout is outside the allowed range") // INVALID_SESSION_TIMEOUT
+	ErrRebalanceInProgress    = errors.New("group is rebalancing; rejoin the group")       // REBALANCE_IN_PROGRESS
+	// INCONSISTENT_GROUP_PROTOCOL
+	ErrInconsistentProtocol = errors.New("protocol type or protocols are incompatible with those of the group")
+	ErrMetadataTooLarge     = errors.New("offset commit metadata is too large")                              // OFFSET_METADATA_TOO_LARGE
+	ErrNonEmpty             = errors.New("group is not empty")                                               // NON_EMPTY_GROUP
+	ErrNotFound             = errors.New("group does not exist")                                             // GROUP_ID_NOT_FOUND
+	ErrMaxSizeReached       = errors.New("group has reached its maximum size")                               // GROUP_MAX_SIZE_REACHED
+	ErrFencedInstance       = errors.New("another member has taken over this group instance id")             // FENCED_INSTANCE_ID
+	ErrSubscribedToTopic    = errors.New("group is subscribed to the topic whose offsets are to be deleted") // GROUP_SUBSCRIBED_TO_TOPIC
 )
 
 // The errors that are specific to consumer, share and streams groups.

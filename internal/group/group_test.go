@@ -19,7 +19,10 @@ type largeGroup struct {
 }
 
 func newLargeGroup(t *testing.T, n int) *largeGroup {
-	c := &largeGroup{testDriver: newTestDriver(t), ids: make([]string, n), joins: map[CallID]int{}, responses: make([]*JoinResponse, n), rounds: map[int32]int{}}
+	c := &largeGroup{
+		testDriver: newTestDriver(t), ids: make([]string, n), joins: map[CallID]int{},
+		responses: make([]*JoinResponse, n), rounds: map[int32]int{},
+	}
 	c.testDriver.onReply = func(r Reply) {
 		i, ok := c.joins[r.Ticket]
 		if !ok {
@@ -133,7 +136,8 @@ func TestPendingMemberIDsAreBounded(t *testing.T) {
 	s := newTestDriver(t)
 	for i := range maxReserved + 10 {
 		s.decide(&JoinRequest{
-			ClientID: "x", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, RequireKnownMemberID: true, MemberIDSuffix: fmt.Sprintf("%06d", i),
+			ClientID: "x", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}},
+			SessionTimeout: 10 * time.Second, RequireKnownMemberID: true, MemberIDSuffix: fmt.Sprintf("%06d", i),
 		})
 	}
 	if n := len(s.g.classic.reserved); n != maxReserved {
@@ -179,7 +183,10 @@ func TestRebalanceHistoryIsBounded(t *testing.T) {
 func TestNamesTooLongToStoreAreRejected(t *testing.T) {
 	long := strings.Repeat("x", maxString+1)
 	join := func(change func(*JoinRequest)) *JoinRequest {
-		r := &JoinRequest{ClientID: "c", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}}, SessionTimeout: 10 * time.Second, MemberIDSuffix: "f"}
+		r := &JoinRequest{
+			ClientID: "c", ProtocolType: "consumer", Protocols: []Protocol{{"range", nil}},
+			SessionTimeout: 10 * time.Second, MemberIDSuffix: "f",
+		}
 		change(r)
 		return r
 	}
@@ -274,7 +281,8 @@ func runRebalance(g *Group, now ClockReading, n int, generation int32) {
 	for i := range n {
 		g.Decide(now, CallID(i+1), &JoinRequest{
 			MemberID: fmt.Sprintf("client-%04d", i), ClientID: "client", ProtocolType: "consumer",
-			Protocols: []Protocol{{"range", subscription("t", fmt.Sprint(generation))}}, SessionTimeout: 45 * time.Second, RebalanceTimeout: time.Minute,
+			Protocols:      []Protocol{{"range", subscription("t", fmt.Sprint(generation))}},
+			SessionTimeout: 45 * time.Second, RebalanceTimeout: time.Minute,
 		})
 	}
 	syncAll(g, now, n)

@@ -46,11 +46,13 @@ func vectors(t testing.TB) []vector {
 	goldenKey := "0002000c676f6c64656e2d67726f7570"
 	members := []MemberRecord{
 		{
-			ID: dynamicID, ClientID: "cl", ClientHost: "/127.0.0.1", RebalanceTimeout: 10 * time.Second, SessionTimeout: 10 * time.Second, Subscription: sub,
+			ID: dynamicID, ClientID: "cl", ClientHost: "/127.0.0.1",
+			RebalanceTimeout: 10 * time.Second, SessionTimeout: 10 * time.Second, Subscription: sub,
 			Assignment: []byte("for b"),
 		},
 		{
-			ID: staticID, InstanceID: "inst", ClientID: "cl", ClientHost: "/127.0.0.1", RebalanceTimeout: 10 * time.Second, SessionTimeout: 10 * time.Second,
+			ID: staticID, InstanceID: "inst", ClientID: "cl", ClientHost: "/127.0.0.1",
+			RebalanceTimeout: 10 * time.Second, SessionTimeout: 10 * time.Second,
 			Subscription: sub, Assignment: []byte("for a"),
 		},
 	}
@@ -185,7 +187,10 @@ func vectors(t testing.TB) []vector {
 			key:   "0002000167",
 			value: "00010001630000000300017200016d" + "00000001" + "00016d" + "00026964" + "000168" + "000003e8" + "00001388" + "0000000101" + "0000000102",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: -1, Members: []MemberRecord{
-				{ID: "m", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second, SessionTimeout: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
+				{
+					ID: "m", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second,
+					SessionTimeout: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2},
+				},
 			}}},
 		},
 		{
@@ -194,7 +199,10 @@ func vectors(t testing.TB) []vector {
 			value: "0002000163000000030001720001" + "6d" + "0000000000000009" + "00000001" + "00016d" + "00026964" + "000168" + "000003e8" +
 				"00001388" + "0000000101" + "0000000102",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: 9, Members: []MemberRecord{
-				{ID: "m", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second, SessionTimeout: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2}},
+				{
+					ID: "m", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second,
+					SessionTimeout: 5 * time.Second, Subscription: []byte{1}, Assignment: []byte{2},
+				},
 			}}},
 		},
 		{
@@ -204,7 +212,8 @@ func vectors(t testing.TB) []vector {
 				"00001388" + "0201" + "0202" + "00" + "00",
 			want: &MetadataRecord{"g", &Metadata{ProtocolType: "c", Generation: 3, Protocol: "r", Leader: "m", StateTime: 9, Members: []MemberRecord{
 				{
-					ID: "m", InstanceID: "i", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second, SessionTimeout: 5 * time.Second, Subscription: []byte{1},
+					ID: "m", InstanceID: "i", ClientID: "id", ClientHost: "h", RebalanceTimeout: time.Second,
+					SessionTimeout: 5 * time.Second, Subscription: []byte{1},
 					Assignment: []byte{2},
 				},
 			}}},

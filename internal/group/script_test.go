@@ -174,7 +174,8 @@ func (s *script) fail(how string) {
 func (s *script) inspect(cmd string, a args) bool {
 	switch cmd {
 	case "state":
-		s.printf("%s generation=%d type=%q%s", s.g.State(), s.g.classic.generation, s.g.ProtocolType(), map[bool]string{true: " vacant"}[s.g.IsRemovable()])
+		s.printf("%s generation=%d type=%q%s", s.g.State(), s.g.classic.generation, s.g.ProtocolType(),
+			map[bool]string{true: " vacant"}[s.g.IsRemovable()])
 	case "describe":
 		d := s.g.Describe()
 		s.printf("%s type=%q protocol=%q", d.State, d.ProtocolType, d.Protocol)
@@ -184,7 +185,8 @@ func (s *script) inspect(cmd string, a args) bool {
 		}
 	case "history":
 		for _, r := range s.g.RebalanceHistory() {
-			s.printf("generation %d: %s: %s %q, took %s, %d members, %d removed", r.Generation, r.Cause, r.Member, r.Reason, r.Took, r.Members, r.Removed)
+			s.printf("generation %d: %s: %s %q, took %s, %d members, %d removed",
+				r.Generation, r.Cause, r.Member, r.Reason, r.Took, r.Members, r.Removed)
 			if r.Late != "" {
 				s.printf("late: %s", r.Late)
 			}
@@ -230,7 +232,10 @@ func (s *script) call(cmd string, a args) {
 	case "join":
 		r = s.joinRequest(name, id, a)
 	case "sync":
-		q := &SyncRequest{MemberID: id, InstanceID: a.str("instance", ""), Generation: gen, ProtocolType: a.str("type", ""), Protocol: a.str("protocol", "")}
+		q := &SyncRequest{
+			MemberID: id, InstanceID: a.str("instance", ""), Generation: gen,
+			ProtocolType: a.str("type", ""), Protocol: a.str("protocol", ""),
+		}
 		for _, w := range strings.FieldsFunc(a.str("assign", ""), func(r rune) bool { return r == ',' }) {
 			who, what, _ := strings.Cut(w, ":")
 			q.Assignments = append(q.Assignments, Assignment{s.idOf(who), []byte(what)})
@@ -286,7 +291,8 @@ func (s *script) joinRequest(name, id string, a args) *JoinRequest {
 	r := &JoinRequest{
 		MemberID: id, InstanceID: a.str("instance", ""), ClientID: name, ClientHost: "/10.0.0.1",
 		ProtocolType: a.str("type", "consumer"), SessionTimeout: a.dur("session", "10s"), RebalanceTimeout: a.dur("rebalance", "30s"),
-		MemberIDSuffix: strconv.Itoa(s.fresh), RequireKnownMemberID: a.has("two-step"), SkipAssignment: a.has("skip"), Reason: a.str("reason", ""),
+		MemberIDSuffix: strconv.Itoa(s.fresh), RequireKnownMemberID: a.has("two-step"),
+		SkipAssignment: a.has("skip"), Reason: a.str("reason", ""),
 	}
 	for _, p := range strings.FieldsFunc(a.str("protocols", "range"), func(r rune) bool { return r == ',' }) {
 		metadata := subscription(strings.Split(a.str("topics", "t"), ",")...)

@@ -111,7 +111,8 @@ func (c *simClient) next(incarnation int) {
 	switch c.phase {
 	case phaseJoin:
 		c.send(&JoinRequest{
-			MemberID: c.id, InstanceID: c.instance, ClientID: c.name, ProtocolType: "consumer", RequireKnownMemberID: c.twoStep, SkipAssignment: c.skip,
+			MemberID: c.id, InstanceID: c.instance, ClientID: c.name, ProtocolType: "consumer",
+			RequireKnownMemberID: c.twoStep, SkipAssignment: c.skip,
 			Protocols:      []Protocol{{"range", subscription(strings.Split(c.topics, ",")...)}},
 			SessionTimeout: 6 * time.Second, RebalanceTimeout: c.rebal,
 		})

@@ -232,14 +232,20 @@ func (s *sim) injectFault() {
 	case 2:
 		tool(&DeleteRequest{})
 	case 3:
-		tool(&CommitRequest{Generation: -1, Retention: -1, Offsets: []OffsetToCommit{{Topic: "t", Partition: int32(s.rng.IntN(simPartitions)), Offset: s.rng.Int64N(5)}}})
+		tool(&CommitRequest{
+			Generation: -1, Retention: -1,
+			Offsets: []OffsetToCommit{{Topic: "t", Partition: int32(s.rng.IntN(simPartitions)), Offset: s.rng.Int64N(5)}},
+		})
 	case 4:
 		tool(&DeleteOffsetsRequest{Partitions: []TopicPartition{{"t", 1}}})
 	case 5:
 		tool(&LeaveRequest{Members: []LeavingMember{{InstanceID: "i" + strconv.Itoa(s.rng.IntN(6))}}})
 	case 6:
 		// A client requests a member id and never returns.
-		tool(&JoinRequest{ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}}, SessionTimeout: 6 * time.Second, RequireKnownMemberID: true, ClientID: "ghost"})
+		tool(&JoinRequest{
+			ProtocolType: "consumer", Protocols: []Protocol{{"range", subscription("t")}},
+			SessionTimeout: 6 * time.Second, RequireKnownMemberID: true, ClientID: "ghost",
+		})
 		s.stats["reserved dropped"]++
 	default:
 		s.clients[s.rng.IntN(len(s.clients))].injectFault()

@@ -289,7 +289,10 @@ func (p *attemptPartition) chooseOffset(image func() *metadata.Image, outcomes [
 		}
 	}
 	e, err := p.partition.ConfirmedOffsetBounds(p.Epoch)
-	at := archive.LeaderLogPosition{HighWatermark: e.HighWatermark, End: e.End, HighWatermarkMayLag: e.HighWatermarkErr != nil, HasTxnOutcome: len(outcomes) > 0}
+	at := archive.LeaderLogPosition{
+		HighWatermark: e.HighWatermark, End: e.End,
+		HighWatermarkMayLag: e.HighWatermarkErr != nil, HasTxnOutcome: len(outcomes) > 0,
+	}
 	p.Start, p.End = e.Start, at.BackupEndOffset()
 	return err
 }

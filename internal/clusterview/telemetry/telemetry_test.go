@@ -86,7 +86,8 @@ func TestMemoryIsBoundedAndFreed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if held, left := len(r.LatestPushes(now)), len(r.LatestPushes(now.Add(time.Hour))); held != 99 || left != 0 || r.bytes+len(r.senders) != 0 {
+	if held, left := len(r.LatestPushes(now)), len(r.LatestPushes(now.Add(time.Hour))); held != 99 ||
+		left != 0 || r.bytes+len(r.senders) != 0 {
 		t.Errorf("%d pushes held, %d with %d bytes left after an hour", held, left, r.bytes)
 	}
 }

@@ -84,7 +84,10 @@ func TestFoldedFieldsAreExpandedOnlyIfOneHasAValue(t *testing.T) {
 func TestExportsOmitDisplayOnlyContent(t *testing.T) {
 	fill := func(p *Page) {
 		table := p.AddTable("T", "A, B, C, D", [][]any{{
-			ColouredValue{ToneBad, BarGauge{Bytes(2048), 4096, ToneWarn}}, ValueWithHint{"x", "hint"}, DisplayValue{"7 days", 604800000}, CellValues{1, 2},
+			ColouredValue{ToneBad, BarGauge{Bytes(2048), 4096, ToneWarn}},
+			ValueWithHint{"x", "hint"},
+			DisplayValue{"7 days", 604800000},
+			CellValues{1, 2},
 		}})
 		table.HideColumns("D")
 		table.AddColumn("E", func([]any) any { return "added" })

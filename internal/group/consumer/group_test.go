@@ -75,7 +75,10 @@ func (r *fixture) equal(got any, want string) {
 }
 
 func (r *fixture) joinClassic(id string, owned membership.Partitions) *group.JoinRequest {
-	return &group.JoinRequest{MemberID: id, ProtocolType: "consumer", Protocols: r.subscription([]string{"a"}, owned, 0), SessionTimeout: time.Minute}
+	return &group.JoinRequest{
+		MemberID: id, ProtocolType: "consumer",
+		Protocols: r.subscription([]string{"a"}, owned, 0), SessionTimeout: time.Minute,
+	}
 }
 
 // classicGroup loads a classic group in generation 7 whose members c0, c1, ... have these assignments.
@@ -371,7 +374,9 @@ func FuzzStoredGroup(f *testing.F) {
 	f.Add(uint(0), r.joinClassic("", nil).Protocols[0].Metadata)
 	f.Fuzz(func(t *testing.T, i uint, value []byte) {
 		r := build(t)
-		r.log = append(r.log, &group.MembershipRecord{Group: "g", RecordKey: r.log[i%uint(len(r.log))].(*group.MembershipRecord).RecordKey, Value: value})
+		r.log = append(r.log, &group.MembershipRecord{
+			Group: "g", RecordKey: r.log[i%uint(len(r.log))].(*group.MembershipRecord).RecordKey, Value: value,
+		})
 		r.failOver()
 		join := r.joinClassic("d", nil)
 		join.Protocols[0].Metadata = value

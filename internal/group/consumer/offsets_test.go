@@ -348,7 +348,10 @@ func TestAssignmentAfterALiveResetWaitsForTheMembers(t *testing.T) {
 		join := func(id string) {
 			q := a.request(joining(id, "t"))
 			if way == "classic" {
-				q = &group.JoinRequest{MemberIDSuffix: id, ProtocolType: "consumer", Protocols: a.subscription(nil, nil, -1), SessionTimeout: time.Minute}
+				q = &group.JoinRequest{
+					MemberIDSuffix: id, ProtocolType: "consumer",
+					Protocols: a.subscription(nil, nil, -1), SessionTimeout: time.Minute,
+				}
 			}
 			a.send(q, func(group.Response, error) {})
 			for range 2 {

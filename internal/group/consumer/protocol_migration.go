@@ -47,7 +47,8 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 			return nil, err
 		}
 		m := &member{
-			ID: r.ID, InstanceID: r.InstanceID, RackID: sub.rack, ClientID: r.ClientID, ClientHost: r.ClientHost, RebalanceTimeout: r.RebalanceTimeout,
+			ID: r.ID, InstanceID: r.InstanceID, RackID: sub.rack,
+			ClientID: r.ClientID, ClientHost: r.ClientHost, RebalanceTimeout: r.RebalanceTimeout,
 			Epoch: old.Generation, PreviousEpoch: old.Generation, Data: memberDetails{memberSettings: memberSettings{names: sub.topics, classic: classic}},
 		}
 		// If the leader assigned a partition twice, the first member keeps it and the other must revoke it (KAFKA-21684).

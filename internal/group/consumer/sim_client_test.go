@@ -255,7 +255,10 @@ func (c *client) commit() {
 	w, ids := c.w, membership.TopicIDs(c.owned)
 	t, _ := w.im.TopicByID(ids[w.rnd.IntN(len(ids))])
 	p := c.owned[t.ID][w.rnd.IntN(len(c.owned[t.ID]))]
-	o := group.OffsetToCommit{Topic: t.Name, TopicID: t.ID, Partition: p, Offset: c.offsets[membership.PartitionKey[uuid.UUID]{Key: t.ID, Partition: p}]}
+	o := group.OffsetToCommit{
+		Topic: t.Name, TopicID: t.ID, Partition: p,
+		Offset: c.offsets[membership.PartitionKey[uuid.UUID]{Key: t.ID, Partition: p}],
+	}
 	q := &group.CommitRequest{
 		MemberID: c.id, InstanceID: c.instance, Generation: c.epoch, SupportsMemberEpoch: true, Retention: -1, Offsets: []group.OffsetToCommit{o},
 	}

@@ -136,7 +136,8 @@ func New(o Options) *Coordinator {
 		o.SaveDeleted = func(context.Context, uuid.UUID, []*wire.PbRetainedOffset) error { return nil }
 	}
 	c := &Coordinator{
-		self: o.BrokerID, set: o.Set, remote: o.MeasureRemote, sub: o.Subscribe, wall: o.Wall, logger: o.Logger, conf: o.Config, codec: batch.Codec(o.Config.Codec),
+		self: o.BrokerID, set: o.Set, remote: o.MeasureRemote, sub: o.Subscribe, wall: o.Wall,
+		logger: o.Logger, conf: o.Config, codec: batch.Codec(o.Config.Codec),
 		groups: &group.Config{
 			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, minInitialDelay),
 			MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,

@@ -371,7 +371,9 @@ func TestClockJumpExpiresNoOffsets(t *testing.T) {
 func TestOffsetWithAPendingCommitDoesNotExpire(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	r.callWhenLoaded("g", commit(5))
-	if a := r.callWhenLoaded("g", &group.TxnCommitRequest{Producer: group.Producer{ID: 7}, Generation: -1, Offsets: commit(9).Offsets}); a.err != nil {
+	if a := r.callWhenLoaded("g", &group.TxnCommitRequest{
+		Producer: group.Producer{ID: 7}, Generation: -1, Offsets: commit(9).Offsets,
+	}); a.err != nil {
 		t.Fatal(a.err)
 	}
 	r.wall.Add(2 * time.Hour.Milliseconds())

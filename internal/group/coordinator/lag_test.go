@@ -129,7 +129,9 @@ func TestLagOfPartitionsLedByOtherBrokers(t *testing.T) {
 	r := newFixture(t, fixtureOptions{})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID(t)}})
 	r.apply(metadata.CreateTopic{ID: newID(t), Name: "far", Partitions: [][]metadata.BrokerID{{2}}})
-	commitFar := &group.CommitRequest{Generation: -1, Retention: -1, Offsets: []group.OffsetToCommit{{Topic: "far", Offset: 4, LeaderEpoch: -1}}}
+	commitFar := &group.CommitRequest{
+		Generation: -1, Retention: -1, Offsets: []group.OffsetToCommit{{Topic: "far", Offset: 4, LeaderEpoch: -1}},
+	}
 	if a := r.callWhenLoaded("g", commitFar); a.err != nil {
 		t.Fatal(a.err)
 	}

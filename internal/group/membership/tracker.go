@@ -212,12 +212,15 @@ type HeartbeatSender struct {
 // owned is nil if the heartbeat does not list the member's partitions. added is false for a static
 // member that takes over the assignment and Data of its predecessor. An error leaves the Tracker
 // unchanged.
-func (r *Tracker[K, D]) FindOrAddMember(s *group.MembershipStep, c HeartbeatSender, owned PartitionSet[K], maxSize int) (m *Member[K, D], added bool, err error) {
+func (r *Tracker[K, D]) FindOrAddMember(
+	s *group.MembershipStep, c HeartbeatSender, owned PartitionSet[K], maxSize int,
+) (m *Member[K, D], added bool, err error) {
 	if c.Epoch == JoinEpoch {
 		m, added, err = r.join(s, c, maxSize)
 	} else if m, err = r.FindMember(c.MemberID, c.InstanceID); err == nil && c.Epoch != m.Epoch {
 		// The response that raised the epoch may have been lost.
-		lost := c.Epoch == m.PreviousEpoch && m.Epoch != StaticLeaveEpoch && (r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
+		lost := c.Epoch == m.PreviousEpoch && m.Epoch != StaticLeaveEpoch &&
+			(r.schema.Shared || owned != nil && len(owned.Minus(m.Assigned)) == 0)
 		if !lost {
 			err = fmt.Errorf("%w (got %d, expected %d)", group.ErrFencedEpoch, c.Epoch, m.Epoch)
 		}

@@ -134,7 +134,8 @@ func TestGroupRecordsMatchKafka(t *testing.T) {
 	r, kafka := newFixture(t, defaults(), 1), kafkaRecords(t, "group")
 	r.topic, r.now.Wall = uuid.UUID(kafka[0][1][3:19]), 0x1a2ab413125
 	r.applyOps(ResetOffsets{{"jobs", TopicPartition{r.topic, 0}, 0}}, all)
-	r.log = slices.DeleteFunc(r.log, func(x group.Record) bool { return x.(*group.MembershipRecord).Type == typeGroup }) // Kafka stays at epoch 1
+	// Kafka stays at epoch 1
+	r.log = slices.DeleteFunc(r.log, func(x group.Record) bool { return x.(*group.MembershipRecord).Type == typeGroup })
 	r.failOver()
 	c := &client{id: "84kpv2EyRb2jEybRQKPwqw"}
 	c.heartbeat(r, all)

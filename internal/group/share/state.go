@@ -73,7 +73,8 @@ type StateBatch struct {
 func (b StateBatch) Len() int64 { return b.Last - b.First + 1 }
 
 func (b StateBatch) malformed() bool {
-	return b.First < 0 || b.Last < b.First || b.Last == math.MaxInt64 || b.Status < RecordAvailable || b.Status > RecordArchived || b.Deliveries < 0
+	return b.First < 0 || b.Last < b.First || b.Last == math.MaxInt64 ||
+		b.Status < RecordAvailable || b.Status > RecordArchived || b.Deliveries < 0
 }
 
 // hasEarlierStateThan reports whether b's delivery state comes before c's in the lifecycle of a

@@ -45,7 +45,8 @@ func (r StateRecord) EncodeValue() []byte {
 	if s == nil {
 		return nil
 	}
-	w := codec.NewValueWriter().Int32(s.SnapshotEpoch).Int32(s.StateEpoch).Int32(s.LeaderEpoch).Int64(s.Start).Int64(s.Created).Int64(s.Written)
+	w := codec.NewValueWriter().Int32(s.SnapshotEpoch).Int32(s.StateEpoch).Int32(s.LeaderEpoch).
+		Int64(s.Start).Int64(s.Created).Int64(s.Written)
 	w = w.ArrayLen(len(s.Batches))
 	for _, b := range s.Batches {
 		w = w.Int64(b.First).Int64(b.Last).Int8(int8(b.Status)).Int16(b.Deliveries).TaggedFields()

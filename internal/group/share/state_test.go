@@ -75,7 +75,11 @@ func TestOverlapsKeepTheMostAdvancedState(t *testing.T) {
 		var batches []StateBatch
 		var got, want [40]StateBatch
 		for range rng.IntN(8) {
-			b := StateBatch{First: rng.Int64N(30), Status: []RecordState{RecordAvailable, RecordArchiving, RecordArchived}[rng.IntN(3)], Deliveries: int16(1 + rng.IntN(3))}
+			b := StateBatch{
+				First:      rng.Int64N(30),
+				Status:     []RecordState{RecordAvailable, RecordArchiving, RecordArchived}[rng.IntN(3)],
+				Deliveries: int16(1 + rng.IntN(3)),
+			}
 			b.Last = b.First + rng.Int64N(10)
 			batches = append(batches, b)
 			for _, o := range offsets(b) {

@@ -233,7 +233,9 @@ func (g *Group) statuses(now group.ClockReading, m *member, conf *config.Streams
 		list = append(list, *p)
 	}
 	if g.shutdownBy != "" {
-		list = append(list, Status{StatusShutdownApplication, fmt.Sprintf("Member %.100s asked the whole application to shut down.", g.shutdownBy)})
+		list = append(list, Status{
+			StatusShutdownApplication, fmt.Sprintf("Member %.100s asked the whole application to shut down.", g.shutdownBy),
+		})
 	}
 	if now.Mono < g.delayUntil {
 		list = append(list, Status{StatusAssignmentDelayed, "The initial assignment is delayed to wait for more members " +

@@ -45,7 +45,8 @@ func decodeGroup(r *codec.Reader) (epoch int32, b assignmentBasis) {
 }
 
 func encodeMember(m *member) []byte {
-	w := codec.NewValueWriter().NullableString(m.InstanceID).NullableString(m.RackID).String(m.ClientID).String(m.ClientHost).Millis(m.RebalanceTimeout)
+	w := codec.NewValueWriter().NullableString(m.InstanceID).NullableString(m.RackID).
+		String(m.ClientID).String(m.ClientHost).Millis(m.RebalanceTimeout)
 	w = w.Int32(m.Data.TopologyEpoch).String(m.Data.ProcessID)
 	if e := m.Data.Endpoint; e != nil {
 		w = w.Int8(1).String(e.Host).Int16(int16(e.Port)).TaggedFields()

@@ -18,7 +18,9 @@ import (
 func (p *Properties) addOAuth(auth clientauth.Settings, jaas map[string]string) (err error) {
 	addRenamed(auth, clientauth.OAuthExtensionPrefix, jaas, "extension_")
 	if reference := p.tokenReference(); reference != "" {
-		if auth[clientauth.SettingOAuthToken], err = p.resolveSecret(clientauth.SettingOAuthToken, reference); auth[clientauth.SettingOAuthToken] == "" {
+		if auth[clientauth.SettingOAuthToken], err = p.resolveSecret(
+			clientauth.SettingOAuthToken, reference,
+		); auth[clientauth.SettingOAuthToken] == "" {
 			return cmp.Or(err, exit.Usagef("sasl.oauthbearer.token is empty"))
 		}
 		return nil

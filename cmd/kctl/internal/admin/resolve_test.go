@@ -22,8 +22,10 @@ func TestResolvedSettingsContainNoFileReferences(t *testing.T) {
 				"ssl.keystore.location":   certstest.WriteTempFile(t, me.KeyPEM+me.CertPEM),
 			},
 			clientauth.Settings{
-				clientauth.SettingSecurityProtocol: "SASL_SSL", clientauth.SettingSASLMechanism: "SCRAM-SHA-512", clientauth.SettingUsername: "u", clientauth.SettingPassword: "p",
-				clientauth.SettingTrustedCAs: ca.CertPEM, clientauth.SettingCertificateChain: me.CertPEM, clientauth.SettingPrivateKey: me.KeyPEM, clientauth.SettingHostnameCheck: clientauth.HostnameCheckNone,
+				clientauth.SettingSecurityProtocol: "SASL_SSL", clientauth.SettingSASLMechanism: "SCRAM-SHA-512",
+				clientauth.SettingUsername: "u", clientauth.SettingPassword: "p",
+				clientauth.SettingTrustedCAs: ca.CertPEM, clientauth.SettingCertificateChain: me.CertPEM,
+				clientauth.SettingPrivateKey: me.KeyPEM, clientauth.SettingHostnameCheck: clientauth.HostnameCheckNone,
 			},
 		},
 		{
@@ -31,17 +33,22 @@ func TestResolvedSettingsContainNoFileReferences(t *testing.T) {
 				clientauth.SettingSecurityProtocol: "SASL_PLAINTEXT", clientauth.SettingSASLMechanism: "OAUTHBEARER",
 				clientauth.SettingTokenEndpoint: "file:" + certstest.WriteTempFile(t, "token\n"),
 			},
-			clientauth.Settings{clientauth.SettingSecurityProtocol: "SASL_PLAINTEXT", clientauth.SettingSASLMechanism: "OAUTHBEARER", clientauth.SettingOAuthToken: "token"},
+			clientauth.Settings{
+				clientauth.SettingSecurityProtocol: "SASL_PLAINTEXT", clientauth.SettingSASLMechanism: "OAUTHBEARER",
+				clientauth.SettingOAuthToken: "token",
+			},
 		},
 		{
 			clientauth.Settings{
-				clientauth.SettingSecurityProtocol: "SASL_PLAINTEXT", clientauth.SettingSASLMechanism: "OAUTHBEARER", clientauth.SettingTokenEndpoint: "https://127.0.0.1:1",
+				clientauth.SettingSecurityProtocol: "SASL_PLAINTEXT", clientauth.SettingSASLMechanism: "OAUTHBEARER",
+				clientauth.SettingTokenEndpoint:     "https://127.0.0.1:1",
 				clientauth.SettingOAuthClientSecret: "env:SECRET",
 				"sasl.jaas.config": `M required clientId=c extension_pool=p ssl.truststore.location='` +
 					certstest.WriteTempFile(t, ca.CertPEM) + `';`,
 			},
 			clientauth.Settings{
-				clientauth.SettingSecurityProtocol: "SASL_PLAINTEXT", clientauth.SettingSASLMechanism: "OAUTHBEARER", clientauth.SettingTokenEndpoint: "https://127.0.0.1:1",
+				clientauth.SettingSecurityProtocol: "SASL_PLAINTEXT", clientauth.SettingSASLMechanism: "OAUTHBEARER",
+				clientauth.SettingTokenEndpoint: "https://127.0.0.1:1",
 				clientauth.SettingOAuthClientID: "c", clientauth.SettingOAuthClientSecret: "of SECRET", clientauth.OAuthExtensionPrefix + "pool": "p",
 				clientauth.OAuthPrefix + clientauth.SettingTrustedCAs: ca.CertPEM,
 			},

@@ -60,7 +60,8 @@ func ChooseTargetCluster(s *ui.Session, c *cli.Context, p *Properties) (TargetCl
 			chosen = profile
 		}
 	}
-	t, own := TargetCluster{Seeds: clientauth.SplitBootstrapServers(chosen.seeds), Source: chosen.name}, clientauth.SplitBootstrapServers(profile.seeds)
+	t, own := TargetCluster{Seeds: clientauth.SplitBootstrapServers(chosen.seeds), Source: chosen.name},
+		clientauth.SplitBootstrapServers(profile.seeds)
 	// If the profile sets its address under a librdkafka alias, the address appears to come from
 	// the property.
 	ofProfile := chosen.name == profile.name || chosen == property && p.origins[property.name] == nil

@@ -37,7 +37,10 @@ func (p *Properties) resolveTLS() (clientauth.Settings, error) {
 			return nil, exit.Usagef("%s=%s: expected PEM, JKS or PKCS12", kind, t)
 		}
 	}
-	s := clientauth.Settings{clientauth.SettingTLSServerName: p.Values[clientauth.SettingTLSServerName], clientauth.SettingCertVerification: p.Values[clientauth.SettingCertVerification]}
+	s := clientauth.Settings{
+		clientauth.SettingTLSServerName:    p.Values[clientauth.SettingTLSServerName],
+		clientauth.SettingCertVerification: p.Values[clientauth.SettingCertVerification],
+	}
 	if algorithm, set := p.Values[clientauth.SettingHostnameCheck]; set {
 		s[clientauth.SettingHostnameCheck] = cmp.Or(algorithm, clientauth.HostnameCheckNone) // in Java and librdkafka, empty disables the check
 	}

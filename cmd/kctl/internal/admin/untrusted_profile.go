@@ -87,7 +87,8 @@ func UntrustedProfileFileInUse(s *ui.Session, c *cli.Context) (UntrustedProfileF
 // for example a token endpoint, can leak a secret even if the user has chosen the brokers.
 func (p *Properties) profileSetsSecurity() bool {
 	for written := range p.profile.Properties {
-		if name := CanonicalPropertyName(written); name != clientauth.SettingBootstrapServers && clientauth.IsConnectionSetting(name) && p.origins[name] == nil {
+		if name := CanonicalPropertyName(written); name != clientauth.SettingBootstrapServers &&
+			clientauth.IsConnectionSetting(name) && p.origins[name] == nil {
 			return true
 		}
 	}

@@ -80,9 +80,13 @@ func nodeColumns(keys ...string) []output.Column[health.RegisteredBroker] {
 		{Key: "address", Doc: "address that clients connect to", Value: func(r health.RegisteredBroker) any { return r.Addr }},
 		{
 			Key: "cluster_address", Head: "CLUSTER ADDRESS", Doc: "address that other brokers connect to",
-			Value: func(r health.RegisteredBroker) any { return r.ClusterAddr }, Text: func(r health.RegisteredBroker) string { return orDash(r.ClusterAddr) },
+			Value: func(r health.RegisteredBroker) any { return r.ClusterAddr },
+			Text:  func(r health.RegisteredBroker) string { return orDash(r.ClusterAddr) },
 		},
-		{Key: "rack", Doc: "broker.rack", Value: func(r health.RegisteredBroker) any { return r.Rack }, Text: func(r health.RegisteredBroker) string { return orDash(r.Rack) }},
+		{
+			Key: "rack", Doc: "broker.rack", Value: func(r health.RegisteredBroker) any { return r.Rack },
+			Text: func(r health.RegisteredBroker) string { return orDash(r.Rack) },
+		},
 		{
 			Key: "state", Doc: "alive, draining, fenced (leads no partitions and is hidden from clients), " +
 				"dead (fenced and not responding), or no answer (not responding, but not fenced)",

@@ -106,7 +106,8 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 		controller = fmt.Sprintf("%d (term %d)", sn.Controller, sn.Term)
 	}
 	fmt.Fprintln(s.Out, ui.JoinWrapped(width, "   ", fmt.Sprintf("cluster  %s  (%s)", sn.Name, sn.ClusterID),
-		fmt.Sprintf("brokers %d/%d alive", sn.CountBrokersInState("alive")+sn.CountBrokersInState("draining"), len(sn.Brokers)), "controller "+controller))
+		fmt.Sprintf("brokers %d/%d alive", sn.CountBrokersInState("alive")+sn.CountBrokersInState("draining"),
+			len(sn.Brokers)), "controller "+controller))
 	p.SetWidth(width)
 	if err := output.PrintRows(p, cols, sn.RegisteredBrokers()); err != nil {
 		return err

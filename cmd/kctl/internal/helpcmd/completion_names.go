@@ -67,7 +67,8 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 	if err != nil {
 		return nil
 	}
-	if found, err := admin.UntrustedProfileFileInUse(s, c); err != nil || found != "" { // Tab must not connect to an untrusted project's address
+	// Tab must not connect to an untrusted project's address
+	if found, err := admin.UntrustedProfileFileInUse(s, c); err != nil || found != "" {
 		return nil
 	}
 	var names []string

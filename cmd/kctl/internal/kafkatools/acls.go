@@ -102,7 +102,8 @@ func warnOfCommas(a *toolCall) {
 
 func checkACLOptions(a *toolCall) error {
 	switch {
-	case slices.ContainsFunc(a.operands, func(w string) bool { return w != acl.ClusterResourceName }): // runbooks write --cluster kafka-cluster
+	// runbooks write --cluster kafka-cluster
+	case slices.ContainsFunc(a.operands, func(w string) bool { return w != acl.ClusterResourceName }):
 		return exit.Usagef("kafka-acls: unexpected arguments %q; a * must be quoted in the shell", a.operands)
 	case a.hasAny("producer consumer") && a.hasAny("operation deny-principal deny-host"):
 		return exit.Usagef("--producer and --consumer can't be used with --operation, --deny-principal or --deny-host")

@@ -213,7 +213,10 @@ func listMirrors(ctx context.Context, a *toolCall, m mirrorops.Client) error {
 	rows := [][]any{{"MIRROR", "SOURCE-CLUSTER-ID", "SOURCE-BOOTSTRAP", "TOPICS"}}
 	for _, one := range all.Mirrors {
 		rows = append(rows,
-			[]any{one.Name, ui.EscapeControlChars(one.SourceID), ui.EscapeControlChars(one.Settings[clientauth.SettingBootstrapServers]), len(one.Topics)})
+			[]any{
+				one.Name, ui.EscapeControlChars(one.SourceID),
+				ui.EscapeControlChars(one.Settings[clientauth.SettingBootstrapServers]), len(one.Topics),
+			})
 	}
 	a.printPadded(rows, " ")
 	return nil

@@ -83,7 +83,8 @@ func clearThrottles(ctx context.Context, a *toolCall, l *admin.Client, wanted ma
 	a.print("Clearing broker-level throttles on broker%s %s", pluralSuffix(len(brokers)), output.JoinInts(brokers))
 	for _, id := range brokers {
 		changes = append(changes,
-			ops.BrokerResource(id).Unset(partitionops.LeaderThrottledRateConfig, partitionops.FollowerThrottledRateConfig, partitionops.LogDirThrottledRateConfig)...)
+			ops.BrokerResource(id).Unset(partitionops.LeaderThrottledRateConfig,
+				partitionops.FollowerThrottledRateConfig, partitionops.LogDirThrottledRateConfig)...)
 	}
 	a.print("Clearing topic-level throttles on topic%s %s", pluralSuffix(len(topics)), strings.Join(slices.Sorted(maps.Keys(topics)), ","))
 	for _, t := range known {

@@ -26,7 +26,10 @@ func TestMirrorStoresOnlyPermanentKeysFromNamedAWSProfile(t *testing.T) {
 			t.Errorf("%s: %s", option, got)
 		}
 	}
-	authSettings := clientauth.Settings{clientauth.SettingSecurityProtocol: "SASL_SSL", clientauth.SettingSASLMechanism: clientauth.MechanismAWSIAM, clientauth.SettingAWSProfile: "default"}
+	authSettings := clientauth.Settings{
+		clientauth.SettingSecurityProtocol: "SASL_SSL", clientauth.SettingSASLMechanism: clientauth.MechanismAWSIAM,
+		clientauth.SettingAWSProfile: "default",
+	}
 	if err := (UserSettings{projectFile: ".kctl.yaml"}).resolveAWSProfile(nil, authSettings); err == nil {
 		t.Error("a found file gets the profile's key")
 	}

@@ -141,7 +141,8 @@ func (g UserSettings) ConnectionSettings(s *ui.Session, stored map[string]string
 	kept, hidden := map[string]string{}, []string(nil)
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		switch {
-		case !clientauth.IsConnectionSetting(name), g.ConnectionComplete && name != clientauth.SettingBootstrapServers, slices.ContainsFunc(supersededBy[name], isGiven):
+		case !clientauth.IsConnectionSetting(name), g.ConnectionComplete && name != clientauth.SettingBootstrapServers,
+			slices.ContainsFunc(supersededBy[name], isGiven):
 		case clientauth.IsSecret(name):
 			hidden = append(hidden, name)
 		default:

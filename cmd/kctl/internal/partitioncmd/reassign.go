@@ -354,7 +354,9 @@ func partitionRebalance(ctx context.Context, m *reassigner) ([]partitionops.Part
 func waitForReassignments(ctx context.Context, l *admin.Client, reassignments []partitionops.PartitionReassignment, bytes int64) error {
 	bar := admin.NewReassignmentProgress(l.Session, bytes)
 	err := partitionops.WaitForReassignments(ctx, l.OpsClient(), reassignments, func(left int) {
-		bar.Show(len(reassignments)-left, len(reassignments), func() (int64, bool) { return partitionops.ReassignmentBytesLeft(ctx, l.OpsClient(), reassignments) })
+		bar.Show(len(reassignments)-left, len(reassignments), func() (int64, bool) {
+			return partitionops.ReassignmentBytesLeft(ctx, l.OpsClient(), reassignments)
+		})
 	})
 	bar.End()
 	if errors.Is(err, context.Canceled) {

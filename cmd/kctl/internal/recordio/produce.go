@@ -53,7 +53,9 @@ func NewProducer(s *ui.Session, c *cli.Context, topic string, opts ...kgo.Opt) (
 	p.opts = slices.Concat(own, opts, []kgo.Opt{kgo.WithLogger(&p.retries)})
 	p.batchBytes.Store(1 << 20)
 	byTopic := kgo.ProducerBatchMaxBytesFn(p.MaxBatchBytes)
-	if p.Client, err = admin.Connect(s, c, admin.WithProfileNotice, admin.WithKgoOptions(p.opts...), admin.WithKgoOptions(byTopic)); err != nil {
+	if p.Client, err = admin.Connect(
+		s, c, admin.WithProfileNotice, admin.WithKgoOptions(p.opts...), admin.WithKgoOptions(byTopic),
+	); err != nil {
 		return nil, err
 	}
 	p.ResumeAfterTimeout()

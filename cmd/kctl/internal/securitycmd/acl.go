@@ -42,7 +42,8 @@ func ACLCommand(s *ui.Session) *cli.Command {
 				Description: cmdline.BuildDescription("Lists all ACLs, or only those that match the flags. If you specify a "+
 					"resource name, the list also includes the prefixed and wildcard ACLs that apply to that resource.",
 					"kctl acl list", "kctl acl list --principal app --topic orders"),
-				Flags: cmdline.JoinFlags(ruleFlags(), output.Flags(), admin.ConnectionFlags()), Action: output.PrintListAction(s, aclColumns(), aclList),
+				Flags:  cmdline.JoinFlags(ruleFlags(), output.Flags(), admin.ConnectionFlags()),
+				Action: output.PrintListAction(s, aclColumns(), aclList),
 			}),
 			cmdline.KindReadOnly.Command(&cli.Command{
 				Name: "check", Usage: "check whether an operation is allowed, and which rule decides it",

@@ -38,7 +38,8 @@ func QuotaCommand(s *ui.Session) *cli.Command {
 				Name: "list", Usage: "list quotas",
 				Description: cmdline.BuildDescription("Lists all quotas, or only those that match the flags.",
 					"kctl quota list", "kctl quota list --user app"),
-				Flags: cmdline.JoinFlags(entityFlags(), output.Flags(), admin.ConnectionFlags()), Action: output.PrintListAction(s, quotaColumns(), quotaList),
+				Flags:  cmdline.JoinFlags(entityFlags(), output.Flags(), admin.ConnectionFlags()),
+				Action: output.PrintListAction(s, quotaColumns(), quotaList),
 			}),
 			cmdline.KindMutating.Command(&cli.Command{
 				Name: "delete", Usage: "delete quotas", ArgsUsage: "[QUOTA...]",

@@ -192,7 +192,11 @@ func entryMembers(e inspect.DumpEntry) output.OrderedObject {
 	case e.Err != nil:
 		return output.OrderedObject{{Key: "kind", Value: "damage"}, {Key: "position", Value: e.Pos}, {Key: "damage", Value: e.Err.Error()}}
 	case e.Offset != nil:
-		return output.OrderedObject{{Key: "kind", Value: "index"}, {Key: "offset", Value: e.Offset.Offset}, {Key: "position", Value: e.Offset.Position}}
+		return output.OrderedObject{
+			{Key: "kind", Value: "index"},
+			{Key: "offset", Value: e.Offset.Offset},
+			{Key: "position", Value: e.Offset.Position},
+		}
 	case e.Time != nil:
 		return output.OrderedObject{
 			{Key: "kind", Value: "timeindex"},
@@ -218,7 +222,11 @@ func entryMembers(e inspect.DumpEntry) output.OrderedObject {
 			{Key: "txn_first_offset", Value: p.TxnFirst},
 		}
 	case e.Epoch != nil:
-		return output.OrderedObject{{Key: "kind", Value: "epoch"}, {Key: "epoch", Value: e.Epoch.Epoch}, {Key: "start_offset", Value: e.Epoch.Start}}
+		return output.OrderedObject{
+			{Key: "kind", Value: "epoch"},
+			{Key: "epoch", Value: e.Epoch.Epoch},
+			{Key: "start_offset", Value: e.Epoch.Start},
+		}
 	case e.TopicID != nil:
 		return output.OrderedObject{{Key: "kind", Value: "topic"}, {Key: "topic_id", Value: e.TopicID.TopicID.String()}}
 	}
@@ -284,7 +292,8 @@ func (d *dumper) showRecords(b batch.Batch) error {
 			recordops.AppendJSONKeyOrValue(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendJSONKeyOrValue(nil, r.Value))
 		if d.jsonl {
 			line = recordops.AppendJSONString([]byte(`{"file":`), []byte(d.file))
-			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, humanize.Timestamp(r.Timestamp),
+			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n",
+				r.Offset, humanize.Timestamp(r.Timestamp),
 				recordops.AppendJSONKeyOrValue(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendJSONKeyOrValue(nil, r.Value))
 		}
 		if _, err := d.s.Out.WriteString(ui.EscapeControlChars(string(line))); err != nil {

@@ -149,7 +149,8 @@ func (s *Session) ReportError(err error) int {
 	if s.FinalNote != "" {
 		s.Info("%s", s.FinalNote)
 	}
-	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) { // the broken pipe is stdout, not a broker connection
+	// the broken pipe is stdout, not a broker connection
+	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) {
 		return exit.OK
 	}
 	status, advice := exit.Classify(err)

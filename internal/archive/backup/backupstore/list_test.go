@@ -38,7 +38,10 @@ func inT(partition int32) metadata.PartitionID {
 }
 
 func newFixture(t *testing.T, partitions int, settings map[string]string) *fixture {
-	r := &fixture{t: t, store: objstoretest.NewMemoryStore(), im: metadata.EmptyImage(), dataObjects: map[int32][]archive.DataObject{}, batches: 3}
+	r := &fixture{
+		t: t, store: objstoretest.NewMemoryStore(), im: metadata.EmptyImage(),
+		dataObjects: map[int32][]archive.DataObject{}, batches: 3,
+	}
 	r.apply(metadata.SetClusterID{ID: ours})
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 	r.must(ClaimEmptyStore(t.Context(), r.store, ours))
@@ -244,7 +247,8 @@ func TestAtMostOneOfTwoClustersBecomesOwnerInAnyInterleaving(t *testing.T) {
 			turn, errs := []chan struct{}{make(chan struct{}), make(chan struct{})}, make([]error, 2)
 			for i, id := range clusters {
 				go func() {
-					errs[i] = CompareAndSwapOwner(t.Context(), steppedStore{store, turn[i]}, archive.StoreOwner{}, archive.StoreOwner{Cluster: id, Generation: 1})
+					errs[i] = CompareAndSwapOwner(t.Context(), steppedStore{store, turn[i]},
+						archive.StoreOwner{}, archive.StoreOwner{Cluster: id, Generation: 1})
 				}()
 			}
 			for bit := range 9 {

@@ -98,7 +98,9 @@ func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error 
 		case errors.Is(err, objstore.ErrNotFound):
 			continue
 		case storereader.IsMissingOrCorrupt(err):
-			p.corruptBackups = append(p.corruptBackups, LostObject{Object: archive.ObjectKey{Kind: archive.KindBackup, Name: h.Name}, Backup: h.Name})
+			p.corruptBackups = append(p.corruptBackups, LostObject{
+				Object: archive.ObjectKey{Kind: archive.KindBackup, Name: h.Name}, Backup: h.Name,
+			})
 		case err != nil:
 			return err
 		default:
@@ -110,7 +112,9 @@ func (p *pass) findReferences(ctx context.Context, l backupstore.Listing) error 
 	}
 	for _, u := range l.Unreadable {
 		if storereader.IsMissingOrCorrupt(u.Err) {
-			p.corruptBackups = append(p.corruptBackups, LostObject{Object: archive.ObjectKey{Kind: archive.KindBackup, Name: u.Name}, Backup: u.Name})
+			p.corruptBackups = append(p.corruptBackups, LostObject{
+				Object: archive.ObjectKey{Kind: archive.KindBackup, Name: u.Name}, Backup: u.Name,
+			})
 		}
 	}
 	return nil

@@ -230,7 +230,9 @@ func ingestChanges(topics []metadata.RestoredTopic, change metadata.IngestChange
 // without delay.
 func (a *attempt) requestReplicaSyncs(ctx context.Context, topics []metadata.RestoredTopic) error {
 	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
-		c.With = ingestChanges(topics, metadata.IngestChange{Step: metadata.IngestStepUpdate, Ingest: plan.IngestState(metadata.IngestPhaseDraining)})
+		c.With = ingestChanges(topics, metadata.IngestChange{
+			Step: metadata.IngestStepUpdate, Ingest: plan.IngestState(metadata.IngestPhaseDraining),
+		})
 		return nil
 	})
 }

@@ -56,7 +56,8 @@ func (c *chooser) checkUncompacted(ctx context.Context, part plan.PartitionRange
 		return nil
 	}})
 	switch {
-	case errors.Is(err, errPastRestoreTime) || backupstore.IsPermanentlyUnreadable(err): // the ingest encounters a lost object too, and reports it
+	// the ingest encounters a lost object too, and reports it
+	case errors.Is(err, errPastRestoreTime) || backupstore.IsPermanentlyUnreadable(err):
 		return nil
 	case err == nil && next < span.End:
 		return errCompacted

@@ -104,7 +104,9 @@ func TestTakeoverWarnsAboutOwnerWithoutHeartbeats(t *testing.T) {
 			old := r.oldCluster()
 			p := old.topic("t", 1, tiered)[0]
 			if downgraded {
-				r.store.SetRawObject(archive.HeartbeatKey, archive.OwnerHeartbeat{StoreOwner: archive.ExpectedStoreOwner(old.im), TimeMillis: old.nowMillis}.Encode())
+				r.store.SetRawObject(archive.HeartbeatKey, archive.OwnerHeartbeat{
+					StoreOwner: archive.ExpectedStoreOwner(old.im), TimeMillis: old.nowMillis,
+				}.Encode())
 			}
 			old.backUp()
 			old.nowMillis = time.Now().Add(-2 * time.Hour).UnixMilli()
