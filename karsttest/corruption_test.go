@@ -207,7 +207,8 @@ func TestScrubberReportsAFollowerThatDiffersFromItsLeader(t *testing.T) {
 		binary.BigEndian.PutUint32(p[17:], crc32.Checksum(p[21:size], crc32.MakeTable(crc32.Castagnoli)))
 	})
 	r.until("the difference is reported", func() bool { return len(r.reportedLogs(follower)) > 0 })
-	if got := r.reportedLogs(follower)[0]; got.Kind != kctlmsg.LogDiffersFromLeader || got.Topic != "t" || got.From != 0 || got.To <= 0 || got.Reason == "" {
+	if got := r.reportedLogs(follower)[0]; got.Kind != kctlmsg.LogDiffersFromLeader || got.Topic != "t" ||
+		got.From != 0 || got.To <= 0 || got.Reason == "" {
 		t.Errorf("%+v", got)
 	}
 	if n := r.metric(follower, "karst_partitions_differing"); n != 1 {

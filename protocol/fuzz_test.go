@@ -66,7 +66,9 @@ func FuzzProduce(f *testing.F) {
 				}
 			}
 		}
-		checkMatchesKmsg(t, version, body, kmsg.NewPtrProduceRequest(), func(m kmsg.Request) int { return len(m.(*kmsg.ProduceRequest).Topics) - len(r.Topics) })
+		checkMatchesKmsg(t, version, body, kmsg.NewPtrProduceRequest(), func(m kmsg.Request) int {
+			return len(m.(*kmsg.ProduceRequest).Topics) - len(r.Topics)
+		})
 	})
 }
 
@@ -106,7 +108,9 @@ func FuzzFetch(f *testing.F) {
 		}
 		var r FetchRequest
 		if r.decodeBody(version, body, &interner{}) == nil {
-			checkMatchesKmsg(t, version, body, kmsg.NewPtrFetchRequest(), func(m kmsg.Request) int { return len(m.(*kmsg.FetchRequest).Topics) - len(r.Topics) })
+			checkMatchesKmsg(t, version, body, kmsg.NewPtrFetchRequest(), func(m kmsg.Request) int {
+				return len(m.(*kmsg.FetchRequest).Topics) - len(r.Topics)
+			})
 		}
 	})
 }

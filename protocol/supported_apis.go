@@ -27,7 +27,10 @@ func APISpecs() []APISpec {
 	specs := make([]APISpec, 0, len(lines))
 	for _, line := range lines[1:] {
 		col := strings.Split(line, "\t")
-		specs = append(specs, APISpec{Key: mustParseInt16(col[0]), Name: col[1], Support: col[2], Min: mustParseInt16(col[3]), Max: mustParseInt16(col[4])})
+		specs = append(specs, APISpec{
+			Key: mustParseInt16(col[0]), Name: col[1], Support: col[2],
+			Min: mustParseInt16(col[3]), Max: mustParseInt16(col[4]),
+		})
 	}
 	return specs
 }

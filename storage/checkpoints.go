@@ -98,7 +98,8 @@ func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	}
 	p := l.CheckpointOffsets()
 	return dirstate.CheckpointOffsets{
-		dirstate.CheckpointRecoveryPoint: p.RecoveryPoint, dirstate.CheckpointHighWatermark: p.HighWatermark, dirstate.CheckpointLogStart: cmp.Or(p.Start, -1),
+		dirstate.CheckpointRecoveryPoint: p.RecoveryPoint, dirstate.CheckpointHighWatermark: p.HighWatermark,
+		dirstate.CheckpointLogStart:      cmp.Or(p.Start, -1),
 		dirstate.CheckpointCleanerOffset: cmp.Or(p.Cleaned, -1),
 	}[kind]
 }
@@ -173,7 +174,10 @@ func (dir *directory) writeRootFile(name string, b []byte) error {
 func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, kind := range []int{dirstate.CheckpointCleanerOffset, dirstate.CheckpointRecoveryPoint, dirstate.CheckpointHighWatermark, dirstate.CheckpointLogStart} {
+	for _, kind := range []int{
+		dirstate.CheckpointCleanerOffset, dirstate.CheckpointRecoveryPoint,
+		dirstate.CheckpointHighWatermark, dirstate.CheckpointLogStart,
+	} {
 		if s.checkpointed[kind] <= to {
 			continue
 		}

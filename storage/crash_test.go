@@ -283,7 +283,9 @@ func TestRecordsReportedAsSyncedSurvivePowerLoss(t *testing.T) {
 // without a reboot and continues. A later power loss destroys no synced record.
 func TestSyncedRecordsSurviveKernelFaultsAtEveryOperation(t *testing.T) {
 	testkit.Slow(t)
-	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.FailAsReadOnly} {
+	for name, fault := range map[string]func(vfs.Op) *vfs.Fault{
+		"full at the sync": vfs.FailSyncs(syscall.ENOSPC), "read-only": vfs.FailAsReadOnly,
+	} {
 		for n, hit := 1, true; hit; n++ {
 			r := newTestHost(t, uint64(n))
 			v := &crashScenario{r: r, ends: map[byte]int64{}}

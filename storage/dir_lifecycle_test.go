@@ -302,7 +302,8 @@ func TestFullDiskRejectsAppendsUntilSpaceIsFreed(t *testing.T) {
 			t.Errorf("append after a while: %v", err)
 		}
 		l.SetHighWatermark(end)
-		if err := errors.Join(l.AdvanceStartOffset(end/2), l.ApplyRetention(time.Now()), l.ApplyRetention(time.Now().Add(2*time.Minute))); err != nil {
+		if err := errors.Join(l.AdvanceStartOffset(end/2), l.ApplyRetention(time.Now()),
+			l.ApplyRetention(time.Now().Add(2*time.Minute))); err != nil {
 			t.Errorf("retention: %v", err)
 		}
 		after(3 * time.Second)
@@ -406,7 +407,8 @@ func TestCheckpointedRecoveryPointNeverExceedsATruncation(t *testing.T) {
 		t.Errorf("on record: %d", on())
 	}
 	resume := r.pauseTruncation(d, l, 10)
-	if err := dir.checkpoints.writeLocked(dirstate.CheckpointRecoveryPoint, false); err != nil || on() != 10 { // the log's own recovery point is still 20
+	// the log's own recovery point is still 20
+	if err := dir.checkpoints.writeLocked(dirstate.CheckpointRecoveryPoint, false); err != nil || on() != 10 {
 		t.Errorf("on record, written while the cut is under way: %d, %v", on(), err)
 	}
 	resume()

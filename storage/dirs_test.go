@@ -211,7 +211,8 @@ func TestShutdownMarkerIsIgnoredAfterKafkaRan(t *testing.T) {
 func TestBitFlipsInRootFilesLoseNothing(t *testing.T) {
 	testkit.Slow(t)
 	names := []string{
-		dirstate.StartupRecordFile, dirstate.CleanShutdownFile, dirstate.KafkaCleanShutdownFile, files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile,
+		dirstate.StartupRecordFile, dirstate.CleanShutdownFile, dirstate.KafkaCleanShutdownFile,
+		files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile,
 		files.MetaPropertiesFile,
 		"orders-0/" + files.PartitionMetadataFile,
 	}

@@ -193,7 +193,11 @@ func TestUnsupportedCallsAreWorkedAround(t *testing.T) {
 		err      error
 		warnings int
 		ballast  bool
-	}{{vfs.OpPreallocate, syscall.EOPNOTSUPP, 0, true}, {vfs.OpPreallocate, syscall.EDQUOT, 1, false}, {vfs.OpSyncDir, syscall.EINVAL, 1, true}} {
+	}{
+		{vfs.OpPreallocate, syscall.EOPNOTSUPP, 0, true},
+		{vfs.OpPreallocate, syscall.EDQUOT, 1, false},
+		{vfs.OpSyncDir, syscall.EINVAL, 1, true},
+	} {
 		r := newTestHost(t, 1)
 		r.o.BallastBytes = 1 << 16
 		lines, f := r.captureLogs(), vfs.NewFaulty(r.disk)

@@ -43,7 +43,8 @@ func TestEarlierRunsAreListedUntilOneIsConfirmed(t *testing.T) {
 		t.Errorf("after a clean stop: %+v", second)
 	}
 	third := run(false, true)
-	if !slices.Equal(third.KnownRuns, []uuid.UUID{first.Incarnation, second.Incarnation, third.Incarnation}) || third.Clean || !third.SameBoot {
+	if !slices.Equal(third.KnownRuns, []uuid.UUID{first.Incarnation, second.Incarnation, third.Incarnation}) ||
+		third.Clean || !third.SameBoot {
 		t.Errorf("after a kill, unconfirmed: %+v", third)
 	}
 	boot = "two"

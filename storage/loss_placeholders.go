@@ -43,7 +43,8 @@ func (d *Dirs) saveEmptyPlaceholders() {
 			if s == nil || log.End() > 0 {
 				continue
 			}
-			if l := reported[s.stableID(log, incomplete.Range{To: incomplete.UnknownOffset}).String()]; l.Reason == incomplete.CauseNewDisk.String() {
+			if l := reported[s.stableID(log,
+				incomplete.Range{To: incomplete.UnknownOffset}).String()]; l.Reason == incomplete.CauseNewDisk.String() {
 				note.Losses[s.tp.String()] = l
 			}
 		}

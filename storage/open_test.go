@@ -105,7 +105,9 @@ func TestOpenAllReportsEachLog(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	reported := 0
-	if err := d.OpenAll(ctx, rs, func(files.TopicPartition, *commitlog.Log, error) { reported++ }); !errors.Is(err, context.Canceled) || reported != len(rs) {
+	if err := d.OpenAll(ctx, rs, func(files.TopicPartition, *commitlog.Log, error) {
+		reported++
+	}); !errors.Is(err, context.Canceled) || reported != len(rs) {
 		t.Errorf("told %d times, %v", reported, err)
 	}
 	r.close(d)

@@ -16,7 +16,9 @@ import "github.com/karstlog/karst/cluster/metadata"
 // same entry as complete. im is the image before that entry, and index is the entry's index. It
 // returns nil if the partitions must be added later. The command is rejected if the entry gets
 // another index.
-func (r StateMachine) BeginNextTxn(im *metadata.Image, index uint64, complete metadata.CompleteTxn, q AddPartitionsRequest) metadata.Command {
+func (r StateMachine) BeginNextTxn(
+	im *metadata.Image, index uint64, complete metadata.CompleteTxn, q AddPartitionsRequest,
+) metadata.Command {
 	t, err := im.TxnAfterComplete(index, complete)
 	if err != nil || t.Revision > index {
 		return nil

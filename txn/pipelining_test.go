@@ -22,7 +22,9 @@ func TestPipeliningKeepsRevisionsAtMostOneAheadOfTheLog(t *testing.T) {
 		}
 		index, complete := m.im.Index()+1, metadata.CompleteTxn{ID: "x", Revision: current().Revision}
 		q, mayShare := AddPartitionsRequest{Producer: p, Partitions: at, Version: 2}, !RevisionIsAheadOfMetadataLog(m.im, current())
-		if c := m.rules.BeginNextTxn(m.im, index, complete, AddPartitionsRequest{Producer: Producer{p.ID, p.Epoch - 1}, Partitions: at}); c != nil {
+		if c := m.rules.BeginNextTxn(m.im, index, complete, AddPartitionsRequest{
+			Producer: Producer{p.ID, p.Epoch - 1}, Partitions: at,
+		}); c != nil {
 			t.Fatalf("a fenced producer begins with %+v", c)
 		}
 		next := m.rules.BeginNextTxn(m.im, index, complete, q)

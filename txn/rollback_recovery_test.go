@@ -119,7 +119,8 @@ func TestUsedEpochsAreSkippedAfterAMetadataRollback(t *testing.T) {
 	for d := r.SkipUsedEpochs(s.txn(), o, 0); !d.NeedsNoAction(); d = r.SkipUsedEpochs(s.txn(), o, 0) {
 		s.apply(d.Command)
 	}
-	if d, err := r.InitProducerID(s.txn(), InitProducerIDRequest{ID: "x", Producer: Producer{-1, -1}, FreshID: 8}); err != nil || d.Response.ID != 8 {
+	if d, err := r.InitProducerID(s.txn(), InitProducerIDRequest{ID: "x", Producer: Producer{-1, -1}, FreshID: 8}); err != nil ||
+		d.Response.ID != 8 {
 		t.Fatalf("the next producer is %+v, %v", d.Response, err)
 	}
 }

@@ -389,7 +389,9 @@ func (s *sim) client(c *simClient) {
 
 func (s *sim) init(c *simClient, before Producer) {
 	p, err := s.decideAndApply(s.lead, c.id, func(t *metadata.Txn, fresh int64) (Decision, error) {
-		return s.rules.InitProducerID(t, InitProducerIDRequest{ID: c.id, TimeoutMillis: 1000, Producer: before, FreshID: fresh, NowMillis: s.nowMs})
+		return s.rules.InitProducerID(t, InitProducerIDRequest{
+			ID: c.id, TimeoutMillis: 1000, Producer: before, FreshID: fresh, NowMillis: s.nowMs,
+		})
 	})
 	switch {
 	case errors.Is(err, ErrConcurrentTransactions):
@@ -476,7 +478,9 @@ func (s *sim) deliver(w *simWrite) error {
 			err = s.verify(broker, w, at)
 		} else {
 			_, err = s.decideAndApply(broker, w.client.id, func(t *metadata.Txn, _ int64) (Decision, error) {
-				return s.rules.AddPartitions(t, AddPartitionsRequest{Producer: w.producer, Partitions: []metadata.TxnPartition{at}, Version: 2, NowMillis: s.nowMs})
+				return s.rules.AddPartitions(t, AddPartitionsRequest{
+					Producer: w.producer, Partitions: []metadata.TxnPartition{at}, Version: 2, NowMillis: s.nowMs,
+				})
 			})
 		}
 		if err != nil {

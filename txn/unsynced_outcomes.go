@@ -45,7 +45,9 @@ type pendingSync struct {
 // RunPass makes one pass over the unsynced outcomes in the metadata. It returns the logs that have
 // lost a marker (see ProducerView.DecisionOfLostMarker), and the commands that release outcomes. The next
 // call repeats whatever did not succeed.
-func (k *UnsyncedOutcomeReleaser) RunPass(unsyncedTxns metadata.UnsyncedTxns, l LeaderPartitions) (lost []ProducerView, releases []metadata.Command) {
+func (k *UnsyncedOutcomeReleaser) RunPass(
+	unsyncedTxns metadata.UnsyncedTxns, l LeaderPartitions,
+) (lost []ProducerView, releases []metadata.Command) {
 	r := releasePass{partitions: l, before: k.waits, waits: map[outcomeKey]pendingSync{}}
 	for unsynced := range unsyncedTxns.All() {
 		releases = append(releases, r.releaseCommands(unsynced)...)

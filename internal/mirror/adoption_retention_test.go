@@ -44,7 +44,8 @@ func TestFailbackWithStricterRetentionNeedsConfirmation(t *testing.T) {
 
 	for _, corrected := range []string{"", plain} {
 		main := failedBackPrimary(t, "", compact, "", corrected)
-		main.wantRetentionNotes(0, true, "-c retention.ms=-1` against this cluster before the cutover; compaction in this cluster may already have removed")
+		main.wantRetentionNotes(0, true,
+			"-c retention.ms=-1` against this cluster before the cutover; compaction in this cluster may already have removed")
 		main.alter(plain + " retention.ms=-1")
 		main.wantRetentionNotes(0, true, caveat)
 	}

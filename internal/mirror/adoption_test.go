@@ -115,7 +115,8 @@ func TestCutoverEmptiesPartitionOnlyWithConfirmation(t *testing.T) {
 		check("some", "a", 0) == nil {
 		t.Error("records go without consent")
 	}
-	err := errors.Join(check(kctlmsg.PendingDeletionApplyUnlessEmptying, "a", 8), check(kctlmsg.PendingDeletionApplyUnlessEmptying, "b-repartition", 9),
+	err := errors.Join(check(kctlmsg.PendingDeletionApplyUnlessEmptying, "a", 8),
+		check(kctlmsg.PendingDeletionApplyUnlessEmptying, "b-repartition", 9),
 		check(kctlmsg.PendingDeletionApply, "a", 9), check(kctlmsg.PendingDeletionDiscard, "a", 9), check(kctlmsg.PendingDeletionAsk, "a", 0))
 	if err != nil {
 		t.Error(err)

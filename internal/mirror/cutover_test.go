@@ -170,7 +170,8 @@ func TestLateWritesAreWatchedForADay(t *testing.T) {
 	c.poll()
 	c.apply(c.cutover(false).CompleteCutover(c.now, idleInput(c.now).Ends))
 	m := c.target().Mirror
-	if len(WatchedForLateWrites(m, c.now.Add(LateWriteWindow))) != 1 || len(WatchedForLateWrites(m, c.now.Add(LateWriteWindow+time.Second))) != 0 {
+	if len(WatchedForLateWrites(m, c.now.Add(LateWriteWindow))) != 1 ||
+		len(WatchedForLateWrites(m, c.now.Add(LateWriteWindow+time.Second))) != 0 {
 		t.Error("not for a day")
 	}
 	if late := CountLateWrites(c.im, c.record("a"), []SourcePartitionOffsets{{HighWatermark: 12}, {HighWatermark: 3}}); late != 5 {

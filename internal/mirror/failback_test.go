@@ -60,7 +60,8 @@ func (r failbackFixture) ingest() *metadata.Ingest {
 }
 
 func TestFailbackKeepsTopicReadOnlyAndSuspendsRetention(t *testing.T) {
-	newFailbackFixture(t, metadata.MirrorStateMirroring).wantRejected(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackStepBegin}, "still being mirrored")
+	newFailbackFixture(t, metadata.MirrorStateMirroring).wantRejected(kctlmsg.FailbackRequest{Step: kctlmsg.FailbackStepBegin},
+		"still being mirrored")
 	r := newFailbackFixture(t, metadata.MirrorStateStopped)
 	for _, step := range []kctlmsg.FailbackStep{kctlmsg.FailbackStepUnfreeze, kctlmsg.FailbackStepDone} {
 		r.wantRejected(kctlmsg.FailbackRequest{Step: step}, "is writable")

@@ -81,7 +81,10 @@ type compactedFixture struct {
 }
 
 func newCompactedFixture(t *testing.T) *compactedFixture {
-	c := &compactedFixture{followerFixture: newFollowerFixture(t), rules: LogStartPolicy{Follows: true, Delay: time.Hour}, retention: time.Hour}
+	c := &compactedFixture{
+		followerFixture: newFollowerFixture(t),
+		rules:           LogStartPolicy{Follows: true, Delay: time.Hour}, retention: time.Hour,
+	}
 	c.local.compacted = true
 	return c
 }

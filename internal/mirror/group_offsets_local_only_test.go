@@ -61,7 +61,9 @@ func TestOnlyTruncationByCurrentMirrorRewindsOffset(t *testing.T) {
 	if _, ok := TruncationOffset(&p); !ok {
 		t.Error("a recovery is taken for the end of the copy")
 	}
-	if got := []int64{OffsetAfterTruncation(90, 100, 0), OffsetAfterTruncation(150, 100, 0), OffsetAfterTruncation(150, 0, 30)}; !slices.Equal(got,
+	if got := []int64{
+		OffsetAfterTruncation(90, 100, 0), OffsetAfterTruncation(150, 100, 0), OffsetAfterTruncation(150, 0, 30),
+	}; !slices.Equal(got,
 		[]int64{90, 100, 30}) {
 		t.Errorf("the groups go on at %v", got)
 	}

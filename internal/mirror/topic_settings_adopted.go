@@ -45,7 +45,8 @@ func (a *adoption) unset(source map[string]SourceSetting, s Settings, local conf
 	for name := range a.Stored {
 		now, reported := source[name]
 		own, set := local.Topic[name]
-		if !reported || now.Explicit || !set || !s.copiesSetting(name) || config.ParseStoredValue(own).Origin == config.OriginRetentionRaisedByRestore {
+		if !reported || now.Explicit || !set || !s.copiesSetting(name) ||
+			config.ParseStoredValue(own).Origin == config.OriginRetentionRaisedByRestore {
 			continue
 		}
 		if then, _ := defaults.TopicValue(name); keepsMore(name, own, then.Value) {

@@ -100,7 +100,8 @@ func TestLogDirSettingsAreApplied(t *testing.T) {
 	if l.PageCacheWindow != 4096 || replayRate(b.Storage) != 77 {
 		t.Errorf("%+v", l)
 	}
-	if l.FlushInterval != 250*time.Millisecond || l.StallTimeout != 3*time.Second || l.Reserve.MaxBytes != 123456 || !reflect.DeepEqual(l.Cordoned, []string{"/a"}) {
+	if l.FlushInterval != 250*time.Millisecond || l.StallTimeout != 3*time.Second || l.Reserve.MaxBytes != 123456 ||
+		!reflect.DeepEqual(l.Cordoned, []string{"/a"}) {
 		t.Errorf("%+v", l)
 	}
 }

@@ -173,7 +173,9 @@ func (n *Node) serveBrokers(parts *components) error {
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)
 	s, err := protocol.NewServer(protocol.ServerOptions{
 		APIs: apis, NodeID: int32(n.id), ClusterID: n.ClusterID, Internal: true, Logger: n.log, Registry: n.registry, Poison: n.o.PoisonBuffers,
-		Listeners:     []protocol.ListenerOptions{{Name: "CLUSTER", Listener: n.member.Transport().Listener(transport.KafkaStream), Unlimited: true}},
+		Listeners: []protocol.ListenerOptions{
+			{Name: "CLUSTER", Listener: n.member.Transport().Listener(transport.KafkaStream), Unlimited: true},
+		},
 		MaxFrameBytes: int(n.o.Config.Network.MaxRequestBytes), Memory: n.server.MemoryBudget(),
 	})
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 
 func TestPositionGrammar(t *testing.T) {
 	for in, want := range map[string]Position{
-		"start": {Kind: PositionAtStart}, "beginning": {Kind: PositionAtStart}, "end": {Kind: PositionAtEnd}, "0": {Kind: PositionAtOffset}, "17": {Kind: PositionAtOffset, N: 17},
+		"start": {Kind: PositionAtStart}, "beginning": {Kind: PositionAtStart}, "end": {Kind: PositionAtEnd},
+		"0": {Kind: PositionAtOffset}, "17": {Kind: PositionAtOffset, N: 17},
 		"-10": {Kind: positionBeforeEnd, N: 10}, "+5": {Kind: PositionAfterStart, N: 5}, "@-2h": {Kind: positionAtTime, time: "-2h"},
 		"@2026-01-01":        {Kind: positionAtTime, time: "2026-01-01"},
 		"@2026-01-01T00:00Z": {Kind: positionAtTime, time: "2026-01-01T00:00Z"},

@@ -55,7 +55,10 @@ func BenchmarkAdmit(b *testing.B) {
 
 func BenchmarkAdmitHeaderOnly(b *testing.B) {
 	eachShape(b, func(b *testing.B, batch Batch) {
-		r := &ValidationRules{KeepProducerCodec: true, MaxBytes: 1 << 20, Now: start, BeforeMax: NoTimestampLimit, AfterMax: hour, HeaderOnly: true}
+		r := &ValidationRules{
+			KeepProducerCodec: true, MaxBytes: 1 << 20, Now: start,
+			BeforeMax: NoTimestampLimit, AfterMax: hour, HeaderOnly: true,
+		}
 		for b.Loop() {
 			if _, err := ValidateProduced(batch, r); err != nil {
 				b.Fatal(err)

@@ -129,7 +129,8 @@ func TestDownConvertMarksAppendTime(t *testing.T) {
 	if !w.logAppend || w.timestamp != start+77 || inner[legacyAttrs] != 0 {
 		t.Error(w)
 	}
-	if set := downConvert(t, build(t, BuilderOptions{LogAppendTime: true}, smallRecords(1)...), 0, DownConvertOptions{}); set[legacyAttrs] != 0 {
+	if set := downConvert(t, build(t, BuilderOptions{LogAppendTime: true}, smallRecords(1)...), 0,
+		DownConvertOptions{}); set[legacyAttrs] != 0 {
 		t.Error("magic 0 has no such bit")
 	}
 }

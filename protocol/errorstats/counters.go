@@ -151,7 +151,10 @@ func (l *Counters) AddRejectedConn(who Caller, name, reason string) {
 
 // AddFailedHandshake counts a TLS handshake that either side has rejected.
 func (l *Counters) AddFailedHandshake(who Caller, reason string) {
-	l.Add(ClientError{Caller: who, Request: ConnectRequestName, Error: NameAuthFailed, Class: ClassClientFault, Reason: reason, Handshake: true})
+	l.Add(ClientError{
+		Caller: who, Request: ConnectRequestName, Error: NameAuthFailed, Class: ClassClientFault,
+		Reason: reason, Handshake: true,
+	})
 }
 
 // Add counts an error.

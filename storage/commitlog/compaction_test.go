@@ -99,7 +99,10 @@ func TestTombstonesAreKeptUntilDeleteHorizon(t *testing.T) {
 // replaces the base timestamp.
 func TestDeleteHorizonKeepsTimestamps(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
-	putBatch(t, l, fixture.KVBatch{Records: []fixture.KV{{Key: "a", Value: "1"}, {Key: "b", Value: ""}}, Time: fixture.BaseTime.Add(-time.Minute)})
+	putBatch(t, l, fixture.KVBatch{
+		Records: []fixture.KV{{Key: "a", Value: "1"}, {Key: "b", Value: ""}},
+		Time:    fixture.BaseTime.Add(-time.Minute),
+	})
 	cleanLogAt(t, l, fixture.BaseTime)
 	b := logtest.ReadAll(t, l, 0)[0]
 	r := batch.NewReader(0)

@@ -144,7 +144,10 @@ func TestIndexFilesMatchKafka(t *testing.T) {
 			continue
 		}
 		x.addTime() // as Kafka does when it closes
-		got := map[string][]byte{files.SuffixIndex: files.EncodeOffsetIndex(nil, x.offsets.view()), files.SuffixTimeIndex: files.EncodeTimeIndex(nil, x.times.view())}
+		got := map[string][]byte{
+			files.SuffixIndex:     files.EncodeOffsetIndex(nil, x.offsets.view()),
+			files.SuffixTimeIndex: files.EncodeTimeIndex(nil, x.times.view()),
+		}
 		for suffix, p := range want {
 			if !slices.Equal(p, got[suffix]) {
 				t.Errorf("%s%s\n got %x\nwant %x", d.Name(), suffix, got[suffix], p)
@@ -269,7 +272,8 @@ func TestEndOffsetForEpoch(t *testing.T) {
 	if err := l.TruncateTo(fixture.AnyEpoch, 20); err != nil { // removes no batch
 		t.Fatal(err)
 	}
-	if err := l.TruncateTo(fixture.AnyEpoch, 10); err != nil || l.EndOffsetForEpoch(3) != (EpochEnd{1, 10}) || l.EndOffsetForEpoch(1) != (EpochEnd{1, 10}) {
+	if err := l.TruncateTo(fixture.AnyEpoch, 10); err != nil || l.EndOffsetForEpoch(3) != (EpochEnd{1, 10}) ||
+		l.EndOffsetForEpoch(1) != (EpochEnd{1, 10}) {
 		t.Errorf("after the cut: %+v %+v %v", l.EndOffsetForEpoch(3), l.EndOffsetForEpoch(1), err)
 	}
 }

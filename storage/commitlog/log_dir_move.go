@@ -248,7 +248,8 @@ func (m *LogDirMove) removeStaleCopies() error {
 
 func (m *LogDirMove) writeProducerSnapshot() error {
 	end := m.l.end.Load()
-	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshotWithTimes(m.l.writer.mu.producers))
+	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot),
+		producer.EncodeSnapshotWithTimes(m.l.writer.mu.producers))
 }
 
 // copyDeletedSegmentState copies the two files that describe deleted segments: the producer

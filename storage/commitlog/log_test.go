@@ -103,7 +103,8 @@ func TestLogIsLoadedLazilyAfterCleanShutdown(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.SetHighWatermark(80)
-	if got := l.ShutdownState(); got.End != 120 || got.HighWatermark != 80 || l.Size() != e.Size || l.LastEpoch() != 0 || l.SyncedEnd() != 120 {
+	if got := l.ShutdownState(); got.End != 120 || got.HighWatermark != 80 || l.Size() != e.Size ||
+		l.LastEpoch() != 0 || l.SyncedEnd() != 120 {
 		t.Fatalf("ends %+v", got)
 	}
 	if err := l.Sync(); err != nil {

@@ -84,7 +84,10 @@ func (x *logMachine) AppendAsFollower(t *rapid.T) {
 	at := x.m.end
 	for range rapid.IntRange(1, 8).Draw(t, "batches") {
 		at += int64(max(0, rapid.IntRange(-20, 3).Draw(t, "gap")))
-		b := fixture.BatchSpec{N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 700).Draw(t, "size"), At: at, Leader: x.m.epoch}.Build()
+		b := fixture.BatchSpec{
+			N: rapid.IntRange(1, 5).Draw(t, "n"), Size: rapid.IntRange(0, 700).Draw(t, "size"),
+			At: at, Leader: x.m.epoch,
+		}.Build()
 		bs, p, at = append(bs, b), append(p, b...), b.NextOffset()
 	}
 	p = append(p, bs[0][:rapid.IntRange(0, 60).Draw(t, "rest")]...)

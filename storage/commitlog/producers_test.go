@@ -48,7 +48,11 @@ func TestProducerSequenceValidation(t *testing.T) {
 			{s: fixture.IdempotentSpec(0, 0, 1), err: ooo},
 			{s: fixture.IdempotentSpec(0, 1, 1), first: 1, dup: true},
 		}},
-		{"partial overlap", []step{{s: fixture.IdempotentSpec(0, 0, 4)}, {s: fixture.IdempotentSpec(0, 2, 4), err: ooo}, {s: fixture.IdempotentSpec(0, 0, 3), err: ooo}}},
+		{"partial overlap", []step{
+			{s: fixture.IdempotentSpec(0, 0, 4)},
+			{s: fixture.IdempotentSpec(0, 2, 4), err: ooo},
+			{s: fixture.IdempotentSpec(0, 0, 3), err: ooo},
+		}},
 		{"sequence wraps", []step{{s: fixture.IdempotentSpec(0, math.MaxInt32-1, 2)}, {s: fixture.IdempotentSpec(0, 0, 1), first: 2}}},
 		{"batch over the wrap", []step{
 			{s: fixture.IdempotentSpec(0, math.MaxInt32-1, 4)},

@@ -140,7 +140,11 @@ func TestSegmentRolling(t *testing.T) {
 	}{
 		{"fits", func(c *Config) {}, fixture.BatchSpec{}, 0, false},
 		{"too large", func(c *Config) {}, fixture.BatchSpec{Size: 4000}, 0, true},
-		{"old by record time", func(c *Config) { c.SegmentAge = time.Hour }, fixture.BatchSpec{Time: fixture.BaseTime.Add(time.Hour+2).UnixMilli() + 1}, 0, true},
+		{
+			"old by record time", func(c *Config) { c.SegmentAge = time.Hour },
+			fixture.BatchSpec{Time: fixture.BaseTime.Add(time.Hour+2).UnixMilli() + 1},
+			0, true,
+		},
 		{"young by record time, old by the clock", func(c *Config) { c.SegmentAge = time.Hour }, fixture.BatchSpec{}, 2 * time.Hour, false},
 		{"old by the clock, without timestamps", func(c *Config) { c.SegmentAge = time.Hour }, fixture.BatchSpec{Time: -1}, 2 * time.Hour, true},
 		{

@@ -115,7 +115,8 @@ func (x *memIndex) addTime() {
 
 // full reports whether another entry would exceed segment.index.bytes.
 func (x *memIndex) full(maxBytes int32) bool {
-	return (len(x.offsets.view())+1)*files.OffsetIndexEntrySize > int(maxBytes) || (len(x.times.view())+2)*files.TimeIndexEntrySize > int(maxBytes)
+	return (len(x.offsets.view())+1)*files.OffsetIndexEntrySize > int(maxBytes) ||
+		(len(x.times.view())+2)*files.TimeIndexEntrySize > int(maxBytes)
 }
 
 // searchOffsets returns the last entry whose batch ends at or before the relative offset rel. The

@@ -156,7 +156,8 @@ func TestInheritedRemovalOffsetSurvivesPowerLossAndMove(t *testing.T) {
 		t.Fatal(err)
 	}
 	replicateLog(t, l, leader)
-	if _, version := leader.TombstoneRemovals().OffsetAndVersion(); l.TombstoneRemovals().InheritedVersion() != version || wantRemovedBelow(t, l, 2) == version {
+	if _, version := leader.TombstoneRemovals().OffsetAndVersion(); l.TombstoneRemovals().InheritedVersion() != version ||
+		wantRemovedBelow(t, l, 2) == version {
 		t.Error("the follower must remember the leader's version, and have its own")
 	}
 	const moved = "/other/t-0"

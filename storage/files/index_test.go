@@ -31,7 +31,8 @@ func FuzzIndexes(f *testing.F) {
 	f.Add(fixture.Unhex("0000018bcfe56be8 000000c7"), int64(1000))
 	f.Add(fixture.Unhex("0000 0000000000000001 0000000000000002 0000000000000003 0000000000000004"), int64(1))
 	f.Fuzz(func(t *testing.T, p []byte, size int64) {
-		if es, whole := DecodeOffsetIndex(p, max(0, size)); whole && string(EncodeOffsetIndex(nil, es)) != string(p[:len(es)*OffsetIndexEntrySize]) {
+		if es, whole := DecodeOffsetIndex(p, max(0, size)); whole &&
+			string(EncodeOffsetIndex(nil, es)) != string(p[:len(es)*OffsetIndexEntrySize]) {
 			t.Fatalf("%x", p)
 		}
 		if es, whole := DecodeTimeIndex(p, MaxRelOffset); whole && string(EncodeTimeIndex(nil, es)) != string(p[:len(es)*TimeIndexEntrySize]) {

@@ -27,7 +27,8 @@ func TestNamesOfPartitionDirectories(t *testing.T) {
 	if _, kind := ParseDirName(suffixed); len(suffixed) != 255 || kind != DirSuffixDelete {
 		t.Errorf("%d bytes: %s", len(suffixed), suffixed)
 	}
-	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray", SuffixedDirName(TopicPartition{"orders", 0}, uuid.UUID{0xab}, DirSuffixStray)); d != "" {
+	if d := cmp.Diff("orders-0.ab000000000000000000000000000000-stray",
+		SuffixedDirName(TopicPartition{"orders", 0}, uuid.UUID{0xab}, DirSuffixStray)); d != "" {
 		t.Error(d)
 	}
 }

@@ -92,7 +92,9 @@ func FuzzRecover(f *testing.F) {
 		if _, err := Verify(mem, fixture.PartitionDir, VerifyOptions{Deep: true}); err != nil {
 			t.Fatal(err)
 		}
-		for _, how := range []func(*commitlog.Options){recoveryPointAt(0), recoveryPointAt(5), func(o *commitlog.Options) { o.CleanShutdown = true }} {
+		for _, how := range []func(*commitlog.Options){
+			recoveryPointAt(0), recoveryPointAt(5), func(o *commitlog.Options) { o.CleanShutdown = true },
+		} {
 			l, err := tryOpen(mem, how)
 			if err != nil {
 				if !errors.As(err, new(*files.CorruptError)) {

@@ -129,7 +129,8 @@ func TestSyncsKeepTheDiskBusyUnderContinuousClientIO(t *testing.T) {
 }
 
 func TestSyncsHavePriorityWithoutStarvingOtherClasses(t *testing.T) {
-	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms, iopolicy.ClassSync, iopolicy.ClassColdRead, iopolicy.ClassMaintenance)
+	took, shares := compete(t, &volume{perSecond: 125e6, latency: ms}, 100*ms,
+		iopolicy.ClassSync, iopolicy.ClassColdRead, iopolicy.ClassMaintenance)
 	if took > 20*ms || shares[0] < 0.7 || slices.Min(shares) < 0.02 {
 		t.Error("want at most 20 ms, a share of 0.7 for the syncs, and 0.02 for each other class")
 	}

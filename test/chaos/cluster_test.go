@@ -111,12 +111,17 @@ func dumpLog(t *testing.T, dir string, broker int32) check.ReplicaDump {
 	if _, err := fmt.Sscanf(filepath.Base(dir), topic+"-%d", &index); err != nil {
 		t.Fatal(err)
 	}
-	log, err := commitlog.Open(commitlog.Options{FS: vfs.OS(), Dir: dir, Topic: topic, Partition: index, Config: commitlog.DefaultConfig(), CleanShutdown: true})
+	log, err := commitlog.Open(commitlog.Options{
+		FS: vfs.OS(), Dir: dir, Topic: topic, Partition: index, Config: commitlog.DefaultConfig(), CleanShutdown: true,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.CloseWithoutSync()
-	d := check.ReplicaDump{Broker: broker, Partition: check.Partition{Topic: topic, Index: index}, Start: log.Start(), HighWatermark: log.End()}
+	d := check.ReplicaDump{
+		Broker: broker, Partition: check.Partition{Topic: topic, Index: index},
+		Start: log.Start(), HighWatermark: log.End(),
+	}
 	in := batch.NewReader(1 << 20)
 	defer in.Close()
 	for at := log.Start(); at < log.End(); {

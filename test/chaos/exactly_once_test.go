@@ -292,7 +292,9 @@ func (m *copier) copy(ctx context.Context, s *kgo.GroupTransactSession) bool {
 		if err != nil {
 			m.T.Error(err)
 		}
-		s.Produce(m.ctx, &kgo.Record{Topic: copyTopic, Partition: r.Partition, Value: check.EncodePayload(v + outputValueShift)}, func(_ *kgo.Record, err error) {
+		s.Produce(m.ctx, &kgo.Record{
+			Topic: copyTopic, Partition: r.Partition, Value: check.EncodePayload(v + outputValueShift),
+		}, func(_ *kgo.Record, err error) {
 			if err != nil {
 				failed.Store(true)
 			}

@@ -50,7 +50,8 @@ func checkTransactions(t *testing.T, h check.History, kills int) {
 		t.Error("nothing was committed or nothing read: the load did not run")
 	}
 	t.Logf("%d kills; %d transactions %v, %d appends, %d reads; legal circles: %d of writes, %d of writes and reads; illegal anomalies: %d", kills, len(h.Txns),
-		outcomes, len(h.Writes), len(h.Reads), len(check.AnomaliesOfKind(found, check.AnomalyWriteCycle)), len(check.AnomaliesOfKind(found, check.AnomalyMixedCycle)), len(check.IllegalAnomalies(found)))
+		outcomes, len(h.Writes), len(h.Reads), len(check.AnomaliesOfKind(found, check.AnomalyWriteCycle)),
+		len(check.AnomaliesOfKind(found, check.AnomalyMixedCycle)), len(check.IllegalAnomalies(found)))
 }
 
 // appender is a client whose transactions read and append.

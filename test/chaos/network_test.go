@@ -166,7 +166,8 @@ func TestOSIsolatedLeaderIsReplaced(t *testing.T) {
 
 // partitionDuration is for manual runs. After a partition of 2 minutes, gossip has long since
 // removed the dead members.
-var partitionDuration = flag.Duration("partition-time", 6*time.Second, "how long TestOSClusterRecoversFromNetworkPartition partitions the network")
+var partitionDuration = flag.Duration("partition-time", 6*time.Second,
+	"how long TestOSClusterRecoversFromNetworkPartition partitions the network")
 
 // TestOSClusterRecoversFromNetworkPartition isolates one broker from the others, while clients can
 // reach all of them. kctl must report the majority's view of that broker. When the network heals,

@@ -244,7 +244,8 @@ func (m *importMigration) startKarst(args ...string) {
 func (m *importMigration) importIt() {
 	out, err := exec.Command(kctl(m.t), "storage", "import", "--dry-run", "--config", m.config, m.dir).CombinedOutput()
 	printed := string(out)
-	if err != nil || !strings.Contains(printed, "that Kafka recorded: decided") || strings.Contains(printed, "is unknown") != (m.zooKeeper != "") {
+	if err != nil || !strings.Contains(printed, "that Kafka recorded: decided") ||
+		strings.Contains(printed, "is unknown") != (m.zooKeeper != "") {
 		m.t.Fatalf("%v: %s", err, printed)
 	}
 	m.startKarst()

@@ -48,7 +48,8 @@ func (s *handoverScenario) Write(line []byte) (int, error) {
 func startHandoverScenario(t *testing.T, automaticElections bool, settings ...string) *handoverScenario {
 	s := &handoverScenario{acked: map[string]bool{}}
 	s.T = t
-	s.Cluster = testcluster.Start(t, 4, testcluster.WithLogWriter(s), testcluster.WithTopic(handoverTopic, handoverPartitions, "min.insync.replicas=2"),
+	s.Cluster = testcluster.Start(t, 4, testcluster.WithLogWriter(s),
+		testcluster.WithTopic(handoverTopic, handoverPartitions, "min.insync.replicas=2"),
 		testcluster.WithSettings(append(settings, "auto.leader.rebalance.enable="+strconv.FormatBool(automaticElections))...))
 	for _, b := range s.Brokers {
 		b.DelayTo(10*time.Millisecond, s.Brokers...)

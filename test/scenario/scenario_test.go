@@ -49,7 +49,8 @@ func eachSeed(t *testing.T, n uint64, runSeed func(*testing.T, *rand.Rand)) {
 
 func startScenario(t *testing.T, brokers int, opts ...testcluster.Option) *scenario {
 	s := &scenario{}
-	s.Cluster = testcluster.Start(t, brokers, testcluster.WithWebhook(s), testcluster.WithLogWriter(brokerLog{t}), testcluster.CombineOptions(opts...))
+	s.Cluster = testcluster.Start(t, brokers, testcluster.WithWebhook(s), testcluster.WithLogWriter(brokerLog{t}),
+		testcluster.CombineOptions(opts...))
 	s.load = workload.New(t, s.Addresses(), append(s.DialOptions(), kgo.MetadataMinAge(250*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }))...)
 	return s

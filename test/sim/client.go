@@ -174,7 +174,10 @@ type pendingBatch struct {
 }
 
 func newProducer(w *World, parts []part) *producerClient {
-	p := &producerClient{client: newClient(w), acks: -1, idempotent: true, inFlight: 1 + w.rng.IntN(5), interval: w.between(5*time.Millisecond, 60*time.Millisecond)}
+	p := &producerClient{
+		client: newClient(w), acks: -1, idempotent: true, inFlight: 1 + w.rng.IntN(5),
+		interval: w.between(5*time.Millisecond, 60*time.Millisecond),
+	}
 	switch w.rng.IntN(6) {
 	case 0:
 		p.acks, p.idempotent = 1, false

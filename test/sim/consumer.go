@@ -96,7 +96,8 @@ func (r *reader) handleFetch(a fetchResult) {
 	}
 	if a.visible >= 0 {
 		w.recorder.ObserveBound(check.BoundObservation{
-			Process: r.c.process, Bound: check.BoundHighWatermark, Partition: r.part.checkPartition(), Offset: a.visible, Invoke: a.asked, Complete: w.now,
+			Process: r.c.process, Bound: check.BoundHighWatermark, Partition: r.part.checkPartition(),
+			Offset: a.visible, Invoke: a.asked, Complete: w.now,
 		})
 	}
 	if a.from > r.position { // the offsets in between were deleted, though not yet on all replicas

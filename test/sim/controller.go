@@ -93,7 +93,8 @@ func (b *activeController) ping(who metadata.Member) {
 	if net := b.n.w.net; m == b.n || net.closed[link{m.host, b.n.host}] && net.closed[link{b.n.host, m.host}] {
 		return
 	}
-	if (!m.up || m.incarnation != who.Incarnation) && b.n.w.net.bidirectional(b.n.host, m.host) { // its connection was reset, and a new one gets ECONNREFUSED
+	// its connection was reset, and a new one gets ECONNREFUSED
+	if (!m.up || m.incarnation != who.Incarnation) && b.n.w.net.bidirectional(b.n.host, m.host) {
 		b.n.schedule(b.n.w.between(0, 50*time.Millisecond), func() {
 			if m.incarnation != who.Incarnation || !m.up {
 				b.alive.RecordExit(who, b.n.mono())

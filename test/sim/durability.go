@@ -39,7 +39,8 @@ func (n *node) usesFsync(topic string) bool {
 func (n *node) trackSyncedTopics() {
 	s := &n.synced
 	if s.tracker == nil { // the registration of this run has invalidated what the last run stored
-		s.tracker, s.image, n.durable.synced = durability.NewSyncedTopicTracker(n.durable.synced), metadata.EmptyImage(), durability.SyncedTopics{}
+		s.tracker, s.image, n.durable.synced =
+			durability.NewSyncedTopicTracker(n.durable.synced), metadata.EmptyImage(), durability.SyncedTopics{}
 	}
 	next := s.tracker.ForImage(n.image, metadata.Diff(s.image, n.image), n.id, func(id metadata.BrokerID) bool {
 		var run uuid.UUID

@@ -83,8 +83,11 @@ const (
 
 func allFaults() []Fault {
 	return []Fault{
-		FaultKill, FaultKillAll, FaultKillLeader, FaultKillRaftLeader, FaultPause, FaultPauseLeader, FaultIsolate, FaultIsolateRaftLeader, FaultCutOneWay, FaultCutPair, FaultSplitCluster, FaultSlowLink, FaultConnectionResets,
-		FaultPowerLoss, FaultPowerLossAll, FaultWipeDisk, FaultFalseFencing, FaultRaftElection, FaultRestart, FaultReassign, FaultLastReplicaFails, FaultTrim, FaultRecreateTopic, FaultChangeMinISR,
+		FaultKill, FaultKillAll, FaultKillLeader, FaultKillRaftLeader, FaultPause, FaultPauseLeader,
+		FaultIsolate, FaultIsolateRaftLeader, FaultCutOneWay, FaultCutPair, FaultSplitCluster, FaultSlowLink,
+		FaultConnectionResets,
+		FaultPowerLoss, FaultPowerLossAll, FaultWipeDisk, FaultFalseFencing, FaultRaftElection, FaultRestart,
+		FaultReassign, FaultLastReplicaFails, FaultTrim, FaultRecreateTopic, FaultChangeMinISR,
 		FaultCorruptReplica, FaultFailedSync, FaultUnwritableDisk, FaultDropInbound,
 	}
 }

@@ -177,7 +177,8 @@ func (r *replica) serve(to *followerStream, q *followerFetch, waited bool) {
 		q.respondWithoutRecords(a)
 		return
 	}
-	v := replication.CheckFollowerLogStart(q.FollowerFetchState, q.FetchRequest, r.view.IsEligibleLeader(q.Broker), r.leader.EpochStart(), r.state(),
+	v := replication.CheckFollowerLogStart(q.FollowerFetchState, q.FetchRequest, r.view.IsEligibleLeader(q.Broker),
+		r.leader.EpochStart(), r.state(),
 		r.log.StartState())
 	if v.Wait {
 		a.Failure = replication.FetchFailureLeaderUnavailable

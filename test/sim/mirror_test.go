@@ -26,7 +26,8 @@ func TestMirrorEndsCleanlyAfterCutoverOrFailover(t *testing.T) {
 // end up with the same bytes.
 func TestMirrorReplicasMatchDespiteRebatching(t *testing.T) {
 	scenario(t, 20, func(seed uint64) Options {
-		return mirrorOptions(seed, MirrorSourceOptions{Rebatch: true, FollowStart: seed%2 == 0}, FaultKillLeader, FaultIsolate, FaultSlowLink, FaultSourceTrim)
+		return mirrorOptions(seed, MirrorSourceOptions{Rebatch: true, FollowStart: seed%2 == 0},
+			FaultKillLeader, FaultIsolate, FaultSlowLink, FaultSourceTrim)
 	})
 }
 
@@ -34,7 +35,8 @@ func TestMirrorReplicasMatchDespiteRebatching(t *testing.T) {
 // follow the source again, including those that were down.
 func TestMirrorRewindsAfterSourceTruncation(t *testing.T) {
 	sum := scenario(t, 20, func(seed uint64) Options {
-		return mirrorOptions(seed, MirrorSourceOptions{Transactions: true}, FaultSourceTruncate, FaultSourceTruncate, FaultLongOutage, FaultKillLeader)
+		return mirrorOptions(seed, MirrorSourceOptions{Transactions: true},
+			FaultSourceTruncate, FaultSourceTruncate, FaultLongOutage, FaultKillLeader)
 	})
 	if sum.Rewinds == 0 {
 		t.Error("no copy was rewound")

@@ -151,7 +151,9 @@ func (o Options) WithTransactions() Options {
 	o.TxnProducers, o.Producers, o.Consumers = 2+rng.IntN(2), 1, 1
 	o.FaultPeriod = min(o.FaultPeriod, 6*time.Second)
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{FaultPowerLoss, FaultPowerLossAll, FaultPowerLossAll, FaultRaftElection, FaultDelayedSync, FaultOnlyLeaderSyncs}[rng.IntN(6)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{
+			FaultPowerLoss, FaultPowerLossAll, FaultPowerLossAll, FaultRaftElection, FaultDelayedSync, FaultOnlyLeaderSyncs,
+		}[rng.IntN(6)])
 	}
 	if rng.IntN(4) == 0 {
 		o.TxnRules.MaxEpoch = 4
@@ -179,7 +181,10 @@ func (o Options) WithCompaction() Options {
 	o.FetchBytes, o.SegmentBytes = 256<<rng.IntN(4), 1024
 	o.FaultPeriod, o.Consumers = min(o.FaultPeriod, 6*time.Second), 1
 	for range 1 + len(o.Faults)/2 {
-		o.Faults = append(slices.Clip(o.Faults), []Fault{FaultLongOutage, FaultLongOutage, FaultStaleTailReturns, FaultOnlyFollowersSync, FaultKillLeader, FaultStaleLeader}[rng.IntN(6)])
+		o.Faults = append(slices.Clip(o.Faults), []Fault{
+			FaultLongOutage, FaultLongOutage, FaultStaleTailReturns, FaultOnlyFollowersSync,
+			FaultKillLeader, FaultStaleLeader,
+		}[rng.IntN(6)])
 	}
 	return o
 }
@@ -192,7 +197,10 @@ func (o Options) WithMirror() Options {
 	o.Source.Rebatch = !o.Source.Transactions && o.DeleteRetention == 0 && rng.IntN(2) == 0
 	o.Producers, o.Consumers, o.TxnProducers, o.FaultPeriod = 0, 0, 0, min(o.FaultPeriod, 5*time.Second)
 	o.Faults = slices.DeleteFunc(slices.Clone(o.Faults), func(f Fault) bool {
-		return slices.Contains([]Fault{FaultTrim, FaultRecreateTopic, FaultCorruptReplica, FaultUnwritableDisk, FaultWipeDisk, FaultOnlyLeaderSyncs, FaultOnlyFollowersSync, FaultStaleTailReturns}, f)
+		return slices.Contains([]Fault{
+			FaultTrim, FaultRecreateTopic, FaultCorruptReplica, FaultUnwritableDisk, FaultWipeDisk,
+			FaultOnlyLeaderSyncs, FaultOnlyFollowersSync, FaultStaleTailReturns,
+		}, f)
 	})
 	for range 1 + len(o.Faults)/2 {
 		o.Faults = append(o.Faults, []Fault{FaultSourceTrim, FaultSourceTruncate, FaultSourceOutage, FaultKillLeader}[rng.IntN(4)])
@@ -216,7 +224,10 @@ func (o Options) WithObjectStore() Options {
 	if o.Store.DataObjectBytes > 8192 && o.DeleteRetention == 0 { // many small data objects in one segment, which are merged
 		o.SegmentBytes, o.Store.MaxWait = o.SegmentBytes*16, 0
 	}
-	more := []Fault{FaultStoreOutage, FaultStoreSlow, FaultStoreSlow, FaultStoreFlaky, FaultUncleanElection, FaultUncleanElection, FaultLaggingSuccessor, FaultWipeDisk, FaultLongOutage, FaultPauseLeader}
+	more := []Fault{
+		FaultStoreOutage, FaultStoreSlow, FaultStoreSlow, FaultStoreFlaky, FaultUncleanElection, FaultUncleanElection,
+		FaultLaggingSuccessor, FaultWipeDisk, FaultLongOutage, FaultPauseLeader,
+	}
 	for range 2 + len(o.Faults) {
 		o.Faults = append(slices.Clip(o.Faults), more[rng.IntN(len(more))])
 	}

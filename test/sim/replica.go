@@ -208,7 +208,8 @@ func (r *replica) lead() {
 
 // applyEffects executes the effects that the leader's state machine returns.
 func (r *replica) applyEffects(e replication.LeaderActions) {
-	if mayMissRecords := r.n.w.oracleOf(r.part).corrupted == r.n && !r.tail.Verified() && len(r.view.ISR)+len(r.view.ELR) > 1; r.leaderCheckPending && !mayMissRecords {
+	if mayMissRecords := r.n.w.oracleOf(r.part).corrupted == r.n && !r.tail.Verified() &&
+		len(r.view.ISR)+len(r.view.ELR) > 1; r.leaderCheckPending && !mayMissRecords {
 		r.leaderCheckPending = false
 		r.n.w.checkLeader(r)
 	}

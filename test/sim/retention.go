@@ -33,7 +33,10 @@ func (o Options) WithMisconfiguredBroker() Options {
 	o.SegmentBytes, o.ProduceInterval = 512<<rng.IntN(4), time.Duration(20+rng.IntN(200))*time.Millisecond
 	o.FaultPeriod, o.FaultEvery = 10*time.Second, time.Duration(400+rng.IntN(800))*time.Millisecond
 	o.Faults = []Fault{FaultWrongDefaults, FaultClockJump, FaultWrongClockAtBoot}
-	others := []Fault{FaultKill, FaultKillAll, FaultKillLeader, FaultPauseLeader, FaultIsolate, FaultDropInbound, FaultRaftElection, FaultRestart, FaultReassign, FaultTrim}
+	others := []Fault{
+		FaultKill, FaultKillAll, FaultKillLeader, FaultPauseLeader, FaultIsolate, FaultDropInbound,
+		FaultRaftElection, FaultRestart, FaultReassign, FaultTrim,
+	}
 	for range rng.IntN(5) {
 		o.Faults = append(o.Faults, others[rng.IntN(len(others))])
 	}

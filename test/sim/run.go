@@ -76,7 +76,8 @@ func (w *World) runClients(until time.Duration) {
 
 func newWorld(o Options, traceOut io.Writer) *World {
 	w := &World{
-		o: o, rng: rand.New(rand.NewPCG(o.Seed, 2)), traceOut: traceOut, traceHash: o.Seed, oracles: map[part]*partitionOracle{}, losableValues: map[int64]bool{},
+		o: o, rng: rand.New(rand.NewPCG(o.Seed, 2)), traceOut: traceOut, traceHash: o.Seed,
+		oracles: map[part]*partitionOracle{}, losableValues: map[int64]bool{},
 		recorder: check.NewRecorder(nil), images: []*metadata.Image{metadata.EmptyImage()},
 		transactions: map[int64]*transaction{}, commits: map[metadata.PrepareTxn]*transaction{},
 		mirrors: map[part]*mirrorOracle{}, defaults: map[uuid.UUID]brokerDefault{},
@@ -432,7 +433,10 @@ func (w *World) checkFinalState() {
 				w.fail("%v", err)
 				return
 			}
-			d := check.ReplicaDump{Broker: int32(id), Partition: p.checkPartition(), Start: r.base, HighWatermark: r.log.HighWatermark(), Entries: r.entries()}
+			d := check.ReplicaDump{
+				Broker: int32(id), Partition: p.checkPartition(), Start: r.base,
+				HighWatermark: r.log.HighWatermark(), Entries: r.entries(),
+			}
 			h.Dumps = append(h.Dumps, d)
 			if id == m.Leader {
 				h.Final[p.checkPartition()] = d.Entries

@@ -76,7 +76,8 @@ func TestMixedMinISRDefaultsLoseNoRecordSilently(t *testing.T) {
 	testkit.Slow(t)
 	for name, draw := range map[string]func(uint64) Options{
 		"intact disks": func(seed uint64) Options {
-			o := RandomOptions(seed).WithOnlyFaults(FaultKill, FaultKillLeader, FaultKillRaftLeader, FaultPauseLeader, FaultIsolate, FaultFalseFencing, FaultRaftElection, FaultReassign)
+			o := RandomOptions(seed).WithOnlyFaults(FaultKill, FaultKillLeader, FaultKillRaftLeader, FaultPauseLeader,
+				FaultIsolate, FaultFalseFencing, FaultRaftElection, FaultReassign)
 			o.Brokers, o.FailOnISRExpansion, o.FaultPeriod = 5, seed%2 == 0, 8*time.Second
 			return o
 		},

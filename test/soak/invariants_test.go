@@ -22,7 +22,10 @@ const (
 	invNotifications  invariant = "8: a rejected client fires one notification, which resolves, and routine work fires none"
 )
 
-var invariants = []invariant{invDurability, invAccurateStatus, invUsability, invAlarms, invRecovery, invBoundedGrowth, invAvailability, invNotifications}
+var invariants = []invariant{
+	invDurability, invAccurateStatus, invUsability, invAlarms, invRecovery,
+	invBoundedGrowth, invAvailability, invNotifications,
+}
 
 type violation struct {
 	invariant invariant

@@ -264,7 +264,9 @@ func (w *world) awaitRejectionResolved() {
 	if w.other.lost {
 		w.recreateMirror()
 	}
-	err := w.retryFor(rejectionPeriod+recoveryTimeout, func() error { return errorUnless(w.stopRejectedClient == nil, "the guest is not rejected") })
+	err := w.retryFor(rejectionPeriod+recoveryTimeout, func() error {
+		return errorUnless(w.stopRejectedClient == nil, "the guest is not rejected")
+	})
 	if err != nil {
 		w.reportTimeout(invNotifications, forbiddenTopic, err)
 	}

@@ -22,7 +22,9 @@ func wantError(t *testing.T, what string, got, want error) {
 }
 
 func (c *Coordinator) initX() (txn.Producer, error) {
-	return c.InitProducerID(context.Background(), txn.InitProducerIDRequest{ID: "x-0", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
+	return c.InitProducerID(context.Background(), txn.InitProducerIDRequest{
+		ID: "x-0", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1},
+	})
 }
 
 func (c *Coordinator) commit(id string, p txn.Producer) (txn.Producer, error) {

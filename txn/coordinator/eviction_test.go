@@ -43,7 +43,8 @@ func TestIdleProducersAreEvicted(t *testing.T) {
 		if all, _ := p.Producers(); len(all) != 70 || all[0].ID != 30 {
 			t.Errorf("%d producers are left, from %d", len(all), all[0].ID)
 		}
-		if reported := failures.Failures(); len(reported) != 1 || reported[0].Kind != taskhealth.KindProducerEviction || reported[0].Topic != "t" {
+		if reported := failures.Failures(); len(reported) != 1 || reported[0].Kind != taskhealth.KindProducerEviction ||
+			reported[0].Topic != "t" {
 			t.Errorf("reported: %v", reported)
 		}
 	})

@@ -42,7 +42,9 @@ func (c *Coordinator) DetectMetadataRollback(ctx context.Context, im *metadata.I
 			local := p.ID >= firstLocalID && p.ID < im.NextProducerID()
 			if l.IsAheadOfMetadata() {
 				t, _ := im.Txn(l.ID)
-				c.rolledBackIDs[l.ID] = txn.RolledBackTransactionalID{Txn: t, LastUsedEpoch: max(c.rolledBackIDs[l.ID].LastUsedEpoch, l.HighestUsedEpoch(p.LastSequence))}
+				c.rolledBackIDs[l.ID] = txn.RolledBackTransactionalID{
+					Txn: t, LastUsedEpoch: max(c.rolledBackIDs[l.ID].LastUsedEpoch, l.HighestUsedEpoch(p.LastSequence)),
+				}
 				ahead[l.ID] = append(ahead[l.ID], log)
 			}
 			if (l.IsAheadOfMetadata() || verified && local) && l.DetectOrphanedTxn(c.isIntact(log), p.LastTimestamp) {

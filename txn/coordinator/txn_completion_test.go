@@ -353,7 +353,9 @@ func TestStuckTransactionsDoNotBlockOthers(t *testing.T) {
 			time.Sleep(3 * time.Second)
 
 			began := time.Now()
-			p, err := c.InitProducerID(t.Context(), txn.InitProducerIDRequest{ID: "healthy", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1}})
+			p, err := c.InitProducerID(t.Context(), txn.InitProducerIDRequest{
+				ID: "healthy", TimeoutMillis: 60_000, Producer: txn.Producer{ID: -1, Epoch: -1},
+			})
 			for i := 0; i < 3 && err == nil; i++ {
 				if err = c.AddPartitions(t.Context(), "healthy", p, at[:1]); err == nil {
 					p, err = c.commit("healthy", p)

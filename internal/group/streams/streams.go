@@ -139,7 +139,10 @@ func hash(b []byte) int64 {
 func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 	g.refreshLayout()
 	old := g.basis
-	g.basis = assignmentBasis{topicsHash: g.layoutHash, validated: -1, settings: []KeyValue{{"num.standby.replicas", strconv.Itoa(conf.Standbys)}}}
+	g.basis = assignmentBasis{
+		topicsHash: g.layoutHash, validated: -1,
+		settings: []KeyValue{{"num.standby.replicas", strconv.Itoa(conf.Standbys)}},
+	}
 	if g.layout.problem == nil {
 		g.basis.validated = g.topology.Epoch
 	}

@@ -121,7 +121,8 @@ func (s *Service) mergeAndEncryptSettings(stored, changes map[string]string) (ma
 	if err == nil {
 		err = mirror.CheckFilterChanges(stored, changes)
 	}
-	if err == nil && sealed[clientauth.SettingTokenEndpoint] != stored[clientauth.SettingTokenEndpoint] { // an existing mirror may keep its current URL
+	// an existing mirror may keep its current URL
+	if err == nil && sealed[clientauth.SettingTokenEndpoint] != stored[clientauth.SettingTokenEndpoint] {
 		err = s.checkTokenURL(sealed)
 	}
 	if err != nil {

@@ -107,7 +107,8 @@ func (s *Service) sampleSchemas(ctx context.Context, source *source, topics []mi
 	add := func(topic string, records []batch.Record) {
 		uses[topic] = append(uses[topic], usesOf(topic, records)...)
 	}
-	err = cmp.Or(sourcecluster.ReadRecordSamples(ctx, source.client, newest, add), sourcecluster.ReadRecordSamples(ctx, source.client, oldest, add))
+	err = cmp.Or(sourcecluster.ReadRecordSamples(ctx, source.client, newest, add),
+		sourcecluster.ReadRecordSamples(ctx, source.client, oldest, add))
 	if len(uses) == len(topics) {
 		return uses, nil
 	}

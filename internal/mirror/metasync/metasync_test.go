@@ -157,7 +157,8 @@ func TestUnreadableGroupBlocksCutoverButNotOtherGroups(t *testing.T) {
 	r.setGroup("denied", mirrortest.Group{Err: kerr.GroupAuthorizationFailed})
 	r.setGroup("g", mirrortest.Group{Offsets: at(2)})
 	r.wantOffset("g", 2)
-	r.wantNotes(r.syncer.Report().MissingPermissions, `"denied" is not copied, because the mirror's user is not authorized to describe it; grant`)
+	r.wantNotes(r.syncer.Report().MissingPermissions,
+		`"denied" is not copied, because the mirror's user is not authorized to describe it; grant`)
 	r.wantFinish(`"denied" is not copied, because the mirror's user is not authorized to describe it; grant`)
 	if r.syncer.NeedsRetry() {
 		t.Error("a missing permission counts as a passing reason")

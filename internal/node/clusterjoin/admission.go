@@ -247,7 +247,8 @@ func (p peers) RequestPromise(ctx context.Context, addr string, promise bootstra
 
 // Join implements bootstrap.PeerCaller.
 func (p peers) Join(ctx context.Context, addr string, q bootstrap.JoinRequest) (bootstrap.JoinResponse, error) {
-	a, err := wire.JoinClusterRPC.CallAddr(ctx, p.m.transport, addr, &wire.PbJoin{Directory: fromID(q.Directory), Node: int32(q.Node), Addr: q.Addr, Admit: q.Admit})
+	a, err := wire.JoinClusterRPC.CallAddr(ctx, p.m.transport, addr,
+		&wire.PbJoin{Directory: fromID(q.Directory), Node: int32(q.Node), Addr: q.Addr, Admit: q.Admit})
 	if err != nil {
 		return bootstrap.JoinResponse{}, err
 	}

@@ -73,8 +73,9 @@ func (m *Member) openTransport() error {
 		m.transport = transport.New(transport.Options{
 			Net:      m.o.Net,
 			Listener: m.listener, TLS: secure, AllowPlain: t.TLS == config.ClusterTLSAllow, Logger: m.o.Logger, Registry: m.o.Registry,
-			Identity: func() transport.BrokerIdentity { return m.hello() }, Check: func(peer transport.BrokerIdentity, _ byte) error { return m.checkPeer(peer) },
-			Addr: func(id metadata.BrokerID) (string, bool) { return m.addrOf(id) }, Locate: m.gossipIPOf, Preauth: m.o.Preauth,
+			Identity: func() transport.BrokerIdentity { return m.hello() },
+			Check:    func(peer transport.BrokerIdentity, _ byte) error { return m.checkPeer(peer) },
+			Addr:     func(id metadata.BrokerID) (string, bool) { return m.addrOf(id) }, Locate: m.gossipIPOf, Preauth: m.o.Preauth,
 		})
 		m.joinServer, err = protocol.NewServer(protocol.ServerOptions{
 			APIs:      []protocol.API{wire.FormClusterRPC.Handler(m.serveBootstrap), wire.JoinClusterRPC.Handler(m.serveJoin)},

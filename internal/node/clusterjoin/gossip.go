@@ -62,7 +62,10 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 			_, ok := q.Image().Broker(m.self.Load().Broker)
 			return ok
 		},
-		Meta: gossip.MemberMeta{ClusterID: r.ClusterID, Broker: int32(gossipID(r, join)), Directory: r.Directory, ClusterAddr: m.addr, Expect: join.Expect},
+		Meta: gossip.MemberMeta{
+			ClusterID: r.ClusterID, Broker: int32(gossipID(r, join)), Directory: r.Directory,
+			ClusterAddr: m.addr, Expect: join.Expect,
+		},
 	})
 	if err != nil {
 		return err

@@ -146,7 +146,8 @@ func (b *broker) set(topic, name, value string) {
 
 // unknown returns the topics that the broker reports to kctl doctor.
 func (b *broker) unknown() string {
-	logs, err := kctlmsg.DescribeLogs.Call(b.within(), b.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test")).Broker(1), kctlmsg.EmptyRequest{})
+	logs, err := kctlmsg.DescribeLogs.Call(b.within(),
+		b.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test")).Broker(1), kctlmsg.EmptyRequest{})
 	b.must(err)
 	return fmt.Sprint(logs.UnknownPolicy)
 }

@@ -53,10 +53,13 @@ func TestPlanReportsLossesAndOmissions(t *testing.T) {
 			kafka:  func(k *kafka) { k.set(ofTopic, "t", "remote.storage.enable=true") },
 			static: []string{"karst.store=file:///store"}, want: []string{rejected, "tiered", "kctl mirror create"},
 		},
-		"a gap under ZooKeeper": {kafka: func(k *kafka) {
-			k.topic("__consumer_offsets", []int32{1}, []int32{2}, []int32{1})
-			k.zooKeeper()
-		}, static: []string{"offsets.topic.num.partitions=4"}, want: []string{rejected, "4 partitions, but the following are not on this broker: 1, 3"}},
+		"a gap under ZooKeeper": {
+			kafka: func(k *kafka) {
+				k.topic("__consumer_offsets", []int32{1}, []int32{2}, []int32{1})
+				k.zooKeeper()
+			}, static: []string{"offsets.topic.num.partitions=4"},
+			want: []string{rejected, "4 partitions, but the following are not on this broker: 1, 3"},
+		},
 		"ACLs in ZooKeeper": {
 			kafka: (*kafka).zooKeeper, static: []string{"authorizer.class.name=karst", "allow.everyone.if.no.acl.found=true"},
 			want: []string{rejected, "every user"},

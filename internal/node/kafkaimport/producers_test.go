@@ -101,7 +101,8 @@ func TestTransactionsEndAsKafkaWouldEndThem(t *testing.T) {
 		k.txn(c.id, int64(i), c.state, c.id, c.started)
 	}
 	k.stop()
-	requireContains(t, k.dryRunOutput(), "recorded: aborted, committed", "--topic hanging --partition 0 --start-offset 1", "!--topic committed")
+	requireContains(t, k.dryRunOutput(), "recorded: aborted, committed",
+		"--topic hanging --partition 0 --start-offset 1", "!--topic committed")
 	data := t.TempDir()
 	b := k.start(data)
 	b.produce("committed", "after")

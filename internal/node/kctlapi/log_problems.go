@@ -47,7 +47,8 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ kctlmsg
 	a.Hanging, a.TxnsSearched = h.hangingTransactions(ctx)
 	a.GossipUnreachable = h.closedGossipPorts(ctx)
 	kinds := []string{
-		kctlmsg.LogCorrupt, kctlmsg.LogAheadOfLeader, kctlmsg.LogMissingArchivedRecords, kctlmsg.LogOpenFailed, kctlmsg.LogDiffersFromLeader, kctlmsg.LogCleanupBlocked,
+		kctlmsg.LogCorrupt, kctlmsg.LogAheadOfLeader, kctlmsg.LogMissingArchivedRecords, kctlmsg.LogOpenFailed,
+		kctlmsg.LogDiffersFromLeader, kctlmsg.LogCleanupBlocked,
 	}
 	slices.SortFunc(a.Logs, func(x, y kctlmsg.LogProblem) int {
 		return cmp.Or(cmp.Compare(slices.Index(kinds, x.Kind), slices.Index(kinds, y.Kind)), cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Partition, y.Partition))

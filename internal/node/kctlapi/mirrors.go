@@ -34,7 +34,9 @@ func (h *Handlers) mirrorAPIs() []protocol.API {
 	}
 }
 
-func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q kctlmsg.DescribeMirrorsRequest) kctlmsg.DescribeMirrorsResponse {
+func (h *Handlers) describeMirrors(
+	ctx context.Context, c *protocol.Call, q kctlmsg.DescribeMirrorsRequest,
+) kctlmsg.DescribeMirrorsResponse {
 	if _, known := h.o.Quorum.Leader(); known && q.Name != "" {
 		limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		_ = h.o.Quorum.Barrier(limited) // an older status is better than none

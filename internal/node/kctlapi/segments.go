@@ -20,7 +20,9 @@ const (
 	maxLargestTopics = 20
 )
 
-func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q kctlmsg.DescribeSegmentsRequest) kctlmsg.DescribeSegmentsResponse {
+func (h *Handlers) describeSegments(
+	ctx context.Context, c *protocol.Call, q kctlmsg.DescribeSegmentsRequest,
+) kctlmsg.DescribeSegmentsResponse {
 	who := h.o.Authorizer.Caller(c)
 	var logs []*commitlog.Log
 	if len(q.Dirs) > 0 {

@@ -23,7 +23,9 @@ const lastWriteBudget = 2 * time.Second
 // topicReports holds the entries of a DescribeTopics response by topic name.
 type topicReports map[string]*kctlmsg.Topic
 
-func (h *Handlers) describeTopics(ctx context.Context, c *protocol.Call, q kctlmsg.DescribeTopicsRequest) (a kctlmsg.DescribeTopicsResponse) {
+func (h *Handlers) describeTopics(
+	ctx context.Context, c *protocol.Call, q kctlmsg.DescribeTopicsRequest,
+) (a kctlmsg.DescribeTopicsResponse) {
 	ctx, cancel := context.WithTimeout(ctx, lastWriteBudget)
 	defer cancel()
 	who, im := h.o.Authorizer.Caller(c), h.o.Set.Image()

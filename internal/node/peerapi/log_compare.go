@@ -30,7 +30,9 @@ func (c Client) CompactedChecksum(ctx context.Context, leader metadata.BrokerID,
 }
 
 // CheckStrayCoverage asks a leader whether the replicas have the records of a stray log.
-func (c Client) CheckStrayCoverage(ctx context.Context, leader metadata.BrokerID, q replica.StrayCoverageRequest) (replica.StrayCoverage, error) {
+func (c Client) CheckStrayCoverage(
+	ctx context.Context, leader metadata.BrokerID, q replica.StrayCoverageRequest,
+) (replica.StrayCoverage, error) {
 	a, err := wire.LogChecksumRPC.Call(ctx, c.Link, leader, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition,
 		Stray: &wire.PbStrayEnd{LeaderEpoch: q.Last.Epoch, End: q.Last.End},

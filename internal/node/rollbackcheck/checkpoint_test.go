@@ -44,7 +44,8 @@ func TestReadNewestUsesOnlyCheckpointsOfLastRun(t *testing.T) {
 	}{
 		{dirstate.StartupRecord{Incarnation: uuid.UUID{1}}, checkpointAt(2, 5)},
 		{dirstate.StartupRecord{Incarnation: uuid.UUID{2}, KnownRuns: []uuid.UUID{{1}}}, checkpointAt(2, 5)}, // a startup has failed
-		{dirstate.StartupRecord{Incarnation: uuid.UUID{2}}, Checkpoint{}},                                    // a release without checkpoints has run
+		// a release without checkpoints has run
+		{dirstate.StartupRecord{Incarnation: uuid.UUID{2}}, Checkpoint{}},
 	} {
 		c.start.Meta = files.MetaProperties{ClusterID: uuid.UUID{8}.String(), NodeID: 1, DirectoryID: uuid.UUID{9}}
 		err := errors.Join(c.start.Write(disk, logs[0]), checkpointAt(1, 90).Store(disk, data),

@@ -61,7 +61,10 @@ func TestResetClampsOffsetsToTheLog(t *testing.T) {
 		{groupops.ResetRequest{Target: "7", AllowNew: true}, "t-0@7 t-1@7 <nil>"},
 		{groupops.ResetRequest{Target: "1:2", AllowNew: true}, "t-1@2 <nil>"},
 		{groupops.ResetRequest{Target: "start", Only: whole}, "the group has no committed offset for t-1"},
-		{groupops.ResetRequest{Target: "+1", AllowNew: true}, "the group has no committed offset for t-1, so a relative offset cannot be applied"},
+		{
+			groupops.ResetRequest{Target: "+1", AllowNew: true},
+			"the group has no committed offset for t-1, so a relative offset cannot be applied",
+		},
 		{groupops.ResetRequest{Target: ""}, groupops.ErrInvalidResetTarget.Error()},
 	} {
 		x.reset.Group = "g"

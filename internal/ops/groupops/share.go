@@ -22,7 +22,9 @@ func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) e
 		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.GroupState, d.Assignor, &d.GroupEpoch, &d.AssignmentEpoch
 		g.subscriptions = d.SubscribedTopics()
 		for _, m := range d.Members {
-			g.addMember(GroupMember{ID: m.MemberID, Client: m.ClientID, Host: m.ClientHost, Protocol: TypeShare, Epoch: &m.MemberEpoch}, m.Assignment)
+			g.addMember(GroupMember{
+				ID: m.MemberID, Client: m.ClientID, Host: m.ClientHost, Protocol: TypeShare, Epoch: &m.MemberEpoch,
+			}, m.Assignment)
 		}
 	}
 	return nil

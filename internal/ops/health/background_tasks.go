@@ -181,13 +181,17 @@ func (s *Snapshot) failureFinding(broker int32, p kctlmsg.FailingTask) Finding {
 		unhealthy: rule.stopsClients, supersededBy: rule.supersededBy, Names: resourcesInFailure(p), Kind: p.Part,
 	}
 	switch taskhealth.Kind(p.Part) {
-	case taskhealth.KindReplication, taskhealth.KindEventHistory, taskhealth.KindCheckpoints, taskhealth.KindCompaction, taskhealth.KindRetention,
+	case taskhealth.KindReplication, taskhealth.KindEventHistory, taskhealth.KindCheckpoints,
+		taskhealth.KindCompaction, taskhealth.KindRetention,
 		taskhealth.KindSyncs, taskhealth.KindAuditLog, taskhealth.KindController:
 		f.needsSpaceOn = []int32{broker}
-	case taskhealth.KindGroupCoordinator, taskhealth.KindShareCoordinator, taskhealth.KindTxnCoordinator, taskhealth.KindTxnMarkers, taskhealth.KindDeadLetters, taskhealth.KindReplicaMoves:
+	case taskhealth.KindGroupCoordinator, taskhealth.KindShareCoordinator, taskhealth.KindTxnCoordinator,
+		taskhealth.KindTxnMarkers, taskhealth.KindDeadLetters, taskhealth.KindReplicaMoves:
 		f.needsSpaceOn = []int32{unknownBroker} // these tasks write to replicated partitions
 	}
-	if slices.Contains([]taskhealth.Kind{taskhealth.KindTxnCoordinator, taskhealth.KindTxnMarkers, taskhealth.KindSchemaRegistry}, taskhealth.Kind(p.Part)) {
+	if slices.Contains([]taskhealth.Kind{
+		taskhealth.KindTxnCoordinator, taskhealth.KindTxnMarkers, taskhealth.KindSchemaRegistry,
+	}, taskhealth.Kind(p.Part)) {
 		f.brokers = s.isolationCauses(broker) // these tasks wait for other brokers
 	}
 	switch {
@@ -254,7 +258,8 @@ func withoutSuperseded(found []Finding) []Finding {
 // backgroundFailures reports the failing background tasks that have no check of their own.
 func backgroundFailures(s *Snapshot) []Finding {
 	return s.failureFindings(func(part taskhealth.Kind) bool {
-		return part != taskhealth.KindMemory && part != taskhealth.KindRegistrySpace && part != taskhealth.KindLostRecords && !isEvictionTask(part)
+		return part != taskhealth.KindMemory && part != taskhealth.KindRegistrySpace &&
+			part != taskhealth.KindLostRecords && !isEvictionTask(part)
 	})
 }
 

@@ -27,7 +27,10 @@ func failedWrites(name string) kctlmsg.ErrorStreak {
 }
 
 var clientErrorFaults = []faultCase{
-	{id: "requests-failing", cause: withClientErrors(failedWrites("ERROR_999")), unhealthy: true, text: `ERROR_999 (why), most recently from client "shop" as "User:alice" at 192.0.2.1`},
+	{
+		id: "requests-failing", cause: withClientErrors(failedWrites("ERROR_999")), unhealthy: true,
+		text: `ERROR_999 (why), most recently from client "shop" as "User:alice" at 192.0.2.1`,
+	},
 	{
 		id: "requests-failing", text: ", the last one 4s ago, with",
 		cause: withClientErrors(kctlmsg.ErrorStreak{Request: "Fetch", Error: "ERROR_999", ByCluster: true, AgoMs: 4000}),
@@ -49,7 +52,9 @@ var clientErrorFaults = []faultCase{
 	},
 	{
 		id: "clients-refused", text: "`kctl acl create --allow User:alice --op write --topic t`",
-		cause: withClientErrors(kctlmsg.ErrorStreak{Request: "Produce", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t", Lacks: newPermission(acl.Write, acl.Topic)}),
+		cause: withClientErrors(kctlmsg.ErrorStreak{
+			Request: "Produce", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t", Lacks: newPermission(acl.Write, acl.Topic),
+		}),
 	},
 	{
 		id: "clients-refused", text: "--op read --group GROUP`",

@@ -153,7 +153,8 @@ func hasSpaceElsewhere(s *Snapshot, broker int32, path string, logBytes int64) b
 		return d.Broker == broker && (d.Path == path || slices.Contains(others[d], path))
 	})
 	return at >= 0 && slices.ContainsFunc(disks, func(d Disk) bool {
-		if d.UsedFraction() > min(diskSpareUsage, disks[at].UsedFraction()-(diskTargetUsage-diskSpareUsage), diskTargetUsage-float64(logBytes)/float64(d.Total)) {
+		if d.UsedFraction() > min(diskSpareUsage, disks[at].UsedFraction()-(diskTargetUsage-diskSpareUsage),
+			diskTargetUsage-float64(logBytes)/float64(d.Total)) {
 			return false
 		}
 		return d.Broker == broker || slices.ContainsFunc(s.Topics, func(t Topic) bool {

@@ -47,8 +47,10 @@ const (
 
 // reasonOrder is the order in which equally urgent diagnoses are listed.
 var reasonOrder = [...]DiagnosisReason{
-	ReasonRecordsLost, ReasonRecordsDiscarded, ReasonDLQUnusable, ReasonRecordsFailing, ReasonLossImminent, ReasonBlockedByTxn, ReasonRebalancing, ReasonLocksExpiring, ReasonStuck, ReasonInFlightLimit, ReasonThrottled,
-	ReasonFallingBehind, ReasonCompacted, ReasonUnknown, ReasonNoMembers, ReasonOffsetsExpiring, ReasonBehind, ReasonCatchingUp, ReasonLongProcessing, ReasonRecordsDeferred, ReasonKeepingUp, ReasonUpToDate,
+	ReasonRecordsLost, ReasonRecordsDiscarded, ReasonDLQUnusable, ReasonRecordsFailing, ReasonLossImminent,
+	ReasonBlockedByTxn, ReasonRebalancing, ReasonLocksExpiring, ReasonStuck, ReasonInFlightLimit, ReasonThrottled,
+	ReasonFallingBehind, ReasonCompacted, ReasonUnknown, ReasonNoMembers, ReasonOffsetsExpiring, ReasonBehind,
+	ReasonCatchingUp, ReasonLongProcessing, ReasonRecordsDeferred, ReasonKeepingUp, ReasonUpToDate,
 }
 
 const (

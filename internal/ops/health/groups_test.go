@@ -84,10 +84,16 @@ func TestDiagnoseGroup(t *testing.T) {
 		{progressOf(recent(46, 1800)), "info: The group has 1,754 new records to consume."},
 		{progressOf(topic{Lag: 9, TimeLagMs: 4000}), "info: The group has 9 new records to consume."},
 		{progressOf(topic{Unmeasured: 1}), "info: The lag is unknown in 1 partition: the leader did not respond."},
-		{progressOf(topic{Lag: 4, Uncommitted: 4}), "info: The group's lag includes 4 records in partitions where it has not yet committed an offset."},
+		{
+			progressOf(topic{Lag: 4, Uncommitted: 4}),
+			"info: The group's lag includes 4 records in partitions where it has not yet committed an offset.",
+		},
 		{progressOf(topic{Lag: 4, TimeLagMs: 600_000}), "info: The group is 4 records behind; its consumption rate is not known yet."},
 		{progressOf(lagging(600, 600)), "info: The group remains 3,600 records behind: it consumes 10 records/s while producers write 10/s."},
-		{progressOf(lagging(600, 610)), "info: The group is 3,600 records behind, and is not catching up: it consumes 10 records/s while producers write 10/s."},
+		{
+			progressOf(lagging(600, 610)),
+			"info: The group is 3,600 records behind, and is not catching up: it consumes 10 records/s while producers write 10/s.",
+		},
 		{
 			progressOf(lagging(1320, 1440)),
 			"info: The group is 3,600 records behind, and the lag is growing by 2/s: it consumes 22 records/s while producers write 24/s.",
@@ -136,8 +142,14 @@ func TestDiagnoseGroup(t *testing.T) {
 				": The group will catch up with topic t0 in 30 seconds: it consumes 120 records/s while producers write 0/s.",
 		},
 		{unsubscribed, "info: No member of the group consumes topic t1, where the lag is 5 records."},
-		{progressOf(held("a\nb", time.Hour)), `warning: The group has been blocked by transaction "a\nb" for 60 minutes, at offset 7 of partition 0.`},
-		{progressOf(held("", 40*time.Second)), "info: The group has been blocked by an open transaction for 40 seconds, at offset 7 of partition 0."},
+		{
+			progressOf(held("a\nb", time.Hour)),
+			`warning: The group has been blocked by transaction "a\nb" for 60 minutes, at offset 7 of partition 0.`,
+		},
+		{
+			progressOf(held("", 40*time.Second)),
+			"info: The group has been blocked by an open transaction for 40 seconds, at offset 7 of partition 0.",
+		},
 		{
 			progressOf(topic{Lag: 9, Stuck: kctlmsg.LongestStalledPartition{Partitions: 3, SinceMs: ago(30 * time.Hour)}}),
 			"warning: The group has made no progress on partition 0 since 2030-01-01 14:00 UTC; 2 more partitions are stalled.",

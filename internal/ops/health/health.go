@@ -252,8 +252,14 @@ func Checks() []Check {
 			recordsDiscardedID, "records discarded by a share group without being written to a dead-letter topic",
 			SnapshotGroups, groupsWithDiagnosis(recordsDiscardedID), nil,
 		},
-		{deadLettersUnusableID, "share groups whose dead-letter topic is unusable", SnapshotGroups, groupsWithDiagnosis(deadLettersUnusableID), nil},
-		{recordsFailingID, "share groups that send all their records to the dead-letter topic", SnapshotGroups, groupsWithDiagnosis(recordsFailingID), nil},
+		{
+			deadLettersUnusableID, "share groups whose dead-letter topic is unusable", SnapshotGroups,
+			groupsWithDiagnosis(deadLettersUnusableID), nil,
+		},
+		{
+			recordsFailingID, "share groups that send all their records to the dead-letter topic", SnapshotGroups,
+			groupsWithDiagnosis(recordsFailingID), nil,
+		},
 		{
 			"groups-left-out", "groups whose lag is not monitored because the cluster has too many groups",
 			SnapshotGroups, groupsLeftOut, nil,

@@ -85,7 +85,9 @@ func placed(leader int32, replicas, isr []int32) fault {
 
 var (
 	all        = []int32{1, 2, 3}
-	oldSetting = kctlmsg.DescribeLogsResponse{Settings: []kctlmsg.IncompatibleStoredSetting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}}}
+	oldSetting = kctlmsg.DescribeLogsResponse{
+		Settings: []kctlmsg.IncompatibleStoredSetting{{Resource: "topic t", Name: "n", Reason: "why", Fix: "how"}},
+	}
 )
 
 // faultCase is a fault that causes exactly one finding with its id. text is a substring of
@@ -241,7 +243,10 @@ var faults = []faultCase{
 	{"retention-held", "info broker 0: the system clock jumped by 2h", false, logs(kctlmsg.DescribeLogsResponse{ClockJumpMs: 7_200_000})},
 	{"retention-held", "warning broker 0: the system clock", false, logs(kctlmsg.DescribeLogsResponse{ClockJumpMs: 5 * 86_400_000})},
 	{"hanging-transaction", "critical t-0", false, func(s *Snapshot) { s.Hanging = []kctlmsg.OpenTxn{{Topic: "t"}} }},
-	{"policy-unknown", "warning t", false, logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownCleanupPolicy{{Topic: "t", KeepsAll: true}}})},
+	{
+		"policy-unknown", "warning t", false,
+		logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownCleanupPolicy{{Topic: "t", KeepsAll: true}}}),
+	},
 	{"policy-unknown", "critical t", false, logs(kctlmsg.DescribeLogsResponse{UnknownPolicy: []kctlmsg.UnknownCleanupPolicy{{Topic: "t"}}})},
 	{"retention-raised", "info t", false, logs(kctlmsg.DescribeLogsResponse{Raised: []kctlmsg.LimitRaisedByRestore{{Topic: "t", Name: "n"}}})},
 	{"data-outside-volume", "/logs is in memory", false, logs(kctlmsg.DescribeLogsResponse{Ephemeral: "/logs is in memory"})},

@@ -47,7 +47,10 @@ var (
 
 var impairmentFaults = []faultCase{
 	{"broker-impaired", "between k3:9093 and its peers (k1:9093, k2:9093)", true, closedPort},
-	{"broker-impaired", "The problem is no longer detected. Last observed symptom: measured; wait", false, together(closedPort, recoveringBroker)},
+	{
+		"broker-impaired", "The problem is no longer detected. Last observed symptom: measured; wait", false,
+		together(closedPort, recoveringBroker),
+	},
 	{"broker-impaired", "controller can connect to k3:9093", true, impaired3("behind")},
 	{"broker-impaired", "impaired for 5s (starved): measured", false, impaired3("starved")},
 	{"broker-impaired", "disks that hold the data directory (--data) and /d", false, impaired3("slow-disk")},

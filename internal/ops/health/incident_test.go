@@ -132,7 +132,9 @@ func TestAcceptingOneClientErrorDoesNotSilenceOthers(t *testing.T) {
 }
 
 func TestCompactionOutOfSpaceIsAttributedToFullDisk(t *testing.T) {
-	s := &Snapshot{Logs: []kctlmsg.DescribeLogsResponse{{Broker: 2, Logs: []kctlmsg.LogProblem{{Kind: kctlmsg.LogCleanupBlocked, HeldBy: "room"}}}}}
+	s := &Snapshot{Logs: []kctlmsg.DescribeLogsResponse{
+		{Broker: 2, Logs: []kctlmsg.LogProblem{{Kind: kctlmsg.LogCleanupBlocked, HeldBy: "room"}}},
+	}}
 	found := groupUnderFullDisks(append(cleanupBlocked(s), Finding{ID: dirFullID, needsSpaceOn: []int32{2}}))
 	if !found[1].IsCausedBy(found[0]) {
 		t.Errorf("%+v", found)

@@ -19,7 +19,10 @@ func TestShareGroupDiagnosisReportsRecordLocks(t *testing.T) {
 			"because consumers did not acknowledge the records within 15 seconds."},
 		{long, 180_000, "", "The group is processing 1 long-running record (longest time so far: 3 minutes), " +
 			"and has 99 more records to consume."},
-		{long, kctlmsg.LongProcessingMs, Warning, "The group consumes 0 records/s while producers write 0.1/s, so its lag is growing. The group is now 100 records behind."},
+		{
+			long, kctlmsg.LongProcessingMs, Warning,
+			"The group consumes 0 records/s while producers write 0.1/s, so its lag is growing. The group is now 100 records behind.",
+		},
 	} {
 		got := DiagnoseGroup(kctlmsg.GroupProgress{Group: "g", AtMs: 1, Members: 1, Topics: []kctlmsg.TopicProgress{{
 			Topic: "jobs", Subscribed: true, Lag: 100, TimeLagMs: c.timeLagMs, SpanMs: 60_000, Arrived: 6,

@@ -20,7 +20,9 @@ type DataLossReport struct {
 }
 
 // ListDataLossReports lists the losses of the selected partitions, or all if the selection is empty.
-func ListDataLossReports(ctx context.Context, c ops.Client, cluster health.Cluster, only map[string][]int32) (all []DataLossReport, _ error) {
+func ListDataLossReports(
+	ctx context.Context, c ops.Client, cluster health.Cluster, only map[string][]int32,
+) (all []DataLossReport, _ error) {
 	for _, m := range cluster.RegisteredBrokers() {
 		if !m.Responded {
 			c.Warn("broker %d did not respond, so its data loss reports are not included", m.ID)

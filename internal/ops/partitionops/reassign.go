@@ -184,7 +184,9 @@ func RunningReassignments(ctx context.Context, c ops.Client, only map[string][]i
 		if wanted, named := only[tp.Topic]; len(only) > 0 && (!named || len(wanted) > 0 && !slices.Contains(wanted, tp.Partition)) {
 			continue
 		}
-		out = append(out, PartitionReassignment{tp, ExcludeBrokers(r.Replicas, r.AddingReplicas), ExcludeBrokers(r.Replicas, r.RemovingReplicas), "running"})
+		out = append(out, PartitionReassignment{
+			tp, ExcludeBrokers(r.Replicas, r.AddingReplicas), ExcludeBrokers(r.Replicas, r.RemovingReplicas), "running",
+		})
 	}
 	slices.SortFunc(out, func(a, b PartitionReassignment) int { return a.Compare(b.TopicPartition) })
 	return out, nil

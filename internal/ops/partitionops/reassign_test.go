@@ -37,7 +37,11 @@ func TestEstimateUsesTheThrottleThatWillApply(t *testing.T) {
 		own       bool
 		want      string
 	}{
-		{[]kctlmsg.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}}, false, "about 10s at 1.0 MiB/s. This estimate uses the throttle of a running reassignment"},
+		{
+			[]kctlmsg.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}},
+			false,
+			"about 10s at 1.0 MiB/s. This estimate uses the throttle of a running reassignment",
+		},
 		{[]kctlmsg.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 1 << 20}}, true, "about 2s at 5.0 MiB/s"},
 		{[]kctlmsg.ReassignmentThrottle{{Topic: "a", BytesPerSecond: 9 << 20}}, false, "about 2s at 5.0 MiB/s"},
 		{[]kctlmsg.ReassignmentThrottle{}, false, "about 2s at 5.0 MiB/s"},

@@ -134,7 +134,9 @@ type sample struct {
 }
 
 // Measure returns the progress of running reassignments.
-func (m *ProgressMeter) Measure(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) map[ops.TopicPartition]ReassignmentProgress {
+func (m *ProgressMeter) Measure(
+	ctx context.Context, c ops.Client, reassignments []PartitionReassignment,
+) map[ops.TopicPartition]ReassignmentProgress {
 	if len(reassignments) == 0 {
 		return nil
 	}

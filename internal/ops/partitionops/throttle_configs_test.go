@@ -17,7 +17,10 @@ func TestThrottleCoversRunningAndNewReassignments(t *testing.T) {
 	for _, a := range transfers.ThrottledReplicaConfigs() {
 		got = append(got, fmt.Sprint(a.Resource, " ", a.Key, "=", *a.To))
 	}
-	want := []string{"topic t " + LeaderThrottledReplicasConfig + "=0:1,0:2,1:2", "topic t " + FollowerThrottledReplicasConfig + "=0:3,0:5,1:4"}
+	want := []string{
+		"topic t " + LeaderThrottledReplicasConfig + "=0:1,0:2,1:2",
+		"topic t " + FollowerThrottledReplicasConfig + "=0:3,0:5,1:4",
+	}
 	if !slices.Equal(got, want) || !slices.Equal(transfers.Brokers(), []int32{1, 2, 3, 4, 5}) {
 		t.Error(got, transfers.Brokers())
 	}

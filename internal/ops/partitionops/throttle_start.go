@@ -70,7 +70,10 @@ func EffectiveThrottleOf(ctx context.Context, c ops.Client, throttle int64, own 
 	return effectiveThrottle(running, inputs.Throttles, throttle, own)
 }
 
-func effectiveThrottle(running []PartitionReassignment, throttles []kctlmsg.ReassignmentThrottle, asked int64, own func(PartitionReassignment) bool) EffectiveThrottle {
+func effectiveThrottle(
+	running []PartitionReassignment, throttles []kctlmsg.ReassignmentThrottle, asked int64,
+	own func(PartitionReassignment) bool,
+) EffectiveThrottle {
 	rate, replaced := EffectiveThrottle{Requested: asked}, map[ops.TopicPartition]bool{}
 	for _, m := range running {
 		if own(m) {

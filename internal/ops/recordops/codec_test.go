@@ -32,7 +32,9 @@ func testCodec() (c *Codec, calls *int) {
 	all := append(recordtest.SchemaExamples(),
 		recordtest.SchemaExample{Schema: `"string"`}, recordtest.SchemaExample{Schema: `["null","long"]`})
 	calls = new(int)
-	return NewCodec(schemaops.NewWithTransport(func(_ context.Context, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
+	return NewCodec(schemaops.NewWithTransport(func(
+		_ context.Context, q kctlmsg.SchemaRegistryRequest,
+	) (kctlmsg.SchemaRegistryResponse, error) {
 		*calls++
 		id := 0
 		for _, form := range []string{

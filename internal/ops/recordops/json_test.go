@@ -39,7 +39,9 @@ func TestRecordsRoundTripThroughJSONLines(t *testing.T) {
 			})
 		}
 	}
-	check(t, &kgo.Record{Topic: "t", Key: recordtest.DeeplyNestedJSON, Value: recordtest.DeeplyNestedJSON[:9999], Timestamp: time.UnixMilli(1)})
+	check(t, &kgo.Record{
+		Topic: "t", Key: recordtest.DeeplyNestedJSON, Value: recordtest.DeeplyNestedJSON[:9999], Timestamp: time.UnixMilli(1),
+	})
 	for _, ms := range []int64{-1, 0, 1, 1700000000123, -9223372036854, 9223372036854} {
 		check(t, &kgo.Record{Topic: "t", Timestamp: time.UnixMilli(ms)})
 	}

@@ -62,7 +62,8 @@ func TestCopyReservesTheIDGapInANonEmptyRegistry(t *testing.T) {
 	m := fixtureWith(t, softDeleted(fixed("a", 1, 1)))
 	m.dest.put(fixed("a", 1, 1), fixed("own", 1, 2))
 	m.loseAt = 1 // like a broker that does not support the id gap
-	m.run(ops.ChangeDone, "finish the upgrade", `do not register new schemas in the source registry, because it may assign ids that these versions already use in this cluster: version 1 of "own"`)
+	m.run(ops.ChangeDone, "finish the upgrade",
+		`do not register new schemas in the source registry, because it may assign ids that these versions already use in this cluster: version 1 of "own"`)
 	m.loseAt = 0
 	m.dest.set("MODE", "own", `{"mode":"READONLY"}`)
 	m.run(ops.ChangeDone)

@@ -57,7 +57,9 @@ func (s SourceRegistry) checkRedirect(next *http.Request, earlier []*http.Reques
 }
 
 // send repeats a call while the source is busy or drops the connection.
-func (s SourceRegistry) send(ctx context.Context, client *http.Client, q kctlmsg.SchemaRegistryRequest) (kctlmsg.SchemaRegistryResponse, error) {
+func (s SourceRegistry) send(
+	ctx context.Context, client *http.Client, q kctlmsg.SchemaRegistryRequest,
+) (kctlmsg.SchemaRegistryResponse, error) {
 	backoff := timeutil.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
 	for n := 0; ; n++ {
 		a, header, err := exchange(ctx, client, s.URL.String(), s.AuthHeader, q)

@@ -243,7 +243,8 @@ func TestComparisonsAreBounded(t *testing.T) {
 	if got := reads(t, exponentialSchema(2000, "'long'"), exponentialSchema(2000, "'int'")); got != "" {
 		t.Errorf("shared types: %s", got)
 	}
-	if got := reads(t, exponentialSchema(60, "'int'"), exponentialSchema(60, "'long'")); strings.Count(got, ",") != schema.MaxIncompatibilities-1 {
+	if got := reads(t, exponentialSchema(60, "'int'"),
+		exponentialSchema(60, "'long'")); strings.Count(got, ",") != schema.MaxIncompatibilities-1 {
 		t.Errorf("2^60 refusals: %.200s", got)
 	}
 	alike := func(space string) schema.Schema {

@@ -137,7 +137,8 @@ func (c *comparison) compareNamed(r, w *node) (found compare.Incompatibilities) 
 	case r.kind == kindEnum:
 		found = c.AppendWithPathPrefix(found, "", c.compareEnum(r, w))
 	case r.size != w.size:
-		found = c.AppendWithPathPrefix(found, "", c.NewIncompatibility("FIXED_SIZE_MISMATCH", "the reader's %s has size %d but the writer's has size %d",
+		found = c.AppendWithPathPrefix(found, "", c.NewIncompatibility("FIXED_SIZE_MISMATCH",
+			"the reader's %s has size %d but the writer's has size %d",
 			r, r.size, w.size))
 	}
 	return found

@@ -50,7 +50,8 @@ func TestDecisionsFollowKafkaRules(t *testing.T) {
 		"other principals":       {setOf(write.by("User:a*", "*"), write.by("Group:a", "*"), write.by("User:A", "*")), nil},
 		"address":                {setOf(write.by(WildcardPrincipal, "10.0.0.7")), []Operation{Write, Describe}},
 		"network with host bits": {setOf(write.by(WildcardPrincipal, "10.0.0.5/24")), []Operation{Write, Describe}},
-		"other hosts":            {setOf(write.by(WildcardPrincipal, "10.0.0.*"), write.by(WildcardPrincipal, "10.0.0.8"), write.by(WildcardPrincipal, "::/0")), nil},
+		"other hosts": {setOf(write.by(WildcardPrincipal, "10.0.0.*"), write.by(WildcardPrincipal, "10.0.0.8"),
+			write.by(WildcardPrincipal, "::/0")), nil},
 	} {
 		for op := Read; op <= TwoPhaseCommit; op++ {
 			if d := new(Policy).Decide(c.set, request(op, "app-x")); d.Allowed != slices.Contains(c.want, op) {

@@ -118,7 +118,8 @@ func (s Settings) issuedTokens(redirects redirectPolicy) (TokenSource, error) {
 		return nil, err
 	}
 	grant := &clientcredentials.Config{
-		TokenURL: s[SettingTokenEndpoint], ClientID: s[SettingOAuthClientID], ClientSecret: s[SettingOAuthClientSecret], Scopes: strings.Fields(s[SettingOAuthScope]),
+		TokenURL: s[SettingTokenEndpoint], ClientID: s[SettingOAuthClientID], ClientSecret: s[SettingOAuthClientSecret],
+		Scopes: strings.Fields(s[SettingOAuthScope]),
 	}
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: trust, DisableKeepAlives: true}
 	client := &http.Client{Timeout: issuerTimeout, Transport: transport, CheckRedirect: redirects}

@@ -67,15 +67,21 @@ func IsConnectionSetting(name string) bool {
 
 // IsSecret reports whether a setting's value is stored encrypted and never displayed.
 func IsSecret(name string) bool {
-	return slices.Contains([]string{SettingPassword, SettingOAuthToken, SettingOAuthClientSecret, SettingPrivateKey, OAuthPrefix + SettingPrivateKey}, name)
+	return slices.Contains([]string{
+		SettingPassword, SettingOAuthToken, SettingOAuthClientSecret, SettingPrivateKey, OAuthPrefix + SettingPrivateKey,
+	}, name)
 }
 
 func isKnown(name string) bool {
 	return slices.Contains([]string{
-		SettingBootstrapServers, SettingSecurityProtocol, SettingSASLMechanism, SettingUsername, SettingPassword, SettingDelegationTokenAuth, SettingAWSProfile,
+		SettingBootstrapServers, SettingSecurityProtocol, SettingSASLMechanism, SettingUsername, SettingPassword,
+		SettingDelegationTokenAuth, SettingAWSProfile,
 		SettingOAuthToken, SettingTokenEndpoint, SettingOAuthClientID, SettingOAuthClientSecret, SettingOAuthScope,
 	}, name) ||
-		slices.Contains([]string{SettingTrustedCAs, SettingCertificateChain, SettingPrivateKey, SettingHostnameCheck, SettingCertVerification, SettingTLSServerName},
+		slices.Contains([]string{
+			SettingTrustedCAs, SettingCertificateChain, SettingPrivateKey, SettingHostnameCheck,
+			SettingCertVerification, SettingTLSServerName,
+		},
 			strings.TrimPrefix(name, OAuthPrefix)) ||
 		strings.HasPrefix(name, OAuthExtensionPrefix) || strings.HasPrefix(name, OAuthClaimPrefix)
 }

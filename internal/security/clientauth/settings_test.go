@@ -20,7 +20,8 @@ const testKey = "0123456789abcdef0123456789abcdef"
 
 func testSettings() Settings {
 	return Settings{
-		SettingBootstrapServers: "127.0.0.1:1", SettingSecurityProtocol: "SASL_SSL", SettingSASLMechanism: "PLAIN", SettingUsername: "u", SettingPassword: "hunter2",
+		SettingBootstrapServers: "127.0.0.1:1", SettingSecurityProtocol: "SASL_SSL", SettingSASLMechanism: "PLAIN",
+		SettingUsername: "u", SettingPassword: "hunter2",
 		"topics.include": "a",
 	}
 }
@@ -87,7 +88,8 @@ func TestEncryptingASecretRequiresAKey(t *testing.T) {
 func TestSecretIsBoundToItsConnectionSettings(t *testing.T) {
 	stored := certstest.Must(EncryptSecrets(testKey, nil, testSettings()))
 	for name, value := range map[string]string{
-		SettingBootstrapServers: "127.0.0.1:2", SettingSecurityProtocol: "SASL_PLAINTEXT", SettingCertVerification: "false", SettingSASLMechanism: "SCRAM-SHA-256",
+		SettingBootstrapServers: "127.0.0.1:2", SettingSecurityProtocol: "SASL_PLAINTEXT",
+		SettingCertVerification: "false", SettingSASLMechanism: "SCRAM-SHA-256",
 		SettingTrustedCAs: certstest.NewCA("other").CertPEM,
 	} {
 		_, err := DecryptSecrets(testKey, with(stored, name, value))

@@ -201,7 +201,9 @@ func FuzzSASLMessages(f *testing.F) {
 	a.slots = nil // with the context that has ended: no derivations and no waiting
 	ctx, cancel := context.WithCancel(f.Context())
 	cancel()
-	keys := certstest.Must(OpenKeySet(ctx, KeySetOptions{File: certstest.WriteTempFile(f, `{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}`)}, nil))
+	keys := certstest.Must(OpenKeySet(ctx, KeySetOptions{
+		File: certstest.WriteTempFile(f, `{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}`),
+	}, nil))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		for i, exchange := range []protocol.SASLExchange{
 			a.StartPlain(nil),

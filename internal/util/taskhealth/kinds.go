@@ -48,9 +48,12 @@ const (
 // Kinds lists all kinds of tasks.
 func Kinds() []Kind {
 	return []Kind{
-		KindGroupCoordinator, KindShareCoordinator, KindTxnCoordinator, KindTxnMarkers, KindSchemaRegistry, KindDeadLetters, KindReads, KindReplication, KindReplicaMoves, KindSyncs, KindEventHistory,
-		KindCheckpoints, KindCompaction, KindRetention, KindScrubber, KindUploads, KindArchiveReads, KindLostRecords, KindBackups, KindArchiveGC, KindMirrors, KindAuditLog,
-		KindCertificates, KindKeyReload, KindController, KindInitialSetup, KindMemory, KindRegistrySpace, KindStoreHeartbeat, KindNotifications, KindGroupWrites, KindTxnIDEviction, KindProducerEviction,
+		KindGroupCoordinator, KindShareCoordinator, KindTxnCoordinator, KindTxnMarkers, KindSchemaRegistry,
+		KindDeadLetters, KindReads, KindReplication, KindReplicaMoves, KindSyncs, KindEventHistory,
+		KindCheckpoints, KindCompaction, KindRetention, KindScrubber, KindUploads, KindArchiveReads,
+		KindLostRecords, KindBackups, KindArchiveGC, KindMirrors, KindAuditLog,
+		KindCertificates, KindKeyReload, KindController, KindInitialSetup, KindMemory, KindRegistrySpace,
+		KindStoreHeartbeat, KindNotifications, KindGroupWrites, KindTxnIDEviction, KindProducerEviction,
 	}
 }
 

@@ -53,7 +53,8 @@ func TestFailureIsClearedWhenOwnerEnds(t *testing.T) {
 func TestFailureWithinGracePeriodIsNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := NewTracker()
-		waits, repeats := Task{Kind: KindGroupCoordinator, Grace: FailoverGrace}, Task{Kind: KindTxnMarkers, Grace: FailoverGrace, Expiry: RetryExpiry}
+		waits, repeats := Task{Kind: KindGroupCoordinator, Grace: FailoverGrace},
+			Task{Kind: KindTxnMarkers, Grace: FailoverGrace, Expiry: RetryExpiry}
 		tr.Report(waits, errFirst)
 		tr.Report(repeats, errFirst)
 		expect(t, tr, 0)

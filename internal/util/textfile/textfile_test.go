@@ -24,7 +24,9 @@ func utf16(order unicode.Endianness, s string) string {
 }
 
 func readTable(text string) (rows [][]string, err error) {
-	layout := TableLayout{HeaderlessMinCells: 3, Column: func(h string) string { return map[string]string{"key": "key", "value": "value"}[strings.ToLower(h)] }}
+	layout := TableLayout{HeaderlessMinCells: 3, Column: func(h string) string {
+		return map[string]string{"key": "key", "value": "value"}[strings.ToLower(h)]
+	}}
 	table, err := NewTableReader(NewUTF8Reader(iotest.OneByteReader(strings.NewReader(text))), layout, ignore)
 	for err == nil {
 		var r Row

@@ -48,7 +48,8 @@ func outageTrial(target time.Duration, f fault) trial {
 		expected := f(s, id)
 		began := time.Now()
 		until(began.Add(maxWait), func() bool {
-			return time.Since(s.load.lastLeaderChange(began)) > stablePeriod && s.load.longestStall(time.Now().Add(-stablePeriod)).length < stallThreshold
+			return time.Since(s.load.lastLeaderChange(began)) > stablePeriod &&
+				s.load.longestStall(time.Now().Add(-stablePeriod)).length < stallThreshold
 		})
 		note(stallTable, marked(s.expectStalls(began, target)))
 		moved := s.load.lastLeaderChange(began).Sub(began)

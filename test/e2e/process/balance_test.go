@@ -288,7 +288,8 @@ func TestThrottledReassignmentsNeedAlterAndAreAudited(t *testing.T) {
 	}
 	testkit.Eventually(t, "root's move is accepted, and the other refused", func() bool {
 		a, err := kctlmsg.StartReassignments.Call(e2ekit.Within(t), root.SeedBrokers()[0], q)
-		return err == nil && len(a.Reassignments) == 2 && a.Reassignments[0].Code == 0 && a.Reassignments[1].Code == kerr.UnknownTopicOrPartition.Code
+		return err == nil && len(a.Reassignments) == 2 && a.Reassignments[0].Code == 0 &&
+			a.Reassignments[1].Code == kerr.UnknownTopicOrPartition.Code
 	})
 
 	rule := kadm.NewACLs().Allow("User:ann").Clusters().Operations(kadm.OpDescribe).

@@ -92,7 +92,9 @@ func TestResponsesThatKafkaClientsRelyOn(t *testing.T) {
 	t.Run("a throttle is listed only while it is set", func(t *testing.T) {
 		for _, rate := range config.ThrottleRateOptionNames() {
 			listed := func() bool {
-				rows, err := ops.ConfigRowsOf(dial(t, c.Broker(1).Addr).roundTrip(ops.BrokerResource(1).DescribeRequest(nil)).(*kmsg.DescribeConfigsResponse))
+				rows, err := ops.ConfigRowsOf(
+					dial(t, c.Broker(1).Addr).roundTrip(ops.BrokerResource(1).DescribeRequest(nil)).(*kmsg.DescribeConfigsResponse),
+				)
 				return err == nil && slices.ContainsFunc(rows, func(r ops.ConfigRow) bool { return r.Key == rate })
 			}
 			c.MustKctl("config", "set", "broker", "1", rate+"=1000")

@@ -142,7 +142,8 @@ func TestWallClockStepEndsNoSession(t *testing.T) {
 	b := karsttest.Start(t, karsttest.Clock(clock.now), karsttest.Topic("shared", 1), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
 	addr := b.Bootstrap()[0]
 	producer := e2ekit.Client(t, addr)
-	member := e2ekit.Client(t, addr, kgo.ConsumerGroup("steps"), kgo.ConsumeTopics("shared"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	member := e2ekit.Client(t, addr, kgo.ConsumerGroup("steps"), kgo.ConsumeTopics("shared"),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.SessionTimeout(30*time.Second), kgo.HeartbeatInterval(20*time.Millisecond), kgo.DisableAutoCommit())
 	use := func(n uint64) (string, int32) {
 		e2ekit.Produce(t, producer, "shared", n, n+1, 10)
@@ -159,7 +160,8 @@ func TestWallClockStepEndsNoSession(t *testing.T) {
 		clock.set(step)
 		// Another group goes through its whole lifecycle on the same coordinator, which exercises
 		// the coordinator's timers.
-		other := e2ekit.Client(t, addr, kgo.ConsumerGroup("steps-other"), kgo.ConsumeTopics("shared"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		other := e2ekit.Client(t, addr, kgo.ConsumerGroup("steps-other"), kgo.ConsumeTopics("shared"),
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		if err := other.PollFetches(e2ekit.Within(t)).Err(); err != nil {
 			t.Fatal(err)
 		}

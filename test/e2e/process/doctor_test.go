@@ -91,7 +91,8 @@ func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 
 	c.MustKctl("topic", "create", "u", "-p", "3", "-r", "1")
 	id := controller(t, c)
-	e2ekit.RequireText(t, c.MustKctl("cluster", "decommission", strconv.Itoa(id), "--yes"), fmt.Sprintf("broker %d was removed from the cluster", id))
+	e2ekit.RequireText(t, c.MustKctl("cluster", "decommission", strconv.Itoa(id), "--yes"),
+		fmt.Sprintf("broker %d was removed from the cluster", id))
 	adm := kadm.NewClient(e2ekit.Client(t, c.Broker(id%3+1).Addr))
 	testkit.Eventually(t, "clients see two brokers", func() bool {
 		brokers, err := adm.ListBrokers(e2ekit.Within(t))

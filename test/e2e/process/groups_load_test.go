@@ -69,7 +69,8 @@ func TestManyGroupsStayStable(t *testing.T) {
 			m := &member{group: fmt.Sprint("group-", g)}
 			moved := func(context.Context, *kgo.Client, map[string][]int32) { m.moves.Add(1) }
 			// One poll in 500 ms and sessions like those of most clients.
-			m.client = e2ekit.Client(t, c.Brokers[g%3].Addr, kgo.SeedBrokers(c.BootstrapServers()...), kgo.ConsumerGroup(m.group), kgo.ConsumeTopics("t"),
+			m.client = e2ekit.Client(t, c.Brokers[g%3].Addr, kgo.SeedBrokers(c.BootstrapServers()...),
+				kgo.ConsumerGroup(m.group), kgo.ConsumeTopics("t"),
 				kgo.Balancers(kgo.RangeBalancer()), kgo.FetchMaxWait(500*time.Millisecond), kgo.AutoCommitInterval(time.Second),
 				kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.OnPartitionsAssigned(moved), kgo.OnPartitionsRevoked(moved), kgo.OnPartitionsLost(moved),
 				kgo.MetadataMinAge(time.Second))

@@ -32,7 +32,9 @@ func TestSeveralBrokersDoNotFormAClusterOverExistingLogs(t *testing.T) {
 	one, two := c.Broker(1), c.Broker(2)
 	one.StartWithoutWaiting()
 	two.StartWithoutWaiting()
-	testkit.Eventually(t, "a broker has exited or both serve", func() bool { return !one.Running() || !two.Running() || one.ReportedReady() && two.ReportedReady() })
+	testkit.Eventually(t, "a broker has exited or both serve", func() bool {
+		return !one.Running() || !two.Running() || one.ReportedReady() && two.ReportedReady()
+	})
 	e2ekit.RequireText(t, strings.Join(strings.Fields(one.Log()+two.Log()), " "), "cannot form a new multi-broker cluster on existing logs")
 	for _, b := range c.Brokers {
 		b.Kill()

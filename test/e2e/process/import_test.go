@@ -102,7 +102,9 @@ func TestEveryImportMethodRejectsMissingPartitionsAlike(t *testing.T) {
 			t.Errorf("%v: %v: %s", args, err, out)
 		}
 	}
-	e2ekit.RequireText(t, proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}}).ExpectStartFailure(), loss)
+	e2ekit.RequireText(t,
+		proc.New(t, proc.Options{Settings: []string{"log.dirs=" + logs}, Flags: []string{"--import"}}).ExpectStartFailure(),
+		loss)
 	if out, err := kctl("storage", "import", "--accept-loss", logs); err != nil || !strings.Contains(out, "--import --accept-loss") {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -92,7 +92,8 @@ func TestInitialUsersAreCreatedOnceAtBootstrap(t *testing.T) {
 // securedKafka returns a log directory of Apache Kafka 4.4. The tests of internal/node/kafkaimport/kraft list its contents.
 func securedKafka(t *testing.T) string {
 	logs := e2ekit.Unpack(t, "../../../internal/node/kafkaimport/kraft/testdata/logdir.tgz")
-	if err := os.CopyFS(filepath.Join(logs, "__cluster_metadata-0"), os.DirFS("../../../internal/node/kafkaimport/kraft/testdata/metadata")); err != nil {
+	if err := os.CopyFS(filepath.Join(logs, "__cluster_metadata-0"),
+		os.DirFS("../../../internal/node/kafkaimport/kraft/testdata/metadata")); err != nil {
 		t.Fatal(err)
 	}
 	return logs

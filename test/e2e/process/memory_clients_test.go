@@ -95,7 +95,10 @@ type memoryLoad struct {
 }
 
 func newMemoryLoad(t *testing.T, addr, secureAddr string, secure *tls.Config) *memoryLoad {
-	c := &memoryLoad{rawConn: dial(t, addr), addr: addr, secureAddr: secureAddr, tls: secure, cl: e2ekit.Client(t, addr), writes: map[string][]byte{}}
+	c := &memoryLoad{
+		rawConn: dial(t, addr), addr: addr, secureAddr: secureAddr, tls: secure,
+		cl: e2ekit.Client(t, addr), writes: map[string][]byte{},
+	}
 	e2ekit.Create(t, c.cl, "bulk", 10, "segment.bytes", "16777216", "retention.bytes", "16777216")
 	for topic, partitions := range map[string]int32{"healthy": 1, "packed": 1, "large": 10, "wide": 200} {
 		e2ekit.Create(t, c.cl, topic, partitions)

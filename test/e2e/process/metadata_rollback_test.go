@@ -44,7 +44,8 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 					b.Start()
 					s.requireOutput("doctor", 10, "kctl cluster recover")
 					b.Stop()
-				} else if printedText := b.ExpectStartFailure(); !strings.Contains(printedText, "leader epoch that the cluster metadata never assigned") {
+				} else if printedText := b.ExpectStartFailure(); !strings.Contains(printedText,
+					"leader epoch that the cluster metadata never assigned") {
 					t.Fatalf("it says %s", printedText)
 				}
 			}

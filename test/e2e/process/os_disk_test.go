@@ -178,7 +178,9 @@ func TestOSAppendResumesWhenAFullDiskHasSpaceAgain(t *testing.T) {
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, "writing with room again", func() bool { return produceOnce(t, b.Addr, "tight", e2ekit.Value(acked, 100_000)) == nil })
+	testkit.Eventually(t, "writing with room again", func() bool {
+		return produceOnce(t, b.Addr, "tight", e2ekit.Value(acked, 100_000)) == nil
+	})
 	e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "tight"), acked+1)
 }
 

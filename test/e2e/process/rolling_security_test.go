@@ -47,7 +47,8 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	gossipKey := certstest.WriteTempFile(t, base64.StdEncoding.EncodeToString([]byte("0123456789abcdef")))
 	roll(func(b *proc.Broker, host string) {
 		p := issue(brokerCA, host)
-		b.AddSettings("karst.cluster.tls=allow", "karst.gossip.key.file="+gossipKey, "karst.cluster.tls.ca="+certstest.WriteTempFile(t, brokerCA.CertPEM),
+		b.AddSettings("karst.cluster.tls=allow", "karst.gossip.key.file="+gossipKey,
+			"karst.cluster.tls.ca="+certstest.WriteTempFile(t, brokerCA.CertPEM),
 			"karst.cluster.tls.cert="+certstest.WriteTempFile(t, p.CertPEM), "karst.cluster.tls.key="+certstest.WriteTempFile(t, p.KeyPEM))
 	})
 	roll(func(b *proc.Broker, _ string) { b.AddSettings("karst.cluster.tls=require") })

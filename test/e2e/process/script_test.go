@@ -102,7 +102,8 @@ func TestClusterScriptReportsWhichBrokerDied(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatalf("it goes on: %s%s", out, printedText)
 	}
-	if err == nil || !strings.Contains(printedText.String(), "broker 2 has exited") || !strings.Contains(printedText.String(), strconv.Itoa(base+101)) {
+	if err == nil || !strings.Contains(printedText.String(), "broker 2 has exited") ||
+		!strings.Contains(printedText.String(), strconv.Itoa(base+101)) {
 		t.Errorf("ended with %v: %s%s", err, out, printedText)
 	}
 	if strings.Contains(out.String(), "brokers run") {

@@ -44,7 +44,9 @@ func TestTopicExistsWhenCreateTopicsResponds(t *testing.T) {
 			// A partition's leader may learn of the topic a moment later, and clients retry.
 			cl := e2ekit.Client(t, b.Addr, kgo.UnknownTopicRetries(-1))
 			for p := range int32(3) {
-				if err := cl.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: topic, Partition: p, Value: e2ekit.Value(uint64(n), 10)}).FirstErr(); err != nil {
+				if err := cl.ProduceSync(e2ekit.Within(t), &kgo.Record{
+					Topic: topic, Partition: p, Value: e2ekit.Value(uint64(n), 10),
+				}).FirstErr(); err != nil {
 					t.Fatalf("%s-%d: %v", topic, p, err)
 				}
 			}

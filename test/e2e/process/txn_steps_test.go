@@ -176,7 +176,9 @@ func (d *txnDriver) step(i int) {
 	case i == 4 && d.version == 1:
 		req := kmsg.NewPtrAddOffsetsToTxnRequest()
 		req.Version, req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = 3, d.id, d.pid, d.epoch, d.id
-		d.must("AddOffsetsToTxn", d.send(d.coordinator(1), req, func(r kmsg.Response) int16 { return r.(*kmsg.AddOffsetsToTxnResponse).ErrorCode }))
+		d.must("AddOffsetsToTxn", d.send(d.coordinator(1), req, func(r kmsg.Response) int16 {
+			return r.(*kmsg.AddOffsetsToTxnResponse).ErrorCode
+		}))
 	case i == 5:
 		d.must("TxnOffsetCommit", d.commitOffsets())
 	}

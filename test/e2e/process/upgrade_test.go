@@ -135,7 +135,9 @@ func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 		}
 		e2ekit.Produce(t, cl, "t", written, written+each, 2000)
 		e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "t"), written+each)
-		testkit.Eventually(t, "the offset is committed", func() bool { return commitOnce(e2ekit.Within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil })
+		testkit.Eventually(t, "the offset is committed", func() bool {
+			return commitOnce(e2ekit.Within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil
+		})
 		cl.Close()
 		l.awaitRemoval()
 		l.check()

@@ -13,7 +13,8 @@ func TestSettingsOfAReleaseKeepTheirMeaning(t *testing.T) {
 	old := proc.ReleaseBinary(t, "0.1.0")
 	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Settings: []string{"log.retention.ms=6M"}} })
 	b := c.Broker(1)
-	if printedText := b.ExpectStartFailure(); !strings.Contains(printedText, "cannot form a new cluster with these settings") || !strings.Contains(printedText, "180d") {
+	if printedText := b.ExpectStartFailure(); !strings.Contains(printedText, "cannot form a new cluster with these settings") ||
+		!strings.Contains(printedText, "180d") {
 		t.Fatalf("the start that founds a cluster:\n%s", printedText)
 	}
 	c.SetBinary(old)
@@ -35,7 +36,8 @@ func TestSettingsOfAReleaseKeepTheirMeaning(t *testing.T) {
 	}
 
 	c.MustKctl("topic", "create", "new", "-c", "max.message.bytes=0")
-	if _, printedText, status := c.Kctl("produce", "new", "--gen", "keys=1"); status == 0 || !strings.Contains(printedText, "MESSAGE_TOO_LARGE") {
+	if _, printedText, status := c.Kctl("produce", "new", "--gen", "keys=1"); status == 0 ||
+		!strings.Contains(printedText, "MESSAGE_TOO_LARGE") {
 		t.Errorf("status %d: %s", status, printedText)
 	}
 }

@@ -66,7 +66,8 @@ func startClusterOn(t *testing.T, where map[string]string, n int, opts ...testcl
 	if where != nil {
 		s.store = s3test.Open(t, where)
 	}
-	s.Cluster = testcluster.Start(t, n, testcluster.WithLoopbackPort, testcluster.Lightweight, testcluster.WithSettings(all...), testcluster.CombineOptions(opts...))
+	s.Cluster = testcluster.Start(t, n, testcluster.WithLoopbackPort, testcluster.Lightweight,
+		testcluster.WithSettings(all...), testcluster.CombineOptions(opts...))
 	return s
 }
 

@@ -41,7 +41,9 @@ func TestConsumerProtocolMatchesKafka(t *testing.T) {
 		w.addr = karsttest.Start(t, wireSettings...).Bootstrap()[0]
 	}
 	w.connect()
-	for i, scenario := range []func(*rawClient){partitionTransfer, unusualRequests, staticMember, regularExpression, upgradeAndDowngrade, emptyGroups} {
+	for i, scenario := range []func(*rawClient){
+		partitionTransfer, unusualRequests, staticMember, regularExpression, upgradeAndDowngrade, emptyGroups,
+	} {
 		w.group = fmt.Sprintf("%s-%d", w.topic, i)
 		scenario(w)
 		w.log("")

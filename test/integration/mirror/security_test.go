@@ -50,12 +50,15 @@ func startSecuredSource(t *testing.T) securedSource {
 	)
 	s := securedSource{site: &site{testcluster.Start(t, 1, testcluster.WithLoopbackPort, testcluster.Lightweight, opts)}}
 	s.auth = clientauth.Settings{
-		clientauth.SettingBootstrapServers: s.address(), clientauth.SettingSecurityProtocol: "SASL_SSL", clientauth.SettingSASLMechanism: "PLAIN", clientauth.SettingUsername: "root",
-		clientauth.SettingPassword: "root", clientauth.SettingTrustedCAs: ca.CertPEM, clientauth.SettingCertificateChain: client.CertPEM, clientauth.SettingPrivateKey: client.KeyPEM,
+		clientauth.SettingBootstrapServers: s.address(), clientauth.SettingSecurityProtocol: "SASL_SSL",
+		clientauth.SettingSASLMechanism: "PLAIN", clientauth.SettingUsername: "root",
+		clientauth.SettingPassword: "root", clientauth.SettingTrustedCAs: ca.CertPEM,
+		clientauth.SettingCertificateChain: client.CertPEM, clientauth.SettingPrivateKey: client.KeyPEM,
 	}
 	s.AuthOptions = certstest.Must(s.auth.Options())
 	s.ReconnectClients()
-	s.auth[clientauth.SettingSASLMechanism], s.auth[clientauth.SettingUsername], s.auth[clientauth.SettingPassword] = "SCRAM-SHA-512", "mirror", mirrorPassword
+	s.auth[clientauth.SettingSASLMechanism], s.auth[clientauth.SettingUsername], s.auth[clientauth.SettingPassword] =
+		"SCRAM-SHA-512", "mirror", mirrorPassword
 	user := kadm.UpsertSCRAM{User: "mirror", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: mirrorPassword}
 	s.Eventually(func() error {
 		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil, []kadm.UpsertSCRAM{user})

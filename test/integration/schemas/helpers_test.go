@@ -51,7 +51,8 @@ func authOptions(user string) []kgo.Opt {
 
 func start(t *testing.T, n int, auth []kgo.Opt, opts ...testcluster.Option) *testCluster {
 	t.Helper()
-	s := &testCluster{Cluster: testcluster.Start(t, n, testcluster.WithLoopbackPort, testcluster.Lightweight, testcluster.WithSettings("karst.console=false"), testcluster.CombineOptions(opts...))}
+	s := &testCluster{Cluster: testcluster.Start(t, n, testcluster.WithLoopbackPort, testcluster.Lightweight,
+		testcluster.WithSettings("karst.console=false"), testcluster.CombineOptions(opts...))}
 	if auth != nil {
 		s.AuthOptions = auth
 		s.ReconnectClients()

@@ -81,11 +81,17 @@ func logs(a, b []LogEntry) map[Partition][]LogEntry { return map[Partition][]Log
 func durability(h History) []Anomaly { return Durability(h, DurabilityOptions{}) }
 
 func stage(h History) []Anomaly {
-	return Pipeline(h, PipelineStage{In: []Partition{pa}, Out: []Partition{pb}, Source: func(v int64) int64 { return v - 100 }, Offsets: map[Partition]int64{pa: 2}})
+	return Pipeline(h, PipelineStage{
+		In: []Partition{pa}, Out: []Partition{pb},
+		Source: func(v int64) int64 { return v - 100 }, Offsets: map[Partition]int64{pa: 2},
+	})
 }
 
 func live(h History) []Anomaly {
-	return Liveness(h, LivenessOptions{Faults: []FaultPeriod{{"kill", 10 * time.Second, 20 * time.Second}}, Grace: 10 * time.Second, MaxLatency: 30 * time.Second})
+	return Liveness(h, LivenessOptions{
+		Faults: []FaultPeriod{{"kill", 10 * time.Second, 20 * time.Second}},
+		Grace:  10 * time.Second, MaxLatency: 30 * time.Second,
+	})
 }
 
 // TestCheckersDetectEachAnomaly runs each checker on the smallest history that has one anomaly, and
@@ -160,7 +166,9 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 		},
 		{
 			"the high watermark went back", Order, AnomalyBoundRegressed,
-			History{Observations: []BoundObservation{observed(BoundHighWatermark, pa, 5, time.Second), observed(BoundHighWatermark, pa, 4, 2*time.Second)}},
+			History{Observations: []BoundObservation{
+				observed(BoundHighWatermark, pa, 5, time.Second), observed(BoundHighWatermark, pa, 4, 2*time.Second),
+			}},
 			History{Observations: []BoundObservation{ // concurrent requests: either response may be the older one
 				observed(BoundHighWatermark, pa, 5, time.Second), {0, BoundHighWatermark, pa, 4, 999 * time.Millisecond, 2 * time.Second},
 			}},
@@ -178,7 +186,10 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 		{
 			"an aborted record was read", Transactions, AnomalyAbortedRead,
 			History{Txns: []Txn{ended(1, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1)}},
-			History{Txns: []Txn{ended(1, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Reads: []Read{saw(1, 0, 1, func(x *Read) { x.Committed = false })}},
+			History{
+				Txns: []Txn{ended(1, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1))},
+				Reads: []Read{saw(1, 0, 1, func(x *Read) { x.Committed = false })},
+			},
 		},
 		{
 			"a fenced transaction's record is there in the end", Transactions, AnomalyAbortedRead,
@@ -193,17 +204,22 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 			},
 			History{
 				Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(1))},
-				Observations: []BoundObservation{observed(BoundStableOffset, pa, 0, time.Second), observed(BoundStableOffset, pa, 2, time.Second)}, Final: logs(final(1, 2), nil),
+				Observations: []BoundObservation{
+					observed(BoundStableOffset, pa, 0, time.Second), observed(BoundStableOffset, pa, 2, time.Second),
+				},
+				Final: logs(final(1, 2), nil),
 			},
 		},
 		{
 			"a part of a transaction was seen up to a plain record", Transactions, AnomalyIntermediateRead,
 			History{
-				Txns: []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1), wrote(3, 2, in(1))},
+				Txns:         []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, false)},
+				Writes:       []Write{wrote(1, 0, in(1)), wrote(2, 1), wrote(3, 2, in(1))},
 				Observations: []BoundObservation{observed(BoundStableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, 2, 3), nil),
 			},
 			History{
-				Txns: []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, false)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 2, in(1))},
+				Txns:         []Txn{ended(1, OutcomeOK, true), ended(2, OutcomeOK, false)},
+				Writes:       []Write{wrote(1, 0, in(1)), wrote(2, 1, in(2)), wrote(3, 2, in(1))},
 				Observations: []BoundObservation{observed(BoundStableOffset, pa, 1, 4*time.Second)}, Final: logs(final(1, -1, 3), nil),
 			},
 		},
@@ -312,13 +328,25 @@ func TestCheckersDetectEachAnomaly(t *testing.T) {
 		},
 		{
 			"a committed transaction lacks a record", Transactions, AnomalyPartialTransaction,
-			History{Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
-			History{Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), final(2))},
+			History{
+				Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))},
+				Final: logs(final(1), nil),
+			},
+			History{
+				Txns: []Txn{ended(1, OutcomeOK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))},
+				Final: logs(final(1), final(2)),
+			},
 		},
 		{
 			"half of an undecided transaction", Transactions, AnomalyPartialTransaction,
-			History{Txns: []Txn{ended(1, OutcomeUnknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
-			History{Txns: []Txn{ended(1, OutcomeUnknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(nil, nil)},
+			History{
+				Txns: []Txn{ended(1, OutcomeUnknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))},
+				Final: logs(final(1), nil),
+			},
+			History{
+				Txns: []Txn{ended(1, OutcomeUnknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))},
+				Final: logs(nil, nil),
+			},
 		},
 		{
 			"a transaction is open for ever", Transactions, AnomalyOpenTransaction,

@@ -65,10 +65,11 @@ const (
 
 // The anomalies of transactions, after Adya and Elle.
 const (
-	AnomalyAbortedRead        AnomalyKind = "G1a"             // a record of an aborted transaction was read
-	AnomalyIntermediateRead   AnomalyKind = "G1b"             // a reader saw a part of what a transaction wrote to one partition
-	AnomalyCyclicFlow         AnomalyKind = "G1c"             // a cycle of write-read dependencies
-	AnomalyWriteCycle         AnomalyKind = "G0"              // two transactions wrote in different order to two partitions; legal in Kafka's model
+	AnomalyAbortedRead      AnomalyKind = "G1a" // a record of an aborted transaction was read
+	AnomalyIntermediateRead AnomalyKind = "G1b" // a reader saw a part of what a transaction wrote to one partition
+	AnomalyCyclicFlow       AnomalyKind = "G1c" // a cycle of write-read dependencies
+	// two transactions wrote in different order to two partitions; legal in Kafka's model
+	AnomalyWriteCycle         AnomalyKind = "G0"
 	AnomalyMixedCycle         AnomalyKind = "G1c with writes" // a cycle of reads and of the order of writes; legal like AnomalyWriteCycle
 	AnomalyRealTimeViolation  AnomalyKind = "overtaken"       // records precede those of a transaction that had ended earlier; never legal
 	AnomalyPartialTransaction AnomalyKind = "torn"            // only a part of a transaction is in the final logs

@@ -78,7 +78,9 @@ func AvailabilityGaps(h History) []AvailabilityGap {
 // firstAttempt is when, in [from, to), a write was in progress for the first time.
 func firstAttempt(ws []Write, from, to time.Duration) (time.Duration, bool) {
 	i, _ := slices.BinarySearchFunc(ws, from, func(w Write, at time.Duration) int { return cmp.Compare(w.Invoke, at) })
-	if i > 0 && slices.ContainsFunc(ws[max(0, i-64):i], func(w Write) bool { return w.Complete > from || w.Outcome == OutcomeUnknown && w.Complete == 0 }) {
+	if i > 0 && slices.ContainsFunc(ws[max(0, i-64):i], func(w Write) bool {
+		return w.Complete > from || w.Outcome == OutcomeUnknown && w.Complete == 0
+	}) {
 		return from, true
 	}
 	if i < len(ws) && ws[i].Invoke < to {

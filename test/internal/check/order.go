@@ -74,7 +74,8 @@ func (r *report) producerOrder(h History) {
 			seen[e.Value] = e.Offset
 			k := producerKey{w.Process, p}
 			if prev := last[k]; prev != nil && prev.Seq > w.Seq {
-				r.add(AnomalyReordered, p, "value %d of producer %d at %d comes after %d, which was sent later", e.Value, w.Process, e.Offset, prev.Value)
+				r.add(AnomalyReordered, p, "value %d of producer %d at %d comes after %d, which was sent later",
+					e.Value, w.Process, e.Offset, prev.Value)
 			}
 			last[k] = w
 		}

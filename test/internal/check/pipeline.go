@@ -34,7 +34,8 @@ func Pipeline(h History, s PipelineStage) []Anomaly {
 				continue
 			}
 			if prev, ok := last[source.partition]; ok && source.offset < prev {
-				r.add(AnomalyReordered, p, "output %d at %d is of offset %d of %s, the one before of %d", e.Value, e.Offset, source.offset, source.partition, prev)
+				r.add(AnomalyReordered, p, "output %d at %d is of offset %d of %s, the one before of %d",
+					e.Value, e.Offset, source.offset, source.partition, prev)
 			}
 			last[source.partition] = source.offset
 		}

@@ -111,7 +111,8 @@ func (g *txnGraph) atomicity(r *report) {
 		case committed:
 			r.add(AnomalyPartialTransaction, missing.Partition, "transaction %d was committed without value %d", id, missing.Value)
 		case there != nil:
-			r.add(AnomalyPartialTransaction, missing.Partition, "transaction %d has value %d in %s, and value %d is missing", id, there.Value, there.Partition, missing.Value)
+			r.add(AnomalyPartialTransaction, missing.Partition, "transaction %d has value %d in %s, and value %d is missing",
+				id, there.Value, there.Partition, missing.Value)
 		}
 	}
 }
@@ -196,7 +197,8 @@ func (g *txnGraph) prematureReads(r *report) {
 		case t.Invoke > x.Complete:
 			r.add(AnomalyCyclicFlow, x.Partition, "value %d was read at %s, transaction %d began at %s", x.Value, x.Complete, w.Txn, t.Invoke)
 		case t.Decide > x.Complete:
-			r.add(AnomalyIntermediateRead, x.Partition, "value %d was read at %s, transaction %d was asked to end at %s", x.Value, x.Complete, w.Txn, t.Decide)
+			r.add(AnomalyIntermediateRead, x.Partition, "value %d was read at %s, transaction %d was asked to end at %s",
+				x.Value, x.Complete, w.Txn, t.Decide)
 		}
 	}
 }

@@ -78,7 +78,9 @@ func Produce(t *testing.T, cl *kgo.Client, topic string, from, to uint64, size i
 // Read returns the records of a topic's partition 0 from its start to its end, which must be there.
 func Read(t *testing.T, addr, topic string, opts ...kgo.Opt) []*kgo.Record {
 	t.Helper()
-	cl := Client(t, addr, append([]kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}})}, opts...)...)
+	cl := Client(t, addr, append([]kgo.Opt{
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}),
+	}, opts...)...)
 	defer cl.Close()
 	start, end := Offsets(t, cl, topic)
 	var records []*kgo.Record
@@ -118,7 +120,9 @@ func Offsets(t *testing.T, cl *kgo.Client, topic string) (start, end int64) {
 // FollowInGroup consumes a topic in the background. The returned function waits for n different
 // records and closes the consumer.
 func FollowInGroup(t *testing.T, topic string, opts ...kgo.Opt) func(n int) {
-	cl := Client(t, "", append([]kgo.Opt{kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(200 * time.Millisecond)}, opts...)...)
+	cl := Client(t, "", append([]kgo.Opt{
+		kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(200 * time.Millisecond),
+	}, opts...)...)
 	ctx, cancel := context.WithCancel(t.Context())
 	var count atomic.Int64
 	var reading sync.WaitGroup

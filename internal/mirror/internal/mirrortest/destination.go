@@ -145,10 +145,13 @@ func (d *Destination) AddMirror(source *Source, filters map[string]string) {
 	settings, err := mirror.ParseSettings(m.Settings)
 	d.must(err)
 	var drawn byte
-	poll := mirror.SourceSnapshot{View: d.Cluster.ControllerView(), Mirror: m, Settings: settings, RandomInputs: func() controller.TopicRandomness {
-		drawn++
-		return controller.TopicRandomness{ID: uuid.UUID{0xd0, drawn}}
-	}}
+	poll := mirror.SourceSnapshot{
+		View: d.Cluster.ControllerView(), Mirror: m, Settings: settings,
+		RandomInputs: func() controller.TopicRandomness {
+			drawn++
+			return controller.TopicRandomness{ID: uuid.UUID{0xd0, drawn}}
+		},
+	}
 	source.WithState(func(st *State) {
 		m.SourceID = st.ClusterID
 		for _, name := range slices.Sorted(maps.Keys(st.Topics)) {

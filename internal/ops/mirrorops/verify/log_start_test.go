@@ -31,7 +31,10 @@ func TestDifferencesBelowTheLogStartOffset(t *testing.T) {
 			"that marker is trimmed too", "+a=1 abort +b=1 commit c=1", "+a=1 gap +b=1 commit c=1", sourceFrom(4),
 			OutcomeIncomplete, "transaction that starts at offset 0 is unknown",
 		},
-		{"no marker follows", "+a=1 commit b=1", "+a=1 gap b=1", sourceFrom(2), OutcomeDifferent, "starts at offset 0 is open in the destination"},
+		{
+			"no marker follows", "+a=1 commit b=1", "+a=1 gap b=1", sourceFrom(2), OutcomeDifferent,
+			"starts at offset 0 is open in the destination",
+		},
 		{"nothing follows", "+a=1 commit", "+a=1 gap", sourceFrom(2), OutcomeDifferent, "starts at offset 0 is open in the destination"},
 		{
 			"a gap between transactions", "+a=1 commit x=1 +b=1 commit", "+a=1 commit gap +b=1 commit", sourceFrom(3),
