@@ -30,7 +30,7 @@ type QuorumMemberInfo struct {
 }
 
 // DescribeQuorum asks the leader of the metadata log about the quorum. Errors:
-// *quorum.NotLeaderError while there is no leader, and those of Peers.
+// *quorum.NotLeaderError while there is no leader, and those of PeerCaller.
 func (a *Admin) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
 	leader, ok := a.log.quorum.Leader()
 	switch {

@@ -34,7 +34,7 @@ func (s SecurityAdmin) RevokeSessions(ctx context.Context, principal string, now
 	return s.revoke(ctx, []string{principal}, now, false)
 }
 
-// RevokeDeletedUsers is Revoke for users whose last credential has just been deleted.
+// RevokeDeletedUsers is RevokeSessions for users whose last credential has just been deleted.
 func (s SecurityAdmin) RevokeDeletedUsers(ctx context.Context, now time.Time, principals ...string) error {
 	return s.revoke(ctx, principals, now, true)
 }

@@ -1,8 +1,8 @@
 // Package cluster connects a broker to its cluster. It has three parts, which the file names
 // reflect:
 //
-//   - Member (member*.go) keeps this broker registered, sends heartbeats, holds the leadership
-//     Lease and proposes ISR changes.
+//   - Member (member*.go) keeps this broker registered, sends heartbeats, holds the
+//     LeadershipLease and proposes ISR changes.
 //   - The controller loop (controller_*.go) runs while this broker leads the metadata log. It
 //     fences dead brokers, elects partition leaders and adjusts the voters.
 //   - Admin (admin*.go) implements administrative operations, on any broker.

@@ -17,9 +17,10 @@ const (
 	idleCheckInterval    = tickInterval
 )
 
-// runFailureDetector checks the brokers' liveness until the term ends. Liveness.Tick treats a gap
-// between two calls as a pause of the process, and restarts all timeouts. So this goroutine must
-// never wait for the network or the metadata log, or do work that grows with the partition count.
+// runFailureDetector checks the brokers' liveness until the term ends. FailureDetector.Tick treats
+// a gap between two calls as a pause of the process, and restarts all timeouts. So this goroutine
+// must never wait for the network or the metadata log, or do work that grows with the partition
+// count.
 func (t *controllerTerm) runFailureDetector(ctx context.Context) {
 	timer := time.NewTimer(suspectCheckInterval)
 	defer timer.Stop()

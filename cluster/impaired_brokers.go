@@ -44,8 +44,9 @@ func newImpairments() *impairments {
 // It takes no lock.
 func (m *Member) ImpairmentState() *impairment.State { return m.log.impairments.state.Load() }
 
-// ImpairmentStatus is like Impaired, but for status reports. fresh is false if this broker has not heard
-// from a controller for impairmentStateTTL, in which case the current state is unknown.
+// ImpairmentStatus is like ImpairmentState, but for status reports. fresh is false if this broker
+// has not heard from a controller for impairmentStateTTL, in which case the current state is
+// unknown.
 func (m *Member) ImpairmentStatus() (s impairment.State, fresh bool) {
 	x := m.log.impairments
 	x.mu.Lock()

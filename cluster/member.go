@@ -19,8 +19,8 @@ import (
 )
 
 // Member manages this broker's membership of the cluster. It registers the broker, sends and
-// responds to heartbeats, holds the Lease, assigns producer ids and proposes the ISRs of the
-// partitions that this broker leads. NextProducerID requires Cluster.Run.
+// responds to heartbeats, holds the LeadershipLease, assigns producer ids and proposes the ISRs of
+// the partitions that this broker leads. NextProducerID requires Cluster.Run.
 type Member struct {
 	o        Options
 	log      *metadataLog
@@ -40,7 +40,7 @@ type Member struct {
 		sync.Mutex
 		incarnation uuid.UUID                // zero until Register has succeeded
 		registered  *metadata.RegisterBroker // the command that registered this broker, or nil
-		intactSince uint64                   // see IntactSince
+		intactSince uint64                   // see LogsIntactSince
 		leaving     bool
 	}
 }

@@ -71,7 +71,7 @@ func (m *Member) Deregister(ctx context.Context) {
 	}
 }
 
-// drain moves the leaderships off a broker, for Admin.Drain and Member.Leave.
+// drain moves the leaderships off a broker, for Admin.Drain and Member.ControlledShutdown.
 func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
 	on bool,
 ) (stuck []controller.TopicPartition, err error) {

@@ -26,7 +26,7 @@ const (
 	runTag        = 10006 // FetchFlowCredit for a fetched partition, FetchStreamPosition in its result
 )
 
-// agreedStartTag holds an AgreedStart. In a response it is followed by a flag that asks the
+// agreedStartTag holds an AgreedLogStart. In a response it is followed by a flag that asks the
 // follower to rebuild its log.
 const agreedStartTag = 10007
 

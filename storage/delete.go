@@ -18,7 +18,7 @@ import (
 
 // DeleteLog removes a partition. Its log fails all further calls, and its directory is renamed
 // immediately and unlinked after file.delete.delay.ms. Reads in flight complete. Deleting an
-// unknown partition is not an error. While the disk is stalled, Delete and QuarantineLogs return
+// unknown partition is not an error. While the disk is stalled, DeleteLog and QuarantineLogs return
 // immediately and take effect when the stall ends.
 func (d *Dirs) DeleteLog(tp files.TopicPartition) error { return d.remove(tp, files.DirSuffixDelete) }
 
@@ -177,7 +177,7 @@ type deletedDir struct {
 // deletionQueue holds the directories of deleted partitions in one log directory until they are
 // unlinked.
 //
-// A deletion has two steps, because unlinking large files is slow. Delete only renames the
+// A deletion has two steps, because unlinking large files is slow. DeleteLog only renames the
 // directory, which immediately makes the partition's name available again. runDeletions unlinks the
 // directory after file.delete.delay.ms. The new name identifies the directory as deleted, so the
 // queue need not be persisted: the next startup finds the remaining directories. While the disk is

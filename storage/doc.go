@@ -9,7 +9,7 @@
 // # Data loss
 //
 // This package collects evidence that a log directory has lost records, marks the affected logs,
-// and stores data loss reports (loss_*.go) and stray logs (strays*.go). These are steps of a
+// and stores data loss reports (loss_*.go) and stray logs (stray*.go). These are steps of a
 // mechanism that spans several packages. The package comment of storage/incomplete gives an
 // overview of all of it.
 //

@@ -103,9 +103,9 @@ func (l *retainedList) topics() [][]*RetainedLog {
 	return slices.Collect(maps.Values(l.mu.byTopic))
 }
 
-// DeleteAndRetain is like Delete, but keeps the log for DeleteGrace, and adds a file with the given
-// name and content to its directory. After an error the log may still be in service, and the caller
-// must delete it.
+// DeleteAndRetain is like DeleteLog, but keeps the log for DeleteGrace, and adds a file with the
+// given name and content to its directory. After an error the log may still be in service, and the
+// caller must delete it.
 func (d *Dirs) DeleteAndRetain(tp files.TopicPartition, name string, content []byte) error {
 	s, err := d.table.acquire(tp)
 	if err != nil {

@@ -26,8 +26,8 @@ const (
 	DurabilitySynced
 )
 
-// PartitionsToSync returns the partitions to sync before t is committed: those that are not Synced, unless
-// all are DurabilityCached.
+// PartitionsToSync returns the partitions to sync before t is committed: those that are not
+// DurabilitySynced, unless all are DurabilityCached.
 func PartitionsToSync(t *metadata.Txn, durabilityOf func(topic uuid.UUID) Durability) []metadata.TxnPartition {
 	var unsynced []metadata.TxnPartition
 	var current, highest Durability

@@ -1,6 +1,6 @@
 // Package txn implements the state machine of transactions: which producer owns a transactional id,
 // which partitions are in its transaction, and how the transaction ends. The state is a
-// metadata.Txn in the metadata image. Rules turns a request into a command, the coordinator
+// metadata.Txn in the metadata image. StateMachine turns a request into a command, the coordinator
 // proposes that command to the metadata log, and every broker applies it. A new coordinator
 // therefore has no state to load. Each command carries the revision that it was based on, so if two
 // brokers decide concurrently, only one command is applied, and the other broker decides again.

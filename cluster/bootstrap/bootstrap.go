@@ -3,9 +3,10 @@
 // the step that nextStep chooses. The result is stored in cluster.json; see Membership.
 //
 // With --bootstrap-expect, exactly one cluster results, in any order of startups and crashes. One
-// broker, the initiator, first asks each founding member for a Promise to form this cluster and no
-// other. A member holds one promise at a time, and syncs it to disk before it responds. Only when
-// all members have promised does the initiator write the first entry of the metadata log.
+// broker, the initiator, first asks each founding member for a FormationPromise to form this
+// cluster and no other. A member holds one promise at a time, and syncs it to disk before it
+// responds. Only when all members have promised does the initiator write the first entry of the
+// metadata log.
 package bootstrap
 
 import (

@@ -166,7 +166,7 @@ func (w *simNetwork) intN(n int) int {
 
 var errLost = errors.New("lost")
 
-// RequestPromise implements Peers. The request or the response may be lost.
+// RequestPromise implements PeerCaller. The request or the response may be lost.
 func (l *process) RequestPromise(_ context.Context, addr string, p FormationPromise) (string, error) {
 	w := l.host.simNetwork
 	time.Sleep(time.Millisecond)
@@ -205,10 +205,10 @@ func (p *process) join(addr string, q JoinRequest) (JoinResponse, error) {
 	return a, nil
 }
 
-// peers adapts a process to Peers, whose Join differs from that of Gossip.
+// peers adapts a process to PeerCaller, whose Join differs from that of Gossip.
 type peers struct{ *process }
 
-// Join implements Peers.
+// Join implements PeerCaller.
 func (p peers) Join(_ context.Context, addr string, q JoinRequest) (JoinResponse, error) {
 	return p.join(addr, q)
 }

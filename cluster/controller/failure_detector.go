@@ -46,7 +46,7 @@ type FenceDecision struct {
 
 // FailureDetector is the controller's failure detector. A broker is considered dead immediately if its
 // process exits, and after a timeout if its heartbeats stop. Gossip only shortens that timeout.
-// Liveness is not safe for concurrent use.
+// FailureDetector is not safe for concurrent use.
 type FailureDetector struct {
 	processes map[metadata.Member]*processLiveness
 	since     time.Time // silence before this time does not count

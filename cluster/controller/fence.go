@@ -13,7 +13,8 @@ type TopicPartition struct {
 }
 
 // FenceBroker returns the command that fences a broker. The broker loses its leaderships and leaves every ISR that has another member.
-// Below min.insync.replicas it joins the ELR (KIP-966). Fence returns false if it is unregistered or already fenced.
+// Below min.insync.replicas it joins the ELR (KIP-966). FenceBroker returns false if it is
+// unregistered or already fenced.
 func (v View) FenceBroker(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	fences, _ := v.FenceBrokers([]FenceDecision{{Member: v.member(id)}})
 	if len(fences) == 0 {

@@ -6,7 +6,7 @@
 // commit waits for the followers' disks. Every run therefore follows these rules:
 //
 //   - A topic counts as synced while it uses fsync on this broker and on every broker that leads a
-//     partition (Tracker). A default that a leader has not reported counts as cache.
+//     partition (SyncedTopicTracker). A default that a leader has not reported counts as cache.
 //   - The broker stores the set of synced topics. It adds a topic only after it has synced the
 //     topic's logs, and removes a topic before it acts on the metadata that ends the guarantee.
 //   - After a power loss, the broker registers complete logs only for the stored set

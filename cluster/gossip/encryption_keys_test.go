@@ -46,7 +46,7 @@ func TestEachJoinAddressThatFailsHasAReason(t *testing.T) {
 		with(Options{Keys: key(1), Label: "other"}).Addr(): differs,
 		net.JoinHostPort("127.0.0.1", "0"):                 "connection refused",
 	} {
-		_, _ = g.Join(t.Context(), []string{addr}) // Failures has the outcome
+		_, _ = g.Join(t.Context(), []string{addr}) // JoinFailures has the outcome
 		got := strings.Join(g.JoinFailures([]string{addr}), "")
 		if want == "" && got != "" || want != "" && (!strings.HasPrefix(got, addr) || !strings.Contains(got, want)) {
 			t.Errorf("%s: %q, want %q", addr, got, want)

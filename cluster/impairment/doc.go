@@ -2,11 +2,11 @@
 // and bad links between brokers. It does no I/O.
 //
 // Each broker's Observer schedules probes of the other brokers and tracks the disk's sync latency,
-// and its Report is sent with the heartbeats. The controller's Detector compares the reports and
-// produces a State, which is sent back with the responses. Package controller changes leaders and
-// ISRs based on that State, and leaders use it to decide which followers may join the ISR. Nothing
-// is stored: a new controller starts with the last State that it received, and soon has fresh
-// reports.
+// and its HealthReport is sent with the heartbeats. The controller's Detector compares the reports
+// and produces a State, which is sent back with the responses. Package controller changes leaders
+// and ISRs based on that State, and leaders use it to decide which followers may join the ISR.
+// Nothing is stored: a new controller starts with the last State that it received, and soon has
+// fresh reports.
 //
 // The evidence comes from probes and not from replication, for two reasons. A broker whose work has
 // been moved away would look healthy, get its work back, and stall the producers again. And the

@@ -221,7 +221,7 @@ func (o *Observer) RecordMetadataProgress(applied, controller uint64, now time.T
 	return follows
 }
 
-// Report returns what was measured up to the last Tick. The caller adds Report.DiskFault.
+// Report returns what was measured up to the last Tick. The caller adds HealthReport.DiskFault.
 func (o *Observer) Report() HealthReport {
 	r := HealthReport{MetadataStall: o.appliedAt.Sub(o.behindSince), SyncLatency: o.syncTime(), TimerDelay: o.late, Load: o.load.rates()}
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// EncodeCommands writes commands as one entry of the Raft log. Entries may be concatenated: Decode then reads the commands of all of them.
+// EncodeCommands writes commands as one entry of the Raft log. Entries may be concatenated:
+// DecodeCommands then reads the commands of all of them.
 func EncodeCommands(cs []Command) []byte {
 	e := &PbEntry{Commands: make([]*PbCommand, len(cs))}
 	for i, c := range cs {

@@ -66,7 +66,7 @@ func (c *Ingest) Ending() bool { return c != nil && c.Phase == IngestPhaseEnding
 // again. A replica cannot detect that from leader epochs, because the source may use the same
 // epochs for different records. So each replica truncates its log according to this record before
 // it leads or follows, however late it returns. The record is therefore kept after the ingest has
-// ended. The zero Rewind means that there was no truncation.
+// ended. The zero IngestRewind means that there was no truncation.
 type IngestRewind struct {
 	Epoch LeaderEpoch // the first leader epoch after the truncation
 	// Previous is the Epoch of the previous truncation, or 0. A replica that has missed that

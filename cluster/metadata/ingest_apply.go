@@ -51,8 +51,8 @@ func (im *Image) recordDeletedTopicEpoch(t *Topic) {
 }
 
 // markNewPartitionsIngesting gives new partitions the ingest state c, unless c is nil. Their
-// replicas begin by truncating (see Rewind), because a broker that was down may still have a log of
-// a deleted topic with the same id.
+// replicas begin by truncating (see IngestRewind), because a broker that was down may still have a
+// log of a deleted topic with the same id.
 func (im *Image) markNewPartitionsIngesting(partitions []Partition, c *Ingest) (Delta, error) {
 	if c == nil {
 		return Delta{}, nil

@@ -15,7 +15,8 @@ func (h ingestHistory) sum() uint64 {
 	return s.sum()
 }
 
-// addIngestState adds a partition's ingest state and its last truncation (Rewind) to the hash.
+// addIngestState adds a partition's ingest state and its last truncation (IngestRewind) to the
+// hash.
 func (h *hasher) addIngestState(p *Partition) {
 	if c := p.Ingest; c != nil {
 		h.addUint(13, uint64(c.Phase))

@@ -30,7 +30,7 @@ type followerLane struct {
 	updateAt    time.Time       // when the first delay of a cursor in ready ends
 	urgent      int             // how many cursors in ready have records or an error
 	forced      bool            // send the next response immediately, even if empty
-	wake        func(time.Time) // see Wait; nil if no fetch waits
+	wake        func(time.Time) // see NotifyWhenResponseDue; nil if no fetch waits
 	notifiedDue time.Time       // the time that was last passed to wake
 }
 
@@ -188,9 +188,9 @@ func (f *FollowerSession) IsResponseDue(lane replication.FetchLane, deadline tim
 	return time.Until(f.mu.lanes[lane].due(deadline)) <= 0
 }
 
-// NotifyWhenResponseDue calls wake with the time at which a lane's next response is due. Until the next Read, it
-// calls wake again whenever that time becomes earlier. wake is called under a lock and must not
-// block.
+// NotifyWhenResponseDue calls wake with the time at which a lane's next response is due. Until the
+// next BuildResponse, it calls wake again whenever that time becomes earlier. wake is called under
+// a lock and must not block.
 func (f *FollowerSession) NotifyWhenResponseDue(lane replication.FetchLane, deadline time.Time, wake func(due time.Time)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

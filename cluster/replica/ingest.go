@@ -44,7 +44,7 @@ type IngestState struct {
 	Bytes int64
 	// CompactedTo is how far compaction has reached in this replica; see commitlog.Compactor.CompactedUpTo.
 	CompactedTo int64
-	// Blocked is the error that AppendIngested would return now, or nil if it would accept batches.
+	// Blocked is the error that Append would return now, or nil if it would accept batches.
 	Blocked error
 }
 

@@ -9,7 +9,7 @@ import (
 
 // IsLeadershipConfirmed reports whether this broker leads, and its followers or the controller have recently
 // confirmed that. An unconfirmed leader may have been replaced, so it must not report a stale log
-// end or an offset as out of range. Confirmed does not wait.
+// end or an offset as out of range. IsLeadershipConfirmed does not wait.
 func (p *Partition) IsLeadershipConfirmed() bool {
 	r := p.role.Load()
 	if len(r.meta.Replicas) == 1 {
@@ -19,9 +19,9 @@ func (p *Partition) IsLeadershipConfirmed() bool {
 	return err == nil && s.Reason == replication.UnconfirmedReasonNone
 }
 
-// AwaitLeadershipConfirmed waits until Confirmed is true, or the leadership has ended or expired. That can
-// take seconds, so call it only for a client's request, and never from a handler of the cluster
-// port.
+// AwaitLeadershipConfirmed waits until IsLeadershipConfirmed is true, or the leadership has ended
+// or expired. That can take seconds, so call it only for a client's request, and never from a
+// handler of the cluster port.
 //
 // Errors: *NotLeaderError, *files.OfflineError.
 func (p *Partition) AwaitLeadershipConfirmed() error {

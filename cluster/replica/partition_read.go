@@ -522,9 +522,9 @@ func (p *Partition) CompactionRemovals() (below, version int64) {
 }
 
 // VerifyLeader reports whether this broker is certainly still the leader: no other leader can have
-// committed anything before the call. Confirmed is weaker, because it stays true for a moment after
-// a network partition. VerifyLeader waits for a round trip to the followers, so a handler of the
-// cluster port that calls it needs a connection of its own.
+// committed anything before the call. IsLeadershipConfirmed is weaker, because it stays true for a
+// moment after a network partition. VerifyLeader waits for a round trip to the followers, so a
+// handler of the cluster port that calls it needs a connection of its own.
 func (p *Partition) VerifyLeader() bool {
 	r := p.role.Load()
 	if len(r.meta.Replicas) == 1 {

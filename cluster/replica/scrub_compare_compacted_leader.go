@@ -22,7 +22,7 @@ type KeyChecksumRequest struct {
 type KeyChecksumResponse struct {
 	Outcome KeyChecksumOutcome
 	// From is the first offset that was compared: that of the request, or the leader's log start
-	// offset if that is higher. From and Progress are set unless the request is pending or
+	// offset if that is higher. From and CommitState are set unless the request is pending or
 	// rejected.
 	From int64
 	commitlog.CommitState

@@ -54,14 +54,14 @@ type Options struct {
 	// Dial opens a connection to another broker's cluster port, for the Kafka requests in
 	// broker.InternalAPIs.
 	Dial func(context.Context, metadata.BrokerID) (net.Conn, error)
-	// ChangeISR proposes ISRs of partitions that this broker leads: cluster.Cluster.ChangeISR.
+	// ChangeISR proposes ISRs of partitions that this broker leads: cluster.Member.ChangeISR.
 	ChangeISR func(context.Context, []controller.ISRChange) []error
 	// Resign resigns from the ISR and the leadership of partitions whose logs this broker cannot
-	// serve. See cluster.Cluster.Resign.
+	// serve. See cluster.Member.Resign.
 	Resign func(context.Context, []controller.TopicPartition) error
-	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
+	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Member.LeaveISR.
 	LeaveISR func(context.Context, []controller.TopicPartition) error
-	// TakeOver replaces leaders that are missing records: cluster.Cluster.TakeOver.
+	// TakeOver replaces leaders that are missing records: cluster.Member.TakeOver.
 	TakeOver func(context.Context, map[controller.TopicPartition]metadata.LeaderEpoch) error
 	// Impaired returns the controller's list of impaired brokers and links. If it is nil, nothing
 	// is impaired.

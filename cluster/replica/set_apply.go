@@ -274,7 +274,7 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 		if log != nil {
 			p.retainTombstones()
 			p.log.StartState().SetIsLeader(p.appliesRetention)
-			s.configureLog(p, im, m.Partitions[tp.Partition].Ingest) // Recover may have used older settings
+			s.configureLog(p, im, m.Partitions[tp.Partition].Ingest) // RecoverLogs may have used older settings
 		}
 		s.assignRole(p, im, m.Partitions[tp.Partition])
 		p.publish(s.fetchers)

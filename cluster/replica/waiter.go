@@ -8,9 +8,9 @@ import (
 )
 
 // Two kinds of requests wait on a partition: a produce with acks=all waits for the high watermark
-// (CommitWait), and a fetch waits for enough committed bytes (Waiter). Neither blocks a goroutine,
-// so the connection can continue with its next request. The caller owns the wait's memory, and the
-// partition only links it into a list under its lock.
+// (CommitWait), and a fetch waits for enough committed bytes (FetchWaiter). Neither blocks a
+// goroutine, so the connection can continue with its next request. The caller owns the wait's
+// memory, and the partition only links it into a list under its lock.
 //
 // Each wait ends exactly once. The goroutine that advances the high watermark or changes the role
 // collects the waits under the lock, and runs their callbacks after releasing it. A fetch counts
@@ -111,8 +111,8 @@ func finishCommitWaits(w *CommitWait) {
 }
 
 // FetchWaiter is one waiting ("parked") fetch, registered on every partition that it reads. It wakes
-// exactly once: when enough bytes are readable or a partition's role changes. Unpark then removes
-// it from all partitions.
+// exactly once: when enough bytes are readable or a partition's role changes. RemoveFromPartitions
+// then removes it from all partitions.
 type FetchWaiter struct {
 	// Wake is called exactly once per Arm, from whichever goroutine made the data readable, without a lock held. It must
 	// not block.

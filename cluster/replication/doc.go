@@ -29,8 +29,9 @@
 // # Followers
 //
 // A [Follower] is created for each log and each leader epoch, and advances through the phases that
-// [Phase] lists. For each fetch response it compares the ends of the two logs (divergence.go) and
-// their start offsets (log_start.go), and finds the records that only it has (quarantine.go).
+// [FollowerPhase] lists. For each fetch response it compares the ends of the two logs
+// (divergence.go) and their start offsets (log_start.go), and finds the records that only it has
+// (quarantine.go).
 //
 // Only the leader advances a partition's log start offset, in response to retention or a
 // DeleteRecords request. The followers then adopt the new value, which is called the agreed log
@@ -59,16 +60,16 @@
 //     request instead treats the records as lost by the leader, quarantines them, and continues
 //     with the cases below.
 //  5. The follower's metadata is stale, or the leader's log has just changed. The follower fetches
-//     again later (Wait).
+//     again later (ActionWait).
 //  6. The leader has the next record that the follower needs only in the object store, or has
 //     deleted it. The follower deletes its own records, which is no reason to quarantine them. It
 //     resumes after the records in the object store (ActionRestartAtArchive), or at the leader's log
 //     start offset (ActionTruncateFully).
 //  7. Compaction has removed a tombstone or transaction marker that the follower never fetched, or
-//     the logs diverge within compacted records. The follower rebuilds its log (Rebuild).
+//     the logs diverge within compacted records. The follower rebuilds its log (ActionRebuild).
 //  8. The logs diverge. The follower uses leader epochs to find the point of divergence, and
-//     truncates its log there (Truncate).
-//  9. The logs match. The follower appends the records (Append).
+//     truncates its log there (ActionTruncate).
+//  9. The logs match. The follower appends the records (ActionAppend).
 package replication
 
 import (
@@ -105,8 +106,8 @@ type PartitionView struct {
 	OftenTrimmed bool
 }
 
-// PartitionViewOf returns the View of a partition's metadata. It sets all fields except Peers, MinInsync and
-// OftenTrimmed.
+// PartitionViewOf returns the PartitionView of a partition's metadata. It sets all fields except
+// Peers, MinInsync and OftenTrimmed.
 func PartitionViewOf(m *metadata.Partition) PartitionView {
 	return PartitionView{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,

@@ -11,13 +11,13 @@ import (
 // through the other phases in the following order. It never returns to an earlier phase, and can
 // skip any phase except PhasePreparing.
 //
-//   - Preparing: before its first fetch, the follower discards two kinds of uncommitted records.
-//     The first is records without a leader epoch. The second is records that it appended as a
-//     restarted leader, before it had compared its log with any other replica's.
-//   - Comparing: the follower fetches. If its log predates a metadata recovery, it first compares
-//     batches with the leader.
-//   - Matched: the batch comparison has succeeded, and the follower fetches.
-//   - Following: a fetch response has continued the follower's log. From now on, the follower
+//   - PhasePreparing: before its first fetch, the follower discards two kinds of uncommitted
+//     records. The first is records without a leader epoch. The second is records that it appended
+//     as a restarted leader, before it had compared its log with any other replica's.
+//   - PhaseComparingBatches: the follower fetches. If its log predates a metadata recovery, it
+//     first compares batches with the leader.
+//   - PhaseLogsMatched: the batch comparison has succeeded, and the follower fetches.
+//   - PhaseFollowing: a fetch response has continued the follower's log. From now on, the follower
 //     adopts the leader's log start offset without checking it.
 //   - PhaseAwaitingRebuild: the follower is missing old records, so it stops fetching and rebuilds its
 //     log.
@@ -27,9 +27,9 @@ type FollowerPhase uint8
 const (
 	PhasePreparing        FollowerPhase = iota // see Follower.InitialTruncation
 	PhaseComparingBatches                      // see Follower.CompareBatches
-	PhaseLogsMatched                           // entered by the action ActionFinishComparison
-	PhaseFollowing                             // entered by the action ActionAppend
-	PhaseAwaitingRebuild                       // entered by the action ActionStopAndRebuild
+	PhaseLogsMatched                           // entered by ActionFinishComparison
+	PhaseFollowing                             // entered by ActionAppend
+	PhaseAwaitingRebuild                       // entered by ActionStopAndRebuild
 )
 
 // Follower is the state machine that decides when a follower fetches, truncates or rebuilds its
@@ -49,10 +49,10 @@ type Follower struct {
 	// DeleteRecords request. That request waits for the ISR. It does not wait for the ELR, but it
 	// raises the leader's agreed log start offset.
 	leftISR, leftELR bool // whether the replica was outside the ISR, or outside both sets, in this epoch
-	oftenTrimmed     bool // as in View
+	oftenTrimmed     bool // as in PartitionView
 
-	// restarting is set while the caller executes a ActionRestartAtArchive. restarted is set afterwards,
-	// even after a failure, so that an empty log is then fetched from the leader.
+	// restarting is set while the caller executes an ActionRestartAtArchive. restarted is set
+	// afterwards, even after a failure, so that an empty log is then fetched from the leader.
 	restarting, restarted bool
 	quarantined           *QuarantineRange // the range that was last quarantined
 	rebuildAt             time.Time
@@ -106,8 +106,8 @@ func (f *Follower) InitialTruncation(log LogState, tail *LogTailVerification) Fo
 	return FollowerAction{Kind: ActionIgnore}
 }
 
-// NextAction returns what to do when a request is due: Wait, ActionRestartAtArchive, CompareBatches or
-// ActionSendFetch.
+// NextAction returns what to do when a request is due: ActionWait, ActionRestartAtArchive,
+// ActionCompareBatches or ActionSendFetch.
 func (f *Follower) NextAction(log LogState) FollowerAction {
 	switch {
 	case f.Paused():
@@ -127,7 +127,7 @@ func (f *Follower) NextFetch(log LogState) FetchRequest {
 }
 
 // BeginAction records that an action begins, and returns it. If the action may not begin yet, it
-// returns Quarantine or Wait instead.
+// returns ActionQuarantine or ActionWait instead.
 func (f *Follower) BeginAction(a FollowerAction) FollowerAction {
 	switch {
 	case f.Paused():
@@ -151,20 +151,20 @@ func (f *Follower) NeedsQuarantine(k QuarantineRange) bool {
 	return !k.Empty() && (f.quarantined == nil || *f.quarantined != k)
 }
 
-// MarkQuarantined records that a Quarantine action has succeeded.
+// MarkQuarantined records that an ActionQuarantine has succeeded.
 func (f *Follower) MarkQuarantined(k QuarantineRange) { f.quarantined = &k }
 
-// MarkRestartedAtArchive records that a ActionRestartAtArchive has ended, with or without success.
+// MarkRestartedAtArchive records that an ActionRestartAtArchive has ended, with or without success.
 func (f *Follower) MarkRestartedAtArchive() { f.restarting, f.restarted = false, true }
 
 // rebuildDelay leaves time for a proposal that is already in flight, with which the leader may be
 // adding the follower to the ISR.
 const rebuildDelay = time.Second
 
-// CheckRebuild is called after a ActionRebuild, a ActionStopAndRebuild or an action with Resign, while the
-// caller applies no metadata. It returns ActionRebuild if the log may be rebuilt now, and otherwise Wait.
-// A log must not be rebuilt while its replica could be elected. In the phase PhaseAwaitingRebuild no
-// further response arrives, so the caller must repeat the call itself.
+// CheckRebuild is called after an ActionRebuild, an ActionStopAndRebuild or an action with Resign,
+// while the caller applies no metadata. It returns ActionRebuild if the log may be rebuilt now, and
+// otherwise ActionWait. A log must not be rebuilt while its replica could be elected. In the phase
+// PhaseAwaitingRebuild no further response arrives, so the caller must repeat the call itself.
 func (f *Follower) CheckRebuild(log LogState, now time.Time) FollowerAction {
 	if f.phase == PhaseAwaitingRebuild && f.rebuildAt.IsZero() {
 		f.rebuildAt = now.Add(rebuildDelay)

@@ -10,7 +10,7 @@ type LogState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // the last batch's epoch; -1 if there is none
 	Eligible                  bool                 // the replica is in the ISR or the ELR
-	Ingesting                 bool                 // as in View
+	Ingesting                 bool                 // as in PartitionView
 
 	HasOpenTxn       bool  // the log has a transaction that is open, or whose marker is not committed
 	CompactedBelow   int64 // below this offset, compaction has dropped superseded records
@@ -88,13 +88,13 @@ type FollowerAction struct {
 	// removed. The caller must store it in the log before an ActionAppend writes anything, and also if
 	// the ActionAppend has no records.
 	InheritRemovals CompactionRemovals
-	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR, because it is
-	// missing committed records or its metadata is stale. The caller asks the controller to remove
-	// the replica from both.
+	// Resign marks an ActionWait that lasts until the replica has left the ISR and the ELR, because
+	// it is missing committed records or its metadata is stale. The caller asks the controller to
+	// remove the replica from both.
 	Resign bool
 }
 
-// ActionKind is the kind of an FollowerAction.
+// ActionKind is the kind of a FollowerAction.
 type ActionKind int
 
 // The kinds of actions. After ActionAppend, ActionTruncate, ActionTruncateFully, ActionIgnore and ActionFinishComparison, the
@@ -115,7 +115,7 @@ const (
 	// ActionStopAndRebuild is ActionRebuild for a log that is missing old records. The follower must stop
 	// fetching immediately.
 	ActionStopAndRebuild
-	ActionRetryFetch         // like Wait, but the leader must respond again even if nothing has changed
+	ActionRetryFetch         // like ActionWait, but the leader must respond again even if nothing has changed
 	ActionTakeOverLeadership // replace the leader, which is missing old records; otherwise like ActionRetryFetch
 	ActionSendFetch          // send Follower.NextFetch
 	ActionCompareBatches     // call Follower.CompareBatches

@@ -39,7 +39,7 @@ type Leader struct {
 	epochStart   int64 // the log's end when the leadership began
 	hw           int64
 	adoptedStart int64      // the highest agreed log start offset that a follower has reported
-	followers    []follower // all replicas but this one, in the order of View.Replicas
+	followers    []follower // all replicas but this one, in the order of PartitionView.Replicas
 
 	impaired func() *impairment.State // may be nil
 
@@ -153,7 +153,7 @@ type ISRChange struct {
 // ISRChangeReason is why a follower joins or leaves the ISR.
 type ISRChangeReason int
 
-// The reasons for an ISR change. CaughtUp adds a follower, and the others remove one.
+// The reasons for an ISR change. ISRReasonCaughtUp adds a follower, and the others remove one.
 const (
 	ISRReasonCaughtUp    ISRChangeReason = iota
 	ISRReasonLagging                     // the follower has not caught up for replica.lag.time.max.ms
@@ -177,8 +177,8 @@ const (
 	ProposalUncertain                        // the change may have been applied, or may still be
 )
 
-// Update applies a newer View of the same leader epoch. It ignores a View with an older partition
-// epoch.
+// Update applies a newer PartitionView of the same leader epoch. It ignores a view with an older
+// partition epoch.
 func (l *Leader) Update(v PartitionView, now time.Time) LeaderActions {
 	if v.LeaderEpoch != l.view.LeaderEpoch || v.PartitionEpoch < l.view.PartitionEpoch {
 		return l.computeEffects(false, now)

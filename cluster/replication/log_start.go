@@ -119,8 +119,9 @@ func (f *Follower) extendQuarantine(quarantine QuarantineRange, missing incomple
 	return quarantine
 }
 
-// IsTopicOftenTrimmed returns the value of View.OftenTrimmed. A mirror topic follows the log start offset
-// of its source, and Kafka Streams trims its repartition topics, for which it turns retention off.
+// IsTopicOftenTrimmed returns the value of PartitionView.OftenTrimmed. A mirror topic follows the
+// log start offset of its source, and Kafka Streams trims its repartition topics, for which it
+// turns retention off.
 func IsTopicOftenTrimmed(im *metadata.Image, topic string, m *metadata.Partition) bool {
 	own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	return m.Ingest != nil || own["retention.ms"] == "-1"

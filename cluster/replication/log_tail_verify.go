@@ -31,7 +31,7 @@ func (t LogTailVerification) shorterThan(q FetchRequest) bool {
 	return t.led && (q.LastEpoch > t.inherited.Epoch || q.LastEpoch == t.inherited.Epoch && q.From > t.inherited.End)
 }
 
-// CaughtUp reports whether no records are missing at the end of the log after an ActionAppend action that
+// CaughtUp reports whether no records are missing at the end of the log after an ActionAppend that
 // wrote the given number of bytes: the log has reached the leader's high watermark, and has all
 // records of earlier leader epochs.
 func (f *Follower) CaughtUp(a FollowerAction, bytes int, log LogState) bool {

@@ -7,7 +7,7 @@ import "github.com/karstlog/karst/storage/incomplete"
 // follower therefore also considers three signs from the leader: an incomplete.LossPoint that is
 // new to the follower, a metadata recovery, and an unverified log end.
 
-// QuarantineRange is the tail of a follower's log that must be copied into a stray log before an
+// QuarantineRange is the tail of a follower's log that must be copied into a stray log before a
 // FollowerAction is executed. The zero value is empty.
 type QuarantineRange struct {
 	incomplete.Range

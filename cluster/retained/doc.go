@@ -17,8 +17,8 @@
 // responses.
 //
 //	metadata_observer.go  collects the deletions and outcomes from the metadata log
-//	retain_logs.go    takes the logs out of service, and writes the notes
-//	server.go    handles the requests of other brokers
-//	client.go    calls all brokers
-//	deleted_topic.go     merges their responses
+//	retain_logs.go        takes the logs out of service, and writes the notes
+//	server.go             handles the requests of other brokers
+//	client.go             calls all brokers
+//	deleted_topic.go      merges their responses
 package retained

@@ -43,7 +43,7 @@ type outcome struct {
 	txn   *wire.PbRetainedTxn
 }
 
-// NewMetadataObserver returns the Observer of the broker self.
+// NewMetadataObserver returns the MetadataObserver of the broker self.
 func NewMetadataObserver(self metadata.BrokerID) *MetadataObserver {
 	o := &MetadataObserver{self: self, wake: make(chan struct{}, 1)}
 	o.mu.deletions, o.mu.lastWithName = map[uuid.UUID]*deletion{}, map[string]uuid.UUID{}

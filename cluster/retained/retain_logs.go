@@ -106,7 +106,7 @@ func (s *Service) dropEmptyTopics(ctx context.Context) {
 	}
 }
 
-// noteOutcomes writes the outcomes of transactions that the Observer has collected.
+// noteOutcomes writes the outcomes of transactions that the MetadataObserver has collected.
 func (s *Service) noteOutcomes(ctx context.Context) {
 	s.writing.Lock()
 	defer s.writing.Unlock()

@@ -3,8 +3,9 @@
 // web console.
 //
 // Each connection, called a stream, begins with a handshake in which the dialer sends the kind of
-// stream and both sides exchange their Identity. Except on join streams, both sides check that they
-// belong to the same cluster. Transport.Listener returns the accepted streams of one kind.
+// stream and both sides exchange their BrokerIdentity. Except on join streams, both sides check
+// that they belong to the same cluster. Transport.Listener returns the accepted streams of one
+// kind.
 //
 // Transport.Call pipelines requests over one shared control connection for each broker, and a
 // Client has a dedicated connection. The transport also detects that a peer's process has exited

@@ -1,8 +1,8 @@
-// Package wire defines the RPCs that brokers send each other on the cluster port. Each one is a
+// Package wire defines the calls that brokers send each other on the cluster port. Each one is an
 // RPC with protobuf bodies in Kafka's framing, and has an API key that Apache Kafka will never
 // use. They are served only on the cluster port, never to clients.
 //
-// To add a call, define its messages in a .proto file, and declare a RPC for it in the Go file
+// To add a call, define its messages in a .proto file, and declare an RPC for it in the Go file
 // that generates them.
 package wire
 

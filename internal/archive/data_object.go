@@ -87,9 +87,9 @@ func (x *DataObjectIndex) FindBlock(offset int64) int {
 // batches: the caller writes them to the object, back to back, followed by the index. The zero
 // value is ready to use.
 type DataObjectBuilder struct {
-	BlockBytes int64 // the size limit of a block; 0 means the constant BlockBytes
+	BlockBytes int64 // the size limit of a block; 0 means the constant MaxBlockBytes
 	blocks     []Block
-	aborted    []files.AbortedTxn // see Replay
+	aborted    []files.AbortedTxn // see ApplyToProducerState
 }
 
 // Add adds the next batch. It verifies the batch's checksum, so that corruption on a disk does not
@@ -134,8 +134,8 @@ func (w *DataObjectBuilder) Bytes() int64 {
 }
 
 // Finish returns the data object's catalog entry and the bytes of its index. At least one batch
-// must have been added. aborted and the transactions that Replay has recorded become Index.Aborted.
-// The caller sets UploadedMillis and Merges.
+// must have been added. aborted and the transactions that ApplyToProducerState has recorded become
+// DataObjectIndex.Aborted. The caller sets UploadedMillis and Merges.
 func (w *DataObjectBuilder) Finish(
 	id metadata.PartitionID, name metadata.ObjectName, aborted []files.AbortedTxn,
 ) (DataObject, []byte) {

@@ -51,7 +51,7 @@ import (
 //     index, largest timestamp*, time of upload*, lowest first offset of its aborted transactions
 //     or -1, number of merges. A field with a star is the difference from the previous entry's end
 //     offset, timestamp or time of upload. An entry with -1 merges references no object; see
-//     Placeholder.
+//     LostDataPlaceholder.
 //   - A backup range: topic id, partition, start offset, end offset, 1 if it is lagging, and a
 //     pointer.
 //   - A pointer: the catalog's name and size; the start offset, end offset, last leader epoch,

@@ -86,8 +86,8 @@ func (k ObjectKey) String() string {
 	return prefix + FormatObjectName(k.Name) + "." + string(k.Kind)
 }
 
-// ParseObjectKey accepts only what Key.String writes. An object with any other key may belong to somebody
-// else, so Karst never deletes it.
+// ParseObjectKey accepts only what ObjectKey.String writes. An object with any other key may belong
+// to somebody else, so Karst never deletes it.
 func ParseObjectKey(s string) (ObjectKey, bool) {
 	parts := strings.Split(s, "/")
 	name, kind, _ := strings.Cut(parts[len(parts)-1], ".")

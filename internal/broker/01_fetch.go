@@ -15,8 +15,8 @@ import (
 
 // Fetch, key 1, versions 0-18. The handler responds immediately if min bytes are available, a
 // partition has an error or max wait is 0. Otherwise the fetch parks, like a delayed fetch in
-// Kafka's purgatory: one Waiter watches all its partitions until the deadline, and the fetch reads
-// again when it is woken.
+// Kafka's purgatory: one replica.FetchWaiter watches all its partitions until the deadline, and the
+// fetch reads again when it is woken.
 //
 // All bytes in the logs count as available, including those that do not fit into this response. As
 // in Kafka, records in a later segment or in the archive always satisfy min bytes; archived records

@@ -10,7 +10,7 @@
 //   - Authorizer enforces ACLs and writes the audit log (authz*.go). permissions.go lists the
 //     permissions that each API requires.
 //   - Quotas throttles clients (quotas.go).
-//   - EventRecorder adds administrative changes to the cluster's event history (events*.go).
+//   - EventRecorder adds administrative changes to the cluster's event history (event*.go).
 //   - ErrorRecorder counts error responses for the health checks (error_stats.go).
 package broker
 

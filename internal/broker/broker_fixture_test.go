@@ -138,7 +138,7 @@ type fixedQuorum struct {
 
 func (q fixedQuorum) Image() *metadata.Image { return q.im }
 
-// noIDs in testBroker.ids makes ProducerID fail.
+// noIDs in testBroker.ids makes NextProducerID fail.
 const noIDs = -5
 
 // NextProducerID counts up.

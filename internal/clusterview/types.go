@@ -203,7 +203,7 @@ type TopicLag struct {
 
 // Position is a group's progress in a partition.
 type Position struct {
-	Committed Count `json:"committed"` // for a share group, its start offset; Unknown: none
+	Committed Count `json:"committed"` // for a share group, its start offset; UnknownCount: none
 	End       Count `json:"end"`
 	Lag       Count `json:"lag"`
 	TimeLagMs Count `json:"time_lag_ms"`

@@ -106,7 +106,7 @@ func (p *parser) store() ObjectStore {
 	return s
 }
 
-// StoreLocation is a parsed Store.URL.
+// StoreLocation is a parsed ObjectStore.URL.
 type StoreLocation struct {
 	Bucket string // empty: a directory
 	Path   string // the directory, or the prefix without slashes around it

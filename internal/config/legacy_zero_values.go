@@ -10,9 +10,9 @@ import (
 // Earlier releases interpreted 0 as "no limit" in a few options where Kafka takes it literally. An
 // upgrade must not stop producers, lock out clients or delete records. So a legacy zero, which is a
 // 0 that such a release stored or that is in a broker's file, keeps its old meaning and is reported
-// as Outdated. A 0 that a client sets now is stored as exactZero, which has Kafka's meaning. The
-// two differ only in their text, so the metadata log needs no new command, and earlier releases can
-// still read the value.
+// as a ProblematicSetting. A 0 that a client sets now is stored as exactZero, which has Kafka's
+// meaning. The two differ only in their text, so the metadata log needs no new command, and earlier
+// releases can still read the value.
 
 // exactZero is the stored spelling of a 0 that really means zero. It differs from a stored "0",
 // which keeps the meaning that earlier releases gave it. Clients see "0".
@@ -102,8 +102,8 @@ func (p *parser) maxConnectionsPerIP() int32 {
 const perIPOption, overridesOption = "max.connections.per.ip", "max.connections.per.ip.overrides"
 
 // LegacyZeroSettings lists the effective settings whose value 0 is still interpreted as earlier releases did.
-// It includes a topic's settings if l.Topic is set; Outdated.Source distinguishes those from the
-// broker's.
+// It includes a topic's settings if l.Topic is set; ProblematicSetting.Source distinguishes those
+// from the broker's.
 func (l *Layers) LegacyZeroSettings() (found []ProblematicSetting) {
 	topic, broker := &parser{layers: l, scope: ScopeTopic}, &parser{layers: l, scope: ScopeBroker}
 	add := func(s Synonym, reason, fix string) {

@@ -22,9 +22,9 @@ func (p *parser) metrics() Metrics {
 
 // ClientMetrics is a subscription to the metrics of clients (KIP-714).
 type ClientMetrics struct {
-	Metrics  []string      // metrics
-	Match    []string      // match
-	Interval time.Duration // interval.ms
+	Metrics  []string      // the setting "metrics": prefixes of metric names
+	Match    []string      // the setting "match": patterns that select the clients
+	Interval time.Duration // the setting "interval.ms"
 }
 
 // ParseClientMetrics reads settings that were checked when they were stored.

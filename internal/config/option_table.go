@@ -196,7 +196,7 @@ func parseOption(f []string) (Option, error) {
 	return o, err
 }
 
-// treatmentWords are the spellings of each Treatment in options.tsv.
+// treatmentWords are the spellings of each SupportLevel in options.tsv.
 var treatmentWords = [...]string{"", "honour", "later", "ignore", "hidden"}
 
 // unitOf derives the unit from the name, following Kafka's naming convention.

@@ -36,8 +36,8 @@ func (o Option) Check(value string) error {
 }
 
 // Canonical validates a value and returns the form that is used for parsing and comparing: trimmed,
-// with numbers bare and in the option's unit, and lists joined by commas without spaces. Text
-// returns the form to display, and StoredText the form to store.
+// with numbers bare and in the option's unit, and lists joined by commas without spaces.
+// DisplayText returns the form to display, and StoredText the form to store.
 func (o Option) Canonical(value string) (string, error) {
 	v := strings.TrimSpace(value)
 	out, reason := o.parse(v)
@@ -249,8 +249,9 @@ func isDecimal(v string) bool {
 	return err == nil && strings.Trim(v, "0123456789.eE+-") == ""
 }
 
-// StoredText validates a value and returns the text to store. That is the result of Text, except that
-// a 0 becomes exactZero for the options in which earlier releases gave 0 another meaning.
+// StoredText validates a value and returns the text to store. That is the result of DisplayText,
+// except that a 0 becomes exactZero for the options in which earlier releases gave 0 another
+// meaning.
 func (o Option) StoredText(value string) (string, error) {
 	text, err := o.DisplayText(value)
 	if text == "0" && hasExactZero(o.Name) {

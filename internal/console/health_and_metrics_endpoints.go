@@ -1,17 +1,17 @@
 // Package console implements a broker's HTTP port: health checks, metrics and the web console.
 //
-// Handler serves /healthz, /readyz, /metrics and pprof. Pages serves the web console. Its routes
-// authenticate the user, and then fill a page.Page from the cluster view and from Kafka requests.
-// Those requests are sent with the user's permissions, and changes run through package ops, as they
-// do in kctl.
+// Handler serves /healthz, /readyz, /metrics and pprof. NewPagesHandler returns the handler of the
+// web console. Its routes authenticate the user, and then fill a page.Page from the cluster view
+// and from Kafka requests. Those requests are sent with the user's permissions, and changes run
+// through package ops, as they do in kctl.
 //
 // Every page works as plain HTML. A live page fetches its own URL again and patches the
 // differences, so there is no build step and no second API.
 //
-// Gate authenticates the requests to the HTTP API and the schema registry. Every authenticated
-// request is watched for revocation and expiry by the same checks as Kafka connections. When its
-// credentials become invalid, its body and its response are closed, so no handler can omit the
-// check.
+// APIAuthMiddleware authenticates the requests to the HTTP API and the schema registry. Every
+// authenticated request is watched for revocation and expiry by the same checks as Kafka
+// connections. When its credentials become invalid, its body and its response are closed, so no
+// handler can omit the check.
 package console
 
 import (

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// NextDeadline returns when to call Tick, on Now.Mono, or false if there is no deadline. The time may be early; Tick then
-// does nothing and the next deadline is exact.
+// NextDeadline returns when to call Tick, on ClockReading.Mono, or false if there is no deadline.
+// The time may be early; Tick then does nothing and the next deadline is exact.
 func (g *Group) NextDeadline() (time.Duration, bool) {
 	next, ok := g.classic.wake, g.classic.wake != never
 	if m := g.runner.members; m != nil {

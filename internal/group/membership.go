@@ -48,7 +48,7 @@ type CommitValidator interface {
 }
 
 // ClassicCompatible is a Membership that also serves members of the classic protocol: its Decide
-// receives *Join, *Sync, *Heartbeat and *Leave.
+// receives *JoinRequest, *SyncRequest, *HeartbeatRequest and *LeaveRequest.
 type ClassicCompatible interface {
 	// Upgrade takes over the members of a classic group. protocols maps each member id to the
 	// protocols that the member supports.
@@ -71,7 +71,7 @@ type MembershipRequest struct {
 
 func (*MembershipRequest) isRequest() {}
 
-// Type is the group's type; Classic if it does not exist.
+// Type is the group's type; TypeClassic if it does not exist.
 func (g *Group) Type() Type { return g.runner.typ }
 
 // MembershipAs returns the group's Membership for reading, which is nil for TypeClassic. It fails with ErrNotFound unless the group has type t.

@@ -93,8 +93,8 @@ func (rs CompactedRecords) keys() []RecordKey {
 	})
 }
 
-// compactRecords holds the same data as Records, in the memory-efficient form in which a Group
-// stores it.
+// compactRecords holds the same data as CompactedRecords, in the memory-efficient form in which a
+// Group stores it.
 type compactRecords struct{ SmallMap[RecordKey, []byte] }
 
 func (rs *compactRecords) set(k RecordKey, value []byte) {

@@ -10,7 +10,7 @@ import (
 type membershipRunner struct {
 	g         *Group
 	typ       Type
-	members   Membership     // nil: Classic
+	members   Membership     // nil: TypeClassic
 	latest    compactRecords // the stored records, with the writes in flight applied
 	lastWrite WriteID        // the newest write that changed latest
 	jobs      []*BackgroundJob

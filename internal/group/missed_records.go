@@ -56,8 +56,8 @@ type DismissLossesRequest struct{ ThroughMs int64 }
 
 func (*DismissLossesRequest) isRequest() {}
 
-// ErrDismissBlockedByCommit asks the caller to retry a DismissLossesRequest request. The group's next commit
-// will store the dismissal.
+// ErrDismissBlockedByCommit asks the caller to retry a DismissLossesRequest. The group's
+// next commit will store the dismissal.
 var ErrDismissBlockedByCommit = errors.New("an offset commit for the group is in progress; try again")
 
 // activitySaver is a Membership that can write the record with its Activity again.

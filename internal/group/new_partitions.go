@@ -81,7 +81,7 @@ func (s *MembershipStep) EncodedPartitionCounts() codec.Writer {
 type trackedTopics struct {
 	counts   PartitionCounts // may be ahead of the log
 	stale    bool
-	resumeAt time.Duration // on Now.Mono; nothing is written until then. 0: no backoff
+	resumeAt time.Duration // on ClockReading.Mono; nothing is written until then. 0: no backoff
 }
 
 // PartitionCountsStale reports whether the driver must call SyncPartitionCounts. The driver checks

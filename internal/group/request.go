@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// Request is a request that a group handles, such as *Join, *Sync, *Heartbeat, *Leave, *Commit,
-// *DeleteOffsetsRequest or *Delete. The Group keeps the byte slices of Join and SyncRequest, so the caller must
-// not modify them afterwards.
+// Request is a request that a group handles, such as *JoinRequest, *SyncRequest, *HeartbeatRequest,
+// *LeaveRequest, *CommitRequest, *DeleteOffsetsRequest or *DeleteRequest. The Group keeps the byte
+// slices of JoinRequest and SyncRequest, so the caller must not modify them afterwards.
 //
 // An empty instance id means a dynamic member.
 type Request interface{ isRequest() }
@@ -144,7 +144,7 @@ func (*DeleteRequest) isRequest()        {}
 // so they must not be modified.
 type Response any
 
-// JoinResponse is the response to Join. Members is empty for all members but the leader.
+// JoinResponse is the response to JoinRequest. Members is empty for all members but the leader.
 type JoinResponse struct {
 	MemberID       string
 	Generation     int32
@@ -196,5 +196,5 @@ type DeleteOffsetsResponse struct {
 	Errs []error
 }
 
-// DeleteResponse is the response to Delete.
+// DeleteResponse is the response to DeleteRequest.
 type DeleteResponse struct{}

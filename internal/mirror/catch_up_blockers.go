@@ -20,7 +20,7 @@ type CatchUpBlocker struct {
 }
 
 // CatchUpBlockers lists what prevents a mirror from being at most maxLag records behind its source.
-// Obstacles that need the operator come first. A mirror without obstacles is caught up, or has
+// Blockers that need the operator come first. A mirror without blockers is caught up, or has
 // ended.
 func CatchUpBlockers(m kctlmsg.Mirror, maxLag int64) (all []CatchUpBlocker) {
 	add := func(applies bool, o CatchUpBlocker) {

@@ -12,12 +12,13 @@ import (
 // `kctl mirror back` rolls back a migration: it sends the records that were written to this cluster
 // after a cutover or failover back to the source. kctl sends the records itself, as a client of
 // both clusters. This cluster only keeps the topics read-only in the meantime, and stores a
-// progress mark for each partition, which identifies the batch that is in flight to the source. The
-// marks let a later run of kctl resume where an interrupted run stopped. A mark is updated by
-// compare-and-swap, so two concurrent runs cannot both advance a partition.
+// checkpoint for each partition, which identifies the batch that is in flight to the source. The
+// checkpoints let a later run of kctl resume where an interrupted run stopped. A checkpoint is
+// updated by compare-and-swap, so two concurrent runs cannot both advance a partition.
 
 // FailbackStep returns the command for one step of `kctl mirror back`. The command is empty if the
-// step has already been applied, or if the mark that the request expects is not the stored one.
+// step has already been applied, or if the checkpoint that the request expects is not the stored
+// one.
 func (t TopicSelection) FailbackStep(q kctlmsg.FailbackRequest, now time.Time) (metadata.AlterMirror, error) {
 	cmd := t.Mirror.NewAlterCommand()
 	var changes []metadata.IngestChange
@@ -73,7 +74,7 @@ func applyFailbackStep(t metadata.MirrorTopic, local *metadata.Topic, q kctlmsg.
 		t.State = max(t.State, metadata.MirrorStateRollingBack)
 	case q.Step == kctlmsg.FailbackStepCancel:
 		t.State = metadata.MirrorStateStopped
-	case q.Step == kctlmsg.FailbackStepSaveCheckpoint && q.Prev == q.Next: // the request only reads the stored mark
+	case q.Step == kctlmsg.FailbackStepSaveCheckpoint && q.Prev == q.Next: // only reads the stored checkpoint
 	case t.State == metadata.MirrorStateStopped:
 		return t, false, rejected("topic %s is writable, because the failback was cancelled or has not started", t.Name)
 	case q.Step == kctlmsg.FailbackStepUnfreeze:

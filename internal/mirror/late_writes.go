@@ -40,7 +40,7 @@ func CountLateWrites(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceP
 	return late
 }
 
-// countLate implements LateRecords. complete is false if the offset at which a partition's
+// countLate implements CountLateWrites. complete is false if the offset at which a partition's
 // mirroring ended is unknown.
 func countLate(im *metadata.Image, t *metadata.MirrorTopic, ends []SourcePartitionOffsets) (late int64, complete bool) {
 	local, exists := im.TopicByID(t.ID)

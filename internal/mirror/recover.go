@@ -110,7 +110,7 @@ func (t TopicSelection) rewind(local *metadata.Topic, loss kctlmsg.MirrorLoss, r
 	}
 	tiered := strings.EqualFold(t.Image.Configs(topicResource(local.Name))["remote.storage.enable"], "true")
 	switch shorter, tried := r.Truncated[cut]; {
-	case cut.End <= cut.Start || cut.End >= old.End: // RewindIngest drops all of the archive, or none
+	case cut.End <= cut.Start || cut.End >= old.End: // IngestStepRewind drops all of the archive, or none
 	case !tried:
 		return nil, []ArchiveTruncation{cut}, nil
 	case shorter.Err == nil:

@@ -29,7 +29,7 @@ type PollerReport struct {
 	SourceError   string
 	PolledMs      int64 // milliseconds since the last poll that succeeded; -1 if none has
 	Extras        kctlmsg.MirrorMetadata
-	OffsetsDue    bool // see OffsetsDue
+	OffsetsDue    bool // see PendingOffsetSyncs
 	OffsetsCapped bool // see WouldCapGroupOffsets
 	Waiting       []kctlmsg.MirrorNote
 	// LateWrites has, by topic, the number of offsets that the source has gained since the cutover.

@@ -42,8 +42,9 @@ func ProgressStep(report func()) ChangeStep {
 }
 
 // Change describes a modification of the cluster: what it would destroy, how to apply it, and how
-// to confirm that it has taken effect. Constructing a Change modifies nothing. A Runner executes
-// it, and only the ChangeRunner knows whether this is a dry run and whether the user has approved.
+// to confirm that it has taken effect. Constructing a Change modifies nothing. A ChangeRunner
+// executes it, and only the ChangeRunner knows whether this is a dry run and whether the user has
+// approved.
 type Change struct {
 	// Losses describes what the change would destroy, with one line for each item. If there are any
 	// lines, the user is prompted, and approves by typing ApprovalWord. It is a function because it

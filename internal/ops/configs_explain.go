@@ -113,8 +113,8 @@ func formatDuration(ms int64) (words string, exact bool) {
 var durationTerm = lazyregexp.New(`(?i)([\d.]+) *(millisecond|second|minute|hour|day|week|year)s?\b *`)
 
 // ToKafkaConfigValue converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to the
-// text that Kafka's brokers accept. Unlike Canonical, it keeps the digits of a decimal number, as
-// the broker does. A value that it cannot parse is returned unchanged.
+// text that Kafka's brokers accept. Unlike CanonicalConfigValue, it keeps the digits of a decimal
+// number, as the broker does. A value that it cannot parse is returned unchanged.
 func ToKafkaConfigValue(scope config.Scope, name, value string) string {
 	o, known := config.Lookup(scope, name)
 	if !known {

@@ -39,8 +39,8 @@ const (
 	PositionPerPartition
 )
 
-// Position names an offset in each of a topic's partitions, as a user writes it. Resolve finds the
-// offsets.
+// Position names an offset in each of a topic's partitions, as a user writes it.
+// Client.ResolvePosition finds the offsets.
 type Position struct {
 	Kind       positionKind
 	N          int64           // PositionAtOffset, positionBeforeEnd, PositionAfterStart

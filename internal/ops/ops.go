@@ -8,8 +8,8 @@
 // and waits until the effect is visible on every broker.
 //
 // The package also has the building blocks of such operations:
-//   - Chunks splits a request whose size grows with the cluster.
-//   - Optional fetches nonessential data without causing authorization errors.
+//   - SplitIntoChunks splits a request whose size grows with the cluster.
+//   - BestEffortRequestor fetches nonessential data without causing authorization errors.
 //   - Retry repeats a request during a failover.
 //   - Client.SurveyCluster and Client.GatherHealthSnapshot collect the input of the health checks.
 //

@@ -69,7 +69,7 @@ func LeaderSizes(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 type replicaSize struct {
 	TopicPartition
 	bytes   int64
-	partial bool // see Sizes.Partial
+	partial bool // see PartitionSizes.Partial
 }
 
 func (c Client) sizesInLogDirs(ctx context.Context, broker int32, topics []kmsg.DescribeLogDirsRequestTopic,

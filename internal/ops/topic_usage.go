@@ -35,7 +35,8 @@ type TopicUsage struct {
 	GroupsMissing []string
 }
 
-// HiddenGroupsReason is the entry of Usage.GroupsMissing for a user who may not see every group.
+// HiddenGroupsReason is the entry of TopicUsage.GroupsMissing for a user who may not see every
+// group.
 const HiddenGroupsReason = "you are not authorized to describe all groups"
 
 // LastWriteText formats the last write as an age.
@@ -75,7 +76,7 @@ func (u *TopicUsage) GroupCountText() string {
 	}
 }
 
-// GroupText formats an entry of Usage.Groups.
+// GroupText formats an entry of TopicUsage.Groups.
 func GroupText(g kctlmsg.TopicGroup) string {
 	if g.Members == 0 {
 		return fmt.Sprintf("%s (%s, offsets only)", g.Group, g.Type)
@@ -98,7 +99,8 @@ func UnavailableReason(broker int32, err error) string {
 type TopicUsageQuery struct {
 	Brokers    []int32
 	Partitions map[string]int // the number of partitions of each topic
-	// GroupNames fills in Usage.Groups. The query then also waits briefly for a loading coordinator.
+	// GroupNames fills in TopicUsage.Groups. The query then also waits briefly for a loading
+	// coordinator.
 	GroupNames bool
 }
 

@@ -35,8 +35,8 @@ func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[Top
 	return out, err
 }
 
-// LogRangesForPosition is Logs for only those partitions of a topic that a position names, so that it succeeds
-// even if another partition has no leader.
+// LogRangesForPosition is LogRanges for only those partitions of a topic that a position names, so
+// that it succeeds even if another partition has no leader.
 func (c Client) LogRangesForPosition(ctx context.Context, t kmsg.MetadataResponseTopic, p Position) (logs []LogRange, _ error) {
 	if p.Kind != PositionPerPartition {
 		return c.LogRanges(ctx, []string{*t.Topic}, kgo.ReadUncommitted())

@@ -1,10 +1,10 @@
 // Package batch implements Kafka's record formats: the magic 2 record batches that Karst stores and
 // sends, and the magic 0 and 1 message sets of old clients.
 //
-// A Batch is a view over encoded bytes. Admit validates what a producer sends and sets its
-// timestamps, a Reader iterates over the records, and a Builder encodes a new batch. UpConvert and
-// DownConvert convert between the formats, and FilterRecords removes records for compaction. Nothing here
-// reads a clock, a file or a socket.
+// A Batch is a view over encoded bytes. ValidateProduced validates what a producer sends and sets
+// its timestamps, a Reader iterates over the records, and a Builder encodes a new batch. UpConvert
+// and DownConvert convert between the formats, and FilterRecords removes records for compaction.
+// Nothing here reads a clock, a file or a socket.
 //
 // The format is that of KIP-98 (batches), KIP-82 (record headers), KIP-32 (timestamps) and KIP-31
 // (relative offsets).
@@ -48,7 +48,8 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Batch is a view over exactly one batch of magic 2: header and records. It owns no bytes; its creator controls their
-// lifetime. Next, Check, ValidateProduced and Builder make one; the accessors expect at least HeaderSize bytes and panic on less.
+// lifetime. SplitFirst, Check, ValidateProduced and Builder make one; the accessors expect at least
+// HeaderSize bytes and panic on less.
 type Batch []byte
 
 // SplitFirst cuts the first whole batch off p. The error is ErrTruncated when p ends inside that batch (or is empty), and a
@@ -114,7 +115,7 @@ func (b Batch) Size() int { return int(b.i32(posSize)) + overhead }
 // LeaderEpoch is the epoch of the leader that appended the batch, -1 when it has not been appended yet.
 func (b Batch) LeaderEpoch() int32 { return b.i32(posEpoch) }
 
-// Magic is the format version; 2 for every Batch that passed Next or Check.
+// Magic is the format version; 2 for every Batch that passed SplitFirst or Check.
 func (b Batch) Magic() int8 { return int8(b[posMagic]) }
 
 // CRC is the stored CRC-32C of everything from the attributes on.

@@ -42,8 +42,8 @@ type Reader struct {
 // bytes (0: the format's limit).
 func NewReader(maxDecompressed int) *Reader { return &Reader{limit: maxDecompressed} }
 
-// Reset starts over with b, whose bytes must stay as they are until the next Reset or Close. b must have passed Next or
-// Check; its records may be malformed. An error is kept for Err too.
+// Reset starts over with b, whose bytes must stay as they are until the next Reset or Close. b must
+// have passed SplitFirst or Check; its records may be malformed. An error is kept for Err too.
 func (r *Reader) Reset(b Batch) error {
 	r.Close()
 	r.err = nil

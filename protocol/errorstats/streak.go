@@ -10,7 +10,7 @@ const MinReportedStreakDuration = time.Minute
 
 // The longest gap between two errors of a streak that has not been reported yet.
 const (
-	retryGap        = 12 * time.Second  // Transient and ClassExpectedOnce: longer than clients back off
+	retryGap        = 12 * time.Second  // ClassTransient and ClassExpectedOnce: longer than clients back off
 	variousNamesGap = 30 * time.Second  // errors that concern a different name each time
 	defaultGap      = 90 * time.Second  // allows for a job that runs every minute
 	writeGap        = 330 * time.Second // a rejected record may be lost, so rare errors count too

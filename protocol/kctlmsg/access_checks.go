@@ -27,7 +27,7 @@ type CheckACLRequest struct {
 // ACLDecision is the authorizer's decision, and the response to CheckACL.
 type ACLDecision struct {
 	Allowed bool   `json:"allowed"`
-	Basis   string `json:"basis"`         // SuperUser, MatchingAcl, ReasonDefaultAllow, ReasonDefaultDeny or ReasonNoAuthorizer
+	Basis   string `json:"basis"`         // SuperUser, MatchingAcl, DefaultAllow, DefaultDeny or NoAuthorizer
 	ACL     string `json:"acl,omitempty"` // the deciding ACL in words, for MatchingAcl
 
 	Group string `json:"group,omitempty"` // the principal of that ACL, if it is a group

@@ -95,7 +95,7 @@ type ObjectStoreCheck struct {
 	Steps  []StoreStep `json:"steps"`
 }
 
-// StoreStep is one operation of a ObjectStoreCheck.
+// StoreStep is one operation of an ObjectStoreCheck.
 type StoreStep struct {
 	Operation string `json:"operation"` // such as put, get, list, delete, owner
 	Ms        int64  `json:"ms"`

@@ -108,7 +108,7 @@ func (p EventCursor) Compare(o EventCursor) int {
 // EventQuery asks for the newest events in a span of the history.
 type EventQuery struct {
 	Since  time.Time    `json:"since,omitzero"`
-	Before *EventCursor `json:"before,omitempty"` // Events.Next of the last page; nil: the first page
+	Before *EventCursor `json:"before,omitempty"` // EventPage.Next of the last page; nil: the first page
 }
 
 // EventPage is a part of the history.

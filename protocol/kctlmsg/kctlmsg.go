@@ -142,7 +142,7 @@ type Node struct {
 	// DescribeArchive has the details.
 	Archive bool `json:"archive,omitempty"`
 	// Background reports the broker's background work, with only the details that any user may see.
-	// Logs.Failing has the details that its caller may see.
+	// DescribeLogsResponse.Failing has the details that its caller may see.
 	Background *BackgroundStatus `json:"background,omitempty"`
 	// AloneOf is the number of brokers that the cluster was expected to have
 	// (karst.bootstrap.expect). It is set only if that is above 1 although the cluster has no other

@@ -18,7 +18,7 @@ type UnmirroredItem struct {
 	BlocksCutover bool   `json:"waits,omitempty"`   // a cutover waits for it
 }
 
-// UnmirroredKind is the type of a UnmirroredItem.
+// UnmirroredKind is the type of an UnmirroredItem.
 type UnmirroredKind string
 
 // The values of UnmirroredKind.

@@ -58,8 +58,8 @@ func (m Method[Q, A]) QueuedAPI(w *Workers, busy A, serve func(context.Context, 
 	return m.QueuedAPIWithCall(w, busy, func(ctx context.Context, _ *protocol.Call, q Q) A { return serve(ctx, q) })
 }
 
-// QueuedAPIWithCall is like Queue, but also passes the call to serve, for responses that depend on the
-// caller or on its listener.
+// QueuedAPIWithCall is like QueuedAPI, but also passes the call to serve, for responses that depend
+// on the caller or on its listener.
 //
 //go:noinline
 func (m Method[Q, A]) QueuedAPIWithCall(w *Workers, busy A, serve func(context.Context, *protocol.Call, Q) A) protocol.API {

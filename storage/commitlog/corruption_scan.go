@@ -21,7 +21,7 @@ import (
 // Recovery stops at the first corruption and trusts what lies below the recovery point. This scan
 // does neither: after a corrupt range it searches for the next valid batch and continues, so that a
 // repair discards only the records that cannot be read. Call NewCorruptionScan, then ScanSegment
-// for each segment, then Finish. Only FillOffsetGaps changes files.
+// for each segment, then CheckLogEnd. Only FillOffsetGaps changes files.
 type CorruptionScan struct {
 	completenessCheck
 	Entries  []fs.DirEntry
@@ -140,7 +140,7 @@ func (s *CorruptionScan) scan(i, chunk int, use func(*scan) error) error {
 	return use(sc)
 }
 
-// ScanSegment scans segment i. Call it for each of Bases in order, then call Finish.
+// ScanSegment scans segment i. Call it for each of Bases in order, then call CheckLogEnd.
 func (s *CorruptionScan) ScanSegment(i int) error {
 	if err := s.scan(i, recoverChunk, func(sc *scan) error { return s.checkBatches(i, sc) }); err != nil {
 		return err

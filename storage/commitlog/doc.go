@@ -9,7 +9,7 @@
 // Start with Log. Each mechanism is explained at its main type or at the top of its file.
 //
 //   - append*.go, writer.go, roll.go: appends as leader and as follower
-//   - read*.go, slice*.go: reads by offset and by timestamp
+//   - read*.go, file_slice*.go: reads by offset and by timestamp
 //   - sync*.go, close.go: durability and the recovery point
 //   - epochs.go, truncate.go: leader epochs, and truncation of a follower's divergent log
 //   - retention*.go, trash.go, log_start.go: deletion of old segments, and the log start offset

@@ -34,8 +34,9 @@ func (l *Log) RewindIngest(current int32, r IngestRewind) (before int64, err err
 	return before, l.raiseRewoundMark(r.Epoch)
 }
 
-// IsIngestRewindUnconfirmed reports whether Rewind would remove records only because the log has no mark of
-// any rewind. The log may then have applied r already, and lost the file that recorded this.
+// IsIngestRewindUnconfirmed reports whether RewindIngest would remove records only because the log
+// has no mark of any rewind. The log may then have applied r already, and lost the file that
+// recorded this.
 func (l *Log) IsIngestRewindUnconfirmed(r IngestRewind) (bool, error) {
 	if due, err := l.rewindDue(r); !due {
 		return false, err

@@ -31,7 +31,7 @@ type gapMarks struct {
 	// rewound is not an offset but the leader epoch of the last Log.RewindIngest. It is kept here because
 	// it is stored in the same way as the marks.
 	rewound       gapMark
-	holesRepaired gapMark // also a leader epoch: that of a incomplete.LossPoint; see HoleRange
+	holesRepaired gapMark // also a leader epoch: that of an incomplete.LossPoint; see RepairHoleRange
 	agreed        gapMark // not a gap either; see LogStartState.AgreedStart
 	// Compaction may have dropped a record because any later record below this offset superseded
 	// it. The offset can lie far beyond the segments that an interrupted pass has replaced, so it

@@ -25,8 +25,9 @@ func (l *Log) RepairHoleRange() incomplete.Range {
 	return all
 }
 
-// MarkHolesRepaired records that a search of HoleRange has found no hole left, so that the search
-// is not repeated after a restart. The incomplete.LossPoint must remain, for replicas that return later.
+// MarkHolesRepaired records that a search of RepairHoleRange has found no hole left, so that the
+// search is not repeated after a restart. The incomplete.LossPoint must remain, for replicas that
+// return later.
 func (l *Log) MarkHolesRepaired() error {
 	if err := l.readyToWrite(); err != nil {
 		return err

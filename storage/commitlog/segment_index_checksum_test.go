@@ -18,7 +18,8 @@ const (
 
 func largeSegments(o *Options) { o.Config.SegmentBytes, o.Config.IndexIntervalBytes = 1<<30, 4096 }
 
-// fillWithTimes writes batches whose timestamps lie the given number of milliseconds after T0.
+// fillWithTimes writes batches whose timestamps lie the given number of milliseconds after
+// fixture.BaseTime.
 func fillWithTimes(t *testing.T, l *Log, after func(i int64) int64) {
 	for i := range int64(sealBatches) {
 		mustAppend(t, l, fixture.BatchSpec{Size: 2000, Time: fixture.BaseTime.UnixMilli() + after(i)})
@@ -35,7 +36,7 @@ func rollByAge(t *testing.T, l *Log) {
 }
 
 // firstUse opens a log and reads in its first segment. It returns the number of reads from files,
-// and the segment's largest timestamp after T0.
+// and the segment's largest timestamp after fixture.BaseTime.
 func firstUse(t *testing.T, disk *vfs.Faulty, how func(*Options)) (reads int, largest int64, e ShutdownState) {
 	t.Helper()
 	before := disk.OpCount(vfs.OpRead)

@@ -12,8 +12,8 @@ import (
 // the recovery point moves only to the end that the log had before the sync began.
 //
 // The caller calls BeginFileSystemSync for each log, SyncFileSystem once, and then Finish for each log.
-// Each log's state.syncing is held until then. Notify comes last, when no log is locked, because it
-// runs callbacks.
+// Each log's state.syncing is held until then. NotifySynced comes last, when no log is locked,
+// because it runs callbacks.
 type FileSystemSync struct {
 	l        *Log
 	run      runningSync

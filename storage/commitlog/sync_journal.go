@@ -17,8 +17,8 @@ import (
 // bytes that follow those commits. So the journal syncs of one log must finish in order, and once
 // one fails, all that have begun since must fail too.
 //
-// The caller calls Begin and then Finish, which may run on another goroutine. Notify comes last,
-// when nothing is locked, because it runs a callback.
+// The caller calls Begin and then Finish, which may run on another goroutine. NotifySynced comes
+// last, when nothing is locked, because it runs a callback.
 type JournalSync struct {
 	// Ranges has the new bytes of the segment before a roll, and those of the active segment. Either
 	// may be empty.

@@ -22,7 +22,7 @@ const suffixRemoved = ".removed" + files.SuffixTmp
 // removed tombstones and transaction markers.
 //
 // A replica that has a record and never receives its tombstone or marker keeps a deleted key, or an
-// open transaction, indefinitely. So a leader sends the offset and the version from Get with every
+// open transaction, indefinitely. So a leader sends the result of OffsetAndVersion with every
 // fetch response, and the replication logic decides whether the follower must rebuild its log. The
 // offset is durable before anything is removed, so a restart cannot hide a removal.
 type TombstoneRemovals struct {
@@ -63,8 +63,8 @@ func (r *TombstoneRemovals) OffsetAndVersion() (below, version int64) {
 }
 
 // InheritFromLeader must be called before a follower appends a fetch response. If the response has
-// records from below the leader's removal offset (see Get), below is that offset, and otherwise 0.
-// version is the leader's removal version, which InheritedVersion returns later.
+// records from below the leader's removal offset (see OffsetAndVersion), below is that offset, and
+// otherwise 0. version is the leader's removal version, which InheritedVersion returns later.
 func (r *TombstoneRemovals) InheritFromLeader(below, version int64) error {
 	if below > 0 {
 		l := r.log
@@ -111,8 +111,8 @@ func (r *TombstoneRemovals) keptFrom() int64 {
 }
 
 // publishNewVersion calls the function publish, which removes records, and picks a new removal
-// version, both under the version's lock. Get therefore never returns the old version once readers
-// can see what publish has changed.
+// version, both under the version's lock. OffsetAndVersion therefore never returns the old version
+// once readers can see what publish has changed.
 func (r *TombstoneRemovals) publishNewVersion(publish func()) {
 	r.version.Lock()
 	defer r.version.Unlock()

@@ -17,7 +17,7 @@ func kv(key, value string) fixture.KV { return fixture.KV{Key: key, Value: value
 func tracked(o *Options) { o.GapsTracked = true }
 
 // compactAfter writes another key, so that the log is dirty, and compacts it the given number of
-// hours after T0.
+// hours after fixture.BaseTime.
 func compactAfter(t *testing.T, l *Log, hours int) {
 	t.Helper()
 	otherKey := fixture.KVBatch{Records: []fixture.KV{kv("other", "x")}}.Build()

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// The kinds of checkpoints, as indexes into Offsets.
+// The kinds of checkpoints, as indexes into CheckpointOffsets.
 const (
 	CheckpointRecoveryPoint = iota
 	CheckpointHighWatermark

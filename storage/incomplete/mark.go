@@ -31,13 +31,13 @@
 // storage/commitlog stores the Mark as the name of an empty file in the partition's directory, so
 // it survives restarts and moves between log directories. The causes come from these packages:
 //
-//   - storage converts the evidence about a directory into a mark on each of its logs: Suspect,
-//     CauseOlderDisk or CauseJournalSalvaged.
+//   - storage converts the evidence about a directory into a mark on each of its logs:
+//     CauseSuspectedLoss, CauseOlderDisk or CauseJournalSalvaged.
 //   - storage/commitlog adds CauseSuspectedLoss during recovery.
 //   - storage/inspect adds CauseRepaired, and possibly CauseEndUnknown, when a repair discards corrupt
 //     records.
 //   - cluster/replica requests CauseNewDisk for a log that it has to recreate on a new disk, and
-//     Rebuilding for one that it replicates again from scratch.
+//     CauseRebuilding for one that it replicates again from scratch.
 //
 // The causes are cleared in one of two ways. Usually the log catches up with a leader, and nothing
 // is lost (Mark.AfterCatchUp). Fetching cannot fill the holes that a repair has left, so a follower

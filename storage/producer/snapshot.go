@@ -27,8 +27,8 @@ import (
 //
 // The next block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
 //
-// A log's own snapshots continue with "WROTE", then Txns.ProducersDroppedBelow, and the time and the offset
-// of each producer's last write, all as int64.
+// A log's own snapshots continue with "WROTE", then UnstableTxns.ProducersDroppedBelow, and the
+// time and the offset of each producer's last write, all as int64.
 //
 // If there are former producers, the last block is "FORMER", then the id of each as an int64.
 const (

@@ -43,8 +43,8 @@ const (
 	payloadSize = SectorSize - headerSize
 )
 
-// FileGeneration identifies one use of a file. A file that is overwritten needs a new ID, so that its old
-// sectors count as unwritten.
+// FileGeneration identifies one use of a file, and is the ID in each sector's header. A file that
+// is overwritten needs a new generation, so that its old sectors count as unwritten.
 type FileGeneration uint64
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -91,7 +91,7 @@ func aligned(n int64) []byte {
 // CommitPosition is where a commit is written.
 type CommitPosition struct {
 	ID  FileGeneration
-	Pos int64 // 0 for the first commit, and then the previous Pos plus the Size of its commit
+	Pos int64 // 0 for the first commit, and then the previous Pos plus the CommitSizeOnDisk of its commit
 	// Synced is the position below which all commits are known to be synced. It equals Pos if no
 	// other commit is in flight.
 	Synced int64

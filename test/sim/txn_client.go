@@ -193,7 +193,7 @@ func (x *transaction) addition(to part) txn.AddPartitionsRequest {
 	return q
 }
 
-// adding is the rule that adds a partition to the transaction.
+// adding returns the state transition that adds a partition to the transaction.
 func (x *transaction) adding(to part) txnTransition {
 	q := x.addition(to)
 	return func(t *metadata.Txn, _, now int64) (txn.Decision, error) {

@@ -15,7 +15,7 @@ type txnDriver struct{ *node }
 
 func (n *node) txns() txnDriver { return txnDriver{n} }
 
-// txnTransition is a rule of package txn, bound to a request.
+// txnTransition is a state transition of txn.StateMachine, bound to a request.
 type txnTransition func(t *metadata.Txn, freshID, nowMillis int64) (txn.Decision, error)
 
 var errNotCoordinator = errors.New("not the coordinator")

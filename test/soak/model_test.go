@@ -109,7 +109,7 @@ type write struct {
 	tombstone       bool
 	timestamp       time.Time
 	brokerTimestamp bool      // the broker has set a later timestamp
-	sent, known     time.Time // known is when its outcome became OK
+	sent, known     time.Time // known is when its outcome became check.OutcomeOK
 	txn             *[]*write // all writes of its transaction
 	source          int64     // the value of the input from which the copier made it
 

@@ -3,14 +3,15 @@
 // and calls other brokers.
 //
 // The coordinator runs on the leader of the metadata log. The transaction state is in that log, so
-// there is nothing to load. The coordinator handles client requests (Init, Add and End), retries
-// markers until every partition has one, aborts timed-out transactions, and expires or evicts
-// unused transactional ids.
+// there is nothing to load. The coordinator handles client requests (InitProducerID, AddPartitions
+// and EndTxn), retries markers until every partition has one, aborts timed-out transactions, and
+// expires or evicts unused transactional ids.
 //
-// Begin, VerifyPartitions and WriteMarkers run on every broker, against its own image. A partition's leader
-// uses them to check a batch's transaction and to write the markers that the coordinator requests.
-// The leader also rewrites the markers that were destroyed by a power loss (unsynced_outcomes.go), and ends
-// the transactions that were lost in a metadata rollback (rollback_recovery.go).
+// AddPartitionsOnFirstWrite, VerifyPartitions and WriteMarkers run on every broker, against its own
+// image. A partition's leader uses them to check a batch's transaction and to write the markers
+// that the coordinator requests. The leader also rewrites the markers that were destroyed by a
+// power loss (unsynced_outcomes.go), and ends the transactions that were lost in a metadata
+// rollback (rollback_recovery.go).
 package coordinator
 
 import (

@@ -112,15 +112,17 @@ func (c *Coordinator) hurryCompletion(id string) {
 	}
 }
 
-// FirstWriteRequest asks the coordinator to add partitions because of a first write to them; see Begin.
+// FirstWriteRequest asks the coordinator to add partitions because of a first write to them; see
+// AddPartitionsOnFirstWrite.
 type FirstWriteRequest struct {
 	ID         string // transactional id
 	Producer   txn.Producer
 	Partitions []metadata.TxnPartition
 }
 
-// HandleFirstWrite is the coordinator's part of a call of Begin on another broker. It returns an index of
-// the metadata log at which the partitions had been added. Its errors are those of Add.
+// HandleFirstWrite is the coordinator's part of a call of AddPartitionsOnFirstWrite on another
+// broker. It returns an index of the metadata log at which the partitions had been added. Its
+// errors are those of AddPartitions.
 func (c *Coordinator) HandleFirstWrite(ctx context.Context, b FirstWriteRequest) (index uint64, err error) {
 	if err = c.checkIsCoordinator(ctx); err == nil {
 		err = c.add(ctx, b.ID, txn.AddPartitionsRequest{Producer: b.Producer, Partitions: b.Partitions, Version: 2})

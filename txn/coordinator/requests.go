@@ -64,7 +64,7 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p txn.Produc
 
 // AddPartitionsOnFirstWrite adds partitions that this broker leads to a transaction, on the first write to them
 // (transaction version 2). It works on every broker, and returns once the local partitions know the
-// transaction. Its errors are those of Add, except for ErrNotCoordinator.
+// transaction. Its errors are those of AddPartitions, except for ErrNotCoordinator.
 func (c *Coordinator) AddPartitionsOnFirstWrite(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
 	q := txn.AddPartitionsRequest{Producer: p, Partitions: partitions, Version: 2}
 	// A write that has waited for the previous transaction's marker is checked twice. As in VerifyPartitions,

@@ -170,8 +170,8 @@ func (c *Client) List(ctx context.Context, dir string, each func(Object) error) 
 var errName = fmt.Errorf("%w: invalid object name", ErrRejected)
 
 // isValidName reports whether name is valid for an object. It rejects paths that could escape the
-// store's prefix, the folder markers that some S3 tools create, and hidden files, such as Dir's
-// temporary files and those that file systems create.
+// store's prefix, the folder markers that some S3 tools create, and hidden files, such as
+// DirBackend's temporary files and those that file systems create.
 func isValidName(name string) bool {
 	return fs.ValidPath(name) && !strings.HasPrefix(name, ".") && !strings.Contains(name, "/.")
 }

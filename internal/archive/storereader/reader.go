@@ -1,6 +1,6 @@
 // Package storereader reads the owner object, catalogs and data objects from an object store. It
-// also rebuilds lost catalogs (RebuildCatalog) and truncates archives (Truncate). It verifies every
-// checksum, caches nothing, and blocks on each request. Corruption is reported as an
+// also rebuilds lost catalogs (RebuildCatalog) and truncates archives (WriteTruncatedCatalog). It
+// verifies every checksum, caches nothing, and blocks on each request. Corruption is reported as an
 // *archive.CorruptionError.
 package storereader
 
@@ -155,7 +155,7 @@ func (p PartitionReader) OpenCursor(c *archive.Catalog, from int64) *BatchCursor
 	return &BatchCursor{RangeBytes: 4 << 20, of: p, dataObjects: c.DataObjects[c.FindByOffset(from):], from: from}
 }
 
-// OpenDataObject is Open for a single data object.
+// OpenDataObject is OpenCursor for a single data object.
 func (p PartitionReader) OpenDataObject(obj archive.DataObject, from int64) *BatchCursor {
 	return p.OpenCursor(&archive.Catalog{DataObjects: []archive.DataObject{obj}}, from)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// ReadOwner reads which cluster owns the store. It returns the zero Owner if there is no owner
+// ReadOwner reads which cluster owns the store. It returns the zero StoreOwner if there is no owner
 // object.
 func ReadOwner(ctx context.Context, store Store) (archive.StoreOwner, error) {
 	object, err := store.Get(ctx, archive.OwnerKey)

@@ -79,7 +79,7 @@ func (p Position) IsNextRecordDue() bool { return p.Next.Offset < p.End-p.Queue.
 // MissedCount counts the offsets that were deleted before the group read them. Most clients commit the
 // offset after their last record, which is the offset of its transaction's marker. So a single
 // deleted offset does not count as a loss. If a share group's leader counts the losses, they are in
-// Discarded instead.
+// DiscardedRecords instead.
 func (p Position) MissedCount() int64 {
 	if p.Queue.Counting || p.Queue.Counted != nil {
 		return 0

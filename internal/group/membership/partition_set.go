@@ -12,11 +12,11 @@ import (
 )
 
 // PartitionSet holds partitions by key: a topic id, or the role and subtopology of a task. Each list is
-// sorted, without duplicates and not empty. A Set never changes once a Member has it, so responses
-// and jobs may share it.
+// sorted, without duplicates and not empty. A PartitionSet never changes once a Member has it, so
+// responses and jobs may share it.
 type PartitionSet[K comparable] map[K][]int32
 
-// PartitionKey is one element of a Set: a key and a partition.
+// PartitionKey is one element of a PartitionSet: a key and a partition.
 type PartitionKey[K comparable] struct {
 	Key       K
 	Partition int32
@@ -90,7 +90,7 @@ func (s PartitionSet[K]) Equal(other PartitionSet[K]) bool {
 	return maps.EqualFunc(s, other, slices.Equal)
 }
 
-// Partitions is a Set by topic id.
+// Partitions is a PartitionSet by topic id.
 type Partitions = PartitionSet[uuid.UUID]
 
 // TopicIDs lists the topics of a set in order.

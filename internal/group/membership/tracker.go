@@ -48,7 +48,7 @@ type Member[K comparable, D any] struct {
 	session, rebalance time.Duration // deadlines
 	requests           uint64        // the number of calls of RenewSession
 	assignmentSent     bool          // this coordinator has sent the member its assignment
-	dropped            uint64        // Step.DroppedResponses at the member's last response
+	dropped            uint64        // group.MembershipStep.DroppedResponses at the member's last response
 	missedEpoch        bool          // the member's last heartbeat had PreviousEpoch
 }
 

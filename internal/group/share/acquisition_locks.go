@@ -15,7 +15,7 @@ import "time"
 // leader change.
 const maxLockBytes = 64 << 10
 
-// lockBytes is the encoded size of a AcquisitionLock whose member id is empty.
+// lockBytes is the encoded size of an AcquisitionLock whose member id is empty.
 const lockBytes = 19
 
 // AcquisitionLock is a stored acquisition lock. It is valid only for the delivery count that it records.
@@ -25,7 +25,7 @@ type AcquisitionLock struct {
 	Member      string
 }
 
-// lockKind determines what happens to the lock of an RecordAcquired run when the leader changes.
+// lockKind determines what happens to the lock of a RecordAcquired run when the leader changes.
 type lockKind int8
 
 const (

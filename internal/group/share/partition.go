@@ -39,7 +39,7 @@ type Partition struct {
 // offsetRun is a range of offsets that have the same delivery state.
 type offsetRun struct {
 	StateBatch
-	member string        // holds the lock of an RecordAcquired run
+	member string        // holds the lock of a RecordAcquired run
 	until  time.Duration // when the lock expires, on the caller's monotonic clock
 	lock   lockKind
 	// since is when the backoff of a RecordBackingOff run began, and afterwards when it ended. It is 0

@@ -80,7 +80,7 @@ func (h *HeartbeatRequest) Check() error {
 	return h.Topology.check()
 }
 
-// Decide handles a *Heartbeat.
+// Decide handles a *HeartbeatRequest.
 func (g *Group) Decide(s *group.MembershipStep, request any) error {
 	h := request.(*HeartbeatRequest)
 	if h.Epoch < membership.JoinEpoch {

@@ -8,14 +8,14 @@
 // failing partition therefore does not block the others, and every retry begins with fresh metadata
 // and a check of the local log against the source.
 //
-//	set.go         follows the local metadata: which mirror partitions this broker leads
-//	source.go      one mirror's clients and goroutines
-//	router.go      finds the leaders at the source
-//	session*.go    checks the local logs against the source, fetches, and watches its end offsets
-//	state_recorder.go    advances log start offsets, and stores failures in the metadata
+//	set.go             follows the local metadata: which mirror partitions this broker leads
+//	source.go          one mirror's clients and goroutines
+//	router.go          finds the leaders at the source
+//	session*.go        checks the local logs against the source, fetches, and watches its end offsets
+//	state_recorder.go  advances log start offsets, and stores failures in the metadata
 //	key_comparer.go    compares the keys with the source's after a gap
-//	compaction.go  lets leaders and followers compact what the source compacts
-//	partition.go   one partition's state
+//	compaction.go      lets leaders and followers compact what the source compacts
+//	partition.go       one partition's state
 package fetcher
 
 import (

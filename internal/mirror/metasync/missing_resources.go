@@ -27,7 +27,7 @@ func (s *Service) ObserveGroupsAndAccess(ctx context.Context, source *kgo.Client
 		var local localGroups
 		local, listErr = s.NewSyncer(m.Name).listLocal(ctx, m.Version)
 		for id, g := range local {
-			if len(g.Topics) > 0 { // the source may have ceased to list it
+			if len(g.Topics) > 0 { // the source might no longer list this group
 				q.Known[id] = sourcecluster.NewGroup(id, g.Share)
 			}
 		}

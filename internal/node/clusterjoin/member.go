@@ -50,9 +50,9 @@ type Options struct {
 	OnWaiting func(reason string)
 }
 
-// Member is a broker's connection to its cluster. Startup calls Open, FindCluster, AnnounceIdentity,
-// JoinQuorum, ConfirmIdentity and Serve in that order. A broker that was standalone until now knows
-// its cluster, and skips FindCluster and AnnounceIdentity.
+// Member is a broker's connection to its cluster. Startup calls Open, JoinOrFormCluster,
+// AnnounceIdentity, JoinQuorum, ConfirmIdentity and Serve in that order. A broker that was
+// standalone until now knows its cluster, and skips JoinOrFormCluster and AnnounceIdentity.
 type Member struct {
 	o            Options
 	listener     net.Listener // of the cluster port
@@ -111,8 +111,8 @@ func (m *Member) JoinOrFormCluster(ctx context.Context) (_ uuid.UUID, _ metadata
 	return m.found.ClusterID, m.found.Node, err
 }
 
-// AnnounceIdentity publishes the ids that FindCluster returned, unless a running broker has a copy of this
-// data directory.
+// AnnounceIdentity publishes the ids that JoinOrFormCluster returned, unless a running broker has a
+// copy of this data directory.
 func (m *Member) AnnounceIdentity(ctx context.Context) error {
 	if err := m.rejectDuplicate(ctx); err != nil {
 		return err

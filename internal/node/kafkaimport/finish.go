@@ -31,10 +31,10 @@ type LastRun struct {
 
 // FinishImport advances the producer id counter far above every id in the local logs. A new producer with
 // such an id would have its batches mistaken for retries, which are acknowledged without being
-// written. Finish runs at every startup, because an earlier release may have done the import, or
-// the metadata may be older than the logs. The broker must be registered and its logs recovered.
+// written. FinishImport runs at every startup, because an earlier release may have done the import,
+// or the metadata may be older than the logs. The broker must be registered and its logs recovered.
 //
-// The result reports whether ReleaseTxns has work to do.
+// The result reports whether RemoveImportedTxnIDs has work to do.
 func (o Options) FinishImport(ctx context.Context, c *cluster.Cluster, dirs *storage.Dirs, last LastRun) (bool, error) {
 	before := o.loadState()
 	s, counter := before, last.NextProducerID

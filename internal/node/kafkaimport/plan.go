@@ -6,8 +6,8 @@
 // a fact cannot be known, the plan keeps the data and adds a note. Where something would be lost,
 // the import fails unless the operator accepts the loss.
 //
-// Options.Run writes the plan to a new metadata log, and Options.FinishImport completes the import once
-// the broker has registered. docs/migration.md lists each kind of state.
+// Options.RunImport writes the plan to a new metadata log, and Options.FinishImport completes the
+// import once the broker has registered. docs/migration.md lists each kind of state.
 package kafkaimport
 
 import (
@@ -33,7 +33,7 @@ type Options struct {
 	Static map[string]string // the settings behind Config
 	Self   metadata.BrokerID // NoBroker: the id that the directories have
 	Wall   func() time.Time
-	Logger *slog.Logger // not used by Plan
+	Logger *slog.Logger // not used by PlanImport
 }
 
 // Plan is what an import would do.

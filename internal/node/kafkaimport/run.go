@@ -19,7 +19,7 @@ const recordsPerCommand = 100
 
 // RunImport imports Kafka's directories into a cluster that has no id yet. No log is opened before the
 // cluster has its id, so no record is deleted while only some of the settings are imported. After a
-// crash, Run continues if the plan is still the same.
+// crash, RunImport continues if the plan is still the same.
 func (o Options) RunImport(ctx context.Context, q *quorum.Quorum) error {
 	p, err := o.PlanImport()
 	if err != nil {

@@ -39,7 +39,7 @@ type overduePeriod struct {
 	afterCatchUp bool
 }
 
-// observe sets Directory.Syncs. The period restarts while most writes come from replicas that are
+// observe sets LogDir.Syncs. The period restarts while most writes come from replicas that are
 // catching up, because that can take any amount of time, and saturates any disk that is slower than
 // the network.
 func (s *syncDelays) observe(r syncReading, dirs []kctlmsg.LogDir) {

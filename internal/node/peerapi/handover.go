@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// HandOver calls a leader's replica.Set.HandOver. The Client's Link must be a Pool.
+// HandOver calls a leader's replica.Set.HandOver. The Client's Link must be a ConnPool.
 func (c Client) HandOver(ctx context.Context, leader metadata.BrokerID, handovers []controller.Handover, optional bool,
 ) (behind []int, err error) {
 	q := &wire.PbHandover{Optional: optional}

@@ -1,6 +1,6 @@
 // Package peerapi implements the client and server sides of the calls between brokers that concern
 // partitions: transaction markers, consumer lag, checksums and samples of logs, and leadership
-// handovers. Calls that may block use a Pool, which gives each call its own connection.
+// handovers. Calls that may block use a ConnPool, which gives each call its own connection.
 package peerapi
 
 import (

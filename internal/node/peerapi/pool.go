@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// maxIdle is how many unused connections a Pool keeps to one broker.
+// maxIdle is how many unused connections a ConnPool keeps to one broker.
 const maxIdle = 64
 
 // ConnPool gives each call to another broker a connection of its own. It is for calls that wait for

@@ -76,7 +76,8 @@ func VerifyBackup(ctx context.Context, from BackupReader, q kctlmsg.VerifyBackup
 	}
 }
 
-// IsBackupGone reports whether Verify has failed because the backup is no longer in the object store.
+// IsBackupGone reports whether VerifyBackup has failed because the backup is no longer in the
+// object store.
 func IsBackupGone(err error) bool {
 	f, ok := errors.AsType[*operr.Error](err)
 	return ok && f.Kind == operr.KindNotFound

@@ -292,8 +292,9 @@ func (p *lossPlanner) describe(ctx context.Context, brokers []kmsg.MetadataRespo
 	return views, nil
 }
 
-// DescribeIndirectDataLoss is Losses without the records that the stated changes alone would delete. The other
-// changes are those that the user has only implied, by omitting a setting from a manifest.
+// DescribeIndirectDataLoss is DescribeDataLoss without the records that the stated changes alone
+// would delete. The other changes are those that the user has only implied, by omitting a setting
+// from a manifest.
 func DescribeIndirectDataLoss(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration, stated func(ops.ConfigAlteration) bool,
 ) (lines []string) {
 	c.Warn = func(string, ...any) {} // the change itself warns

@@ -14,7 +14,7 @@ import (
 )
 
 // DeleteTopicsChange returns the change that deletes one or more topics. onOutcome receives the outcome of
-// each, as in ops.TopicCreation.
+// each, as in ops.Client.TopicCreation.
 func DeleteTopicsChange(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
 	onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {

@@ -5,8 +5,9 @@
 // and FillDiagnoses a diagnosis. Karst's coordinators supply most measurements; where they do not, as
 // with Apache Kafka, the client measures through Kafka's protocol.
 //
-// A reset or an import is first planned as a list of OffsetChange values. Commit applies them to a
-// group without members, and LiveResetChange to a group whose consumers are running.
+// A reset or an import is first planned as a list of OffsetChange values. CommitOffsetsChange
+// applies them to a group without members, and LiveResetChange to a group whose consumers are
+// running.
 package groupops
 
 import (

@@ -120,7 +120,8 @@ func (g *ConsumerGroup) DiscardedRecordCount() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Discarded) }).Sum())
 }
 
-// DiscardedIsUpperBound reports whether Discarded is an upper bound; see kctlmsg.DiscardedRecords.IsUpperBound.
+// DiscardedIsUpperBound reports whether DiscardedRecordCount is an upper bound; see
+// kctlmsg.DiscardedRecords.IsUpperBound.
 func (g *ConsumerGroup) DiscardedIsUpperBound() bool {
 	return slices.ContainsFunc(g.Partitions, func(p GroupPartition) bool { return p.upperBound })
 }
@@ -189,7 +190,7 @@ func (g *ConsumerGroup) unmeasured() (unresponsive, beyond int) {
 	return unresponsive, beyond
 }
 
-// DescribeUnknownLag describes the Unmeasured partitions in words.
+// DescribeUnknownLag describes the partitions that CountUnknownLagPartitions counts.
 func (g *ConsumerGroup) DescribeUnknownLag() string {
 	var where []string
 	unresponsive, beyond := g.unmeasured()

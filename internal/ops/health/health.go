@@ -57,7 +57,8 @@ type Finding struct {
 	Subject, Evidence, Fix string
 
 	// Topic is the topic that the texts name, if any. Setting indicates that the texts show a
-	// setting's value. Redact decides what to hide based on these two fields, Group and Names.
+	// setting's value. RedactFinding decides what to hide based on these two fields, Group and
+	// Names.
 	Topic   string
 	Setting bool
 	Mirror  string // the mirror that the finding is about, if any

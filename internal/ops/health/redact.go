@@ -55,8 +55,8 @@ const askAuthorizedUser = "ask a user with the required permissions to run `kctl
 // RedactFinding takes a finding that was created with more permissions than the viewer has, and returns
 // what `kctl doctor` would show to the viewer, or false if it would show nothing. A problem that
 // harms the cluster stays visible without its names, so that a cluster does not look healthy only
-// because the viewer has few permissions. Redact needs only the exported fields, so it also works
-// on stored findings.
+// because the viewer has few permissions. RedactFinding needs only the exported fields, so it also
+// works on stored findings.
 func RedactFinding(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 	if viewer.cannotDescribe(clusterResource(RequiredAccess(f.ID) == AccessDescribeConfigs && f.ID != "security-unknown")) {
 		return Finding{}, false

@@ -1,6 +1,6 @@
-// Package logread reads partitions by offset, as a client. Leaders finds the partition leaders, a
-// Reader sends them ListOffsets and Fetch requests, and Batches and Decoder iterate over the
-// records of a response.
+// Package logread reads partitions by offset, as a client. PartitionLeaders finds the partition
+// leaders, a Reader sends them ListOffsets and Fetch requests, and Batches and Decoder iterate over
+// the records of a response.
 //
 // A client library's consumer prefetches into memory that no budget accounts for, and silently
 // skips gaps, markers and aborted records. The callers of this package must bound that memory or

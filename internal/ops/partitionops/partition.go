@@ -1,8 +1,9 @@
 // Package partitionops lists partitions, elects leaders, and manages reassignments and moves
 // between log directories.
 //
-// PlanExplicitAssignment, PlanReassign and PlanRebalance compute a Plan in the client, and Plan.Change starts it
-// with an optional throttle. ProgressMeter measures the running reassignments.
+// PlanExplicitAssignment, PlanReassign and PlanRebalance compute a ReassignmentPlan in the client,
+// and its Change method starts it with an optional throttle. ProgressMeter measures the running
+// reassignments.
 package partitionops
 
 import (

@@ -52,7 +52,7 @@ func (f *Filter) Match(r *LazyRecord) bool {
 }
 
 // Matcher returns Match as a function for a search through many records. The function reuses one
-// View.
+// LazyRecord.
 func (f *Filter) Matcher(ctx context.Context, c *Codec) func(*kgo.Record) bool {
 	view := new(LazyRecord)
 	return func(r *kgo.Record) bool {

@@ -24,7 +24,7 @@ import (
 // own partition. A key that is given as binary data matches only those bytes.
 //
 // The caller passes each record to Add before it sends it. Once all are acknowledged, it calls
-// Search and writes the tombstones that Search returns. Then it may continue with Add.
+// FindExtraTombstones and writes the tombstones that it returns. Then it may continue with Add.
 type KeyEraser struct {
 	Client        ops.Client
 	Codec         *Codec
@@ -57,8 +57,8 @@ type tombstone struct {
 // maxPendingKeys bounds the memory of a KeyEraser, which needs about 1 KiB for each key.
 const maxPendingKeys = 1_000_000
 
-// PendingTombstones returns how many tombstones wait for Search, and whether Search must run before more
-// records are added.
+// PendingTombstones returns how many tombstones wait for FindExtraTombstones, and whether that
+// method must run before more records are added.
 func (e *KeyEraser) PendingTombstones() (n int, full bool) {
 	return len(e.pending), len(e.pending)+len(e.rewritten) >= maxPendingKeys
 }
@@ -93,7 +93,7 @@ func (e *KeyEraser) Add(ctx context.Context, r *kgo.Record, from RecordOrigin) (
 	return !t.held
 }
 
-// hasBinaryKeys is based on a sample. If the topic cannot be read, Search reports why.
+// hasBinaryKeys is based on a sample. If the topic cannot be read, FindExtraTombstones reports why.
 func (e *KeyEraser) hasBinaryKeys(ctx context.Context) bool {
 	if !e.sampled {
 		e.sampled = true

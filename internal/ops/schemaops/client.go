@@ -26,7 +26,8 @@ import (
 )
 
 // Client is a schema registry client that is safe for concurrent use. An error from the registry is
-// an *operr.Error of the right kind, or matches operr.ErrDenied; Code returns its API error code.
+// an *operr.Error of the right kind, or matches operr.ErrDenied; ErrorCode returns its API error
+// code.
 //
 // The subject "" stands for the whole registry in settings, and ":.name:" for a context.
 type Client struct {
@@ -282,7 +283,8 @@ func (c *Client) SetMode(ctx context.Context, subject string, mode state.Mode, f
 	return err
 }
 
-// DescribeRegistryTopic describes the registry's topic. Only Karst's registry supports Topic and SetTopicOwned.
+// DescribeRegistryTopic describes the registry's topic. Only Karst's registry supports this method
+// and SetTopicOwned.
 func (c *Client) DescribeRegistryTopic(ctx context.Context) (kctlmsg.RegistryTopic, error) {
 	return call[kctlmsg.RegistryTopic](ctx, c, http.MethodGet, kctlmsg.RegistryTopicPath, nil)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// savedListsPath returns the file for the source's current revocation lists, or "" if none are
+// savedListsPath returns the file for the current revocation lists of s, or "" if none are
 // saved.
 func (w *Watcher) savedListsPath(s *Source) string {
 	if w.Dir == "" || s.Current().revoked == nil {

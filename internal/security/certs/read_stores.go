@@ -1,6 +1,7 @@
 // Package certs manages TLS certificates. It reads keys and certificates in the formats that Kafka
-// accepts (PEM, JKS and PKCS12), and maps certificate subjects to user names (Rules). As in Java,
-// the format is detected from the content, and not from the configured type.
+// accepts (PEM, JKS and PKCS12), and maps certificate subjects to user names
+// (PrincipalMappingRules). As in Java, the format is detected from the content, and not from the
+// configured type.
 //
 // A Config names a key store, a trust store and revocation lists. A Source provides their current
 // content as Material. A Watcher reloads each Source when its files change, rejects a new

@@ -60,21 +60,22 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 	return nil
 }
 
-// verification caches the VerifyResult for the material that a source currently uses.
-//
-// If a listener's trust store does not contain its old CA, the listener cannot distinguish a
-// planned change of that CA from a mistake. So it accepts the new certificate, and warns for a day.
-// It also warns about a certificate that is weaker than the old one.
+// verification caches the result of verifying the certificate that a Source currently provides.
 type verification struct {
 	VerifyResult
-	material *Material
+	material *Material // the contents of the key store and the trust store that were verified
 
-	previous *Material // the material before such a change; nil: no warning is needed
+	// previous holds the contents of the stores before a change of certificate that needs a
+	// warning, or is nil. If a listener's trust store does not contain its old CA, the listener
+	// cannot distinguish a planned change of that CA from a mistake. So it accepts the new
+	// certificate, and warns for a day. It also warns about a certificate that is weaker than the
+	// old one.
+	previous *Material
 	changed  time.Time
 }
 
-// update verifies the material again if the result may have changed, and reports whether the
-// material is new.
+// update verifies the certificate in m again if the result may have changed, and reports whether m
+// is new.
 func (j *verification) update(m *Material, role Role, now time.Time) (isNew bool) {
 	if now.Sub(j.changed) > day {
 		j.previous = nil

@@ -38,7 +38,8 @@ type Config struct {
 	AllowSANChanges bool // a renewal may drop host names and addresses
 }
 
-// Material is one immutable version of a key and the trusted certificates.
+// Material is one immutable version of the contents of a key store and a trust store: a certificate
+// with its private key, and the trusted certificates.
 type Material struct {
 	Certificate *tls.Certificate    // its Leaf field is set
 	Pool        *x509.CertPool      // nil: the system's
@@ -124,7 +125,7 @@ func (c Config) LoadTrust() (*x509.CertPool, error) {
 	return m.Pool, err
 }
 
-// parseTrust returns material without a certificate.
+// parseTrust returns a Material that has only the trusted certificates.
 func (c Config) parseTrust(store string) (Material, error) {
 	if c.TrustStore == "" && c.TrustPEM == "" {
 		return Material{}, nil
@@ -145,7 +146,8 @@ func Hosts(cert *x509.Certificate) []string {
 	return all
 }
 
-// Source provides the newest good Material of a Config. A Watcher keeps it up to date.
+// Source provides the newest valid contents (Material) of the stores that a Config names. A Watcher
+// keeps it up to date.
 type Source struct {
 	name    string
 	current atomic.Pointer[Material]
@@ -167,7 +169,7 @@ type Source struct {
 	saved        *revocations // see saveLists
 }
 
-// Current returns the material for a new connection.
+// Current returns the key and the certificates for a new connection.
 func (s *Source) Current() *Material { return s.current.Load() }
 
 // switchTo switches to the key stores and revocation lists of another Config. After an error
@@ -202,8 +204,8 @@ func (s *Source) reload(now time.Time) (storesErr, listsErr error) {
 	return storesErr, listsErr
 }
 
-// publish makes new material current. It keeps the current material if nothing has changed, because
-// its users compare pointers.
+// publish makes newly loaded stores and revocation lists current. It keeps the current Material if
+// nothing has changed, because its users compare pointers.
 func (s *Source) publish(stores *Material, revoked *revocations) {
 	if old := s.Current(); old == nil || old.Certificate != stores.Certificate || old.revoked != revoked {
 		m := *stores

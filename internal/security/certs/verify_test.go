@@ -20,7 +20,7 @@ var (
 	issuing = root.Issue("issuing", certstest.AsCA, days(-800, 800))
 )
 
-// watched opens a source on new files, and returns a function that replaces them.
+// watched opens a Source on new files, and returns a function that replaces them.
 func watched(t *testing.T, role Role, store, trust string) (*Watcher, func(store, trust string) Status) {
 	c := Config{KeyStore: certstest.WriteTempFile(t, store), Role: role}
 	if trust != "" {

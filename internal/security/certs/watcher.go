@@ -16,7 +16,8 @@ import (
 
 const reloadInterval = 2 * time.Second
 
-// Watcher reloads sources, and reports bad renewals and expiry in the log and as metrics.
+// Watcher reloads the files of each Source, and reports bad renewals and expiry in the log and as
+// metrics.
 type Watcher struct {
 	// These may be set before the first Open.
 	Failures *taskhealth.Tracker
@@ -32,7 +33,7 @@ type Watcher struct {
 	sources []*Source
 }
 
-// NewWatcher returns a watcher without sources. registry may be nil.
+// NewWatcher returns a watcher that watches no Source yet. registry may be nil.
 func NewWatcher(log *slog.Logger, registry prometheus.Registerer) *Watcher {
 	gauge := func(name, help string) *prometheus.GaugeVec {
 		return promauto.With(registry).NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, []string{"listener"})
@@ -73,7 +74,8 @@ func (w *Watcher) Open(name string, c Config) (*Source, error) {
 	return s, nil
 }
 
-// Reconfigure switches a source to other stores, under the rules for a renewal. After an error nothing has changed.
+// Reconfigure switches a Source to other key and trust stores, under the rules for a renewal. After
+// an error nothing has changed.
 func (w *Watcher) Reconfigure(s *Source, c Config) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -83,8 +85,8 @@ func (w *Watcher) Reconfigure(s *Source, c Config) error {
 	return s.switchTo(c, time.Now())
 }
 
-// CloneUnwatched returns an unwatched copy of a source, on which a change can be tried. The copy of nil is
-// nil.
+// CloneUnwatched returns an unwatched copy of a Source, on which a change can be tried. The copy of
+// nil is nil.
 func (w *Watcher) CloneUnwatched(s *Source) *Source {
 	if s == nil {
 		return nil

@@ -16,8 +16,9 @@ import (
 )
 
 // MechanismAWSIAM is the SASL mechanism of Amazon MSK. The client authenticates with a signature for one
-// broker's host name. Username and Password are the id and the secret of an access key. Without
-// them, the client uses the AWS credentials of its own process, such as a broker's IAM role.
+// broker's host name. SettingUsername and SettingPassword are the id and the secret of an access
+// key. Without them, the client uses the AWS credentials of its own process, such as a broker's IAM
+// role.
 const MechanismAWSIAM = "AWS_MSK_IAM"
 
 // ErrNoRegion means that neither a broker's host name nor the environment gives an AWS region.

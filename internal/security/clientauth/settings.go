@@ -1,5 +1,6 @@
 // Package clientauth builds a Kafka client's TLS and SASL options from Settings, and encrypts the
-// secrets among them for storage (Seal and Open). Both kctl and the brokers' mirrors use it.
+// secrets among them for storage (EncryptSecrets and DecryptSecrets). Both kctl and the brokers'
+// mirrors use it.
 //
 // A broker receives these settings in a request, so none of them refers to a file or an environment
 // variable. kctl reads key stores, JAAS files and config providers, and passes on their content.

@@ -1,7 +1,7 @@
 // Package sasl implements the server side of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, and
 // parses JAAS configurations. Accounts verifies passwords and delegation tokens, and throttles
-// failed attempts. Bearer validates OAuth tokens with the keys of a KeySet. Package protocol
-// transports the messages and holds the session.
+// failed attempts. BearerValidator validates OAuth tokens with the keys of a KeySet. Package
+// protocol transports the messages and holds the session.
 //
 // A session gets its user's groups from the OAuth token, and one setting names that claim for all
 // listeners. Groups are not stored, so they cannot become stale, and no listener can be used to

@@ -116,7 +116,7 @@ func (p *Provider) ExchangeCode(ctx context.Context, a LoginAttempt, code string
 	return Tokens{ID: token, Access: issued.AccessToken}, nil
 }
 
-// UserInfo returns the provider's claims about the user whose tokens Exchange has returned. The
+// UserInfo returns the provider's claims about the user whose tokens ExchangeCode has returned. The
 // caller checks that they are about the subject of the ID token.
 func (p *Provider) UserInfo(ctx context.Context, t Tokens) ([]byte, error) {
 	address := p.discovered.Load().UserInfo

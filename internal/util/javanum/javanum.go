@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// FormatDouble returns the text of FormatDouble.toString since Java 19. Earlier versions give a few numbers
-// more digits than they need.
+// FormatDouble returns the text of Double.toString since Java 19. Earlier versions give a few
+// numbers more digits than they need.
 func FormatDouble(f float64) string {
 	switch abs := math.Abs(f); {
 	case math.IsNaN(f):
@@ -32,7 +32,7 @@ func FormatDouble(f float64) string {
 	return mantissa + "E" + strconv.Itoa(n)
 }
 
-// FormatBigDecimal returns the text of new FormatBigDecimal(number).toString() for a valid JSON number.
+// FormatBigDecimal returns the text of new BigDecimal(number).toString() for a valid JSON number.
 // Trailing zeros are preserved. A number whose exponent is too large for Java is returned
 // unchanged.
 func FormatBigDecimal(number string) string {

@@ -18,7 +18,7 @@ const (
 	memoryWait     = 10 * time.Second
 )
 
-// The errors with which Body.Read rejects a request.
+// The errors with which BodyReader.Read rejects a request.
 var (
 	ErrTooLarge = errors.New("the body is too large")
 	ErrNoMemory = errors.New("the broker does not currently have enough free memory for this request")

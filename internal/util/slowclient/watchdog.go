@@ -1,5 +1,6 @@
 // Package slowclient disconnects HTTP clients that hold memory and make no progress. A Watchdog
-// monitors one transfer; Body reads a request under one, and WriteAndFlush writes a response under one.
+// monitors one transfer; BodyReader reads a request under one, and WriteAndFlush writes a response
+// under one.
 package slowclient
 
 import (

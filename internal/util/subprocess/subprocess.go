@@ -161,7 +161,7 @@ func (l *Runner) Start(cmd *exec.Cmd, input []byte, deadline time.Time) (*Progra
 	p.SetDeadline(deadline)
 	go func() {
 		defer close(p.ended)
-		_ = cmd.Wait() // State reports the outcome
+		_ = cmd.Wait() // Program.Wait reports the outcome
 		discard()
 	}()
 	return p, nil

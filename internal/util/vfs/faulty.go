@@ -425,7 +425,7 @@ func (f *faultyFile) Sync() error {
 	return f.File.Sync()
 }
 
-// SyncPrefix is an operation of the kind Sync whose Len is n.
+// SyncPrefix is an operation of the kind OpSync whose Len is n.
 func (f *faultyFile) SyncPrefix(n int64) (bool, error) {
 	if err := f.beforeSync(n); err != nil {
 		return true, err
@@ -433,7 +433,8 @@ func (f *faultyFile) SyncPrefix(n int64) (bool, error) {
 	return f.File.SyncPrefix(n)
 }
 
-// WriteBack is an operation of the kind Sync whose Len is n, and loses the same pages if it fails.
+// WriteBack is an operation of the kind OpSync whose Len is n, and loses the same pages if it
+// fails.
 func (f *faultyFile) WriteBack(off, n int64) error {
 	if err := f.beforeSync(n); err != nil {
 		return err

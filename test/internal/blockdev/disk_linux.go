@@ -14,9 +14,9 @@ import (
 
 // Disk is an ext4 file system on a device that can lose power.
 //
-// A power failure has three steps. It begins with Fail or a trigger, and all requests then hang,
-// including any of the test's own. The test sends SIGKILL to the processes that use the disk, and
-// calls Release so that they can exit. Finally, Restore mounts what has survived.
+// A power failure has three steps. It begins with LosePower or a trigger, and all requests then
+// hang, including any of the test's own. The test sends SIGKILL to the processes that use the disk,
+// and calls UnblockIO so that they can exit. Finally, RestorePower mounts what has survived.
 type Disk struct {
 	Dir string
 	*Device
@@ -54,10 +54,10 @@ func (s *Server) SchedulePowerLoss(at FlushTrigger, disks ...*Disk) {
 	s.call("Arm", PowerFailure{ids(disks), at}, nil)
 }
 
-// CancelPowerLoss cancels Arm, unless power has already failed.
+// CancelPowerLoss cancels SchedulePowerLoss, unless power has already failed.
 func (s *Server) CancelPowerLoss() { s.call("Disarm", none{}, nil) }
 
-// CancelPowerLossAndUnblockIO is Disarm, and Release for every disk.
+// CancelPowerLossAndUnblockIO is CancelPowerLoss, and UnblockIO for every disk.
 func (s *Server) CancelPowerLossAndUnblockIO() { s.call("EndFailures", none{}, nil) }
 
 // HasLostPower reports whether the disk has lost power.
@@ -66,7 +66,7 @@ func (d *Disk) HasLostPower() (failed bool) {
 	return failed
 }
 
-// UnblockIO lets the requests to a failed disk complete. Restore discards what they write.
+// UnblockIO lets the requests to a failed disk complete. RestorePower discards what they write.
 func (d *Disk) UnblockIO() { d.server.call("Release", d.id, nil) }
 
 // RestorePower ends a power failure. The page cache is lost, and so is a part of the write cache.

@@ -427,7 +427,7 @@ func TestGapsAreMeasuredFromTheFirstAttempt(t *testing.T) {
 	}
 }
 
-// Load returns the recorded history, even if the file's last line is truncated.
+// LoadHistory returns the recorded history, even if the file's last line is truncated.
 func TestHistoryFileRoundTrips(t *testing.T) {
 	var file bytes.Buffer
 	r := NewRecorder(&file)

@@ -3,7 +3,7 @@
 // same checkers.
 //
 // A Recorder collects a History. Durability, Order, Transactions, Pipeline, Deliveries and Liveness
-// each check one group of guarantees in it, and All combines the first three. Retention is a
+// each check one group of guarantees in it, and All combines the first three. RetentionModel is a
 // separate model of when records may be deleted.
 //
 // A request that timed out or lost its connection has an unknown outcome: it may take effect now,

@@ -88,7 +88,7 @@ type Txn struct {
 	Decide   time.Duration `json:"decide"` // before EndTxn was sent; 0: not sent, or unknown
 	Complete time.Duration `json:"complete"`
 	Commit   bool          `json:"commit"`  // whether a commit was requested
-	Outcome  Outcome       `json:"outcome"` // Failed: it was aborted, whatever was requested
+	Outcome  Outcome       `json:"outcome"` // OutcomeFailed: it was aborted, whatever was requested
 }
 
 func (t *Txn) committed() bool { return t.Outcome == OutcomeOK && t.Commit }

@@ -1,5 +1,5 @@
-// Package clitest holds the fixtures that the tests of several kctl packages share: a [Session]
-// with captured output, and a [CommandTree] that runs the commands of one package.
+// Package clitest holds the fixtures that the tests of several kctl packages share: a session
+// ([NewSession]) with captured output, and a [CommandTree] that runs the commands of one package.
 package clitest
 
 import (

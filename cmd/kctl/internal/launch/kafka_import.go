@@ -28,8 +28,8 @@ func PlanKafkaImport(s *ui.Session, loaded *configload.LoadedConfig) (*kafkaimpo
 	return plan, nil
 }
 
-// DryRunKafkaImport is PlanImport, except that it plans nothing for a data directory with which a
-// broker has already run, since no import would take place there.
+// DryRunKafkaImport is PlanKafkaImport, except that it plans nothing for a data directory with
+// which a broker has already run, since no import would take place there.
 func DryRunKafkaImport(s *ui.Session, loaded *configload.LoadedConfig) error {
 	if o := importOptions(loaded); o.IsImportDone() {
 		s.Info("nothing to import: a broker has already been started with the data directory %s", loaded.Broker.Data)

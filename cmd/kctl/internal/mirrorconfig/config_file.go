@@ -1,7 +1,7 @@
 // Package mirrorconfig converts a user's mirror configuration into the settings that a broker
 // accepts. The input can be client properties, a MirrorMaker 2 file, a kctl profile or command-line
-// flags, and is collected in an [UserSettings]. Keystores, files and environment variables are resolved
-// here, because a broker never opens a path that a request names.
+// flags, and is collected in a [UserSettings] value. Keystores, files and environment variables are
+// resolved here, because a broker never opens a path that a request names.
 package mirrorconfig
 
 import (
@@ -46,7 +46,7 @@ type UserSettings struct {
 	projectFile admin.UntrustedProfileFile  // the project file that chose the source or destination
 }
 
-// New returns an empty UserSettings.
+// New returns empty UserSettings.
 func New() UserSettings {
 	return UserSettings{Connection: map[string]string{}, Filters: map[string]string{}, origins: map[string][]ui.ValueOrigin{}}
 }

@@ -14,10 +14,10 @@ import (
 
 // History reads the headers of the backups near a given time, without reading all the others.
 //
-// Scan takes a request for each backup, and even a bare listing takes one per thousand backups. But
-// names sort by age, and a listing can begin at any name. So History finds its position by a binary
-// search over the names, and reads a window of headers around it, which grows until the caller has
-// seen enough. A window never omits a backup between two that it contains.
+// ScanHeaders takes a request for each backup, and even a bare listing takes one per thousand
+// backups. But names sort by age, and a listing can begin at any name. So History finds its
+// position by a binary search over the names, and reads a window of headers around it, which grows
+// until the caller has seen enough. A window never omits a backup between two that it contains.
 //
 // Backups of an idle cluster have the same stamp. Their names sort by time only if they come from
 // archive.NewBackupName. Of the backups with one stamp that an earlier release has named, a window

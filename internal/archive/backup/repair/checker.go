@@ -1,7 +1,7 @@
 // Package repair implements the integrity check of the object store: it finds the objects that the
 // cluster or its backups need but that are missing or corrupt, and has them stored again. It runs
-// on the controller. A Checker runs one pass at a time, and a EncryptionKeyCounter counts the objects by
-// encryption key.
+// on the controller. A Checker runs one pass at a time, and an EncryptionKeyCounter counts the
+// objects by encryption key.
 //
 // A listing reveals objects that are missing or have the wrong size. Only a read reveals a changed
 // byte, so such data objects are reported by readers, by `kctl backup verify` and by a small random

@@ -49,7 +49,8 @@ type EncryptionKeyCounter struct {
 	hasUsers map[metadata.ObjectName]bool
 }
 
-// NewEncryptionKeyCounter returns a EncryptionKeyCounter. hasKey indicates that this broker encrypts new objects.
+// NewEncryptionKeyCounter returns an EncryptionKeyCounter. hasKey indicates that this broker
+// encrypts new objects.
 func NewEncryptionKeyCounter(store objstore.Store, hasKey bool, now func() time.Time) *EncryptionKeyCounter {
 	c := &EncryptionKeyCounter{store: store, hasKey: hasKey, now: now, wake: make(chan struct{}, 1), seed: maphash.MakeSeed()}
 	c.last.Store(&kctlmsg.EncryptionStatus{})
@@ -122,7 +123,7 @@ func (c *EncryptionKeyCounter) findExposed(ctx context.Context) error {
 	return nil
 }
 
-// keyCount is the state of one run of a EncryptionKeyCounter.
+// keyCount is the state of one run of an EncryptionKeyCounter.
 type keyCount struct {
 	*EncryptionKeyCounter
 	sum     kctlmsg.EncryptionStatus

@@ -7,14 +7,16 @@
 // their progress, and opens the topics once all logs are complete and synced. Every step is derived
 // from the metadata and the logs, so any broker may be killed at any time.
 //
-//	start.go            handles users' requests; start_request.go runs them
-//	choose_backup.go    finds the backups; exact_time_checks.go and store_takeover.go check them
-//	scan_archive.go             reads their batches, and skips lost objects
-//	ingest.go           ingests the partitions that this broker leads
+//	start.go                  handles users' requests; start_request.go runs them
+//	choose_backup.go          finds the backups
+//	exact_time_checks.go      checks them for a restore to an exact time
+//	store_takeover.go         checks them for a takeover of the object store
+//	scan_archive.go           reads their batches, and skips lost objects
+//	ingest.go                 ingests the partitions that this broker leads
 //	store_takeover_verify.go  verifies the objects that a takeover leaves in the store
-//	controller.go       executes the controller's steps
-//	group_offsets.go    restores group offsets for a single topic
-//	undelete.go         restores a deleted topic; undelete_logs.go chooses its logs
+//	controller.go             executes the controller's steps
+//	group_offsets.go          restores group offsets for a single topic
+//	undelete.go               restores a deleted topic; undelete_logs.go chooses its logs
 //
 // Retention and compaction are suspended in the topics until they open. The steps are:
 //

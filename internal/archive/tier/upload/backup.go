@@ -17,8 +17,8 @@ func (u *Uploader) PauseBackupUploads() (resume func()) {
 }
 
 // UploadToOffsets uploads each partition exactly up to its target offset, and returns an error or nil for
-// each target. Call it during a Pause. If a log starts above its target, its archive is left empty.
-// A partition that was never archived and has no records gets no archive.
+// each target. Call it while PauseBackupUploads is in effect. If a log starts above its target, its
+// archive is left empty. A partition that was never archived and has no records gets no archive.
 func (u *Uploader) UploadToOffsets(ctx context.Context, targets []archive.UploadTarget) []error {
 	errs := make([]error, len(targets))
 	var g sync.WaitGroup

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// Status reports the uploads of this broker, in the fields Halted and Topics. It touches neither a
-// disk nor the object store.
+// Status reports the uploads of this broker, in the fields HaltReason and Topics. It touches
+// neither a disk nor the object store.
 func (u *Uploader) Status(q kctlmsg.DescribeArchiveRequest) (a kctlmsg.ArchiveStatus) {
 	if err := u.o.Owner.HaltReason(); err != nil {
 		a.HaltReason, a.Starting = err.Error(), errors.Is(err, errUnclaimed) || errors.Is(err, errOwnerUnchecked)

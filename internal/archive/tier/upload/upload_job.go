@@ -167,8 +167,8 @@ func (j *job) makePlan(ctx context.Context) error {
 		}
 		return err
 	}
-	// The high watermark was read before this check. So if a Pause begins after the check, the
-	// backup chooses an offset at or above the end of this upload.
+	// The high watermark was read before this check. So if a pause (PauseBackupUploads) begins
+	// after the check, the backup chooses an offset at or above the end of this upload.
 	if v.Backup && j.u.pauses.Load() > 0 {
 		return errSuperseded
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// maxBatchBytes bounds what a batch of Topic may decompress to.
+// maxBatchBytes bounds what a batch of ShareStateTopic may decompress to.
 const maxBatchBytes = 128 << 20
 
 // shard holds the share states of one partition of __share_group_state during one leader epoch of

@@ -38,7 +38,7 @@ type Options struct {
 	Set      *replica.Set
 	Config   config.Share
 	Peers    wire.Caller // must not make one call wait for another
-	// CreateTopic creates Topic in the background.
+	// CreateTopic creates ShareStateTopic in the background.
 	CreateTopic func()
 	Wall        func() time.Time
 	Logger      *slog.Logger
@@ -85,7 +85,8 @@ func (s *Store) Run(ctx context.Context) error {
 	return nil
 }
 
-// FindCoordinator returns the partition of Topic that holds a key, given as text, and its leader. The first call creates the topic.
+// FindCoordinator returns the partition of ShareStateTopic that holds a key, given as text, and its
+// leader. The first call creates the topic.
 func (s *Store) FindCoordinator(key string) (int32, metadata.BrokerID, error) {
 	t, ok := s.o.Set.Image().Topic(ShareStateTopic)
 	if !ok {
@@ -114,7 +115,7 @@ func (s *Store) ApplyOps(ctx context.Context, ops ...share.Op) []Result {
 // ApplyLocalOps applies operations on this broker only. Unlike ApplyOps, it neither forwards nor retries them.
 func (s *Store) ApplyLocalOps(ops []share.Op) []Result { return s.runPerPartition(ops, s.apply) }
 
-// runPerPartition runs f concurrently for the operations of each partition of Topic.
+// runPerPartition runs f concurrently for the operations of each partition of ShareStateTopic.
 func (s *Store) runPerPartition(ops []share.Op, f func(int32, []share.Op) []Result) []Result {
 	places := map[int32][]int{}
 	for i := range ops {

@@ -137,8 +137,8 @@ func (l *Tracker) Status() PeerStatus {
 	}
 }
 
-// Merge adopts whatever is newer in a Status.State, which is either another broker's or the stored
-// one.
+// Merge adopts whatever is newer in a PeerStatus.State, which is either another broker's or the
+// stored one.
 func (l *Tracker) Merge(encoded []byte) error {
 	_, err := l.merge(encoded)
 	return err

@@ -308,8 +308,8 @@ func (j Job) requestStep(ctx context.Context, step kctlmsg.FailbackStep) (kctlms
 	return j.sendRequest(ctx, q)
 }
 
-// markStore returns the function that stores the progress marks of a topic in the mirror. It sends
-// one mark at a time, because concurrent changes of a mirror conflict.
+// markStore returns the function that stores the failback checkpoints of a topic in the mirror. It
+// sends one checkpoint at a time, because concurrent changes of a mirror conflict.
 func (j Job) markStore(topic string, turn *sync.Mutex) CheckpointStore {
 	return func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error) {
 		q := kctlmsg.FailbackRequest{Name: j.Mirror, Step: kctlmsg.FailbackStepSaveCheckpoint, Topics: []string{topic}, Prev: prev, Next: next}

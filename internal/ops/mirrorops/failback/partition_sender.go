@@ -4,13 +4,13 @@
 //
 // The source assigns its own offsets to the records, so after being killed at any point, the job
 // must be able to determine which records have arrived. Counting them is not enough, because each
-// local replica is compacted differently. Instead, a progress mark is stored in the mirror before
-// each batch is sent. It records the batch's local offset range and the source's end offset. If the
-// source still ends there, the range must be sent; otherwise it has arrived.
+// local replica is compacted differently. Instead, a failback checkpoint is stored in the mirror
+// before each batch is sent. It records the batch's local offset range and the source's end offset.
+// If the source still ends there, the range must be sent; otherwise it has arrived.
 //
 // A killed run may leave a request in flight, and two runs may overlap. All runs therefore act as
-// one idempotent producer: the mark also holds the producer id and the sequence number, and the
-// source accepts only one batch for each mark.
+// one idempotent producer: the checkpoint also holds the producer id and the sequence number, and
+// the source accepts only one batch for each checkpoint.
 package failback
 
 import (
@@ -36,8 +36,8 @@ type TargetPartition interface {
 	Append(ctx context.Context, b batch.Batch) (base int64, err error)
 }
 
-// CheckpointStore is a compare-and-swap of the progress mark: it stores next if the stored mark equals
-// prev. It returns the mark that is stored afterwards.
+// CheckpointStore is a compare-and-swap of the checkpoint: it stores next if the stored checkpoint
+// equals prev. It returns the checkpoint that is stored afterwards.
 type CheckpointStore func(ctx context.Context, prev, next kctlmsg.FailbackCheckpoint) (kctlmsg.FailbackCheckpoint, error)
 
 // PartitionSender sends the new records of one partition back to the old source. The local log must be
@@ -46,10 +46,10 @@ type PartitionSender struct {
 	Local         rawlog.Log
 	Source        TargetPartition
 	CutoverOffset int64 // the offset at which mirroring ended
-	// Mark is the progress mark that is stored in the mirror. Before the first batch, its To is 0.
+	// Mark is the checkpoint that is stored in the mirror. Before the first batch, its To is 0.
 	Mark       kctlmsg.FailbackCheckpoint
 	StoreMark  CheckpointStore
-	ProducerID int64 // from the source, for the first mark
+	ProducerID int64 // from the source, for the first checkpoint
 	BatchBytes int   // before compression; a larger record is sent alone
 	// OtherRunTimeout is how long to wait for a batch that another run has sent to appear at the source.
 	OtherRunTimeout time.Duration
@@ -67,12 +67,12 @@ type PartitionSender struct {
 type position struct {
 	local, source   int64 // the next offset on each side
 	epoch, sequence int32
-	// until is the end of a batch that the progress mark announces, but that has not arrived at the
+	// until is the end of a batch that the checkpoint announces, but that has not arrived at the
 	// source. The batch begins at the offset local. until is 0 if there is no such batch.
 	until int64
 }
 
-// errConcurrentRun means that another run of the job has meanwhile stored a progress mark or sent a
+// errConcurrentRun means that another run of the job has meanwhile stored a checkpoint or sent a
 // batch.
 var errConcurrentRun = errors.New("another `kctl mirror back` is sending the same records")
 
@@ -118,7 +118,7 @@ func (p *PartitionSender) locateProgress(ctx context.Context) error {
 	return nil
 }
 
-// countArrived returns how many records of the batch in the progress mark are at the source. It is
+// countArrived returns how many records of the batch in the checkpoint are at the source. It is
 // 0 if the batch has not arrived.
 func (p *PartitionSender) countArrived(ctx context.Context, m kctlmsg.FailbackCheckpoint, source rawlog.Bounds) (int64, error) {
 	if source.End == m.Source {
@@ -207,7 +207,7 @@ func (p *PartitionSender) send(ctx context.Context, end int64) error {
 		switch {
 		case err != nil:
 		case len(records) == 0:
-			// Compaction has removed the offset range of the progress mark from this replica. The
+			// Compaction has removed the offset range of the checkpoint from this replica. The
 			// next batch gets a new producer epoch, so that the old batch cannot be mistaken for
 			// it.
 			p.at = position{local: p.at.until, source: p.at.source, epoch: p.at.epoch + 1}
@@ -227,9 +227,9 @@ func (p *PartitionSender) send(ctx context.Context, end int64) error {
 	return nil
 }
 
-// Finish stores a progress mark with the source's exact end offset, once Send is done. The mark of
-// a batch with offset gaps does not determine it, and the brokers need it to detect other producers
-// at the source.
+// Finish stores a checkpoint with the source's exact end offset, once Send is done. The checkpoint
+// of a batch with offset gaps does not determine it, and the brokers need it to detect other
+// producers at the source.
 func (p *PartitionSender) Finish(ctx context.Context) (err error) {
 	m := p.Mark
 	if m.To == 0 || p.at.until != 0 || m.Source+m.To-m.From == p.at.source {
@@ -250,7 +250,7 @@ func nextCommitted(ctx context.Context, in *rawlog.Cursor) (*rawlog.Record, erro
 }
 
 // fitsInBatch reports whether a record can be added to a batch that has size bytes so far. The
-// offset range of a stored progress mark is always sent as exactly one batch, because an earlier
+// offset range of a stored checkpoint is always sent as exactly one batch, because an earlier
 // batch for that range may still arrive in its place.
 func (p *PartitionSender) fitsInBatch(r *rawlog.Record, size int) bool {
 	if p.at.until != 0 {

@@ -28,7 +28,7 @@ const (
 
 var errKilled = errors.New("killed")
 
-// fakeSource is the source partition and the stored progress mark. A run is killed when it has used
+// fakeSource is the source partition and the stored checkpoint. A run is killed when it has used
 // up its steps.
 type fakeSource struct {
 	*rawlogtest.Log

@@ -15,7 +15,7 @@ import (
 // because they can change. So the keys of both logs are compared, and the missing tombstones are
 // recreated. Each is assigned a local offset at which there is no record to send; the removal of
 // the original tombstone has left such an offset. They are thus sent like any other record, and the
-// progress marks and the translation of offsets remain valid.
+// checkpoints and the translation of offsets remain valid.
 //
 // mirror.KeyComparison cannot find these keys: it pairs records by their offsets, which differ
 // between the two logs once a record has been sent back.

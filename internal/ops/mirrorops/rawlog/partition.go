@@ -20,7 +20,7 @@ const pageBytes = 1 << 20
 // Partition is a Log in a cluster. Each call follows changes of leader for up to the client's
 // timeout. It is not safe for concurrent use.
 type Partition struct {
-	// PartitionLog holds the result of the last metadata lookup, without Start and End. Leader is
+	// LogRange holds the result of the last metadata lookup, without Start and End. Leader is
 	// -1 when the next call must look it up. Epoch is -1 if the cluster reports none, and ID is
 	// zero before Kafka 2.8.
 	ops.LogRange

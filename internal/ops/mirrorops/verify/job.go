@@ -198,7 +198,7 @@ func failureFinding(what string, err error) finding {
 }
 
 // rowsOf returns one row for each topic that has findings, and one for the findings that concern no
-// topic. If there are no findings, it returns a single row with the outcome Equal.
+// topic. If there are no findings, it returns a single row with OutcomeEqual.
 func rowsOf(s Category, found []finding) (rows []ReportRow) {
 	byTopic, topics := map[string][]finding{}, []string{}
 	for _, f := range found {

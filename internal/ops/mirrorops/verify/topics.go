@@ -26,7 +26,7 @@ type ReportRow struct {
 	ops.TopicPartition
 	Subject Category
 	Result
-	Missing []kctlmsg.UnmirroredItem // has one entry if the outcome is Missing
+	Missing []kctlmsg.UnmirroredItem // has one entry if the outcome is OutcomeMissing
 	check   *PartitionCheck
 }
 

@@ -189,7 +189,7 @@ func (v UserView) maybeEquivalentIDs(c Change) (ids []int32) {
 		return nil
 	}
 	cand := v.State.candidate(c.Subject, c.Schema, false)
-	if cand.parse(false) != nil { // Decide reports the error
+	if cand.parse(false) != nil { // PlanChange reports the error
 		return nil
 	}
 	parts := strings.Split(cand.parsed.RecordName([]int{0}), ".")

@@ -1,7 +1,8 @@
 // Package state implements the rules of the schema registry without any I/O. Apply builds a State
 // from the records of the registry's topic, which use Confluent's format, and is the only way to
-// modify it. A View runs queries and authorizes changes with one user's permissions. State.PlanChange
-// computes the records that a Change requires, which the caller appends to the topic.
+// modify it. A UserView runs queries and authorizes changes with one user's permissions.
+// State.PlanChange computes the records that a Change requires, which the caller appends to the
+// topic.
 package state
 
 import (

@@ -45,7 +45,8 @@ type Registry interface {
 }
 
 // BatchValidator is the batch.RecordCheck of one batch. It never blocks. If the local copy of the
-// registry may be stale, it returns batch.ErrValidationUnavailable, and the caller retries after CatchUp.
+// registry may be stale, it returns batch.ErrValidationUnavailable, and the caller retries after
+// RefreshRegistry.
 type BatchValidator struct {
 	registry   Registry
 	state      *state.State // may be nil

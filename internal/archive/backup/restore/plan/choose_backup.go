@@ -1,7 +1,7 @@
-// Package plan makes the decisions of a restore, without any I/O: which backups it reads (Choices),
-// which topics it creates (Make), which offsets each partition ingests (PartitionRanges), how open
-// transactions end (Source.CommitMarkers, EndTxnsInGap), and what the controller does next (Next).
-// Package restore executes them.
+// Package plan makes the decisions of a restore, without any I/O: which backups it reads
+// (BackupChoices), which topics it creates (Make), which offsets each partition ingests
+// (PartitionRanges), how open transactions end (SourceBackups.CommitMarkers, EndTxnsInGap), and
+// what the controller does next (NextStep). Package restore executes them.
 package plan
 
 import (
@@ -35,8 +35,8 @@ func ValidateRequest(q kctlmsg.RestoreRequest) error {
 	return &controller.RequestError{Reason: reason}
 }
 
-// BackupChoice identifies the one or two backups that a restore reads; see Source. A zero name means no
-// backup.
+// BackupChoice identifies the one or two backups that a restore reads; see SourceBackups. A zero
+// name means no backup.
 type BackupChoice struct{ Base, Next metadata.ObjectName }
 
 // HasEnoughHeadersToChoose reports whether the headers of some consecutive backups yield the same first choice as

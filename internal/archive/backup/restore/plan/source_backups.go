@@ -162,8 +162,8 @@ func (s IngestSpan) CheckContiguousOffsets(batches []byte, next int64) (end int6
 }
 
 // PartitionRanges has the two ranges of offsets that one partition ingests: first Base, from the
-// older backup (Source.Base), and then Next, from the newer backup (Source.Next). Either range may
-// be empty.
+// older backup (SourceBackups.Base), and then Next, from the newer backup (SourceBackups.Next).
+// Either range may be empty.
 type PartitionRanges struct {
 	ID         metadata.PartitionID // the partition's id in the backup
 	Base, Next IngestSpan

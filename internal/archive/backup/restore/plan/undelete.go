@@ -92,7 +92,8 @@ func (t DeletedTopic) checkDiskSpace(create metadata.CreateTopic) error {
 	return nil
 }
 
-// RetainedLogSource is the counterpart of Source for an undelete: the retained logs that it reads.
+// RetainedLogSource is the counterpart of SourceBackups for an undelete: the retained logs that it
+// reads.
 type RetainedLogSource struct{ *metadata.Restore }
 
 // RangesOf returns the range of offsets that the restore ingests for one partition.
