@@ -54,8 +54,8 @@ func (a *Admin) AssignBrokerID(ctx context.Context, request uuid.UUID, want meta
 	return id, nil
 }
 
-// Drain moves the leaderships off a broker; see controller.View.DrainBroker. If on is false, it cancels
-// the draining. The result stuck lists the partitions that the broker still leads. Errors:
+// Drain moves the leaderships off a broker; see controller.View.DrainBroker. If on is false, it
+// cancels the draining. The result stuck lists the partitions that the broker still leads. Errors:
 // *metadata.UnknownBrokerError and those of package quorum.
 func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.TopicPartition, err error) {
 	return a.log.drain(ctx, id, on)
@@ -79,9 +79,9 @@ func (a *Admin) ContinueDrain(ctx context.Context, id metadata.BrokerID) (draini
 	return draining, err
 }
 
-// ProposeDecision lets other packages propose their own commands. It calls decision with an image that has
-// every acknowledged change, and proposes the resulting command. After a conflict it calls decision
-// again. A nil command means that there is nothing to do.
+// ProposeDecision lets other packages propose their own commands. It calls decision with an image
+// that has every acknowledged change, and proposes the resulting command. After a conflict it calls
+// decision again. A nil command means that there is nothing to do.
 func (a *Admin) ProposeDecision(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err

@@ -34,9 +34,9 @@ func newAutoCreator() *autoCreator {
 	return a
 }
 
-// AutoCreateTopics creates topics in the background, with the default numbers of partitions and replicas.
-// It reports no failure: clients poll the metadata until the topic exists. The caller checks
-// auto.create.topics.enable and the client's permissions. created may be nil.
+// AutoCreateTopics creates topics in the background, with the default numbers of partitions and
+// replicas. It reports no failure: clients poll the metadata until the topic exists. The caller
+// checks auto.create.topics.enable and the client's permissions. created may be nil.
 func (a *Admin) AutoCreateTopics(names []string, created func(name string)) {
 	im := a.log.quorum.Image()
 	for _, name := range names {
@@ -47,7 +47,8 @@ func (a *Admin) AutoCreateTopics(names []string, created func(name string)) {
 	}
 }
 
-// CreateTopicAsync creates one topic in the background. Internal topics are created this way on first use.
+// CreateTopicAsync creates one topic in the background. Internal topics are created this way on
+// first use.
 func (a *Admin) CreateTopicAsync(t controller.NewTopic) { a.createLater(t, nil) }
 
 func (a *Admin) createLater(t controller.NewTopic, created func(name string)) {

@@ -21,8 +21,8 @@ type QuorumInfo struct {
 	Servers     []QuorumMemberInfo
 }
 
-// QuorumMemberInfo is a member of the quorum. LogEnd is the index up to which it has applied all metadata
-// changes, according to its last heartbeat.
+// QuorumMemberInfo is a member of the quorum. LogEnd is the index up to which it has applied all
+// metadata changes, according to its last heartbeat.
 type QuorumMemberInfo struct {
 	quorum.Server
 	LogEnd  uint64

@@ -124,7 +124,8 @@ func (e *BrokerNotEmptyError) Error() string {
 // maxEvacuating is how many partitions are reassigned away from a broker at a time.
 const maxEvacuating = 500
 
-// DecommissionRequest holds the parameters for moving all replicas off a broker that is decommissioned.
+// DecommissionRequest holds the parameters for moving all replicas off a broker that is
+// decommissioned.
 type DecommissionRequest struct {
 	Broker   metadata.BrokerID
 	Throttle int64                          // bytes per second; 0: none
@@ -318,7 +319,8 @@ func (a *Admin) checkOtherVoter(id metadata.BrokerID) error {
 		"brokers first", id)}
 }
 
-// UnregisterBroker removes a fenced broker from the image. Partitions keep it in their replica lists.
+// UnregisterBroker removes a fenced broker from the image. Partitions keep it in their replica
+// lists.
 // Errors: *metadata.UnknownBrokerError, and *metadata.BrokerInUseError while the broker is alive.
 func (a *Admin) UnregisterBroker(ctx context.Context, id metadata.BrokerID) error {
 	if err := a.log.awaitLatestImage(ctx); err != nil {

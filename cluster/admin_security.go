@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// SecurityAdmin changes the cluster's users, ACLs, quotas and delegation tokens. A change returns when this broker and
-// every responsive peer have applied it.
+// SecurityAdmin changes the cluster's users, ACLs, quotas and delegation tokens. A change returns
+// when this broker and every responsive peer have applied it.
 type SecurityAdmin struct{ admin *Admin }
 
 // Security returns the operations on users, ACLs, quotas and delegation tokens.
@@ -75,8 +75,8 @@ const (
 	propagationPollInterval = 3 * time.Millisecond
 )
 
-// AppliedIndexAPI returns the cluster port's handler for wire.AppliedIndexRPC, which reports the index of this
-// broker's image.
+// AppliedIndexAPI returns the cluster port's handler for wire.AppliedIndexRPC, which reports the
+// index of this broker's image.
 func (s SecurityAdmin) AppliedIndexAPI() protocol.API {
 	return wire.AppliedIndexRPC.Handler(func(call *protocol.Call, _ *emptypb.Empty) {
 		wire.AppliedIndexRPC.Reply(call, wrapperspb.UInt64(s.admin.member.Image().Index()))

@@ -74,8 +74,8 @@ const (
 	RevocationUnconfirmed                               // the broker did not respond, and may still serve the principal
 )
 
-// RevocationAPI returns the cluster port's handler for wire.CloseRevokedSessionsRPC, which calls closeRevoked
-// to close the connections of revoked sessions.
+// RevocationAPI returns the cluster port's handler for wire.CloseRevokedSessionsRPC, which calls
+// closeRevoked to close the connections of revoked sessions.
 func (s SecurityAdmin) RevocationAPI(closeRevoked func()) protocol.API {
 	return wire.CloseRevokedSessionsRPC.Handler(func(call *protocol.Call, index *wrapperspb.UInt64Value) {
 		applied := s.admin.member.Image().Index() >= index.GetValue()

@@ -62,9 +62,9 @@ func (t *controllerTerm) makePlannedRepairs(ctx context.Context) (retry bool) {
 	return drainFailed || len(reassigned) > 0
 }
 
-// ProposeBalancingChange proposes a command of automatic balancing. It omits the leader changes that could
-// lose records with acks=1, and those that are waiting for their backoff. If it applies nothing
-// and returns no error, the caller should decide again later.
+// ProposeBalancingChange proposes a command of automatic balancing. It omits the leader changes
+// that could lose records with acks=1, and those that are waiting for their backoff. If it applies
+// nothing and returns no error, the caller should decide again later.
 func (m *Member) ProposeBalancingChange(ctx context.Context, cmd metadata.Command) (applied bool, err error) {
 	if alter, isAlter := cmd.(metadata.AlterPartitions); isAlter {
 		alter.Changes = m.postponed.due(m.Image(), alter.Changes, m.o.Mono())

@@ -98,8 +98,8 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 	})
 }
 
-// markBehind sets incomplete.CauseElectedOutOfSync on the logs that are about to be elected. It returns the log ends of
-// those that were marked.
+// markBehind sets incomplete.CauseElectedOutOfSync on the logs that are about to be elected. It
+// returns the log ends of those that were marked.
 func (m *Member) markBehind(ctx context.Context, im *metadata.Image, leaders map[controller.TopicPartition]metadata.BrokerID,
 ) map[controller.TopicPartition][]controller.LogEnd {
 	leader := func(of controller.TopicPartition, _ *metadata.Partition) []metadata.BrokerID {

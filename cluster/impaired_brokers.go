@@ -40,8 +40,8 @@ func newImpairments() *impairments {
 	return s
 }
 
-// ImpairmentState returns the impaired brokers and network links, as the controller last determined them.
-// It takes no lock.
+// ImpairmentState returns the impaired brokers and network links, as the controller last determined
+// them. It takes no lock.
 func (m *Member) ImpairmentState() *impairment.State { return m.log.impairments.state.Load() }
 
 // ImpairmentStatus is like ImpairmentState, but for status reports. fresh is false if this broker

@@ -71,10 +71,11 @@ type PeerCaller interface {
 	// processes that have exited.
 	KeepConnected(ids []metadata.BrokerID)
 	OnProcessExit(f func(id metadata.BrokerID, incarnation uuid.UUID))
-	// DisconnectIncarnation closes all connections with a process that a newer incarnation has replaced.
+	// DisconnectIncarnation closes all connections with a process that a newer incarnation has
+	// replaced.
 	DisconnectIncarnation(old metadata.Member)
-	// SupportedClusterLevel returns the cluster level that a process reported in its handshake. SetClusterLevelCheck
-	// sets the function that rejects peers by their level.
+	// SupportedClusterLevel returns the cluster level that a process reported in its handshake.
+	// SetClusterLevelCheck sets the function that rejects peers by their level.
 	SupportedClusterLevel(m metadata.Member) metadata.ClusterLevel
 	SetClusterLevelCheck(admit func(peer metadata.Member, supports metadata.ClusterLevel) error)
 }
@@ -89,8 +90,8 @@ type StartupInfo struct {
 	Synced       durability.SyncedTopics // the topics that the last registered run stored as synced
 }
 
-// LogEndFunc returns where the log of a local replica ends, or false if nothing is known about that log
-// yet.
+// LogEndFunc returns where the log of a local replica ends, or false if nothing is known about that
+// log yet.
 type LogEndFunc func(topic uuid.UUID, partition int32) (controller.LogEnd, bool)
 
 // isSingleBroker reports whether the broker has no cluster port. Such a broker is its own
@@ -226,9 +227,9 @@ func (m *Member) Incarnation() uuid.UUID {
 	return m.mu.incarnation
 }
 
-// LogsIntactSince returns the index of the metadata log at which this broker last registered without
-// evidence that its logs are complete, as happens after a power loss with karst.durability=cache.
-// It is 0 if that has never happened.
+// LogsIntactSince returns the index of the metadata log at which this broker last registered
+// without evidence that its logs are complete, as happens after a power loss with
+// karst.durability=cache. It is 0 if that has never happened.
 func (m *Member) LogsIntactSince() (index uint64, registered bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -46,8 +46,8 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	return errs
 }
 
-// markSuccessors sets incomplete.CauseElectedOutOfSync on the logs of successors that were not in sync. It returns the
-// indexes of the changes for which that has failed.
+// markSuccessors sets incomplete.CauseElectedOutOfSync on the logs of successors that were not in
+// sync. It returns the indexes of the changes for which that has failed.
 func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes []controller.ISRChange) map[int]bool {
 	self := metadata.Member{Broker: m.o.BrokerID}
 	behind, index := map[controller.TopicPartition]metadata.BrokerID{}, map[controller.TopicPartition]int{}

@@ -21,10 +21,10 @@ const (
 	pauseLogInterval = 10 * time.Second
 )
 
-// LeadershipLease is the evidence that this process still leads the partitions that its metadata image
-// assigns to it. A pause of the process revokes the lease, and the first goroutine that reads the
-// clock afterwards detects the pause. A barrier through the metadata log renews the lease. Leaders
-// whose followers are silent ask for a renewal too. No method blocks.
+// LeadershipLease is the evidence that this process still leads the partitions that its metadata
+// image assigns to it. A pause of the process revokes the lease, and the first goroutine that reads
+// the clock afterwards detects the pause. A barrier through the metadata log renews the lease.
+// Leaders whose followers are silent ask for a renewal too. No method blocks.
 type LeadershipLease struct {
 	mono  func() time.Time
 	begin time.Time

@@ -42,8 +42,8 @@ func newProducerIDs() *producerIDs {
 	return &producerIDs{want: make(chan struct{}, 1)}
 }
 
-// NextProducerID returns an id that no producer of this cluster has had. It waits only if a block of
-// ids was used up before the next one arrived.
+// NextProducerID returns an id that no producer of this cluster has had. It waits only if a block
+// of ids was used up before the next one arrived.
 //
 // Errors: those of quorum.Quorum.Propose, *metadata.StaleIncarnationError if this broker is not
 // registered, *quorum.StoppedError once Run has ended, and the error of ctx.

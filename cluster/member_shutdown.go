@@ -17,9 +17,10 @@ const (
 	deregisterTimeout = time.Second
 )
 
-// ControlledShutdown performs a controlled shutdown. Leaderships move to other ISR members, this broker leaves the ISRs that are large enough
-// without it, and another node becomes the controller. It logs and keeps the partitions that no other broker can lead. Clients must
-// be served until it returns.
+// ControlledShutdown performs a controlled shutdown. Leaderships move to other ISR members, this
+// broker leaves the ISRs that are large enough without it, and another node becomes the controller.
+// It logs and keeps the partitions that no other broker can lead. Clients must be served until it
+// returns.
 func (m *Member) ControlledShutdown(ctx context.Context) {
 	m.mu.Lock()
 	m.mu.leaving = true

@@ -357,8 +357,8 @@ func TestReplacedProcessStops(t *testing.T) {
 	}
 }
 
-// After ControlledShutdown, the broker leads no partition, is in no ISR and is not the controller. It is finally
-// fenced, and is not draining when it returns.
+// After ControlledShutdown, the broker leads no partition, is in no ISR and is not the controller.
+// It is finally fenced, and is not draining when it returns.
 func TestControlledShutdownTransfersLeadership(t *testing.T) {
 	s := startCluster(t, 3)
 	s.topic(s.members[0], all...)

@@ -11,9 +11,9 @@ import (
 )
 
 // Call is a request in flight. A handler keeps it until it responds. Each call is completed exactly
-// once, from any goroutine, by Reply, ReplyProduce, ReplyFetch, ReplyShareFetch, NoReply or CloseWithError. A
-// second response is a bug and panics. Responding to a call whose connection has closed is not an
-// error: the response's resources are released.
+// once, from any goroutine, by Reply, ReplyProduce, ReplyFetch, ReplyShareFetch, NoReply or
+// CloseWithError. A second response is a bug and panics. Responding to a call whose connection has
+// closed is not an error: the response's resources are released.
 type Call struct {
 	conn           *conn
 	api            *apiEntry
@@ -141,15 +141,16 @@ func (c *Call) respond(resp any, p *ResponseBody) {
 	c.conn.finish(c, p)
 }
 
-// CloseWithError closes the connection instead of responding. Earlier responses are still sent if they are
-// complete.
+// CloseWithError closes the connection instead of responding. Earlier responses are still sent if
+// they are complete.
 func (c *Call) CloseWithError(reason error) {
 	c.reportErrors([]ResponseError{{Code: CodeConnectionClosed, Err: reason}})
 	c.markResponded(nil)
 	c.conn.fail(c, reason)
 }
 
-// CloseWithProduceError is CloseWithError for a Produce request with acks=0. r is the response that is not sent.
+// CloseWithProduceError is CloseWithError for a Produce request with acks=0. r is the response that
+// is not sent.
 func (c *Call) CloseWithProduceError(r *ProduceResponse, reason error) {
 	c.reportErrors(r.responseErrors())
 	c.markResponded(nil)

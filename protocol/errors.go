@@ -15,7 +15,8 @@ var ErrPeerStalled = errors.New("peer stalled")
 // errUnread reports a peer that leaves responses unread while memory for them is short.
 var errUnread = fmt.Errorf("%w: its unread responses are holding memory that other connections need", ErrPeerStalled)
 
-// ErrConnIdle reports a connection that has sent no request for longer than connections.max.idle.ms.
+// ErrConnIdle reports a connection that has sent no request for longer than
+// connections.max.idle.ms.
 var ErrConnIdle = errors.New("connection idle")
 
 // FrameSizeError reports a frame with an invalid length: negative, too short for a header, or above

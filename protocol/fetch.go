@@ -93,8 +93,8 @@ type FetchTopicResult struct {
 	Idle       []IdlePartitionResult // ordered by After
 }
 
-// IdlePartitionResult is the short form of a FetchPartitionResult that has nothing but offsets. A client
-// without a session gets one for nearly every partition in every response.
+// IdlePartitionResult is the short form of a FetchPartitionResult that has nothing but offsets. A
+// client without a session gets one for nearly every partition in every response.
 type IdlePartitionResult struct {
 	Index int32
 	After int32 // how many of the topic's Partitions precede this entry

@@ -187,8 +187,8 @@ func (r *FetchRequest) recycle() {
 	}
 }
 
-// EncodeFetchResponse writes the body in versions 0 to 18. The response's file ranges belong to p from here on.
-// v1 throttle time
+// EncodeFetchResponse writes the body in versions 0 to 18. The response's file ranges belong to p
+// from here on. v1 throttle time
 // v4 stable offset, aborted transactions
 // v5 log start
 // v7 error and session

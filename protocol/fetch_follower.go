@@ -30,7 +30,8 @@ const (
 // follower to rebuild its log.
 const agreedStartTag = 10007
 
-// AgreedLogStart is a log's agreed start offset; see package replication. It is sent only if Reported.
+// AgreedLogStart is a log's agreed start offset; see package replication. It is sent only if
+// Reported.
 type AgreedLogStart struct {
 	Offset   int64
 	Reported bool
@@ -53,15 +54,15 @@ type ResponsePipelining struct {
 	After int64 // responses on the session's first connection that must be handled before this one
 }
 
-// FetchFlowCredit is the wire form of a replication.SendAheadWindow: the flow-control credit with which a follower
-// lets its leader send records ahead of their acknowledgement.
+// FetchFlowCredit is the wire form of a replication.SendAheadWindow: the flow-control credit with
+// which a follower lets its leader send records ahead of their acknowledgement.
 type FetchFlowCredit struct {
 	Run, Received int64
 	Ahead         int32
 }
 
-// FetchStreamPosition is the wire form of a replication.SendAheadPosition: the place of a response in the stream of
-// records that a FetchFlowCredit allows.
+// FetchStreamPosition is the wire form of a replication.SendAheadPosition: the place of a response
+// in the stream of records that a FetchFlowCredit allows.
 type FetchStreamPosition struct{ Run, From int64 }
 
 // AppendFollowerFetch appends the whole frame of a follower's fetch, with its size in front. Topics may be named more

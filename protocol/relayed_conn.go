@@ -5,9 +5,10 @@ import (
 	"net"
 )
 
-// ServeRelayedConn serves a connection whose client has authenticated elsewhere, until the connection or ctx
-// ends, and then closes it. The client gets the addresses of the named listener, whose TLS and SASL
-// settings do not apply. The connection is closed when its credentials are revoked.
+// ServeRelayedConn serves a connection whose client has authenticated elsewhere, until the
+// connection or ctx ends, and then closes it. The client gets the addresses of the named listener,
+// whose TLS and SASL settings do not apply. The connection is closed when its credentials are
+// revoked.
 func (s *Server) ServeRelayedConn(ctx context.Context, nc net.Conn, listenerName string, who Identity, checkRevoked RevocationCheck) {
 	defer nc.Close()
 	l := &listener{Name: listenerName, metrics: s.metrics.listener(who.Listener)}

@@ -51,8 +51,8 @@ func (c *Call) lockedAnnotations() *callAnnotations {
 	return n
 }
 
-// RecordErrorReason records why the response will have an error code, for one topic or, if topic is "",
-// for any. It returns the code, and does nothing if the code is 0.
+// RecordErrorReason records why the response will have an error code, for one topic or, if topic is
+// "", for any. It returns the code, and does nothing if the code is 0.
 func (c *Call) RecordErrorReason(topic string, code int16, reason error) int16 {
 	if code == 0 {
 		return 0
@@ -108,8 +108,8 @@ func (n *callAnnotations) reasonFor(r *ResponseError) error {
 	return n.reasons[reasonKey{code: r.Code}]
 }
 
-// CodeConnectionClosed is the code of a ResponseError for which the connection is closed instead of a
-// response being sent. It is the error that clients report in that case.
+// CodeConnectionClosed is the code of a ResponseError for which the connection is closed instead of
+// a response being sent. It is the error that clients report in that case.
 var CodeConnectionClosed = kerr.NetworkException.Code
 
 // countClose counts a connection that the server closes outside any handler. A peer that has sent

@@ -18,8 +18,8 @@ const (
 
 // mappedRange is a FileRange that may have its bytes in a mapping, until it is released.
 type mappedRange interface {
-	// MappedBytes returns the range's bytes in the mapping, or nil if it has no mapping. Only a system
-	// call may read the bytes, because reading them can fault.
+	// MappedBytes returns the range's bytes in the mapping, or nil if it has no mapping. Only a
+	// system call may read the bytes, because reading them can fault.
 	MappedBytes() []byte
 }
 

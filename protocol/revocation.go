@@ -8,8 +8,8 @@ import (
 
 // Credentials can be revoked while their connection is open. Requests do not check for that.
 // Instead, the timer that enforces timeouts also checks each connection's credentials, and
-// CloseRevokedConns checks all of them immediately. Both also check the sessions passed to WatchForRevocation,
-// so a confirmed revocation applies on every port.
+// CloseRevokedConns checks all of them immediately. Both also check the sessions passed to
+// WatchForRevocation, so a confirmed revocation applies on every port.
 
 var errRevoked = errors.New("the connection's credentials were revoked")
 

@@ -45,7 +45,8 @@ func (c *Call) Throttle(d time.Duration) {
 // RequestSize is the request's size in bytes, with its header and length prefix.
 func (c *Call) RequestSize() int { return c.size }
 
-// IsTimedForQuota reports whether a quota counts the time of API.Serve, but not that of other goroutines.
+// IsTimedForQuota reports whether a quota counts the time of API.Serve, but not that of other
+// goroutines.
 func (c *Call) IsTimedForQuota() bool { return c.timed }
 
 // handle runs the call's handler.

@@ -35,8 +35,8 @@ func (o CleanerOptions) withDefaults() *CleanerOptions {
 	return &o
 }
 
-// SetCleanerOptions replaces the cleaner's options. The rate limit applies immediately, and the other
-// options from the next pass.
+// SetCleanerOptions replaces the cleaner's options. The rate limit applies immediately, and the
+// other options from the next pass.
 func (d *Dirs) SetCleanerOptions(o CleanerOptions) {
 	d.cleaner.configure(o.withDefaults())
 	timeutil.Wake(d.cleaner.wake)

@@ -124,8 +124,8 @@ func newDirs(o DirsOptions) *Dirs {
 	return d
 }
 
-// LogsFoundAtStartup returns a sorted list of the partitions that were on disk at startup and have not been
-// deleted or quarantined since.
+// LogsFoundAtStartup returns a sorted list of the partitions that were on disk at startup and have
+// not been deleted or quarantined since.
 func (d *Dirs) LogsFoundAtStartup() []StartupLog {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()

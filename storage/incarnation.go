@@ -16,15 +16,15 @@ import (
 // cluster registered, and the newest runs.
 const maxRecordedRuns = 32
 
-// BrokerRunHistory summarizes what the log directories record about this run of the broker and earlier
-// runs.
+// BrokerRunHistory summarizes what the log directories record about this run of the broker and
+// earlier runs.
 //
 // The broker needs it to report to the cluster whether its logs are complete. The logs alone cannot
 // show that: a directory that was restored from a disk snapshot, or that lost its unsynced records
 // in a power loss, looks intact. Each run of the process therefore has a random id, its
 // incarnation, which it writes into every directory before it opens a log. A run is confirmed once
-// the cluster has registered it (ClearSuspectedLosses). Until then, the information about earlier runs is
-// carried over.
+// the cluster has registered it (ClearSuspectedLosses). Until then, the information about earlier
+// runs is carried over.
 type BrokerRunHistory struct {
 	// Incarnation is the random id of this run. It was written into every directory before any log
 	// was opened.
@@ -45,7 +45,8 @@ type BrokerRunHistory struct {
 	IntactSince uint64
 }
 
-// BrokerRunHistory returns what the log directories record about this run of the process and earlier runs.
+// BrokerRunHistory returns what the log directories record about this run of the process and
+// earlier runs.
 func (d *Dirs) BrokerRunHistory() BrokerRunHistory {
 	s := BrokerRunHistory{Incarnation: d.incarnation, Clean: true, SameBoot: true}
 	first := true
@@ -80,8 +81,8 @@ func (d *Dirs) BrokerRunHistory() BrokerRunHistory {
 	return s
 }
 
-// ClearSuspectedLosses clears the broker's earlier runs and the suspected losses, but leaves the logs' marks.
-// Call it once the cluster has registered this run.
+// ClearSuspectedLosses clears the broker's earlier runs and the suspected losses, but leaves the
+// logs' marks. Call it once the cluster has registered this run.
 func (d *Dirs) ClearSuspectedLosses() error {
 	d.confirmed.Store(true)
 	var errs []error
@@ -108,9 +109,9 @@ type registrations struct {
 	Runs []string `json:"runs"`
 }
 
-// SaveBrokerRegistration records that the cluster has registered this run. intactSince is the metadata
-// log index since which the logs have lost no unsynced record. It must be called before ClearSuspectedLosses,
-// which erases the evidence of a power loss.
+// SaveBrokerRegistration records that the cluster has registered this run. intactSince is the
+// metadata log index since which the logs have lost no unsynced record. It must be called before
+// ClearSuspectedLosses, which erases the evidence of a power loss.
 func (d *Dirs) SaveBrokerRegistration(intactSince uint64) (err error) {
 	for _, dir := range d.dirs {
 		if dir.offline() == nil {

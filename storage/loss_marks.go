@@ -16,8 +16,8 @@ import (
 )
 
 // When startup finds evidence that a whole log directory may have lost records, it marks each of
-// the directory's logs before any of them is opened. The evidence is kept until ClearSuspectedLosses, so the
-// logs are marked again if startup is interrupted.
+// the directory's logs before any of them is opened. The evidence is kept until
+// ClearSuspectedLosses, so the logs are marked again if startup is interrupted.
 
 // markLogs marks the logs that were found in the directory.
 func (dir *directory) markLogs(placeholders map[string]LossReport) error {
@@ -110,8 +110,8 @@ func (d *Dirs) markIfCreated(j *openJob) {
 	}
 }
 
-// LogEndAtCleanShutdown returns the end that a log had when it was last intact, for a log that cannot
-// be opened now. It returns false unless a clean shutdown recorded that end.
+// LogEndAtCleanShutdown returns the end that a log had when it was last intact, for a log that
+// cannot be opened now. It returns false unless a clean shutdown recorded that end.
 func (d *Dirs) LogEndAtCleanShutdown(tp files.TopicPartition) (commitlog.EpochEnd, bool) {
 	s, err := d.table.acquire(tp)
 	if err != nil {

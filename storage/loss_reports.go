@@ -124,8 +124,8 @@ func (d *Dirs) ReportLossWithDetails(log *commitlog.Log, lost incomplete.Loss, n
 	return s.dir.reportLoss(s.stableID(log, lost.Range).String(), s.tp, lost, note)
 }
 
-// ReportLossInStrayLog is like ReportLoss, for records in a stray log whose replica is no longer on this
-// broker.
+// ReportLossInStrayLog is like ReportLoss, for records in a stray log whose replica is no longer on
+// this broker.
 func (d *Dirs) ReportLossInStrayLog(s StrayLog, lost incomplete.Loss) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil {
@@ -134,8 +134,8 @@ func (d *Dirs) ReportLossInStrayLog(s StrayLog, lost incomplete.Loss) error {
 	return dir.reportLoss(filepath.Base(s.Path), s.TopicPartition, lost, LossDetails{StrayPath: s.Path})
 }
 
-// ReportNonPartitionLoss is like ReportLoss, for data that has no log in these directories, such as the
-// metadata. It replaces any earlier report with the same name.
+// ReportNonPartitionLoss is like ReportLoss, for data that has no log in these directories, such as
+// the metadata. It replaces any earlier report with the same name.
 func (d *Dirs) ReportNonPartitionLoss(name, why string) (err error) {
 	lost := incomplete.Loss{From: incomplete.UnknownOffset, To: incomplete.UnknownOffset, Reason: why}
 	for _, dir := range d.dirs {

@@ -91,8 +91,8 @@ func (dir *directory) recordLastRun(last *dirstate.State) error {
 	return err
 }
 
-// recordLateRecovery marks a log that may have lost unsynced records even though BrokerRunHistory reports
-// a clean shutdown or the same boot. That happens if the last run did not recover this log.
+// recordLateRecovery marks a log that may have lost unsynced records even though BrokerRunHistory
+// reports a clean shutdown or the same boot. That happens if the last run did not recover this log.
 func (s *slot) recordLateRecovery() error {
 	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.MayHaveLostUnsynced {
 		return nil

@@ -35,10 +35,11 @@ func (e *NoSuchLogError) Error() string {
 
 // mover moves logs between log directories, one at a time.
 //
-// commitlog.LogDirMove copies the log into a directory with the suffix -future. The copy is then renamed
-// to the partition's name, and only after that is the original renamed with the suffix -delete. A
-// crash therefore never leaves the partition without a directory. The next startup deletes an
-// unfinished copy. If it finds the partition in two log directories, it uses the longer log.
+// commitlog.LogDirMove copies the log into a directory with the suffix -future. The copy is then
+// renamed to the partition's name, and only after that is the original renamed with the suffix
+// -delete. A crash therefore never leaves the partition without a directory. The next startup
+// deletes an unfinished copy. If it finds the partition in two log directories, it uses the longer
+// log.
 type mover struct {
 	*env
 	logOptions func(*slot, commitlog.Config) commitlog.Options
@@ -75,8 +76,9 @@ type moveJob struct {
 	to *directory
 }
 
-// MoveLog queues the move of a log to the log directory at path (KIP-113). The log stays in use, and Describe shows the
-// progress. A move to the current directory cancels an earlier request. Moves do not survive a restart.
+// MoveLog queues the move of a log to the log directory at path (KIP-113). The log stays in use,
+// and Describe shows the progress. A move to the current directory cancels an earlier request.
+// Moves do not survive a restart.
 //
 // Errors: *NoSuchDirError, *NoSuchLogError, *files.OfflineError, ErrCordoned, ErrClosed.
 func (d *Dirs) MoveLog(tp files.TopicPartition, path string) error {

@@ -53,8 +53,8 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	}
 }
 
-// ScheduleScrub schedules the verification of a whole log in the background, without waiting for the
-// next pass.
+// ScheduleScrub schedules the verification of a whole log in the background, without waiting for
+// the next pass.
 func (d *Dirs) ScheduleScrub(l *commitlog.Log) {
 	if s := d.table.slotOf(l); s != nil && d.o.Scrub.BytesPerSecond > 0 {
 		s.dir.scrubs.add(l)

@@ -168,9 +168,9 @@ func (dir *directory) timeLeft(s StrayLog) time.Duration {
 	return timeutil.TimeUntilExpiry(s.quarantinedAt.Round(0), dir.o.StrayTTL, dir.o.Cutoff)
 }
 
-// hasKeepFile reports whether the stray at path holds dirstate.KeepStrayLogFile. It checks the disk each time,
-// because an operator may add the file while the broker runs. If the check fails, the stray is
-// kept.
+// hasKeepFile reports whether the stray at path holds dirstate.KeepStrayLogFile. It checks the disk
+// each time, because an operator may add the file while the broker runs. If the check fails, the
+// stray is kept.
 func (dir *directory) hasKeepFile(path string) bool {
 	_, err := dir.fs.Stat(filepath.Join(path, dirstate.KeepStrayLogFile))
 	return !errors.Is(err, fs.ErrNotExist)
@@ -214,8 +214,8 @@ func (dir *directory) removeStrayFromList(s StrayLog) {
 	dir.reportUnlink(s.Path, nil)
 }
 
-// StrayLogs lists the stray logs in the directories that are neither offline nor stalled. It reads the
-// disk, and drops the entries of stray logs that were deleted externally.
+// StrayLogs lists the stray logs in the directories that are neither offline nor stalled. It reads
+// the disk, and drops the entries of stray logs that were deleted externally.
 func (d *Dirs) StrayLogs() (all []StrayLog) {
 	for _, dir := range d.dirs {
 		if dir.offline() != nil || dir.watch.stalled.Load() != nil {
@@ -242,14 +242,15 @@ func (d *Dirs) hasStray(match func(StrayLog) bool) bool {
 	return slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.strays.has(match) })
 }
 
-// StrayLogEnd returns a stray's end offset and last leader epoch; see commitlog.ReadEndOffsetOffline.
+// StrayLogEnd returns a stray's end offset and last leader epoch; see
+// commitlog.ReadEndOffsetOffline.
 func (d *Dirs) StrayLogEnd(s StrayLog) (commitlog.EpochEnd, error) {
 	return commitlog.ReadEndOffsetOffline(d.o.FS, s.Path)
 }
 
-// StrayLogCommittedEnd is like StrayLogEnd, but considers only the records below the stray log's high
-// watermark. last is the result of StrayLogEnd. It returns false if there are no such records, or if
-// their leader epoch is unknown.
+// StrayLogCommittedEnd is like StrayLogEnd, but considers only the records below the stray log's
+// high watermark. last is the result of StrayLogEnd. It returns false if there are no such records,
+// or if their leader epoch is unknown.
 func (d *Dirs) StrayLogCommittedEnd(s StrayLog, last commitlog.EpochEnd) (commitlog.EpochEnd, bool) {
 	if s.HighWatermark >= last.End {
 		return last, true

@@ -37,7 +37,8 @@ func (d *Dirs) HasPreRebuildLogs() bool {
 	return d.hasStray(func(s StrayLog) bool { return s.RebuildIndex > 0 })
 }
 
-// ReleasePreRebuildLog turns a pre-rebuild log into an ordinary stray log, whose StrayTTL begins now.
+// ReleasePreRebuildLog turns a pre-rebuild log into an ordinary stray log, whose StrayTTL begins
+// now.
 func (d *Dirs) ReleasePreRebuildLog(s StrayLog) error {
 	dir, err := d.dirOfStray(s)
 	if err != nil || s.RebuildIndex == 0 {

@@ -19,8 +19,8 @@ type Durability int8
 const (
 	// DurabilityCached means that the topic has karst.durability=cache on all brokers.
 	DurabilityCached Durability = iota
-	// DurabilityPartlySynced means that the topic has karst.durability=fsync, but not on all leaders, or not
-	// since the transaction began.
+	// DurabilityPartlySynced means that the topic has karst.durability=fsync, but not on all
+	// leaders, or not since the transaction began.
 	DurabilityPartlySynced
 	// DurabilitySynced means that every acknowledged record of the transaction is on disk.
 	DurabilitySynced

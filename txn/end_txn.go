@@ -13,8 +13,8 @@ type EndTxnRequest struct {
 	NowMillis int64
 }
 
-// EndTxn decides the outcome of a transaction. The outcome is final once the command is applied, and
-// the markers are written afterwards. A retry gets the same response, and a request for the
+// EndTxn decides the outcome of a transaction. The outcome is final once the command is applied,
+// and the markers are written afterwards. A retry gets the same response, and a request for the
 // opposite outcome is rejected.
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrInvalidState.

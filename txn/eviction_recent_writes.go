@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// MinIdleBeforeEviction is how long after a write its producer and its transactional id are protected
-	// from eviction. By default, clients stop retrying within that time.
+	// MinIdleBeforeEviction is how long after a write its producer and its transactional id are
+	// protected from eviction. By default, clients stop retrying within that time.
 	MinIdleBeforeEviction = 5 * time.Minute
-	// AvailabilitySampleInterval is the minimum time between two calls of RecentWrites.RecordAvailability.
+	// AvailabilitySampleInterval is the minimum time between two calls of
+	// RecentWrites.RecordAvailability.
 	AvailabilitySampleInterval = 5 * time.Second
 
 	windowSamples = int(MinIdleBeforeEviction / AvailabilitySampleInterval)
@@ -26,8 +27,8 @@ type TimeAndIndex struct {
 }
 
 // RecentWrites determines which writes are too recent for their producer or transactional id to be
-// evicted. A write is recent until its partition has been available for MinIdleBeforeEviction since the
-// write. A client cannot retry during an outage, so that time does not count.
+// evicted. A write is recent until its partition has been available for MinIdleBeforeEviction since
+// the write. A client cannot retry during an outage, so that time does not count.
 //
 // It counts samples instead of clock time, so neither a clock jump nor a suspended process shortens
 // the period. Nothing is known about the time before the first sample, so every write counts as
@@ -46,8 +47,8 @@ type outage struct {
 	availableSamples int // samples since then in which the partition was available
 }
 
-// RecordAvailability records that the cluster is available to clients, except for the given partitions. Do not
-// call it while this broker cannot know that.
+// RecordAvailability records that the cluster is available to clients, except for the given
+// partitions. Do not call it while this broker cannot know that.
 func (s *RecentWrites) RecordAvailability(now TimeAndIndex, unavailable map[metadata.TxnPartition]bool) {
 	if s.outages == nil {
 		s.outages = map[metadata.TxnPartition][]outage{}
@@ -82,8 +83,8 @@ func (s *RecentWrites) since() TimeAndIndex {
 	return TimeAndIndex{Millis: earliest.Millis, Revision: s.samples[0].Revision}
 }
 
-// IsRecentFunc returns a predicate that reports whether a producer's last write to the partition, at
-// the given time, is recent.
+// IsRecentFunc returns a predicate that reports whether a producer's last write to the partition,
+// at the given time, is recent.
 func (s *RecentWrites) IsRecentFunc(at metadata.TxnPartition) func(wroteMs int64) bool {
 	since := s.since().Millis
 	for _, o := range s.outages[at] {

@@ -31,9 +31,9 @@ type ProducerView struct {
 	Orphaned bool
 }
 
-// DecisionOfLostMarker returns the outcome of the transaction that is open in the log, if that transaction
-// has already completed and its outcome is certain. The caller writes the marker, and then calls
-// DecisionOfLostMarker again.
+// DecisionOfLostMarker returns the outcome of the transaction that is open in the log, if that
+// transaction has already completed and its outcome is certain. The caller writes the marker, and
+// then calls DecisionOfLostMarker again.
 func (l ProducerView) DecisionOfLostMarker() (metadata.TxnDecision, bool) {
 	if l.Guard.First < 0 || l.Orphaned {
 		return metadata.TxnDecision{}, false
@@ -111,10 +111,11 @@ func (l ProducerView) ContinuesOpenTxn(epoch int16) bool {
 // the given epoch. After that write, verify again with a new guard.
 //
 // If the log has lost entire transactions of this epoch, the marker ends no open transaction. It
-// records that the batch comes after the lost ones, so that DecisionOfLostMarker does not mistake the batch
-// for part of them.
+// records that the batch comes after the lost ones, so that DecisionOfLostMarker does not mistake
+// the batch for part of them.
 //
-// Error: ErrConcurrentTransactions while the open transaction awaits its marker from the coordinator.
+// Error: ErrConcurrentTransactions while the open transaction awaits its marker from the
+// coordinator.
 func (l ProducerView) MarkerBeforeBatch(epoch int16) (d metadata.TxnDecision, write bool, err error) {
 	if d, ok := l.DecisionOfLostMarker(); ok {
 		return d, true, nil

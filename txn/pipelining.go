@@ -27,8 +27,8 @@ func (r StateMachine) BeginNextTxn(
 	return d.Command
 }
 
-// RevisionIsAheadOfMetadataLog reports whether t's revision is ahead of the metadata log. Another entry
-// must then be appended before BeginNextTxn can follow t.
+// RevisionIsAheadOfMetadataLog reports whether t's revision is ahead of the metadata log. Another
+// entry must then be appended before BeginNextTxn can follow t.
 func RevisionIsAheadOfMetadataLog(im *metadata.Image, t *metadata.Txn) bool {
 	return t.Revision > im.Index()
 }

@@ -49,8 +49,8 @@ func (l ProducerView) DetectOrphanedTxn(inSync bool, writtenMillis int64) bool {
 	return inSync && g.LastDecision != producer.UnknownTxnDecisionID && (len(t.Partitions) > 0 || writtenMillis > t.UpdatedMillis)
 }
 
-// HighestUsedEpoch returns the highest epoch that must not be given to a new producer. An epoch that has
-// only appeared in a marker which bumped it is still free.
+// HighestUsedEpoch returns the highest epoch that must not be given to a new producer. An epoch
+// that has only appeared in a marker which bumped it is still free.
 func (l ProducerView) HighestUsedEpoch(lastSequence int32) int16 {
 	if lastSequence < 0 && l.Guard.First < 0 && lastRevision(l.Guard) == 0 {
 		return l.Guard.Epoch - 1
@@ -58,8 +58,8 @@ func (l ProducerView) HighestUsedEpoch(lastSequence int32) int16 {
 	return l.Guard.Epoch
 }
 
-// NewOutcomeRecoveryForOngoingTxn starts the recovery of a transaction that is ongoing in the metadata,
-// but has ended in a log.
+// NewOutcomeRecoveryForOngoingTxn starts the recovery of a transaction that is ongoing in the
+// metadata, but has ended in a log.
 func NewOutcomeRecoveryForOngoingTxn(t *metadata.Txn) OutcomeRecovery {
 	q := OutcomeRecovery{Producer: Producer{t.ProducerID, t.Epoch}}
 	if t.Version != 2 {
@@ -68,8 +68,8 @@ func NewOutcomeRecoveryForOngoingTxn(t *metadata.Txn) OutcomeRecovery {
 	return q
 }
 
-// RolledBackTransactionalID is a transactional id whose state in partition logs is newer than its state in the
-// metadata.
+// RolledBackTransactionalID is a transactional id whose state in partition logs is newer than its
+// state in the metadata.
 type RolledBackTransactionalID struct {
 	Txn           *metadata.Txn // the id's state when the rollback was detected
 	LastUsedEpoch int16         // see ProducerView.HighestUsedEpoch

@@ -38,13 +38,15 @@
 //
 // The outcome of a completed transaction stays in the metadata, so that a marker which is destroyed
 // by a power loss can be written again. A leader releases this unsynced outcome once the ISR has
-// synced the log and the partition has no eligible leader replicas (ELR); see UnsyncedOutcomeReleaser. The
-// release is an AddToTxn command at the revision of the decision. Every version of Karst rejects
-// that command, so the image and its checksum stay the same on old and new brokers.
+// synced the log and the partition has no eligible leader replicas (ELR); see
+// UnsyncedOutcomeReleaser. The release is an AddToTxn command at the revision of the decision.
+// Every version of Karst rejects that command, so the image and its checksum stay the same on old
+// and new brokers.
 //
 // # Related mechanisms
 //
-//   - TimeoutTracker aborts transactions that time out, and StateMachine.ExpireIDCommands removes unused ids.
+//   - TimeoutTracker aborts transactions that time out, and StateMachine.ExpireIDCommands removes
+//     unused ids.
 //   - PlanIDEviction evicts idle ids early if they exceed their memory budget.
 //   - PartitionsToSync selects the partitions that must be synced before a commit.
 //   - OutcomeRecovery ends the transactions that were lost in a metadata rollback.
@@ -110,12 +112,12 @@ type Decision struct {
 	Response    Producer         // the client's producer id and epoch from now on
 }
 
-// NeedsNoAction reports whether there is nothing to propose or wait for. Response is then final, provided
-// that the image was current.
+// NeedsNoAction reports whether there is nothing to propose or wait for. Response is then final,
+// provided that the image was current.
 func (d Decision) NeedsNoAction() bool { return d.Command == nil && !d.NeedID && !d.Wait }
 
-// InitProducerIDRequest is an InitProducerId request with a transactional id. The previous producer with that
-// id is fenced, and its transaction is aborted.
+// InitProducerIDRequest is an InitProducerId request with a transactional id. The previous producer
+// with that id is fenced, and its transaction is aborted.
 type InitProducerIDRequest struct {
 	ID            string
 	TimeoutMillis int32
@@ -124,7 +126,8 @@ type InitProducerIDRequest struct {
 	NowMillis     int64    // wall clock
 }
 
-// InitProducerID decides on an InitProducerId request. t is nil if the transactional id does not exist.
+// InitProducerID decides on an InitProducerId request. t is nil if the transactional id does not
+// exist.
 //
 // Error: ErrFenced.
 func (r StateMachine) InitProducerID(t *metadata.Txn, q InitProducerIDRequest) (Decision, error) {
@@ -202,8 +205,8 @@ func abortAndFence(t *metadata.Txn, last int16, nowMillis int64) metadata.Comman
 	}
 }
 
-// AddPartitionsRequest is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the first
-// write to a partition.
+// AddPartitionsRequest is an AddPartitionsToTxn or AddOffsetsToTxn request or, with Version 2, the
+// first write to a partition.
 type AddPartitionsRequest struct {
 	Producer   Producer
 	Partitions []metadata.TxnPartition
@@ -211,8 +214,8 @@ type AddPartitionsRequest struct {
 	NowMillis  int64
 }
 
-// AddPartitions decides on adding partitions to a producer's transaction. The first partition begins the
-// transaction. The decision has no Response.
+// AddPartitions decides on adding partitions to a producer's transaction. The first partition
+// begins the transaction. The decision has no Response.
 //
 // Errors: ErrUnknownProducer, ErrFenced.
 func (r StateMachine) AddPartitions(t *metadata.Txn, q AddPartitionsRequest) (Decision, error) {
@@ -246,8 +249,9 @@ func checkCurrentProducer(t *metadata.Txn, p Producer) (Decision, error) {
 	return Decision{}, nil
 }
 
-// VerifyPartition returns nil if a partition is in the producer's open transaction. With transaction version
-// 0, a partition's leader checks this before a transaction's first write (KIP-890).
+// VerifyPartition returns nil if a partition is in the producer's open transaction. With
+// transaction version 0, a partition's leader checks this before a transaction's first write
+// (KIP-890).
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrConcurrentTransactions, ErrNotInTxn.
 func (r StateMachine) VerifyPartition(t *metadata.Txn, p Producer, at metadata.TxnPartition) error {

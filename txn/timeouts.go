@@ -34,8 +34,8 @@ func (c *TimeoutTracker) Observe(im *metadata.Image, mono time.Duration) {
 	c.seen = next
 }
 
-// AbortCommands returns the commands that abort timed-out transactions. The producer's next call fails, and it may then get a new epoch
-// by presenting its old one.
+// AbortCommands returns the commands that abort timed-out transactions. The producer's next call
+// fails, and it may then get a new epoch by presenting its old one.
 func (c *TimeoutTracker) AbortCommands(im *metadata.Image, mono time.Duration, nowMillis int64, r StateMachine) []metadata.Command {
 	c.Observe(im, mono)
 	var out []metadata.Command
@@ -56,14 +56,14 @@ func (r StateMachine) timeout(t *metadata.Txn) time.Duration {
 }
 
 // unsyncedOutcomeGrace delays the expiration of a transactional id while the metadata still has
-// unsynced outcomes of its transactions (see UnsyncedOutcomeReleaser), because they would be removed with
-// the id. The delay is limited, because a leader never releases an outcome that was missing from
-// its own metadata snapshot.
+// unsynced outcomes of its transactions (see UnsyncedOutcomeReleaser), because they would be
+// removed with the id. The delay is limited, because a leader never releases an outcome that was
+// missing from its own metadata snapshot.
 const unsyncedOutcomeGrace = 7 * 24 * time.Hour
 
-// ExpireIDCommands returns up to limit commands that remove the transactional ids which have been unused
-// for longer than Expiry. cutoff(d) returns the time since which the cluster has been running for
-// d, not counting downtime.
+// ExpireIDCommands returns up to limit commands that remove the transactional ids which have been
+// unused for longer than Expiry. cutoff(d) returns the time since which the cluster has been
+// running for d, not counting downtime.
 func (r StateMachine) ExpireIDCommands(im *metadata.Image, cutoff func(time.Duration) time.Time, limit int) (out []metadata.Command) {
 	if r.Expiry <= 0 {
 		return nil

@@ -34,8 +34,8 @@ const returnCooldown = time.Hour
 // reports.
 const diskReportDelay = 15 * time.Second
 
-// StepInput is the input of Balancer.Step. Its functions Usage and StoreAvailable may be slow, so Step
-// calls them only when it needs their results.
+// StepInput is the input of Balancer.Step. Its functions Usage and StoreAvailable may be slow, so
+// Step calls them only when it needs their results.
 type StepInput struct {
 	Now     time.Time
 	View    controller.View

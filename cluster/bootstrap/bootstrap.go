@@ -98,8 +98,8 @@ type LogDirOwner struct {
 	Node      metadata.BrokerID
 }
 
-// DiscoveryResult describes the cluster that this broker belongs to, and what remains to be done to join
-// it.
+// DiscoveryResult describes the cluster that this broker belongs to, and what remains to be done to
+// join it.
 type DiscoveryResult struct {
 	ClusterID uuid.UUID
 	Node      metadata.BrokerID
@@ -124,8 +124,8 @@ type Bootstrapper struct {
 	}
 }
 
-// OpenMembership reads the cluster membership that is stored in a data directory. At the first startup it
-// generates the directory's id.
+// OpenMembership reads the cluster membership that is stored in a data directory. At the first
+// startup it generates the directory's id.
 func OpenMembership(files vfs.FS, dir string) (Membership, error) {
 	r, found, err := LoadMembership(files, dir)
 	if err != nil || found {

@@ -36,8 +36,8 @@ type Membership struct {
 	AdvertisesHostName bool
 }
 
-// FormationPromise is a broker's agreement to form one new cluster and no other. It names the founding
-// members, in the order of their broker ids.
+// FormationPromise is a broker's agreement to form one new cluster and no other. It names the
+// founding members, in the order of their broker ids.
 type FormationPromise struct {
 	ClusterID uuid.UUID
 	Members   []FoundingBroker
@@ -158,8 +158,8 @@ func decodeMembership(b []byte) (Membership, error) {
 	return r, p.err
 }
 
-// LoadMembership reads the cluster membership that is stored in a data directory. It returns false if none is
-// stored.
+// LoadMembership reads the cluster membership that is stored in a data directory. It returns false
+// if none is stored.
 func LoadMembership(files vfs.FS, dir string) (Membership, bool, error) {
 	path := filepath.Join(dir, membershipFileName)
 	b, found, err := vfs.ReadFile(files, path)

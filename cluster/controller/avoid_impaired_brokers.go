@@ -78,15 +78,16 @@ func (v View) unreachableELR(p *metadata.Partition) []metadata.BrokerID {
 	})
 }
 
-// AvoidImpairedBrokers gives each partition its fittest leader, and removes from its ISR the followers
-// that impairment.State.ExcludesFromISR selects. If no replica can write, the leader stays and serves
-// reads.
+// AvoidImpairedBrokers gives each partition its fittest leader, and removes from its ISR the
+// followers that impairment.State.ExcludesFromISR selects. If no replica can write, the leader
+// stays and serves reads.
 func (v View) AvoidImpairedBrokers() []metadata.PartitionChange {
 	return v.avoidImpairedIn(func(*metadata.Topic) bool { return true })
 }
 
-// AvoidImpairedBrokersSince is AvoidImpairedBrokers for a caller that has an earlier view in which nothing had to
-// change, or the zero View. It skips the topics for which no input of the decision differs.
+// AvoidImpairedBrokersSince is AvoidImpairedBrokers for a caller that has an earlier view in which
+// nothing had to change, or the zero View. It skips the topics for which no input of the decision
+// differs.
 func (v View) AvoidImpairedBrokersSince(settled View) []metadata.PartitionChange {
 	if settled.Image == nil || !slices.Equal(v.Image.Brokers(), settled.Image.Brokers()) ||
 		!v.Impaired.SameImpairments(&settled.Impaired) || v.Impaired.Controller != settled.Impaired.Controller ||
@@ -158,8 +159,8 @@ func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.Broker
 	return v.isrLists.members(isr)
 }
 
-// wouldKeepLeadership reports whether AvoidImpairedBrokers would leave a partition unchanged if the given
-// broker became its leader.
+// wouldKeepLeadership reports whether AvoidImpairedBrokers would leave a partition unchanged if the
+// given broker became its leader.
 func (v View) wouldKeepLeadership(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	badLink := func(o metadata.BrokerID) bool { return v.Impaired.AvoidsLink(id, o) }
 	return v.unimpaired(id) && !slices.ContainsFunc(p.ISR, badLink) &&

@@ -42,9 +42,9 @@ func OutdatedSettings(v View) (found []OutdatedSetting) {
 	return found
 }
 
-// OutdatedJSONSettings reports an upgraded cluster that still treats JSON as earlier releases did, because
-// config.ConfluentJSONKey has not been set explicitly. It applies only to a broker that has a REST
-// Proxy port or schemas.
+// OutdatedJSONSettings reports an upgraded cluster that still treats JSON as earlier releases did,
+// because config.ConfluentJSONKey has not been set explicitly. It applies only to a broker that has
+// a REST Proxy port or schemas.
 func OutdatedJSONSettings(v View, b *config.Broker) []OutdatedSetting {
 	layers := v.ConfigLayers()
 	value, _ := layers.BrokerValue(config.ConfluentJSONKey)

@@ -9,8 +9,8 @@ import (
 
 // DrainBroker prepares a controlled shutdown. The broker transfers each leadership that another ISR
 // member can take. It also leaves the ISRs that are large enough without it, so that no producer
-// waits for it. stuck lists the partitions that it still leads. If on is false, DrainBroker cancels the
-// draining. Error: *metadata.UnknownBrokerError.
+// waits for it. stuck lists the partitions that it still leads. If on is false, DrainBroker cancels
+// the draining. Error: *metadata.UnknownBrokerError.
 func (v View) DrainBroker(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuck []TopicPartition, err error) {
 	b, ok := v.Image.Broker(id)
 	if !ok {
@@ -67,9 +67,9 @@ func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.Bro
 	return c, c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR), false
 }
 
-// ResignReplica removes a replica whose log cannot be served from the ISR, and from the leadership, if
-// another replica can take over. Unlike in DrainBroker, the replica also leaves an ISR that is then below
-// the minimum, and does not join the ELR.
+// ResignReplica removes a replica whose log cannot be served from the ISR, and from the leadership,
+// if another replica can take over. Unlike in DrainBroker, the replica also leaves an ISR that is
+// then below the minimum, and does not join the ELR.
 func (v View) ResignReplica(id metadata.BrokerID, of TopicPartition) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)
 	if !ok || of.Partition < 0 || int(of.Partition) >= len(t.Partitions) {

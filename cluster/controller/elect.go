@@ -40,9 +40,9 @@ func (v View) ElectLeader(of TopicPartition, unclean bool) (metadata.PartitionCh
 }
 
 // ElectLongestLog is an unclean ElectLeader for a caller that knows the replicas' log ends. It
-// elects the best log that can be served (see BestElectionCandidate), so that as few records as possible are
-// lost. It also replaces a leader that cannot serve its log and is the only member of the ISR and
-// ELR. If no replica has reported its log end, the order of the replicas decides.
+// elects the best log that can be served (see BestElectionCandidate), so that as few records as
+// possible are lost. It also replaces a leader that cannot serve its log and is the only member of
+// the ISR and ELR. If no replica has reported its log end, the order of the replicas decides.
 func (v View) ElectLongestLog(of TopicPartition, ends []LogEnd) (metadata.PartitionChange, error) {
 	c, err := v.ElectLeader(of, true)
 	leader := v.reportedLogEnd(c.Leader, ends)

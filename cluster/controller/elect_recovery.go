@@ -64,9 +64,9 @@ func (e LogEnd) covers(corrupt LogEnd) bool {
 	return known && e.isComplete() && e.End >= corrupt.End && (e.Epoch == corrupt.Epoch || corrupt.Epoch < 0)
 }
 
-// BestElectionCandidate returns the end of the best log that is neither corrupt nor offline, or nil. That is the
-// longest log, unless it has holes and a log without holes extends past the start of the first
-// hole.
+// BestElectionCandidate returns the end of the best log that is neither corrupt nor offline, or
+// nil. That is the longest log, unless it has holes and a log without holes extends past the start
+// of the first hole.
 func BestElectionCandidate(ends []LogEnd) (best *LogEnd) {
 	var intact *LogEnd
 	for i, e := range ends {
@@ -83,8 +83,8 @@ func BestElectionCandidate(ends []LogEnd) (best *LogEnd) {
 	return best
 }
 
-// NeedsRecoveryElection reports whether a partition needs a recovery election, and can hold it now. That is
-// the case if its last in-sync replica may have lost records in a restart
+// NeedsRecoveryElection reports whether a partition needs a recovery election, and can hold it now.
+// That is the case if its last in-sync replica may have lost records in a restart
 // (metadata.Partition.Unverified), and all brokers in LastKnown are unfenced. A topic that allows
 // unclean elections does not wait for any broker. The caller then collects the log ends and calls
 // HoldRecoveryElection.
@@ -108,8 +108,8 @@ type RecoveryElection struct {
 	Behind bool
 }
 
-// HoldRecoveryElection elects the best log of a partition that has been waiting for the given time. It returns
-// false if the partition must keep waiting for a response, a broker or an operator.
+// HoldRecoveryElection elects the best log of a partition that has been waiting for the given time.
+// It returns false if the partition must keep waiting for a response, a broker or an operator.
 func (v View) HoldRecoveryElection(t *metadata.Topic, partition int32, ends []LogEnd, waited time.Duration) (RecoveryElection, bool) {
 	p := &t.Partitions[partition]
 	if !v.NeedsRecoveryElection(t, p) {

@@ -44,8 +44,8 @@ type FenceDecision struct {
 	Reason FenceReason
 }
 
-// FailureDetector is the controller's failure detector. A broker is considered dead immediately if its
-// process exits, and after a timeout if its heartbeats stop. Gossip only shortens that timeout.
+// FailureDetector is the controller's failure detector. A broker is considered dead immediately if
+// its process exits, and after a timeout if its heartbeats stop. Gossip only shortens that timeout.
 // FailureDetector is not safe for concurrent use.
 type FailureDetector struct {
 	processes map[metadata.Member]*processLiveness
@@ -87,8 +87,8 @@ func (l *FailureDetector) RecordHeartbeat(m metadata.Member, now time.Time) {
 	s.lastContact, s.listens = now, false
 }
 
-// RecordHeartbeatSent records that this broker is sending its periodic heartbeat to the broker id. A
-// broker's silence only counts while it is being polled, so a change of target or a gap in the
+// RecordHeartbeatSent records that this broker is sending its periodic heartbeat to the broker id.
+// A broker's silence only counts while it is being polled, so a change of target or a gap in the
 // polling cancels the effect of RecordHeartbeatResponse.
 func (l *FailureDetector) RecordHeartbeatSent(id metadata.BrokerID, now time.Time) {
 	if id != l.polled || now.Sub(l.polledAt) > maxPollGap {
@@ -103,14 +103,15 @@ func (l *FailureDetector) resetPolls() {
 	}
 }
 
-// RecordPortOpen records that a silent process's port accepts connections. Its machine is up and the
-// process is only stalled, so gossip's report that it is dead does not shorten the timeout.
+// RecordPortOpen records that a silent process's port accepts connections. Its machine is up and
+// the process is only stalled, so gossip's report that it is dead does not shorten the timeout.
 func (l *FailureDetector) RecordPortOpen(m metadata.Member, now time.Time) {
 	l.stateOf(m, now).listens = true
 }
 
-// RecordHeartbeatResponse records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this
-// controller's term, so a hung former controller is fenced as fast as any other broker.
+// RecordHeartbeatResponse records a response to this broker's own periodic heartbeat. The silence
+// of such a process counts even from before this controller's term, so a hung former controller is
+// fenced as fast as any other broker.
 func (l *FailureDetector) RecordHeartbeatResponse(m metadata.Member, now time.Time) {
 	s := l.stateOf(m, now)
 	s.lastContact, s.polled, s.listens = now, true, false

@@ -12,9 +12,9 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// FenceBroker returns the command that fences a broker. The broker loses its leaderships and leaves every ISR that has another member.
-// Below min.insync.replicas it joins the ELR (KIP-966). FenceBroker returns false if it is
-// unregistered or already fenced.
+// FenceBroker returns the command that fences a broker. The broker loses its leaderships and leaves
+// every ISR that has another member. Below min.insync.replicas it joins the ELR (KIP-966).
+// FenceBroker returns false if it is unregistered or already fenced.
 func (v View) FenceBroker(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	fences, _ := v.FenceBrokers([]FenceDecision{{Member: v.member(id)}})
 	if len(fences) == 0 {
@@ -23,9 +23,9 @@ func (v View) FenceBroker(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	return fences[0], true
 }
 
-// GroupFenceDecisions divides fence decisions into the groups to pass to FenceBrokers, in order. The brokers of
-// a rack form one group. A previous incarnation of this broker forms its own group, because
-// FailureDetector.Tick puts it last so that it remains in the ISRs.
+// GroupFenceDecisions divides fence decisions into the groups to pass to FenceBrokers, in order.
+// The brokers of a rack form one group. A previous incarnation of this broker forms its own group,
+// because FailureDetector.Tick puts it last so that it remains in the ISRs.
 func (v View) GroupFenceDecisions(decisions []FenceDecision) (groups [][]FenceDecision) {
 	groupOf := map[string]int{}
 	for _, decision := range decisions {
@@ -42,8 +42,9 @@ func (v View) GroupFenceDecisions(decisions []FenceDecision) (groups [][]FenceDe
 	return groups
 }
 
-// FenceBrokers is FenceBroker for brokers that have failed together. It skips those that are already fenced
-// or have restarted. It decides each partition once, and never elects one of the failed brokers.
+// FenceBrokers is FenceBroker for brokers that have failed together. It skips those that are
+// already fenced or have restarted. It decides each partition once, and never elects one of the
+// failed brokers.
 //
 // The command for a single broker contains its partition changes. For several brokers they are
 // returned in rest, to be proposed after the fences: one command could be too large for a Raft

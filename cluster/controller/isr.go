@@ -17,7 +17,8 @@ type ISRChange struct {
 	ISR            []metadata.Member
 	// Successor, if set, is the member of ISR that becomes the leader. A leader that omits itself
 	// from ISR is missing committed records, and does not join the ELR. A successor that was in
-	// neither the ISR nor the ELR becomes the only ISR member, and its log needs incomplete.CauseElectedOutOfSync.
+	// neither the ISR nor the ELR becomes the only ISR member, and its log needs
+	// incomplete.CauseElectedOutOfSync.
 	Successor *metadata.Member
 	// LossReported indicates that the leader has already reported any records that the successor
 	// may be missing, so the successor's log needs no mark.
@@ -67,8 +68,9 @@ func (v View) LeaveISR(id metadata.BrokerID, of []TopicPartition) (changes []met
 	return changes
 }
 
-// TakeOverLeadership makes a member of a partition's ISR or ELR the leader. It replaces the leader of the
-// given epoch, which is missing records and therefore ends up in neither the ISR nor the ELR.
+// TakeOverLeadership makes a member of a partition's ISR or ELR the leader. It replaces the leader
+// of the given epoch, which is missing records and therefore ends up in neither the ISR nor the
+// ELR.
 func (v View) TakeOverLeadership(id metadata.BrokerID, of TopicPartition, epoch metadata.LeaderEpoch,
 ) (metadata.PartitionChange, bool) {
 	t, ok := v.Image.Topic(of.Topic)

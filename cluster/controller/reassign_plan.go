@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// StorageUsage holds the sizes and traffic that placement needs in addition to the image. A missing entry
-// counts as unknown.
+// StorageUsage holds the sizes and traffic that placement needs in addition to the image. A missing
+// entry counts as unknown.
 type StorageUsage struct {
 	Topics map[uuid.UUID]TopicUsage
 	Disks  map[metadata.BrokerID]DiskUsage

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// The schema registry's topic is an ordinary topic until it has the setting config.RegistryOwnerKey,
-// called the mark here. With the mark it is protected like __consumer_offsets, because after a lost
-// record a schema id could be given to a second schema.
+// The schema registry's topic is an ordinary topic until it has the setting
+// config.RegistryOwnerKey, called the mark here. With the mark it is protected like
+// __consumer_offsets, because after a lost record a schema id could be given to a second schema.
 
 const (
 	// registryBatchBytes is the topic's batch size limit. It is enough for the largest schema, even

@@ -35,9 +35,9 @@ func (v View) policyLimit(setting, topic string) int {
 	return int(l.BrokerInt(setting))
 }
 
-// ApplyTopicPolicy checks a new topic against the limits. It returns the topic with its defaults filled
-// in, and adjusts them to the limits, so that clients which leave the choice to the broker keep
-// working. It leaves all other errors to CreateTopic. In particular, a client that creates its
+// ApplyTopicPolicy checks a new topic against the limits. It returns the topic with its defaults
+// filled in, and adjusts them to the limits, so that clients which leave the choice to the broker
+// keep working. It leaves all other errors to CreateTopic. In particular, a client that creates its
 // topics at every startup expects TOPIC_ALREADY_EXISTS.
 func (v View) ApplyTopicPolicy(t NewTopic) (NewTopic, error) {
 	partitions, factor := len(t.Assignment), 0
@@ -69,8 +69,8 @@ func (v View) ApplyTopicPolicy(t NewTopic) (NewTopic, error) {
 	return t, v.CheckPartitionLimit(t.Name, partitions)
 }
 
-// CheckReplicationFactorReduction rejects a change that lowers a partition's replication factor to below the
-// minimum.
+// CheckReplicationFactorReduction rejects a change that lowers a partition's replication factor to
+// below the minimum.
 func CheckReplicationFactorReduction(topic string, from, to, minimum int) error {
 	if to < min(from, minimum) {
 		return tooFewReplicas(topic, to, minimum)

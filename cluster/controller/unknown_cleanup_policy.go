@@ -14,8 +14,8 @@ const (
 	unlimited         = "-1"
 )
 
-// WithUnknownCleanupPolicy returns a topic's settings with a policy that keeps every record, and with the
-// marker that its real policy is unknown.
+// WithUnknownCleanupPolicy returns a topic's settings with a policy that keeps every record, and
+// with the marker that its real policy is unknown.
 func WithUnknownCleanupPolicy(configs map[string]string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, configs)
@@ -24,7 +24,8 @@ func WithUnknownCleanupPolicy(configs map[string]string) map[string]string {
 	return out
 }
 
-// HasUnknownCleanupPolicy reports whether a topic's own settings are still those of WithUnknownCleanupPolicy.
+// HasUnknownCleanupPolicy reports whether a topic's own settings are still those of
+// WithUnknownCleanupPolicy.
 func HasUnknownCleanupPolicy(configs map[string]string) bool {
 	tiered := strings.EqualFold(configs["remote.storage.enable"], "true")
 	return !tiered && configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownCleanupPolicy(configs))

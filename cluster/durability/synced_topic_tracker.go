@@ -17,14 +17,15 @@ type SyncedTopicTracker struct {
 	alwaysSynced SyncedTopics // the topics that have been in Synced since the previous run
 }
 
-// NewSyncedTopicTracker returns the SyncedTopicTracker of a broker whose previous run stored the given topics.
+// NewSyncedTopicTracker returns the SyncedTopicTracker of a broker whose previous run stored the
+// given topics.
 func NewSyncedTopicTracker(previous SyncedTopics) *SyncedTopicTracker {
 	return &SyncedTopicTracker{Synced: previous, alwaysSynced: previous}
 }
 
-// ForImage returns the SyncedTopicTracker for an image. delta is the change since the previous call, or since the
-// empty image. usesFsync reports whether a broker's default is known to be fsync. If nothing has
-// changed, ForImage returns t itself.
+// ForImage returns the SyncedTopicTracker for an image. delta is the change since the previous
+// call, or since the empty image. usesFsync reports whether a broker's default is known to be
+// fsync. If nothing has changed, ForImage returns t itself.
 func (t *SyncedTopicTracker) ForImage(im *metadata.Image, delta metadata.Delta, self metadata.BrokerID,
 	usesFsync func(metadata.BrokerID) bool,
 ) *SyncedTopicTracker {

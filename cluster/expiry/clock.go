@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// MaxClockRoundTrip is the longest round trip for which the clock readings in a response are still
-	// used.
+	// MaxClockRoundTrip is the longest round trip for which the clock readings in a response are
+	// still used.
 	MaxClockRoundTrip = 2 * time.Second
 	// ClockTolerance is how far two clocks may be apart and still confirm each other.
 	ClockTolerance = time.Minute
@@ -23,8 +23,8 @@ const (
 	longDowntime, startupTrustDelay = 10 * time.Minute, 5 * time.Minute
 )
 
-// TrustedNow returns the current time for all time-based deletion. It is never ahead of the local wall
-// clock, nor of the clocks of a majority of the brokers. It can be years behind, and it is not
+// TrustedNow returns the current time for all time-based deletion. It is never ahead of the local
+// wall clock, nor of the clocks of a majority of the brokers. It can be years behind, and it is not
 // monotonic.
 func (s *State) TrustedNow(now ClockReading) time.Time {
 	if !s.ready {
@@ -62,15 +62,15 @@ func (s *State) Timestamp(now ClockReading) time.Time {
 	return now.Wall
 }
 
-// UnconfirmedClockJump returns the jump of the wall clock that this broker does not trust yet, or 0.
-// atStart indicates that the jump lies between the broker's previous run and this one.
+// UnconfirmedClockJump returns the jump of the wall clock that this broker does not trust yet,
+// or 0. atStart indicates that the jump lies between the broker's previous run and this one.
 func (s *State) UnconfirmedClockJump(now ClockReading) (jump time.Duration, atStart bool) {
 	return now.Wall.Sub(s.steady.read(now)), !s.steady.waitEnds(now).IsZero()
 }
 
-// ClockSkews returns a lower bound for how far each broker's clock was ahead of the median (or behind
-// it, if negative) at its last response. sure indicates that most clocks are close to that median,
-// so that the remaining ones are wrong.
+// ClockSkews returns a lower bound for how far each broker's clock was ahead of the median (or
+// behind it, if negative) at its last response. sure indicates that most clocks are close to that
+// median, so that the remaining ones are wrong.
 func (s *State) ClockSkews() (off map[metadata.BrokerID]time.Duration, sure bool) {
 	clocks := map[metadata.BrokerID]clockSample{s.self: {}}
 	maps.Copy(clocks, s.samples)

@@ -93,8 +93,8 @@ type seenDifference struct {
 	since  time.Time
 }
 
-// DefaultMismatches compares the brokers' defaults. Call it regularly, because it also tracks how long
-// each difference has existed.
+// DefaultMismatches compares the brokers' defaults. Call it regularly, because it also tracks how
+// long each difference has existed.
 func (s *State) DefaultMismatches(im *metadata.Image, now ClockReading) (found []DefaultMismatch) {
 	if len(s.reports.byID) == 1 || !s.ready {
 		return nil

@@ -19,8 +19,9 @@ import (
 // that does not match the receiver's metadata. A report is therefore resent until the receiver's
 // own hash includes it. A missing or unrecognized hash causes all reports to be sent.
 
-// ReportsHash identifies a set of reports by their broker ids and incarnations. That is sufficient, because
-// a broker's static settings do not change while it runs. Zero means that the set is unknown.
+// ReportsHash identifies a set of reports by their broker ids and incarnations. That is sufficient,
+// because a broker's static settings do not change while it runs. Zero means that the set is
+// unknown.
 type ReportsHash uint64
 
 // maxChangeHistory is how many changes a reportSet remembers. It covers a restart of every broker in a
@@ -95,8 +96,8 @@ func ownReport(self metadata.Member, static map[string]string) SettingsReport {
 	return r
 }
 
-// SupportedLevelOf returns the highest cluster level that the given incarnation of another broker has
-// reported, or metadata.UnknownLevel.
+// SupportedLevelOf returns the highest cluster level that the given incarnation of another broker
+// has reported, or metadata.UnknownLevel.
 func (d PeerDefaults) SupportedLevelOf(m metadata.Member) metadata.ClusterLevel {
 	level, err := strconv.ParseInt(d.Static[m.Broker][supportedLevel], 10, 32)
 	if err != nil || d.Incarnations[m.Broker] != m.Incarnation {

@@ -2,11 +2,11 @@
 // wrong configuration file or clock on one broker cannot delete data that the other brokers would
 // retain.
 //
-// Every two seconds, each broker exchanges a PeerMessage with every other broker, and updates its State
-// from it. The last message is stored locally for the next startup; none of this is in the metadata
-// log. The package does no I/O: a service in the node sends and stores the messages. A starting
-// broker deletes nothing until it has the clocks of a majority of the voters and the current
-// defaults of every live broker (State.ReadyToExpire).
+// Every two seconds, each broker exchanges a PeerMessage with every other broker, and updates its
+// State from it. The last message is stored locally for the next startup; none of this is in the
+// metadata log. The package does no I/O: a service in the node sends and stores the messages. A
+// starting broker deletes nothing until it has the clocks of a majority of the voters and the
+// current defaults of every live broker (State.ReadyToExpire).
 //
 // # Default settings
 //
@@ -20,18 +20,18 @@
 // still count, even on a new broker, until it returns or is removed. A shorter default therefore
 // takes effect only after every broker has restarted with it.
 //
-// State.DefaultMismatches supplies the finding settings-differ. It also covers defaults that each broker
-// applies on its own, such as min.insync.replicas and karst.durability. It tracks how long no value
-// has changed, so that a rolling restart raises no alert: the finding becomes a warning only after
-// 30 minutes.
+// State.DefaultMismatches supplies the finding settings-differ. It also covers defaults that each
+// broker applies on its own, such as min.insync.replicas and karst.durability. It tracks how long
+// no value has changed, so that a rolling restart raises no alert: the finding becomes a warning
+// only after 30 minutes.
 //
 // # Clocks
 //
-// All time-based deletion uses State.TrustedNow, which is the latest time that both the local clock and
-// the clocks of a majority of the brokers have reached. A clock that is off by more than MaxClockSkew is
-// reported as the finding clock-skew. If the local clock is off by more than ClockTolerance,
-// State.Timestamp returns the majority's time, which the broker then uses to assign and validate
-// record timestamps.
+// All time-based deletion uses State.TrustedNow, which is the latest time that both the local clock
+// and the clocks of a majority of the brokers have reached. A clock that is off by more than
+// MaxClockSkew is reported as the finding clock-skew. If the local clock is off by more than
+// ClockTolerance, State.Timestamp returns the majority's time, which the broker then uses to assign
+// and validate record timestamps.
 //
 // A majority cannot protect a standalone broker, or a cluster whose clocks are all wrong in the
 // same way. So each broker also delays its trust in its own clock (steadyClock):
@@ -76,8 +76,9 @@ type SettingsReport struct {
 	Static      map[string]string
 }
 
-// PeerMessage is what brokers send each other, as both request and response. Each broker also stores
-// its last one as JSON for its next startup, so the field names are part of the stored format.
+// PeerMessage is what brokers send each other, as both request and response. Each broker also
+// stores its last one as JSON for its next startup, so the field names are part of the stored
+// format.
 type PeerMessage struct {
 	// Reports are the sender's own report and all that it has received. RequestFor and
 	// HandleRequest omit those that the receiver already has.
@@ -119,8 +120,8 @@ type State struct {
 	differences map[string]seenDifference // by setting name
 }
 
-// New returns the state of a starting broker. last is the PeerMessage that the broker has stored, or
-// zero.
+// New returns the state of a starting broker. last is the PeerMessage that the broker has stored,
+// or zero.
 func New(self metadata.Member, static map[string]string, last PeerMessage, now ClockReading) *State {
 	s := &State{
 		self: self.Broker, reports: reportSet{byID: map[metadata.BrokerID]SettingsReport{}},
@@ -135,8 +136,8 @@ func New(self metadata.Member, static map[string]string, last PeerMessage, now C
 	return s
 }
 
-// UpdateMembers sets the cluster's members. Call it before EndExchangeRound, and whenever the brokers have
-// changed.
+// UpdateMembers sets the cluster's members. Call it before EndExchangeRound, and whenever the
+// brokers have changed.
 func (s *State) UpdateMembers(c ClusterMembers) {
 	maps.DeleteFunc(s.hashes, func(id metadata.BrokerID, _ ReportsHash) bool {
 		return c.Peers[id].Incarnation != s.cluster.Peers[id].Incarnation
@@ -205,8 +206,8 @@ func (s *State) HandleResponse(from metadata.BrokerID, m PeerMessage, sent, now 
 	s.Merge(m)
 }
 
-// EndExchangeRound ends a round of requests to all peers. Only then does a broker that was down or out of
-// contact know whether the rest of the cluster was running meanwhile.
+// EndExchangeRound ends a round of requests to all peers. Only then does a broker that was down or
+// out of contact know whether the rest of the cluster was running meanwhile.
 func (s *State) EndExchangeRound(now ClockReading) {
 	if s.ready && s.cluster.HasController {
 		s.running.advance(s.majoritySteadyTime(now), s.steady.hasUnconfirmedJump())
@@ -237,6 +238,6 @@ func (s *State) updateReady() {
 	s.ready = lead > 0
 }
 
-// ReadyToExpire reports whether this broker has received enough from the others since its startup to delete
-// expired data.
+// ReadyToExpire reports whether this broker has received enough from the others since its startup
+// to delete expired data.
 func (s *State) ReadyToExpire() bool { return s.ready }

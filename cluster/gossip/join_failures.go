@@ -32,7 +32,8 @@ func (f *joinFailures) recordReasons(addr string, reasons []string) {
 	}
 }
 
-// JoinFailures lists "ADDRESS: reason" for each of the given addresses at which the last Join failed.
+// JoinFailures lists "ADDRESS: reason" for each of the given addresses at which the last Join
+// failed.
 func (g *Gossip) JoinFailures(addrs []string) (lines []string) {
 	g.failures.mu.Lock()
 	defer g.failures.mu.Unlock()

@@ -14,7 +14,8 @@ import (
 // NoBroker is the broker id of a process that has not been assigned an id yet.
 const NoBroker int32 = -1
 
-// MemberMeta is the metadata that a process gossips. It must fit into 512 bytes; everything else goes over the cluster port.
+// MemberMeta is the metadata that a process gossips. It must fit into 512 bytes; everything else
+// goes over the cluster port.
 type MemberMeta struct {
 	ClusterID   uuid.UUID // zero: the process belongs to no cluster yet
 	Broker      int32     // NoBroker: none was configured or assigned yet

@@ -27,8 +27,8 @@ func (s *State) AvoidsLink(a, b metadata.BrokerID) bool {
 	return bad && !s.ReportOnly
 }
 
-// AffectsReplicas reports whether the state matters to a partition: one of its replicas is avoided or is
-// disconnected from the controller, or a link between two of them is avoided.
+// AffectsReplicas reports whether the state matters to a partition: one of its replicas is avoided
+// or is disconnected from the controller, or a link between two of them is avoided.
 func (s *State) AffectsReplicas(replicas []metadata.BrokerID) bool {
 	for i, id := range replicas {
 		badLink := func(o metadata.BrokerID) bool { return s.AvoidsLink(id, o) }
@@ -76,9 +76,9 @@ type Replica struct {
 	Adding  bool // a reassignment is waiting for the replica to join the ISR
 }
 
-// ExcludesFromISR reports whether an ISR is better off without the follower f, which need not be a member.
-// The controller removes followers by this rule and the leader admits them by it, so neither undoes
-// what the other has done. The rule never shrinks an ISR below minISR.
+// ExcludesFromISR reports whether an ISR is better off without the follower f, which need not be a
+// member. The controller removes followers by this rule and the leader admits them by it, so
+// neither undoes what the other has done. The rule never shrinks an ISR below minISR.
 //
 // A follower that is only slow, or is recovering, is kept despite the latency that it adds if the
 // ISR would otherwise have fewer than two working replicas or span only one rack, or if a

@@ -41,8 +41,8 @@ type ClusterMetadata struct {
 }
 
 // Detector turns the brokers' reports into a State. Every broker has one, because any broker may
-// become the controller: the controller calls Tick, and the others call SetControllerState. It is not safe for
-// concurrent use.
+// become the controller: the controller calls Tick, and the others call SetControllerState. It is
+// not safe for concurrent use.
 type Detector struct {
 	brokers   map[metadata.BrokerID]*processState
 	histories map[subject]*history

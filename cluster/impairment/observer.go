@@ -210,8 +210,8 @@ func (o *Observer) syncTime() time.Duration {
 	return o.sync
 }
 
-// RecordMetadataProgress records how much of the metadata log this broker and the controller have applied.
-// It reports whether this broker is up to date, or has made progress since the last call.
+// RecordMetadataProgress records how much of the metadata log this broker and the controller have
+// applied. It reports whether this broker is up to date, or has made progress since the last call.
 func (o *Observer) RecordMetadataProgress(applied, controller uint64, now time.Time) bool {
 	follows := applied >= controller || applied > o.applied
 	if follows || now.Sub(o.appliedAt) > UnreachableAfter { // a time without a controller does not count

@@ -227,8 +227,8 @@ func (im *Image) checkLeader(old, next *Partition, kind ElectionKind, by BrokerI
 	return ""
 }
 
-// NextLeader returns the next leader: the first unfenced ISR member, preferably one that is not draining, else the same from the
-// ELR. It returns false if no replica may lead now.
+// NextLeader returns the next leader: the first unfenced ISR member, preferably one that is not
+// draining, else the same from the ELR. It returns false if no replica may lead now.
 func (im *Image) NextLeader(p *Partition) (BrokerID, bool) {
 	if p.Unverified {
 		return NoBroker, false

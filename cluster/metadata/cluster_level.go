@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// ClusterLevel is the cluster level, which is like Kafka's metadata.version. A broker stops at a command
-// that it cannot decode, so a new metadata format needs a level that all brokers support.
+// ClusterLevel is the cluster level, which is like Kafka's metadata.version. A broker stops at a
+// command that it cannot decode, so a new metadata format needs a level that all brokers support.
 //
 // The level never decreases, and brokers that do not support it are rejected. It therefore rises
 // only when a user first uses a format that needs it: an upgrade alone must not prevent a rollback.
@@ -95,8 +95,9 @@ func (im *Image) RaiseToMinLevel() []Command {
 	return nil
 }
 
-// CheckPeerLevel returns an error if a broker does not support the cluster level, so that it must not
-// connect. Release 0.1.0 let users store any level, so the stored one may be too high for everyone.
+// CheckPeerLevel returns an error if a broker does not support the cluster level, so that it must
+// not connect. Release 0.1.0 let users store any level, so the stored one may be too high for
+// everyone.
 func (im *Image) CheckPeerLevel(id BrokerID, supports ClusterLevel) error {
 	if level := min(im.Level(), SupportedLevel()); supports < level {
 		return fmt.Errorf("the cluster is at level %d, but broker %d supports only level %d; start it with the same "+

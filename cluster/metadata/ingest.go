@@ -22,17 +22,17 @@ type IngestPhase int8
 
 // The phases of a partition that a mirror or a restore fills. Their values are stored.
 const (
-	// IngestPhaseRunning accepts batches from the source, and rejects producers with a non-retriable
-	// error.
+	// IngestPhaseRunning accepts batches from the source, and rejects producers with a
+	// non-retriable error.
 	IngestPhaseRunning IngestPhase = 1
 	// IngestPhaseDraining accepts batches from the source, and gives producers a retriable error,
 	// because the ingest is about to end.
 	IngestPhaseDraining IngestPhase = 2
-	// IngestPhaseEnding accepts no more batches. The leader appends the closing transaction markers and
-	// proposes IngestStepClear.
+	// IngestPhaseEnding accepts no more batches. The leader appends the closing transaction markers
+	// and proposes IngestStepClear.
 	IngestPhaseEnding IngestPhase = 3
-	// IngestPhaseReadOnly rejects producers and ingests nothing. The log is local, so the transactions
-	// in it still get their markers.
+	// IngestPhaseReadOnly rejects producers and ingests nothing. The log is local, so the
+	// transactions in it still get their markers.
 	IngestPhaseReadOnly IngestPhase = 4
 )
 
@@ -62,11 +62,11 @@ func (c *Ingest) SourceOwnsLog() bool { return c != nil && c.Phase != IngestPhas
 // transaction markers. c may be nil.
 func (c *Ingest) Ending() bool { return c != nil && c.Phase == IngestPhaseEnding }
 
-// IngestRewind records the last time that an ingesting partition was truncated in order to ingest records
-// again. A replica cannot detect that from leader epochs, because the source may use the same
-// epochs for different records. So each replica truncates its log according to this record before
-// it leads or follows, however late it returns. The record is therefore kept after the ingest has
-// ended. The zero IngestRewind means that there was no truncation.
+// IngestRewind records the last time that an ingesting partition was truncated in order to ingest
+// records again. A replica cannot detect that from leader epochs, because the source may use the
+// same epochs for different records. So each replica truncates its log according to this record
+// before it leads or follows, however late it returns. The record is therefore kept after the
+// ingest has ended. The zero IngestRewind means that there was no truncation.
 type IngestRewind struct {
 	Epoch LeaderEpoch // the first leader epoch after the truncation
 	// Previous is the Epoch of the previous truncation, or 0. A replica that has missed that
@@ -87,26 +87,27 @@ const (
 	// IngestStepUpdate replaces the partition's ingest state with IngestChange.Ingest. It skips a
 	// partition whose ingest is ending or has ended.
 	IngestStepUpdate IngestStep = 2
-	// IngestStepRaiseEpoch lifts the leader epoch to SourceEpoch + IngestEpochHeadroom, unless it is above SourceEpoch.
+	// IngestStepRaiseEpoch lifts the leader epoch to SourceEpoch + IngestEpochHeadroom, unless it
+	// is above SourceEpoch.
 	IngestStepRaiseEpoch IngestStep = 3
-	// IngestStepEnd puts a partition into IngestPhaseEnding, in a leader epoch at least EpochGapAfterIngest above both
-	// SourceEpoch and the current epoch. A partition in IngestPhaseReadOnly accepts producers
-	// immediately.
+	// IngestStepEnd puts a partition into IngestPhaseEnding, in a leader epoch at least
+	// EpochGapAfterIngest above both SourceEpoch and the current epoch. A partition in
+	// IngestPhaseReadOnly accepts producers immediately.
 	IngestStepEnd IngestStep = 4
-	// IngestStepClear lets producers write to a partition in IngestPhaseEnding, provided that its leader epoch
-	// is still LeaderEpoch.
+	// IngestStepClear lets producers write to a partition in IngestPhaseEnding, provided that its
+	// leader epoch is still LeaderEpoch.
 	IngestStepClear IngestStep = 5
-	// IngestStepRewind truncates the partition to the offset To, and shrinks the ISR to the leader. It
-	// is rejected unless the partition has a leader, and its leader epoch is still LeaderEpoch.
+	// IngestStepRewind truncates the partition to the offset To, and shrinks the ISR to the leader.
+	// It is rejected unless the partition has a leader, and its leader epoch is still LeaderEpoch.
 	IngestStepRewind IngestStep = 6
 )
 
 const (
-	// IngestEpochHeadroom is how far an ingesting partition's leader epoch is raised above the source's, so
-	// that few of the source's elections need a command.
+	// IngestEpochHeadroom is how far an ingesting partition's leader epoch is raised above the
+	// source's, so that few of the source's elections need a command.
 	IngestEpochHeadroom LeaderEpoch = 100
-	// EpochGapAfterIngest separates the leader epochs of local records from those that the source will use
-	// later.
+	// EpochGapAfterIngest separates the leader epochs of local records from those that the source
+	// will use later.
 	EpochGapAfterIngest LeaderEpoch = 10_000
 	// MaxSourceEpoch is the highest leader epoch that can be ingested. It leaves room in an int32
 	// for EpochGapAfterIngest and for later elections.
@@ -128,9 +129,9 @@ type IngestChange struct {
 	To          int64
 }
 
-// AlterIngest applies its changes in order. A rejected IngestStepBegin or IngestStepRewind fails the whole
-// command. The other steps skip a partition that is deleted or no longer in the expected state, so
-// they can be repeated.
+// AlterIngest applies its changes in order. A rejected IngestStepBegin or IngestStepRewind fails
+// the whole command. The other steps skip a partition that is deleted or no longer in the expected
+// state, so they can be repeated.
 type AlterIngest struct{ Changes []IngestChange }
 
 func (AlterIngest) isCommand() {}

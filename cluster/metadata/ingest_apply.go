@@ -200,8 +200,8 @@ func (c *IngestChange) applyBeginIngest(topic string, p Partition, state *Ingest
 	return p, checkSourceEpoch(c.SourceEpoch)
 }
 
-// applyRewindIngest returns p after IngestStepRewind. Only the leader stays eligible to lead, because a
-// follower may have to truncate more than the leader does.
+// applyRewindIngest returns p after IngestStepRewind. Only the leader stays eligible to lead,
+// because a follower may have to truncate more than the leader does.
 func (c *IngestChange) applyRewindIngest(topic string, p Partition) (Partition, error) {
 	switch {
 	case !p.Ingest.AcceptsBatches() || c.To < 0:

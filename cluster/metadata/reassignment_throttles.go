@@ -13,11 +13,11 @@ import (
 // because a broker's name must be a number. So the state needs no command of its own, and cannot
 // collide with a user's throttles.
 var (
-	// ReassignmentThrottlesResource holds the ReassignmentThrottle of each throttled reassignment, under
-	// its ThrottleKey.
+	// ReassignmentThrottlesResource holds the ReassignmentThrottle of each throttled reassignment,
+	// under its ThrottleKey.
 	ReassignmentThrottlesResource = Resource{Type: ResourceBroker, Name: "paces"}
-	// BalancedBrokersResource has one key for the id of each broker that karst.balance=auto has given its
-	// share of the replicas.
+	// BalancedBrokersResource has one key for the id of each broker that karst.balance=auto has
+	// given its share of the replicas.
 	BalancedBrokersResource = Resource{Type: ResourceBroker, Name: "balanced"}
 )
 

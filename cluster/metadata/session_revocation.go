@@ -53,8 +53,8 @@ func (l AuthState) CopyRevocationsTo(other *Image) (cs []Command) {
 // does not compare clocks.
 func (l AuthState) RevokedAt(principal string) int64 { return l.revocationTime(principal, revokedKey) }
 
-// UserDeletedAt returns when a principal's user was last deleted, in Unix milliseconds, or 0. The user
-// may have been created again since.
+// UserDeletedAt returns when a principal's user was last deleted, in Unix milliseconds, or 0. The
+// user may have been created again since.
 func (l AuthState) UserDeletedAt(principal string) int64 {
 	return l.revocationTime(principal, deletedKey)
 }

@@ -48,8 +48,8 @@ type TxnDecision struct {
 	DecidedMillis int64 // wall clock when the last transaction was decided
 }
 
-// CoversProducer reports whether records with this producer id and epoch may belong to the transactions
-// that d ended.
+// CoversProducer reports whether records with this producer id and epoch may belong to the
+// transactions that d ended.
 func (d TxnDecision) CoversProducer(producerID int64, epoch int16) bool {
 	return producerID == d.ProducerID && epoch >= d.FirstEpoch && (epoch < d.Epoch || epoch == d.Epoch && !d.EpochBumped)
 }
@@ -108,8 +108,9 @@ func (l UnsyncedTxns) Decisions(id string, at TxnPartition) []TxnDecision {
 	return ps[i].Decisions
 }
 
-// PreparedDecision returns the outcome of a prepared transaction. A snapshot of an older release does not
-// record whether the transaction bumped the producer epoch; the result then covers both epochs.
+// PreparedDecision returns the outcome of a prepared transaction. A snapshot of an older release
+// does not record whether the transaction bumped the producer epoch; the result then covers both
+// epochs.
 func (l UnsyncedTxns) PreparedDecision(t *Txn) TxnDecision {
 	if d := l.get(t.ID).prepared; d.Revision == t.Revision {
 		return d

@@ -1,6 +1,6 @@
 // Package placement plans partition reassignments. It is the only planner: kctl, the console,
-// decommissions and karst.balance=auto all call NewPlan with a PlanRequest that describes the cluster.
-// SpreadOverDisks plans the moves between one broker's log directories.
+// decommissions and karst.balance=auto all call NewPlan with a PlanRequest that describes the
+// cluster. SpreadOverDisks plans the moves between one broker's log directories.
 //
 // A plan follows these rules, the most important first:
 //
@@ -121,8 +121,8 @@ func EstimateDuration(s Summary, rate int64) (d time.Duration, ends bool) {
 	return d, ends
 }
 
-// DiskHeadroom returns how many more bytes each open broker can take before a plan would move replicas
-// off its disk. It is negative for a broker that is already that full.
+// DiskHeadroom returns how many more bytes each open broker can take before a plan would move
+// replicas off its disk. It is negative for a broker that is already that full.
 func DiskHeadroom(brokers []Broker) map[int32]int64 {
 	s, all := newState(PlanRequest{Brokers: brokers}), map[int32]int64{}
 	for _, b := range s.brokers[:s.open] {

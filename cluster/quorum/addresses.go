@@ -44,8 +44,8 @@ func addressChangesIn(logs []raft.Log) (changes []addressChange) {
 	return changes
 }
 
-// BrokerAddresses returns where the cluster port of each broker may be, the newest address first. Once
-// the log is applied, each broker has only its registered address.
+// BrokerAddresses returns where the cluster port of each broker may be, the newest address first.
+// Once the log is applied, each broker has only its registered address.
 func (q *Quorum) BrokerAddresses() map[metadata.BrokerID][]string {
 	im, addrs := q.Image(), map[metadata.BrokerID][]string{}
 	for _, b := range im.Brokers() {

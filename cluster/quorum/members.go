@@ -92,8 +92,8 @@ func (q *Quorum) DemoteVoter(ctx context.Context, server string, prevIndex uint6
 	})
 }
 
-// RemoveServer removes a server from the quorum, and notifies that server if it is reachable. The removed
-// server then stops (*RemovedError from its Run). Errors as AddNonvoter.
+// RemoveServer removes a server from the quorum, and notifies that server if it is reachable. The
+// removed server then stops (*RemovedError from its Run). Errors as AddNonvoter.
 func (q *Quorum) RemoveServer(ctx context.Context, server string, prevIndex uint64) error {
 	err := q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.RemoveServer(id, prevIndex, enqueueTimeout)
@@ -344,8 +344,8 @@ func (q *Quorum) watchMembership(stop <-chan struct{}) {
 	}
 }
 
-// IsRemovedFromQuorum reports whether the latest configuration in this server's log, committed or not, omits
-// this server.
+// IsRemovedFromQuorum reports whether the latest configuration in this server's log, committed or
+// not, omits this server.
 func IsRemovedFromQuorum(q *Quorum) bool {
 	node := q.node.Load()
 	if node == nil {

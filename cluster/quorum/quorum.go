@@ -113,8 +113,9 @@ type Options struct {
 	OnDeletion func(index uint64, before *metadata.Image, t *metadata.Topic)
 	// OnChange is like OnDeletion for every command that takes effect. c is nil for a snapshot.
 	OnChange func(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange)
-	// Applied is the newest result of Quorum.AppliedPosition that the caller has stored in an earlier run.
-	// It is fatal if a leader is missing that entry (*RollbackError); see also CheckForRollback.
+	// Applied is the newest result of Quorum.AppliedPosition that the caller has stored in an
+	// earlier run. It is fatal if a leader is missing that entry (*RollbackError); see also
+	// CheckForRollback.
 	Applied LogPosition
 	// OnApplied is called after entries were applied. OnRollback is called on a leader, with the id
 	// of a broker that is stopping because this leader is missing its entries. They must not block,

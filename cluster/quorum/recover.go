@@ -16,14 +16,14 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// RecoveryGeneration returns a number that rises with each recovery of the cluster from a lost quorum.
-// Brokers compare it in their handshake. It is 0 before the first entry, then 1, and each Recover
-// raises it to the time in ms, so that two recoveries of the same disks differ. Snapshots carry it,
-// because a recovered server always sends new members a snapshot first.
+// RecoveryGeneration returns a number that rises with each recovery of the cluster from a lost
+// quorum. Brokers compare it in their handshake. It is 0 before the first entry, then 1, and each
+// Recover raises it to the time in ms, so that two recoveries of the same disks differ. Snapshots
+// carry it, because a recovered server always sends new members a snapshot first.
 func (q *Quorum) RecoveryGeneration() uint64 { return q.machine.generation.Load() }
 
-// CheckRecoveryGeneration compares a peer's generation with this node's. If the peer's is newer, the
-// cluster was recovered from a lost quorum without this node. This node must then stop
+// CheckRecoveryGeneration compares a peer's generation with this node's. If the peer's is newer,
+// the cluster was recovered from a lost quorum without this node. This node must then stop
 // (*StaleGenerationError, also from Run), because its state belongs to a cluster that no longer
 // exists. An older peer is rejected.
 func (q *Quorum) CheckRecoveryGeneration(peer uint64) error {
@@ -38,8 +38,8 @@ func (q *Quorum) CheckRecoveryGeneration(peer uint64) error {
 	return err
 }
 
-// ReadServerIdentity returns the Raft server that a directory belongs to, or false if it belongs to none
-// yet.
+// ReadServerIdentity returns the Raft server that a directory belongs to, or false if it belongs to
+// none yet.
 func ReadServerIdentity(dir string) (Server, bool, error) {
 	path := filepath.Join(dir, serverIDName)
 	f, err := readServerID(vfs.OS(), dir)

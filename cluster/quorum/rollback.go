@@ -85,9 +85,9 @@ func (q *Quorum) snapshotIndex() uint64 {
 	return 0
 }
 
-// CheckForRollback returns a *RollbackError if the metadata log is missing Options.Applied and has not
-// been recovered since. Call it after a Barrier. It covers the cases that rollbackDetector cannot:
-// this server's own log was rolled back or lost, or this server is the leader.
+// CheckForRollback returns a *RollbackError if the metadata log is missing Options.Applied and has
+// not been recovered since. Call it after a Barrier. It covers the cases that rollbackDetector
+// cannot: this server's own log was rolled back or lost, or this server is the leader.
 func (q *Quorum) CheckForRollback() error {
 	switch p := q.o.Applied; {
 	case p.Generation > q.RecoveryGeneration():

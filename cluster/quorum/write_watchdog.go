@@ -39,7 +39,8 @@ func (q *Quorum) SetWriteStallLimit(d time.Duration) {
 	q.log.watch.limit.Store(int64(cmp.Or(d, defaultStallLimit)))
 }
 
-// LogWriteError is the error of the last write to the log, or a *StallError while one is overdue. It never blocks.
+// LogWriteError is the error of the last write to the log, or a *StallError while one is overdue.
+// It never blocks.
 func (q *Quorum) LogWriteError() error { return q.log.watch.writeProblem(q.o.StoreTimeout) }
 
 func (w *watchdog) stalled() bool { return w.overdue.Load() > 0 }

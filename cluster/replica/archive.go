@@ -116,8 +116,8 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Ingest)
 }
 
 // hasArchivedRecords reports whether the log has all archived records, or is allowed to differ from
-// its backup (replication.ArchivedRange.SupersededByLog). The replica may then lead. If atRest is set,
-// an idle log is not loaded for the check.
+// its backup (replication.ArchivedRange.SupersededByLog). The replica may then lead. If atRest is
+// set, an idle log is not loaded for the check.
 func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	a, log := p.archivedRange(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {

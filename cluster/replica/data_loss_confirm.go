@@ -75,7 +75,8 @@ func (p *Partition) noteFormerEnd(old *role, m *metadata.Partition) {
 	p.formerEnd.Store(end)
 }
 
-// PreElectionLogEnd handles a PreElectionLogEndRequest. Errors: ErrLogInfoUnavailable, and those of ByID.
+// PreElectionLogEnd handles a PreElectionLogEndRequest. Errors: ErrLogInfoUnavailable, and those of
+// ByID.
 func (s *Set) PreElectionLogEnd(q PreElectionLogEndRequest) (replication.EpochEnd, error) {
 	p, err := s.ByID(q.TopicID, q.Partition)
 	if err != nil {

@@ -39,7 +39,8 @@ func (s *Set) LogEnd(topic uuid.UUID, index int32) (controller.LogEnd, bool) {
 	}, true
 }
 
-// MarkElectedOutOfSync adds the cause incomplete.CauseElectedOutOfSync to the mark of a replica that is about to be elected.
+// MarkElectedOutOfSync adds the cause incomplete.CauseElectedOutOfSync to the mark of a replica
+// that is about to be elected.
 func (s *Set) MarkElectedOutOfSync(topic uuid.UUID, index int32) error {
 	p, err := s.ByID(topic, index)
 	if err != nil {
@@ -51,8 +52,9 @@ func (s *Set) MarkElectedOutOfSync(topic uuid.UUID, index int32) error {
 	return p.log.UpdateIncompleteMark(incomplete.Mark{Causes: incomplete.CauseElectedOutOfSync}.Merge)
 }
 
-// resolveMark stores the result of replication.PartitionView.ResolveIncompleteMark. If a data loss report cannot be
-// stored, the partition goes offline, because followers would otherwise drop the last copies.
+// resolveMark stores the result of replication.PartitionView.ResolveIncompleteMark. If a data loss
+// report cannot be stored, the partition goes offline, because followers would otherwise drop the
+// last copies.
 func (s *Set) resolveMark(p *Partition, m *metadata.Partition) {
 	if r := p.role.Load(); r.err != nil || p.log.IncompleteMark().Causes == 0 || m.LeaderEpoch < r.meta.LeaderEpoch ||
 		p.awaitsArchive.Load() != nil {
@@ -177,15 +179,16 @@ func (a *fetchers) quarantineTail(ctx context.Context, d *followedPartition, k r
 	return nil
 }
 
-// HasOpenDataLossReport reports whether a repair has discarded records of the partition within r, and
-// this broker still has a data loss report for the partition. The partition's log must be open.
+// HasOpenDataLossReport reports whether a repair has discarded records of the partition within r,
+// and this broker still has a data loss report for the partition. The partition's log must be open.
 func (s *Set) HasOpenDataLossReport(p *Partition, r incomplete.Range) bool {
 	holes := p.log.IncompleteMark().HoleRange()
 	return max(holes.From, r.From) < min(holes.To, r.To) && slices.ContainsFunc(s.dirs.LossReports(),
 		func(l storage.LossReport) bool { return l.Topic == p.Topic() && l.Partition == p.index })
 }
 
-// DiscardedRange returns a range that covers all offsets that repairs have discarded; see commitlog.Log.RepairHoleRange.
+// DiscardedRange returns a range that covers all offsets that repairs have discarded; see
+// commitlog.Log.RepairHoleRange.
 func (c Ingester) DiscardedRange() incomplete.Range { return c.p.log.RepairHoleRange() }
 
 // IsCorrupt reports whether the log has records that are known to be unreadable.

@@ -24,8 +24,8 @@ import (
 
 const batchCompareWorkers = 4 // per session
 
-// ErrLogInfoUnavailable means that a broker cannot determine the requested information about its log, so
-// there is no use in asking it again.
+// ErrLogInfoUnavailable means that a broker cannot determine the requested information about its
+// log, so there is no use in asking it again.
 var ErrLogInfoUnavailable = errors.New("the broker cannot provide the requested information about its log")
 
 // LogSampleRequest asks a leader to describe its log at an offset.

@@ -35,10 +35,10 @@ type IngestState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // the leader epoch of the last batch, or -1
 	// Synced is the offset up to which all in-sync replicas have synced the log, or -1 if that is
-	// unknown. In the phase metadata.IngestPhaseDraining they sync after every append. Nothing is ingested
-	// again after metadata.IngestStepEnd, so an ingest that must be complete ends only once Synced has
-	// reached the source's end. While the ingest drains, Synced is also -1 until those replicas
-	// have saved the log start offset.
+	// unknown. In the phase metadata.IngestPhaseDraining they sync after every append. Nothing is
+	// ingested again after metadata.IngestStepEnd, so an ingest that must be complete ends only
+	// once Synced has reached the source's end. While the ingest drains, Synced is also -1 until
+	// those replicas have saved the log start offset.
 	Synced int64
 	// Bytes is the log's size, or math.MaxInt64 if a part of the log is only in the object store.
 	Bytes int64
@@ -143,8 +143,8 @@ func (c Ingester) RaiseEpochAbove(source metadata.LeaderEpoch) bool {
 	return false
 }
 
-// AdvanceLogStart raises the log start offset, at most to the high watermark. The followers learn of
-// it with their next fetch. IngestState.Synced shows when it would survive a crash.
+// AdvanceLogStart raises the log start offset, at most to the high watermark. The followers learn
+// of it with their next fetch. IngestState.Synced shows when it would survive a crash.
 //
 // Errors: *NotLeaderError, *NotIngestingError, and disk errors.
 func (c Ingester) AdvanceLogStart(to int64) error {
@@ -160,8 +160,9 @@ func (c Ingester) AdvanceLogStart(to int64) error {
 	return nil
 }
 
-// EndOffsetForEpoch returns the largest epoch at or below the given one among the log's batches, and where it
-// ends; -1, -1 if there is none. State must have succeeded before, here and in the methods below.
+// EndOffsetForEpoch returns the largest epoch at or below the given one among the log's batches,
+// and where it ends; -1, -1 if there is none. State must have succeeded before, here and in the
+// methods below.
 func (c Ingester) EndOffsetForEpoch(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	return c.p.epochEnd(min(epoch, metadata.LeaderEpoch(c.p.log.LastEpoch())))
 }
@@ -196,7 +197,8 @@ func (c Ingester) BatchAt(offset int64) (batch.Batch, error) {
 	return b, err
 }
 
-// LastAppendTime returns when this replica last wrote a batch, also before a restart; zero if unknown.
+// LastAppendTime returns when this replica last wrote a batch, also before a restart; zero if
+// unknown.
 func (c Ingester) LastAppendTime() time.Time { return c.p.log.LastAppendTime() }
 
 // CompactionHold identifies the records that a replica had committed at one moment, and that it may
@@ -226,8 +228,8 @@ func (h CompactionHold) Release() {
 	}
 }
 
-// SourceOwnsLog reports whether the log's offsets and transactions still belong to the source of the
-// ingest.
+// SourceOwnsLog reports whether the log's offsets and transactions still belong to the source of
+// the ingest.
 func (c Ingester) SourceOwnsLog() bool { return c.p.role.Load().meta.Ingest.SourceOwnsLog() }
 
 // ProduceError returns the error that producers get because the partition is ingesting, or nil if

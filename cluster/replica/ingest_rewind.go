@@ -9,10 +9,11 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Each replica applies a metadata.IngestRewind once, and records that with an empty marker file. Every
-// ingesting log has such a file from the start of its ingest, so a file of an earlier epoch shows
-// that a rewind is due. A missing file is inconclusive: it may have been lost, or the replica may
-// have been down since before the ingest began. Such a log is never truncated when it is opened.
+// Each replica applies a metadata.IngestRewind once, and records that with an empty marker file.
+// Every ingesting log has such a file from the start of its ingest, so a file of an earlier epoch
+// shows that a rewind is due. A missing file is inconclusive: it may have been lost, or the replica
+// may have been down since before the ingest began. Such a log is never truncated when it is
+// opened.
 //
 // A rewind leaves only the leader eligible, and the other replicas apply it before they fetch
 // again. A log without the file therefore keeps its records if the partition depends on it. Any

@@ -12,8 +12,8 @@ import (
 )
 
 // Lease reports to the leaders on this broker whether the process was paused, and when the
-// controller last confirmed their leaderships. *cluster.LeadershipLease implements it. Its methods do not
-// block.
+// controller last confirmed their leaderships. *cluster.LeadershipLease implements it. Its methods
+// do not block.
 type Lease interface {
 	// Resumed, Confirmed and LastControllerContact return the fields of replication.LeaseState.
 	Resumed() time.Time
@@ -202,8 +202,8 @@ func (s *Set) ExpiredLeaderships() (n int) {
 	return n
 }
 
-// IsolatedFromController reports whether this broker has had no contact with any controller for so long that its
-// image may be out of date.
+// IsolatedFromController reports whether this broker has had no contact with any controller for so
+// long that its image may be out of date.
 func (s *Set) IsolatedFromController() bool { return s.env.isolated() }
 
 func (e *env) isolated() bool {

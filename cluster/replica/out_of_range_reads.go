@@ -39,8 +39,8 @@ func (p *Partition) outOfRangeReads() outOfRangeReads {
 	return nil
 }
 
-// OutOfRangeFetchEnd returns one past the highest deleted offset that a consumer has asked this replica
-// for since the broker started, or 0.
+// OutOfRangeFetchEnd returns one past the highest deleted offset that a consumer has asked this
+// replica for since the broker started, or 0.
 func (p *Partition) OutOfRangeFetchEnd() int64 {
 	if all := p.outOfRangeReads(); len(all) > 0 {
 		return all[len(all)-1].From + 1

@@ -41,7 +41,8 @@ type AppendOptions struct {
 	marker bool // the batch is a transaction marker
 }
 
-// AppendResult holds a batch's offsets, its leader epoch, and whether the high watermark has already passed it.
+// AppendResult holds a batch's offsets, its leader epoch, and whether the high watermark has
+// already passed it.
 type AppendResult struct {
 	commitlog.AppendResult
 	Epoch     metadata.LeaderEpoch
@@ -49,9 +50,9 @@ type AppendResult struct {
 }
 
 // Append writes one validated batch as the leader. It does not wait for followers: for acks=all,
-// the caller then calls AwaitCommit unless AppendResult.Committed is true. If the leader was replaced
-// meanwhile, the log rejects the append, because it knows a newer epoch. With acks=1, Append waits
-// while a handover is in progress.
+// the caller then calls AwaitCommit unless AppendResult.Committed is true. If the leader was
+// replaced meanwhile, the log rejects the append, because it knows a newer epoch. With acks=1,
+// Append waits while a handover is in progress.
 //
 // Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of
 // Ingester.ProduceError, and those of commitlog.Log.Append.
@@ -243,8 +244,8 @@ func (p *Partition) AwaitCommit(w *CommitWait) {
 	w.Done.Committed(w, err)
 }
 
-// CancelCommitWait cancels a wait that AwaitCommit has registered. It returns false if w.Done was called
-// or is about to be.
+// CancelCommitWait cancels a wait that AwaitCommit has registered. It returns false if w.Done was
+// called or is about to be.
 func (p *Partition) CancelCommitWait(w *CommitWait) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

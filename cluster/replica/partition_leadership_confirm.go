@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/cluster/replication"
 )
 
-// IsLeadershipConfirmed reports whether this broker leads, and its followers or the controller have recently
-// confirmed that. An unconfirmed leader may have been replaced, so it must not report a stale log
-// end or an offset as out of range. IsLeadershipConfirmed does not wait.
+// IsLeadershipConfirmed reports whether this broker leads, and its followers or the controller have
+// recently confirmed that. An unconfirmed leader may have been replaced, so it must not report a
+// stale log end or an offset as out of range. IsLeadershipConfirmed does not wait.
 func (p *Partition) IsLeadershipConfirmed() bool {
 	r := p.role.Load()
 	if len(r.meta.Replicas) == 1 {

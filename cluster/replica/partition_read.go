@@ -65,8 +65,8 @@ type ReadResult struct {
 // Read returns records below the high watermark, or below the last stable offset for
 // read_committed. For an offset between that limit and the log end it returns no records and no
 // error. For an offset outside the log it returns a *commitlog.OffsetRangeError. An unconfirmed
-// leader returns committed records immediately, but waits as AwaitLeadershipConfirmed does before any other
-// response. Read never waits for the object store.
+// leader returns committed records immediately, but waits as AwaitLeadershipConfirmed does before
+// any other response. Read never waits for the object store.
 //
 // Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError,
 // *metadata.UnknownTopicIDError, *RemoteError, *HighWatermarkBehindError from a follower that is
@@ -350,12 +350,13 @@ func (p *Partition) handleReadError(err error) error {
 }
 
 // ReadableBytes returns a counter of the bytes that have become readable so far. A fetch gets the
-// value before it reads and passes it to AddFetchWaiter, so that it misses nothing that arrives in between.
+// value before it reads and passes it to AddFetchWaiter, so that it misses nothing that arrives in
+// between.
 func (p *Partition) ReadableBytes() int64 { return p.readable.Load() }
 
-// AddFetchWaiter registers a fetch that waits for records of this partition. Call w.Arm first. The parameter
-// seen is the value that ReadableBytes returned before the fetch last read. The fetch wakes
-// immediately if enough bytes have arrived since.
+// AddFetchWaiter registers a fetch that waits for records of this partition. Call w.Arm first. The
+// parameter seen is the value that ReadableBytes returned before the fetch last read. The fetch
+// wakes immediately if enough bytes have arrived since.
 func (p *Partition) AddFetchWaiter(w *FetchWaiter, seen int64) {
 	w.entries = append(w.entries, parkedFetch{w: w, p: p, seen: seen})
 	s := &w.entries[len(w.entries)-1]
@@ -398,7 +399,8 @@ type OffsetBounds struct {
 	HighWatermarkErr error
 }
 
-// OffsetBounds returns the partition's offsets. The parameter asked is the caller's leader epoch, or -1.
+// OffsetBounds returns the partition's offsets. The parameter asked is the caller's leader epoch,
+// or -1.
 func (p *Partition) OffsetBounds(asked metadata.LeaderEpoch) (OffsetBounds, error) {
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil {
@@ -417,7 +419,8 @@ func (p *Partition) OffsetBounds(asked metadata.LeaderEpoch) (OffsetBounds, erro
 	return e, nil
 }
 
-// ConfirmedOffsetBounds is like OffsetBounds, but for a client: an unconfirmed leader returns a *NotLeaderError.
+// ConfirmedOffsetBounds is like OffsetBounds, but for a client: an unconfirmed leader returns a
+// *NotLeaderError.
 func (p *Partition) ConfirmedOffsetBounds(asked metadata.LeaderEpoch) (OffsetBounds, error) {
 	e, err := p.OffsetBounds(asked)
 	if err == nil && !p.IsLeadershipConfirmed() {
@@ -453,9 +456,9 @@ func (p *Partition) LocalProducers() ([]producer.Info, error) {
 	return p.log.Producers(), nil
 }
 
-// EndOffsetForEpoch implements OffsetForLeaderEpoch: it returns the log's largest leader epoch at or below the
-// given one, and that epoch's end offset. It returns {-1, -1} if the given epoch is -1 or newer
-// than all epochs of the log (KIP-101, KIP-279).
+// EndOffsetForEpoch implements OffsetForLeaderEpoch: it returns the log's largest leader epoch at
+// or below the given one, and that epoch's end offset. It returns {-1, -1} if the given epoch is -1
+// or newer than all epochs of the log (KIP-101, KIP-279).
 func (p *Partition) EndOffsetForEpoch(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil {
@@ -515,8 +518,9 @@ func (p *Partition) WaitingFetchCount() int {
 	return n
 }
 
-// CompactionRemovals returns the result of commitlog.TombstoneRemovals.OffsetAndVersion for a partition that this broker
-// leads. A reader that replays a compacted log needs it to know whether it has missed a tombstone.
+// CompactionRemovals returns the result of commitlog.TombstoneRemovals.OffsetAndVersion for a
+// partition that this broker leads. A reader that replays a compacted log needs it to know whether
+// it has missed a tombstone.
 func (p *Partition) CompactionRemovals() (below, version int64) {
 	return p.log.TombstoneRemovals().OffsetAndVersion()
 }

@@ -2,17 +2,18 @@ package replica
 
 import "github.com/karstlog/karst/cluster/metadata"
 
-// IdlePartitionReader is the fast path for the partitions of a fetch that have no new records, which are
-// usually nearly all of them. It takes no lock and never waits. It reads the clock only once, so it
-// is valid for one pass over the partitions, during which the caller must not wait either.
+// IdlePartitionReader is the fast path for the partitions of a fetch that have no new records,
+// which are usually nearly all of them. It takes no lock and never waits. It reads the clock only
+// once, so it is valid for one pass over the partitions, during which the caller must not wait
+// either.
 type IdlePartitionReader struct {
 	committed, allowFollower bool
 	mayRedirect              bool  // a leader may send this client to a follower
 	now                      int64 // see env.confirmationClock
 }
 
-// IdlePartitionReader begins a pass. It uses only the fields of q that all partitions of a fetch share:
-// ReadCommitted, AllowFollower and Rack.
+// IdlePartitionReader begins a pass. It uses only the fields of q that all partitions of a fetch
+// share: ReadCommitted, AllowFollower and Rack.
 func (s *Set) IdlePartitionReader(q ReadRequest) IdlePartitionReader {
 	return IdlePartitionReader{
 		committed: q.ReadCommitted, allowFollower: q.AllowFollower && !s.env.mayHaveCutOffFollowers(),
@@ -23,8 +24,9 @@ func (s *Set) IdlePartitionReader(q ReadRequest) IdlePartitionReader {
 // IdlePartitionOffsets holds the offsets that a fetch response reports for an idle partition.
 type IdlePartitionOffsets struct{ HighWatermark, StableOffset, LogStart int64 }
 
-// WarmCPUCache loads the log's offsets into the CPU cache. A tight loop over WarmCPUCache overlaps the
-// cache misses of many partitions, whereas a loop over IdlePartitionReader.Read would wait for each in turn.
+// WarmCPUCache loads the log's offsets into the CPU cache. A tight loop over WarmCPUCache overlaps
+// the cache misses of many partitions, whereas a loop over IdlePartitionReader.Read would wait for
+// each in turn.
 func (p *Partition) WarmCPUCache() {
 	if p.log != nil {
 		p.log.Start()

@@ -32,8 +32,8 @@ type TxnMarkerOptions struct {
 	Now   time.Time
 }
 
-// AppendTxnMarker writes a control batch that ends a transaction, as leader. Like Append it does not
-// wait: the end of the transaction counts once the high watermark has passed the marker. An
+// AppendTxnMarker writes a control batch that ends a transaction, as leader. Like Append it does
+// not wait: the end of the transaction counts once the high watermark has passed the marker. An
 // ingesting partition acknowledges the marker without writing it.
 //
 // Errors: those of Append, *producer.CoordinatorEpochError, *producer.TxnChangedError.

@@ -93,8 +93,8 @@ func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoc
 	}
 }
 
-// LeaderProgress reports how far a leader's log is written, replicated and synced. Synced <= Committed <=
-// End.
+// LeaderProgress reports how far a leader's log is written, replicated and synced. Synced <=
+// Committed <= End.
 type LeaderProgress struct {
 	Epoch     metadata.LeaderEpoch // offsets of different epochs cannot be compared
 	End       int64

@@ -28,7 +28,8 @@ func (s *Set) Problems() (all []Problem) {
 	return all
 }
 
-// OfflineCount counts the replicas on this broker that cannot be served, and returns the cause for one of them.
+// OfflineCount counts the replicas on this broker that cannot be served, and returns the cause for
+// one of them.
 func (s *Set) OfflineCount() (n int, cause error) {
 	for p := range s.partitions {
 		if p.Offline() {

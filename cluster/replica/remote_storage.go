@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// RemoteStorage gives the partitions access to their archives in the object store. It verifies all data
-// that it returns.
+// RemoteStorage gives the partitions access to their archives in the object store. It verifies all
+// data that it returns.
 type RemoteStorage interface {
 	// Read returns records from memory, or starts to load them. It never waits.
 	Read(id RemoteLog, q RemoteReadRequest) (RemoteReadResult, error)
@@ -45,7 +45,8 @@ func (p *Partition) remoteLog() RemoteLog {
 	return RemoteLog{partitionID(p.topic.id, p.index), p.role.Load().meta.LeaderEpoch}
 }
 
-// RemoteReadRequest is a request for records that are only in the archive, below the local log's start.
+// RemoteReadRequest is a request for records that are only in the archive, below the local log's
+// start.
 type RemoteReadRequest struct {
 	commitlog.ReadOptions
 	// LocalStart is the first offset of the local log. The archive must reach up to it.

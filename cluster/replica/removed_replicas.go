@@ -54,8 +54,8 @@ func NewRemovedReplicas(self metadata.BrokerID) *RemovedReplicas {
 	return d
 }
 
-// RecordTopicChanges records the topics that the changes delete, and the replicas that they reassign away from
-// this broker. Pass it as quorum.Options.OnTopics.
+// RecordTopicChanges records the topics that the changes delete, and the replicas that they
+// reassign away from this broker. Pass it as quorum.Options.OnTopics.
 func (d *RemovedReplicas) RecordTopicChanges(changes []metadata.TopicChange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -123,5 +123,6 @@ func (s *Set) RangeChecksum(ctx context.Context, q ChecksumRequest) (commitlog.R
 	return p.log.Checksum(ctx, q.From, q.To)
 }
 
-// DivergentRange returns the range in which the replica was found to differ from its leader, or nil.
+// DivergentRange returns the range in which the replica was found to differ from its leader, or
+// nil.
 func (p *Partition) DivergentRange() *DivergentRange { return p.diagnostics.differs.Load() }

@@ -26,7 +26,8 @@ import (
 // compared, and another the next time, because each part costs a read of the whole log. As in
 // scrub_compare.go, a difference is only reported.
 
-// CompactedLogComparerOptions configure the comparison of compacted logs. The zero value disables it.
+// CompactedLogComparerOptions configure the comparison of compacted logs. The zero value disables
+// it.
 type CompactedLogComparerOptions struct {
 	// Send sends a request to a leader's CompactedLogComparer.HandleRequest.
 	Send           func(context.Context, metadata.BrokerID, KeyChecksumRequest) (KeyChecksumResponse, error)
@@ -65,8 +66,8 @@ type comparison struct {
 	difference *DivergentRange        // nil if the logs were equal
 }
 
-// NewCompactedLogComparer returns a CompactedLogComparer for the replicas of s. It starts no goroutine;
-// call Run.
+// NewCompactedLogComparer returns a CompactedLogComparer for the replicas of s. It starts no
+// goroutine; call Run.
 func NewCompactedLogComparer(s *Set, o CompactedLogComparerOptions) *CompactedLogComparer {
 	setDefault(&o.Interval, 7*24*time.Hour)
 	o.keyBytes = cmp.Or(o.keyBytes, maxComparisonKeyBytes)

@@ -75,7 +75,8 @@ type Options struct {
 	// LeaderChecksum asks a leader for the checksum of a range of a partition; see
 	// Set.RangeChecksum. If it is nil, replicas are not compared.
 	LeaderChecksum func(context.Context, metadata.BrokerID, ChecksumRequest) (commitlog.RangeChecksum, error)
-	// SampleOf calls a leader's Set.HandleLogSampleRequest. If it is nil, only leader epochs are compared.
+	// SampleOf calls a leader's Set.HandleLogSampleRequest. If it is nil, only leader epochs are
+	// compared.
 	SampleOf func(context.Context, metadata.BrokerID, LogSampleRequest) (replication.LogSample, error)
 	// FormerLogEndOf calls a broker's Set.PreElectionLogEnd. It is nil if there is no other broker.
 	FormerLogEndOf func(context.Context, metadata.BrokerID, PreElectionLogEndRequest) (replication.EpochEnd, error)

@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/storage/incomplete"
 )
 
-// RecoverLogs opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers, because
-// what recovery finds decides whether the broker stays in its ISRs. Apply reports the logs that cannot be opened.
+// RecoverLogs opens the logs that im assigns to this broker, without giving them roles. It runs
+// before the broker registers, because what recovery finds decides whether the broker stays in its
+// ISRs. Apply reports the logs that cannot be opened.
 func (s *Set) RecoverLogs(ctx context.Context, im *metadata.Image) error {
 	s.retainFound(im)
 	var ifMissing incomplete.Causes
@@ -47,8 +48,8 @@ func (s *Set) RecoverLogs(ctx context.Context, im *metadata.Image) error {
 	})
 }
 
-// FoundIncompleteLogs reports whether RecoverLogs has found a log that is missing records which another
-// replica may have.
+// FoundIncompleteLogs reports whether RecoverLogs has found a log that is missing records which
+// another replica may have.
 func (s *Set) FoundIncompleteLogs() bool { return s.foundIncomplete }
 
 // Apply brings the set to the state of im. delta is the change since the previous image. The first
@@ -233,7 +234,8 @@ func sameEpochs(a, b *metadata.Partition) bool {
 }
 
 // openLogs opens logs, many at a time. Each partition takes its role as soon as its log is open. If
-// unverified is set, records may be missing at the end of the logs; see replication.LogTailVerification.
+// unverified is set, records may be missing at the end of the logs; see
+// replication.LogTailVerification.
 func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []storage.OpenLogRequest, unverified bool) error {
 	if len(requests) == 0 {
 		return nil

@@ -26,8 +26,8 @@ type Settings struct {
 	ownMaxBytes bool // max.message.bytes is set on the topic itself
 }
 
-// ConfigLayers returns the layers of settings that apply to a topic, from the image and from the brokers'
-// configurations.
+// ConfigLayers returns the layers of settings that apply to a topic, from the image and from the
+// brokers' configurations.
 func (s *Set) ConfigLayers(im *metadata.Image, topic string) config.Layers {
 	l := s.peerDefaults.Get().ConfigLayers(im, s.self, s.static)
 	l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})

@@ -113,7 +113,8 @@ type throttledRead struct {
 	at     time.Time
 }
 
-// RecordThrottledFetch records that karst.replay.bytes.per.second holds back a fetch from an offset.
+// RecordThrottledFetch records that karst.replay.bytes.per.second holds back a fetch from an
+// offset.
 func (p *Partition) RecordThrottledFetch(offset int64) {
 	last, now := p.diagnostics.throttledRead.Load(), p.env.mono()
 	if last == nil || offset >= last.offset || now.Sub(last.at) > throttledFor/2 {

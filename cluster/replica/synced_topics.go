@@ -31,8 +31,8 @@ type syncedTopics struct {
 	}
 }
 
-// TopicSyncedSince reports whether all records of a topic that were committed since the given metadata
-// index were on the disks of all in-sync replicas at that time.
+// TopicSyncedSince reports whether all records of a topic that were committed since the given
+// metadata index were on the disks of all in-sync replicas at that time.
 func (s *Set) TopicSyncedSince(topic string, index uint64) bool {
 	return s.synced.tracker.Load().SyncedSince(topic, index)
 }
@@ -53,7 +53,8 @@ func (s *Set) usesFsync(im *metadata.Image) func(metadata.BrokerID) bool {
 	return func(id metadata.BrokerID) bool { return others.UsesFsync(im, id, s.self, s.static) }
 }
 
-// OnPeerDefaultsReported applies a change of expiry.PeerDefaults.Incarnations in Options.PeerDefaults.
+// OnPeerDefaultsReported applies a change of expiry.PeerDefaults.Incarnations in
+// Options.PeerDefaults.
 func (s *Set) OnPeerDefaultsReported() {
 	s.applying.Lock()
 	defer s.applying.Unlock()

@@ -33,8 +33,8 @@ type CommitWait struct {
 	listed     bool  // guarded by the partition's mutex
 }
 
-// CommitListener receives the result of a CommitWait: nil if the records are committed, *NotLeaderError
-// if the leadership in which they were appended has ended, *files.OfflineError, or
+// CommitListener receives the result of a CommitWait: nil if the records are committed,
+// *NotLeaderError if the leadership in which they were appended has ended, *files.OfflineError, or
 // *NotEnoughReplicasAfterAppendError. Committed is called exactly once, without a lock held, on the goroutine
 // that ended the wait. It must not block.
 type CommitListener interface {
@@ -110,9 +110,9 @@ func finishCommitWaits(w *CommitWait) {
 	}
 }
 
-// FetchWaiter is one waiting ("parked") fetch, registered on every partition that it reads. It wakes
-// exactly once: when enough bytes are readable or a partition's role changes. RemoveFromPartitions
-// then removes it from all partitions.
+// FetchWaiter is one waiting ("parked") fetch, registered on every partition that it reads. It
+// wakes exactly once: when enough bytes are readable or a partition's role changes.
+// RemoveFromPartitions then removes it from all partitions.
 type FetchWaiter struct {
 	// Wake is called exactly once per Arm, from whichever goroutine made the data readable, without a lock held. It must
 	// not block.
@@ -162,7 +162,8 @@ func (w *FetchWaiter) WakeWhenDone(pending context.Context) {
 // Disarm makes sure that w does not wake any more. It reports false when it was woken before.
 func (w *FetchWaiter) Disarm() bool { return w.armed.CompareAndSwap(true, false) }
 
-// RemoveFromPartitions takes w off all partitions. The owner calls it after the wake and before the next Arm.
+// RemoveFromPartitions takes w off all partitions. The owner calls it after the wake and before the
+// next Arm.
 func (w *FetchWaiter) RemoveFromPartitions() {
 	for i := range w.entries {
 		s := &w.entries[i]

@@ -41,9 +41,9 @@ func (a ArchivedRange) MatchesLog(log LogState, epochAt func(offset int64) metad
 	return epochAt(a.End-1) == a.LastEpoch
 }
 
-// SupersededByLog reports whether the log of a topic that is backed up, but not tiered, has diverged
-// from its archive and has committed records of a later leader epoch. That can happen after a
-// metadata recovery, or while the object store was not in use. A backup must never undo
+// SupersededByLog reports whether the log of a topic that is backed up, but not tiered, has
+// diverged from its archive and has committed records of a later leader epoch. That can happen
+// after a metadata recovery, or while the object store was not in use. A backup must never undo
 // acknowledged records, so such a log is not truncated. A new archive is started instead, and the
 // existing backups keep the old one.
 func (a ArchivedRange) SupersededByLog(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
@@ -62,8 +62,8 @@ type ArchiveRepairInput struct {
 }
 
 // RepairAction returns the action that a leader applies to a log that is missing archived records:
-// ActionRestartAtArchive, ActionTruncate or ActionTruncateFully. After the last two, the leader downloads the
-// archived records that follow the log's end.
+// ActionRestartAtArchive, ActionTruncate or ActionTruncateFully. After the last two, the leader
+// downloads the archived records that follow the log's end.
 //
 // A compacted log is discarded entirely. Compaction may have removed records in favour of those
 // that must now be truncated, and the archive may have dropped tombstones that the log needs.
@@ -91,13 +91,13 @@ func (a ArchivedRange) commonPrefixEnd(in ArchiveRepairInput) int64 {
 }
 
 // ShouldSkipFetching reports whether an empty follower should skip the archived records with
-// ActionRestartAtArchive instead of fetching them (KIP-1023). If the object store is down, the follower
-// fetches as usual.
+// ActionRestartAtArchive instead of fetching them (KIP-1023). If the object store is down, the
+// follower fetches as usual.
 func (a ArchivedRange) ShouldSkipFetching(log LogState) bool {
 	return log.Start == log.End && a.EndsBeyondLog(log)
 }
 
 // EndsBeyondLog reports whether the archive of a tiered partition ends beyond the log, so that
-// ActionRestartAtArchive would move a follower forward. The follower then loses nothing, even in the ISR:
-// each of its records is either in the archive or superseded by it.
+// ActionRestartAtArchive would move a follower forward. The follower then loses nothing, even in
+// the ISR: each of its records is either in the archive or superseded by it.
 func (a ArchivedRange) EndsBeyondLog(log LogState) bool { return a.Tiered && log.End < a.End }

@@ -48,23 +48,23 @@
 // applies:
 //
 //  1. The follower is eligible, and its log diverges from the leader's below its high watermark. It
-//     keeps its log (ActionRejectTruncation), unless the log predates a metadata recovery. This case does
-//     not arise after an unclean election, which leaves no follower eligible.
+//     keeps its log (ActionRejectTruncation), unless the log predates a metadata recovery. This
+//     case does not arise after an unclean election, which leaves no follower eligible.
 //  2. The leader is missing records above the agreed log start offset, and the topic's retention is
 //     not known yet. The follower fetches again later (ActionRetryFetch).
 //  3. The ends of the logs match, but the follower is missing unexpired records above the agreed
 //     log start offset. It stops fetching and rebuilds its log (ActionStopAndRebuild).
 //  4. The leader is missing unexpired records above the agreed log start offset, and the follower
 //     has been eligible throughout this leader epoch, so it cannot have missed a DeleteRecords
-//     request. It takes over the leadership (ActionTakeOverLeadership). A follower that might have missed such a
-//     request instead treats the records as lost by the leader, quarantines them, and continues
-//     with the cases below.
+//     request. It takes over the leadership (ActionTakeOverLeadership). A follower that might have
+//     missed such a request instead treats the records as lost by the leader, quarantines them, and
+//     continues with the cases below.
 //  5. The follower's metadata is stale, or the leader's log has just changed. The follower fetches
 //     again later (ActionWait).
 //  6. The leader has the next record that the follower needs only in the object store, or has
 //     deleted it. The follower deletes its own records, which is no reason to quarantine them. It
-//     resumes after the records in the object store (ActionRestartAtArchive), or at the leader's log
-//     start offset (ActionTruncateFully).
+//     resumes after the records in the object store (ActionRestartAtArchive), or at the leader's
+//     log start offset (ActionTruncateFully).
 //  7. Compaction has removed a tombstone or transaction marker that the follower never fetched, or
 //     the logs diverge within compacted records. The follower rebuilds its log (ActionRebuild).
 //  8. The logs diverge. The follower uses leader epochs to find the point of divergence, and
@@ -82,8 +82,8 @@ import (
 // broker cannot join because of fetches from before its restart (KIP-841, KIP-903).
 type Member = metadata.Member
 
-// PartitionView is what a replica needs from one metadata image: a partition's state and the brokers of its
-// replicas. It is immutable.
+// PartitionView is what a replica needs from one metadata image: a partition's state and the
+// brokers of its replicas. It is immutable.
 type PartitionView struct {
 	Leader         metadata.BrokerID
 	LeaderEpoch    metadata.LeaderEpoch
@@ -115,7 +115,8 @@ func PartitionViewOf(m *metadata.Partition) PartitionView {
 	}
 }
 
-// IsEligibleLeader reports whether a replica is in the ISR or the ELR: it has all committed records and may lead.
+// IsEligibleLeader reports whether a replica is in the ISR or the ELR: it has all committed records
+// and may lead.
 func (v *PartitionView) IsEligibleLeader(id metadata.BrokerID) bool {
 	return slices.Contains(v.ISR, id) || slices.Contains(v.ELR, id)
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// FollowerPhase is a follower's progress with its current leader. A follower starts in PhasePreparing, and moves
-// through the other phases in the following order. It never returns to an earlier phase, and can
-// skip any phase except PhasePreparing.
+// FollowerPhase is a follower's progress with its current leader. A follower starts in
+// PhasePreparing, and moves through the other phases in the following order. It never returns to an
+// earlier phase, and can skip any phase except PhasePreparing.
 //
 //   - PhasePreparing: before its first fetch, the follower discards two kinds of uncommitted
 //     records. The first is records without a leader epoch. The second is records that it appended
@@ -19,8 +19,8 @@ import (
 //   - PhaseLogsMatched: the batch comparison has succeeded, and the follower fetches.
 //   - PhaseFollowing: a fetch response has continued the follower's log. From now on, the follower
 //     adopts the leader's log start offset without checking it.
-//   - PhaseAwaitingRebuild: the follower is missing old records, so it stops fetching and rebuilds its
-//     log.
+//   - PhaseAwaitingRebuild: the follower is missing old records, so it stops fetching and rebuilds
+//     its log.
 type FollowerPhase uint8
 
 // The phases, in their order.
@@ -35,10 +35,10 @@ const (
 // Follower is the state machine that decides when a follower fetches, truncates or rebuilds its
 // log. It covers one log in one leader epoch, so a new epoch or a new log gets a new Follower.
 //
-// The caller passes each metadata change to Update, calls InitialTruncation while the phase is PhasePreparing, and
-// calls NextAction before each request. HandleResponse and CompareBatches may read the disk but
-// change no state, so they can run on a copy of the Follower, without a lock. Their results must be
-// passed through BeginAction.
+// The caller passes each metadata change to Update, calls InitialTruncation while the phase is
+// PhasePreparing, and calls NextAction before each request. HandleResponse and CompareBatches may
+// read the disk but change no state, so they can run on a copy of the Follower, without a lock.
+// Their results must be passed through BeginAction.
 type Follower struct {
 	Epoch metadata.LeaderEpoch // the leader epoch, which is fixed for this follower
 
@@ -87,9 +87,10 @@ func (f *Follower) Paused() bool {
 	return f.phase == PhasePreparing || f.phase == PhaseAwaitingRebuild || f.restarting
 }
 
-// InitialTruncation returns a truncation that must precede the first fetch. If none is needed, it returns
-// ActionIgnore and ends the phase PhasePreparing. Only a log without leader epochs is truncated to the high
-// watermark. Any other log keeps its records until the leader's epochs show a divergence (KIP-101).
+// InitialTruncation returns a truncation that must precede the first fetch. If none is needed, it
+// returns ActionIgnore and ends the phase PhasePreparing. Only a log without leader epochs is
+// truncated to the high watermark. Any other log keeps its records until the leader's epochs show a
+// divergence (KIP-101).
 //
 // A replica that was the leader, but never compared its log end with another replica's, drops its
 // own uncommitted appends. No eligible replica has replicated them, and their epoch would make a

@@ -63,8 +63,8 @@ const (
 	FetchFailureNone              FetchFailure = iota
 	FetchFailureOutOfRange                     // From lies outside the leader's log
 	FetchFailureLeaderUnavailable              // not the leader, an older or newer epoch, an unknown topic, or a failed disk
-	// FetchFailureMovedToArchive means that From lies between the leader's log start offset and its local log
-	// start offset.
+	// FetchFailureMovedToArchive means that From lies between the leader's log start offset and its
+	// local log start offset.
 	FetchFailureMovedToArchive
 )
 
@@ -75,18 +75,19 @@ type FollowerAction struct {
 	To int64
 	// Quarantine holds the records that must be quarantined first.
 	Quarantine QuarantineRange
-	// LossPoint comes from the leader. The caller stores it in the log before an ActionAppend writes
-	// anything.
+	// LossPoint comes from the leader. The caller stores it in the log before an ActionAppend
+	// writes anything.
 	LossPoint incomplete.LossPoint
-	// HighWatermark and LogStart are the leader's. After an ActionAppend the caller sets both on the log.
-	// It caps the high watermark at the log's new end, and the log start at the high watermark.
+	// HighWatermark and LogStart are the leader's. After an ActionAppend the caller sets both on
+	// the log. It caps the high watermark at the log's new end, and the log start at the high
+	// watermark.
 	HighWatermark, LogStart int64
 	// AgreedStart is the offset up to which LogStart counts as agreed. The leader may have lost the
 	// records between the two, and a later leader that still has them must not delete them.
 	AgreedStart int64
 	// InheritRemovals describes the tombstones and markers that the leader's compaction has
-	// removed. The caller must store it in the log before an ActionAppend writes anything, and also if
-	// the ActionAppend has no records.
+	// removed. The caller must store it in the log before an ActionAppend writes anything, and also
+	// if the ActionAppend has no records.
 	InheritRemovals CompactionRemovals
 	// Resign marks an ActionWait that lasts until the replica has left the ISR and the ELR, because
 	// it is missing committed records or its metadata is stale. The caller asks the controller to
@@ -97,23 +98,23 @@ type FollowerAction struct {
 // ActionKind is the kind of a FollowerAction.
 type ActionKind int
 
-// The kinds of actions. After ActionAppend, ActionTruncate, ActionTruncateFully, ActionIgnore and ActionFinishComparison, the
-// caller calls Follower.NextAction immediately.
+// The kinds of actions. After ActionAppend, ActionTruncate, ActionTruncateFully, ActionIgnore and
+// ActionFinishComparison, the caller calls Follower.NextAction immediately.
 const (
 	ActionAppend        ActionKind = iota // write the bytes, if there are any
 	ActionTruncate                        // truncate the log at To, and drop the epochs that begin at or after it
 	ActionTruncateFully                   // drop the whole log and begin at To
 	ActionWait                            // wrong leader or epoch; retry after a backoff or a metadata change
 	ActionIgnore                          // a stale response
-	// ActionRejectTruncation means that committed records from To on would be lost. The caller reports
-	// that, keeps the log, and fetches again later.
+	// ActionRejectTruncation means that committed records from To on would be lost. The caller
+	// reports that, keeps the log, and fetches again later.
 	ActionRejectTruncation
 	ActionRebuild // quarantine the whole log and begin an empty one, once Follower.CheckRebuild allows it
-	// ActionRestartAtArchive drops the whole log and continues at To, the archive's end, with the leader
-	// epochs and producer state that the archive has there. The new log start is LogStart.
+	// ActionRestartAtArchive drops the whole log and continues at To, the archive's end, with the
+	// leader epochs and producer state that the archive has there. The new log start is LogStart.
 	ActionRestartAtArchive
-	// ActionStopAndRebuild is ActionRebuild for a log that is missing old records. The follower must stop
-	// fetching immediately.
+	// ActionStopAndRebuild is ActionRebuild for a log that is missing old records. The follower
+	// must stop fetching immediately.
 	ActionStopAndRebuild
 	ActionRetryFetch         // like ActionWait, but the leader must respond again even if nothing has changed
 	ActionTakeOverLeadership // replace the leader, which is missing old records; otherwise like ActionRetryFetch

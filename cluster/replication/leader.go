@@ -131,8 +131,8 @@ type LeaderActions struct {
 	Propose *ISRProposal
 }
 
-// ISRProposal is a proposed change of the ISR. It is applied only if the partition still has the given
-// leader epoch and partition epoch.
+// ISRProposal is a proposed change of the ISR. It is applied only if the partition still has the
+// given leader epoch and partition epoch.
 type ISRProposal struct {
 	LeaderEpoch    metadata.LeaderEpoch
 	PartitionEpoch metadata.PartitionEpoch
@@ -272,9 +272,9 @@ func (l *Leader) IsRegisteredFollower(m Member) bool {
 	return f != nil && (f.incarnation == m.Incarnation && !m.Incarnation.IsZero())
 }
 
-// RecordFetch records a follower's fetch. The caller must first call RecordAppend with the log's end. A
-// fetch changes nothing if IsRegisteredFollower is false for it, or if its offset is beyond the
-// leader's log end. The fetches of one follower must be recorded in the order in which it sent
+// RecordFetch records a follower's fetch. The caller must first call RecordAppend with the log's
+// end. A fetch changes nothing if IsRegisteredFollower is false for it, or if its offset is beyond
+// the leader's log end. The fetches of one follower must be recorded in the order in which it sent
 // them.
 func (l *Leader) RecordFetch(x FollowerFetchState, now time.Time) LeaderActions {
 	f := l.follower(x.Broker)

@@ -57,8 +57,8 @@ func (l *Leader) ConfirmedSince(t time.Time) bool {
 	return l.controllerConfirms(t) || l.othersCannotCommit(func(f *follower) bool { return f.followedAt(t) })
 }
 
-// RecordControllerConfirmation records that this broker has applied all decisions that the controller made
-// before t, and is still the leader.
+// RecordControllerConfirmation records that this broker has applied all decisions that the
+// controller made before t, and is still the leader.
 func (l *Leader) RecordControllerConfirmation(t time.Time) { l.controllerAt = later(l.controllerAt, t) }
 
 func (l *Leader) controllerConfirms(since time.Time) bool {
@@ -91,15 +91,15 @@ func (l *Leader) othersCannotCommit(follows func(*follower) bool) bool {
 	return !mayLead || silent < min(l.view.minISR(), len(l.followers))
 }
 
-// ExpectsConfirmationSoon reports whether waiting for ConfirmedSince(now) is worthwhile, because enough
-// followers are fetching to confirm the leadership.
+// ExpectsConfirmationSoon reports whether waiting for ConfirmedSince(now) is worthwhile, because
+// enough followers are fetching to confirm the leadership.
 func (l *Leader) ExpectsConfirmationSoon(now time.Time) bool {
 	since := now.Add(-l.confirmWindow)
 	return l.began.After(since) || l.ConfirmedSince(since)
 }
 
-// RecordFollowerLeftSession records that a follower no longer fetches the partition through session s. It cannot
-// join the ISR until it has fetched again, because its log may have failed.
+// RecordFollowerLeftSession records that a follower no longer fetches the partition through session
+// s. It cannot join the ISR until it has fetched again, because its log may have failed.
 func (l *Leader) RecordFollowerLeftSession(id metadata.BrokerID, s Session) {
 	if f := l.follower(id); f != nil && f.session == s {
 		f.setSession(nil)

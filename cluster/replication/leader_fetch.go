@@ -24,8 +24,9 @@ type LeaderLog struct {
 // Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of
 // range (KAFKA-7414).
 //
-// A follower that has records which the leader may have lost gets the failure FetchFailureLeaderUnavailable,
-// and the returned LeaderActions propose that follower as the next leader.
+// A follower that has records which the leader may have lost gets the failure
+// FetchFailureLeaderUnavailable, and the returned LeaderActions propose that follower as the next
+// leader.
 func (l *Leader) ValidateFetch(x FollowerFetchState, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, LeaderActions) {
 	wait := FetchResponse{Request: q, Failure: FetchFailureLeaderUnavailable}
 	if q.Epoch != l.view.LeaderEpoch || !l.IsRegisteredFollower(x.Member) {
@@ -46,6 +47,6 @@ func (l *Leader) ValidateFetch(x FollowerFetchState, q FetchRequest, log LeaderL
 	return a, l.computeEffects(false, now)
 }
 
-// IsCommitted reports whether this epoch's records below end may be acknowledged to acks=all, provided that the ISR is still large
-// enough (ISRSize).
+// IsCommitted reports whether this epoch's records below end may be acknowledged to acks=all,
+// provided that the ISR is still large enough (ISRSize).
 func (l *Leader) IsCommitted(end int64) bool { return l.hw >= end }

@@ -35,15 +35,16 @@ func (l *Leader) HoldWrites(now time.Time) (until time.Time) {
 	return until
 }
 
-// ReleaseWriteHold ends a hold whose change will not be proposed. The holds of concurrent changes continue.
+// ReleaseWriteHold ends a hold whose change will not be proposed. The holds of concurrent changes
+// continue.
 func (l *Leader) ReleaseWriteHold(until time.Time) {
 	if i := slices.IndexFunc(l.holds, until.Equal); i >= 0 {
 		l.holds = slices.Delete(l.holds, i, i+1)
 	}
 }
 
-// WriteHoldRemaining returns how much longer writes with acks=1 must wait. The result expired is true in the
-// first call after the last hold has reached MaxWriteHold.
+// WriteHoldRemaining returns how much longer writes with acks=1 must wait. The result expired is
+// true in the first call after the last hold has reached MaxWriteHold.
 func (l *Leader) WriteHoldRemaining(now time.Time) (left time.Duration, expired bool) {
 	if len(l.holds) == 0 {
 		return 0, false

@@ -50,8 +50,8 @@ type LeaseState struct {
 // LeadershipStatus is the status of a leadership at one moment: confirmed, unconfirmed or expired.
 // It determines whether requests are served, wait or are rejected.
 type LeadershipStatus struct {
-	// Reason is why the leadership is unconfirmed. Unless it is UnconfirmedReasonNone, every response
-	// that could be stale must wait.
+	// Reason is why the leadership is unconfirmed. Unless it is UnconfirmedReasonNone, every
+	// response that could be stale must wait.
 	Reason UnconfirmedReason
 	// Expired is set if the leadership is unconfirmed and no confirmation is expected. Requests are
 	// then rejected instead of waiting.

@@ -23,8 +23,8 @@ import (
 // LogStartInspector examines the oldest records of a replica's own log. Its methods may read the
 // disk.
 type LogStartInspector interface {
-	// RetentionKeepsAny reports whether retention would keep any record in the offset range [from, to), in a
-	// partition that ends at end.
+	// RetentionKeepsAny reports whether retention would keep any record in the offset range
+	// [from, to), in a partition that ends at end.
 	RetentionKeepsAny(from, to, end int64) (bool, error)
 	// IsInsideBatch reports whether an offset lies inside a batch. Only DeleteRecords sets the log
 	// start to such an offset.
@@ -144,9 +144,9 @@ func (f *Follower) hasExpired(r incomplete.Range, a FetchResponse) bool {
 	return err == nil && !retained
 }
 
-// newAgreedStart returns the value of FollowerAction.AgreedStart. If the follower has already reached the
-// leader's log start offset, that offset counts as agreed only as far as it does on the leader. The
-// exception is an offset inside a batch, which must come from DeleteRecords.
+// newAgreedStart returns the value of FollowerAction.AgreedStart. If the follower has already
+// reached the leader's log start offset, that offset counts as agreed only as far as it does on the
+// leader. The exception is an offset inside a batch, which must come from DeleteRecords.
 func (a FetchResponse) newAgreedStart(log LogState) int64 {
 	if a.LogStart > log.Start || a.FirstBase < a.LogStart && a.LogStart < a.FirstEnd {
 		return a.LogStart

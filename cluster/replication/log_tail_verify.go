@@ -1,9 +1,9 @@
 package replication
 
-// LogTailVerification records whether the end of a replica's log has been compared with another replica's
-// since the broker started. Log recovery cannot detect a file that was truncated exactly between
-// two batches; only such a comparison can. A clean shutdown is no guarantee, because the file may
-// have been truncated before the previous startup.
+// LogTailVerification records whether the end of a replica's log has been compared with another
+// replica's since the broker started. Log recovery cannot detect a file that was truncated exactly
+// between two batches; only such a comparison can. A clean shutdown is no guarantee, because the
+// file may have been truncated before the previous startup.
 //
 // A LogTailVerification persists across leader epochs. The zero value is verified.
 type LogTailVerification struct {
@@ -12,7 +12,8 @@ type LogTailVerification struct {
 	inherited  EpochEnd // if led is set: the log's last epoch and end before the replica's own appends
 }
 
-// UnverifiedLogTail returns the LogTailVerification of a log that was found at startup, or was recreated empty.
+// UnverifiedLogTail returns the LogTailVerification of a log that was found at startup, or was
+// recreated empty.
 func UnverifiedLogTail() LogTailVerification { return LogTailVerification{unverified: true} }
 
 // Verified reports whether it is known that no records are missing at the end of the log.

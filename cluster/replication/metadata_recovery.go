@@ -96,9 +96,10 @@ func (c *batchComparison) matches(offset int64) bool {
 }
 
 // CompareBatches compares the last batch that the follower and its leader should share. It returns
-// ActionFinishComparison if the leader epochs can decide the rest. Otherwise it finds the last equal batch,
-// and returns the action that removes the records after it. If those records are merely impossible
-// to compare because of compaction, their stray log expires and no loss is reported.
+// ActionFinishComparison if the leader epochs can decide the rest. Otherwise it finds the last
+// equal batch, and returns the action that removes the records after it. If those records are
+// merely impossible to compare because of compaction, their stray log expires and no loss is
+// reported.
 func (f *Follower) CompareBatches(log LogState, own, leader LogSampler) (FollowerAction, error) {
 	c := batchComparison{own: own, leader: leader}
 	same := c.matches(log.End - 1)

@@ -10,8 +10,8 @@ package replication
 // The leader learns which records a follower has only from the offset in a fetch. Nothing in this
 // file advances the high watermark.
 
-// SendAheadWindow is the flow control state in a follower's fetch: its current run, and how much the
-// leader may send ahead. The zero value allows one response with records for each fetch.
+// SendAheadWindow is the flow control state in a follower's fetch: its current run, and how much
+// the leader may send ahead. The zero value allows one response with records for each fetch.
 type SendAheadWindow struct {
 	Run      int64 // positive, and never used twice in a session
 	Received int64 // bytes of records that the follower has appended in this run
@@ -53,8 +53,8 @@ func (s *SendAheadSender) MaySend(end int64) bool {
 	return s.next != NoOffset && s.next < end && s.sent-s.grant.Received < int64(s.grant.Ahead)
 }
 
-// RecordSent records a response at a position, with records up to the offset next, which may be NoOffset.
-// It does nothing if the follower has begun another run meanwhile.
+// RecordSent records a response at a position, with records up to the offset next, which may be
+// NoOffset. It does nothing if the follower has begun another run meanwhile.
 func (s *SendAheadSender) RecordSent(at SendAheadPosition, next int64, bytes int) {
 	if at.Run == s.grant.Run {
 		s.next, s.sent = next, s.sent+int64(bytes)
@@ -64,9 +64,9 @@ func (s *SendAheadSender) RecordSent(at SendAheadPosition, next int64, bytes int
 // SendAheadReceiver is the follower's side of its runs in one partition.
 type SendAheadReceiver struct{ run, received int64 }
 
-// NextWindow returns the SendAheadWindow for the next fetch. If no run is in progress, it begins one with
-// the number fresh. The first response of a run is sent alone, so that a follower that keeps
-// failing is not flooded.
+// NextWindow returns the SendAheadWindow for the next fetch. If no run is in progress, it begins
+// one with the number fresh. The first response of a run is sent alone, so that a follower that
+// keeps failing is not flooded.
 func (r *SendAheadReceiver) NextWindow(fresh int64, ahead int32) SendAheadWindow {
 	if r.run == 0 {
 		r.run = fresh

@@ -13,16 +13,17 @@ import (
 // StrayRetention is the decision on how long a broker retains a stray log. DecideStrayRetention
 // makes it as follows:
 //
-//   - StrayRetentionUntilPruned applies to a log that contains the file karst.keep. The broker creates this file
-//     when the partition loses committed records, unless the topic allows unclean elections.
-//   - StrayRetentionPending applies to the old log of a rebuilt replica, until the new log is in sync. It
-//     also applies to the log of a replica that was reassigned while its broker was fenced, until
-//     all replicas are in sync. An ordinary reassignment leaves no stray log.
-//   - StrayRetentionDeleteNow applies after that pending period: to the old log of a rebuilt replica if the
-//     leader has lost none of its records, and to the log of a reassigned replica if the leader has
-//     all its records. Both are also deleted with their topic.
-//   - StrayRetentionOneWeek applies to all other stray logs, such as a corrupt log, or a log whose deletion
-//     would leave only one replica, which has not been checked for corruption.
+//   - StrayRetentionUntilPruned applies to a log that contains the file karst.keep. The broker
+//     creates this file when the partition loses committed records, unless the topic allows unclean
+//     elections.
+//   - StrayRetentionPending applies to the old log of a rebuilt replica, until the new log is in
+//     sync. It also applies to the log of a replica that was reassigned while its broker was
+//     fenced, until all replicas are in sync. An ordinary reassignment leaves no stray log.
+//   - StrayRetentionDeleteNow applies after that pending period: to the old log of a rebuilt
+//     replica if the leader has lost none of its records, and to the log of a reassigned replica if
+//     the leader has all its records. Both are also deleted with their topic.
+//   - StrayRetentionOneWeek applies to all other stray logs, such as a corrupt log, or a log whose
+//     deletion would leave only one replica, which has not been checked for corruption.
 type StrayRetention int
 
 // The retention decisions. The first two are not final.

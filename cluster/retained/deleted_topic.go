@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// DeletedTopic is a deleted topic, merged from the retained logs of the brokers that have responded.
+// DeletedTopic is a deleted topic, merged from the retained logs of the brokers that have
+// responded.
 type DeletedTopic struct {
 	ID                uuid.UUID
 	Name              string
@@ -106,8 +107,8 @@ func (t *DeletedTopic) IncompletePartitions() (n int) {
 	return n
 }
 
-// ProducersWithCommittedTxns returns the producers whose transactions were committed, and may have no
-// marker in the logs.
+// ProducersWithCommittedTxns returns the producers whose transactions were committed, and may have
+// no marker in the logs.
 func (t *DeletedTopic) ProducersWithCommittedTxns() (ids []int64) {
 	for _, txn := range t.Notes.GetTxns() {
 		if txn.Commit {

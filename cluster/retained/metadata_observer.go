@@ -11,8 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// MetadataObserver collects deletions and transaction outcomes from each command of the metadata log. A
-// subscription would merge commands, and could miss the last change of an ISR or a whole transaction.
+// MetadataObserver collects deletions and transaction outcomes from each command of the metadata
+// log. A subscription would merge commands, and could miss the last change of an ISR or a whole
+// transaction.
 type MetadataObserver struct {
 	self metadata.BrokerID
 	wake chan struct{} // wakes Service.Run

@@ -113,8 +113,8 @@ func (s *Service) dropUndeleted(ctx context.Context) {
 	}
 }
 
-// IsPinnedByUndelete reports whether a running undelete is reading a partition from the retained log of the
-// given broker.
+// IsPinnedByUndelete reports whether a running undelete is reading a partition from the retained
+// log of the given broker.
 func IsPinnedByUndelete(im *metadata.Image, broker metadata.BrokerID, topic uuid.UUID, partition int32) bool {
 	r := metadata.RestoreOf(im)
 	return r.IsUndelete() && r.InProgress() && r.Topics[0].Source == topic && uint(partition) < uint(len(r.Undeleted)) &&

@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// SupportedClusterLevel returns the highest cluster level that a broker's process supports, as it reported in the
-// handshake. It returns metadata.UnknownLevel if the process was never dialled.
+// SupportedClusterLevel returns the highest cluster level that a broker's process supports, as it
+// reported in the handshake. It returns metadata.UnknownLevel if the process was never dialled.
 func (l *Transport) SupportedClusterLevel(m metadata.Member) metadata.ClusterLevel {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -17,8 +17,8 @@ func (l *Transport) SupportedClusterLevel(m metadata.Member) metadata.ClusterLev
 	return metadata.UnknownLevel
 }
 
-// SetClusterLevelCheck sets the function that rejects peers by their cluster level, on streams of all
-// kinds in both directions. The function must not block.
+// SetClusterLevelCheck sets the function that rejects peers by their cluster level, on streams of
+// all kinds in both directions. The function must not block.
 func (l *Transport) SetClusterLevelCheck(admit func(peer metadata.Member, supports metadata.ClusterLevel) error) {
 	l.levelCheck.Store(&admit)
 }

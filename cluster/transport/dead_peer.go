@@ -152,7 +152,8 @@ func (l *Transport) watchSockets() {
 	}
 }
 
-// DisconnectIncarnation resets all streams to and from a process that a newer incarnation has replaced.
+// DisconnectIncarnation resets all streams to and from a process that a newer incarnation has
+// replaced.
 func (l *Transport) DisconnectIncarnation(old metadata.Member) {
 	for _, s := range l.watchedSockets() {
 		if s.peer == old {

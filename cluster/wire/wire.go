@@ -22,8 +22,8 @@ import (
 // ProposeRPC carries commands to the leader of the metadata log.
 var ProposeRPC = RPC[PbPropose, PbProposed, *PbPropose, *PbProposed]{Key: 10100}
 
-// FormClusterRPC asks a broker to promise to form a new cluster and no other. JoinClusterRPC asks to
-// become a member of an existing cluster. Brokers that are not members may send both calls.
+// FormClusterRPC asks a broker to promise to form a new cluster and no other. JoinClusterRPC asks
+// to become a member of an existing cluster. Brokers that are not members may send both calls.
 var (
 	FormClusterRPC = RPC[PbForm, PbFormed, *PbForm, *PbFormed]{Key: 10120}
 	JoinClusterRPC = RPC[PbJoin, PbJoined, *PbJoin, *PbJoined]{Key: 10121}

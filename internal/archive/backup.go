@@ -53,14 +53,15 @@ func (h BackupHeader) IsRegular() bool { return !h.Interim && !h.Deletion }
 // randomBits is how much of a backup's name is random. The bits above are its time.
 const randomBits = 20
 
-// NewBackupName is NewObjectName for a backup. An idle cluster's backups all have the same stamp, so the
-// time is a part of the name. The newest backup can then be found without reading the others.
+// NewBackupName is NewObjectName for a backup. An idle cluster's backups all have the same stamp,
+// so the time is a part of the name. The newest backup can then be found without reading the
+// others.
 func NewBackupName(im *metadata.Image, timeMillis int64, random uint64) metadata.ObjectName {
 	return NewObjectName(im, uint64(timeMillis)<<randomBits|random%(1<<randomBits))
 }
 
-// HasTimeBasedName reports whether the backup's name comes from NewBackupName. Earlier releases leave the
-// time out.
+// HasTimeBasedName reports whether the backup's name comes from NewBackupName. Earlier releases
+// leave the time out.
 func (h BackupHeader) HasTimeBasedName() bool {
 	return h.TimeMillis > 0 && h.Name.Random>>randomBits == uint64(h.TimeMillis)
 }
@@ -107,7 +108,8 @@ type BackupRange struct {
 	Lagging bool
 }
 
-// PartitionRange returns the backup's entry for a partition, or false if the partition is not backed up.
+// PartitionRange returns the backup's entry for a partition, or false if the partition is not
+// backed up.
 func (p *Backup) PartitionRange(id metadata.PartitionID) (BackupRange, bool) {
 	i, ok := slices.BinarySearchFunc(p.Ranges, id, BackupRange.Compare)
 	if !ok {
@@ -116,8 +118,8 @@ func (p *Backup) PartitionRange(id metadata.PartitionID) (BackupRange, bool) {
 	return p.Ranges[i], true
 }
 
-// ArchivePointer returns the archive pointer that this backup has for a partition: the one in Ranges if
-// the partition is backed up, and otherwise the one in the backup's metadata image.
+// ArchivePointer returns the archive pointer that this backup has for a partition: the one in
+// Ranges if the partition is backed up, and otherwise the one in the backup's metadata image.
 func (p *Backup) ArchivePointer(id metadata.PartitionID) metadata.ArchivePointer {
 	if c, ok := p.PartitionRange(id); ok {
 		return c.Pointer
@@ -125,8 +127,8 @@ func (p *Backup) ArchivePointer(id metadata.PartitionID) metadata.ArchivePointer
 	return metadata.ArchivesOf(p.Image).Pointer(id.Topic, id.Partition)
 }
 
-// ArchivePointers yields the archive pointer of each partition that has a catalog, ordered by topic name
-// and partition.
+// ArchivePointers yields the archive pointer of each partition that has a catalog, ordered by topic
+// name and partition.
 func (p *Backup) ArchivePointers() iter.Seq2[metadata.PartitionID, metadata.ArchivePointer] {
 	return func(yield func(metadata.PartitionID, metadata.ArchivePointer) bool) {
 		for t := range p.Image.Topics() {

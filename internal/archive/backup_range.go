@@ -14,8 +14,8 @@ import (
 // The controller gets consistent end offsets without stopping producers. It opens a short window,
 // between two Raft barriers, in which no PrepareTxn and no CompleteTxn takes effect
 // (NoTxnEndedBetween). In that window each leader picks an offset between its high watermark and
-// its log end offset (LeaderLogPosition.BackupEndOffset), first for the internal topics and then for the
-// others. That is sufficient for these reasons:
+// its log end offset (LeaderLogPosition.BackupEndOffset), first for the internal topics and then
+// for the others. That is sufficient for these reasons:
 //
 //   - A producer requests a commit only when all its records and offsets are acknowledged. So the
 //     records of a decided transaction were below the high watermarks before the window.
@@ -35,8 +35,8 @@ import (
 //
 // The guarantee does not cover transactions in mirrored partitions, which another cluster decides.
 
-// LeaderLogPosition is the state of a leader's log at the moment when the leader chooses a backup's end
-// offset.
+// LeaderLogPosition is the state of a leader's log at the moment when the leader chooses a backup's
+// end offset.
 type LeaderLogPosition struct {
 	HighWatermark, End int64
 	// HighWatermarkMayLag indicates that this leader is new, and that a previous leader may have
@@ -48,9 +48,9 @@ type LeaderLogPosition struct {
 	HasTxnOutcome bool
 }
 
-// BackupEndOffset returns the offset at which the backup ends in this partition. It prefers the high
-// watermark, because the upload must wait until all records below that offset are replicated, and
-// the tail of the log may stay unreplicated while replicas are down.
+// BackupEndOffset returns the offset at which the backup ends in this partition. It prefers the
+// high watermark, because the upload must wait until all records below that offset are replicated,
+// and the tail of the log may stay unreplicated while replicas are down.
 func (p LeaderLogPosition) BackupEndOffset() int64 {
 	if p.HighWatermarkMayLag || p.HasTxnOutcome {
 		return p.End
@@ -81,10 +81,10 @@ type UploadReport struct {
 	Failure string // why the leader could not choose an end offset or upload the records
 }
 
-// ToBackupRange converts a leader's report into the partition's entry in a backup. im is the metadata
-// image taken right after all leaders chose their offsets. If the entry is Lagging, reason explains
-// why. For a partition whose leader has not reported, use an UploadReport with only the partition's
-// id and a Failure.
+// ToBackupRange converts a leader's report into the partition's entry in a backup. im is the
+// metadata image taken right after all leaders chose their offsets. If the entry is Lagging, reason
+// explains why. For a partition whose leader has not reported, use an UploadReport with only the
+// partition's id and a Failure.
 func (r UploadReport) ToBackupRange(im *metadata.Image) (c BackupRange, reason string) {
 	p := metadata.ArchivesOf(im).Pointer(r.Topic, r.Partition)
 	if r.Pointer.Committed.Compare(p.Committed) > 0 {
@@ -106,9 +106,9 @@ func (r UploadReport) ToBackupRange(im *metadata.Image) (c BackupRange, reason s
 	return BackupRange{PartitionID: r.PartitionID, Start: p.Start, End: p.End, Pointer: p, Lagging: true}, reason
 }
 
-// ShouldCommitOpenTxn reports whether a restore must commit the transaction that a producer has open in a
-// partition at the backup's end. epoch is the producer epoch of the transaction's records. The
-// restore aborts every other open transaction.
+// ShouldCommitOpenTxn reports whether a restore must commit the transaction that a producer has
+// open in a partition at the backup's end. epoch is the producer epoch of the transaction's
+// records. The restore aborts every other open transaction.
 func (p *Backup) ShouldCommitOpenTxn(id metadata.PartitionID, producerID int64, epoch int16) bool {
 	if c, ok := p.PartitionRange(id); !ok || c.Lagging { // the log ends early, so it may have an earlier transaction open
 		return false

@@ -37,14 +37,15 @@ type Catalog struct {
 	StableOffset int64
 }
 
-// FindByOffset returns the index of the first data object that ends above offset, or len(DataObjects).
+// FindByOffset returns the index of the first data object that ends above offset, or
+// len(DataObjects).
 func (c *Catalog) FindByOffset(offset int64) int {
 	return sort.Search(len(c.DataObjects), func(i int) bool { return c.DataObjects[i].End > offset })
 }
 
-// FindByTimestamp returns the index of the first data object that ends above the offset from and has a
-// timestamp of at least millis, or len(DataObjects). That timestamp may belong to a record below
-// from.
+// FindByTimestamp returns the index of the first data object that ends above the offset from and
+// has a timestamp of at least millis, or len(DataObjects). That timestamp may belong to a record
+// below from.
 func (c *Catalog) FindByTimestamp(from, millis int64) int {
 	i := c.FindByOffset(from)
 	for i < len(c.DataObjects) && c.DataObjects[i].MaxMillis < millis {
@@ -53,9 +54,9 @@ func (c *Catalog) FindByTimestamp(from, millis int64) int {
 	return i
 }
 
-// ObjectsWithAbortedTxns yields the data objects whose indexes may list an aborted transaction with records
-// in [from, end). A transaction that is still open at c.End is in no index, so if end is above
-// c.StableOffset, the caller must also consult the local log.
+// ObjectsWithAbortedTxns yields the data objects whose indexes may list an aborted transaction with
+// records in [from, end). A transaction that is still open at c.End is in no index, so if end is
+// above c.StableOffset, the caller must also consult the local log.
 func (c *Catalog) ObjectsWithAbortedTxns(from, end int64) iter.Seq[DataObject] {
 	return func(yield func(DataObject) bool) {
 		for _, p := range c.DataObjects[c.FindByOffset(from):] {
@@ -100,7 +101,8 @@ func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]b
 	return object, c.ArchivePointer(name, int64(len(object))), nil
 }
 
-// ArchivePointer returns the metadata's summary of the catalog, given the name and size of its object.
+// ArchivePointer returns the metadata's summary of the catalog, given the name and size of its
+// object.
 func (c *Catalog) ArchivePointer(name metadata.ObjectName, objectBytes int64) metadata.ArchivePointer {
 	p := metadata.ArchivePointer{
 		Catalog: name, CatalogBytes: objectBytes, Start: c.Start, End: c.End,

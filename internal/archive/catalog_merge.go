@@ -2,19 +2,19 @@ package archive
 
 import "slices"
 
-// DataObjectsPerMerge is how many small data objects are merged into one. Without merging, frequent backups
-// of a low-traffic partition would fill its catalog with tiny objects, and a reader would need a
-// request for each.
+// DataObjectsPerMerge is how many small data objects are merged into one. Without merging, frequent
+// backups of a low-traffic partition would fill its catalog with tiny objects, and a reader would
+// need a request for each.
 const DataObjectsPerMerge = 16
 
-// FindMergeableObjects finds DataObjectsPerMerge consecutive small data objects that should be uploaded again as
-// one, and returns the index of the first.
+// FindMergeableObjects finds DataObjectsPerMerge consecutive small data objects that should be
+// uploaded again as one, and returns the index of the first.
 //
 // The merged object is read from the disk and not from the store, so the objects must lie within
 // one of the given segments, which must be local and uncompacted. An object is small if it has less
-// than dataObjectBytes/DataObjectsPerMerge. All the objects must have been merged equally often. Otherwise
-// one growing object would be uploaded again with every few new ones; this way a record is uploaded
-// only a logarithmic number of times.
+// than dataObjectBytes/DataObjectsPerMerge. All the objects must have been merged equally often.
+// Otherwise one growing object would be uploaded again with every few new ones; this way a record
+// is uploaded only a logarithmic number of times.
 func (c *Catalog) FindMergeableObjects(segments []SegmentSpan, dataObjectBytes int64) (first int, ok bool) {
 	for _, s := range segments {
 		first = c.FindByOffset(s.Start)
@@ -32,9 +32,10 @@ func (c *Catalog) FindMergeableObjects(segments []SegmentSpan, dataObjectBytes i
 	return 0, false
 }
 
-// ReplaceWithMerged replaces DataObjectsPerMerge data objects, starting at index first, with merged. It changes nothing
-// and returns false unless merged has exactly their offsets and their total size, and its aborted
-// transactions reach back as far as theirs; see DataObjectBuilder.ApplyToProducerState.
+// ReplaceWithMerged replaces DataObjectsPerMerge data objects, starting at index first, with
+// merged. It changes nothing and returns false unless merged has exactly their offsets and their
+// total size, and its aborted transactions reach back as far as theirs; see
+// DataObjectBuilder.ApplyToProducerState.
 func (c *Catalog) ReplaceWithMerged(first int, merged DataObject) bool {
 	parts := c.DataObjects[first : first+DataObjectsPerMerge]
 	bytes, last := int64(0), parts[DataObjectsPerMerge-1]

@@ -43,9 +43,9 @@ type DataObject struct {
 // ObjectBytes is the size of the object.
 func (p DataObject) ObjectBytes() int64 { return p.Bytes + p.IndexBytes }
 
-// RetentionBaseMillis returns the time from which retention counts the object's age. That is its largest
-// timestamp, or the upload time if the object has no timestamp or one that is later than the
-// upload.
+// RetentionBaseMillis returns the time from which retention counts the object's age. That is its
+// largest timestamp, or the upload time if the object has no timestamp or one that is later than
+// the upload.
 func (p DataObject) RetentionBaseMillis() int64 {
 	if p.MaxMillis < 0 || p.MaxMillis > p.UploadedMillis {
 		return p.UploadedMillis
@@ -61,8 +61,8 @@ type Block struct {
 	CRC             uint32 // CRC-32C of the block's bytes
 }
 
-// VerifyChecksum returns a *CorruptionError unless p has the block's size and checksum. key is the key of
-// the block's data object, for the error message.
+// VerifyChecksum returns a *CorruptionError unless p has the block's size and checksum. key is the
+// key of the block's data object, for the error message.
 func (b Block) VerifyChecksum(key string, p []byte) error {
 	if sum := addChecksum(0, p); int64(len(p)) != b.Bytes || sum != b.CRC {
 		return corruptionErrorf(key, "the block at byte %d (offsets %d to %d) is corrupt: %d bytes with checksum %08x, "+
@@ -71,14 +71,15 @@ func (b Block) VerifyChecksum(key string, p []byte) error {
 	return nil
 }
 
-// DataObjectIndex is the table of contents that follows a data object's batches. Do not modify a decoded
-// index: readers share it.
+// DataObjectIndex is the table of contents that follows a data object's batches. Do not modify a
+// decoded index: readers share it.
 type DataObjectIndex struct {
 	Blocks  []Block
 	Aborted []files.AbortedTxn // the transactions aborted in this object, in marker order
 }
 
-// FindBlock returns the position in Blocks of the first block that ends above offset, or len(Blocks).
+// FindBlock returns the position in Blocks of the first block that ends above offset, or
+// len(Blocks).
 func (x *DataObjectIndex) FindBlock(offset int64) int {
 	return sort.Search(len(x.Blocks), func(i int) bool { return x.Blocks[i].End > offset })
 }
@@ -111,10 +112,10 @@ func (w *DataObjectBuilder) Add(b batch.Batch) error {
 	return nil
 }
 
-// ApplyToProducerState applies a batch to the archive's producer state, and records the transaction that the
-// batch aborts, if any. That transaction may be missing from the log's own transaction index:
-// compaction may have removed its records from the log after they were archived, and an index that
-// is then rebuilt or replicated has no entry for it.
+// ApplyToProducerState applies a batch to the archive's producer state, and records the transaction
+// that the batch aborts, if any. That transaction may be missing from the log's own transaction
+// index: compaction may have removed its records from the log after they were archived, and an
+// index that is then rebuilt or replicated has no entry for it.
 func (w *DataObjectBuilder) ApplyToProducerState(ps *producer.State, b batch.Batch, nowMillis int64) {
 	if m, ok := producer.ParseMarker(b); ok {
 		if e, aborts := ps.AbortedTxnEntry(m); aborts {

@@ -31,8 +31,9 @@ type GCPlan struct {
 	// is deleted.
 	Expired []metadata.ObjectName
 	// Horizons and Roots are the backups whose objects must be kept. Pass Horizons to
-	// GCLiveSet.KeepBackupAndLaterUploads, which also protects all later uploads, and Roots to GCLiveSet.KeepBackup. If
-	// one of these backups cannot be read, no archived object may be deleted.
+	// GCLiveSet.KeepBackupAndLaterUploads, which also protects all later uploads, and Roots to
+	// GCLiveSet.KeepBackup. If one of these backups cannot be read, no archived object may be
+	// deleted.
 	Horizons, Roots []metadata.ObjectName
 }
 
@@ -44,7 +45,8 @@ const maxDeletionRoots = 16
 // controller's metadata image. It must show that the cluster owns the store, and must not be older
 // than the list of backups. PlanGC fails if another cluster has written a backup in this
 // generation, if a backup is newer than im, or if the generation has no backup that can be its
-// horizon; see NeedsInterimBackup. The newest complete backup does not expire, nor do those in protected.
+// horizon; see NeedsInterimBackup. The newest complete backup does not expire, nor do those in
+// protected.
 func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protected map[metadata.ObjectName]bool,
 ) (GCPlan, error) {
 	backups = slices.SortedFunc(slices.Values(backups), CompareBackups)
@@ -61,8 +63,8 @@ func PlanGC(im *metadata.Image, backups []BackupHeader, nowMillis int64, protect
 		// becoming a root.
 		stale := !h.NeverExpires() && expires[i] <= nowMillis && (h == complete || !protected[h.Name])
 		// A generation's first backup shows which data objects of earlier generations it has
-		// adopted. If a catalog and the GenerationOrigin are both lost, nothing else distinguishes those from
-		// abandoned objects.
+		// adopted. If a catalog and the GenerationOrigin are both lost, nothing else distinguishes
+		// those from abandoned objects.
 		adopts := i > 0 && backups[i-1].Name.Generation != h.Name.Generation
 		switch {
 		case adopts && !stale && h.replacedBy(backups[i+1:]):
@@ -161,9 +163,9 @@ type GCLiveSet struct {
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
 
-// NewGCLiveSet returns the set of objects that the running cluster needs. im must be taken before the
-// backups are listed, so that the objects of a backup that is too new for the list are protected
-// too.
+// NewGCLiveSet returns the set of objects that the running cluster needs. im must be taken before
+// the backups are listed, so that the objects of a backup that is too new for the list are
+// protected too.
 func NewGCLiveSet(im *metadata.Image) *GCLiveSet {
 	n := &GCLiveSet{
 		generation: metadata.ArchiveVersionOf(im).Generation, catalogs: map[metadata.PartitionID][]metadata.ObjectName{},
@@ -172,14 +174,14 @@ func NewGCLiveSet(im *metadata.Image) *GCLiveSet {
 	return n
 }
 
-// KeepMetadataImage keeps the objects that a metadata image needs, and all later uploads of the same owner.
-// It is KeepBackupAndLaterUploads for metadata that is not part of a stored backup.
+// KeepMetadataImage keeps the objects that a metadata image needs, and all later uploads of the
+// same owner. It is KeepBackupAndLaterUploads for metadata that is not part of a stored backup.
 func (n *GCLiveSet) KeepMetadataImage(im *metadata.Image) {
 	n.KeepBackupAndLaterUploads(&Backup{Name: NewObjectName(im, 0), Image: im})
 }
 
-// KeepBackupAndLaterUploads keeps the objects that a backup needs, and all that later uploads by the same owner of
-// the store have added or will add.
+// KeepBackupAndLaterUploads keeps the objects that a backup needs, and all that later uploads by
+// the same owner of the store have added or will add.
 func (n *GCLiveSet) KeepBackupAndLaterUploads(p *Backup) {
 	n.horizons = append(n.horizons, p)
 	n.KeepBackup(p)
@@ -218,8 +220,8 @@ func (p *Backup) lowestNewStamp(id metadata.PartitionID) metadata.ArchiveVersion
 // objects. Do not modify the result.
 func (n *GCLiveSet) Catalogs(id metadata.PartitionID) []metadata.ObjectName { return n.catalogs[id] }
 
-// DeletableObjects returns those of the given objects of a partition that may be deleted. read loads a
-// catalog. If it fails, DeletableObjects returns its error and no objects.
+// DeletableObjects returns those of the given objects of a partition that may be deleted. read
+// loads a catalog. If it fails, DeletableObjects returns its error and no objects.
 func (n *GCLiveSet) DeletableObjects(
 	id metadata.PartitionID, objects []ObjectKey, read func(metadata.ObjectName) (*Catalog, error),
 ) ([]ObjectKey, error) {

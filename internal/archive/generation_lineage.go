@@ -36,13 +36,14 @@ type GenerationOrigin struct {
 	Guessed, Unfinished bool
 }
 
-// OriginFromParentGeneration returns the origin of a generation that continues from the end of the generation
-// parent.
+// OriginFromParentGeneration returns the origin of a generation that continues from the end of the
+// generation parent.
 func OriginFromParentGeneration(generation, parent uint32) GenerationOrigin {
 	return GenerationOrigin{Generation: generation, Last: LastNameInGeneration(parent)}
 }
 
-// RecordInheritedArchive records that a partition continues the archive p, if that is an earlier generation's.
+// RecordInheritedArchive records that a partition continues the archive p, if that is an earlier
+// generation's.
 func (o *GenerationOrigin) RecordInheritedArchive(id metadata.PartitionID, p metadata.ArchivePointer) {
 	if !p.Exists() || p.Catalog.Generation >= o.Generation {
 		return
@@ -95,8 +96,8 @@ func (o GenerationOrigin) last() BackupHeader {
 	return BackupHeader{Name: o.Last, TimeMillis: o.LastMillis}
 }
 
-// GenerationLineage lists the origins of a generation and of its ancestors. With an empty lineage, no backup
-// is abandoned.
+// GenerationLineage lists the origins of a generation and of its ancestors. With an empty lineage,
+// no backup is abandoned.
 type GenerationLineage []GenerationOrigin
 
 // ExcludesBackup reports whether a backup is not part of the lineage.
@@ -123,8 +124,8 @@ func (l GenerationLineage) MayExcludeBackup(h BackupHeader) bool {
 	return slices.ContainsFunc(l, func(o GenerationOrigin) bool { return o.Guessed && h.Name.Generation < o.Generation })
 }
 
-// OwnershipChangeFinished reports whether the takeover or claim that began a generation is known to have
-// finished.
+// OwnershipChangeFinished reports whether the takeover or claim that began a generation is known to
+// have finished.
 func (l GenerationLineage) OwnershipChangeFinished(generation uint32) bool {
 	return slices.ContainsFunc(l, func(o GenerationOrigin) bool { return o.Generation == generation && !o.Unfinished })
 }

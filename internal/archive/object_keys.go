@@ -28,14 +28,14 @@ const (
 	KindBackup     ObjectKind = "point"
 )
 
-// NewObjectName returns the name for a new object. im is the metadata image on which the object's content
-// is based. random must be a new random number for each object.
+// NewObjectName returns the name for a new object. im is the metadata image on which the object's
+// content is based. random must be a new random number for each object.
 func NewObjectName(im *metadata.Image, random uint64) metadata.ObjectName {
 	return metadata.ObjectName{ArchiveVersion: metadata.ArchiveVersionOf(im), Random: random}
 }
 
-// FormatObjectName returns an object's name as text. The texts sort by ownership generation, and then by
-// Raft index.
+// FormatObjectName returns an object's name as text. The texts sort by ownership generation, and
+// then by Raft index.
 func FormatObjectName(n metadata.ObjectName) string {
 	return fmt.Sprintf("%08x-%016x-%016x", n.Generation, n.Index, n.Random)
 }

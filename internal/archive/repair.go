@@ -13,8 +13,8 @@ type OffsetRange struct{ Start, End int64 }
 
 func (r OffsetRange) String() string { return fmt.Sprintf("%d to %d", r.Start, r.End-1) }
 
-// AppendOffsetRange adds r to ranges, which are in order and end at or below r.Start. It joins ranges
-// that touch, and leaves out an empty one.
+// AppendOffsetRange adds r to ranges, which are in order and end at or below r.Start. It joins
+// ranges that touch, and leaves out an empty one.
 func AppendOffsetRange(ranges []OffsetRange, r OffsetRange) []OffsetRange {
 	switch n := len(ranges); {
 	case r.Start >= r.End:
@@ -26,8 +26,8 @@ func AppendOffsetRange(ranges []OffsetRange, r OffsetRange) []OffsetRange {
 	return append(ranges, r)
 }
 
-// IndexSizeFromTrailer returns the size of a data object's index, given the object's last bytes. It is for
-// a reader that has no catalog. The result is not verified; DataObjectFromIndex does that.
+// IndexSizeFromTrailer returns the size of a data object's index, given the object's last bytes. It
+// is for a reader that has no catalog. The result is not verified; DataObjectFromIndex does that.
 func IndexSizeFromTrailer(tail []byte) int64 {
 	if len(tail) < frameTail {
 		return 0
@@ -50,8 +50,8 @@ func DataObjectFromIndex(id metadata.PartitionID, name metadata.ObjectName, obje
 	return x.fillCatalogEntry(obj), nil
 }
 
-// LostDataPlaceholder returns a catalog entry for offsets whose data objects are lost and unknown. The
-// entry references no object, so readers get an error for these offsets, as for any lost data
+// LostDataPlaceholder returns a catalog entry for offsets whose data objects are lost and unknown.
+// The entry references no object, so readers get an error for these offsets, as for any lost data
 // object, instead of skipping them.
 func LostDataPlaceholder(name metadata.ObjectName, r OffsetRange, millis, abortedFrom int64) DataObject {
 	return DataObject{

@@ -18,18 +18,20 @@ import (
 // A data object's grace period (see package grace) is measured from its upload, which is never
 // earlier than the write of its records.
 
-// UploadTimes caches what RetentionStartOffset has learned about the upload times in a partition's catalog. The
-// caller passes it on to the next UploadPlanner. Losing it costs one read of the catalog.
+// UploadTimes caches what RetentionStartOffset has learned about the upload times in a partition's
+// catalog. The caller passes it on to the next UploadPlanner. Losing it costs one read of the
+// catalog.
 type UploadTimes struct {
 	// oldestMillis is the start of the oldest data object's grace period, or 0. The archive pointer
-	// does not contain it, so without this field IsRetentionDue would request the catalog at every check
-	// during that period.
+	// does not contain it, so without this field IsRetentionDue would request the catalog at every
+	// check during that period.
 	oldestMillis int64
 	bound        grace.WriteTimeBound
 }
 
-// IsRetentionDue reports whether it is time to call RetentionStartOffset, which would raise the log start offset.
-// Unlike RetentionStartOffset, it does not need the partition's catalog from the object store.
+// IsRetentionDue reports whether it is time to call RetentionStartOffset, which would raise the log
+// start offset. Unlike RetentionStartOffset, it does not need the partition's catalog from the
+// object store.
 func (l *UploadPlanner) IsRetentionDue(now time.Time) bool {
 	if l.withinMinInterval() {
 		return false
@@ -44,8 +46,8 @@ func (l *UploadPlanner) IsRetentionDue(now time.Time) bool {
 	return l.appliesRetention() && l.expired(now, first, l.Pointer.Bytes+TotalSpanBytes(l.Pending)-first.Bytes)
 }
 
-// RetentionStartOffset returns the log start offset that retention.ms and retention.bytes require. dataObjects
-// are those of the partition's current catalog. It updates UploadTimes.
+// RetentionStartOffset returns the log start offset that retention.ms and retention.bytes require.
+// dataObjects are those of the partition's current catalog. It updates UploadTimes.
 func (l *UploadPlanner) RetentionStartOffset(now time.Time, dataObjects []DataObject) (start int64) {
 	if !l.appliesRetention() {
 		return l.Start
@@ -73,8 +75,8 @@ func (l *UploadPlanner) RetentionStartOffset(now time.Time, dataObjects []DataOb
 	return start
 }
 
-// appliesRetention reports whether RetentionStartOffset applies retention to the partition. It does not for a
-// topic that is backed up but not tiered, because there the local log applies retention.
+// appliesRetention reports whether RetentionStartOffset applies retention to the partition. It does
+// not for a topic that is backed up but not tiered, because there the local log applies retention.
 func (l *UploadPlanner) appliesRetention() bool {
 	return l.Tiered && l.Retention.Delete && !l.Hold && !l.Diverged && l.End >= l.Pointer.End
 }

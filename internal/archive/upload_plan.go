@@ -170,8 +170,8 @@ func (l *UploadPlanner) mustErase() bool {
 	return l.ArchiveHasRemoved && l.ShouldEraseCompactedRecords()
 }
 
-// ShouldEraseCompactedRecords reports whether records that compaction has removed, if there are any, must be erased
-// from the archive now.
+// ShouldEraseCompactedRecords reports whether records that compaction has removed, if there are
+// any, must be erased from the archive now.
 func (l *UploadPlanner) ShouldEraseCompactedRecords() bool {
 	return l.CatalogOutdated || !l.MissingRecords && !l.Tiered && l.EraseWithin > 0 && l.SinceReset >= l.EraseWithin
 }
@@ -204,9 +204,9 @@ func (l *UploadPlanner) PlanRepairUpload(lost []DataObject) (UploadPlan, error) 
 	return p, err
 }
 
-// FirstRepairableOffset returns the offset from which the local log can replace a lost data object, or
-// p.End. An object is replaced completely or not at all, because an operator may still recover the
-// original.
+// FirstRepairableOffset returns the offset from which the local log can replace a lost data object,
+// or p.End. An object is replaced completely or not at all, because an operator may still recover
+// the original.
 func (l *UploadPlanner) FirstRepairableOffset(p DataObject) int64 {
 	from := max(p.Start, l.Start)
 	if from < l.LocalStart && !p.IsPlaceholder() {

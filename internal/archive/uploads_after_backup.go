@@ -34,8 +34,8 @@ type PartitionUploadsAfterBackup struct {
 	Unreadable bool
 }
 
-// FirstStampAfterBackup returns the lowest stamp of the objects that the backup's generation can have
-// added to a partition after the backup.
+// FirstStampAfterBackup returns the lowest stamp of the objects that the backup's generation can
+// have added to a partition after the backup.
 func (p *Backup) FirstStampAfterBackup(id metadata.PartitionID) metadata.ArchiveVersion {
 	if from := p.lowestNewStamp(id); from.Generation == p.Name.Generation {
 		return from

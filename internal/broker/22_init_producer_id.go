@@ -19,7 +19,8 @@ import (
 // v4 PRODUCER_FENCED (KIP-588)
 // v5 TRANSACTION_ABORTABLE (KIP-890)
 
-// ProducerIDAllocator allocates producer ids that are unique in the cluster. *cluster.Member implements it.
+// ProducerIDAllocator allocates producer ids that are unique in the cluster. *cluster.Member
+// implements it.
 type ProducerIDAllocator interface {
 	NextProducerID(ctx context.Context) (int64, error)
 }

@@ -93,8 +93,8 @@ func (h streamsAPI) checkTopics(c *protocol.Call, t *streams.Topology) error {
 	return nil
 }
 
-// checkStreamsFields rejects a request with fields that a streams.HeartbeatRequest cannot represent, such
-// as an empty id or a topic pattern.
+// checkStreamsFields rejects a request with fields that a streams.HeartbeatRequest cannot
+// represent, such as an empty id or a topic pattern.
 func checkStreamsFields(req *kmsg.StreamsGroupHeartbeatRequest) error {
 	for _, id := range []*string{&req.Group, req.InstanceID, req.RackID} {
 		if id != nil && strings.TrimSpace(*id) == "" {

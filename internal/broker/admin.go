@@ -27,7 +27,8 @@ type Admin interface {
 	// RemoveBroker takes a broker out of the cluster and its quorum.
 	RemoveBroker(ctx context.Context, id metadata.BrokerID) error
 	DescribeQuorum(ctx context.Context) (cluster.QuorumInfo, error)
-	// AutoCreateTopics creates topics in the background with the default settings; names that cannot be created are dropped.
+	// AutoCreateTopics creates topics in the background with the default settings; names that
+	// cannot be created are dropped.
 	AutoCreateTopics(names []string, created func(name string))
 	// CreateTopicAsync creates one topic in the background, with the partitions and settings that t
 	// gives.

@@ -70,8 +70,8 @@ func (g *Authorizer) AllowsAnyResource(q acl.Request) bool {
 	return !g.enforcesACLs() || g.Policy.AllowsAnyResource(g.ACLs(), q)
 }
 
-// PrincipalsGainingRead returns the principals that may read the topic to, but not the topic from. It never
-// returns nil.
+// PrincipalsGainingRead returns the principals that may read the topic to, but not the topic from.
+// It never returns nil.
 func (g *Authorizer) PrincipalsGainingRead(from, to string) []string {
 	if !g.enforcesACLs() {
 		return []string{}

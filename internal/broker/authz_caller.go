@@ -20,8 +20,8 @@ type Caller struct {
 // Caller returns the sender of a call.
 func (g *Authorizer) Caller(c *protocol.Call) Caller { return Caller{g, c} }
 
-// HasPermission reports whether the caller has a permission, without writing to the audit log. It is for
-// resources that the request does not name.
+// HasPermission reports whether the caller has a permission, without writing to the audit log. It
+// is for resources that the request does not name.
 func (c Caller) HasPermission(op acl.Operation, t acl.ResourceType, name string) bool {
 	return c.authz.allows(c.call, op, t, name)
 }
@@ -37,8 +37,8 @@ func (c Caller) IsExplicitlyDenied(op acl.Operation, t acl.ResourceType, name st
 	return !d.Allowed && d.Reason == acl.ReasonMatchingACL
 }
 
-// Authorize returns an error, and audits the denial, unless the caller has a permission. It is for a
-// resource that the request names.
+// Authorize returns an error, and audits the denial, unless the caller has a permission. It is for
+// a resource that the request names.
 func (c Caller) Authorize(op acl.Operation, t acl.ResourceType, name string) error {
 	return c.authz.check(c.call, op, t, name)
 }

@@ -55,7 +55,8 @@ func (g *Authorizer) denialError(c *protocol.Call, q acl.Request, d acl.Decision
 	return err
 }
 
-// UnresolvedDenials lists the recent authorization failures that the current ACLs would cause again.
+// UnresolvedDenials lists the recent authorization failures that the current ACLs would cause
+// again.
 func (g *Authorizer) UnresolvedDenials() (open []errorstats.ACLDenial) {
 	if !g.enforcesACLs() {
 		return nil

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// WithKctlAuthorization wraps kctl's own APIs so that each checks its permission on the cluster, and adds
-// kctlmsg.CheckACL.
+// WithKctlAuthorization wraps kctl's own APIs so that each checks its permission on the cluster,
+// and adds kctlmsg.CheckACL.
 func (g *Authorizer) WithKctlAuthorization(apis []protocol.API) []protocol.API {
 	apis = append(slices.Clone(apis), kctlmsg.CheckACL.API(aclAPI{g}.checkACL))
 	for i, api := range apis {

@@ -17,10 +17,10 @@ import (
 )
 
 // karst.replay.bytes.per.second is a fetch quota on replays, which are reads of records that are
-// not in the page cache; see commitlog.ColdReadLimit. All connections share the quota and take turns. A
-// connection gets its next portion of bytes once the rate has covered everything that was sent up
-// to its last portion. The portion goes to those of its partitions that have waited longest, and
-// holds at least one batch, so every partition makes progress.
+// not in the page cache; see commitlog.ColdReadLimit. All connections share the quota and take
+// turns. A connection gets its next portion of bytes once the rate has covered everything that was
+// sent up to its last portion. The portion goes to those of its partitions that have waited
+// longest, and holds at least one batch, so every partition makes progress.
 //
 // Unlike consumer_byte_rate, this quota affects only some partitions of a fetch. Those are held
 // back, and the others are served as usual, so the quota never mutes a connection. It reports a
@@ -28,12 +28,13 @@ import (
 // for that time.
 
 const (
-	// maxColdReadDelay is the longest that a fetch with held-back partitions waits, and therefore the
-	// longest throttle time. A portion is the number of bytes that the rate allows in that time.
+	// maxColdReadDelay is the longest that a fetch with held-back partitions waits, and therefore
+	// the longest throttle time. A portion is the number of bytes that the rate allows in that
+	// time.
 	maxColdReadDelay = 100 * time.Millisecond
-	// shortColdReadDelay replaces maxColdReadDelay for a fetch that omits the other partitions which
-	// its connection reads. The Java client omits partitions for which it has buffered records, and
-	// has only one fetch in flight.
+	// shortColdReadDelay replaces maxColdReadDelay for a fetch that omits the other partitions
+	// which its connection reads. The Java client omits partitions for which it has buffered
+	// records, and has only one fetch in flight.
 	shortColdReadDelay = 10 * time.Millisecond
 	// growthCreditFactor lets readers catch up despite the replay quota: for each byte appended to
 	// a partition, each of its readers may read this many bytes without being charged.
@@ -44,8 +45,8 @@ const (
 	// recentFetchWindow is how long after a fetch the connection still counts as a reader of that
 	// fetch's partitions.
 	recentFetchWindow = time.Second
-	// coldReadStateTTL is how long a connection keeps its quota-free bytes for a partition that it no
-	// longer fetches. It equals the default of max.poll.interval.ms.
+	// coldReadStateTTL is how long a connection keeps its quota-free bytes for a partition that it
+	// no longer fetches. It equals the default of max.poll.interval.ms.
 	coldReadStateTTL = 5 * time.Minute
 )
 
@@ -79,9 +80,9 @@ func (all *coldReadQuota) setRate(perSecond int64) {
 	all.rateLimiter.SetRate(float64(perSecond))
 }
 
-// coldReadLimiter returns the limiter of the call's connection, or nil if no limit applies. No limit
-// applies to the console and the HTTP API, whose requests share connections and need an immediate
-// response.
+// coldReadLimiter returns the limiter of the call's connection, or nil if no limit applies. No
+// limit applies to the console and the HTTP API, whose requests share connections and need an
+// immediate response.
 func (q *Quotas) coldReadLimiter(c *protocol.Call) *coldReadLimiter {
 	if q == nil || !q.replays.rateLimiter.IsLimited() || c.IsRelayed() {
 		return nil

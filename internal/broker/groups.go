@@ -102,8 +102,8 @@ func (h *groupAPI) ensureOffsetsTopic() {
 	}
 }
 
-// EnsureOffsetsTopic starts creating __consumer_offsets if it does not exist. Clients get a retriable
-// error meanwhile.
+// EnsureOffsetsTopic starts creating __consumer_offsets if it does not exist. Clients get a
+// retriable error meanwhile.
 func EnsureOffsetsTopic(admin Admin, conf config.Groups) {
 	im := admin.Image()
 	if _, ok := im.Topic(coordinator.OffsetsTopic); ok {

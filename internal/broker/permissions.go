@@ -20,8 +20,8 @@ type permissionSet map[acl.ResourceType]acl.Operation
 
 // permissions has a row for every API on a client listener. Each handler enforces its own row,
 // because every API reports a denial in its own way; TestPermissionsOfEveryAPI verifies that at
-// every version. For keys from 10000 on, Authorizer.WithKctlAuthorization enforces the permission on the
-// cluster. A comment in the table applies to the row below it.
+// every version. For keys from 10000 on, Authorizer.WithKctlAuthorization enforces the permission
+// on the cluster. A comment in the table applies to the row below it.
 var permissions = map[int16]apiPermissions{
 	0: {"Produce", permissionSet{acl.Topic: acl.Write, acl.TransactionalID: acl.Write}},
 	1: {"Fetch", permissionSet{acl.Topic: acl.Read}},
@@ -182,8 +182,8 @@ func mustHavePermissions(key int16) permissionSet {
 	return row.needs
 }
 
-// AuditNameOfAPI converts an API's label in the metrics into its name in the audit log. The two differ
-// for kctl's own requests, whose labels are numbers.
+// AuditNameOfAPI converts an API's label in the metrics into its name in the audit log. The two
+// differ for kctl's own requests, whose labels are numbers.
 func AuditNameOfAPI(label string) string {
 	key, err := strconv.ParseInt(strings.TrimPrefix(label, "Private"), 10, 16)
 	if err != nil {

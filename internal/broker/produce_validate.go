@@ -15,7 +15,8 @@ import (
 // Produce can reject a partition in four places, listed by precedence:
 //  1. writablePartition and checkDuplicate: ACLs, acks, and partitions that are unknown, internal,
 //     duplicated or being filled by a mirror or a restore.
-//  2. validateRecords, through batch.ValidateProduced: size, CRC, format, timestamps, keys and schemas.
+//  2. validateRecords, through batch.ValidateProduced: size, CRC, format, timestamps, keys and
+//     schemas.
 //  3. verifyTxns: the partition is not in the producer's transaction, or the producer is fenced.
 //  4. replica.Partition.Append: leadership, min.insync.replicas, sequence numbers and the disk.
 //

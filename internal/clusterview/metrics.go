@@ -48,8 +48,8 @@ var (
 	historyDesc = desc("karst_console_history_bytes", "Memory used by the metric history for the console's charts.")
 )
 
-// SanitizeLabelValue converts a string from a client into a valid Prometheus label value. Invalid UTF-8 is
-// escaped, so that different names remain distinct.
+// SanitizeLabelValue converts a string from a client into a valid Prometheus label value. Invalid
+// UTF-8 is escaped, so that different names remain distinct.
 func SanitizeLabelValue(text string) string {
 	if utf8.ValidString(text) {
 		return text

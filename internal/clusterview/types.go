@@ -189,7 +189,8 @@ type TopicLag struct {
 	Assigned  int    `json:"assigned_partitions"`
 
 	// Changelog indicates that the topic is excluded from the group's lag; see
-	// lag.TopicUsage.IsChangelog. Lag and TimeLagMs are then 0, but the Positions keep their values.
+	// lag.TopicUsage.IsChangelog. Lag and TimeLagMs are then 0, but the Positions keep their
+	// values.
 	Changelog bool `json:"-"`
 	// MeasuredLag and MeasuredTimeLagMs omit the partitions that could not be measured. They are
 	// UnknownCount if some were omitted and the remainder is 0; see lag.Aggregate.

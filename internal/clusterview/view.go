@@ -205,8 +205,8 @@ func (v *View) appendPartitions(all []Partition, t *metadata.Topic) []Partition 
 	return all
 }
 
-// TopicMetricsBroker returns the broker that records a topic's history and exports its totals: the leader of
-// partition 0, or the controller if that partition has no leader.
+// TopicMetricsBroker returns the broker that records a topic's history and exports its totals: the
+// leader of partition 0, or the controller if that partition has no leader.
 func (v *View) TopicMetricsBroker(topic string) int32 {
 	if t, ok := v.Image.Topic(topic); ok && t.Partitions[0].Leader != metadata.NoBroker {
 		return int32(t.Partitions[0].Leader)

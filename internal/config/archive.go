@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// ObjectStore holds the location of the object store and the credentials for it. The options begin with
-// karst.store.
+// ObjectStore holds the location of the object store and the credentials for it. The options begin
+// with karst.store.
 type ObjectStore struct {
 	URL                  string // s3://bucket/prefix or file:///directory; empty: there is no store
 	Endpoint, Region     string // empty: from the environment, else those of AWS
@@ -56,8 +56,8 @@ type TopicArchive struct {
 	CopyLagBytes int64
 }
 
-// ResolveArchive returns the effective settings for tiering and backup. Each value was validated when it
-// was set.
+// ResolveArchive returns the effective settings for tiering and backup. Each value was validated
+// when it was set.
 func ResolveArchive(l Layers) Archive { return (&parser{layers: &l, scope: ScopeBroker}).archive() }
 
 // ParseObjectStore reads the settings of an object store, for a program that is not a broker.

@@ -69,8 +69,8 @@ func (p *parser) checkLocalRetention(unit string) error {
 	return nil
 }
 
-// CheckDisablingTiering rejects a change of a topic's settings that would delete its tiered records,
-// unless the settings explicitly ask for that deletion (KIP-950).
+// CheckDisablingTiering rejects a change of a topic's settings that would delete its tiered
+// records, unless the settings explicitly ask for that deletion (KIP-950).
 func CheckDisablingTiering(before, after map[string]string) error {
 	was := parser{layers: &Layers{Topic: before}, scope: ScopeTopic}
 	is := parser{layers: &Layers{Topic: after}, scope: ScopeTopic}

@@ -107,8 +107,8 @@ type Topics struct {
 	MaxDescribePartitions int32
 }
 
-// DefaultReplicationFactor is how many replicas a topic gets when neither its creator nor default.replication.factor specifies a number: one
-// on each broker, at most three.
+// DefaultReplicationFactor is how many replicas a topic gets when neither its creator nor
+// default.replication.factor specifies a number: one on each broker, at most three.
 func (t Topics) DefaultReplicationFactor(brokers int) int16 {
 	if t.ReplicationFactor > 0 {
 		return t.ReplicationFactor
@@ -193,7 +193,8 @@ type Groups struct {
 	NewPartitionsFromStart bool // karst.group.new.partitions.from.start
 }
 
-// OffsetsTopicReplicationFactor returns the replication factor of __consumer_offsets: the configured one, capped at the number of brokers.
+// OffsetsTopicReplicationFactor returns the replication factor of __consumer_offsets: the
+// configured one, capped at the number of brokers.
 func (g Groups) OffsetsTopicReplicationFactor(brokers int) int16 {
 	return int16(max(1, min(int(g.ReplicationFactor), brokers)))
 }

@@ -116,9 +116,10 @@ func (l *Layers) checkBounds(name string) error {
 	return nil
 }
 
-// CheckDynamicBrokerSetting validates one dynamic setting for a broker, or for the whole cluster. As in Kafka, an
-// unknown name is accepted, since it may be meant for a later version. For a *ReadOnlyError or a
-// *ValueError, Kafka responds with INVALID_REQUEST, and for a *ConflictError with INVALID_CONFIG.
+// CheckDynamicBrokerSetting validates one dynamic setting for a broker, or for the whole cluster.
+// As in Kafka, an unknown name is accepted, since it may be meant for a later version. For a
+// *ReadOnlyError or a *ValueError, Kafka responds with INVALID_REQUEST, and for a *ConflictError
+// with INVALID_CONFIG.
 func CheckDynamicBrokerSetting(name, value string, wholeCluster bool) error {
 	if err := CheckDynamicBrokerOption(name, wholeCluster); err != nil {
 		return err

@@ -25,8 +25,8 @@ func hasExactZero(name string) bool {
 	}, name)
 }
 
-// ProblematicSetting is a setting whose value is still interpreted as an earlier release did, although Kafka
-// interprets it differently or users mean something else by it.
+// ProblematicSetting is a setting whose value is still interpreted as an earlier release did,
+// although Kafka interprets it differently or users mean something else by it.
 type ProblematicSetting struct {
 	Name   string // the option that holds the value
 	Source Source
@@ -101,9 +101,9 @@ func (p *parser) maxConnectionsPerIP() int32 {
 
 const perIPOption, overridesOption = "max.connections.per.ip", "max.connections.per.ip.overrides"
 
-// LegacyZeroSettings lists the effective settings whose value 0 is still interpreted as earlier releases did.
-// It includes a topic's settings if l.Topic is set; ProblematicSetting.Source distinguishes those
-// from the broker's.
+// LegacyZeroSettings lists the effective settings whose value 0 is still interpreted as earlier
+// releases did. It includes a topic's settings if l.Topic is set; ProblematicSetting.Source
+// distinguishes those from the broker's.
 func (l *Layers) LegacyZeroSettings() (found []ProblematicSetting) {
 	topic, broker := &parser{layers: l, scope: ScopeTopic}, &parser{layers: l, scope: ScopeBroker}
 	add := func(s Synonym, reason, fix string) {

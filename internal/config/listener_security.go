@@ -90,8 +90,8 @@ func CutListenerPrefix(name string) (prefix, option string, ok bool) {
 	return strings.TrimSuffix(name, option), option, ok
 }
 
-// ThrottleRateOptionNames names the broker's options that DescribeConfigs lists only while they are set, as in
-// Kafka. Tools that remove a throttle wait until it is no longer listed.
+// ThrottleRateOptionNames names the broker's options that DescribeConfigs lists only while they are
+// set, as in Kafka. Tools that remove a throttle wait until it is no longer listed.
 func ThrottleRateOptionNames() []string {
 	return []string{
 		"follower.replication.throttled.rate", "leader.replication.throttled.rate",

@@ -13,7 +13,8 @@ type Mirror struct {
 	AWSHosts      []string      // karst.mirror.aws.allowed.hosts
 }
 
-// ResolveMirror returns the effective settings for mirrors. Each value was validated when it was set.
+// ResolveMirror returns the effective settings for mirrors. Each value was validated when it was
+// set.
 func ResolveMirror(l Layers) Mirror { return (&parser{layers: &l, scope: ScopeBroker}).mirror() }
 
 func (p *parser) mirror() Mirror {

@@ -52,8 +52,8 @@ func (s Scope) String() string { return scopeNames[s] }
 
 var scopeNames = [...]string{"", "topic", "broker", "group", "client-metrics"}
 
-// UpdateMode is an option's dynamic update mode: whether, and at which level, it may be changed while
-// the broker runs (KIP-226).
+// UpdateMode is an option's dynamic update mode: whether, and at which level, it may be changed
+// while the broker runs (KIP-226).
 type UpdateMode int8
 
 // The update modes.
@@ -75,14 +75,15 @@ type SupportLevel int8
 const (
 	// SupportFull: the option has the same effect as in Kafka.
 	SupportFull SupportLevel = iota + 1
-	// SupportNotImplemented: the option is validated, stored and listed, but takes effect only once Karst
-	// implements the feature that Option.Reason names.
+	// SupportNotImplemented: the option is validated, stored and listed, but takes effect only once
+	// Karst implements the feature that Option.Reason names.
 	SupportNotImplemented
-	// SupportIgnored: the option is validated, stored and listed, but has no effect; Option.Reason explains
-	// why.
+	// SupportIgnored: the option is validated, stored and listed, but has no effect; Option.Reason
+	// explains why.
 	SupportIgnored
-	// SupportHidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins). Accepted
-	// in a file without effect, and at run time where Kafka accepts it; not listed, not shown.
+	// SupportHidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins).
+	// Accepted in a file without effect, and at run time where Kafka accepts it; not listed, not
+	// shown.
 	SupportHidden
 )
 

@@ -133,8 +133,8 @@ func anyTLS(holds func(*TLS) bool) func(*Broker) bool {
 	}
 }
 
-// CheckEmptySetting checks a setting for which source has given an empty value. If that turns a protection
-// off, it returns the effect and the fix.
+// CheckEmptySetting checks a setting for which source has given an empty value. If that turns a
+// protection off, it returns the effect and the fix.
 func (b *Broker) CheckEmptySetting(name, source string) (problem ProblematicSetting, found bool) {
 	option, concerned := name, *b
 	if prefix, base, ok := CutListenerPrefix(name); ok {
@@ -185,8 +185,8 @@ func protectionOf(s Scope, name string) (_ protection, _ Option, protects bool) 
 	return p, o, known && protects
 }
 
-// DescribeRemovalRisk compares a setting before and after its removal. It returns a clause such as "changes it
-// from 2 to 1, so ...", or "" if no protection gets weaker.
+// DescribeRemovalRisk compares a setting before and after its removal. It returns a clause such as
+// "changes it from 2 to 1, so ...", or "" if no protection gets weaker.
 func DescribeRemovalRisk(s Scope, name string, was, is Layers) string {
 	p, o, protects := protectionOf(s, name)
 	if !protects {

@@ -11,14 +11,14 @@ const RegistryOwnerKey = "karst.registry.owner"
 // DefaultSchemasTopic is the topic in which schema registries store their state by default.
 const DefaultSchemasTopic = "_schemas"
 
-// ConfluentJSONKey is the setting by which JSON keys, patterns and the REST Proxy's fields are treated
-// as Confluent does, and not as releases before 0.4.0 did.
+// ConfluentJSONKey is the setting by which JSON keys, patterns and the REST Proxy's fields are
+// treated as Confluent does, and not as releases before 0.4.0 did.
 const ConfluentJSONKey = "karst.json.confluent"
 
-// InitialClusterLevelKey is the key, among the cluster-wide defaults, of the cluster level at which the
-// cluster was created. It is absent in clusters created before 0.4.0. It is not an option, so that
-// a tool which replaces all settings does not change the default of ConfluentJSONKey, and with it the
-// partitioning of keys.
+// InitialClusterLevelKey is the key, among the cluster-wide defaults, of the cluster level at which
+// the cluster was created. It is absent in clusters created before 0.4.0. It is not an option, so
+// that a tool which replaces all settings does not change the default of ConfluentJSONKey, and with
+// it the partitioning of keys.
 const InitialClusterLevelKey = "karst.cluster.founded"
 
 // TopicSchemas holds a topic's settings about schemas. The zero value is the default.

@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/util/spelling"
 )
 
-// SuggestOptionName returns the known option of the scope whose name is nearest to name, or "" if none is
-// near. It tolerates typos in up to a fifth of the characters, and the right words in the wrong
-// order or with the wrong separator.
+// SuggestOptionName returns the known option of the scope whose name is nearest to name, or "" if
+// none is near. It tolerates typos in up to a fifth of the characters, and the right words in the
+// wrong order or with the wrong separator.
 func SuggestOptionName(s Scope, name string) string {
 	want := normalizeName(name)
 	if o, ok := find(ScopeTopic, want); ok && s == ScopeBroker && len(o.Synonyms) > 0 {

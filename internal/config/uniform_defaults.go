@@ -66,8 +66,8 @@ var compared = []UniformDefault{
 // UniformDefaults lists the defaults that should be the same on all brokers.
 func UniformDefaults() []UniformDefault { return slices.Clone(compared) }
 
-// BrokerOptionNames returns the names under which a broker can set the default. The first name has the
-// unit in which Value returns it.
+// BrokerOptionNames returns the names under which a broker can set the default. The first name has
+// the unit in which Value returns it.
 func (c UniformDefault) BrokerOptionNames() []string {
 	if c.Scope == ScopeBroker {
 		return []string{c.Name}
@@ -89,8 +89,8 @@ func (c UniformDefault) Value(l Layers) (string, Source) {
 	return value, source
 }
 
-// UniformDefaultSettings returns the subset of a broker's static settings that other brokers need to
-// compare their defaults.
+// UniformDefaultSettings returns the subset of a broker's static settings that other brokers need
+// to compare their defaults.
 func UniformDefaultSettings(static map[string]string) map[string]string {
 	part := map[string]string{}
 	for _, c := range compared {
@@ -103,7 +103,8 @@ func UniformDefaultSettings(static map[string]string) map[string]string {
 	return part
 }
 
-// PeerSettings holds another broker's own layers: its dynamic per-broker settings and its static settings.
+// PeerSettings holds another broker's own layers: its dynamic per-broker settings and its static
+// settings.
 type PeerSettings struct{ Broker, Static map[string]string }
 
 // longerRetentionAtPeer returns the effective value of an option if another broker's value retains

@@ -18,8 +18,9 @@ import (
 // nor receive a longer value.
 const MaxValueBytes = 1<<15 - 1
 
-// CheckValueSize rejects a new value that is longer than MaxValueBytes. It is not part of Option.Check,
-// because values that earlier releases stored, and those in a broker's file, remain valid.
+// CheckValueSize rejects a new value that is longer than MaxValueBytes. It is not part of
+// Option.Check, because values that earlier releases stored, and those in a broker's file, remain
+// valid.
 func CheckValueSize(name, value string) error {
 	if len(value) <= MaxValueBytes {
 		return nil
@@ -136,15 +137,15 @@ var unitNames = [...]string{"", "bytes", "milliseconds", "seconds", "minutes", "
 // unitSize is the size of a unit in bytes or milliseconds.
 var unitSize = [...]int64{UnitNone: 1, UnitBytes: 1, UnitMilliseconds: 1, UnitSeconds: 1000, UnitMinutes: 60_000, UnitHours: 3_600_000}
 
-// IsAmbiguousDuration reports whether value is a duration with a capital M, which some read as minutes and
-// others as months.
+// IsAmbiguousDuration reports whether value is a duration with a capital M, which some read as
+// minutes and others as months.
 func (o Option) IsAmbiguousDuration(value string) bool {
 	number, ok := strings.CutSuffix(strings.TrimSpace(value), "M")
 	return ok && o.Unit > UnitBytes && isDecimal(strings.TrimSpace(number))
 }
 
-// CheckAmbiguousDuration rejects an ambiguous duration for an option of any scope. Clients call it before
-// they send a request.
+// CheckAmbiguousDuration rejects an ambiguous duration for an option of any scope. Clients call it
+// before they send a request.
 func CheckAmbiguousDuration(name, value string) error {
 	for _, s := range Scopes() {
 		if o, _ := Lookup(s, name); o.IsAmbiguousDuration(value) {
@@ -231,9 +232,9 @@ func millis(n int64) time.Duration {
 	return time.Duration(n) * time.Millisecond
 }
 
-// DisplayText validates a value and returns the text that clients see. It is the canonical form, which
-// Kafka returns too, except that a decimal number keeps its digits. Kafka turns 0.50 into 0.5,
-// which Terraform and Strimzi would mistake for a change.
+// DisplayText validates a value and returns the text that clients see. It is the canonical form,
+// which Kafka returns too, except that a decimal number keeps its digits. Kafka turns 0.50 into
+// 0.5, which Terraform and Strimzi would mistake for a change.
 func (o Option) DisplayText(value string) (string, error) {
 	canonical, err := o.Canonical(value)
 	if value = strings.TrimSpace(value); err == nil && o.Type == TypeDouble && isDecimal(value) {

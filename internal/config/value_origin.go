@@ -39,9 +39,9 @@ func (s ValueOrigin) ChosenByUser() bool { return s == OriginUser || s == Origin
 type StoredValue struct {
 	Value  string
 	Origin ValueOrigin
-	// Before is the number that a value with OriginRetentionRaisedByRestore has replaced, or "" if the topic
-	// had none stored. It is encoded before the tabs, in binary, with a space for 0 and a line feed
-	// for 1.
+	// Before is the number that a value with OriginRetentionRaisedByRestore has replaced, or "" if
+	// the topic had none stored. It is encoded before the tabs, in binary, with a space for 0 and a
+	// line feed for 1.
 	Before string
 }
 

@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// APIAuthMiddleware controls access to the APIs for programs: the HTTP API and the schema registry. These APIs
-// use no cookies, but browsers still send certificates and passwords automatically, and a
-// development broker requires no authentication at all. So the gate also rejects requests from the
-// web pages of other sites.
+// APIAuthMiddleware controls access to the APIs for programs: the HTTP API and the schema registry.
+// These APIs use no cookies, but browsers still send certificates and passwords automatically, and
+// a development broker requires no authentication at all. So the gate also rejects requests from
+// the web pages of other sites.
 type APIAuthMiddleware struct {
 	// Ready reports whether the broker has started.
 	Ready func() bool
@@ -41,8 +41,8 @@ type APIAuthMiddleware struct {
 	EndStream func(w http.ResponseWriter, r *http.Request, status int, message string) bool
 }
 
-// Handler serves the requests that AuthenticateRequest accepts, and aborts a request if its credentials expire or
-// are revoked.
+// Handler serves the requests that AuthenticateRequest accepts, and aborts a request if its
+// credentials expire or are revoked.
 func (g APIAuthMiddleware) Handler(serve func(http.ResponseWriter, *http.Request, AuthInfo)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if auth, ok := g.AuthenticateRequest(w, r); ok {
@@ -52,8 +52,8 @@ func (g APIAuthMiddleware) Handler(serve func(http.ResponseWriter, *http.Request
 	})
 }
 
-// AuthenticateRequest checks a request and returns its authenticated user. If ok is false, AuthenticateRequest has already
-// written the response.
+// AuthenticateRequest checks a request and returns its authenticated user. If ok is false,
+// AuthenticateRequest has already written the response.
 func (g APIAuthMiddleware) AuthenticateRequest(w http.ResponseWriter, r *http.Request) (_ AuthInfo, ok bool) {
 	h, origin := w.Header(), r.Header.Get("Origin")
 	h.Set("Cache-Control", "no-store")

@@ -10,18 +10,18 @@ import (
 )
 
 // An HTTP request is aborted when its credentials expire or are revoked, like a Kafka connection
-// and by the same checks (protocol.Server.WatchForRevocation). A revocation is therefore confirmed only after it
-// has aborted the requests in progress. From then on a request's context is cancelled, its body
-// cannot be read, and its response cannot be written. Every authenticated route runs in
-// AuthInfo.serve. Checks in the handlers would have to follow every wait and precede every side
-// effect, and one of them would be missed.
+// and by the same checks (protocol.Server.WatchForRevocation). A revocation is therefore confirmed
+// only after it has aborted the requests in progress. From then on a request's context is
+// cancelled, its body cannot be read, and its response cannot be written. Every authenticated route
+// runs in AuthInfo.serve. Checks in the handlers would have to follow every wait and precede every
+// side effect, and one of them would be missed.
 
 // authEndedText does not state that the request had no effect, because the broker cannot know that.
 const authEndedText = "the credentials expired or were revoked during the request; a change that was in progress " +
 	"may have taken effect"
 
-// RevocationWatchFunc calls end when the credentials of a request expire or are revoked. The caller calls
-// stop after the request, and passes the cause if the request was aborted for that reason.
+// RevocationWatchFunc calls end when the credentials of a request expire or are revoked. The caller
+// calls stop after the request, and passes the cause if the request was aborted for that reason.
 type RevocationWatchFunc func(r *http.Request, end func(cause error)) (stop func(cause error))
 
 // authEndResponder responds to a request whose credentials became invalid while it was being

@@ -138,8 +138,8 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 	auth.serve(w, r, o.Metrics.ServeHTTP, authEndResponder{writeError: o.writeTextError})
 }
 
-// isMisdirected applies the rule of APIAuthMiddleware.checksHost to browsers that need not authenticate.
-// Scrapers and probes may use any host name.
+// isMisdirected applies the rule of APIAuthMiddleware.checksHost to browsers that need not
+// authenticate. Scrapers and probes may use any host name.
 func (o Options) isMisdirected(r *http.Request) bool {
 	return (o.Loopback || o.Authorize == nil) && !o.needsAuth(r) && o.mayBeRebinding(r)
 }

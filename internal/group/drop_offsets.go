@@ -2,10 +2,10 @@ package group
 
 import "slices"
 
-// DropOffsetsRequest is an internal request that removes offsets which a mirror's source has removed. The
-// group is deleted together with its last offset. The sender's view may be slightly out of date, so
-// an offset is kept if it has changed since or is about to change, and a group with members rejects
-// the request. The response is a *DeleteResponse.
+// DropOffsetsRequest is an internal request that removes offsets which a mirror's source has
+// removed. The group is deleted together with its last offset. The sender's view may be slightly
+// out of date, so an offset is kept if it has changed since or is about to change, and a group with
+// members rejects the request. The response is a *DeleteResponse.
 type DropOffsetsRequest struct {
 	Offsets []CommittedOffset
 	// Deleted indicates that the offsets belong to a deleted topic. The group may then have

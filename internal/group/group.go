@@ -5,10 +5,10 @@
 // Durable state changes in only one way: decide, write, apply. Decide handles a request, and
 // returns the responses and the records to write. The driver (package coordinator) appends the
 // records to the group's partition of __consumer_offsets, and passes them to Apply once they are
-// committed. Loading a group after a failover is therefore Apply over the log, followed by ResumeAsCoordinator.
-// Transient state (the joins of a running rebalance, sessions and parked calls) changes immediately
-// in Decide and Tick. As in Kafka, it is lost with the coordinator: members notice at their next
-// request and rejoin.
+// committed. Loading a group after a failover is therefore Apply over the log, followed by
+// ResumeAsCoordinator. Transient state (the joins of a running rebalance, sessions and parked
+// calls) changes immediately in Decide and Tick. As in Kafka, it is lost with the coordinator:
+// members notice at their next request and rejoin.
 //
 // The package is pure: it has no clock, no I/O and no goroutines. The driver calls a Group from one
 // goroutine (or under one lock), passes both clocks to each call, and checks NextDeadline
@@ -190,9 +190,9 @@ func (g *Group) Apply(r Record) {
 	}
 }
 
-// ResumeAsCoordinator makes this broker the group's coordinator. Call it after applying all records that were in
-// the log when the broker became the leader. The sessions of the stored members start now, so the
-// time of the failover does not make them expire.
+// ResumeAsCoordinator makes this broker the group's coordinator. Call it after applying all records
+// that were in the log when the broker became the leader. The sessions of the stored members start
+// now, so the time of the failover does not make them expire.
 func (g *Group) ResumeAsCoordinator(now ClockReading) {
 	g.runner.load(now, &g.stored)
 	if g.conf.Image != nil {

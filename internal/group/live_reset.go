@@ -95,7 +95,8 @@ func (g *Group) awaitsMembers(now ClockReading) bool {
 	return now.Mono < g.reset.waitUntil && g.MemberCount() < int(g.reset.removed)
 }
 
-// AwaitsRejoinAfterReset reports whether the next assignment waits for members that a LiveResetRequest has removed.
+// AwaitsRejoinAfterReset reports whether the next assignment waits for members that a
+// LiveResetRequest has removed.
 func (s *MembershipStep) AwaitsRejoinAfterReset() bool { return s.runner.g.awaitsMembers(s.Now) }
 
 func (g *Group) liveReset(s *step, r *LiveResetRequest) error {
@@ -194,7 +195,8 @@ func (o *Offset) fenced(now ClockReading) bool {
 	return (o.Origin == OriginResetUnfetched || o.Origin == OriginResetFetched) && max(age, -age) < resetFenceTimeout.Milliseconds()
 }
 
-// IsUnfetchedReset reports whether a MarkResetFetchedRequest must succeed before a consumer gets the offset.
+// IsUnfetchedReset reports whether a MarkResetFetchedRequest must succeed before a consumer gets
+// the offset.
 func (o *Offset) IsUnfetchedReset() bool { return o.Origin == OriginResetUnfetched }
 
 // markResetFetched distinguishes members from tools by the client id, because a classic OffsetFetch

@@ -116,8 +116,9 @@ func (g *Group) IsDormant(policy RetentionPolicy) bool {
 	return true
 }
 
-// NoLongerConsumedTopics returns the topics that a group which is still in use has stopped consuming: all of
-// its offsets in them are past their retention. They do not count towards the group's lag.
+// NoLongerConsumedTopics returns the topics that a group which is still in use has stopped
+// consuming: all of its offsets in them are past their retention. They do not count towards the
+// group's lag.
 func (g *Group) NoLongerConsumedTopics(policy RetentionPolicy) (topics []string) {
 	if !g.exemptsOffsets(policy) || g.IsDormant(policy) {
 		return nil
@@ -130,5 +131,6 @@ func (g *Group) NoLongerConsumedTopics(policy RetentionPolicy) (topics []string)
 	return topics
 }
 
-// LastCommitterHash identifies the user who last committed an offset, or is 0; see Offset.Committer.
+// LastCommitterHash identifies the user who last committed an offset, or is 0; see
+// Offset.Committer.
 func (g *Group) LastCommitterHash() uint32 { return g.committed.committer }

@@ -22,12 +22,12 @@ const (
 func (t Type) String() string { return [...]string{"classic", "consumer", "share", "streams"}[t] }
 
 // Membership holds the members of a consumer, share or streams group. It changes its in-memory
-// state immediately, and records each change with MembershipStep.PutRecord. The Group holds back every response
-// until all records so far are committed. If the log rejects a write, the Group discards the
-// Membership and loads a new one, as after a failover.
+// state immediately, and records each change with MembershipStep.PutRecord. The Group holds back
+// every response until all records so far are committed. If the log rejects a write, the Group
+// discards the Membership and loads a new one, as after a failover.
 type Membership interface {
-	// Decide handles the Body of a MembershipRequest. It calls MembershipStep.Respond or MembershipStep.RunOutsideLock, or
-	// returns an error.
+	// Decide handles the Body of a MembershipRequest. It calls MembershipStep.Respond or
+	// MembershipStep.RunOutsideLock, or returns an error.
 	Decide(s *MembershipStep, request any) error
 	Tick(s *MembershipStep)
 	NextDeadline() (time.Duration, bool)
@@ -55,8 +55,8 @@ type ClassicCompatible interface {
 	Upgrade(s *MembershipStep, m *Metadata, protocols map[string][]Protocol) error
 }
 
-// MembershipLoader builds a Membership from the records of a group. It must not keep the records. A new group
-// has no records. The members' sessions start now.
+// MembershipLoader builds a Membership from the records of a group. It must not keep the records. A
+// new group has no records. The members' sessions start now.
 type MembershipLoader func(id string, now ClockReading, rs CompactedRecords) Membership
 
 // MembershipRequest is a request to a Membership. A group of another type rejects it with
@@ -74,7 +74,8 @@ func (*MembershipRequest) isRequest() {}
 // Type is the group's type; TypeClassic if it does not exist.
 func (g *Group) Type() Type { return g.runner.typ }
 
-// MembershipAs returns the group's Membership for reading, which is nil for TypeClassic. It fails with ErrNotFound unless the group has type t.
+// MembershipAs returns the group's Membership for reading, which is nil for TypeClassic. It fails
+// with ErrNotFound unless the group has type t.
 func (g *Group) MembershipAs(t Type) (Membership, error) {
 	switch {
 	case !g.exists():
@@ -120,7 +121,8 @@ func (s *MembershipStep) reply(a Response, err error) {
 // whatever it normally sends to a member only once.
 func (s *MembershipStep) DroppedResponses() uint64 { return s.runner.dropped }
 
-// PutRecord writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
+// PutRecord writes a record unless its key has that value already. A nil value is a tombstone. A
+// step's records are one batch.
 func (s *MembershipStep) PutRecord(typ int16, name string, value []byte) {
 	k := RecordKey{typ, name}
 	if !bytes.Equal(s.runner.latest.Get(k), value) {
@@ -130,16 +132,16 @@ func (s *MembershipStep) PutRecord(typ int16, name string, value []byte) {
 	}
 }
 
-// RunOutsideLock ends the step with work that runs outside the lock, and so must not touch the Membership.
-// Other requests are handled meanwhile. Afterwards, the continuation then resumes the request,
-// unless the Membership was discarded.
+// RunOutsideLock ends the step with work that runs outside the lock, and so must not touch the
+// Membership. Other requests are handled meanwhile. Afterwards, the continuation then resumes the
+// request, unless the Membership was discarded.
 func (s *MembershipStep) RunOutsideLock(work func(), then func(*MembershipStep) error) {
 	s.job = &BackgroundJob{Run: work, then: then, ticket: s.ticket, of: s.runner.members}
 	s.ticket = 0
 }
 
-// DowngradeToClassic ends the step by converting the group to a classic group. m has no leader, which
-// indicates to this coordinator and any later one that the assignments are incomplete and the
+// DowngradeToClassic ends the step by converting the group to a classic group. m has no leader,
+// which indicates to this coordinator and any later one that the assignments are incomplete and the
 // members must rejoin.
 func (s *MembershipStep) DowngradeToClassic(m *Metadata) { s.downgrade = m }
 

@@ -85,8 +85,8 @@ func (k *membershipRunner) runStep(s *step, decide func(*MembershipStep) error) 
 	k.finishStep(s, st)
 }
 
-// finishStep turns what a Membership decided in a MembershipStep into the group's Decision. Responses wait
-// for the newest write, because they may depend on it.
+// finishStep turns what a Membership decided in a MembershipStep into the group's Decision.
+// Responses wait for the newest write, because they may depend on it.
 func (k *membershipRunner) finishStep(s *step, st *MembershipStep) {
 	g := k.g
 	if m := st.downgrade; m != nil {

@@ -44,14 +44,14 @@ func (g *Group) lostRecordsAfter(o *OffsetToCommit, nowMs int64) (lost kctlmsg.M
 // dismissed.
 func (g *Group) HasMissedRecords() bool { return g.committed.lastLossMs > g.activity.DismissedMs }
 
-// AllMembersJoinedAfterCommit reports whether the group has members, all of which joined after the offset
-// was committed.
+// AllMembersJoinedAfterCommit reports whether the group has members, all of which joined after the
+// offset was committed.
 func (g *Group) AllMembersJoinedAfterCommit(o *Offset) bool {
 	return g.activity.hasMembers && o.CommitTime <= g.activity.joinedMs
 }
 
-// DismissLossesRequest is a request to stop reporting the losses that were detected up to a time. The
-// group may have members. The response is nil.
+// DismissLossesRequest is a request to stop reporting the losses that were detected up to a time.
+// The group may have members. The response is nil.
 type DismissLossesRequest struct{ ThroughMs int64 }
 
 func (*DismissLossesRequest) isRequest() {}

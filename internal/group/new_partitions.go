@@ -93,7 +93,8 @@ func (g *Group) NotePartitionsAdded(t *metadata.Topic) {
 	g.tracked.stale = g.tracked.stale || g.TracksNewPartitionsOf(t)
 }
 
-// TracksNewPartitionsOf reports whether the group gets offsets in the partitions that are added to a topic.
+// TracksNewPartitionsOf reports whether the group gets offsets in the partitions that are added to
+// a topic.
 func (g *Group) TracksNewPartitionsOf(t *metadata.Topic) bool {
 	_, counted := g.tracked.counts.of(t)
 	return counted

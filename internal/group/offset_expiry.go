@@ -22,8 +22,8 @@ type RetentionPolicy struct {
 	OutOfLog func(CommittedOffset) bool
 }
 
-// ExpireOffsets removes expired offsets, and deletes the group together with its last offset. When an
-// offset expires depends on the group (KIP-211):
+// ExpireOffsets removes expired offsets, and deletes the group together with its last offset. When
+// an offset expires depends on the group (KIP-211):
 //   - In a group that had members, offsets expire offsets.retention.minutes after the last member
 //     left. Nothing expires during a rebalance. In a Stable group, only the offsets of topics that
 //     no member subscribes to expire, counted from their commit.
@@ -66,8 +66,8 @@ func (g *Group) removeOffsets(s *step, f *pendingWrite) {
 	}
 }
 
-// MillisUntilOffsetExpiry returns by how many milliseconds an offset is newer than the retention cutoff. It
-// returns false while the offset cannot expire.
+// MillisUntilOffsetExpiry returns by how many milliseconds an offset is newer than the retention
+// cutoff. It returns false while the offset cannot expire.
 func (g *Group) MillisUntilOffsetExpiry(o *CommittedOffset, policy RetentionPolicy) (int64, bool) {
 	since, ok := g.unusedSince(o)
 	if !ok || g.HasPendingTxnOffset(o.Topic, o.Partition) || g.Subscribed(o.Topic) {

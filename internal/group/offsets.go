@@ -38,8 +38,8 @@ type Offset struct {
 	Committer uint32
 }
 
-// BelongsToTopic reports whether the offset was committed for t, and not for a deleted topic of the same
-// name. t is nil if no topic has that name.
+// BelongsToTopic reports whether the offset was committed for t, and not for a deleted topic of the
+// same name. t is nil if no topic has that name.
 func (o *Offset) BelongsToTopic(t *metadata.Topic) bool {
 	return o.TopicID.IsZero() || t != nil && o.TopicID == t.ID
 }
@@ -49,7 +49,8 @@ func (o *Offset) BelongsToTopic(t *metadata.Topic) bool {
 // group is loaded again.
 func (o *Offset) storesTopicID() bool { return !o.TopicID.IsZero() && o.ExpireTime < 0 }
 
-// OffsetOrigin records what wrote an offset. It is 0 after an ordinary commit. The values are stored.
+// OffsetOrigin records what wrote an offset. It is 0 after an ordinary commit. The values are
+// stored.
 type OffsetOrigin int8
 
 // The origins of offsets.
@@ -112,7 +113,8 @@ func (g *Group) CommittedTopics() iter.Seq[string] {
 	}
 }
 
-// AppendCommittedPartitions appends the partitions of a topic in which the group has an offset, in no order.
+// AppendCommittedPartitions appends the partitions of a topic in which the group has an offset, in
+// no order.
 func (g *Group) AppendCommittedPartitions(to []TopicPartition, topic string) []TopicPartition {
 	if t := g.committed.byTopic.Get(topic); t != nil {
 		for partition := range t.byPartition.All() {

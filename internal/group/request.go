@@ -35,8 +35,8 @@ type Protocol struct {
 	Metadata []byte
 }
 
-// SyncRequest is SyncGroup (14). Assignments come from the leader only. Protocol type and name are checked when not empty
-// (version 5 and up).
+// SyncRequest is SyncGroup (14). Assignments come from the leader only. Protocol type and name are
+// checked when not empty (version 5 and up).
 type SyncRequest struct {
 	MemberID     string
 	InstanceID   string
@@ -72,8 +72,8 @@ type LeavingMember struct {
 	Reason     string // KIP-800
 }
 
-// CommitRequest is an OffsetCommit request (key 8). The caller has already rejected and removed the topics
-// and partitions that do not exist.
+// CommitRequest is an OffsetCommit request (key 8). The caller has already rejected and removed the
+// topics and partitions that do not exist.
 type CommitRequest struct {
 	MemberID            string // empty, with Generation -1, for manual assignment or a tool
 	InstanceID          string

@@ -146,7 +146,8 @@ func (g *Group) EndTxn(producer int64, commit bool) {
 	g.tracked.stale = g.tracked.stale || !commit
 }
 
-// ProducersWithPendingOffsets lists the producers whose open transaction has pending offsets in the group.
+// ProducersWithPendingOffsets lists the producers whose open transaction has pending offsets in the
+// group.
 func (g *Group) ProducersWithPendingOffsets() []int64 {
 	return slices.Sorted(maps.Keys(g.txnOffsets.byProducer))
 }

@@ -78,8 +78,8 @@ func (s AccessScope) with(im *metadata.Image, sourceID string, topics []string) 
 
 func sortedNames(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// CopiesOnlyExclusiveACLs reports whether a mirror with these settings copies only the ACLs that apply
-// exclusively to its topics and groups.
+// CopiesOnlyExclusiveACLs reports whether a mirror with these settings copies only the ACLs that
+// apply exclusively to its topics and groups.
 func CopiesOnlyExclusiveACLs(values map[string]string) bool {
 	return hasFilter(values) && len(SplitPatterns(values[ACLsInclude])) == 0
 }
@@ -231,8 +231,8 @@ func (f prefixFilter) selectsAll(prefix string) bool {
 	return slices.ContainsFunc(f.included, begins) && !slices.ContainsFunc(f.excluded, mayMatch)
 }
 
-// ACLsBeyondScope returns the ACLs that a mirror has created although they apply to more than its topics
-// and groups. Either an earlier release copied them, or the filters or the local topics have
+// ACLsBeyondScope returns the ACLs that a mirror has created although they apply to more than its
+// topics and groups. Either an earlier release copied them, or the filters or the local topics have
 // changed since. Allow rules come first, so that deleting the ACLs in this order never widens
 // access.
 func ACLsBeyondScope(im *metadata.Image, m *metadata.Mirror) (acls []kctlmsg.MirrorACL) {

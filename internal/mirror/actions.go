@@ -19,8 +19,8 @@ import (
 // same decision without proposing the command. Requests are idempotent, so a client can retry after
 // a lost response: a topic that is already in the requested state is not changed.
 
-// TopicSelection is the subject of a request: a mirror, and those of its topics to which the request
-// applies.
+// TopicSelection is the subject of a request: a mirror, and those of its topics to which the
+// request applies.
 type TopicSelection struct {
 	Image       *metadata.Image
 	Mirror      *metadata.Mirror
@@ -45,8 +45,9 @@ type Action struct {
 	Truncations []ArchiveTruncation
 }
 
-// SelectTopics finds a mirror and those of its topics that the patterns match. A pattern that matches
-// nothing is an error, because a topic with a misspelt name would otherwise be left out unnoticed.
+// SelectTopics finds a mirror and those of its topics that the patterns match. A pattern that
+// matches nothing is an error, because a topic with a misspelt name would otherwise be left out
+// unnoticed.
 func SelectTopics(im *metadata.Image, name string, patterns []string) (TopicSelection, error) {
 	m, ok := metadata.MirrorsOf(im).Get(name)
 	if !ok {

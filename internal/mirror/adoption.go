@@ -130,8 +130,8 @@ func UncheckedAdoptions(m *metadata.Mirror) []*metadata.MirrorTopic {
 	})
 }
 
-// MarkAdoptionsChecked returns the change that marks adopted topics as checked, and clears their stored
-// forks, once all their partitions are known to match the source.
+// MarkAdoptionsChecked returns the change that marks adopted topics as checked, and clears their
+// stored forks, once all their partitions are known to match the source.
 func (t TopicSelection) MarkAdoptionsChecked(progress ProgressMap) metadata.AlterMirror {
 	checked := slices.DeleteFunc(UncheckedAdoptions(t.Mirror), func(mt *metadata.MirrorTopic) bool {
 		local, exists := t.Image.TopicByID(mt.ID)

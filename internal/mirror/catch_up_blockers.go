@@ -7,8 +7,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// CatchUpBlocker is a reason why a mirror is not caught up. kctl's output and exit status, the console
-// and the metrics are all based on CatchUpBlockers, so a new reason needs to be added only there.
+// CatchUpBlocker is a reason why a mirror is not caught up. kctl's output and exit status, the
+// console and the metrics are all based on CatchUpBlockers, so a new reason needs to be added only
+// there.
 type CatchUpBlocker struct {
 	Reason string
 	Notes  []kctlmsg.MirrorNote // the details, if any
@@ -87,7 +88,8 @@ func missingOldestOffsets(m kctlmsg.Mirror) (offsets int64) {
 	return offsets
 }
 
-// LagBlockers returns the subset of CatchUpBlockers that also applies to a single topic or partition.
+// LagBlockers returns the subset of CatchUpBlockers that also applies to a single topic or
+// partition.
 func LagBlockers(l kctlmsg.MirrorLag, maxLag int64) (all []CatchUpBlocker) {
 	if l.LagRecords < 0 || l.Last != nil {
 		all = append(all, CatchUpBlocker{Reason: "the lag is unknown"})
@@ -131,8 +133,8 @@ func PercentCopied(l kctlmsg.MirrorLag, obstacles []CatchUpBlocker) float64 {
 	return min(99, 100*records/(records+float64(l.LagRecords)))
 }
 
-// IsEndedState reports whether a mirror or topic in the given state no longer copies from its source,
-// as after a cutover or a failover.
+// IsEndedState reports whether a mirror or topic in the given state no longer copies from its
+// source, as after a cutover or a failover.
 func IsEndedState(state string) bool {
 	return state == kctlmsg.MirrorStateStopped || state == kctlmsg.MirrorStateFailingBack || state == kctlmsg.MirrorStateFailedBack
 }

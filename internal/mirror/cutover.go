@@ -15,8 +15,8 @@ import (
 // lose any record, so it ends mirroring only when the source has stopped growing and the mirror
 // topics have all its records. Otherwise it waits, and times out at its deadline. Equal end offsets
 // at one moment are not sufficient, because a producer may still be running. The source's end
-// offsets must therefore stay unchanged for CutoverQuietPeriod, no transaction may be open at the source,
-// and the copied records must have been synced to the local disks.
+// offsets must therefore stay unchanged for CutoverQuietPeriod, no transaction may be open at the
+// source, and the copied records must have been synced to the local disks.
 //
 // The cutover request is stored in the image. The controller's observations of the source are not
 // stored, so a new controller starts observing from the beginning.
@@ -43,7 +43,8 @@ type TopicPartition struct {
 // if its leader did not respond.
 type ProgressMap map[TopicPartition]Progress
 
-// SourcePartitionOffsets has the log start, the end offsets and the leader epoch of a partition at the source.
+// SourcePartitionOffsets has the log start, the end offsets and the leader epoch of a partition at
+// the source.
 type SourcePartitionOffsets struct {
 	Known bool // false if the source did not report the offsets
 	Start int64
@@ -176,9 +177,9 @@ func (p Progress) problemSuffix() string {
 	return ": " + p.Problem
 }
 
-// ActiveCutovers returns a TopicSelection for each cutover in progress. The topics of one request are
-// identified by their common deadline, and their mirroring ends atomically. WholeMirror is set if
-// the mirror itself stops together with those topics.
+// ActiveCutovers returns a TopicSelection for each cutover in progress. The topics of one request
+// are identified by their common deadline, and their mirroring ends atomically. WholeMirror is set
+// if the mirror itself stops together with those topics.
 func ActiveCutovers(im *metadata.Image, m *metadata.Mirror) (all []TopicSelection) {
 	byDeadline := map[int64][]*metadata.MirrorTopic{}
 	for t := range m.Topics() {
@@ -221,10 +222,10 @@ func (t TopicSelection) MarkFrozen(source []SourceTopic) metadata.AlterMirror {
 	})
 }
 
-// CompleteCutover returns the change that completes a cutover whose CutoverReadiness has nothing to wait
-// for. Unless the user chose to keep the records, it also applies the settings that were waiting
-// for the delete delay, because the mirror topics are meant to match the current state of the
-// source.
+// CompleteCutover returns the change that completes a cutover whose CutoverReadiness has nothing to
+// wait for. Unless the user chose to keep the records, it also applies the settings that were
+// waiting for the delete delay, because the mirror topics are meant to match the current state of
+// the source.
 func (t TopicSelection) CompleteCutover(now time.Time, ends map[string][]SourcePartitionOffsets) metadata.AlterMirror {
 	c := t.withEndOfSettings(t.endMirroring(t.Topics, now, ends), true)
 	if t.WholeMirror {

@@ -80,9 +80,9 @@ func (t TopicSelection) CheckDeletions(choice kctlmsg.PendingDeletionPolicy, del
 const wouldEmpty = "the source has deleted all records of the partition, and the cutover would delete them from this " +
 	"cluster too; use --keep-records to keep them, or --yes to delete them"
 
-// IsLosslessRecovery reports whether everything that a recovery removes from a partition can be fetched
-// from the source again. Such a partition still follows the source, so its offsets keep changing
-// while the user decides.
+// IsLosslessRecovery reports whether everything that a recovery removes from a partition can be
+// fetched from the source again. Such a partition still follows the source, so its offsets keep
+// changing while the user decides.
 func IsLosslessRecovery(l kctlmsg.MirrorLoss) bool {
 	return l.Cause.Is(kctlmsg.CauseOlderAtSource, l.Reason)
 }

@@ -20,9 +20,9 @@ import (
 // Streams continuously deletes the records of such a topic, as soon as it has processed them.
 func IsRepartitionTopic(name string) bool { return strings.HasSuffix(name, "-repartition") }
 
-// CutoverDeletions lists what a cutover of the target would delete beyond the topics' retention. polled
-// has the topic entries that a poll of the source would change now; their pending settings take
-// precedence over the stored ones.
+// CutoverDeletions lists what a cutover of the target would delete beyond the topics' retention.
+// polled has the topic entries that a poll of the source would change now; their pending settings
+// take precedence over the stored ones.
 func (t TopicSelection) CutoverDeletions(progress ProgressMap, polled []metadata.MirrorTopic) (all []kctlmsg.MirrorDeletion) {
 	newer := map[string][]metadata.DelayedMirrorSetting{}
 	for _, mt := range polled {

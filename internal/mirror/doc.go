@@ -27,11 +27,12 @@
 //     value records who set it (config.StoredValue). The end of mirroring and a failback can therefore
 //     preserve the values that users have chosen.
 //   - A mirror never discards a record that it cannot fetch from the source again, unless the
-//     source's users deleted it, or a plan listed it and the user confirmed that plan (deletion_policy.go).
+//     source's users deleted it, or a plan listed it and the user confirmed that plan
+//     (deletion_policy.go).
 //   - Each cluster records what it has copied from each other cluster (origins.go). The current
 //     state of two sites does not show whether an item was never copied or was removed.
-//   - A mirror is caught up if CatchUpBlockers returns nothing. FindMissingResources lists what its clients would
-//     still be missing at that point.
+//   - A mirror is caught up if CatchUpBlockers returns nothing. FindMissingResources lists what its
+//     clients would still be missing at that point.
 //
 // # Design decisions
 //

@@ -67,15 +67,15 @@ func InvalidFilters(settings map[string]string) (faults []InvalidFilter) {
 // MirrorMakerExcludes is the default of MirrorMaker's topics.exclude.
 const MirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
 
-// VendorTopicsPattern matches the topics that some vendors' brokers write to themselves. Those writes
-// cannot be stopped, so mirroring such a topic would block a cutover, or cause late writes after
-// it.
+// VendorTopicsPattern matches the topics that some vendors' brokers write to themselves. Those
+// writes cannot be stopped, so mirroring such a topic would block a cutover, or cause late writes
+// after it.
 const VendorTopicsPattern = "(_confluent-metrics|_confluent-telemetry.*|_redpanda.*)"
 
-// VendorTopicsToExclude returns the source's topics because of which a new mirror adds VendorTopicsPattern
-// to its topics.exclude. It returns none if the user has chosen the topics. The pattern is not part
-// of the default, because existing mirrors use the default too. It is stored only in the mirrors
-// that need it.
+// VendorTopicsToExclude returns the source's topics because of which a new mirror adds
+// VendorTopicsPattern to its topics.exclude. It returns none if the user has chosen the topics. The
+// pattern is not part of the default, because existing mirrors use the default too. It is stored
+// only in the mirrors that need it.
 func VendorTopicsToExclude(topics []string, settings map[string]string) []string {
 	exclude := settings[TopicsExclude]
 	if !includesAll(settings[TopicsInclude]) || exclude != "" && exclude != MirrorMakerExcludes {

@@ -132,9 +132,9 @@ func (f *Follower) SetSourceEpoch(epoch int32) {
 	}
 }
 
-// ScheduleDivergenceCheck makes the follower verify the local log against the source again before it copies more.
-// Call it after any error or lost connection, because the source may have restarted and lost
-// records without an election.
+// ScheduleDivergenceCheck makes the follower verify the local log against the source again before
+// it copies more. Call it after any error or lost connection, because the source may have restarted
+// and lost records without an election.
 func (f *Follower) ScheduleDivergenceCheck() {
 	f.phase, f.search.below, f.search.suspectedAt = checking, -1, -1
 }
@@ -176,7 +176,8 @@ func (f *Follower) NextRequest(log LogState) FollowerRequest {
 	return q
 }
 
-// FollowerStep is what the caller must do after a response of the source, before it sends the next request.
+// FollowerStep is what the caller must do after a response of the source, before it sends the next
+// request.
 type FollowerStep struct {
 	// Batches are to be appended to the local log. They may share memory with the response. If the
 	// append fails, the next request asks for them again.
@@ -222,8 +223,8 @@ type Failure struct {
 	Text        string // a human-readable reason, for the status and the log
 }
 
-// DivergenceCheckResponse has the source's epoch end offset, log start and high watermark, with which the
-// local log is checked for divergence.
+// DivergenceCheckResponse has the source's epoch end offset, log start and high watermark, with
+// which the local log is checked for divergence.
 type DivergenceCheckResponse struct {
 	Request FollowerRequest
 	Epoch   int32 // the source's largest epoch at or below Request.Epoch; -1 if unknown
@@ -245,8 +246,8 @@ var errSourceBehind = errors.New("the source's leader epoch is older than that o
 // more than this (metadata.EpochGapAfterIngest).
 const maxStaleEpochs = 5000
 
-// HandleDivergenceCheck processes the source's response to a check, and returns the resulting step. It
-// ignores the response to an outdated request.
+// HandleDivergenceCheck processes the source's response to a check, and returns the resulting step.
+// It ignores the response to an outdated request.
 func (f *Follower) HandleDivergenceCheck(now time.Time, r DivergenceCheckResponse, local LocalLog) FollowerStep {
 	log := local.State()
 	if r.Request != f.NextRequest(log) {

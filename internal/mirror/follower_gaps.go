@@ -23,9 +23,9 @@ import (
 // transactions that have no records left there (see OpenTxnCheck). The only exception is offsets
 // that never had a record; see follower_skipped_offsets.go.
 
-// SourceCleanupConfig has the settings of the source's topic that determine what its log cleaner removes.
-// The local settings may differ, because they are copied later or not at all. The zero value means
-// that the source may remove a tombstone or a marker immediately.
+// SourceCleanupConfig has the settings of the source's topic that determine what its log cleaner
+// removes. The local settings may differ, because they are copied later or not at all. The zero
+// value means that the source may remove a tombstone or a marker immediately.
 type SourceCleanupConfig struct {
 	Known, Compacts         bool // Known is true if the source has reported its cleanup policy
 	DeleteRetention, MinLag time.Duration
@@ -38,7 +38,8 @@ func CleanupSettingNames() []string {
 	return []string{cleanupPolicy, deleteRetentionMs, minCompactionLagMs}
 }
 
-// ParseCleanupConfig reads a SourceCleanupConfig from the settings of the source's topic, which may be missing.
+// ParseCleanupConfig reads a SourceCleanupConfig from the settings of the source's topic, which may
+// be missing.
 func ParseCleanupConfig(settings map[string]string) SourceCleanupConfig {
 	const longest = 100 * 365 * 24 * time.Hour // well within a Duration
 	duration := func(name string) time.Duration {
@@ -55,9 +56,9 @@ func ParseCleanupConfig(settings map[string]string) SourceCleanupConfig {
 	}
 }
 
-// SetSourceCleanup sets the source's cleanup settings. Call it before each call of HandleDivergenceCheck.
-// Also call it, with freshly read values, before a call of HandleFetch for which SkipsOffsets
-// returns true.
+// SetSourceCleanup sets the source's cleanup settings. Call it before each call of
+// HandleDivergenceCheck. Also call it, with freshly read values, before a call of HandleFetch for
+// which SkipsOffsets returns true.
 func (f *Follower) SetSourceCleanup(c SourceCleanupConfig) {
 	f.gaps.prevCleanup, f.gaps.cleanup = cmp.Or(f.gaps.cleanup, c), c
 }
@@ -133,7 +134,8 @@ func (f *Follower) StaleKeyRisk(rules LogStartPolicy, log LogState) StaleKeyRisk
 	return f.gaps.risk
 }
 
-// NeedsKeyComparison reports whether the partition's keys have yet to be compared with the source's.
+// NeedsKeyComparison reports whether the partition's keys have yet to be compared with the
+// source's.
 func (f *Follower) NeedsKeyComparison() bool { return f.gaps.risk.Unchecked }
 
 // errRiskNotStored is the reason to wait before a gap is appended.

@@ -112,8 +112,8 @@ func fillersOf(p LogPage) (all []incomplete.Range) {
 // the metadata.
 const sourceHasHole = "; this copy may also have records that a repair of the source has given up"
 
-// AddSourceHoleWarning extends the failure's text if its recovery would discard records at offsets where
-// the source's log has a hole. The source's offsets do not reveal that; only its batches do.
+// AddSourceHoleWarning extends the failure's text if its recovery would discard records at offsets
+// where the source's log has a hole. The source's offsets do not reveal that; only its batches do.
 //
 // Recovering a repaired partition is meant to restore records, so the whole range that the recovery
 // would replace is read. In other cases the user is warned of a loss anyway, and only the beginning
@@ -186,8 +186,8 @@ func (f *Follower) HoleCheck(log LogState) *HoleCheck {
 // FinishHoleCheck applies the result of the completed HoleCheck.
 func (f *Follower) FinishHoleCheck() { f.holesVerified = f.holes.Failure == nil }
 
-// Step reads one page of either log. After an error, such as ErrNotReadableYet, the caller tries again
-// later.
+// Step reads one page of either log. After an error, such as ErrNotReadableYet, the caller tries
+// again later.
 func (c *HoleCheck) Step(local LocalLog, source SourceLog) (done bool, err error) {
 	log := local.State()
 	c.unread.From = max(c.unread.From, log.Start)

@@ -10,10 +10,10 @@ import "time"
 // time, so a log start that advances all day costs one metadata write per delay. Records are thus
 // deleted locally between one and two delays after the source has deleted them.
 
-// EffectiveDeleteDelay returns how long before now a deletion must have been seen for it to be due. The
-// delay gives an operator time to notice a mistake, so time during which this cluster was down does
-// not count. cutoff returns the point in time since which the cluster has accumulated the given
-// uptime.
+// EffectiveDeleteDelay returns how long before now a deletion must have been seen for it to be due.
+// The delay gives an operator time to notice a mistake, so time during which this cluster was down
+// does not count. cutoff returns the point in time since which the cluster has accumulated the
+// given uptime.
 func EffectiveDeleteDelay(now time.Time, delay time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
 	if delay <= 0 {
 		return 0
@@ -21,8 +21,8 @@ func EffectiveDeleteDelay(now time.Time, delay time.Duration, cutoff func(time.D
 	return max(delay, now.Sub(cutoff(delay)).Truncate(time.Second))
 }
 
-// PendingLogStart is a log start of the source that is applied here once the delete delay has passed.
-// The zero value means that none is pending.
+// PendingLogStart is a log start of the source that is applied here once the delete delay has
+// passed. The zero value means that none is pending.
 type PendingLogStart struct {
 	Offset int64
 	Since  time.Time

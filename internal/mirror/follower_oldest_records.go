@@ -25,8 +25,9 @@ type oldestRecords struct {
 	early, outdated bool
 }
 
-// RetentionCutoff returns the timestamp to look up for DivergenceCheckResponse.FirstRetained, and whether a
-// check must look it up. sourceStart is the log start offset that the source has just reported.
+// RetentionCutoff returns the timestamp to look up for DivergenceCheckResponse.FirstRetained, and
+// whether a check must look it up. sourceStart is the log start offset that the source has just
+// reported.
 func RetentionCutoff(now time.Time, sourceStart int64, log LogState) (millis int64, ask bool) {
 	millis, ask = log.Retention.RetainsSince(now, log)
 	return millis, ask && sourceStart < log.Start
@@ -57,13 +58,14 @@ func (f *Follower) missingOldest() int64 {
 	return max(0, f.oldest.to-max(f.oldest.from, f.source.start))
 }
 
-// NeedsOldestRecordsCheck reports whether the log must be checked again, because it starts above the
-// source's and the last check does not cover a change of its retention.
+// NeedsOldestRecordsCheck reports whether the log must be checked again, because it starts above
+// the source's and the last check does not cover a change of its retention.
 func (f *Follower) NeedsOldestRecordsCheck(log LogState) bool {
 	return f.oldestUnverified(log) && f.IsLogVerified()
 }
 
-// oldestUnverified is like NeedsOldestRecordsCheck, but is also true while that check is in progress.
+// oldestUnverified is like NeedsOldestRecordsCheck, but is also true while that check is in
+// progress.
 func (f *Follower) oldestUnverified(log LogState) bool {
 	o := &f.oldest
 	o.outdated = o.outdated || o.retention != log.Retention

@@ -19,7 +19,8 @@ type FreezeRejections map[string]string
 // permission.
 const NeedsAlterConfigs = "the mirror's user needs AlterConfigs"
 
-// FirstTopic returns the topic that represents all rejected topics in a message. r must not be empty.
+// FirstTopic returns the topic that represents all rejected topics in a message. r must not be
+// empty.
 func (r FreezeRejections) FirstTopic() string { return slices.Min(slices.Collect(maps.Keys(r))) }
 
 // DescribeTopics describes the rejected topics for a message.

@@ -59,9 +59,9 @@ type OffsetHistory struct {
 	PastLostRecords bool // the client had read records that a recovery has discarded
 }
 
-// Classify returns the LocalGroupOffset for a position with this history. The two timestamps come from
-// the clocks of different brokers, so they are ignored for an offset that the mirror is known to
-// have copied.
+// Classify returns the LocalGroupOffset for a position with this history. The two timestamps come
+// from the clocks of different brokers, so they are ignored for an offset that the mirror is known
+// to have copied.
 func (h OffsetHistory) Classify(p group.Position) LocalGroupOffset {
 	adopted := h.AdoptedMillis != 0
 	older := adopted && h.WrittenMillis < h.AdoptedMillis
@@ -78,8 +78,8 @@ type OffsetRange struct {
 	LeaderEpoch          int32
 }
 
-// MayCommitOffset reports whether ChooseOffsetToCommit could decide to commit the source's offset. If not, the
-// caller need not ask the partition's leader for an OffsetRange.
+// MayCommitOffset reports whether ChooseOffsetToCommit could decide to commit the source's offset.
+// If not, the caller need not ask the partition's leader for an OffsetRange.
 func MayCommitOffset(source SourceGroupOffset, local LocalGroupOffset) bool {
 	switch {
 	case !local.Exists, local.Stale:

@@ -13,8 +13,8 @@ import (
 // counts as caught up only after a round that began when the partition had reached the source's
 // initial end offset.
 
-// PendingOffsetSyncs tracks which partitions are still waiting for such a round of group offset syncing. It
-// is immutable, and in the zero value all partitions are waiting.
+// PendingOffsetSyncs tracks which partitions are still waiting for such a round of group offset
+// syncing. It is immutable, and in the zero value all partitions are waiting.
 type PendingOffsetSyncs struct {
 	partitions map[partitionIncarnation]offsetsWait
 }
@@ -77,9 +77,9 @@ func (d PendingOffsetSyncs) Observe(im *metadata.Image, m *metadata.Mirror, prog
 	return now, after
 }
 
-// WouldCapGroupOffsets reports whether a partition lags so far that a round would cap its group offsets at
-// outdated positions. Once that lag is gone, the offsets are due again. They are not due while it
-// lasts, because a user may accept a constant lag, and no round could then end the wait.
+// WouldCapGroupOffsets reports whether a partition lags so far that a round would cap its group
+// offsets at outdated positions. Once that lag is gone, the offsets are due again. They are not due
+// while it lasts, because a user may accept a constant lag, and no round could then end the wait.
 func WouldCapGroupOffsets(im *metadata.Image, m *metadata.Mirror, progress ProgressMap) bool {
 	for c := range activePartitions(im, m) {
 		p := progress[c.TopicPartition]

@@ -23,8 +23,8 @@ type GroupSettings struct {
 	UsedHere bool // the group has members here, or offsets that this mirror does not manage
 }
 
-// SyncCommand returns the command that copies the settings, which sets and deletes nothing if they are
-// up to date. Each reason in skipped is about a value that is not copied.
+// SyncCommand returns the command that copies the settings, which sets and deletes nothing if they
+// are up to date. Each reason in skipped is about a value that is not copied.
 func (s GroupSettings) SyncCommand(v controller.View) (change metadata.SetConfigs, skipped []string) {
 	resource := metadata.Resource{Type: metadata.ResourceGroup, Name: s.Group}
 	local, values := v.Image.Configs(resource), s.Values.Value()

@@ -31,9 +31,9 @@ func WatchedForLateWrites(m *metadata.Mirror, now time.Time) []*metadata.MirrorT
 	})
 }
 
-// CountLateWrites counts the offsets that a topic has gained at the source since its mirroring ended,
-// including those in new partitions, but excluding those that `kctl mirror back` has sent. It
-// returns 0 if the source's leader epochs have caught up with the local ones, which jumped when
+// CountLateWrites counts the offsets that a topic has gained at the source since its mirroring
+// ended, including those in new partitions, but excluding those that `kctl mirror back` has sent.
+// It returns 0 if the source's leader epochs have caught up with the local ones, which jumped when
 // mirroring ended: that means that the source is now mirroring this cluster.
 func CountLateWrites(im *metadata.Image, t *metadata.MirrorTopic, ends []SourcePartitionOffsets) int64 {
 	late, _ := countLate(im, t, ends)
@@ -70,8 +70,8 @@ func (t TopicSelection) StoppedTopics() []*metadata.MirrorTopic {
 	})
 }
 
-// OutdatedTopicNotes returns a note for each topic of StoppedTopics that may be missing records of the
-// source.
+// OutdatedTopicNotes returns a note for each topic of StoppedTopics that may be missing records of
+// the source.
 func (t TopicSelection) OutdatedTopicNotes(source []SourceTopic, ends map[string][]SourcePartitionOffsets) (notes []kctlmsg.MirrorNote) {
 	for _, mt := range t.StoppedTopics() {
 		s, listed := FindTopic(source, mt.Name)

@@ -26,8 +26,8 @@ const (
 	maxNamed   = 5   // names in one text
 )
 
-// ObservedResources is what was observed in both clusters, as the input of FindMissingResources. A part that was not
-// inspected has its zero value.
+// ObservedResources is what was observed in both clusters, as the input of FindMissingResources. A
+// part that was not inspected has its zero value.
 type ObservedResources struct {
 	View   controller.View
 	Mirror *metadata.Mirror // a planned mirror has only a name and settings
@@ -52,8 +52,8 @@ type ObservedResources struct {
 	SchemasErr error
 }
 
-// FindMissingResources lists the resources that the source's clients will be missing in this cluster.
-// Entries that block a cutover come first.
+// FindMissingResources lists the resources that the source's clients will be missing in this
+// cluster. Entries that block a cutover come first.
 func FindMissingResources(o ObservedResources) (all []kctlmsg.UnmirroredItem) {
 	switch {
 	case o.Err != nil:

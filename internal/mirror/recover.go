@@ -20,8 +20,8 @@ type RecoveryInput struct {
 	Truncated    map[ArchiveTruncation]ArchiveTruncationResult
 }
 
-// ArchiveTruncation is a request to reduce a partition's archive in the object store to the offsets from
-// Start up to End. The archive would otherwise restore the records that a recovery removes.
+// ArchiveTruncation is a request to reduce a partition's archive in the object store to the offsets
+// from Start up to End. The archive would otherwise restore the records that a recovery removes.
 type ArchiveTruncation struct {
 	metadata.PartitionID
 	Archive    metadata.ArchivePointer
@@ -35,8 +35,8 @@ type ArchiveTruncationResult struct {
 }
 
 // Recover makes the failed partitions follow the source again, and recopies the partitions that are
-// missing the source's oldest records. RecoveryInput.lossOf determines which records that removes. A
-// topic that was recreated at the source is deleted and mirrored again, so that it gets the new
+// missing the source's oldest records. RecoveryInput.lossOf determines which records that removes.
+// A topic that was recreated at the source is deleted and mirrored again, so that it gets the new
 // topic id and loses its group offsets, as it did at the source. If the result has Truncations, it
 // changes nothing: the caller performs them, and calls Recover again.
 func (t TopicSelection) Recover(r RecoveryInput) (a Action, failed error) {
@@ -143,9 +143,9 @@ func (t TopicSelection) LocalOverrides(local *metadata.Topic) LocalOverrides {
 	return LocalOverrides{Replicas: int16(len(local.Partitions[0].Replicas)), Settings: settings}
 }
 
-// UnverifiedPartitionNotes returns a note about the first partition that its leader has yet to compare with
-// the source, or whose leader has not seen the source's log start offset in starts. It returns nil
-// if there is no such partition.
+// UnverifiedPartitionNotes returns a note about the first partition that its leader has yet to
+// compare with the source, or whose leader has not seen the source's log start offset in starts. It
+// returns nil if there is no such partition.
 func (t TopicSelection) UnverifiedPartitionNotes(progress ProgressMap, starts map[TopicPartition]int64) []kctlmsg.MirrorNote {
 	for _, mt := range t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.IsFetching() }) {
 		local, exists := t.Image.TopicByID(mt.ID)

@@ -53,7 +53,8 @@ func FindTopic(topics []SourceTopic, name string) (*SourceTopic, bool) {
 	return &topics[i], true
 }
 
-// SourceSnapshot is one snapshot of the source's topics, together with the local state to compare them with.
+// SourceSnapshot is one snapshot of the source's topics, together with the local state to compare
+// them with.
 type SourceSnapshot struct {
 	View         controller.View
 	Mirror       *metadata.Mirror
@@ -289,8 +290,8 @@ func (d *differ) noteSettings(s *SourceTopic, local config.Layers, skipped []str
 	d.weaker.add(s, d.Settings.Properties, local)
 }
 
-// IsRecreationOf reports whether the source's topic was deleted and created again since t was copied from
-// it, as far as topic ids show that.
+// IsRecreationOf reports whether the source's topic was deleted and created again since t was
+// copied from it, as far as topic ids show that.
 func (s *SourceTopic) IsRecreationOf(t *metadata.MirrorTopic) bool {
 	return !s.ID.IsZero() && !t.SourceID.IsZero() && s.ID != t.SourceID
 }

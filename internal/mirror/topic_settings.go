@@ -23,14 +23,14 @@ import (
 // the mirror topic. A number that is out of range locally is replaced by the nearest valid one, and
 // any other invalid value is skipped. Both cases are reported, and neither stops mirroring.
 //
-// config.CopyPolicyOf determines which settings are mirrored. Each value is stored together with its
-// config.ValueOrigin, so that the end of mirroring and a failback can identify the values that users
-// have chosen. The settings maps in this package hold values in that stored form.
+// config.CopyPolicyOf determines which settings are mirrored. Each value is stored together with
+// its config.ValueOrigin, so that the end of mirroring and a failback can identify the values that
+// users have chosen. The settings maps in this package hold values in that stored form.
 
 const (
-	// A cutover freezes a topic at the source by setting MaxMessageBytes to FrozenMaxMessageBytes. Only
-	// transaction markers and tiny records fit within that limit. With a smaller value, Kafka could
-	// not end a transaction.
+	// A cutover freezes a topic at the source by setting MaxMessageBytes to FrozenMaxMessageBytes.
+	// Only transaction markers and tiny records fit within that limit. With a smaller value, Kafka
+	// could not end a transaction.
 	MaxMessageBytes       = "max.message.bytes"
 	FrozenMaxMessageBytes = "78"
 
@@ -87,8 +87,8 @@ func (s Settings) copiesSetting(name string) bool {
 	return s.Properties.Match(name) && config.CopyPolicyOf(config.ScopeTopic, name).AppliesToMirror()
 }
 
-// OverwritesTopicSetting reports whether the mirror reverts a local change to the named setting of a mirror
-// topic, whatever value the source has.
+// OverwritesTopicSetting reports whether the mirror reverts a local change to the named setting of
+// a mirror topic, whatever value the source has.
 func (s Settings) OverwritesTopicSetting(name string) bool {
 	return s.copiesSetting(name) && config.CopyPolicyOf(config.ScopeTopic, name) != config.CopyIfSetAllowOverride
 }

@@ -46,8 +46,8 @@ func notMirroredNote(m *metadata.Mirror, topic string) kctlmsg.MirrorNote {
 		topic, humanize.ShellQuote(m.Name))}
 }
 
-// DeletedAfterFailoverNotes returns notes about the selected topics that were deleted here after a failover.
-// atSource has the names of the source's topics, and is nil if they are not known yet.
+// DeletedAfterFailoverNotes returns notes about the selected topics that were deleted here after a
+// failover. atSource has the names of the source's topics, and is nil if they are not known yet.
 func DeletedAfterFailoverNotes(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool) (notes []kctlmsg.MirrorNote) {
 	if m.State.MirroringEnded() {
 		return nil

@@ -35,7 +35,8 @@ type archiveParts struct {
 	builtBackups atomic.Pointer[backup.Service]
 }
 
-// reportSuspectObject reports an object that appears to be lost; see backup.Service.ReportLostObject.
+// reportSuspectObject reports an object that appears to be lost; see
+// backup.Service.ReportLostObject.
 func (a *archiveParts) reportSuspectObject(k archive.ObjectKey) {
 	if s := a.builtBackups.Load(); s != nil {
 		s.ReportLostObject(k)

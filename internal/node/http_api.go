@@ -30,7 +30,8 @@ type httpAPI struct {
 	addrs   map[string]net.Addr // addresses of the APIs' separate ports, by option name
 }
 
-// RESTAndRegistryAddrs returns the addresses of karst.rest.addr and karst.registry.addr; nil if not open.
+// RESTAndRegistryAddrs returns the addresses of karst.rest.addr and karst.registry.addr; nil if not
+// open.
 func (n *Node) RESTAndRegistryAddrs() (rest, registry net.Addr) {
 	return n.api.addrs[restOption], n.api.addrs[registryOption]
 }

@@ -83,8 +83,9 @@ func (r ACLReplacement) Admins() (before, after []string) {
 	return admins(was), admins(is)
 }
 
-// RemovedACLsNeededBy returns the removed ACLs without which the caller loses a permission to manage something.
-// They may be those of its groups or of User:*. Reading and writing records do not count.
+// RemovedACLsNeededBy returns the removed ACLs without which the caller loses a permission to
+// manage something. They may be those of its groups or of User:*. Reading and writing records do
+// not count.
 func (r ACLReplacement) RemovedACLsNeededBy(caller *kctlmsg.Caller) (needed []acl.Binding) {
 	_, after := r.sets()
 	managing := []acl.Operation{acl.Create, acl.Alter, acl.Describe, acl.AlterConfigs, acl.DescribeConfigs}
@@ -184,8 +185,8 @@ func requestWithin(b, other acl.Binding) acl.Request {
 	return q
 }
 
-// CallerIdentity returns this client's identity as the authorizer sees it, or nil if the broker does not
-// report it.
+// CallerIdentity returns this client's identity as the authorizer sees it, or nil if the broker
+// does not report it.
 func (c Client) CallerIdentity(ctx context.Context) *kctlmsg.Caller {
 	d, err := kctlmsg.CheckACL.Call(ctx, BestEffortRequestor(c.Kafka), kctlmsg.CheckACLRequest{
 		Principal: acl.WildcardPrincipal, Operation: int8(acl.Alter), ResourceType: int8(acl.Cluster), Resource: acl.ClusterResourceName,

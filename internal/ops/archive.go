@@ -26,8 +26,8 @@ func (c Client) QueryArchive(ctx context.Context, ids []int32, q kctlmsg.Describ
 	return reports, gaps
 }
 
-// QueryClusterArchive is QueryArchive for the brokers that responded to a SurveyCluster. It sends requests only if
-// some broker has an object store or reports a restore.
+// QueryClusterArchive is QueryArchive for the brokers that responded to a SurveyCluster. It sends
+// requests only if some broker has an object store or reports a restore.
 func (c Client) QueryClusterArchive(ctx context.Context, cluster health.Cluster) (health.ArchiveReports, []health.MissingInput) {
 	if !cluster.HasArchive() {
 		return nil, nil

@@ -23,9 +23,9 @@ func DescribeBalance(ctx context.Context, c Client, q kctlmsg.DescribeBalanceReq
 	return a, cmp.Or(err, a.Err())
 }
 
-// ClusterBalanceStatus asks the controller of a surveyed cluster for the status of balancing. It returns the
-// zero value if there is no controller that supports the request, and a health.MissingInput if the
-// controller does not respond.
+// ClusterBalanceStatus asks the controller of a surveyed cluster for the status of balancing. It
+// returns the zero value if there is no controller that supports the request, and a
+// health.MissingInput if the controller does not respond.
 func ClusterBalanceStatus(ctx context.Context, c Client, cluster health.Cluster) (kctlmsg.BalanceStatus, []health.MissingInput) {
 	if cluster.Nodes[cluster.Controller].LogBytes == nil || len(cluster.Brokers) < 2 {
 		return kctlmsg.BalanceStatus{}, nil
@@ -33,7 +33,8 @@ func ClusterBalanceStatus(ctx context.Context, c Client, cluster health.Cluster)
 	return ControllerBalanceStatus(ctx, c, cluster.Controller)
 }
 
-// ControllerBalanceStatus is ClusterBalanceStatus for a controller that is known to support the request.
+// ControllerBalanceStatus is ClusterBalanceStatus for a controller that is known to support the
+// request.
 func ControllerBalanceStatus(ctx context.Context, c Client, controller int32) (kctlmsg.BalanceStatus, []health.MissingInput) {
 	// The timeout is doubled because the controller queries other brokers before it responds.
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout)

@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// BestEffortRequestor returns a requestor for data that an operation can do without, such as the sizes in a
-// list of topics. It first fetches the user's authorized operations (KIP-430), and fails a
-// forbidden request without sending it. The audit log thus contains only denials of what the user
+// BestEffortRequestor returns a requestor for data that an operation can do without, such as the
+// sizes in a list of topics. It first fetches the user's authorized operations (KIP-430), and fails
+// a forbidden request without sending it. The audit log thus contains only denials of what the user
 // has actually attempted. A flag in the request would save the round trip, but any client could use
 // it to hide its denials.
 //
@@ -23,8 +23,8 @@ import (
 // cluster, or required it in the previous release.
 func BestEffortRequestor(to kmsg.Requestor) kmsg.Requestor { return optional{to} }
 
-// BestEffort returns a client that sends its queries through BestEffortRequestor. It is for a caller that can
-// do without the result of an operation which other callers need.
+// BestEffort returns a client that sends its queries through BestEffortRequestor. It is for a
+// caller that can do without the result of an operation which other callers need.
 func (c Client) BestEffort() Client {
 	c.optional = true
 	return c
@@ -111,10 +111,10 @@ func aclResourceOfConfig(r kmsg.DescribeConfigsRequestResource) (_ acl.ResourceT
 	return acl.Cluster, acl.ClusterResourceName, kerr.ClusterAuthorizationFailed.Code
 }
 
-// ForbiddenResources returns the resources on which the user is known not to have a permission. It can check
-// the cluster, and topics or groups that the user may describe. If the broker does not report the
-// authorized operations, nothing counts as forbidden. Without Describe on the cluster, brokers
-// report no other permission on the cluster either.
+// ForbiddenResources returns the resources on which the user is known not to have a permission. It
+// can check the cluster, and topics or groups that the user may describe. If the broker does not
+// report the authorized operations, nothing counts as forbidden. Without Describe on the cluster,
+// brokers report no other permission on the cluster either.
 func ForbiddenResources(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.ResourceType, names ...string,
 ) map[string]bool {
 	forbidden := map[string]bool{}

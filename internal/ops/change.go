@@ -75,8 +75,8 @@ type Change struct {
 	// Running reports whether the brokers are still working on the change after Apply, as during a
 	// reassignment.
 	Running func() bool
-	// NoTimeout exempts the steps from ChangeRunner.Timeout. They may take hours, and set the timeouts of
-	// their own requests.
+	// NoTimeout exempts the steps from ChangeRunner.Timeout. They may take hours, and set the
+	// timeouts of their own requests.
 	NoTimeout bool
 }
 
@@ -108,8 +108,8 @@ func ChangeWithDryRun(send func(ctx context.Context, dry bool) error, confirm Ch
 }
 
 // PartialFailure marks the error of a step that has succeeded for some of its items, so that the
-// ChangeRunner still confirms those items and returns their status. It returns err unchanged if no item
-// has succeeded.
+// ChangeRunner still confirms those items and returns their status. It returns err unchanged if no
+// item has succeeded.
 func PartialFailure(succeeded int, err error) error {
 	if err == nil || succeeded == 0 {
 		return err
@@ -136,7 +136,8 @@ func (c Client) PrecheckResult(items int, rejections []error) error {
 // ErrNotApproved is wrapped by the error of a change that the user has not approved.
 var ErrNotApproved = errors.New("nothing was changed")
 
-// ChangeRunner executes changes. kctl configures one from a command's flags, and the console from a form.
+// ChangeRunner executes changes. kctl configures one from a command's flags, and the console from a
+// form.
 type ChangeRunner struct {
 	DryRun, Approved, NoWait bool
 	// Timeout applies separately to planning and to the remaining steps, so that time spent at the

@@ -26,9 +26,9 @@ func (e *NoResponseError) Error() string {
 
 func (e *NoResponseError) Unwrap() []error { return e.Causes }
 
-// SurveyCluster asks all brokers concurrently to describe themselves and the cluster, and keeps the newest
-// description of the cluster. An unresponsive broker delays it until the cluster has fenced that
-// broker, and by at most ResponseTimeout. If brokers of several clusters respond, the result
+// SurveyCluster asks all brokers concurrently to describe themselves and the cluster, and keeps the
+// newest description of the cluster. An unresponsive broker delays it until the cluster has fenced
+// that broker, and by at most ResponseTimeout. If brokers of several clusters respond, the result
 // describes the cluster of the first seed broker, and has its Split field set.
 func (c Client) SurveyCluster(ctx context.Context) (health.Cluster, error) {
 	sv := &survey{c: c, responses: make(chan surveyResponse)}

@@ -184,7 +184,8 @@ func OverriddenConfigRows(rows []ConfigRow) []ConfigRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(r ConfigRow) bool { return r.Source != r.Resource.Source() })
 }
 
-// CanonicalConfigValue converts a valid value of a known option, such as "7d", to Kafka's form. Other values are left for the broker to validate.
+// CanonicalConfigValue converts a valid value of a known option, such as "7d", to Kafka's form.
+// Other values are left for the broker to validate.
 func CanonicalConfigValue(scope config.Scope, name, value string) string {
 	if o, ok := config.Lookup(scope, name); ok {
 		if v, err := o.Canonical(value); err == nil {

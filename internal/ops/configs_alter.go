@@ -24,8 +24,8 @@ type ConfigAlteration struct {
 	Status   string
 }
 
-// DeletesUnknownSetting reports whether the change deletes a setting that does not exist for its resource
-// type. It is always false for brokers, which accept any setting for the sake of plug-ins.
+// DeletesUnknownSetting reports whether the change deletes a setting that does not exist for its
+// resource type. It is always false for brokers, which accept any setting for the sake of plug-ins.
 func (a ConfigAlteration) DeletesUnknownSetting() bool {
 	scope := a.Resource.Scope()
 	_, known := config.Lookup(scope, a.Key)

@@ -16,8 +16,8 @@ import (
 // ConfigExplanation describes a setting and its value for display.
 type ConfigExplanation struct {
 	// Display is the value in a suitable unit, such as "7 days" or "no limit", or else the raw
-	// value. Input is the text for an input field: Display if ToKafkaConfigValue parses that to exactly the
-	// same value, and otherwise the raw value.
+	// value. Input is the text for an input field: Display if ToKafkaConfigValue parses that to
+	// exactly the same value, and otherwise the raw value.
 	Display, Input string
 	Doc            string
 	Choices        []string // the allowed values, if there are only a few
@@ -112,9 +112,9 @@ func formatDuration(ms int64) (words string, exact bool) {
 // durationTerm matches a number with a unit of time that is spelled out.
 var durationTerm = lazyregexp.New(`(?i)([\d.]+) *(millisecond|second|minute|hour|day|week|year)s?\b *`)
 
-// ToKafkaConfigValue converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to the
-// text that Kafka's brokers accept. Unlike CanonicalConfigValue, it keeps the digits of a decimal
-// number, as the broker does. A value that it cannot parse is returned unchanged.
+// ToKafkaConfigValue converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to
+// the text that Kafka's brokers accept. Unlike CanonicalConfigValue, it keeps the digits of a
+// decimal number, as the broker does. A value that it cannot parse is returned unchanged.
 func ToKafkaConfigValue(scope config.Scope, name, value string) string {
 	o, known := config.Lookup(scope, name)
 	if !known {

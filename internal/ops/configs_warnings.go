@@ -27,8 +27,8 @@ func limitsRetention(a ConfigAlteration) bool {
 	return (a.Key == "retention.ms" || a.Key == "retention.bytes") && a.To != nil && !strings.HasPrefix(*a.To, "-")
 }
 
-// WarnOfIneffectiveConfigs warns of topic settings that the brokers accept, but that do not have the effect
-// that their values suggest.
+// WarnOfIneffectiveConfigs warns of topic settings that the brokers accept, but that do not have
+// the effect that their values suggest.
 func (c Client) WarnOfIneffectiveConfigs(ctx context.Context, changes []ConfigAlteration) {
 	var names []string
 	for _, a := range changes {

@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/internal/ops/health"
 )
 
-// DiagnosticsBundle is a diagnostics archive for a bug report. Users send it outside their organization, so it
-// is built from an allowlist of fields; nothing is copied whole and redacted afterwards. That is
-// why it contains no broker files, logs or heap profiles.
+// DiagnosticsBundle is a diagnostics archive for a bug report. Users send it outside their
+// organization, so it is built from an allowlist of fields; nothing is copied whole and redacted
+// afterwards. That is why it contains no broker files, logs or heap profiles.
 type DiagnosticsBundle struct {
 	Parts   []BundlePart
 	Missing []health.MissingInput
@@ -27,8 +27,8 @@ type BundlePart struct {
 	text      []byte
 }
 
-// AddBundlePart adds value to the bundle as a JSON file, and notes err. A part can have both a value and
-// an error, and is then incomplete.
+// AddBundlePart adds value to the bundle as a JSON file, and notes err. A part can have both a
+// value and an error, and is then incomplete.
 func AddBundlePart[T any](b *DiagnosticsBundle, name, doc string, value T, err error) {
 	text, encodeErr := json.MarshalIndent(value, "", "  ")
 	if err = errors.Join(err, encodeErr); err != nil {

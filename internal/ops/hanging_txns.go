@@ -109,8 +109,9 @@ func (c Client) findRemainingHanging(ctx context.Context, led map[int32]kadm.Top
 	return found, err
 }
 
-// HangingTxnSearch finds hanging transactions from outside the leaders (KIP-664). Its two sources are
-// functions, so that a caller inside a broker can read the metadata in place of the coordinators.
+// HangingTxnSearch finds hanging transactions from outside the leaders (KIP-664). Its two sources
+// are functions, so that a caller inside a broker can read the metadata in place of the
+// coordinators.
 type HangingTxnSearch struct {
 	// Producers has the contract of Client.Producers.
 	Producers func(kadm.TopicsSet) ([]kadm.DescribedProducer, error)

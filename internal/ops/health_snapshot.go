@@ -22,8 +22,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// GatherHealthSnapshot builds the snapshot that the given health checks need, starting from the result of SurveyCluster.
-// The parameter cluster is empty for Apache Kafka.
+// GatherHealthSnapshot builds the snapshot that the given health checks need, starting from the
+// result of SurveyCluster. The parameter cluster is empty for Apache Kafka.
 func (c Client) GatherHealthSnapshot(ctx context.Context, cluster health.Cluster, checks []health.Check) (*health.Snapshot, error) {
 	if cluster.Source != "" && cluster.CountBrokersInState("no answer") > 0 { // the client might wait for that broker
 		near, err := c.Derive(kgo.SeedBrokers(cluster.Source))
@@ -129,9 +129,9 @@ func (f topicFailures) add(topic string, code int16) {
 	}
 }
 
-// GatherRecheckSnapshot gathers a second snapshot into s.Recheck if a check needs one to rule out a transient
-// problem. That takes up to two seconds and another SurveyCluster. If it fails, the checks use the first
-// snapshot, which gets a health.MissingInput.
+// GatherRecheckSnapshot gathers a second snapshot into s.Recheck if a check needs one to rule out a
+// transient problem. That takes up to two seconds and another SurveyCluster. If it fails, the
+// checks use the first snapshot, which gets a health.MissingInput.
 func (c Client) GatherRecheckSnapshot(ctx context.Context, s *health.Snapshot, checks []health.Check) {
 	delay := s.RecheckDelay(checks)
 	if delay == 0 {

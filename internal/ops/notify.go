@@ -109,8 +109,8 @@ func (c Client) AcceptFindingsChange(entries []string, undo bool) Change {
 	})
 }
 
-// UnmatchedAcceptedFindings returns those of the entries for a finding id that match no current finding,
-// which suggests a mistyped subject. It returns none if the findings cannot be determined.
+// UnmatchedAcceptedFindings returns those of the entries for a finding id that match no current
+// finding, which suggests a mistyped subject. It returns none if the findings cannot be determined.
 func (c Client) UnmatchedAcceptedFindings(ctx context.Context, id string, entries []string) []string {
 	checks := health.ChecksForAcceptedID(id)
 	if len(checks) == 0 { // only `kctl doctor` runs this check

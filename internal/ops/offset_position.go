@@ -52,8 +52,8 @@ type Position struct {
 // timeForm matches the beginning of an age with a unit, an ISO date or an HTTP date.
 var timeForm = lazyregexp.New(`^(@|now$|-[\d.]+ *\pL|\d{4}-\d\d-|[A-Z][a-z]{2}, )`)
 
-// IsTimePosition reports whether a position is written as a time, valid or not. The @ is required only
-// before a number of milliseconds, which would otherwise be an offset.
+// IsTimePosition reports whether a position is written as a time, valid or not. The @ is required
+// only before a number of milliseconds, which would otherwise be an offset.
 func IsTimePosition(position string) bool { return timeForm().MatchString(position) }
 
 func ParsePosition(s string) (Position, error) {
@@ -116,7 +116,8 @@ type LogRange struct {
 // FailoverTimeout is how long commands wait for a leader change.
 const FailoverTimeout = 10 * time.Second
 
-// LogRanges returns the start and end offsets of the topics' partitions, sorted. It retries during leader changes.
+// LogRanges returns the start and end offsets of the topics' partitions, sorted. It retries during
+// leader changes.
 func (c Client) LogRanges(ctx context.Context, topics []string,
 	isolation kgo.IsolationLevel,
 ) (out []LogRange, err error) {
@@ -136,8 +137,8 @@ func retryFailover(ctx context.Context, timeout time.Duration, ask func() error)
 	return Retry{Retriable: changing, Backoff: 20 * time.Millisecond, maxBackoff: 250 * time.Millisecond, Timeout: timeout}.Do(ctx, ask)
 }
 
-// IsBrokerUnreachable reports whether a request failed because its broker is unreachable. The metadata
-// still lists a killed broker for a moment.
+// IsBrokerUnreachable reports whether a request failed because its broker is unreachable. The
+// metadata still lists a killed broker for a moment.
 func IsBrokerUnreachable(err error) bool {
 	if errors.As(err, new(*net.DNSError)) {
 		return false // a wrong advertised name, which waiting does not fix
@@ -146,8 +147,8 @@ func IsBrokerUnreachable(err error) bool {
 	return unanswered || errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF)
 }
 
-// RetryIfBrokerUnreachable repeats a request that goes to several brokers until a dead broker has left the
-// metadata. It leaves half of --timeout for the rest of the command.
+// RetryIfBrokerUnreachable repeats a request that goes to several brokers until a dead broker has
+// left the metadata. It leaves half of --timeout for the rest of the command.
 func RetryIfBrokerUnreachable[T any](ctx context.Context, c Client, ask func() (T, error)) (result T, err error) {
 	failover := Retry{Retriable: IsBrokerUnreachable, Backoff: 100 * time.Millisecond, Timeout: min(c.Timeout/2, FailoverTimeout)}
 	err = failover.Do(ctx, func() error {
@@ -200,7 +201,8 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 	return out, nil
 }
 
-// ResolvePosition returns an offset for each partition that the position covers. The offset may be outside the log.
+// ResolvePosition returns an offset for each partition that the position covers. The offset may be
+// outside the log.
 func (c Client) ResolvePosition(ctx context.Context, p Position, logs []LogRange) (map[TopicPartition]int64, error) {
 	for _, partition := range p.repeated {
 		c.Warn("you specified partition %d more than once; only the last value is used", partition)

@@ -4,8 +4,8 @@
 // prints nothing.
 //
 // A read-only operation returns data. An operation that modifies the cluster returns a Change,
-// which a ChangeRunner executes: it shows what would be lost, prompts for approval, applies the change,
-// and waits until the effect is visible on every broker.
+// which a ChangeRunner executes: it shows what would be lost, prompts for approval, applies the
+// change, and waits until the effect is visible on every broker.
 //
 // The package also has the building blocks of such operations:
 //   - SplitIntoChunks splits a request whose size grows with the cluster.

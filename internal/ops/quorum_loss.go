@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// quorumCheckInterval is how long a request may run before RunUnlessQuorumLost checks that most voters are
-// alive.
+// quorumCheckInterval is how long a request may run before RunUnlessQuorumLost checks that most
+// voters are alive.
 const quorumCheckInterval = time.Second
 
 // RunUnlessQuorumLost calls ask, and cancels it once a majority of the voters is unavailable. Their
@@ -50,9 +50,9 @@ func RunUnlessQuorumLost(ctx context.Context, c Client, what string, ask func(co
 	return err
 }
 
-// StaleMetadataWarning returns a warning if the brokers' metadata may be out of date because the cluster
-// has no controller. It returns "" if the seed brokers know a controller, or if none responds. It
-// needs no permission, and in a healthy cluster costs one small request to each seed.
+// StaleMetadataWarning returns a warning if the brokers' metadata may be out of date because the
+// cluster has no controller. It returns "" if the seed brokers know a controller, or if none
+// responds. It needs no permission, and in a healthy cluster costs one small request to each seed.
 func (c Client) StaleMetadataWarning(ctx context.Context) string {
 	brief, cancel := context.WithTimeout(ctx, quorumCheckInterval)
 	defer cancel()
@@ -67,8 +67,8 @@ func (c Client) StaleMetadataWarning(ctx context.Context) string {
 	return sn.StaleDataWarning()
 }
 
-// DetectSplitCluster asks each seed broker for its cluster id, and returns nil if they agree. It needs no
-// permission, and works with Apache Kafka too.
+// DetectSplitCluster asks each seed broker for its cluster id, and returns nil if they agree. It
+// needs no permission, and works with Apache Kafka too.
 func (c Client) DetectSplitCluster(ctx context.Context) health.ClusterIDMismatch {
 	if len(c.Seeds) < 2 {
 		return nil

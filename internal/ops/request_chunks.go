@@ -22,8 +22,9 @@ const (
 	itemBytes     = 100 // the overhead of an item, in addition to its strings
 )
 
-// SplitIntoChunks splits a list into one chunk for each request. size returns the length of an item's
-// strings in bytes. An empty list yields one empty chunk, because it often requests everything.
+// SplitIntoChunks splits a list into one chunk for each request. size returns the length of an
+// item's strings in bytes. An empty list yields one empty chunk, because it often requests
+// everything.
 func SplitIntoChunks[T any](items []T, size func(T) int) (chunks [][]T) {
 	from, bytes := 0, 0
 	for i, item := range items {
@@ -39,8 +40,8 @@ func SplitIntoChunks[T any](items []T, size func(T) int) (chunks [][]T) {
 // NameWireSize is the size function of SplitIntoChunks for a list of names.
 func NameWireSize(name string) int { return len(name) }
 
-// RequestInChunks calls a kadm method for each chunk of a list of names, and merges the results. Like
-// kadm, it returns partial results together with an error, which is the first that occurred.
+// RequestInChunks calls a kadm method for each chunk of a list of names, and merges the results.
+// Like kadm, it returns partial results together with an error, which is the first that occurred.
 func RequestInChunks[M ~map[string]V, V any](ctx context.Context, ask func(context.Context, ...string) (M, error),
 	names []string,
 ) (M, error) {
@@ -87,8 +88,8 @@ func (c Client) FetchGroupOffsets(ctx context.Context, groups []string) kadm.Fet
 	return all
 }
 
-// ChunkingRequestor returns a requestor that splits the list in a read-only request with SplitIntoChunks, and merges
-// the responses. If one chunk fails, the whole request fails.
+// ChunkingRequestor returns a requestor that splits the list in a read-only request with
+// SplitIntoChunks, and merges the responses. If one chunk fails, the whole request fails.
 func ChunkingRequestor(to kmsg.Requestor) kmsg.Requestor { return chunkedRequestor(to.Request) }
 
 type chunkedRequestor func(context.Context, kmsg.Request) (kmsg.Response, error)
@@ -128,7 +129,8 @@ func (send chunkedRequestor) Request(ctx context.Context, req kmsg.Request) (kms
 	return send(ctx, req)
 }
 
-// TopicWireSize returns the size of a topic with the given number of partitions, for SplitIntoChunks.
+// TopicWireSize returns the size of a topic with the given number of partitions, for
+// SplitIntoChunks.
 func TopicWireSize(name string, partitions int) int { return len(name) + itemBytes*max(0, partitions) }
 
 // PartitionChunks is SplitIntoChunks for a set of partitions. It never splits a topic.

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// TopicProducers lists the producer clients that have written to some topics, based on the counters that
-// each broker has kept since its startup.
+// TopicProducers lists the producer clients that have written to some topics, based on the counters
+// that each broker has kept since its startup.
 type TopicProducers struct {
 	// ByTopic lists the most recently active writers first. It is nil if no broker has responded.
 	ByTopic map[string][]kctlmsg.ProducerStats
@@ -20,8 +20,8 @@ type TopicProducers struct {
 	Missing []string
 }
 
-// TopicProducers asks brokers for the writers of topics. brokers should include all that host a replica,
-// since any of them may have been a leader.
+// TopicProducers asks brokers for the writers of topics. brokers should include all that host a
+// replica, since any of them may have been a leader.
 func (c Client) TopicProducers(ctx context.Context, brokers []int32, topics ...string) (out TopicProducers) {
 	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
 	responses, errs := queryEach(ctx, brokers, func(ctx context.Context, id int32) (kctlmsg.ProducerStatsResponse, error) {

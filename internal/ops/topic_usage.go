@@ -55,8 +55,8 @@ func (u *TopicUsage) LastWriteText(now time.Time) string {
 // FormatAge formats an age. A negative age, which comes from another machine's clock, counts as 0.
 func FormatAge(age time.Duration) string { return humanize.Duration(max(0, age)) + " ago" }
 
-// KnownGroupCount returns the number of groups, which is a lower bound if some may be missing. A lower
-// bound of 0 is meaningless, so it returns -1 instead.
+// KnownGroupCount returns the number of groups, which is a lower bound if some may be missing. A
+// lower bound of 0 is meaningless, so it returns -1 instead.
 func (u *TopicUsage) KnownGroupCount() int64 {
 	if u.GroupCount == 0 && len(u.GroupsMissing) > 0 {
 		return -1
@@ -104,8 +104,9 @@ type TopicUsageQuery struct {
 	GroupNames bool
 }
 
-// TopicUsage asks the brokers for the usage of topics, and returns an entry for each topic. If a broker
-// does not support the request, supported is false, and the groups of that broker are missing.
+// TopicUsage asks the brokers for the usage of topics, and returns an entry for each topic. If a
+// broker does not support the request, supported is false, and the groups of that broker are
+// missing.
 func (c Client) TopicUsage(ctx context.Context, q TopicUsageQuery) (all map[string]*TopicUsage, supported bool) {
 	all, supported = make(map[string]*TopicUsage, len(q.Partitions)), true
 	var undated []string

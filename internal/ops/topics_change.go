@@ -42,8 +42,8 @@ func (c Client) PartitionAddition(topics []kmsg.CreatePartitionsRequestTopic, on
 	})
 }
 
-// TopicDeletion returns the steps of a topic deletion; configops.DeleteTopicsChange adds the losses.
-// undeletable returns the result of UndeletableTopics for the topics.
+// TopicDeletion returns the steps of a topic deletion; configops.DeleteTopicsChange adds the
+// losses. undeletable returns the result of UndeletableTopics for the topics.
 func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, undeletable func() ([]TopicOutcome, error),
 	onOutcome func(TopicOutcome) error,
 ) Change {

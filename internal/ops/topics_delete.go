@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// WithoutInternalTopics removes the topics that a deletion by pattern must not include: internal topics,
-// the topic of Karst's schema registry, and the default topic of a schema registry even if another
-// registry uses it.
+// WithoutInternalTopics removes the topics that a deletion by pattern must not include: internal
+// topics, the topic of Karst's schema registry, and the default topic of a schema registry even if
+// another registry uses it.
 func WithoutInternalTopics(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic,
 ) ([]kmsg.MetadataResponseTopic, error) {
 	owned, err := c.TopicConfigValues(ctx, config.RegistryOwnerKey, namesOf(topics)...)
@@ -25,9 +25,9 @@ func WithoutInternalTopics(ctx context.Context, c Client, topics []kmsg.Metadata
 	}), err
 }
 
-// UndeletableTopics returns the outcomes of the topics that brokers will not delete. It emulates a dry
-// run, which DeleteTopics does not support. Settings that the user may not see are assumed to allow
-// the deletion.
+// UndeletableTopics returns the outcomes of the topics that brokers will not delete. It emulates a
+// dry run, which DeleteTopics does not support. Settings that the user may not see are assumed to
+// allow the deletion.
 func UndeletableTopics(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) ([]TopicOutcome, error) {
 	owned, err := c.TopicConfigValues(ctx, config.RegistryOwnerKey, namesOf(topics)...)
 	if err != nil {
@@ -85,7 +85,8 @@ func (c Client) isKarst(ctx context.Context) bool {
 	return slices.Contains(keys, kctlmsg.GroupLags.Key())
 }
 
-// ErrTopicRecreated is the outcome for a topic that no longer has the id with which a change was planned.
+// ErrTopicRecreated is the outcome for a topic that no longer has the id with which a change was
+// planned.
 var ErrTopicRecreated = operr.WithMessage(kerr.UnknownTopicOrPartition,
 	"the topic was deleted or recreated after the change was planned")
 

@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// TopicConfigValues returns the value of one setting for each topic that has it, and whose settings the
-// user may see.
+// TopicConfigValues returns the value of one setting for each topic that has it, and whose settings
+// the user may see.
 func (c Client) TopicConfigValues(ctx context.Context, setting string, topics ...string) (map[string]string, error) {
 	if len(topics) == 0 {
 		return nil, nil
@@ -36,9 +36,9 @@ func (c Client) TopicConfigValues(ctx context.Context, setting string, topics ..
 	return values, nil
 }
 
-// TopicProtection determines which of the topics are protected. It is for the requests that have no dry
-// run or no error message. A topic counts as unprotected if the brokers do not report the setting,
-// also after an error.
+// TopicProtection determines which of the topics are protected. It is for the requests that have no
+// dry run or no error message. A topic counts as unprotected if the brokers do not report the
+// setting, also after an error.
 func (c Client) TopicProtection(ctx context.Context, topics ...string) (controller.TopicProtection, error) {
 	values, err := c.TopicConfigValues(ctx, config.ProtectedTopicsKey, topics...)
 	return func(topic string) bool { return values[topic] == "true" }, err

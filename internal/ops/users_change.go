@@ -173,8 +173,8 @@ func (c Client) UserDeletion(user string, have Credentials, result *Revocation, 
 	}, nil
 }
 
-// ParseRevokeRequest parses the name of a user to revoke. It rejects a name that probably matches no
-// user, because the change would report "done" and leave the intended user connected.
+// ParseRevokeRequest parses the name of a user to revoke. It rejects a name that probably matches
+// no user, because the change would report "done" and leave the intended user connected.
 func ParseRevokeRequest(given string, undo bool) (kctlmsg.RevokePrincipalRequest, error) {
 	name, err := ParseUserName(given)
 	q := kctlmsg.RevokePrincipalRequest{Principal: "User:" + name, Undo: undo}

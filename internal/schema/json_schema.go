@@ -14,12 +14,12 @@ type JSONSchema interface {
 	EncodeProxyKey(json []byte) (Payload, error)
 }
 
-// MaxRegexMatchTime is the time allowed for backtracking patterns, in addition to the allowance that
-// each record gets for its size.
+// MaxRegexMatchTime is the time allowed for backtracking patterns, in addition to the allowance
+// that each record gets for its size.
 const MaxRegexMatchTime = time.Second
 
-// RegexTimeBudget limits the time spent on backtracking patterns, whose steps cannot be counted. The
-// records of a request share one budget, so many slow matches exhaust it just as one very slow
+// RegexTimeBudget limits the time spent on backtracking patterns, whose steps cannot be counted.
+// The records of a request share one budget, so many slow matches exhaust it just as one very slow
 // match does.
 type RegexTimeBudget struct {
 	Now   func() time.Time

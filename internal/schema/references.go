@@ -17,13 +17,13 @@ type Import struct {
 	Text string
 }
 
-// ReferenceLookup returns the text and the references of a referenced version. If the registry has contexts,
-// the subjects of the returned references must be qualified with their context.
+// ReferenceLookup returns the text and the references of a referenced version. If the registry has
+// contexts, the subjects of the returned references must be qualified with their context.
 type ReferenceLookup func(Reference) (text string, references []Reference, err error)
 
-// ResolveReferences returns all directly and indirectly referenced schemas, each after its own dependencies.
-// Each name appears only once, so reference cycles terminate. A direct reference takes precedence
-// over an indirect one of the same name.
+// ResolveReferences returns all directly and indirectly referenced schemas, each after its own
+// dependencies. Each name appears only once, so reference cycles terminate. A direct reference
+// takes precedence over an indirect one of the same name.
 func ResolveReferences(references []Reference, lookup ReferenceLookup) ([]Import, error) {
 	r := resolver{lookup: lookup, direct: map[string]Reference{}, seen: map[string]bool{}}
 	for _, ref := range references {

@@ -78,8 +78,8 @@ type Schema interface {
 	Validate(Payload) error
 }
 
-// StandardJSONEncoder is a Schema whose format specifies its own JSON encoding, which differs from the
-// JSON that Encode accepts.
+// StandardJSONEncoder is a Schema whose format specifies its own JSON encoding, which differs from
+// the JSON that Encode accepts.
 type StandardJSONEncoder interface {
 	EncodeStandard(json []byte) (Payload, error)
 }
@@ -96,8 +96,8 @@ type EquivalenceFinder interface {
 	ClosestText(texts []string, normalize bool) int
 }
 
-// CompatibilityWarner is a Schema that can detect changes which alter data or make it unreadable, but
-// which CheckCanRead accepts because Confluent's registry does.
+// CompatibilityWarner is a Schema that can detect changes which alter data or make it unreadable,
+// but which CheckCanRead accepts because Confluent's registry does.
 type CompatibilityWarner interface {
 	// Warnings describes what may go wrong when this schema reads data written with earlier.
 	// CheckCanRead must have accepted the pair.
@@ -112,8 +112,8 @@ type MessageIndexChecker interface {
 	IndexMismatches() []string
 }
 
-// MultiMessageSchema is a Schema that defines several message types, as Protobuf does. It can decode a
-// record that has no frame if the caller knows the name of the record's message.
+// MultiMessageSchema is a Schema that defines several message types, as Protobuf does. It can
+// decode a record that has no frame if the caller knows the name of the record's message.
 type MultiMessageSchema interface {
 	// Messages returns the full names of the messages, each followed by those nested in it. The
 	// messages of imported files come last.
@@ -142,13 +142,13 @@ type PartialDecoder interface {
 	OpaqueBytes(Payload) ([][]byte, error)
 }
 
-// UnknownFieldsKey is the key under which the JSON of a PartialDecoder lists the fields and types that
-// the schema does not define. Encode rejects it, so that editing and resending the JSON cannot lose
-// that data.
+// UnknownFieldsKey is the key under which the JSON of a PartialDecoder lists the fields and types
+// that the schema does not define. Encode rejects it, so that editing and resending the JSON cannot
+// lose that data.
 const UnknownFieldsKey = "@unknown"
 
-// TextForm is a way to print a schema. The values of TextFormResolved and TextFormSerialized are those of the
-// API's "format" parameter.
+// TextForm is a way to print a schema. The values of TextFormResolved and TextFormSerialized are
+// those of the API's "format" parameter.
 type TextForm string
 
 // The forms.
@@ -157,8 +157,8 @@ const (
 	TextFormStored TextForm = ""
 	// TextFormNormalized is the text that the registry stores with normalize=true.
 	TextFormNormalized TextForm = "normalized"
-	// TextFormLossy is Avro without the parts that Confluent's registry drops when it normalizes. It is
-	// used only to look up schemas that Confluent's registry has stored.
+	// TextFormLossy is Avro without the parts that Confluent's registry drops when it normalizes.
+	// It is used only to look up schemas that Confluent's registry has stored.
 	TextFormLossy TextForm = "lossy"
 	// TextFormResolved is Avro with its references inlined.
 	TextFormResolved TextForm = "resolved"
@@ -166,8 +166,8 @@ const (
 	TextFormSerialized TextForm = "serialized"
 )
 
-// CompatibilityPolicy is the value of the compatibilityPolicy setting. Only JSON Schema uses it; "" means
-// PolicyStrict.
+// CompatibilityPolicy is the value of the compatibilityPolicy setting. Only JSON Schema uses it; ""
+// means PolicyStrict.
 type CompatibilityPolicy string
 
 // The values of CompatibilityPolicy.

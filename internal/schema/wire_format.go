@@ -19,7 +19,8 @@ const (
 	magicGUID = 1 // a 16-byte GUID follows
 )
 
-// ErrNoSchemaID is returned for a key or value that has no schema id, in either a prefix or a header.
+// ErrNoSchemaID is returned for a key or value that has no schema id, in either a prefix or a
+// header.
 var ErrNoSchemaID = errors.New("the data does not start with a schema id (magic byte 0 followed by a 4-byte id), and no " +
 	"record header contains a schema id")
 
@@ -47,8 +48,9 @@ type Frame struct {
 	inHeader bool
 }
 
-// ParseFrame parses the frame of a key or value. header is the value of KeySchemaIDHeader or ValueSchemaIDHeader,
-// or nil; it takes precedence over a prefix. ParseFrame does not allocate unless it fails.
+// ParseFrame parses the frame of a key or value. header is the value of KeySchemaIDHeader or
+// ValueSchemaIDHeader, or nil; it takes precedence over a prefix. ParseFrame does not allocate
+// unless it fails.
 func ParseFrame(header, data []byte) (Frame, error) {
 	f, id := Frame{data: data, inHeader: len(header) > 0}, data
 	if f.inHeader {

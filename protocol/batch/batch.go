@@ -52,8 +52,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // HeaderSize bytes and panic on less.
 type Batch []byte
 
-// SplitFirst cuts the first whole batch off p. The error is ErrTruncated when p ends inside that batch (or is empty), and a
-// *CorruptError when its length or magic is impossible. The CRC is verified by Check.
+// SplitFirst cuts the first whole batch off p. The error is ErrTruncated when p ends inside that
+// batch (or is empty), and a *CorruptError when its length or magic is impossible. The CRC is
+// verified by Check.
 func SplitFirst(p []byte) (b Batch, rest []byte, err error) {
 	if len(p) < overhead {
 		return nil, p, ErrTruncated

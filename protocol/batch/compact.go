@@ -16,10 +16,10 @@ type FilterOptions struct {
 	MaxDecompressedBytes int
 }
 
-// FilterRecords returns a new batch with only the kept records of b. Offsets, producer, sequence, codec, attributes and record
-// timestamps are unchanged (Kafka: MemoryRecords.filterTo). The base offset and last offset delta stay even if the first or
-// last record is removed. If no record is kept, the result equals that of WithoutRecords. Errors are *InvalidError and
-// *TooLargeError.
+// FilterRecords returns a new batch with only the kept records of b. Offsets, producer, sequence,
+// codec, attributes and record timestamps are unchanged (Kafka: MemoryRecords.filterTo). The base
+// offset and last offset delta stay even if the first or last record is removed. If no record is
+// kept, the result equals that of WithoutRecords. Errors are *InvalidError and *TooLargeError.
 func FilterRecords(b Batch, k FilterOptions) (Batch, error) {
 	base := b.BaseTimestamp()
 	horizon, has := b.DeleteHorizon()

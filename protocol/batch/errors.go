@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// ErrTruncated indicates that the bytes end inside a batch. The caller should read more, or truncate
-// the tail.
+// ErrTruncated indicates that the bytes end inside a batch. The caller should read more, or
+// truncate the tail.
 var ErrTruncated = errors.New("batch is truncated")
 
 // ErrMissingProducerEpoch rejects a batch that has a producer id but no producer epoch (Kafka:

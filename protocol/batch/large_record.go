@@ -5,12 +5,12 @@ import "hash/crc32"
 // A compressed batch of a few kilobytes can hold a record of 2 GiB. The broker's background work
 // therefore streams a large record in chunks, and keeps only its key in memory.
 
-// MaxUnchunkedRecordBytes is the size up to which a record is read whole, because reading it in chunks
-// would save little.
+// MaxUnchunkedRecordBytes is the size up to which a record is read whole, because reading it in
+// chunks would save little.
 const MaxUnchunkedRecordBytes = 1 << 20
 
-// NextWithSizeLimit is Next, but a record above limit bytes is returned without its content: it has no
-// headers, and its value is empty unless it is null.
+// NextWithSizeLimit is Next, but a record above limit bytes is returned without its content: it has
+// no headers, and its value is empty unless it is null.
 func (r *Reader) NextWithSizeLimit(limit int) bool {
 	size, ok := r.nextSize()
 	if !ok || size <= limit {
@@ -30,11 +30,12 @@ func (r *Reader) NextWithSizeLimit(limit int) bool {
 	return r.err == nil
 }
 
-// ValueOmitted reports whether NextWithSizeLimit has omitted the value and the headers of the current
-// record.
+// ValueOmitted reports whether NextWithSizeLimit has omitted the value and the headers of the
+// current record.
 func (r *Reader) ValueOmitted() bool { return r.valueOmitted }
 
-// ValueCRC is the CRC-32C of the current record's value, also if NextWithSizeLimit has left the value out.
+// ValueCRC is the CRC-32C of the current record's value, also if NextWithSizeLimit has left the
+// value out.
 func (r *Reader) ValueCRC() uint32 {
 	if r.valueOmitted {
 		return r.omittedCRC

@@ -24,7 +24,8 @@ const (
 	MaxStoredDecodeMemory = zstdStreamBytes
 )
 
-// ValidationMemory bounds what ValidateProduced or ValidateProducedLegacy allocates for a set. It is 0 if they allocate nothing.
+// ValidationMemory bounds what ValidateProduced or ValidateProducedLegacy allocates for a set. It
+// is 0 if they allocate nothing.
 func ValidationMemory(set []byte, r *ValidationRules) int {
 	if len(set) <= posMagic {
 		return 0

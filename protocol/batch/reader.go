@@ -89,8 +89,8 @@ func (r *Reader) readWholeRecord(size int) bool {
 	return err == nil
 }
 
-// NextOffsetAndTimestamp is Next for a caller that needs only Offset and Timestamp. It takes no memory for the record, which a
-// small compressed batch can make as large as 2 GiB.
+// NextOffsetAndTimestamp is Next for a caller that needs only Offset and Timestamp. It takes no
+// memory for the record, which a small compressed batch can make as large as 2 GiB.
 func (r *Reader) NextOffsetAndTimestamp() bool {
 	if r.err != nil || r.left <= 0 {
 		return false
@@ -149,8 +149,8 @@ func (r *Reader) parse(body []byte) error {
 	return nil
 }
 
-// AllKeysMatch reports whether test accepts every record of an uncompressed payload. It passes test the
-// key and the encoded headers, and is faster than a Reader because it decodes nothing else. It
+// AllKeysMatch reports whether test accepts every record of an uncompressed payload. It passes test
+// the key and the encoded headers, and is faster than a Reader because it decodes nothing else. It
 // returns false at a malformed record; use a Reader to get the error.
 func AllKeysMatch(payload []byte, test func(key, headers []byte) bool) bool {
 	for records := (cursor{p: payload}); len(records.p) > 0; {

@@ -8,8 +8,8 @@ import (
 // RecordCheck is a rule about the content of records, such as their schema.
 type RecordCheck interface {
 	// Check returns the reason why a record is rejected, or nil. The arguments are valid only
-	// during the call. An error that wraps ErrValidationUnavailable ends the batch's validation and is returned
-	// unchanged.
+	// during the call. An error that wraps ErrValidationUnavailable ends the batch's validation and
+	// is returned unchanged.
 	Check(key, value []byte, headers []Header) error
 	// Bytes is the most memory that Check uses at a time. If a record needs more, Check raises this
 	// value and returns ErrValidationUnavailable.
@@ -23,8 +23,8 @@ type RecordCheck interface {
 // RequiredContent specifies which part of a key or value a RecordCheck must see.
 type RequiredContent uint64
 
-// The values of RequiredContent. Each is a bit mask for the result of prefixOf, which never sets the highest
-// bit.
+// The values of RequiredContent. Each is a bit mask for the result of prefixOf, which never sets
+// the highest bit.
 const (
 	RequiresNoContent     RequiredContent = 0
 	RequiresContentPrefix RequiredContent = 1<<42 - 1 // the first five bytes, or that it is shorter or null
@@ -45,8 +45,9 @@ func prefixOf(b []byte) RequiredContent {
 // key or value on which that result depended.
 type lastAcceptedPart struct{ need, prefix RequiredContent }
 
-// ErrValidationUnavailable indicates that a RecordCheck cannot accept or reject a record yet, for example
-// because it needs more memory. The batch is unchanged, and the caller may validate it again.
+// ErrValidationUnavailable indicates that a RecordCheck cannot accept or reject a record yet, for
+// example because it needs more memory. The batch is unchanged, and the caller may validate it
+// again.
 var ErrValidationUnavailable = errors.New("the records cannot be validated at the moment")
 
 const (

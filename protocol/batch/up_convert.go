@@ -161,8 +161,8 @@ func NewGapFiller(from, to int64, epoch int32) Batch {
 // compaction has emptied has no records either, but it keeps its timestamp.
 func (b Batch) IsGapFiller() bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
 
-// SliceFromOffset returns a new batch with the offsets of b from the given one on, which must lie within b.
-// Its records and its last sequence number are those of b.
+// SliceFromOffset returns a new batch with the offsets of b from the given one on, which must lie
+// within b. Its records and its last sequence number are those of b.
 func SliceFromOffset(b Batch, from int64) (Batch, error) {
 	sequence := b.BaseSequence()
 	if sequence >= 0 {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// ValidationRules are a topic's validation rules. They are read only. Now and NoZstd vary by request, so callers copy the topic's
-// rules and set those two.
+// ValidationRules are a topic's validation rules. They are read only. Now and NoZstd vary by
+// request, so callers copy the topic's rules and set those two.
 type ValidationRules struct {
 	// MaxBytes is max.message.bytes: the largest batch as sent and as stored, header included. 0 is no limit.
 	MaxBytes int
@@ -26,8 +26,8 @@ type ValidationRules struct {
 	// LogAppendTime stamps Now over the producer's timestamps (message.timestamp.type).
 	LogAppendTime bool
 	// BeforeMax and AfterMax bound how far a producer's timestamp may lie before and after Now
-	// (message.timestamp.before.max.ms and after.max.ms). NoTimestampLimit switches a bound off; neither applies to records
-	// without a timestamp (-1) nor with LogAppendTime.
+	// (message.timestamp.before.max.ms and after.max.ms). NoTimestampLimit switches a bound off;
+	// neither applies to records without a timestamp (-1) nor with LogAppendTime.
 	BeforeMax, AfterMax time.Duration
 	// KeepProducerCodec keeps the producer's codec (compression.type=producer). Otherwise batches
 	// with another codec are recompressed with Target at Level.
@@ -53,8 +53,8 @@ const NoTimestampLimit = time.Duration(1<<63 - 1)
 
 // Validated is a batch that has passed validation and may be appended.
 type Validated struct {
-	// Batch aliases the bytes given to ValidateProduced, which were stamped in place, unless Rebuilt. Base offset and leader epoch are
-	// still the producer's: the log stamps them.
+	// Batch aliases the bytes given to ValidateProduced, which were stamped in place, unless
+	// Rebuilt. Base offset and leader epoch are still the producer's: the log stamps them.
 	Batch Batch
 	// Records is the number of records.
 	Records int
@@ -62,9 +62,9 @@ type Validated struct {
 	Rebuilt bool
 }
 
-// ValidateProduced validates the records that a Produce request of version 3 or later carries for a partition,
-// which must be exactly one batch of magic 2. Trailing bytes that do not form a whole batch are
-// ignored, as in Kafka. The batch is stamped with the timestamp type and the true maximum
+// ValidateProduced validates the records that a Produce request of version 3 or later carries for a
+// partition, which must be exactly one batch of magic 2. Trailing bytes that do not form a whole
+// batch are ignored, as in Kafka. The batch is stamped with the timestamp type and the true maximum
 // timestamp, and recompressed if the topic has its own codec.
 //
 // The errors are *CorruptError, *InvalidError, *TimestampError, *TooLargeError,

@@ -2,10 +2,11 @@ package batch
 
 import "io"
 
-// ValidateProducedLegacy validates the records of a Produce request of version 0 to 2: a message set of magic
-// 0 or 1, which is converted to one batch of magic 2, or a batch of magic 2, which Kafka 3.9 also
-// accepts in these versions. Validated.Batch is nil if the set has no complete entry; there is
-// nothing to append then, and that is not an error. The errors are those of ValidateProduced.
+// ValidateProducedLegacy validates the records of a Produce request of version 0 to 2: a message
+// set of magic 0 or 1, which is converted to one batch of magic 2, or a batch of magic 2, which
+// Kafka 3.9 also accepts in these versions. Validated.Batch is nil if the set has no complete
+// entry; there is nothing to append then, and that is not an error. The errors are those of
+// ValidateProduced.
 //
 // A set consists either of uncompressed entries of one magic, or of one wrapper message, whose
 // value is a compressed set of such entries (KIP-31). Timestamps, keys and values are kept. The

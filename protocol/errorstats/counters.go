@@ -205,8 +205,8 @@ func (l *Counters) addLocked(now time.Time, r *ClientError) (own *streak, began 
 	key := streakKey{request: r.Request, error: r.Error, class: r.Class, handshake: r.Handshake}
 	own = l.namedLocked(key, r)
 	continues := own != nil && add(own).Count > 1
-	// Some errors are normal for many names at a time: every failover causes ClassExpectedOnce errors,
-	// and every topic is unknown before it is created.
+	// Some errors are normal for many names at a time: every failover causes ClassExpectedOnce
+	// errors, and every topic is unknown before it is created.
 	if continues || r.Class == ClassExpectedOnce || r.Error == unknownTopic {
 		return own, began
 	}
@@ -251,8 +251,8 @@ func (l *Counters) PersistentStreaks() []Streak {
 	return l.list(func(s *streak, _ time.Duration) bool { return s.persistent })
 }
 
-// PendingStreaks lists the streaks that may yet become persistent. After a restart or a leader change,
-// they show that a problem which other Counters have reported is not over.
+// PendingStreaks lists the streaks that may yet become persistent. After a restart or a leader
+// change, they show that a problem which other Counters have reported is not over.
 func (l *Counters) PendingStreaks() []Streak {
 	return l.list(func(s *streak, ago time.Duration) bool {
 		return !s.persistent && ago <= max(MinReportedStreakDuration/2, 2*s.gap)

@@ -21,8 +21,8 @@ type Permission struct {
 	DenyACL                 string // the Deny ACL that matched; empty if no ACL matched
 }
 
-// ACLDenial describes the requests of one user that failed because of one missing permission. Unlike a
-// Streak, it is listed from the first request, because many programs exit at that point.
+// ACLDenial describes the requests of one user that failed because of one missing permission.
+// Unlike a Streak, it is listed from the first request, because many programs exit at that point.
 type ACLDenial struct {
 	Caller // of the last request, as are Groups and Request
 	Permission

@@ -15,19 +15,19 @@ type Class uint8
 const (
 	// ClassClusterFault is a failure of the cluster.
 	ClassClusterFault Class = iota
-	// ClassTransient is a failure of the cluster that every failover causes briefly. Clients retry it
-	// immediately, so it is reported only while it repeats without a gap.
+	// ClassTransient is a failure of the cluster that every failover causes briefly. Clients retry
+	// it immediately, so it is reported only while it repeats without a gap.
 	ClassTransient
 	// ClassClientFault is a client's own error, or a limit that an operator has set.
 	ClassClientFault
-	// ClassExpectedOnce is a step of the protocol that a client normally takes once, such as finding a
-	// new leader. It is the client's fault if one client keeps getting it for one resource without
-	// a gap.
+	// ClassExpectedOnce is a step of the protocol that a client normally takes once, such as
+	// finding a new leader. It is the client's fault if one client keeps getting it for one
+	// resource without a gap.
 	ClassExpectedOnce
 	// ClassExpected is a normal step of the protocol, or a valid result of an admin query.
 	ClassExpected
-	// ClassDeniedListing is an administrative listing that the user may not see. UIs and exporters ask
-	// for all that they could show, and work without it, so it is counted but never reported.
+	// ClassDeniedListing is an administrative listing that the user may not see. UIs and exporters
+	// ask for all that they could show, and work without it, so it is counted but never reported.
 	ClassDeniedListing
 )
 

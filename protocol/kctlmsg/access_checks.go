@@ -92,8 +92,8 @@ type DeniedError struct{ Reason string }
 func (e *DeniedError) Error() string { return e.Reason }
 func (e *DeniedError) Unwrap() error { return kerr.ClusterAuthorizationFailed }
 
-// ReplyDenied responds to a call of any method with an authorization failure, whether or not the method's
-// response type has a Failure.
+// ReplyDenied responds to a call of any method with an authorization failure, whether or not the
+// method's response type has a Failure.
 func ReplyDenied(c *protocol.Call, reason error) {
 	Method[EmptyRequest, Failure]{c.Key()}.Reply(c, Failure{Code: kerr.ClusterAuthorizationFailed.Code, Reason: reason.Error()})
 }
@@ -108,8 +108,8 @@ func (r *response) ReadFrom(b []byte) error {
 	return r.frame.ReadFrom(b)
 }
 
-// IsDecommissionPoll reports whether a request only asks for the progress of a decommission. A dry run
-// reveals more, because its error names topics.
+// IsDecommissionPoll reports whether a request only asks for the progress of a decommission. A dry
+// run reveals more, because its error names topics.
 func IsDecommissionPoll(key int16, body []byte) bool {
 	var q DecommissionRequest
 	return key == Decommission.key && json.Unmarshal(body, &q) == nil && q.Status && !q.Cancel && !q.DryRun

@@ -13,8 +13,8 @@ var (
 // DescribeArchiveKey is the API key of DescribeArchive.
 const DescribeArchiveKey = 10070
 
-// DescribeArchiveRequest asks a broker for the status of tiering and backups. The broker responds without
-// contacting the object store.
+// DescribeArchiveRequest asks a broker for the status of tiering and backups. The broker responds
+// without contacting the object store.
 type DescribeArchiveRequest struct {
 	// Topic limits the response to one topic, and adds its partitions.
 	Topic string `json:"topic,omitempty"`

@@ -1,8 +1,8 @@
 package kctlmsg
 
 // The requests for backups and restores. Those that change something go to the controller; other
-// brokers respond with NOT_CONTROLLER. None takes longer than WorkerTimeout: long work is polled or done
-// in steps. Times are Unix milliseconds.
+// brokers respond with NOT_CONTROLLER. None takes longer than WorkerTimeout: long work is polled or
+// done in steps. Times are Unix milliseconds.
 var (
 	ListBackups   = Method[ListBackupsRequest, BackupList]{10073}
 	CreateBackup  = Method[CreateBackupRequest, CreatedBackup]{10074}
@@ -204,7 +204,8 @@ type RestoreRequest struct {
 	DryRun   bool   `json:"dry_run,omitempty"`
 	// OwnerIsGone makes a takeover skip the check that the store's owner is no longer running.
 	OwnerIsGone bool `json:"owner_is_gone,omitempty"`
-	// Deleted is the id of a deleted topic to restore instead of a backup. Only UndeleteTopic sets it.
+	// Deleted is the id of a deleted topic to restore instead of a backup. Only UndeleteTopic sets
+	// it.
 	Deleted string `json:"-"`
 }
 

@@ -19,7 +19,8 @@ type ClientErrors struct {
 	// Begun has the streaks that have not continued long enough yet. Only the brokers' own health
 	// checks receive them.
 	Begun []ErrorStreak `json:"begun,omitempty"`
-	// Denied has the recent authorization failures that the caller may see; see errorstats.ACLDenial.
+	// Denied has the recent authorization failures that the caller may see; see
+	// errorstats.ACLDenial.
 	Denied []ErrorStreak `json:"denied,omitempty"`
 }
 
@@ -62,9 +63,9 @@ type ErrorStreak struct {
 	Lacks *Permission `json:"lacks,omitempty"`
 }
 
-// RequiresDescribeConfigs reports whether a user needs DescribeConfigs on the cluster to see the details.
-// That is the case if no ACL of a topic, group or transactional id covers the reason, which may
-// then name users or settings.
+// RequiresDescribeConfigs reports whether a user needs DescribeConfigs on the cluster to see the
+// details. That is the case if no ACL of a topic, group or transactional id covers the reason,
+// which may then name users or settings.
 func (r ErrorStreak) RequiresDescribeConfigs() bool {
 	return r.Topic == "" && r.Group == "" && r.TxnID == ""
 }

@@ -12,8 +12,8 @@ type GroupLagsRequest struct {
 	ProblemsOnly bool `json:"trouble,omitempty"`
 }
 
-// GroupLagsResponse is the response to GroupLags. It leaves out the groups that could not be measured
-// completely.
+// GroupLagsResponse is the response to GroupLags. It leaves out the groups that could not be
+// measured completely.
 type GroupLagsResponse struct {
 	Groups map[string]TotalLag `json:"groups"`
 	// Progress also has the groups that were measured in part.

@@ -8,7 +8,8 @@ var (
 	PurgeDeletedTopics = Method[PurgeRequest, PurgeResponse]{10089}
 )
 
-// ListDeletedTopicsRequest asks for the deleted topics that have one of some names or ids, or for all.
+// ListDeletedTopicsRequest asks for the deleted topics that have one of some names or ids, or for
+// all.
 type ListDeletedTopicsRequest struct {
 	Topics []string `json:"topics,omitempty"`
 	// GraceOnly asks for no topics, so that the response does not wait for other brokers.

@@ -11,9 +11,9 @@ type Disk struct {
 // Used is the used share, from 0 to 1.
 func (d Disk) Used() float64 { return 1 - float64(d.Usable)/float64(d.Total) }
 
-// GroupDirsByDisk groups the log directories of one broker by their file system. Each directory reports the
-// space of its whole file system, so any sum or check of disk space must use this grouping.
-// Directories that are offline, or whose size is unknown, are left out.
+// GroupDirsByDisk groups the log directories of one broker by their file system. Each directory
+// reports the space of its whole file system, so any sum or check of disk space must use this
+// grouping. Directories that are offline, or whose size is unknown, are left out.
 //
 // Apache Kafka does not identify the file system. Two directories are then assumed to share one if
 // they report the same size, and free space that differs by at most 1 % of it, since they are not

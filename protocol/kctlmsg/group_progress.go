@@ -47,8 +47,8 @@ type Activity struct {
 	// Joined indicates that the last consumer was a member of the group. Other consumers are
 	// visible only through their commits.
 	Joined bool `json:"joined,omitempty"`
-	// OnceLong indicates that HasRunLong was true before an idle period was subtracted from RanMs, or
-	// that a busy member died.
+	// OnceLong indicates that HasRunLong was true before an idle period was subtracted from RanMs,
+	// or that a busy member died.
 	OnceLong bool `json:"once_long,omitempty"`
 	// Returns counts how often the consumers have come back after stopping, up to
 	// MinRestartsOfRegularGroup.
@@ -69,8 +69,8 @@ type TypicalCommitDelay struct {
 	OpenMs int64 `json:"-"`
 }
 
-// MinRestartsOfRegularGroup is how often a group's consumers must have come back for the group to count as
-// regular and not ad hoc.
+// MinRestartsOfRegularGroup is how often a group's consumers must have come back for the group to
+// count as regular and not ad hoc.
 const MinRestartsOfRegularGroup = 3
 
 // UsedByConsumer reports whether the group was last used by a consumer. A single commit without a
@@ -79,21 +79,22 @@ func (a Activity) UsedByConsumer() bool {
 	return a.Joined || a.RanMs > 0 || a.Returns >= MinRestartsOfRegularGroup
 }
 
-// ExpectedToRestart reports whether consumers that have stopped should come back, unlike those of an
-// ad hoc group.
+// ExpectedToRestart reports whether consumers that have stopped should come back, unlike those of
+// an ad hoc group.
 func (a Activity) ExpectedToRestart() bool {
 	return a.UsedByConsumer() && a.HasRunLong() || a.Returns >= MinRestartsOfRegularGroup
 }
 
-// ActiveAfterCommitMs is how long after its last commit a consumer that is not a group member counts as
-// running.
+// ActiveAfterCommitMs is how long after its last commit a consumer that is not a group member
+// counts as running.
 const ActiveAfterCommitMs = 6 * 60_000
 
-// HasRunLong reports whether the consumers have ever run for ten minutes, which is longer than an ad
-// hoc consumer does.
+// HasRunLong reports whether the consumers have ever run for ten minutes, which is longer than an
+// ad hoc consumer does.
 func (a Activity) HasRunLong() bool { return a.OnceLong || a.RanMs >= 10*60_000 }
 
-// IsEstablishedGroup reports whether the consumers have run for long, or have come back over half a day.
+// IsEstablishedGroup reports whether the consumers have run for long, or have come back over half a
+// day.
 func (a Activity) IsEstablishedGroup() bool {
 	return a.HasRunLong() || a.LastMs-a.FirstMs >= 12*3_600_000
 }
@@ -178,8 +179,8 @@ type RetentionUsage struct {
 	Limit int64 `json:"limit,omitempty"`
 }
 
-// LongestStalledPartition describes the partition in which a group's committed offset has not moved for the
-// longest time.
+// LongestStalledPartition describes the partition in which a group's committed offset has not moved
+// for the longest time.
 type LongestStalledPartition struct {
 	Partitions int    `json:"partitions"` // how many partitions make no progress; 0: none
 	Partition  int32  `json:"partition"`

@@ -214,8 +214,8 @@ type ClientCertificate struct {
 	Untrusted bool      `json:"untrusted,omitempty"` // its CA has left the trust store
 }
 
-// OtherClusterBroker is a broker of another cluster, found at an address where a member of this cluster was
-// expected.
+// OtherClusterBroker is a broker of another cluster, found at an address where a member of this
+// cluster was expected.
 type OtherClusterBroker struct {
 	Addr      string `json:"address"`
 	ClusterID string `json:"cluster_id"`

@@ -4,8 +4,8 @@ package kctlmsg
 var (
 	// DescribeLogs is served by each broker for its own logs.
 	DescribeLogs = Method[EmptyRequest, DescribeLogsResponse]{10006}
-	// ChecksumLogRange is sent by followers to leaders, on the cluster port only. Its body stays JSON
-	// because the previous release uses it; new calls between brokers go in cluster/wire.
+	// ChecksumLogRange is sent by followers to leaders, on the cluster port only. Its body stays
+	// JSON because the previous release uses it; new calls between brokers go in cluster/wire.
 	ChecksumLogRange = Method[ChecksumRequest, ChecksumResponse]{10022}
 )
 
@@ -52,8 +52,8 @@ type DescribeLogsResponse struct {
 	GossipUnreachable []int32 `json:"gossip_unreached,omitempty"`
 }
 
-// IncompatibleStoredSetting is a value that an earlier release stored or ran with, and that this release would
-// reject or interpret differently.
+// IncompatibleStoredSetting is a value that an earlier release stored or ran with, and that this
+// release would reject or interpret differently.
 type IncompatibleStoredSetting struct {
 	Resource string `json:"resource"` // "topic orders", "broker 2" or "broker default"
 	Name     string `json:"name"`     // the option
@@ -64,7 +64,8 @@ type IncompatibleStoredSetting struct {
 	Set string `json:"set,omitempty"`
 }
 
-// LimitRaisedByRestore is a topic's setting that a restore has raised, and that nobody has set since.
+// LimitRaisedByRestore is a topic's setting that a restore has raised, and that nobody has set
+// since.
 type LimitRaisedByRestore struct {
 	Topic  string `json:"topic"`
 	Name   string `json:"name"`

@@ -144,7 +144,8 @@ type MirrorLag struct {
 	OffsetsDue     bool `json:"offsets_due,omitempty"`
 }
 
-// LastKnownMirrorLag is the lag when the source last responded, which was AgeMs ago; -1: at an unknown time.
+// LastKnownMirrorLag is the lag when the source last responded, which was AgeMs ago; -1: at an
+// unknown time.
 type LastKnownMirrorLag struct {
 	Records int64 `json:"records"`
 	AgeMs   int64 `json:"age_ms"`
@@ -272,8 +273,8 @@ type ChangeMirrorRequest struct {
 	RepeatJobs bool `json:"repeat_jobs,omitempty"`
 }
 
-// PendingDeletionPolicy specifies what a cutover does with the source's deletions that are still pending
-// here.
+// PendingDeletionPolicy specifies what a cutover does with the source's deletions that are still
+// pending here.
 type PendingDeletionPolicy string
 
 // The values of PendingDeletionPolicy.
@@ -292,7 +293,8 @@ type ChangeMirrorResponse struct {
 	Losses []MirrorLoss `json:"losses,omitempty"`
 	Notes  []MirrorNote `json:"notes,omitempty"`
 	// Deletions are what a cutover deletes here beyond the retention, or would have deleted if it
-	// had not been rejected. KeepsRecords confirms PendingDeletionDiscard: the deletions are dropped.
+	// had not been rejected. KeepsRecords confirms PendingDeletionDiscard: the deletions are
+	// dropped.
 	Deletions    []MirrorDeletion `json:"deletions,omitempty"`
 	KeepsRecords bool             `json:"keeps,omitempty"`
 	// Missing is what clients would miss after a cut-over at the time of the request.
@@ -361,7 +363,8 @@ func (x MirrorMetadata) SkippedNotesOfKind(kind string) []MirrorNote {
 	return slices.DeleteFunc(slices.Clone(x.Skipped), func(n MirrorNote) bool { return n.Kind != kind })
 }
 
-// UnmirroredTopicNotes returns a note for each topic that a running mirror selects but does not mirror.
+// UnmirroredTopicNotes returns a note for each topic that a running mirror selects but does not
+// mirror.
 func (m Mirror) UnmirroredTopicNotes() []MirrorNote {
 	if !m.IsMirroring() {
 		return nil

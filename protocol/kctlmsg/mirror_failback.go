@@ -50,7 +50,8 @@ type FailbackState struct {
 	Topics []FailbackTopic `json:"topics"`
 }
 
-// FailbackTopic has the partitions of a topic, in order. After FailbackStepSaveCheckpoint, it has only that partition.
+// FailbackTopic has the partitions of a topic, in order. After FailbackStepSaveCheckpoint, it has
+// only that partition.
 type FailbackTopic struct {
 	Partitions []FailbackPartition `json:"partitions"`
 }

@@ -12,8 +12,8 @@ const (
 	SendTestNotificationTimeout = 8 * time.Second
 )
 
-// SendTestNotificationResponse is the response to SendTestNotification. Without a Failure, the receiver has accepted
-// the message.
+// SendTestNotificationResponse is the response to SendTestNotification. Without a Failure, the
+// receiver has accepted the message.
 type SendTestNotificationResponse struct {
 	Failure
 	ID string `json:"id,omitempty"` // of the message; empty if none was sent

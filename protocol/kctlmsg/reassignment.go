@@ -37,8 +37,8 @@ type ReassignResponse struct {
 	Failure
 }
 
-// DescribeBalanceRequest asks for the state of balancing. With Inputs, the response has the data that kctl
-// needs to make its own plan, instead of the controller's plan.
+// DescribeBalanceRequest asks for the state of balancing. With Inputs, the response has the data
+// that kctl needs to make its own plan, instead of the controller's plan.
 type DescribeBalanceRequest struct {
 	Inputs bool `json:"inputs"`
 }

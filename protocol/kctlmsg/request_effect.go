@@ -13,8 +13,8 @@ type RequestEffect struct {
 	FirstRequest []byte
 }
 
-// RequestEffectOf decodes a request's body exactly as its handler will, so that a field which the handler
-// ignores cannot disguise a change as a dry run.
+// RequestEffectOf decodes a request's body exactly as its handler will, so that a field which the
+// handler ignores cannot disguise a change as a dry run.
 func RequestEffectOf(key int16, body []byte) (in RequestEffect) {
 	switch key {
 	case DrainBroker.key:

@@ -1,7 +1,7 @@
 package kctlmsg
 
-// CallSchemaRegistry carries one call of the schema registry's REST API, so that kctl needs no URL. The
-// registry checks the permissions for each subject.
+// CallSchemaRegistry carries one call of the schema registry's REST API, so that kctl needs no URL.
+// The registry checks the permissions for each subject.
 var CallSchemaRegistry = Method[SchemaRegistryRequest, SchemaRegistryResponse]{CallSchemaRegistryKey}
 
 // CallSchemaRegistryKey is the API key of CallSchemaRegistry.

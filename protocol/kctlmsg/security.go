@@ -1,7 +1,7 @@
 package kctlmsg
 
-// SecuritySummary describes a broker's security configuration, without secrets or principals. Package
-// health evaluates it.
+// SecuritySummary describes a broker's security configuration, without secrets or principals.
+// Package health evaluates it.
 type SecuritySummary struct {
 	Listeners []PortSecurity `json:"listeners"`
 	// The other ports are zero if they are not open.

@@ -4,15 +4,15 @@ package kctlmsg
 // deletion frees.
 var DescribeSegments = Method[DescribeSegmentsRequest, DescribeSegmentsResponse]{10096}
 
-// DescribeSegmentsRequest selects the logs of a topic. With Dirs, it selects instead those of the largest
-// topics in these log directories that retention.bytes would shrink.
+// DescribeSegmentsRequest selects the logs of a topic. With Dirs, it selects instead those of the
+// largest topics in these log directories that retention.bytes would shrink.
 type DescribeSegmentsRequest struct {
 	Topic string   `json:"topic,omitempty"`
 	Dirs  []string `json:"dirs,omitempty"`
 }
 
-// DescribeSegmentsResponse is the response to DescribeSegments. It omits the logs that cannot be read, and further
-// logs if it would be very long.
+// DescribeSegmentsResponse is the response to DescribeSegments. It omits the logs that cannot be
+// read, and further logs if it would be very long.
 type DescribeSegmentsResponse struct {
 	Failure
 	Logs []LogSegments `json:"logs"`
@@ -42,9 +42,9 @@ func (l LogSegments) FirstWrittenWithin(ms int64) int {
 	return -1
 }
 
-// BytesFreedByDeletion returns the bytes that are deleted if the log start offset moves to start and
-// retention.bytes is keep, which may be -1. Only whole segments are deleted, and the active segment
-// is never deleted for its size.
+// BytesFreedByDeletion returns the bytes that are deleted if the log start offset moves to start
+// and retention.bytes is keep, which may be -1. Only whole segments are deleted, and the active
+// segment is never deleted for its size.
 func (l LogSegments) BytesFreedByDeletion(start, keep int64) (freed int64) {
 	var left int64
 	for _, size := range l.Sizes {

@@ -48,7 +48,8 @@ func (l *AcquisitionLockStats) Add(o AcquisitionLockStats) {
 	l.Expired, l.DurationMs, l.Again = l.Expired+o.Expired, max(l.DurationMs, o.DurationMs), l.Again || o.Again
 }
 
-// LongProcessingMs is how long the processing of one record counts as the reason why other records wait.
+// LongProcessingMs is how long the processing of one record counts as the reason why other records
+// wait.
 const LongProcessingMs = 3_600_000
 
 // AllMembersBusy reports whether long-running jobs explain why the members take no other records.

@@ -3,16 +3,16 @@ package kctlmsg
 // PruneStrayLogs deletes the stray logs of the responding broker.
 var PruneStrayLogs = Method[PruneStrayLogsRequest, PruneStrayLogsResponse]{10012}
 
-// PruneStrayLogsRequest names the stray logs to delete. Without Paths, it deletes nothing and lists all
-// stray logs.
+// PruneStrayLogsRequest names the stray logs to delete. Without Paths, it deletes nothing and lists
+// all stray logs.
 type PruneStrayLogsRequest struct {
 	// Kept allows the deletion of stray logs that contain a karst.keep file.
 	Kept  bool     `json:"kept,omitempty"`
 	Paths []string `json:"paths,omitempty"`
 }
 
-// PruneStrayLogsResponse lists the stray logs that were deleted, even if a later deletion failed. For a request
-// without Paths it lists all stray logs.
+// PruneStrayLogsResponse lists the stray logs that were deleted, even if a later deletion failed.
+// For a request without Paths it lists all stray logs.
 type PruneStrayLogsResponse struct {
 	Strays []StrayLog `json:"strays"`
 	Failure

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// WorkerTimeout bounds the work on one queued request. If work on a backup or the object store takes
-// longer, kctl repeats its request.
+// WorkerTimeout bounds the work on one queued request. If work on a backup or the object store
+// takes longer, kctl repeats its request.
 const WorkerTimeout = 10 * time.Second
 
 const (

@@ -30,7 +30,8 @@ type AppendOptions struct {
 	// coordinator. Records are rejected if a marker has been written since, because their
 	// transaction has then ended. A marker is rejected if a transaction has started or ended since.
 	Guard *producer.TxnGuard
-	// Held, unless nil, is checked under the append lock. While it is set, appends get ErrAppendsOnHold.
+	// Held, unless nil, is checked under the append lock. While it is set, appends get
+	// ErrAppendsOnHold.
 	Held *atomic.Bool
 }
 

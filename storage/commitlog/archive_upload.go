@@ -154,7 +154,8 @@ func (l UploadSource) explainsGap(end int64) bool {
 	return !l.gaps.tracked.Load() || end <= l.removals.CompactedBelow()
 }
 
-// SegmentLossAccepted reports whether a repair has accepted the loss of the segments before localStart.
+// SegmentLossAccepted reports whether a repair has accepted the loss of the segments before
+// localStart.
 func (l UploadSource) SegmentLossAccepted(localStart int64) bool {
 	return l.Load() == nil && l.gaps.lost.get() == localStart
 }
@@ -165,7 +166,8 @@ func (l UploadSource) LeaderEpochs() ([]files.EpochStart, error) {
 	return l.epochs.Load().starts, err
 }
 
-// ProducerStateAt rebuilds the producer state as of an offset. It may replay the headers of a segment.
+// ProducerStateAt rebuilds the producer state as of an offset. It may replay the headers of a
+// segment.
 func (l UploadSource) ProducerStateAt(offset int64) (ps *producer.State, err error) {
 	err = l.readWithRetry(func(segs []*segment) error {
 		names, err := l.dir().names()

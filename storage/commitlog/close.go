@@ -79,7 +79,8 @@ func (sy *syncer) closeFiles() error {
 	return nil
 }
 
-// CloseWithoutSync closes the log without writing anything, after a disk failure or for a deletion. Reads in flight complete.
+// CloseWithoutSync closes the log without writing anything, after a disk failure or for a deletion.
+// Reads in flight complete.
 func (l *Log) CloseWithoutSync() {
 	l.closed.Store(true)
 	l.health.rejectAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})

@@ -57,8 +57,8 @@ func (cp *Compactor) Pause() (resume func(), ok bool) {
 	return func() { cp.pauses.Add(-1) }, true
 }
 
-// AllowCompactionBelow lets a log with Config.Ingesting compact the records below an offset. The permission
-// lasts until the log is closed, or truncated below that offset.
+// AllowCompactionBelow lets a log with Config.Ingesting compact the records below an offset. The
+// permission lasts until the log is closed, or truncated below that offset.
 func (cp *Compactor) AllowCompactionBelow(below int64) {
 	cp.allowedBelow.Store(min(below, cp.end.Load()))
 }

@@ -178,8 +178,8 @@ type Options struct {
 	// BeforeLongRecovery is called before a log of more than 1 MiB is recovered from a crash. It
 	// may block, to limit how many such recoveries run at a time.
 	BeforeLongRecovery func()
-	// OnRetentionDue is called when ApplyRetention should run soon: AdvanceStartOffset has left a whole
-	// segment to delete, the archive has grown while the disk is full or during a restore, or
+	// OnRetentionDue is called when ApplyRetention should run soon: AdvanceStartOffset has left a
+	// whole segment to delete, the archive has grown while the disk is full or during a restore, or
 	// retention was shortened while the disk is nearly full. It must not block.
 	OnRetentionDue func(l *Log)
 	// OnCorruption is called, without locks, when a read finds corrupt batches, or when segment

@@ -284,9 +284,9 @@ func (s *CorruptionScan) CheckLogEnd() {
 // ScannedEndOffset returns the offset up to which the scan has read the log.
 func (s *CorruptionScan) ScannedEndOffset() int64 { return s.end.next }
 
-// PlaceholderBatches returns the empty batches that occupy the offsets of a corrupt range. They get the leader
-// epochs of the lost records, as far as the epoch file has them. A backup or a mirror compares
-// epochs, and would treat different ones as a divergent log.
+// PlaceholderBatches returns the empty batches that occupy the offsets of a corrupt range. They get
+// the leader epochs of the lost records, as far as the epoch file has them. A backup or a mirror
+// compares epochs, and would treat different ones as a divergent log.
 func (s *CorruptionScan) PlaceholderBatches(f RepairTarget) (batches []byte) {
 	for from := f.From; from < f.To; {
 		to := f.To
@@ -313,8 +313,8 @@ func (s *CorruptionScan) fillSegments(f RepairTarget) error {
 	return nil
 }
 
-// FillOffsetGaps puts fillers in the place of lost segments, and records the offset gaps that remain, so
-// that Open accepts them. first is the base offset of the first segment that is left.
+// FillOffsetGaps puts fillers in the place of lost segments, and records the offset gaps that
+// remain, so that Open accepts them. first is the base offset of the first segment that is left.
 func (s *CorruptionScan) FillOffsetGaps(first int64) error {
 	var lost []RepairTarget
 	var err error

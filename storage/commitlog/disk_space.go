@@ -99,9 +99,9 @@ func (s *DiskSpace) SetExhausted(is bool) { s.exhausted.Store(is) }
 // Full reports whether writes from producers are rejected.
 func (s *DiskSpace) Full() bool { return s.reserveReached.Load() || s.exhausted.Load() }
 
-// BytesLeftForProducers returns the bytes that producers may still write. A negative result is the number
-// of bytes that must be freed first. Producers resume only slightly above the reserve, to avoid
-// flapping.
+// BytesLeftForProducers returns the bytes that producers may still write. A negative result is the
+// number of bytes that must be freed first. Producers resume only slightly above the reserve, to
+// avoid flapping.
 func (s *DiskSpace) BytesLeftForProducers() int64 {
 	room := s.available(forProducer)
 	if s.Full() {

@@ -15,7 +15,8 @@
 //   - retention*.go, trash.go, log_start.go: deletion of old segments, and the log start offset
 //   - archive*.go: the part of a tiered log that is in the object store
 //   - compaction*.go, tombstone_removals.go: log compaction
-//   - open.go, recovery*.go, missing_records_check.go: opening a log after a clean shutdown or a crash
+//   - open.go, recovery*.go, missing_records_check.go: opening a log after a clean shutdown or a
+//     crash
 //   - segment*.go, filecache.go: segments, their indexes and their file descriptors
 //   - page_cache*.go, disk_space.go: use of the page cache and of free disk space
 //   - scrub.go, corruption_scan.go: online and offline detection of corruption

@@ -229,10 +229,10 @@ func (e *EpochAheadError) Error() string {
 // Unwrap returns e.Corruption.
 func (e *EpochAheadError) Unwrap() error { return e.Corruption }
 
-// ReportUnassignedEpoch is called for a log whose last leader epoch is above newest, the partition's
-// current epoch. It returns an *EpochAheadError, or the error that prevented reading the log. If
-// the cause may be corruption, it creates suspectEpochFile, so that the offline verification and
-// repair detect it too.
+// ReportUnassignedEpoch is called for a log whose last leader epoch is above newest, the
+// partition's current epoch. It returns an *EpochAheadError, or the error that prevented reading
+// the log. If the cause may be corruption, it creates suspectEpochFile, so that the offline
+// verification and repair detect it too.
 func (l *Log) ReportUnassignedEpoch(newest int32) error {
 	if err := l.Load(); err != nil {
 		return err

@@ -31,7 +31,8 @@ type Slice struct {
 // change any more.
 func MemorySlice(buffer *[]byte, at, n int) Slice { return Slice{memory: buffer, pos: int64(at), n: n} }
 
-// MaxAvailableBytes is the result of AvailableBytes if more segments follow. No fetch can ask for more.
+// MaxAvailableBytes is the result of AvailableBytes if more segments follow. No fetch can ask for
+// more.
 const MaxAvailableBytes = math.MaxInt32
 
 // AvailableBytes returns how many bytes were readable from the start of the Slice, before Log.Read

@@ -18,9 +18,9 @@ import (
 // tlsChunkBytes is how much of a mapping is loaded at a time for TLS.
 const tlsChunkBytes = 256 << 10
 
-// MappedBytes returns the bytes without copying them, or nil if the file has no mapping. They are valid
-// until Release, and only a system call may read them: a fault is then EFAULT, after which the
-// caller uses ReadAt. The Slice must not be copied or extended afterwards.
+// MappedBytes returns the bytes without copying them, or nil if the file has no mapping. They are
+// valid until Release, and only a system call may read them: a fault is then EFAULT, after which
+// the caller uses ReadAt. The Slice must not be copied or extended afterwards.
 func (s *Slice) MappedBytes() []byte {
 	if s.view == nil && s.file != nil && s.n > 0 {
 		s.load(0, s.n)

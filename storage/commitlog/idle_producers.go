@@ -30,8 +30,8 @@ func (p IdleProducers) Drop(chosen func(id, wroteMs int64) bool) int {
 // DroppedBelowOffset returns producer.UnstableTxns.ProducersDroppedBelow. It takes no lock.
 func (p IdleProducers) DroppedBelowOffset() int64 { return p.l.txns.Load().ProducersDroppedBelow() }
 
-// DropBelowOffset calls producer.State.DropIdleBelow, if the log has enough producers to justify writing
-// a snapshot.
+// DropBelowOffset calls producer.State.DropIdleBelow, if the log has enough producers to justify
+// writing a snapshot.
 func (p IdleProducers) DropBelowOffset(offset int64) {
 	const enough = 100
 	p.drop(enough, func(ps *producer.State, keepBelow int64) int { return ps.DropIdleBelow(offset, keepBelow) })

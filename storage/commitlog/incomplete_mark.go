@@ -16,8 +16,8 @@ import (
 
 var noMark incomplete.Mark // shared by all logs without a mark
 
-// IncompleteMark returns what is known about records that may be missing from the log. It does not load the
-// log.
+// IncompleteMark returns what is known about records that may be missing from the log. It does not
+// load the log.
 func (l *Log) IncompleteMark() incomplete.Mark {
 	if m := l.mark.Load(); m != nil {
 		return *m

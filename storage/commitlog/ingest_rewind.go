@@ -1,16 +1,16 @@
 package commitlog
 
-// IngestRewind is a one-time truncation of an ingesting partition, after which it ingests the records
-// again. It has the fields of metadata.IngestRewind.
+// IngestRewind is a one-time truncation of an ingesting partition, after which it ingests the
+// records again. It has the fields of metadata.IngestRewind.
 type IngestRewind struct {
 	Epoch, Previous int32
 	To              int64
 }
 
-// RewindIngest applies a metadata.IngestRewind: it truncates the log at r.To, at most once for each r.Epoch. It
-// empties the log instead if the log has also missed the previous rewind, or if compaction has
-// dropped records that were superseded by records above r.To. The caller must have passed current
-// to SetEpoch. Unless the caller has observed the rewind being issued, it must call
+// RewindIngest applies a metadata.IngestRewind: it truncates the log at r.To, at most once for each
+// r.Epoch. It empties the log instead if the log has also missed the previous rewind, or if
+// compaction has dropped records that were superseded by records above r.To. The caller must have
+// passed current to SetEpoch. Unless the caller has observed the rewind being issued, it must call
 // IsIngestRewindUnconfirmed first.
 //
 // It returns the previous log end offset, or -1 if it has removed nothing.
@@ -44,8 +44,8 @@ func (l *Log) IsIngestRewindUnconfirmed(r IngestRewind) (bool, error) {
 	return l.gaps.rewound.get() == 0 && l.End() > 0 && (r.To < l.End() || l.rewindEmpties(r)), nil
 }
 
-// MarkIngestRewound records that the log needs no rewind of the given leader epoch or an earlier one.
-// That holds until the log is closed even if the mark cannot be written.
+// MarkIngestRewound records that the log needs no rewind of the given leader epoch or an earlier
+// one. That holds until the log is closed even if the mark cannot be written.
 func (l *Log) MarkIngestRewound(epoch int32) error {
 	mark := &l.gaps.rewound
 	defer func() { mark.offset.Store(max(mark.get(), int64(epoch))) }()

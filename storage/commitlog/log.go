@@ -126,14 +126,15 @@ func (l *Log) ShutdownState() ShutdownState {
 	}
 }
 
-// CheckpointOffsets holds the values of an open log that its log directory may write to the checkpoint
-// files.
+// CheckpointOffsets holds the values of an open log that its log directory may write to the
+// checkpoint files.
 type CheckpointOffsets struct {
 	RecoveryPoint, HighWatermark, Start, Cleaned int64
 	GapsTracked                                  bool // see Options.GapsTracked
 }
 
-// CheckpointOffsets returns the offsets to record now. During a truncation they do not exceed the new end.
+// CheckpointOffsets returns the offsets to record now. During a truncation they do not exceed the
+// new end.
 func (l *Log) CheckpointOffsets() CheckpointOffsets {
 	// Read the limit before the offsets: a truncation removes the limit only after it has lowered
 	// them.

@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// LogDirMove copies a log to another log directory while the log is in use, and then switches it over.
-// Copy fills a temporary directory in rounds, each with the bytes that were appended during the
-// previous round. Complete copies the remainder under the append lock, so appends wait only for
+// LogDirMove copies a log to another log directory while the log is in use, and then switches it
+// over. Copy fills a temporary directory in rounds, each with the bytes that were appended during
+// the previous round. Complete copies the remainder under the append lock, so appends wait only for
 // that remainder and for the renames. The Log stays the same object, so its users need not reopen
 // it.
 //
@@ -43,8 +43,8 @@ const moveRounds = 20
 // appends wait.
 const finalCopyBytes = 1 << 20
 
-// StartLogDirMove begins to move a loaded log into the existing directory tmp. It waits for a running
-// compaction. The caller calls Copy, Complete and, in any case, Close.
+// StartLogDirMove begins to move a loaded log into the existing directory tmp. It waits for a
+// running compaction. The caller calls Copy, Complete and, in any case, Close.
 func (l *Log) StartLogDirMove(to vfs.FS, tmp string) *LogDirMove {
 	l.compactor.mu.Lock()
 	return &LogDirMove{l: l, to: to, tmp: tmp, copied: map[*segment]int64{}}

@@ -29,9 +29,9 @@ func (r *retention) mayRaiseStart() bool {
 	return !r.config.Load().Replicated || isLeader != nil && (*isLeader)()
 }
 
-// AgreedStart returns the offset below which records were deleted by AdvanceStartOffset or by a leader's
-// retention, so that all replicas may delete them. The log start offset is higher if an earlier
-// release, Kafka or a data loss has raised it. AgreedStart does not load the log.
+// AgreedStart returns the offset below which records were deleted by AdvanceStartOffset or by a
+// leader's retention, so that all replicas may delete them. The log start offset is higher if an
+// earlier release, Kafka or a data loss has raised it. AgreedStart does not load the log.
 func (f LogStartState) AgreedStart() int64 { return min(f.l.Start(), f.l.gaps.agreed.get()) }
 
 // Sync makes the agreed start offset survive a power loss.
@@ -64,8 +64,9 @@ func (f LogStartState) FollowLeader(start, agreed int64) error {
 	return nil
 }
 
-// AdvanceToLocalStart raises the log start offset to LocalStart, as ArchiveConfig.Dropped allows. The new
-// offset counts as agreed only on a leader, because a follower may have kept fewer local records.
+// AdvanceToLocalStart raises the log start offset to LocalStart, as ArchiveConfig.Dropped allows.
+// The new offset counts as agreed only on a leader, because a follower may have kept fewer local
+// records.
 func (f LogStartState) AdvanceToLocalStart(isLeader bool) error {
 	if err := f.l.readyToWrite(); err != nil {
 		return err
@@ -106,8 +107,9 @@ const (
 	maxSizeFactor = 4
 )
 
-// RetentionKeepsAny reports whether retention would keep some record in [from, to), regardless of where the
-// segment boundaries lie. end is the partition's end offset, which this log may not have reached.
+// RetentionKeepsAny reports whether retention would keep some record in [from, to), regardless of
+// where the segment boundaries lie. end is the partition's end offset, which this log may not have
+// reached.
 //
 // It uses the wall clock. The clock of ApplyRetention does not advance for a while after startup,
 // and by that clock every deletion by another replica would look like data loss.

@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// ReadEndOffsetOffline returns the end offset of a log that is not open, and the leader epoch of its last
-// batch. The result is {-1, 0} for a log without records. It changes nothing, so a torn tail is an
-// error: only recovery can distinguish that from corruption that hides later records.
+// ReadEndOffsetOffline returns the end offset of a log that is not open, and the leader epoch of
+// its last batch. The result is {-1, 0} for a log without records. It changes nothing, so a torn
+// tail is an error: only recovery can distinguish that from corruption that hides later records.
 func ReadEndOffsetOffline(fsys vfs.FS, dir string) (EpochEnd, error) {
 	last := EpochEnd{Epoch: -1}
 	entries, err := fsys.ReadDir(dir)

@@ -28,8 +28,8 @@ type gapMarks struct {
 	// A batch that begins at this offset or below may have a gap before it, replicated from a
 	// compacted leader.
 	skipped gapMark
-	// rewound is not an offset but the leader epoch of the last Log.RewindIngest. It is kept here because
-	// it is stored in the same way as the marks.
+	// rewound is not an offset but the leader epoch of the last Log.RewindIngest. It is kept here
+	// because it is stored in the same way as the marks.
 	rewound       gapMark
 	holesRepaired gapMark // also a leader epoch: that of an incomplete.LossPoint; see RepairHoleRange
 	agreed        gapMark // not a gap either; see LogStartState.AgreedStart

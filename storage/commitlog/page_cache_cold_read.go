@@ -21,7 +21,8 @@ import (
 // the newest records of any log.
 const tailReadTimeout = time.Second
 
-// ColdReadLimit limits the size of a read if that read turns out to be a replay of uncached records.
+// ColdReadLimit limits the size of a read if that read turns out to be a replay of uncached
+// records.
 type ColdReadLimit struct {
 	// Allowed is the most bytes that a read of uncached records gets. If it is positive, the first
 	// batch is returned whole even if it is larger.
@@ -40,8 +41,8 @@ func (c *FileCache) noteTailRead(nowMillis int64) {
 	}
 }
 
-// limitColdRead applies the replay limit to a read of n bytes that begins at batch b, and returns how
-// many bytes the read gets. f is the file of s, and limit is the position at which its readable
+// limitColdRead applies the replay limit to a read of n bytes that begins at batch b, and returns
+// how many bytes the read gets. f is the file of s, and limit is the position at which its readable
 // bytes end.
 func (r *reader) limitColdRead(l *ColdReadLimit, s *segment, f vfs.File, b locatedBatch, n, limit int64) (int64, error) {
 	sinceTail := time.Duration(r.o.Wall().UnixMilli()-s.file.cache.lastTailRead.Load()) * time.Millisecond

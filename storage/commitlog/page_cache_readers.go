@@ -30,15 +30,15 @@ const (
 // identify consumers.
 const firstFollowerReader = 1 << 63
 
-// FollowerReaderID returns the ReadOptions.Reader for a follower on the given broker. Followers must
-// not read anonymously: their reads overlap, so one could be mistaken for another, whose abandoned
-// position would then prevent eviction until it expires.
+// FollowerReaderID returns the ReadOptions.Reader for a follower on the given broker. Followers
+// must not read anonymously: their reads overlap, so one could be mistaken for another, whose
+// abandoned position would then prevent eviction until it expires.
 func FollowerReaderID(broker int32) uint64 { return firstFollowerReader + uint64(broker) }
 
 // readerTracker tracks the positions of a log's active readers, for two decisions about the page
-// cache. A PageCacheWindow evicts only pages that all active readers have passed. And a reader evicts,
-// once it has passed them, only the pages that it had to load from the disk, so a cached topic
-// stays cached for the next consumer group.
+// cache. A PageCacheWindow evicts only pages that all active readers have passed. And a reader
+// evicts, once it has passed them, only the pages that it had to load from the disk, so a cached
+// topic stays cached for the next consumer group.
 //
 // Readers do not register. A read continues an earlier read with the same ReadOptions.Reader if it
 // begins within that read's bytes, so even anonymous readers can be distinguished. A wrong guess

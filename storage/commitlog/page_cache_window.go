@@ -7,9 +7,9 @@ import "time"
 // there is memory.
 const windowAge = time.Minute
 
-// PageCacheWindow tracks the newest bytes of a busy log that are still in the page cache. The caller
-// evicts the oldest of them with Evict, so that appends reuse those pages instead of allocating
-// fresh ones. A PageCacheWindow is not safe for concurrent use.
+// PageCacheWindow tracks the newest bytes of a busy log that are still in the page cache. The
+// caller evicts the oldest of them with Evict, so that appends reuse those pages instead of
+// allocating fresh ones. A PageCacheWindow is not safe for concurrent use.
 type PageCacheWindow struct {
 	l        *Log
 	from     bytePos

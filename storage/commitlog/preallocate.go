@@ -62,9 +62,9 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 	return added
 }
 
-// SetWritePadding makes appends pad their writes to a multiple of block, a power of two, as far as the
-// file system benefits from it. A block of 0 disables padding. A log that syncs every few batches
-// is not padded, because it would write all the zeros to the disk.
+// SetWritePadding makes appends pad their writes to a multiple of block, a power of two, as far as
+// the file system benefits from it. A block of 0 disables padding. A log that syncs every few
+// batches is not padded, because it would write all the zeros to the disk.
 func (l *Log) SetWritePadding(block int64) {
 	if l.config.Load().appendsSync() {
 		block = 0
@@ -87,9 +87,9 @@ func (s *state) withActiveFile(do func(*segment, vfs.File)) {
 	}
 }
 
-// ReleasePreallocatedSpace undoes Preallocate and SetWritePadding. It returns false if the caller must try again
-// later. That happens during a sync: shortening the file would wait for the sync, and appends would
-// wait meanwhile.
+// ReleasePreallocatedSpace undoes Preallocate and SetWritePadding. It returns false if the caller
+// must try again later. That happens during a sync: shortening the file would wait for the sync,
+// and appends would wait meanwhile.
 func (l *Log) ReleasePreallocatedSpace() (done bool) {
 	if !l.syncing.TryLock() {
 		return false

@@ -14,8 +14,8 @@ import (
 // delete records, and they may have the last copy of the lost ones. So the log start offset
 // advances past a hole only when retention would have deleted the original records.
 
-// RepairHoleRange returns a range of offsets that spans the log's holes. It is empty if there are none,
-// or after MarkHolesRepaired. It loads the log only if the log has had holes.
+// RepairHoleRange returns a range of offsets that spans the log's holes. It is empty if there are
+// none, or after MarkHolesRepaired. It loads the log only if the log has had holes.
 func (l *Log) RepairHoleRange() incomplete.Range {
 	m := l.IncompleteMark()
 	all := m.HoleRange()

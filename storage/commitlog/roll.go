@@ -71,8 +71,8 @@ func (w *writer) recordOffsetGap(old *segment, base int64) error {
 	return w.health.writeFailed(w.gaps.compacted.raise(w.fs(), w.path(), base))
 }
 
-// FinishSegmentRolls writes the index files of newly closed segments, which a sync would otherwise do. It
-// is for logs that may not be synced for a long time, and does nothing during a sync.
+// FinishSegmentRolls writes the index files of newly closed segments, which a sync would otherwise
+// do. It is for logs that may not be synced for a long time, and does nothing during a sync.
 func (l *Log) FinishSegmentRolls() error {
 	if !l.segments.loaded() || len(unfinishedRolls(l.segments.all())) == 0 || !l.syncing.TryLock() {
 		return nil

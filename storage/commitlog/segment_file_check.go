@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// CheckSegmentFiles fails the log as corrupt if another program has removed, replaced or shortened one of
-// its segments. Appends and syncs do not notice that, because they use a file that is already open.
+// CheckSegmentFiles fails the log as corrupt if another program has removed, replaced or shortened
+// one of its segments. Appends and syncs do not notice that, because they use a file that is
+// already open.
 //
 // It costs one stat for each segment. The first check takes no lock, so it may see a change that
 // the log itself is making. A difference counts only if a second check, under the locks that

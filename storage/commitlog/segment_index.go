@@ -124,8 +124,8 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 // must be scanned for the rest.
 //
 // Either file may be truncated, so only the part that both cover is used, unless they are sealed
-// (see segment_index_checksum.go). Only entries below offset trustBelow are used. That is the recovery
-// point after a crash, the new log end after a truncation, and otherwise noLimit.
+// (see segment_index_checksum.go). Only entries below offset trustBelow are used. That is the
+// recovery point after a crash, the new log end after a truncation, and otherwise noLimit.
 func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int64, error) {
 	x := newMemIndex()
 	if trustBelow <= s.base || s.tooSmallForEntry(size) {

@@ -66,9 +66,9 @@ func (s *segment) walkBatches(index int, from, to int64, visit func(*visitedBatc
 	}
 }
 
-// WalkSegmentFile visits the batches of a .log file. For a batch with a wrong checksum, the function visit
-// gets the batch and an error. If the rest of the file cannot be parsed, visit gets only the error,
-// and the walk ends.
+// WalkSegmentFile visits the batches of a .log file. For a batch with a wrong checksum, the
+// function visit gets the batch and an error. If the rest of the file cannot be parsed, visit gets
+// only the error, and the walk ends.
 func WalkSegmentFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch.Batch, bad error) error) error {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {

@@ -7,12 +7,12 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// FileSystemSync is one log's part in a sync of the whole file system. With hundreds of dirty logs, one
-// such sync is much cheaper than a sync of each file. The result is the same as that of Log.Sync:
-// the recovery point moves only to the end that the log had before the sync began.
+// FileSystemSync is one log's part in a sync of the whole file system. With hundreds of dirty logs,
+// one such sync is much cheaper than a sync of each file. The result is the same as that of
+// Log.Sync: the recovery point moves only to the end that the log had before the sync began.
 //
-// The caller calls BeginFileSystemSync for each log, SyncFileSystem once, and then Finish for each log.
-// Each log's state.syncing is held until then. NotifySynced comes last, when no log is locked,
+// The caller calls BeginFileSystemSync for each log, SyncFileSystem once, and then Finish for each
+// log. Each log's state.syncing is held until then. NotifySynced comes last, when no log is locked,
 // because it runs callbacks.
 type FileSystemSync struct {
 	l        *Log
@@ -27,9 +27,9 @@ type FileSystemSync struct {
 // users of the disk.
 const minWriteBack = 32 << 10
 
-// BeginFileSystemSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
-// partition directory in which the caller expects the log. The result is nil if the log needs no
-// sync, or needs Log.Sync: during a truncation, close or move, or if a file cannot be written.
+// BeginFileSystemSync prepares a log for a shared sync: it writes its indexes and epochs. dir is
+// the partition directory in which the caller expects the log. The result is nil if the log needs
+// no sync, or needs Log.Sync: during a truncation, close or move, or if a file cannot be written.
 func (l *Log) BeginFileSystemSync(dir string) *FileSystemSync {
 	if !l.segments.loaded() || !l.syncing.TryLock() {
 		return nil

@@ -53,9 +53,9 @@ type TombstoneRemovals struct {
 // transaction markers from the log.
 func (l *Log) TombstoneRemovals() *TombstoneRemovals { return l.removals }
 
-// OffsetAndVersion returns one past the highest offset at which a tombstone or marker may be missing, and a
-// positive version that changes with each removal. If two calls return the same result, nothing was
-// removed during a read between them. below is 0 until the log is loaded.
+// OffsetAndVersion returns one past the highest offset at which a tombstone or marker may be
+// missing, and a positive version that changes with each removal. If two calls return the same
+// result, nothing was removed during a read between them. below is 0 until the log is loaded.
 func (r *TombstoneRemovals) OffsetAndVersion() (below, version int64) {
 	r.version.Lock()
 	defer r.version.Unlock()
@@ -99,8 +99,8 @@ func (r *TombstoneRemovals) CompactedBelow() int64 {
 	return min(l.End(), max(l.compactor.CompactedUpTo(), l.gaps.compacted.get(), copied))
 }
 
-// SetKeepFromOffset makes compaction keep the tombstones and markers from the offset that f returns. It
-// calls f before each group of segments, with no lock but the compactor's.
+// SetKeepFromOffset makes compaction keep the tombstones and markers from the offset that f
+// returns. It calls f before each group of segments, with no lock but the compactor's.
 func (r *TombstoneRemovals) SetKeepFromOffset(f func() int64) { r.keepFrom.Store(&f) }
 
 func (r *TombstoneRemovals) keptFrom() int64 {

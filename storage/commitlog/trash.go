@@ -71,8 +71,8 @@ func (t *Trash) take(now time.Time) (due []trashEntry) {
 	return due
 }
 
-// UnlinkExpired unlinks the files whose delay is over, or all files if the disk is nearly full. A file
-// that cannot be unlinked stays in the trash for the next call.
+// UnlinkExpired unlinks the files whose delay is over, or all files if the disk is nearly full. A
+// file that cannot be unlinked stays in the trash for the next call.
 func (t *Trash) UnlinkExpired(now time.Time) error {
 	if t.dir().space.NearlyFull() {
 		now = time.Time{}

@@ -25,8 +25,8 @@ type truncator struct {
 	writer    *writer
 	reader    *reader
 	retention *retention
-	// maxCheckpoint caps the offsets that Log.CheckpointOffsets returns during a truncation. At other times
-	// it is noLimit.
+	// maxCheckpoint caps the offsets that Log.CheckpointOffsets returns during a truncation. At
+	// other times it is noLimit.
 	maxCheckpoint atomic.Int64
 }
 

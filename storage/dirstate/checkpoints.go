@@ -19,8 +19,8 @@ const (
 	NumCheckpointKinds
 )
 
-// CheckpointOffsets holds the offsets of one log in a directory's checkpoint files, with -1 for each file
-// that does not list the log.
+// CheckpointOffsets holds the offsets of one log in a directory's checkpoint files, with -1 for
+// each file that does not list the log.
 type CheckpointOffsets [NumCheckpointKinds]int64
 
 // NoCheckpointOffsets returns the offsets of a log that no checkpoint lists.

@@ -15,12 +15,13 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// StartupRecordFile holds the StartupRecord in the root of a log directory. Kafka has no such file and ignores it.
+// StartupRecordFile holds the StartupRecord in the root of a log directory. Kafka has no such file
+// and ignores it.
 const StartupRecordFile = "karst.start"
 
-// StartupRecord is written to each log directory at every startup. It contains the id of the run, and
-// a checksummed copy of meta.properties. It also lists the node's other log directories, so that
-// the next startup can detect that one of them is empty or missing.
+// StartupRecord is written to each log directory at every startup. It contains the id of the run,
+// and a checksummed copy of meta.properties. It also lists the node's other log directories, so
+// that the next startup can detect that one of them is empty or missing.
 type StartupRecord struct {
 	Meta        files.MetaProperties
 	Incarnation uuid.UUID            // the random id of this run of the process
@@ -92,8 +93,8 @@ func parseStartRecord(b []byte) (StartupRecord, error) {
 	return r, f.err
 }
 
-// ReadStartupRecord reads the karst.start file of the broker's last run. It returns nil if the file is
-// missing or corrupt.
+// ReadStartupRecord reads the karst.start file of the broker's last run. It returns nil if the file
+// is missing or corrupt.
 func ReadStartupRecord(fsys vfs.FS, dir string) (*StartupRecord, error) {
 	b, err := files.Read(fsys, filepath.Join(dir, StartupRecordFile), files.MaxIdentityFileBytes)
 	if errors.Is(err, fs.ErrNotExist) || files.IsCorrupt(err) {

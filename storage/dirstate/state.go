@@ -123,7 +123,8 @@ func (s *State) findMissing(fsys vfs.FS) {
 	})
 }
 
-// MissingPartitionDirs lists the paths of the partition directories that should exist and do not, in order.
+// MissingPartitionDirs lists the paths of the partition directories that should exist and do not,
+// in order.
 func (s *State) MissingPartitionDirs() []string {
 	var out []string
 	for _, tp := range slices.SortedFunc(maps.Keys(s.MissingPartitions), files.TopicPartition.Compare) {
@@ -147,8 +148,8 @@ func (s *State) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missin
 	return h.ApplyToLogOptions(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.MissingPartitions[tp]}), h.Missing
 }
 
-// RecoveryHints returns everything that the log directory's checkpoints, manifest and shutdown marker
-// record about one partition.
+// RecoveryHints returns everything that the log directory's checkpoints, manifest and shutdown
+// marker record about one partition.
 func (s *State) RecoveryHints(tp files.TopicPartition) RecoveryHints {
 	// Kafka's clean shutdown marker covers all logs.
 	h := RecoveryHints{Offsets: s.CheckpointOffsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil}

@@ -22,8 +22,9 @@ const (
 	CleanerOffsetFile = "cleaner-offset-checkpoint"
 )
 
-// CheckpointChecksumKey replaces the topic in the last line of an offset checkpoint that Karst wrote. That line's offset is a
-// CRC-32C of all preceding bytes. It is not a valid topic name, and Kafka ignores it as an unknown partition.
+// CheckpointChecksumKey replaces the topic in the last line of an offset checkpoint that Karst
+// wrote. That line's offset is a CRC-32C of all preceding bytes. It is not a valid topic name, and
+// Kafka ignores it as an unknown partition.
 const CheckpointChecksumKey = "karst:crc32c"
 
 // MaxCheckpointBytes limits the size of a checkpoint. It allows a million partitions with the longest names.

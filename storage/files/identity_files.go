@@ -188,9 +188,9 @@ func escapeProperty(s string) string {
 	return b.String()
 }
 
-// IsCorruptTopicID reports whether the topic id got is the id want with one or two corrupt characters.
-// Two random ids differ in about half of their bits. Without this check, the log would be
-// quarantined as the log of another topic.
+// IsCorruptTopicID reports whether the topic id got is the id want with one or two corrupt
+// characters. Two random ids differ in about half of their bits. Without this check, the log would
+// be quarantined as the log of another topic.
 func IsCorruptTopicID(got, want uuid.UUID) bool {
 	// Compare only random (version 4) ids, because two hand-made ids may differ in just a few bits.
 	random := want[6]>>4 == 4 && want[8]>>6 == 2

@@ -60,8 +60,8 @@ func timeAt(p []byte, i int) TimeIndexEntry {
 	return TimeIndexEntry{Timestamp: int64(binary.BigEndian.Uint64(p)), Rel: int32(binary.BigEndian.Uint32(p[8:]))}
 }
 
-// DecodeOffsetIndex reads an offset index while its entries increase and lie within logSize bytes. whole is false if anything
-// but preallocated zeros follows.
+// DecodeOffsetIndex reads an offset index while its entries increase and lie within logSize bytes.
+// whole is false if anything but preallocated zeros follows.
 func DecodeOffsetIndex(p []byte, logSize int64) (es []OffsetIndexEntry, whole bool) {
 	n := len(p) / OffsetIndexEntrySize
 	es = make([]OffsetIndexEntry, 0, min(n, 1+int(logSize/64)))

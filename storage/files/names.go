@@ -79,8 +79,8 @@ const (
 // kafkaMetadataTopic is the topic in which Kafka's controllers keep their state. Its directory is left alone.
 const kafkaMetadataTopic = "__cluster_metadata"
 
-// ParseDirName classifies an entry of a log directory. kind is "" for a partition in service, DirSuffixDelete, DirSuffixStray,
-// DirSuffixFuture, or "?" for anything else.
+// ParseDirName classifies an entry of a log directory. kind is "" for a partition in service,
+// DirSuffixDelete, DirSuffixStray, DirSuffixFuture, or "?" for anything else.
 func ParseDirName(name string) (tp TopicPartition, kind string) {
 	for _, suffix := range []string{DirSuffixDelete, DirSuffixStray, DirSuffixFuture} {
 		stem, ok := strings.CutSuffix(name, suffix)
@@ -120,9 +120,10 @@ func PartitionOfSuffixedDir(dir string) TopicPartition {
 // retainedPrefix begins the unique part of a retained log's name.
 const retainedPrefix = "de1e7ed0"
 
-// RetainedDirName returns a new name for the directory of a deleted topic's partition that is kept for
-// a restore. It is the name of a stray log, so that Kafka and earlier releases leave the directory
-// alone. Its prefix lets a starting broker skip any number of these directories without reading them.
+// RetainedDirName returns a new name for the directory of a deleted topic's partition that is kept
+// for a restore. It is the name of a stray log, so that Kafka and earlier releases leave the
+// directory alone. Its prefix lets a starting broker skip any number of these directories without
+// reading them.
 func RetainedDirName(tp TopicPartition, unique uuid.UUID) string {
 	name := SuffixedDirName(tp, unique, DirSuffixDelete)
 	at := strings.LastIndexByte(name, '.') + 1

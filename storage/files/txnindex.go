@@ -3,11 +3,13 @@ package files
 import "encoding/binary"
 
 // A .txnindex file lists a segment's aborted transactions in the order of their markers. An entry is a version (int16, 0)
-// and the four int64 of TxnIndexEntry. The file exists only if it has entries. A lost entry would make aborted records look
-// committed (KAFKA-13727), so the file is synced and recovered with the log.
+// and the four int64 of TxnIndexEntry. The file exists only if it has entries. A lost entry would
+// make aborted records look committed (KAFKA-13727), so the file is synced and recovered with the
+// log.
 const TxnIndexEntrySize = 34
 
-// TxnIndexEntry is an entry of a transaction index. Last is the marker's offset, Stable the last stable offset after it.
+// TxnIndexEntry is an entry of a transaction index. Last is the marker's offset, Stable the last
+// stable offset after it.
 type TxnIndexEntry struct{ ProducerID, First, Last, Stable int64 }
 
 // AbortedTxn is an aborted transaction, which a read_committed consumer must skip.

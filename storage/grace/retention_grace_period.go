@@ -18,7 +18,8 @@ const (
 // RetentionGracePeriod returns the grace period for a non-negative retention.ms.
 func RetentionGracePeriod(retention time.Duration) time.Duration { return min(retention, maxPeriod) }
 
-// PeriodHasEnded reports whether the grace period of records that were written at writtenMillis is over.
+// PeriodHasEnded reports whether the grace period of records that were written at writtenMillis is
+// over.
 func PeriodHasEnded(writtenMillis int64, retention time.Duration, now time.Time) bool {
 	return now.UnixMilli()-writtenMillis >= RetentionGracePeriod(retention).Milliseconds()
 }
@@ -34,8 +35,8 @@ type WriteTimeBound struct {
 	end, millis int64 // the offsets below end existed at the time millis
 }
 
-// CappedWriteTime returns the time from which to measure the grace period of the records below the offset
-// end. storedMillis is their stored write time, and committed is the log's high watermark.
+// CappedWriteTime returns the time from which to measure the grace period of the records below the
+// offset end. storedMillis is their stored write time, and committed is the log's high watermark.
 func (b *WriteTimeBound) CappedWriteTime(storedMillis, end, committed int64, now time.Time) int64 {
 	if storedMillis <= now.Add(maxSkew).UnixMilli() {
 		return storedMillis

@@ -19,8 +19,8 @@
 //   - storage/journal adds a suspected loss if corruption of the journal may have destroyed
 //     records.
 //   - storage compares the recorded runs with the run that the cluster last registered, which
-//     reveals a new disk or a restored snapshot. storage.BrokerRunHistory summarizes the result for all
-//     directories.
+//     reveals a new disk or a restored snapshot. storage.BrokerRunHistory summarizes the result for
+//     all directories.
 //   - storage/commitlog compares each log with its checkpoints during recovery. A log that is
 //     certain to have lost synced records is corrupt, and does not open until it is repaired or
 //     rebuilt. Weaker evidence only marks the log.
@@ -34,38 +34,38 @@
 //   - storage converts the evidence about a directory into a mark on each of its logs:
 //     CauseSuspectedLoss, CauseOlderDisk or CauseJournalSalvaged.
 //   - storage/commitlog adds CauseSuspectedLoss during recovery.
-//   - storage/inspect adds CauseRepaired, and possibly CauseEndUnknown, when a repair discards corrupt
-//     records.
+//   - storage/inspect adds CauseRepaired, and possibly CauseEndUnknown, when a repair discards
+//     corrupt records.
 //   - cluster/replica requests CauseNewDisk for a log that it has to recreate on a new disk, and
 //     CauseRebuilding for one that it replicates again from scratch.
 //
 // The causes are cleared in one of two ways. Usually the log catches up with a leader, and nothing
 // is lost (Mark.AfterCatchUp). Fetching cannot fill the holes that a repair has left, so a follower
 // rebuilds such a log first. Otherwise the log becomes the leader because no better one is left
-// (Mark.AfterElection), and the loss is reported. replication.PartitionView.ResolveIncompleteMark chooses between the
-// two, and cluster/replica stores the result.
+// (Mark.AfterElection), and the loss is reported. replication.PartitionView.ResolveIncompleteMark
+// chooses between the two, and cluster/replica stores the result.
 //
 // # Election
 //
 // When a broker registers, it states how far its logs can be trusted (metadata.LogCompleteness, which the
-// node derives from storage.BrokerRunHistory). If any log is marked or any loss is suspected, none of the
-// broker's logs is trusted. cluster/metadata then removes the broker from the ISR and the ELR of
-// its partitions, and it rejoins each ISR after catching up. If the broker is the last member of a
-// partition's ISR and ELR, the partition is left without a leader (metadata.Partition.Unverified),
-// unless there is no other replica to wait for.
+// node derives from storage.BrokerRunHistory). If any log is marked or any loss is suspected, none
+// of the broker's logs is trusted. cluster/metadata then removes the broker from the ISR and the
+// ELR of its partitions, and it rejoins each ISR after catching up. If the broker is the last
+// member of a partition's ISR and ELR, the partition is left without a leader
+// (metadata.Partition.Unverified), unless there is no other replica to wait for.
 //
 // The controller (package cluster) then collects the log end and the causes of each replica, and
-// controller.View.HoldRecoveryElection elects the best log. It waits instead if an unavailable replica or disk
-// might have more records. If the winner looks intact but may be missing committed records, its log
-// gets the cause CauseElectedOutOfSync before the election is proposed.
+// controller.View.HoldRecoveryElection elects the best log. It waits instead if an unavailable
+// replica or disk might have more records. If the winner looks intact but may be missing committed
+// records, its log gets the cause CauseElectedOutOfSync before the election is proposed.
 //
 // # Report
 //
-// If a log becomes the leader before it has caught up, and has any cause other than CauseSuspectedLoss,
-// Mark.AfterElection returns a Loss for the affected offsets. It also replaces the causes with a
-// LossPoint, which records the leader epoch and the offset at which the partition continued.
-// cluster/replica stores the Loss as a storage.LossReport before it changes the mark. internal/ops/health
-// shows the reports as the finding records-lost.
+// If a log becomes the leader before it has caught up, and has any cause other than
+// CauseSuspectedLoss, Mark.AfterElection returns a Loss for the affected offsets. It also replaces
+// the causes with a LossPoint, which records the leader epoch and the offset at which the partition
+// continued. cluster/replica stores the Loss as a storage.LossReport before it changes the mark.
+// internal/ops/health shows the reports as the finding records-lost.
 //
 // A report remains until an operator dismisses it, or until it turns out that nothing was lost.
 // That is the case if a former ISR member returns and has no additional records (cluster/replica),
@@ -97,8 +97,8 @@ type Causes uint32
 
 // The causes. The variable causes has a description of each.
 const (
-	// CauseSuspectedLoss is evidence that a kill or a power loss can also leave. On its own it does not lead
-	// to a data loss report, and the log is treated as it would be after a power loss.
+	// CauseSuspectedLoss is evidence that a kill or a power loss can also leave. On its own it does
+	// not lead to a data loss report, and the log is treated as it would be after a power loss.
 	CauseSuspectedLoss Causes = 1 << iota
 	CauseNewDisk
 	CauseOlderDisk

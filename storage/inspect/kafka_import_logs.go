@@ -63,11 +63,12 @@ func newestSnapshot(fsys vfs.FS, dir string) (*producer.State, int64, error) {
 	return producer.NewState(math.MaxInt), 0, err
 }
 
-// RestoreLeaderEpochOrder makes a log's leader epochs ascend again after the log was rolled back from
-// Karst to Kafka. Kafka continues with its own epochs, which can be below those that Karst wrote in
-// between, and drops the higher ones from its epoch file. Recovery and followers treat a decreasing
-// epoch as corruption, so the batches with the higher epochs get the epoch that the file assigns to
-// their offsets. No checksum covers the field. The function can be repeated after a crash.
+// RestoreLeaderEpochOrder makes a log's leader epochs ascend again after the log was rolled back
+// from Karst to Kafka. Kafka continues with its own epochs, which can be below those that Karst
+// wrote in between, and drops the higher ones from its epoch file. Recovery and followers treat a
+// decreasing epoch as corruption, so the batches with the higher epochs get the epoch that the file
+// assigns to their offsets. No checksum covers the field. The function can be repeated after a
+// crash.
 func RestoreLeaderEpochOrder(fsys vfs.FS, dir string) error {
 	epochs, err := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	if len(epochs) == 0 && (err == nil || errors.Is(err, fs.ErrNotExist) || files.IsCorrupt(err)) {

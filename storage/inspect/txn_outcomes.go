@@ -12,9 +12,9 @@ import (
 // TxnOutcome is the outcome of the transaction to which a batch belongs.
 type TxnOutcome int
 
-// A batch outside any transaction is TxnCommitted. A transaction is TxnUndecided if the log ends before
-// its marker. So are its batches before a corrupt range: their marker may have been in that range,
-// and the producer's next marker may then belong to another transaction.
+// A batch outside any transaction is TxnCommitted. A transaction is TxnUndecided if the log ends
+// before its marker. So are its batches before a corrupt range: their marker may have been in that
+// range, and the producer's next marker may then belong to another transaction.
 const (
 	TxnUndecided TxnOutcome = iota
 	TxnCommitted

@@ -51,8 +51,8 @@ func (r *VerifyReport) Corrupt() bool {
 }
 
 // Verify reads a partition's directory and changes nothing. It checks batches, indexes, epochs and
-// snapshots, and that no records are missing. Problems are returned in the VerifyReport; the error is for
-// failed reads. The log should not be in use, because a write in progress looks torn.
+// snapshots, and that no records are missing. Problems are returned in the VerifyReport; the error
+// is for failed reads. The log should not be in use, because a write in progress looks torn.
 func Verify(fsys vfs.FS, dir string, o VerifyOptions) (VerifyReport, error) {
 	if o.State == nil {
 		var err error

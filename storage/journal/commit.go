@@ -191,8 +191,8 @@ func (j *Journal) finishLocked(c *commit, stored bool) {
 	close(c.done)
 }
 
-// InvalidateLog durably invalidates the entries of the partition directory with the given name. It writes
-// nothing if there are none. The log must not add entries during the call.
+// InvalidateLog durably invalidates the entries of the partition directory with the given name. It
+// writes nothing if there are none. The log must not add entries during the call.
 func (j *Journal) InvalidateLog(name string) error {
 	c, err := j.placeRelease(name)
 	if c == nil {

@@ -7,15 +7,15 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// NextFileSize returns the size of the file that PrepareNextFile would add. The size grows with the bytes
-// that are waiting for retirement, so that a quiet journal is small and a busy one rarely switches
-// files.
+// NextFileSize returns the size of the file that PrepareNextFile would add. The size grows with the
+// bytes that are waiting for retirement, so that a quiet journal is small and a busy one rarely
+// switches files.
 func (j *Journal) NextFileSize() int64 {
 	return min(max(int64(1)<<bits.Len64(uint64(j.Bytes())), j.o.MinFileBytes), j.o.MaxFileBytes)
 }
 
-// PrepareNextFile adds a file, unless one is prepared already. The new file accepts commits immediately if
-// there is no current file, and otherwise when the current file is full.
+// PrepareNextFile adds a file, unless one is prepared already. The new file accepts commits
+// immediately if there is no current file, and otherwise when the current file is full.
 func (j *Journal) PrepareNextFile() error { return j.prepare(j.NextFileSize()) }
 
 func (j *Journal) prepare(length int64) error {

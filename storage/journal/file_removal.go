@@ -14,11 +14,11 @@ import (
 type RemovalScope int
 
 const (
-	// ScopeSealedFiles selects the files that accept no more commits. Those that were filled completely
-	// are kept for reuse.
+	// ScopeSealedFiles selects the files that accept no more commits. Those that were filled
+	// completely are kept for reuse.
 	ScopeSealedFiles RemovalScope = iota
-	// ScopeUsedFiles also selects the current file. No file is kept for reuse, so that the records are
-	// removed from the disk.
+	// ScopeUsedFiles also selects the current file. No file is kept for reuse, so that the records
+	// are removed from the disk.
 	ScopeUsedFiles
 	// ScopeAllFiles also selects the prepared file, so that no journal remains.
 	ScopeAllFiles
@@ -35,7 +35,8 @@ type FileRemoval struct {
 	logs   []journaledLog
 }
 
-// BeginFileRemoval seals the files of a scope and returns their FileRemoval, or nil if there are none.
+// BeginFileRemoval seals the files of a scope and returns their FileRemoval, or nil if there are
+// none.
 func (j *Journal) BeginFileRemoval(scope RemovalScope) *FileRemoval {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -95,8 +96,8 @@ func (r *FileRemoval) Finish() error {
 }
 
 // unlist removes the oldest file from the list of files that recovery needs. The journal forgets
-// the file only after that change is durable, because InvalidateLog must know about every entry that
-// could be replayed after a crash.
+// the file only after that change is durable, because InvalidateLog must know about every entry
+// that could be replayed after a crash.
 func (r *FileRemoval) unlist(f *file) error {
 	j := r.j
 	_ = f.last.wait()

@@ -30,8 +30,8 @@ type Options struct {
 }
 
 // Journal writes the journal of one log directory. It runs no goroutine, and has no file until the
-// caller asks for one: the caller decides when to call PrepareNextFile, Sync and BeginFileRemoval. These methods may
-// run concurrently with each other, and so may several calls of Sync.
+// caller asks for one: the caller decides when to call PrepareNextFile, Sync and BeginFileRemoval.
+// These methods may run concurrently with each other, and so may several calls of Sync.
 type Journal struct {
 	o      Options
 	prefix string       // path prefix of the partitions in the log directory
@@ -152,8 +152,8 @@ func (j *Journal) Close() error {
 	return r.Finish()
 }
 
-// CloseKeepingFiles closes the journal's file descriptors, and leaves its files for the next startup to
-// replay.
+// CloseKeepingFiles closes the journal's file descriptors, and leaves its files for the next
+// startup to replay.
 func (j *Journal) CloseKeepingFiles() {
 	if !j.mu.TryLock() { // the disk hangs
 		return

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/storage/wal"
 )
 
-// Unreplayed is a journal that a crash has left in a log directory. Until it is replayed, the segments
-// may be missing records that were reported as synced.
+// Unreplayed is a journal that a crash has left in a log directory. Until it is replayed, the
+// segments may be missing records that were reported as synced.
 type Unreplayed struct {
 	// Corruptions holds the first corruption in each file. The corrupt commits are lost, and it is
 	// unknown which logs they belonged to.
@@ -165,8 +165,8 @@ func (p *Unreplayed) Remove() error {
 	return errors.Join(err, DeleteObsoleteFiles(p.fs, p.dir, entries))
 }
 
-// DeleteObsoleteFiles deletes the retired files among the entries of a log directory that has no pending
-// journal.
+// DeleteObsoleteFiles deletes the retired files among the entries of a log directory that has no
+// pending journal.
 func DeleteObsoleteFiles(fsys vfs.FS, dir string, entries []fs.DirEntry) (err error) {
 	for _, id := range journalFiles(entries, suffixRetired) {
 		err = errors.Join(err, fsys.Remove(filepath.Join(dir, id.name()+suffixRetired)))

@@ -87,13 +87,13 @@ func (ps *State) DropIdle(keepBelow int64, chosen func(id, wroteMs int64) bool) 
 	return before - len(ps.byID)
 }
 
-// ProducersDroppedBelow returns an offset below which every batch is so old that its producer has been
-// dropped, unless it has written again since.
+// ProducersDroppedBelow returns an offset below which every batch is so old that its producer has
+// been dropped, unless it has written again since.
 func (t *UnstableTxns) ProducersDroppedBelow() int64 { return t.droppedBelow.Load() }
 
 // DropIdleBelow drops the idle producers that the leader has dropped; offset is the leader's
-// ProducersDroppedBelow. Without it, a follower that replicates a long log would treat every producer in
-// that log as if it had just written.
+// ProducersDroppedBelow. Without it, a follower that replicates a long log would treat every
+// producer in that log as if it had just written.
 func (ps *State) DropIdleBelow(offset, keepBelow int64) int {
 	n := ps.DropIdle(keepBelow, func(id, _ int64) bool { return ps.byID[id].offset < offset })
 	ps.skipped = ps.skipped || n > 0 // some may write again, and their last markers are gone
@@ -126,10 +126,10 @@ func (ps *State) Expire(now time.Time, age time.Duration, keepBelow int64) (snap
 	return snapshotDue || dropped > 0
 }
 
-// DropAllExcept drops the producers that are not in known, unless they have an open transaction. known
-// is ordered by id. The snapshots in the object store have no write times, so a state that is only
-// derived from the previous such snapshot cannot expire producers by time. It uses DropAllExcept to
-// follow the log's own state instead.
+// DropAllExcept drops the producers that are not in known, unless they have an open transaction.
+// known is ordered by id. The snapshots in the object store have no write times, so a state that is
+// only derived from the previous such snapshot cannot expire producers by time. It uses
+// DropAllExcept to follow the log's own state instead.
 func (ps *State) DropAllExcept(known []Info) {
 	maps.DeleteFunc(ps.byID, func(id int64, p *entry) bool {
 		_, found := slices.BinarySearchFunc(known, id, func(i Info, id int64) int { return cmp.Compare(i.ID, id) })

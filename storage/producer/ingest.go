@@ -46,9 +46,9 @@ func IngestEndMarkers(producers []Info, localIDsBelow, nowMs int64) (markers []b
 	return markers
 }
 
-// DropIngestedProducers drops the producers if the given leader epoch is at least IngestEpochGap above that
-// of the last batch, and reports whether there were any. ApplyBatch and ApplyMarker call it
-// themselves. A leader calls it before it looks up a local producer in the state. See
+// DropIngestedProducers drops the producers if the given leader epoch is at least IngestEpochGap
+// above that of the last batch, and reports whether there were any. ApplyBatch and ApplyMarker call
+// it themselves. A leader calls it before it looks up a local producer in the state. See
 // RecoveryEpochGap for longer jumps.
 func (ps *State) DropIngestedProducers(leaderEpoch int32) bool {
 	if leaderEpoch >= RecoveryEpochGap && leaderEpoch-RecoveryEpochGap >= ps.leaderEpoch {

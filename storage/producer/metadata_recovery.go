@@ -28,8 +28,8 @@ func (ps *State) markProducersFormer() (changed bool) {
 	return changed
 }
 
-// DropPreRecoveryProducers drops the former producers, and reports whether there were any. A leader calls it if
-// it knows that the jump of the leader epoch has ended an ingest.
+// DropPreRecoveryProducers drops the former producers, and reports whether there were any. A leader
+// calls it if it knows that the jump of the leader epoch has ended an ingest.
 func (ps *State) DropPreRecoveryProducers() bool {
 	before := len(ps.byID)
 	maps.DeleteFunc(ps.byID, func(_ int64, p *entry) bool { return p.former })

@@ -245,8 +245,9 @@ func decodeEarlierBatches(p []byte, order []*entry) (rest []byte, ok bool) {
 	return p, true
 }
 
-// BackfillRecentBatches adds the earlier batches to a state that came from Kafka's snapshot, which has one batch per producer. walk
-// visits batch headers up to the snapshot's offset. If it fails, the state stays as it is.
+// BackfillRecentBatches adds the earlier batches to a state that came from Kafka's snapshot, which
+// has one batch per producer. walk visits batch headers up to the snapshot's offset. If it fails,
+// the state stays as it is.
 func (ps *State) BackfillRecentBatches(walk func(visit func(batch.Batch)) error) {
 	if len(ps.byID) == 0 {
 		return

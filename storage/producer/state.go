@@ -91,8 +91,8 @@ func (ps *State) put(p *entry) {
 	ps.byID[p.id] = p
 }
 
-// CheckBatch decides whether the log accepts b. For a retry of one of the last five batches it returns
-// that batch. It rejects b with *EpochError, *TxnStateError, *OpenTxnError or
+// CheckBatch decides whether the log accepts b. For a retry of one of the last five batches it
+// returns that batch. It rejects b with *EpochError, *TxnStateError, *OpenTxnError or
 // *OutOfOrderSequenceError.
 //
 // Fencing errors take precedence (KAFKA-19690). An unknown id may start at any sequence, because

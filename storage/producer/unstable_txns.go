@@ -14,8 +14,8 @@ type openTxn struct{ first, producerID int64 }
 // doneTxn is a transaction whose marker may not have reached all replicas: it still holds back the stable offset.
 type doneTxn struct{ first, marker int64 }
 
-// UnstableTxns holds the transactions that limit a log's last stable offset. It has its own lock, so that the high watermark can
-// move during an append.
+// UnstableTxns holds the transactions that limit a log's last stable offset. It has its own lock,
+// so that the high watermark can move during an append.
 type UnstableTxns struct {
 	droppedBelow atomic.Int64 // see ProducersDroppedBelow; stored here because it is also read without the lock
 
@@ -27,8 +27,8 @@ type UnstableTxns struct {
 	}
 }
 
-// NewUnstableTxns returns an empty list. first is what FirstUnstableOffset reports until the list changes: -1, or the value
-// from the last clean shutdown.
+// NewUnstableTxns returns an empty list. first is what FirstUnstableOffset reports until the list
+// changes: -1, or the value from the last clean shutdown.
 func NewUnstableTxns(first int64) *UnstableTxns {
 	t := &UnstableTxns{}
 	t.first.Store(first)

@@ -14,9 +14,9 @@ import (
 type Format int
 
 const (
-	// FormatSequential is what releases 0.4.0 to 0.8.0 wrote. Only one commit was in flight, so a sector's
-	// header ends at byte 20. Commits are not aligned to blocks, and the initial value of the
-	// checksum is the CRC-32C of the ID followed by the sector's number.
+	// FormatSequential is what releases 0.4.0 to 0.8.0 wrote. Only one commit was in flight, so a
+	// sector's header ends at byte 20. Commits are not aligned to blocks, and the initial value of
+	// the checksum is the CRC-32C of the ID followed by the sector's number.
 	FormatSequential Format = iota
 	// FormatPipelined is what Writer writes.
 	FormatPipelined

@@ -60,8 +60,8 @@ func CommitSizeOnDisk(n int) int64 {
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
-// Open opens a file for FillWithZeros and Writer.Commit, and creates it if necessary. Writes bypass the page
-// cache where the file system allows that.
+// Open opens a file for FillWithZeros and Writer.Commit, and creates it if necessary. Writes bypass
+// the page cache where the file system allows that.
 func Open(fsys vfs.FS, path string) (vfs.File, error) {
 	return fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|vfs.Direct, 0o644)
 }
@@ -69,8 +69,8 @@ func Open(fsys vfs.FS, path string) (vfs.File, error) {
 // zeroStep is small enough that a commit to another file does not wait long behind it.
 const zeroStep = 256 << 10
 
-// FillWithZeros fills the bytes [from, to) of f with zeros, and syncs them. Both positions are multiples of
-// BlockSize.
+// FillWithZeros fills the bytes [from, to) of f with zeros, and syncs them. Both positions are
+// multiples of BlockSize.
 func FillWithZeros(f vfs.File, from, to int64) error {
 	zeros := aligned(min(zeroStep, to-from))
 	for pos := from; pos < to; pos += zeroStep {

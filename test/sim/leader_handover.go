@@ -29,8 +29,9 @@ type handover struct {
 	successorEnd       int64 // -1 until the successor leads
 }
 
-// changeLeader has a random broker drain the leader of a partition. Unless f is FaultPlannedLeaderChange, one
-// of the participants is killed before, during or just after the handover.
+// changeLeader has a random broker drain the leader of a partition. Unless f is
+// FaultPlannedLeaderChange, one of the participants is killed before, during or just after the
+// handover.
 func (w injector) changeLeader(f Fault, caller *node) {
 	leader := w.someLeader()
 	if leader == nil || !caller.up {

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/test/internal/check"
 )
 
-// MirrorSourceOptions make all topics of a world mirror another cluster, which is simulated by one real
-// log for each partition. That source keeps writing and electing new leaders. The faults
+// MirrorSourceOptions make all topics of a world mirror another cluster, which is simulated by one
+// real log for each partition. That source keeps writing and electing new leaders. The faults
 // FaultSourceTrim, FaultSourceTruncate and FaultSourceOutage cause its other events.
 type MirrorSourceOptions struct {
 	// Failover ends the mirror during the faults. Otherwise the mirror ends after them, once it has

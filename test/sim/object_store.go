@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 )
 
-// ObjectStoreOptions give a world an object store. Compacted topics are backed up, and never tiered.
+// ObjectStoreOptions give a world an object store. Compacted topics are backed up, and never
+// tiered.
 type ObjectStoreOptions struct {
 	Tiered, Backup               bool
 	LocalBytes, RetentionBytes   int64 // -1: no limit

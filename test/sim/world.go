@@ -4,8 +4,8 @@
 //
 // A World is one simulated run, which is generated from a seed. Brokers crash, pause, and lose
 // power or disks. Links are cut, slowed down or reset, and clients retry as real ones do. The
-// replication invariants are checked after every step (partition_oracle.go). In the end all faults are
-// healed, and the cluster must make progress.
+// replication invariants are checked after every step (partition_oracle.go). In the end all faults
+// are healed, and the cluster must make progress.
 //
 // Some worlds have more features:
 //
@@ -14,7 +14,8 @@
 //   - Mirror topics with a simulated source (mirror_source.go). mirror_oracle.go has their
 //     invariants.
 //   - An object store for tiering and backups. archive_oracle.go has its invariants.
-//   - Racks, with the choice of voters and the detection of impaired brokers (impairment_detector_driver.go).
+//   - Racks, with the choice of voters and the detection of impaired brokers
+//     (impairment_detector_driver.go).
 //   - Disks that return empty, older or repaired. faults_disk_loss.go has the only invariant of
 //     such worlds.
 //   - One broker with other defaults or a wrong clock. retention.go defines what may expire.

@@ -102,9 +102,9 @@ func (c *Coordinator) syncOnBroker(ctx context.Context, broker metadata.BrokerID
 	return c.o.Peers.Sync(ctx, broker, s)
 }
 
-// SyncPartitions returns once the in-sync replicas have synced everything that the requested partitions
-// currently contain. This broker must lead them. The caller is the transaction coordinator, which
-// may be another broker.
+// SyncPartitions returns once the in-sync replicas have synced everything that the requested
+// partitions currently contain. This broker must lead them. The caller is the transaction
+// coordinator, which may be another broker.
 //
 // Errors: txn.ErrRecordsLost. All other errors are retriable.
 func (c *Coordinator) SyncPartitions(ctx context.Context, s SyncRequest) error {

@@ -31,10 +31,11 @@ type MarkerRequest struct {
 // OffsetsTopicWriter writes markers to partitions of __consumer_offsets. They go through the group
 // coordinator, which must apply them to its state.
 type OffsetsTopicWriter interface {
-	// OffsetsTopicID returns the id of __consumer_offsets, or zero if this broker does not know the topic.
+	// OffsetsTopicID returns the id of __consumer_offsets, or zero if this broker does not know the
+	// topic.
 	OffsetsTopicID() uuid.UUID
-	// WriteTxnMarker writes a marker to a partition that this broker leads. done is called once, when the marker is committed or
-	// could not be; it must not block.
+	// WriteTxnMarker writes a marker to a partition that this broker leads. done is called once,
+	// when the marker is committed or could not be; it must not block.
 	WriteTxnMarker(partition int32, b batch.Batch, o replica.TxnMarkerOptions, done func(error))
 }
 
@@ -354,8 +355,8 @@ func waitForMarkerCommit(p *replica.Partition, a replica.AppendResult, done func
 	p.AwaitCommit(&w.CommitWait)
 }
 
-// Committed implements replica.CommitListener. The marker counts as written even if the ISR has shrunk
-// meanwhile.
+// Committed implements replica.CommitListener. The marker counts as written even if the ISR has
+// shrunk meanwhile.
 func (w *markerCommitWaiter) Committed(_ *replica.CommitWait, err error) {
 	w.timer.Stop()
 	if errors.As(err, new(*replica.NotEnoughReplicasAfterAppendError)) {

@@ -12,8 +12,8 @@ import (
 )
 
 // nextTxnWait is how long a transaction that has all its markers waits for the producer's next one,
-// so that they share an entry of the metadata log; see txn.StateMachine.BeginNextTxn. Consumers do not wait
-// for that entry.
+// so that they share an entry of the metadata log; see txn.StateMachine.BeginNextTxn. Consumers do
+// not wait for that entry.
 const nextTxnWait = 5 * time.Millisecond
 
 // runningCompletion connects waiting requests with the goroutine that completes a transaction.

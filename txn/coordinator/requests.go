@@ -23,8 +23,8 @@ const (
 
 // InitProducerID assigns a producer id and epoch to a transactional id (InitProducerId).
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.InitProducerID; txn.ErrConcurrentTransactions, also while
-// the metadata log's queue is full; txn.ErrTooManyIDs.
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.InitProducerID;
+// txn.ErrConcurrentTransactions, also while the metadata log's queue is full; txn.ErrTooManyIDs.
 func (c *Coordinator) InitProducerID(ctx context.Context, q txn.InitProducerIDRequest) (txn.Producer, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
@@ -54,7 +54,8 @@ func (c *Coordinator) Abort(ctx context.Context, t *metadata.Txn) error {
 
 // AddPartitions adds partitions to a transaction (AddPartitionsToTxn, AddOffsetsToTxn).
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.AddPartitions; txn.ErrConcurrentTransactions.
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.AddPartitions;
+// txn.ErrConcurrentTransactions.
 func (c *Coordinator) AddPartitions(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return err
@@ -62,14 +63,15 @@ func (c *Coordinator) AddPartitions(ctx context.Context, id string, p txn.Produc
 	return c.add(ctx, id, txn.AddPartitionsRequest{Producer: p, Partitions: partitions})
 }
 
-// AddPartitionsOnFirstWrite adds partitions that this broker leads to a transaction, on the first write to them
-// (transaction version 2). It works on every broker, and returns once the local partitions know the
-// transaction. Its errors are those of AddPartitions, except for ErrNotCoordinator.
+// AddPartitionsOnFirstWrite adds partitions that this broker leads to a transaction, on the first
+// write to them (transaction version 2). It works on every broker, and returns once the local
+// partitions know the transaction. Its errors are those of AddPartitions, except for
+// ErrNotCoordinator.
 func (c *Coordinator) AddPartitionsOnFirstWrite(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
 	q := txn.AddPartitionsRequest{Producer: p, Partitions: partitions, Version: 2}
-	// A write that has waited for the previous transaction's marker is checked twice. As in VerifyPartitions,
-	// a successful check on this broker's image is sufficient, because the caller appends with a
-	// guard.
+	// A write that has waited for the previous transaction's marker is checked twice. As in
+	// VerifyPartitions, a successful check on this broker's image is sufficient, because the caller
+	// appends with a guard.
 	if cmp.Or(c.verify(id, p, partitions)...) != nil && !c.beginAtCoordinator(ctx, id, q) {
 		if err := c.add(ctx, id, q); err != nil {
 			return err
@@ -90,9 +92,10 @@ func (c *Coordinator) add(ctx context.Context, id string, q txn.AddPartitionsReq
 	return err
 }
 
-// VerifyPartitions checks whether each partition is in the producer's open transaction. It works on every broker, and returns once the local
-// partitions know the transaction. Each result is nil or an error of txn.StateMachine.VerifyPartition. If the check is impossible, it is
-// ErrNotAvailable, or txn.ErrConcurrentTransactions while the metadata log's queue is full.
+// VerifyPartitions checks whether each partition is in the producer's open transaction. It works on
+// every broker, and returns once the local partitions know the transaction. Each result is nil or
+// an error of txn.StateMachine.VerifyPartition. If the check is impossible, it is ErrNotAvailable,
+// or txn.ErrConcurrentTransactions while the metadata log's queue is full.
 func (c *Coordinator) VerifyPartitions(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) []error {
 	errs := c.verify(id, p, partitions)
 	if slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
@@ -148,10 +151,11 @@ func (c *Coordinator) verify(id string, p txn.Producer, partitions []metadata.Tx
 	return errs
 }
 
-// EndTxn decides on the outcome of a transaction (EndTxn) and returns the producer's next id and epoch. The markers follow.
+// EndTxn decides on the outcome of a transaction (EndTxn) and returns the producer's next id and
+// epoch. The markers follow.
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.EndTxn; txn.ErrConcurrentTransactions,
-// txn.ErrRecordsLost.
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.StateMachine.EndTxn;
+// txn.ErrConcurrentTransactions, txn.ErrRecordsLost.
 func (c *Coordinator) EndTxn(ctx context.Context, id string, q txn.EndTxnRequest) (txn.Producer, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err

@@ -104,7 +104,8 @@ func outcomeFromLogs(ctx context.Context, logs []replica.LocalLog, t *metadata.T
 	return d.Outcome == metadata.TxnOutcomeCommit, known
 }
 
-// skipUsedEpochs takes one step of txn.StateMachine.SkipUsedEpochs, and reports whether no step was left.
+// skipUsedEpochs takes one step of txn.StateMachine.SkipUsedEpochs, and reports whether no step was
+// left.
 func (c *Coordinator) skipUsedEpochs(ctx context.Context, o txn.RolledBackTransactionalID) bool {
 	t, _ := c.o.Quorum.Image().Txn(o.Txn.ID)
 	d := c.o.Rules.SkipUsedEpochs(t, o, c.wallMillis())

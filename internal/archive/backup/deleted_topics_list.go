@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// PendingTopicDeletions lists the deletions of archived topics whose backups may not be in the store yet.
-// Each deletion is saved in a file, because the store may be unavailable for longer than the
-// metadata log is retained.
+// PendingTopicDeletions lists the deletions of archived topics whose backups may not be in the
+// store yet. Each deletion is saved in a file, because the store may be unavailable for longer than
+// the metadata log is retained.
 type PendingTopicDeletions struct {
 	dir   string // empty for a broker without a disk
 	wall  func() time.Time
@@ -46,7 +46,8 @@ const deletionFile = "%d-%d.image"
 
 func (d deletedTopic) file() string { return fmt.Sprintf(deletionFile, d.index, d.millis) }
 
-// OpenPendingTopicDeletions reads the list from dir. After an error, the result has what could be read.
+// OpenPendingTopicDeletions reads the list from dir. After an error, the result has what could be
+// read.
 func OpenPendingTopicDeletions(dir string, wall func() time.Time) (*PendingTopicDeletions, error) {
 	l := &PendingTopicDeletions{dir: dir, wall: wall, added: make(chan struct{}, 1)}
 	entries, failed := os.ReadDir(dir)

@@ -39,16 +39,17 @@ var errNoAttempt = errors.New("the broker abandoned this backup attempt")
 
 // Uploader uploads the partitions that this broker leads.
 type Uploader interface {
-	// BacklogBytes returns how many bytes of backed-up partitions wait for upload: in total, and in the
-	// partition that has most.
+	// BacklogBytes returns how many bytes of backed-up partitions wait for upload: in total, and in
+	// the partition that has most.
 	BacklogBytes() (total, largest int64)
-	// PauseBackupUploads keeps periodic uploads of backed-up partitions from starting until resume is called.
+	// PauseBackupUploads keeps periodic uploads of backed-up partitions from starting until resume
+	// is called.
 	PauseBackupUploads() (resume func())
-	// UploadToOffsets uploads each partition exactly up to its target offset. It returns an error, or nil,
-	// for each target.
+	// UploadToOffsets uploads each partition exactly up to its target offset. It returns an error,
+	// or nil, for each target.
 	UploadToOffsets(context.Context, []archive.UploadTarget) []error
-	// ReuploadLostObjects uploads lost data objects again from this broker's replica, which need not be the
-	// leader. It returns those that it has stored under their original names.
+	// ReuploadLostObjects uploads lost data objects again from this broker's replica, which need
+	// not be the leader. It returns those that it has stored under their original names.
 	ReuploadLostObjects(context.Context, archive.RepairRequest) ([]metadata.ObjectName, error)
 }
 

@@ -12,8 +12,8 @@ import (
 )
 
 // runHeartbeats shows other clusters that the store's owner is running, until ctx ends; see
-// backupstore.WatchOwnerHeartbeat. It uses no Raft barrier, because the heartbeat of a deposed controller is
-// equally good evidence of that.
+// backupstore.WatchOwnerHeartbeat. It uses no Raft barrier, because the heartbeat of a deposed
+// controller is equally good evidence of that.
 func (t *term) runHeartbeats(ctx context.Context) {
 	backoff := timeutil.Backoff{First: pollInterval, Max: backupstore.HeartbeatInterval}
 	for failures := 0; ctx.Err() == nil; {

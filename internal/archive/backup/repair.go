@@ -49,8 +49,8 @@ type reporter struct {
 	}
 }
 
-// ReportLostObject reports an object of the cluster's archive that seems to be missing or corrupt. The
-// zero key means the owner object. ReportLostObject does not block.
+// ReportLostObject reports an object of the cluster's archive that seems to be missing or corrupt.
+// The zero key means the owner object. ReportLostObject does not block.
 func (s *Service) ReportLostObject(k archive.ObjectKey) {
 	r := &s.reporter
 	r.mu.Lock()

@@ -185,8 +185,8 @@ func (s *Service) API() protocol.API {
 	})
 }
 
-// HandlerWithoutObjectStore replaces API on a broker that has no object store. Without a handler, that broker
-// would close the connection, and the backup could not report why it is partial.
+// HandlerWithoutObjectStore replaces API on a broker that has no object store. Without a handler,
+// that broker would close the connection, and the backup could not report why it is partial.
 func HandlerWithoutObjectStore() protocol.API {
 	return wire.BackupStepRPC.Handler(func(c *protocol.Call, _ *wire.PbCutStep) {
 		wire.BackupStepRPC.Reply(c, &wire.PbCutAnswer{Failure: "the broker has no object store (karst.store)"})

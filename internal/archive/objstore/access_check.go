@@ -9,10 +9,12 @@ import (
 	"time"
 )
 
-// AccessCheckDir is the folder for the test objects that Client.CheckAccess writes. Nothing else reads them.
+// AccessCheckDir is the folder for the test objects that Client.CheckAccess writes. Nothing else
+// reads them.
 const AccessCheckDir = "checks/"
 
-// AccessCheckResult is the outcome of one kind of request in Client.CheckAccess, the test of an object store.
+// AccessCheckResult is the outcome of one kind of request in Client.CheckAccess, the test of an
+// object store.
 type AccessCheckResult struct {
 	Op      Op
 	Took    time.Duration
@@ -24,9 +26,9 @@ type AccessCheckResult struct {
 // before kctl's request times out.
 const stepTimeout = 4 * time.Second
 
-// CheckAccess tests the store by trying each kind of request once. It does not queue behind the client's
-// other requests. It writes and deletes one object with the given name, so repeated checks leave at
-// most that one object in a store that denies deletions.
+// CheckAccess tests the store by trying each kind of request once. It does not queue behind the
+// client's other requests. It writes and deletes one object with the given name, so repeated checks
+// leave at most that one object in a store that denies deletions.
 func (c *Client) CheckAccess(ctx context.Context, name string) (steps []AccessCheckResult) {
 	o := c.o
 	o.Attempts, o.Timeout = 1, min(o.Timeout, stepTimeout)

@@ -11,8 +11,8 @@ import (
 // An object is stored under its plain or its encrypted name. Deleting both would be simplest, but a
 // bucket with versioning keeps a delete marker even for a name that never existed.
 
-// PerObjectDeleter is a Backend that may need a request for each name that it deletes. Each then has
-// its own timeout and retries.
+// PerObjectDeleter is a Backend that may need a request for each name that it deletes. Each then
+// has its own timeout and retries.
 type PerObjectDeleter interface{ DeletesSingly() bool }
 
 // DeleteListed implements Store.

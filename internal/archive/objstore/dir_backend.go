@@ -21,8 +21,9 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// DirBackend is the Backend for a directory, which several brokers may share. An upload is written to a
-// file in the folder .tmp, synced, and then renamed, so an object appears completely or not at all.
+// DirBackend is the Backend for a directory, which several brokers may share. An upload is written
+// to a file in the folder .tmp, synced, and then renamed, so an object appears completely or not at
+// all.
 //
 // A call into a network file system can hang, and cannot be interrupted. So all file operations run
 // in separate goroutines with buffers of their own. When its context ends, the caller returns and
@@ -48,8 +49,8 @@ const (
 var errRootMissing = errors.New("the directory used to contain objects, but is now empty or missing; remount it, or " +
 	"restart the broker to start with an empty directory")
 
-// NewDirBackend returns the Backend for the directory root. It does no I/O: the first upload creates the
-// directory.
+// NewDirBackend returns the Backend for the directory root. It does no I/O: the first upload
+// creates the directory.
 func NewDirBackend(root string) *DirBackend {
 	d := &DirBackend{fs: vfs.OS(), root: filepath.Clean(root), calls: make(chan struct{}, maxDirCalls)}
 	d.buffers.New = func() any { return new([progressBytes]byte) }

@@ -42,8 +42,8 @@ const (
 	encryptedInfix      = ".sealed"
 )
 
-// EncryptionKeys are the user's encryption keys. New objects are encrypted with the first key, and any of
-// them can decrypt.
+// EncryptionKeys are the user's encryption keys. New objects are encrypted with the first key, and
+// any of them can decrypt.
 type EncryptionKeys []EncryptionKey
 
 // EncryptionKey is a secret of 32 bytes. It prints as its id.
@@ -56,8 +56,8 @@ type EncryptionKey struct {
 // secret.
 func (k EncryptionKey) String() string { return hex.EncodeToString(k.id[:]) }
 
-// ParseEncryptionKeys reads keys in base64 or hex, one on each line or separated by commas. A # begins a
-// comment. Errors never quote the text, which is secret.
+// ParseEncryptionKeys reads keys in base64 or hex, one on each line or separated by commas. A #
+// begins a comment. Errors never quote the text, which is secret.
 func ParseEncryptionKeys(text string) (keys EncryptionKeys, err error) {
 	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
 		line, _, _ = strings.Cut(line, "#")

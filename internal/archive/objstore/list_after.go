@@ -6,14 +6,16 @@ import (
 	"strings"
 )
 
-// ListAfterBackend is a Backend that can begin a listing at any name. next is empty after the last page.
+// ListAfterBackend is a Backend that can begin a listing at any name. next is empty after the last
+// page.
 type ListAfterBackend interface {
 	ListAfter(ctx context.Context, dir, after string) (page []Object, next string, err error)
 }
 
-// ListAfter implements Store. It takes one request if the backend is a ListAfterBackend. Otherwise, and with
-// a server that does not sort its listings or ignores where they should begin, it lists all of dir.
-// It compares the names as they are stored, so after should not end within a name's extension.
+// ListAfter implements Store. It takes one request if the backend is a ListAfterBackend. Otherwise,
+// and with a server that does not sort its listings or ignores where they should begin, it lists
+// all of dir. It compares the names as they are stored, so after should not end within a name's
+// extension.
 func (c *Client) ListAfter(ctx context.Context, dir, after string) (page []Object, more bool, err error) {
 	byName := func(a, b Object) int { return strings.Compare(a.Name, b.Name) }
 	if seeker, ok := c.backend.(ListAfterBackend); ok {

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/archive/objstore"
 )
 
-// EncryptionKeyCheck keeps a broker from writing objects unless it can read what its cluster has written
-// last. With a wrong encryption key, the broker would write objects that become unreadable once its
-// key is corrected. Without a key, it would write unencrypted objects.
+// EncryptionKeyCheck keeps a broker from writing objects unless it can read what its cluster has
+// written last. With a wrong encryption key, the broker would write objects that become unreadable
+// once its key is corrected. Without a key, it would write unencrypted objects.
 type EncryptionKeyCheck struct {
 	verified atomic.Bool // keys do not change while a broker runs
 }
@@ -31,8 +31,9 @@ func (k *EncryptionKeyCheck) Check(ctx context.Context, store objstore.Store, im
 	return fmt.Errorf("cannot read the cluster's most recent write to the object store: %w", err)
 }
 
-// ProbeNewestObjects reads one byte of the backup and of the catalog that the cluster has written last.
-// That shows whether this broker has the right encryption key. exists is false if there is neither.
+// ProbeNewestObjects reads one byte of the backup and of the catalog that the cluster has written
+// last. That shows whether this broker has the right encryption key. exists is false if there is
+// neither.
 func ProbeNewestObjects(ctx context.Context, store objstore.Store, im *metadata.Image) (exists bool, err error) {
 	read := func(key string) error { return store.GetRange(ctx, key, 0, make([]byte, 1)) }
 	backup, err := newestBackupKey(ctx, store, metadata.ArchiveVersionOf(im).Generation)

@@ -18,11 +18,11 @@ type CatalogVersion struct {
 	Err     error
 }
 
-// CatalogsNewestFirst yields a partition's catalogs from the newest to the oldest. It is for finding the
-// newest state when no pointer references it: in a claim, a takeover, and the rebuild of a catalog.
-// It lazily reads the catalogs whose sizes are given. They are ordered by stamp and not by end
-// offset, which a mirror's recovery can lower. Among several attempts at one upload, the unreadable
-// catalogs come first, followed by the one with the highest end offset.
+// CatalogsNewestFirst yields a partition's catalogs from the newest to the oldest. It is for
+// finding the newest state when no pointer references it: in a claim, a takeover, and the rebuild
+// of a catalog. It lazily reads the catalogs whose sizes are given. They are ordered by stamp and
+// not by end offset, which a mirror's recovery can lower. Among several attempts at one upload, the
+// unreadable catalogs come first, followed by the one with the highest end offset.
 func (p PartitionReader) CatalogsNewestFirst(ctx context.Context, sizes map[metadata.ObjectName]int64) iter.Seq[CatalogVersion] {
 	return func(yield func(CatalogVersion) bool) {
 		var attempts []CatalogVersion

@@ -71,8 +71,8 @@ func LeadingBlocks(blocks []archive.Block, maxBytes int64) ([]archive.Block, int
 	return blocks[:n], size
 }
 
-// ReadBlocks reads consecutive blocks of a data object in one request, and verifies their checksums. It
-// reads into buffer if that is large enough.
+// ReadBlocks reads consecutive blocks of a data object in one request, and verifies their
+// checksums. It reads into buffer if that is large enough.
 func (p PartitionReader) ReadBlocks(ctx context.Context, obj archive.DataObject, blocks []archive.Block, buffer []byte,
 ) ([]byte, error) {
 	key, from, last := archive.DataObjectKey(p.ID, obj.Name), blocks[0].Position, blocks[len(blocks)-1]
@@ -149,8 +149,8 @@ type BatchCursor struct {
 	buffer      []byte
 }
 
-// OpenCursor returns a cursor that starts at the batch with the offset from, or at the next batch if
-// there is a gap. It makes no request.
+// OpenCursor returns a cursor that starts at the batch with the offset from, or at the next batch
+// if there is a gap. It makes no request.
 func (p PartitionReader) OpenCursor(c *archive.Catalog, from int64) *BatchCursor {
 	return &BatchCursor{RangeBytes: 4 << 20, of: p, dataObjects: c.DataObjects[c.FindByOffset(from):], from: from}
 }

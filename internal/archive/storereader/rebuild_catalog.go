@@ -21,8 +21,8 @@ import (
 //
 // Sizes and offsets do not distinguish an abandoned data object from the right one. So an object of
 // an earlier generation counts only if it is listed by a catalog of this generation, or by the
-// catalog that this generation has adopted (archive.GenerationOrigin). If the adopted catalog is lost too, it
-// is rebuilt in the same way.
+// catalog that this generation has adopted (archive.GenerationOrigin). If the adopted catalog is
+// lost too, it is rebuilt in the same way.
 //
 // No data object of a catalog is newer than the catalog, and whatever replaces an object is newer
 // than that object. So objects are selected from the newest to the oldest, unless they overlap one

@@ -46,12 +46,13 @@ func CheckOwner(ctx context.Context, store Store, im *metadata.Image) error {
 // ErrNotOwner means that the cluster must take ownership of its own object store again.
 var ErrNotOwner = archive.Rejectedf("this cluster does not currently own its object store")
 
-// ErrTakeOverCancelled is the reason why a cluster does not use its store while IsStoreTakeoverCancelled
-// is true.
+// ErrTakeOverCancelled is the reason why a cluster does not use its store while
+// IsStoreTakeoverCancelled is true.
 var ErrTakeOverCancelled = archive.Rejectedf("the take-over was cancelled, so this cluster does not own its object store; " +
 	"run kctl backup restore --take-over again, or configure an empty prefix on the brokers and claim it")
 
-// IsStoreTakeoverCancelled reports whether the cluster has released its store by cancelling a takeover.
+// IsStoreTakeoverCancelled reports whether the cluster has released its store by cancelling a
+// takeover.
 func IsStoreTakeoverCancelled(im *metadata.Image) bool {
 	r := metadata.RestoreOf(im)
 	return r != nil && r.Phase == metadata.RestorePhaseCancelled &&

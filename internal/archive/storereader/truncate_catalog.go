@@ -17,10 +17,10 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// WriteTruncatedCatalog writes a catalog that has only the offsets in keep of a partition's archive in im, and
-// returns its pointer for the caller to commit. It is for a mirror's recovery, which truncates a
-// log below the archive's end. keep must lie within the archive. Existing objects stay as they are,
-// so earlier backups keep the removed records.
+// WriteTruncatedCatalog writes a catalog that has only the offsets in keep of a partition's archive
+// in im, and returns its pointer for the caller to commit. It is for a mirror's recovery, which
+// truncates a log below the archive's end. keep must lie within the archive. Existing objects stay
+// as they are, so earlier backups keep the removed records.
 func WriteTruncatedCatalog(ctx context.Context, store objstore.Store, im *metadata.Image, id metadata.PartitionID, keep archive.OffsetRange,
 ) (metadata.ArchivePointer, error) {
 	if err := CheckOwner(ctx, store, im); err != nil {

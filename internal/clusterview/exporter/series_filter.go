@@ -14,13 +14,14 @@ type HiddenResources struct{ Topic, Group func(name string) bool }
 
 type hiddenKey struct{}
 
-// WithHiddenResources returns a request for which the Handler omits the series of hidden topics and groups.
+// WithHiddenResources returns a request for which the Handler omits the series of hidden topics and
+// groups.
 func WithHiddenResources(r *http.Request, h HiddenResources) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, h))
 }
 
-// WithoutHiddenResources undoes WithHiddenResources. It is for a scraper that would get all series anyway if it did not
-// authenticate.
+// WithoutHiddenResources undoes WithHiddenResources. It is for a scraper that would get all series
+// anyway if it did not authenticate.
 func WithoutHiddenResources(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, nil))
 }

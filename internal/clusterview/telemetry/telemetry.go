@@ -50,8 +50,9 @@ type Client struct {
 	Addr                                       netip.AddrPort
 }
 
-// PushedMetrics holds the metrics that a client instance pushed last. Brokers exchange it in gob as part of
-// the cluster view, so its exported fields, and those of Client and Metric, must not be renamed.
+// PushedMetrics holds the metrics that a client instance pushed last. Brokers exchange it in gob as
+// part of the cluster view, so its exported fields, and those of Client and Metric, must not be
+// renamed.
 type PushedMetrics struct {
 	Client
 	At      time.Time
@@ -241,7 +242,8 @@ func (r *Receiver) removeLocked(instance uuid.UUID) {
 	}
 }
 
-// LatestPushes returns the metrics of the instances that are still pushing, and frees expired ones. Call it periodically.
+// LatestPushes returns the metrics of the instances that are still pushing, and frees expired ones.
+// Call it periodically.
 func (r *Receiver) LatestPushes(now time.Time) (all []PushedMetrics) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

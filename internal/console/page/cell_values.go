@@ -44,7 +44,8 @@ type Code struct {
 	Export any
 }
 
-// ColouredValue is a value that is coloured. In a tile it colours the tile. An empty tone does nothing.
+// ColouredValue is a value that is coloured. In a tile it colours the tile. An empty tone does
+// nothing.
 type ColouredValue struct {
 	Tone  Tone
 	Value any

@@ -101,8 +101,8 @@ type Headline struct {
 	Details []string
 }
 
-// SetHeadline sets the sentence at the top of the page. Exports include it in the notes. The browser
-// converts a time that is written as "15:04 UTC" to its own time zone.
+// SetHeadline sets the sentence at the top of the page. Exports include it in the notes. The
+// browser converts a time that is written as "15:04 UTC" to its own time zone.
 func (p *Page) SetHeadline(tone Tone, text string, details ...string) {
 	p.Leading = &Headline{tone, text, details}
 }

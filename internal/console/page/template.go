@@ -28,8 +28,8 @@ var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(t.Parse(pageSource + componentsSource))
 })
 
-// AssetsHandler serves the files below /assets/. Browsers revalidate each file at every use, and download
-// it only if it has changed.
+// AssetsHandler serves the files below /assets/. Browsers revalidate each file at every use, and
+// download it only if it has changed.
 func AssetsHandler() http.Handler {
 	files := http.FileServerFS(assets)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

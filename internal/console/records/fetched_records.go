@@ -17,8 +17,8 @@ type TxnState string
 // The transaction states. The state of most records is empty.
 const (
 	TxnAborted TxnState = "aborted"
-	// TxnPending marks a transactional record at or after the last stable offset. Its own transaction,
-	// or one that began earlier, is still open.
+	// TxnPending marks a transactional record at or after the last stable offset. Its own
+	// transaction, or one that began earlier, is still open.
 	TxnPending TxnState = "pending"
 )
 

@@ -17,9 +17,9 @@ const (
 	failoverBackoff = 100 * time.Millisecond
 )
 
-// LeaderChangeRetrier retries the requests of one page during leader changes. The requests share one time
-// limit, so many unavailable partitions delay the page no longer than one does. It is not safe for
-// concurrent use.
+// LeaderChangeRetrier retries the requests of one page during leader changes. The requests share
+// one time limit, so many unavailable partitions delay the page no longer than one does. It is not
+// safe for concurrent use.
 type LeaderChangeRetrier struct {
 	Lookup func() (*metadata.Topic, bool) // returns the topic's current metadata
 

@@ -60,8 +60,8 @@ func (c Cursor) ExtendToCover(other Cursor) {
 	}
 }
 
-// MergeByTimestamp orders records by offset within each partition, and by timestamp across partitions. The
-// result does not depend on the order in which the records were read.
+// MergeByTimestamp orders records by offset within each partition, and by timestamp across
+// partitions. The result does not depend on the order in which the records were read.
 func MergeByTimestamp(found []*Record, backward bool) (merged []*Record) {
 	found = slices.SortedFunc(slices.Values(found), func(a, b *Record) int { return cmp.Compare(a.Offset, b.Offset) })
 	if backward {

@@ -20,7 +20,8 @@ import (
 	"github.com/karstlog/karst/internal/ops/logread"
 )
 
-// LatestTimestamp is the timestamp for which Reader.ListOffsets returns the end offsets of the partitions.
+// LatestTimestamp is the timestamp for which Reader.ListOffsets returns the end offsets of the
+// partitions.
 const LatestTimestamp = logread.LatestTimestamp
 
 const (
@@ -59,8 +60,8 @@ func (t Reader) send(ctx context.Context, leader int32, req kmsg.Request) (kmsg.
 	return t.Client.Broker(int(leader)).Request(ctx, req)
 }
 
-// OffsetsForTimestamp returns each partition's first offset at or after a timestamp, or -1. With an error, some
-// partitions are missing.
+// OffsetsForTimestamp returns each partition's first offset at or after a timestamp, or -1. With an
+// error, some partitions are missing.
 func (t Reader) OffsetsForTimestamp(ctx context.Context, timestamp int64) (offsets map[int32]int64, err error) {
 	err = t.withLeaders(ctx, func(now Reader) (err error) {
 		var logs []ops.LogRange
@@ -75,7 +76,8 @@ func (t Reader) OffsetsForTimestamp(ctx context.Context, timestamp int64) (offse
 	return offsets, err
 }
 
-// OffsetRanges returns the offsets that each partition holds. With an error, some partitions are missing.
+// OffsetRanges returns the offsets that each partition holds. With an error, some partitions are
+// missing.
 func (t Reader) OffsetRanges(ctx context.Context) (Cursor, error) {
 	starts, failure := t.OffsetsForTimestamp(ctx, logread.EarliestTimestamp)
 	ends, err := t.OffsetsForTimestamp(ctx, LatestTimestamp)

@@ -22,7 +22,8 @@ type DisplayOptions struct {
 	Highlight *regexp.Regexp // may be nil
 	Columns   []recordops.FieldPath
 	Whole     bool // the record is shown on its own page
-	// Proto has ParamProtoSubject and the related parameters, which the links to a record's page pass on.
+	// Proto has ParamProtoSubject and the related parameters, which the links to a record's page
+	// pass on.
 	Proto url.Values
 }
 
@@ -78,8 +79,8 @@ func RecordURL(r *records.Record) string {
 	return fmt.Sprintf("/topic/record?name=%s&partition=%d&offset=%d", r.Topic, r.Partition, r.Offset)
 }
 
-// FormatRecord prepares a record for the HTML template. The parameter view is the decoded form of the
-// same record.
+// FormatRecord prepares a record for the HTML template. The parameter view is the decoded form of
+// the same record.
 func (s DisplayOptions) FormatRecord(r *records.Record, view *recordops.LazyRecord) Record {
 	shown := Record{
 		Partition: r.Partition, Offset: r.Offset, State: r.State, Address: RecordURL(r), Whole: s.Whole,

@@ -1,7 +1,7 @@
 // Package recordview renders records as HTML for the console. Each record is one line, which
-// expands into a JSON tree, text or a hex dump. DisplayOptions.FormatRecord prepares a record for the template,
-// and List adds a page of them to a page.Page. Everything is readable without JavaScript, and the
-// template escapes all text.
+// expands into a JSON tree, text or a hex dump. DisplayOptions.FormatRecord prepares a record for
+// the template, and List adds a page of them to a page.Page. Everything is readable without
+// JavaScript, and the template escapes all text.
 package recordview
 
 import (
@@ -123,8 +123,8 @@ func (l List) AddToPage(p *page.Page) error { return include(p, "list", l) }
 // AddToPage puts the opened record on a page.
 func (r Record) AddToPage(p *page.Page) error { return include(p, "alone", r) }
 
-// RenderRecordRows renders records for a list that the browser already shows, and below them a line for each
-// gap between these records and the earlier ones.
+// RenderRecordRows renders records for a list that the browser already shows, and below them a line
+// for each gap between these records and the earlier ones.
 func RenderRecordRows(records []Record, gaps []string) (string, error) {
 	return render("update", struct {
 		Records []Record

@@ -166,8 +166,8 @@ func WriteError(w http.ResponseWriter, r *http.Request, status int, message stri
 	fail(w, r, &apiError{status: status, text: message})
 }
 
-// EndStreamWithError adds an error to a response that Serve has begun, if that is a stream, and reports
-// whether it did.
+// EndStreamWithError adds an error to a response that Serve has begun, if that is a stream, and
+// reports whether it did.
 func EndStreamWithError(w http.ResponseWriter, r *http.Request, status int, message string) bool {
 	var last []byte
 	e := &apiError{status: status, text: message}

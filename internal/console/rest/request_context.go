@@ -41,8 +41,8 @@ type call struct {
 	// metadata image batchImage.
 	batchBytes int
 	batchImage *metadata.Image
-	// confluent is config.ConfluentJSONKey in that image. Without it, fields that have no effect are
-	// ignored, as earlier releases did.
+	// confluent is config.ConfluentJSONKey in that image. Without it, fields that have no effect
+	// are ignored, as earlier releases did.
 	confluent bool
 }
 

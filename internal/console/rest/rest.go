@@ -40,8 +40,8 @@ import (
 )
 
 const (
-	// MaxConcurrentReads is the most reads and streams that a broker serves at a time, apart from the
-	// reserve of package fairshare.
+	// MaxConcurrentReads is the most reads and streams that a broker serves at a time, apart from
+	// the reserve of package fairshare.
 	MaxConcurrentReads = 1000
 
 	clientID = "karst-http"

@@ -150,7 +150,8 @@ func (g *Group) setMemberSettings(s *group.MembershipStep, m *member, c memberSe
 	d.memberSettings, d.resolved = c, d.resolved && c.regex == d.regex
 }
 
-// PreferredAssignor is the assignor that most members ask for. The order of group.consumer.assignors breaks a tie.
+// PreferredAssignor is the assignor that most members ask for. The order of
+// group.consumer.assignors breaks a tie.
 func (g *Group) PreferredAssignor() string {
 	names := g.config().Assignors
 	best := names[0]

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// HeartbeatRequest is ConsumerGroupHeartbeat (68). Fields that are nil, empty strings or negative are unchanged.
+// HeartbeatRequest is ConsumerGroupHeartbeat (68). Fields that are nil, empty strings or negative
+// are unchanged.
 type HeartbeatRequest struct {
 	membership.HeartbeatSender
 	RackID, ClientID, ClientHost string
@@ -33,8 +34,8 @@ type HeartbeatResponse struct {
 	Assignment membership.Partitions // nil: unchanged
 }
 
-// ToMembershipRequest validates the parts of the heartbeat that do not depend on the group, outside the group's
-// lock, and wraps the heartbeat for group.Group.Decide.
+// ToMembershipRequest validates the parts of the heartbeat that do not depend on the group, outside
+// the group's lock, and wraps the heartbeat for group.Group.Decide.
 func (r *HeartbeatRequest) ToMembershipRequest(c *config.ConsumerGroup) (*group.MembershipRequest, error) {
 	if problem := r.validationProblem(); problem != "" {
 		return nil, fmt.Errorf("%w: %s", group.ErrInvalidRequest, problem)

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// MemberTopicPermissions holds a member's permissions, which determine the topics that its regular expression
-// may match.
+// MemberTopicPermissions holds a member's permissions, which determine the topics that its regular
+// expression may match.
 type MemberTopicPermissions struct {
 	CacheKey    string                  // equal for members with equal permissions
 	MayDescribe func(topic string) bool // called outside the lock; nil until this coordinator has had a heartbeat

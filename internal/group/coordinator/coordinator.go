@@ -255,8 +255,8 @@ func (c *Coordinator) CallAndWait(id string, r group.Request) (resp group.Respon
 	return resp, err
 }
 
-// WithGroup calls f with a group. f must not modify it or block. On an error, which is one of Call's, f is not called. A group
-// that does not exist has the state Dead.
+// WithGroup calls f with a group. f must not modify it or block. On an error, which is one of
+// Call's, f is not called. A group that does not exist has the state Dead.
 func (c *Coordinator) WithGroup(id string, f func(*group.Group)) error {
 	s, err := c.shardOf(id)
 	if err != nil {
@@ -277,8 +277,8 @@ func (c *Coordinator) EachGroup(f func(*group.Group)) error {
 	return err
 }
 
-// EachGroupInPartition is like EachGroup for one partition of __consumer_offsets. It returns the same errors
-// as Call. If it returns nil, it has visited every group of the partition.
+// EachGroupInPartition is like EachGroup for one partition of __consumer_offsets. It returns the
+// same errors as Call. If it returns nil, it has visited every group of the partition.
 func (c *Coordinator) EachGroupInPartition(partition int32, f func(*group.Group)) error {
 	s, err := c.shardAt(int(partition))
 	if err != nil {
@@ -299,8 +299,8 @@ func (c *Coordinator) groupLoaders() map[group.Type]group.MembershipLoader {
 	}
 }
 
-// GroupConfig returns the settings in effect for a group, which need not exist. The result must not be
-// modified.
+// GroupConfig returns the settings in effect for a group, which need not exist. The result must not
+// be modified.
 func (c *Coordinator) GroupConfig(id string) *config.GroupConfig {
 	return c.settings.ForGroup(c.set.Image(), id)
 }

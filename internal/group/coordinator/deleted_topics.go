@@ -20,8 +20,8 @@ import (
 
 // The offsets of a deleted topic are removed, so that a recreated topic does not inherit them.
 // Before that, they are saved with the topic's retained logs, so that an undelete can restore them.
-// Meanwhile their topic id hides them from clients (see OffsetBelongsToTopic). If the coordinator fails
-// in between, the next one finds the offsets and saves them.
+// Meanwhile their topic id hides them from clients (see OffsetBelongsToTopic). If the coordinator
+// fails in between, the next one finds the offsets and saves them.
 //
 // All this happens in the background, when clients may already commit offsets in a new topic of the
 // same name. Those commits are recognized by their topic id, which every offset has in memory
@@ -78,8 +78,8 @@ func (c *Coordinator) topicsDeleted(topics []*metadata.Topic) {
 }
 
 // findDeletedTopics looks for the offsets of deleted topics after a load. It drops those that
-// OffsetBelongsToTopic cannot hide, because the record of an offset with its own retention time has no
-// topic id.
+// OffsetBelongsToTopic cannot hide, because the record of an offset with its own retention time has
+// no topic id.
 func (s *shard) findDeletedTopics() {
 	im, unknown := s.c.set.Image(), map[uuid.UUID]string{}
 	s.dropOffsets(func(g *group.Group) (gone []group.CommittedOffset) {

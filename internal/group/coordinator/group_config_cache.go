@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/internal/config"
 )
 
-// GroupConfigCache resolves the settings of groups and caches them per image. It is safe for concurrent use.
+// GroupConfigCache resolves the settings of groups and caches them per image. It is safe for
+// concurrent use.
 type GroupConfigCache struct {
 	broker metadata.Resource
 	static map[string]string
@@ -18,8 +19,8 @@ type GroupConfigCache struct {
 	parsed map[string]*config.GroupConfig // by group id; groups without settings of their own share ""
 }
 
-// NewGroupConfigCache returns the GroupConfigCache of a broker. static holds the settings with which the broker was
-// started.
+// NewGroupConfigCache returns the GroupConfigCache of a broker. static holds the settings with
+// which the broker was started.
 func NewGroupConfigCache(self metadata.BrokerID, static map[string]string) *GroupConfigCache {
 	return &GroupConfigCache{broker: metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(self))}, static: static}
 }

@@ -92,8 +92,8 @@ func (l Lag) Position() lag.Position {
 	return p
 }
 
-// MeasureGroupLag measures a group's lag in each partition with a committed offset, in order. It returns the same errors as WithGroup. It may
-// ask other brokers for partitions that they lead.
+// MeasureGroupLag measures a group's lag in each partition with a committed offset, in order. It
+// returns the same errors as WithGroup. It may ask other brokers for partitions that they lead.
 func (c *Coordinator) MeasureGroupLag(ctx context.Context, id string) ([]Lag, error) {
 	var offsets []group.CommittedOffset
 	var shared []share.PartitionOffset
@@ -157,8 +157,8 @@ func (c *Coordinator) MeasureLags(ctx context.Context, lags []Lag) {
 	wg.Wait()
 }
 
-// MeasureLocalLag returns how far an offset is from the end of a partition that this broker leads. For any
-// other partition the result is unknown.
+// MeasureLocalLag returns how far an offset is from the end of a partition that this broker leads.
+// For any other partition the result is unknown.
 func (c *Coordinator) MeasureLocalLag(p LagQuery) LagResult {
 	part, err := c.set.Get(p.Topic, p.Partition)
 	if err != nil {

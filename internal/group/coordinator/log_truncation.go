@@ -37,8 +37,8 @@ func (c *Coordinator) fillUnseenEpochs(offsets []group.OffsetToCommit) {
 	}
 }
 
-// UnreadLeaderEpoch returns a leader epoch such that the group has read no record of that epoch or a
-// later one. It returns 0 if that is unknown.
+// UnreadLeaderEpoch returns a leader epoch such that the group has read no record of that epoch or
+// a later one. It returns 0 if that is unknown.
 func UnreadLeaderEpoch(o *group.Offset) int32 { return max(o.UnseenEpoch, o.LeaderEpoch+1) }
 
 // ResumeOffset returns the offset at which a group continues in a partition: the committed offset,

@@ -126,10 +126,10 @@ func (c *Coordinator) reconcileShards(ctx context.Context, wg *sync.WaitGroup, t
 	}
 }
 
-// OffsetBelongsToTopic reports whether an offset was committed for the topic now, and not for a deleted
-// topic of the same name. now is nil if no topic has that name. The check is needed because the
-// offsets of a deleted topic are dropped only after they have been saved, and not at all after a
-// failover.
+// OffsetBelongsToTopic reports whether an offset was committed for the topic now, and not for a
+// deleted topic of the same name. now is nil if no topic has that name. The check is needed because
+// the offsets of a deleted topic are dropped only after they have been saved, and not at all after
+// a failover.
 func OffsetBelongsToTopic(now *metadata.Topic, o *group.Offset) bool {
 	return o.BelongsToTopic(now)
 }

@@ -28,8 +28,8 @@ func (s *shard) syncPartitionCounts(grown []*metadata.Topic) {
 	})
 }
 
-// AwaitCurrentMetadata waits until this broker's metadata includes every partition that a client can know
-// about.
+// AwaitCurrentMetadata waits until this broker's metadata includes every partition that a client
+// can know about.
 func (c *Coordinator) AwaitCurrentMetadata(ctx context.Context) error {
 	if c.sync == nil {
 		return nil
@@ -42,10 +42,10 @@ func (c *Coordinator) AwaitCurrentMetadata(ctx context.Context) error {
 	return nil
 }
 
-// NewPartitionStartOffsets returns the offsets at which a consumer starts in new partitions. Below the log start
-// offset, it would be out of range and might jump to the end. If a leader does not respond, the
-// local replica's log start offset is used, or 0, because an error would also block the consumer's
-// other partitions.
+// NewPartitionStartOffsets returns the offsets at which a consumer starts in new partitions. Below
+// the log start offset, it would be out of range and might jump to the end. If a leader does not
+// respond, the local replica's log start offset is used, or 0, because an error would also block
+// the consumer's other partitions.
 func (c *Coordinator) NewPartitionStartOffsets(ctx context.Context, offsets map[group.TopicPartition]group.Offset,
 ) map[group.TopicPartition]int64 {
 	var lags []Lag

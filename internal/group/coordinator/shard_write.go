@@ -231,8 +231,8 @@ type commitWait struct {
 	shard *shard
 }
 
-// Committed implements replica.CommitListener. A shrunken ISR is not an error here, because the high watermark has passed the
-// records.
+// Committed implements replica.CommitListener. A shrunken ISR is not an error here, because the
+// high watermark has passed the records.
 func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
 	if _, shrunk := errors.AsType[*replica.NotEnoughReplicasAfterAppendError](err); err == nil || shrunk {
 		w.shard.applyCommitted(w.End)

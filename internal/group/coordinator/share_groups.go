@@ -58,9 +58,10 @@ func asShareGroup(g *group.Group) *share.Group {
 	return s
 }
 
-// ShareStartOffsets returns the start offsets of a share group, with the lag not yet measured. It leaves
-// out partitions without a start offset. Partitions that were added, or were offline when the group
-// started, are first given one, so that their records count even if the group has no members.
+// ShareStartOffsets returns the start offsets of a share group, with the lag not yet measured. It
+// leaves out partitions without a start offset. Partitions that were added, or were offline when
+// the group started, are first given one, so that their records count even if the group has no
+// members.
 func (c *Coordinator) ShareStartOffsets(ctx context.Context, id string, partitions []share.PartitionOffset) (lags []Lag, err error) {
 	// Viewing an imported share group must not create __share_group_state.
 	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok {

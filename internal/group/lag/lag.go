@@ -2,9 +2,9 @@
 //
 // The difference between two offsets is not enough, because the range between them may contain
 // transaction markers, aborted records, gaps left by compaction, and deleted records. So
-// Position.ScanForNextRecord finds the next record that the group would receive, and every value and diagnosis
-// is derived from that. A partition's leader passes it the batches of its log, and kctl passes the
-// batches that it fetches from any Kafka-compatible broker.
+// Position.ScanForNextRecord finds the next record that the group would receive, and every value
+// and diagnosis is derived from that. A partition's leader passes it the batches of its log, and
+// kctl passes the batches that it fetches from any Kafka-compatible broker.
 //
 // A broker does not know the isolation level of a group. Aborted records never count, because no
 // consumer has to process them. The records of an open transaction do count.
@@ -37,8 +37,8 @@ type NextRecord struct {
 	Timestamp, Producer int64 // the record's values; Unknown if absent, or if no record was Found
 }
 
-// NewPosition returns a position whose search for the next record has not begun. Until then, every offset
-// counts as a record.
+// NewPosition returns a position whose search for the next record has not begun. Until then, every
+// offset counts as a record.
 func NewPosition(committed, start, end int64) Position {
 	return Position{
 		Committed: committed, Start: start, End: end,
@@ -62,8 +62,8 @@ func (p Position) OffsetLag() int64 {
 	return max(0, p.End-from-p.Done)
 }
 
-// UnreadCount counts the offsets from the next record on, plus the records that are being retried. It is
-// 0 if the group would receive nothing.
+// UnreadCount counts the offsets from the next record on, plus the records that are being retried.
+// It is 0 if the group would receive nothing.
 func (p Position) UnreadCount() int64 {
 	return min(p.OffsetLag(), max(0, p.End-p.Next.Offset)+p.Queue.Retries)
 }
@@ -76,8 +76,8 @@ func (p Position) DelayedCount() int64 {
 // IsNextRecordDue reports whether there is a next record, and no delay holds it back.
 func (p Position) IsNextRecordDue() bool { return p.Next.Offset < p.End-p.Queue.Delayed }
 
-// MissedCount counts the offsets that were deleted before the group read them. Most clients commit the
-// offset after their last record, which is the offset of its transaction's marker. So a single
+// MissedCount counts the offsets that were deleted before the group read them. Most clients commit
+// the offset after their last record, which is the offset of its transaction's marker. So a single
 // deleted offset does not count as a loss. If a share group's leader counts the losses, they are in
 // DiscardedRecords instead.
 func (p Position) MissedCount() int64 {
@@ -90,8 +90,8 @@ func (p Position) MissedCount() int64 {
 	return 0
 }
 
-// UnreadOrMissedCount counts the records that the group has not received, whether unread or lost. At 0 the group
-// has caught up.
+// UnreadOrMissedCount counts the records that the group has not received, whether unread or lost.
+// At 0 the group has caught up.
 func (p Position) UnreadOrMissedCount() int64 {
 	return min(p.OffsetLag(), p.UnreadCount()+p.MissedCount())
 }
@@ -112,15 +112,15 @@ func (p Position) TimeLagMs(nowMs int64) int64 {
 
 // CountsInTimeLag reports whether a partition's TimeLagMs is part of its group's time lag in metrics and
 // totals. A consumer that starts at the end of a partition commits no offset there until it gets a
-// record, so the diagnosis ignores the age in every partition without an offset (see AddToProgress). Metrics
-// and totals do so if the group is evidently consuming the topic. Otherwise nothing would alert on a
-// consumer that fails before its first commit.
+// record, so the diagnosis ignores the age in every partition without an offset (see
+// AddToProgress). Metrics and totals do so if the group is evidently consuming the topic. Otherwise
+// nothing would alert on a consumer that fails before its first commit.
 func CountsInTimeLag(hasOffset bool, members, offsetsInTopic int) bool {
 	return hasOffset || members == 0 || offsetsInTopic == 0
 }
 
-// AddToProgress adds the position to a group's progress, on which its diagnosis is based. filling indicates
-// that the records below the committed offset are known to be on their way into the log.
+// AddToProgress adds the position to a group's progress, on which its diagnosis is based. filling
+// indicates that the records below the committed offset are known to be on their way into the log.
 func (p Position) AddToProgress(t *kctlmsg.TopicProgress, partition int32, nowMs int64, filling bool) {
 	p.addQueueTo(&t.Queue, partition, nowMs)
 	switch unread := p.UnreadCount() - p.DelayedCount(); {
@@ -138,8 +138,8 @@ func (p Position) AddToProgress(t *kctlmsg.TopicProgress, partition int32, nowMs
 	}
 }
 
-// Aggregate aggregates the values of several partitions. If some are Unknown, the result of the others
-// is still returned as a lower bound, unless it is 0, which would look like "caught up".
+// Aggregate aggregates the values of several partitions. If some are Unknown, the result of the
+// others is still returned as a lower bound, unless it is 0, which would look like "caught up".
 type Aggregate struct {
 	sum, most      int64
 	known, unknown bool

@@ -6,8 +6,8 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// MaxNextRecordSearchBytes is how much of a log a search for one record should read. If that holds only aborted
-// records, the rest counts as unread, and its age is Unknown.
+// MaxNextRecordSearchBytes is how much of a log a search for one record should read. If that holds
+// only aborted records, the rest counts as unread, and its age is Unknown.
 const MaxNextRecordSearchBytes = 16 << 20
 
 // NeedsNextRecordSearch reports whether the next record is still to be found.
@@ -15,9 +15,9 @@ func (p Position) NeedsNextRecordSearch() bool {
 	return !p.Next.Found && p.UnreadCount() > 0 && p.Next.Offset < p.End
 }
 
-// ScanForNextRecord looks for the next record in the batches that a read from p.Next.Offset has returned, and
-// reports whether the search advanced. The last batch may be truncated. aborted is called for each
-// batch in order, except for a truncated marker.
+// ScanForNextRecord looks for the next record in the batches that a read from p.Next.Offset has
+// returned, and reports whether the search advanced. The last batch may be truncated. aborted is
+// called for each batch in order, except for a truncated marker.
 func (p *Position) ScanForNextRecord(batches []byte, aborted func(batch.Batch) bool) bool {
 	before := p.Next
 	for p.NeedsNextRecordSearch() && len(batches) > 0 {

@@ -17,8 +17,8 @@ func NewShareQueue(waits *kctlmsg.DeferredRecords) ShareQueue {
 	return ShareQueue{DeferredRecords: *waits, Known: true}
 }
 
-// DiscardedRecords returns a share group's counts of discarded records, including the deleted records that
-// its leader has not counted yet.
+// DiscardedRecords returns a share group's counts of discarded records, including the deleted
+// records that its leader has not counted yet.
 func (p Position) DiscardedRecords(nowMs int64) kctlmsg.DiscardedRecords {
 	g := p.Queue.Discarded
 	if p.Queue.Counted != nil {

@@ -29,8 +29,8 @@ const (
 	minRounds = 2
 )
 
-// LateCommitThresholdMs returns the wait from which running consumers count as late, based on the typical
-// commit delay observed so far.
+// LateCommitThresholdMs returns the wait from which running consumers count as late, based on the
+// typical commit delay observed so far.
 func LateCommitThresholdMs(h kctlmsg.TypicalCommitDelay) int64 {
 	return max(minStallThreshold.Milliseconds(), stallFactor*h.WaitMs)
 }
@@ -85,8 +85,8 @@ func IsStalled(p *kctlmsg.GroupProgress, t *kctlmsg.TopicProgress) bool {
 	return p.AtMs-since >= max(threshold, stallFactor*a.PauseMs) || hadChance && p.AtMs-max(since, a.BackMs) >= threshold
 }
 
-// IsStallUndetermined reports whether a group has old records to read, but has not been observed for
-// long enough to determine whether it is stalled. That does not resolve an earlier warning.
+// IsStallUndetermined reports whether a group has old records to read, but has not been observed
+// for long enough to determine whether it is stalled. That does not resolve an earlier warning.
 func IsStallUndetermined(p *kctlmsg.GroupProgress) bool {
 	threshold := StallThresholdMs(p.Activity.Habit)
 	for i := range p.Topics {

@@ -11,9 +11,9 @@ import (
 	"github.com/karstlog/karst/internal/util/uuid"
 )
 
-// PartitionSet holds partitions by key: a topic id, or the role and subtopology of a task. Each list is
-// sorted, without duplicates and not empty. A PartitionSet never changes once a Member has it, so
-// responses and jobs may share it.
+// PartitionSet holds partitions by key: a topic id, or the role and subtopology of a task. Each
+// list is sorted, without duplicates and not empty. A PartitionSet never changes once a Member has
+// it, so responses and jobs may share it.
 type PartitionSet[K comparable] map[K][]int32
 
 // PartitionKey is one element of a PartitionSet: a key and a partition.

@@ -25,9 +25,9 @@ const (
 // outside the lock, and returns the target assignments in the order of the members.
 type AssignmentPlanner[K comparable, D any] func(members []*Member[K, D]) func() []PartitionSet[K]
 
-// UpdateTargetAssignment computes a new target assignment if the group epoch has increased, no computation is
-// running, and the last assignment is at least interval old. In any case it continues the member's
-// request by calling the continuation then.
+// UpdateTargetAssignment computes a new target assignment if the group epoch has increased, no
+// computation is running, and the last assignment is at least interval old. In any case it
+// continues the member's request by calling the continuation then.
 func (r *Tracker[K, D]) UpdateTargetAssignment(
 	s *group.MembershipStep, m *Member[K, D], interval time.Duration, plan AssignmentPlanner[K, D], then func(*group.MembershipStep) error,
 ) error {
@@ -50,8 +50,8 @@ func (r *Tracker[K, D]) UpdateTargetAssignment(
 	return nil
 }
 
-// ContinueIfLatestRequest wraps the continuation of a request that waits for a job. The wrapper fails the
-// request if the member has left or sent a newer request meanwhile.
+// ContinueIfLatestRequest wraps the continuation of a request that waits for a job. The wrapper
+// fails the request if the member has left or sent a newer request meanwhile.
 func (r *Tracker[K, D]) ContinueIfLatestRequest(m *Member[K, D], then func(*group.MembershipStep) error) func(*group.MembershipStep) error {
 	requests := m.requests
 	return func(s *group.MembershipStep) error {
@@ -138,8 +138,8 @@ func (r *Tracker[K, D]) MustWaitForPartition(m *Member[K, D], k K, partition int
 	return len(r.PartitionOwners(k, partition)) > 0
 }
 
-// PartitionOwners lists the members that have a partition assigned or have yet to revoke it. The list is
-// empty if Schema.Shared is set.
+// PartitionOwners lists the members that have a partition assigned or have yet to revoke it. The
+// list is empty if Schema.Shared is set.
 func (r *Tracker[K, D]) PartitionOwners(k K, partition int32) []*Member[K, D] {
 	u := PartitionKey[K]{k, partition}
 	if r.holders == nil && !r.schema.Shared {

@@ -26,8 +26,9 @@ type Acquisition struct {
 // Full reports whether the acquisition takes no more record batches.
 func (a *Acquisition) Full() bool { return a.Remaining <= 0 || a.isolated }
 
-// NextAvailableOffset returns the first offset at or after from that can be acquired, which may be beyond the end
-// of the log. It reports false if the window is full, or if the next record batch is delayed.
+// NextAvailableOffset returns the first offset at or after from that can be acquired, which may be
+// beyond the end of the log. It reports false if the window is full, or if the next record batch is
+// delayed.
 func (p *Partition) NextAvailableOffset(from int64) (int64, bool) {
 	for i := p.findRun(from); i < len(p.runs); i++ {
 		if r := &p.runs[i]; r.Status == RecordAvailable {
@@ -53,8 +54,8 @@ func (p *Partition) inFlightRoom() int64 {
 	return room
 }
 
-// MemberBlocksInFlightWindow reports whether the in-flight window is full and the member holds records in it.
-// It also returns how long the member has held the first of them.
+// MemberBlocksInFlightWindow reports whether the in-flight window is full and the member holds
+// records in it. It also returns how long the member has held the first of them.
 func (p *Partition) MemberBlocksInFlightWindow(now time.Duration, member string) (held time.Duration, ok bool) {
 	if p.inFlightRoom() > 0 {
 		return 0, false

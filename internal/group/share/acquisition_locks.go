@@ -18,7 +18,8 @@ const maxLockBytes = 64 << 10
 // lockBytes is the encoded size of an AcquisitionLock whose member id is empty.
 const lockBytes = 19
 
-// AcquisitionLock is a stored acquisition lock. It is valid only for the delivery count that it records.
+// AcquisitionLock is a stored acquisition lock. It is valid only for the delivery count that it
+// records.
 type AcquisitionLock struct {
 	First, Last int64
 	Deliveries  int16

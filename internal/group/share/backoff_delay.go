@@ -45,8 +45,8 @@ func retryBackoff(c *config.ShareGroup, deliveries int16) time.Duration {
 	return d
 }
 
-// MaxTotalDeliveryDelay returns the total delay and backoff of a record that uses up all its delivery
-// attempts.
+// MaxTotalDeliveryDelay returns the total delay and backoff of a record that uses up all its
+// delivery attempts.
 func MaxTotalDeliveryDelay(c *config.ShareGroup) time.Duration {
 	sum := c.Delay
 	for deliveries := range int16(c.DeliveryLimit) {
@@ -55,8 +55,8 @@ func MaxTotalDeliveryDelay(c *config.ShareGroup) time.Duration {
 	return sum
 }
 
-// ObserveLogEnd passes the current time to the partition, and the end offset that the log had reached by
-// then. It also calls ExpireLocksAndDelays.
+// ObserveLogEnd passes the current time to the partition, and the end offset that the log had
+// reached by then. It also calls ExpireLocksAndDelays.
 func (p *Partition) ObserveLogEnd(now group.ClockReading, logEnd int64) {
 	p.observed = now
 	p.noteArrival(now.Mono, logEnd)
@@ -81,8 +81,9 @@ func (p *Partition) noteArrival(now time.Duration, end int64) {
 	}
 }
 
-// ApplyDeliveryDelay holds back the record batch that ends at the offset last, if it is too recent for its
-// first delivery. The caller passes each batch here before Acquire, with its newest timestamp.
+// ApplyDeliveryDelay holds back the record batch that ends at the offset last, if it is too recent
+// for its first delivery. The caller passes each batch here before Acquire, with its newest
+// timestamp.
 func (p *Partition) ApplyDeliveryDelay(now time.Duration, last, timestamp int64) {
 	if p.Config.Delay == 0 || last < p.end || p.isDelayed() {
 		return
@@ -117,7 +118,8 @@ func (p *Partition) endWaits(now time.Duration) {
 // NoDeadline is later than any time.
 const NoDeadline time.Duration = math.MaxInt64
 
-// NextWaitDeadline returns the time at which ExpireLocksAndDelays would end the next wait, or NoDeadline.
+// NextWaitDeadline returns the time at which ExpireLocksAndDelays would end the next wait, or
+// NoDeadline.
 func (p *Partition) NextWaitDeadline() time.Duration {
 	due := NoDeadline
 	if p.isDelayed() {

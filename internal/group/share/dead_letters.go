@@ -8,14 +8,14 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// A record that has failed permanently stays in the state RecordArchiving until its dead-letter record is
-// written. That can take months if the dead-letter topic is misconfigured. So such records take no
-// room in the in-flight window, and the group continues with the later records.
+// A record that has failed permanently stays in the state RecordArchiving until its dead-letter
+// record is written. That can take months if the dead-letter topic is misconfigured. So such
+// records take no room in the in-flight window, and the group continues with the later records.
 
 const (
-	// maxArchivingRuns bounds the stored state, which takes 40 bytes for each range of RecordArchiving
-	// records. At the limit the partition delivers no new records, since the only alternative is to
-	// drop dead-letter records.
+	// maxArchivingRuns bounds the stored state, which takes 40 bytes for each range of
+	// RecordArchiving records. At the limit the partition delivers no new records, since the only
+	// alternative is to drop dead-letter records.
 	maxArchivingRuns = 10_000
 	// minDeadLetterBytes is enough for a dead-letter record without a copy of the original, unless
 	// the names in it are very long.
@@ -62,7 +62,8 @@ func CheckDeadLetterTopic(conf config.DeadLetters, topic config.Layers, exists, 
 	return faulty
 }
 
-// PendingDeadLetterCount counts the records that are waiting to be written to the dead-letter topic.
+// PendingDeadLetterCount counts the records that are waiting to be written to the dead-letter
+// topic.
 func (s *State) PendingDeadLetterCount() (n int64) {
 	for _, b := range s.Batches {
 		if b.Status == RecordArchiving {
@@ -72,9 +73,9 @@ func (s *State) PendingDeadLetterCount() (n int64) {
 	return n
 }
 
-// WithoutBatches returns the state without its batches, which can be many. One placeholder batch, whose
-// offsets are meaningless, represents the RecordArchiving records, so that their number can be sent in
-// Kafka's format of a state.
+// WithoutBatches returns the state without its batches, which can be many. One placeholder batch,
+// whose offsets are meaningless, represents the RecordArchiving records, so that their number can
+// be sent in Kafka's format of a state.
 func (s State) WithoutBatches() *State {
 	kept := s.PendingDeadLetterCount()
 	s.Batches = nil

@@ -42,8 +42,8 @@ type offsetRun struct {
 	member string        // holds the lock of a RecordAcquired run
 	until  time.Duration // when the lock expires, on the caller's monotonic clock
 	lock   lockKind
-	// since is when the backoff of a RecordBackingOff run began, and afterwards when it ended. It is 0
-	// for records that have had no backoff.
+	// since is when the backoff of a RecordBackingOff run began, and afterwards when it ended. It
+	// is 0 for records that have had no backoff.
 	since time.Duration
 	// prolonged is the total time by which renewals have extended the lock, which is about how long
 	// the job has run.
@@ -58,8 +58,8 @@ type DeliveryCounts struct {
 	Dropped                               int64 // the delivery limit was reached in a group without a dead-letter topic
 }
 
-// NewPartition builds a Partition from the state that an OpTakeOwnership returned. If the state has no
-// start offset, the partition starts at the offset in the parameter reset.
+// NewPartition builds a Partition from the state that an OpTakeOwnership returned. If the state has
+// no start offset, the partition starts at the offset in the parameter reset.
 func NewPartition(now group.ClockReading, s State, reset int64, conf *config.ShareGroup) *Partition {
 	p := &Partition{Config: conf, owner: s, start: s.Start, observed: now}
 	p.owner.Batches, p.owner.Locks = nil, nil
@@ -115,7 +115,8 @@ func (p *Partition) CountInState(s RecordState) (n int64) {
 	return n
 }
 
-// ExpireLocksAndDelays releases the records whose locks have timed out, and ends the waits that are over.
+// ExpireLocksAndDelays releases the records whose locks have timed out, and ends the waits that are
+// over.
 func (p *Partition) ExpireLocksAndDelays(now time.Duration) {
 	n := p.releaseIf(now, func(r *offsetRun) bool { return r.until <= now })
 	p.events.Expired += n
@@ -218,8 +219,8 @@ func (p *Partition) Archive(batches []StateBatch) {
 	p.advanceStartAndMerge()
 }
 
-// SkipOffsets marks offsets as done that hold nothing to deliver: transaction markers, aborted records and
-// gaps left by compaction.
+// SkipOffsets marks offsets as done that hold nothing to deliver: transaction markers, aborted
+// records and gaps left by compaction.
 func (p *Partition) SkipOffsets(first, last int64) {
 	if first > last {
 		return
@@ -234,9 +235,9 @@ func (p *Partition) SkipOffsets(first, last int64) {
 	p.advanceStartAndMerge()
 }
 
-// DiscardBelowLogStart discards the unfinished offsets below the log start offset, and counts them as lost. A
-// record that a member holds may still be accepted, so it is left to a later call, after its lock
-// has ended.
+// DiscardBelowLogStart discards the unfinished offsets below the log start offset, and counts them
+// as lost. A record that a member holds may still be accepted, so it is left to a later call, after
+// its lock has ended.
 func (p *Partition) DiscardBelowLogStart(logStart int64) {
 	if logStart <= p.start {
 		return

@@ -62,7 +62,8 @@ const (
 
 func (s RecordState) complete() bool { return s == RecordAcknowledged || s == RecordArchived }
 
-// StateBatch is a range of offsets with the same state. It is unrelated to the record batches of the log.
+// StateBatch is a range of offsets with the same state. It is unrelated to the record batches of
+// the log.
 type StateBatch struct {
 	First, Last int64
 	Status      RecordState
@@ -89,8 +90,8 @@ const NoStartOffset = -1
 
 // State is the stored state of a share partition. It is immutable.
 type State struct {
-	// SnapshotEpoch rises with each OpTakeOwnership and each reset. Together with Created it is the fencing
-	// token of OpWriteAsOwner.
+	// SnapshotEpoch rises with each OpTakeOwnership and each reset. Together with Created it is the
+	// fencing token of OpWriteAsOwner.
 	SnapshotEpoch    int32
 	StateEpoch       int32 // the group epoch at the last reset
 	LeaderEpoch      int32
@@ -99,9 +100,9 @@ type State struct {
 	Complete         int32 // offsets from Start on that are acknowledged or archived; -1: unknown
 	Batches          []StateBatch
 	Locks            []AcquisitionLock // the locks at the last write; Kafka has no such field
-	// UnseenEpoch is one more than the leader epoch of the last OpWriteAsOwner, or than the leader epoch in
-	// which the group started; 0 if there was neither. The state covers no record that was appended
-	// in epoch UnseenEpoch or later. Kafka has no such field.
+	// UnseenEpoch is one more than the leader epoch of the last OpWriteAsOwner, or than the leader
+	// epoch in which the group started; 0 if there was neither. The state covers no record that was
+	// appended in epoch UnseenEpoch or later. Kafka has no such field.
 	UnseenEpoch int32
 	Discarded   kctlmsg.DiscardedRecords // Kafka has no such field either
 }
@@ -141,11 +142,12 @@ type Op struct {
 	Key  Key
 	State
 	// IsLatestEpoch indicates that the metadata has no newer leader epoch than that of this
-	// OpTakeOwnership. Such an operation also wins against a higher stored epoch, which an import from
-	// Kafka can leave behind.
+	// OpTakeOwnership. Such an operation also wins against a higher stored epoch, which an import
+	// from Kafka can leave behind.
 	IsLatestEpoch bool
-	// New marks an OpInitializeIfAbsent for a partition that the group has not read before, and Awaited one whose
-	// topic was created while members subscribed to it. Neither is sent to the store.
+	// New marks an OpInitializeIfAbsent for a partition that the group has not read before, and
+	// Awaited one whose topic was created while members subscribed to it. Neither is sent to the
+	// store.
 	New, Awaited bool
 }
 
@@ -168,9 +170,9 @@ func (op *Op) Apply(old *State, now int64) (*State, error) {
 	return op.write(old, now)
 }
 
-// providesStartOffset reports whether an OpInitializeIfAbsent provides the start offset of a state that has
-// none. An offset from a later leader epoch does not qualify, because it would skip the records
-// produced since the group started.
+// providesStartOffset reports whether an OpInitializeIfAbsent provides the start offset of a state
+// that has none. An offset from a later leader epoch does not qualify, because it would skip the
+// records produced since the group started.
 func (op *Op) providesStartOffset(s *State) bool {
 	return s.Start == NoStartOffset && op.Start > NoStartOffset && op.StateEpoch >= s.StateEpoch &&
 		(s.UnseenEpoch == 0 || s.UnseenEpoch == op.UnseenEpoch)

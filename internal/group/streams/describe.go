@@ -23,7 +23,8 @@ type EndpointDirectory struct {
 	Hosts []EndpointPartitions
 }
 
-// EndpointPartitions lists the input partitions, by topic, of the tasks that run behind an endpoint.
+// EndpointPartitions lists the input partitions, by topic, of the tasks that run behind an
+// endpoint.
 type EndpointPartitions struct {
 	Endpoint
 	Active, Standby membership.PartitionSet[string]

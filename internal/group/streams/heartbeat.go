@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/group/membership"
 )
 
-// HeartbeatRequest is a StreamsGroupHeartbeat request. After the member has joined, fields that are nil or
-// empty are unchanged.
+// HeartbeatRequest is a StreamsGroupHeartbeat request. After the member has joined, fields that are
+// nil or empty are unchanged.
 type HeartbeatRequest struct {
 	membership.HeartbeatSender
 	ClientInfo
@@ -24,8 +24,8 @@ type HeartbeatRequest struct {
 	Shutdown                     bool // asks all members to shut down
 }
 
-// HeartbeatResponse is the response to a HeartbeatRequest. It shares memory with the group and must not be
-// modified.
+// HeartbeatResponse is the response to a HeartbeatRequest. It shares memory with the group and must
+// not be modified.
 type HeartbeatResponse struct {
 	Epoch          int32
 	Interval       time.Duration

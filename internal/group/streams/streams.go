@@ -187,8 +187,8 @@ func (g *Group) Subscribed(topic string) bool {
 	return ok && g.Len() > 0
 }
 
-// CheckOffsetCommit checks an offset commit. It accepts an older member epoch only for the input partitions
-// of tasks that the member has run since that epoch.
+// CheckOffsetCommit checks an offset commit. It accepts an older member epoch only for the input
+// partitions of tasks that the member has run since that epoch.
 func (g *Group) CheckOffsetCommit(c *group.CommitRequest) error {
 	return g.CheckCommit(c, func(o *group.OffsetToCommit) taskRole { return inputRole(g.reader[o.Topic]) })
 }

@@ -80,7 +80,8 @@ func originsNotes(found sourceListing) (notes []kctlmsg.MirrorNote) {
 	return notes
 }
 
-// checkAdoptions carries out mirror.TopicSelection.MarkAdoptionsChecked, and reports whether it is needed again.
+// checkAdoptions carries out mirror.TopicSelection.MarkAdoptionsChecked, and reports whether it is
+// needed again.
 func (p *poller) checkAdoptions(ctx context.Context, m *metadata.Mirror) bool {
 	if len(mirror.UncheckedAdoptions(m)) == 0 {
 		return false

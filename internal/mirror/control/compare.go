@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// CompareWithSource serves `kctl mirror verify`. It changes nothing, and does not contact the source.
+// CompareWithSource serves `kctl mirror verify`. It changes nothing, and does not contact the
+// source.
 func (s *Service) CompareWithSource(ctx context.Context, q kctlmsg.CompareMirrorRequest) (found []kctlmsg.MirrorFinding, err error) {
 	err = s.proposeChange(ctx, q.Name, nil, func(v controller.View, t mirror.TopicSelection) (metadata.AlterMirror, error) {
 		settings, _ := mirror.ParseSettings(t.Mirror.Settings) // the settings were validated before they were stored

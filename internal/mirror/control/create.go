@@ -20,8 +20,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// These timeouts for calls to the source are well below kctlmsg.WorkerTimeout, which bounds the user's
-// whole request, so that time is left to write to the metadata log.
+// These timeouts for calls to the source are well below kctlmsg.WorkerTimeout, which bounds the
+// user's whole request, so that time is left to write to the metadata log.
 const (
 	sourceTimeout  = 5 * time.Second
 	inspectTimeout = 3 * time.Second

@@ -83,8 +83,8 @@ func (s *Service) cutover(ctx context.Context, q kctlmsg.ChangeMirrorRequest, m 
 }
 
 // cutoverBlockers returns what a cutover would have to wait for now, for a dry run. It observes the
-// source twice, a little more than mirror.CutoverQuietPeriod apart, to see whether the source is still
-// growing.
+// source twice, a little more than mirror.CutoverQuietPeriod apart, to see whether the source is
+// still growing.
 func (s *Service) cutoverBlockers(ctx context.Context, t mirror.TopicSelection) []kctlmsg.MirrorNote {
 	t.Topics = slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return !mt.State.IsFetching() })
 	source, err := s.connect(t.Mirror.MirrorHeader)

@@ -14,16 +14,16 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// This file gathers the input of mirror.FindMissingResources. A broker does that for `kctl mirror verify`
-// too, because what is missing depends on the permissions of the mirror's user, not on those of
-// kctl's user.
+// This file gathers the input of mirror.FindMissingResources. A broker does that for
+// `kctl mirror verify` too, because what is missing depends on the permissions of the mirror's
+// user, not on those of kctl's user.
 
 // SchemaUses returns the schemas that some consecutive records of a topic refer to.
 type SchemaUses func(topic string, records []batch.Record) []mirror.SchemaUse
 
-// FindMissingResources lists the resources that the clients of a mirror's topics will be missing in this
-// cluster. patterns select the topics, and an empty list selects all. It serves one call at a time,
-// so that an unresponsive source ties up only one worker.
+// FindMissingResources lists the resources that the clients of a mirror's topics will be missing in
+// this cluster. patterns select the topics, and an empty list selects all. It serves one call at a
+// time, so that an unresponsive source ties up only one worker.
 func (s *Service) FindMissingResources(ctx context.Context, name string, patterns []string) ([]kctlmsg.UnmirroredItem, error) {
 	t, err := mirror.SelectTopics(s.o.Quorum.Image(), name, patterns)
 	if err != nil {

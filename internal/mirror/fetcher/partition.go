@@ -188,8 +188,8 @@ func (p *partition) reportOutcome(err error) {
 	}, err)
 }
 
-// MirroringEnded implements taskhealth.Owner. It reports whether this partition object is no longer in use, so
-// that its last error no longer matters.
+// MirroringEnded implements taskhealth.Owner. It reports whether this partition object is no longer
+// in use, so that its last error no longer matters.
 func (p *partition) MirroringEnded() bool { return p.ended.Load() || p.source.stopped.Load() }
 
 // persistentError returns the last error if attemptsBeforeReport attempts in a row have failed, and

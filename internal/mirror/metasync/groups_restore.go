@@ -17,9 +17,9 @@ import (
 // noMirror, in place of a mirror's name, indicates that the offsets come from a restore.
 const noMirror = ""
 
-// CommitRestoredOffsets commits the offsets of a backup, capped at the ends of the logs. It skips groups
-// that have members, and returns one result for each group. version is the restore's version in the
-// metadata, which each coordinator must have seen.
+// CommitRestoredOffsets commits the offsets of a backup, capped at the ends of the logs. It skips
+// groups that have members, and returns one result for each group. version is the restore's version
+// in the metadata, which each coordinator must have seen.
 func (s *Service) CommitRestoredOffsets(ctx context.Context, version uint64, groups []group.RestoredOffsets) []*wire.PbGroupCopied {
 	all := make([]*wire.PbSourceGroup, len(groups))
 	for i, restored := range groups {

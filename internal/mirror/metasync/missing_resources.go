@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/mirror/sourcecluster"
 )
 
-// ObserveGroupsAndAccess fills in the groups and the permissions of o, for mirror.FindMissingResources. broker is one of
-// the source's brokers. It writes nothing.
+// ObserveGroupsAndAccess fills in the groups and the permissions of o, for
+// mirror.FindMissingResources. broker is one of the source's brokers. It writes nothing.
 func (s *Service) ObserveGroupsAndAccess(ctx context.Context, source *kgo.Client, broker int32, o *mirror.ObservedResources) {
 	m, im := o.Mirror, o.View.Image
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings have been validated

@@ -19,8 +19,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// SecurityRules are all ACLs or all quotas of the source. A source that cannot list them, or that has no
-// authorizer, gives the reason kerr.UnsupportedVersion or kerr.SecurityDisabled.
+// SecurityRules are all ACLs or all quotas of the source. A source that cannot list them, or that
+// has no authorizer, gives the reason kerr.UnsupportedVersion or kerr.SecurityDisabled.
 type SecurityRules = mirror.Fact[[]metadata.SecurityRecord]
 
 // ACLs reads the source's ACLs.
@@ -47,8 +47,8 @@ func aclsNamed(ctx context.Context, source *kgo.Client, name *string) SecurityRu
 	return factOf(acls, resp.ErrorCode)
 }
 
-// ReadAuthorizerSettings reads mirror.ObservedAccess.Settings from one of the source's brokers. It returns
-// no settings if the source denies the request.
+// ReadAuthorizerSettings reads mirror.ObservedAccess.Settings from one of the source's brokers. It
+// returns no settings if the source denies the request.
 func ReadAuthorizerSettings(ctx context.Context, source *kgo.Client, broker int32) (map[string]string, error) {
 	resp, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: strconv.Itoa(int(broker)),
@@ -113,10 +113,10 @@ func Quotas(ctx context.Context, source *kgo.Client) (_ SecurityRules, skipped [
 	return factOf(quotas, resp.ErrorCode), skipped
 }
 
-// SCRAMUsers lists the source's SCRAM users. If Kafka denies a request that has a null list of users, it
-// never responds, and the connection hangs. The request therefore has an empty list, which also
-// means all users, and is sent only after another request has confirmed the Describe permission on
-// the cluster.
+// SCRAMUsers lists the source's SCRAM users. If Kafka denies a request that has a null list of
+// users, it never responds, and the connection hangs. The request therefore has an empty list,
+// which also means all users, and is sent only after another request has confirmed the Describe
+// permission on the cluster.
 func SCRAMUsers(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 	err := aclsNamed(ctx, source, new(acl.ClusterResourceName)).Err()
 	if err != nil && !errors.Is(err, kerr.SecurityDisabled) {
@@ -134,9 +134,10 @@ func SCRAMUsers(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 	return factOf(users, resp.ErrorCode)
 }
 
-// ReadOrigins asks the source what it has copied from this cluster. If the source does not support the
-// request or denies it, the result is not Known, and there is no error. An error means that another
-// attempt may succeed. Karst advertises the request only to a client whose software name is kctl.
+// ReadOrigins asks the source what it has copied from this cluster. If the source does not support
+// the request or denies it, the result is not Known, and there is no error. An error means that
+// another attempt may succeed. Karst advertises the request only to a client whose software name is
+// kctl.
 func ReadOrigins(ctx context.Context, source *kgo.Client, q kctlmsg.MirrorOriginsRequest) (mirror.Origins, error) {
 	if versions, err := ReadAPIVersions(ctx, source); !versions.Supports(kctlmsg.MirrorOriginsKey) {
 		return mirror.Origins{}, err

@@ -106,8 +106,8 @@ func (q GroupQuery) ListsAllByName() bool {
 	return q.include != "" && !strings.ContainsAny(q.include, "*+{")
 }
 
-// GroupQueryResult is the result of a GroupQuery. An error of one group is in that group, and does not affect
-// the others.
+// GroupQueryResult is the result of a GroupQuery. An error of one group is in that group, and does
+// not affect the others.
 type GroupQueryResult struct {
 	All       []*Group // sorted by id
 	Hidden    bool     // the user may not describe all groups, so some may be unlisted
@@ -127,7 +127,8 @@ func (r GroupQueryResult) Group(id string) *Group {
 	return r.All[i]
 }
 
-// ToObservedGroups converts the result of a query to the form that mirror.FindMissingResources needs.
+// ToObservedGroups converts the result of a query to the form that mirror.FindMissingResources
+// needs.
 //
 // Some services list only the groups that have members. A listed group without members rules that
 // out, and an unlisted group with offsets confirms it. Without either kind of evidence, a source is
@@ -262,8 +263,8 @@ func idsOf(groups []*Group) (ids []string) {
 	return ids
 }
 
-// WithStableCoordinators runs list, and returns a retriable error unless every group coordinator was
-// available and unchanged while it ran. A group list silently omits the groups of a
+// WithStableCoordinators runs list, and returns a retriable error unless every group coordinator
+// was available and unchanged while it ran. A group list silently omits the groups of a
 // __consumer_offsets partition that has no leader.
 func WithStableCoordinators(ctx context.Context, c *kgo.Client, list func() error) error {
 	before, err := coordinatorEpochs(ctx, c)

@@ -21,9 +21,9 @@ import (
 
 // An offset that is missing from the source's response may still exist. The source also silently
 // omits the offsets in a topic that the user may not describe, and those in a topic that was
-// deleted by mistake, which is exactly the case that the mirror must protect against. ConfirmAbsentOffsets
-// therefore reads the group once more, between two responses from its coordinator that both show
-// the topic with its known id.
+// deleted by mistake, which is exactly the case that the mirror must protect against.
+// ConfirmAbsentOffsets therefore reads the group once more, between two responses from its
+// coordinator that both show the topic with its known id.
 
 // Offset returns the group's position in a partition. The result can be absent only after
 // ConfirmAbsentOffsets.
@@ -37,15 +37,15 @@ func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[group.Position] {
 	return g.absence[tp.Topic]
 }
 
-// CanConfirmAbsentOffsets reports whether an earlier read was successful enough to call ConfirmAbsentOffsets for
-// a group.
+// CanConfirmAbsentOffsets reports whether an earlier read was successful enough to call
+// ConfirmAbsentOffsets for a group.
 func (q GroupQuery) CanConfirmAbsentOffsets(read GroupQueryResult, g *Group) bool {
 	return read.Err == nil && q.filter.Match(g.ID) && read.Group(g.ID).Err == nil && read.supportsTypeOf(g)
 }
 
-// ConfirmAbsentOffsets reads groups again, to determine which offsets in some topics definitely do not
-// exist. topics has the id that each topic had when it was mirrored, which is zero if the source
-// has no topic ids.
+// ConfirmAbsentOffsets reads groups again, to determine which offsets in some topics definitely do
+// not exist. topics has the id that each topic had when it was mirrored, which is zero if the
+// source has no topic ids.
 func (q GroupQuery) ConfirmAbsentOffsets(ctx context.Context, source *kgo.Client, groups []*Group, topics map[string]uuid.UUID,
 ) error {
 	if len(groups) == 0 {

@@ -25,8 +25,8 @@ const (
 	maxSampledBatchBytes             = 64 << 20 // after decompression
 )
 
-// ReadRecordSamples reads a few records of each partition, starting at the given offset, and passes them to
-// the function each. The error explains why some partitions were omitted.
+// ReadRecordSamples reads a few records of each partition, starting at the given offset, and passes
+// them to the function each. The error explains why some partitions were omitted.
 func ReadRecordSamples(ctx context.Context, source *kgo.Client, from map[mirror.TopicPartition]int64,
 	each func(topic string, records []batch.Record),
 ) error {
@@ -81,11 +81,12 @@ func sampleAt(ctx context.Context, leader kmsg.Requestor, left map[mirror.TopicP
 	return failure
 }
 
-// MaxFetchVersionWithTopicNames is the last version of Fetch that has topic names instead of ids (KIP-516).
+// MaxFetchVersionWithTopicNames is the last version of Fetch that has topic names instead of ids
+// (KIP-516).
 const MaxFetchVersionWithTopicNames = 12
 
-// FetchWithTopicNames caps the version of a fetch so that it names topics and does not use their ids.
-// A source's brokers can support topic ids while its topics have none.
+// FetchWithTopicNames caps the version of a fetch so that it names topics and does not use their
+// ids. A source's brokers can support topic ids while its topics have none.
 type FetchWithTopicNames struct{ *kmsg.FetchRequest }
 
 // MaxVersion implements kmsg.Request.

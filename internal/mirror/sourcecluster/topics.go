@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/mirror"
 )
 
-// TopicListing has the topics that the user may describe. A topic that is not listed may still exist.
+// TopicListing has the topics that the user may describe. A topic that is not listed may still
+// exist.
 type TopicListing struct {
 	ClusterID string               // "" before Kafka 0.10.1
 	Broker    int32                // one of the source's brokers

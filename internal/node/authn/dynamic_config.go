@@ -40,8 +40,8 @@ func EffectiveConfig(static, dynamic map[string]string) (*config.Broker, error) 
 	return b, err
 }
 
-// ValidateConfigChange returns an error if a change of the dynamic settings could not be applied. Once
-// stored, such a change would make the next startup fail.
+// ValidateConfigChange returns an error if a change of the dynamic settings could not be applied.
+// Once stored, such a change would make the next startup fail.
 func (ls *Listeners) ValidateConfigChange(static, before, after map[string]string) error {
 	if after = securitySettings(after); len(ls.byName) == 0 || maps.Equal(securitySettings(before), after) {
 		return nil

@@ -105,7 +105,8 @@ func (m *Member) Gossip() *gossip.Gossip { return m.gossip }
 // StoredMembership is what the data directory stores about the cluster.
 func (m *Member) StoredMembership() bootstrap.Membership { return m.bootstrapper.Membership() }
 
-// JoinOrFormCluster joins or forms a cluster, and returns the ids of the cluster and of this broker.
+// JoinOrFormCluster joins or forms a cluster, and returns the ids of the cluster and of this
+// broker.
 func (m *Member) JoinOrFormCluster(ctx context.Context) (_ uuid.UUID, _ metadata.BrokerID, err error) {
 	m.found, err = m.bootstrapper.FindCluster(ctx)
 	return m.found.ClusterID, m.found.Node, err

@@ -90,8 +90,8 @@ var imageVariables = lazyregexp.New(`^KAFKA_((\w+_)?OPTS|JMX_\w+|TOOLS_LOG4J_\w+
 	`(NODE_ID|BROKER_ID|BROKER_RACK|CONTROLLER_QUORUM_VOTERS)_COMMAND)$`)
 
 // unknownVariable returns the warning for an unknown KAFKA_ variable, like that for the line that
-// an image would write for it. The variable gets no ClassifiedSetting, because it may be meant for another
-// program, and so must not fail startup even with --strict-config.
+// an image would write for it. The variable gets no ClassifiedSetting, because it may be meant for
+// another program, and so must not fail startup even with --strict-config.
 func unknownVariable(name, option string) Warning {
 	near := config.SuggestOptionName(config.ScopeBroker, option)
 	if near != "" {

@@ -121,8 +121,8 @@ func (h *Host) isLoopbackAlias(name string) bool {
 	return isName(name) && !IsLoopback(name) && slices.ContainsFunc(h.resolve(name), netip.Addr.IsLoopback)
 }
 
-// CheckAdvertisedAddr returns an error if a broker advertises a loopback address although --join lists
-// another machine and no loopback address.
+// CheckAdvertisedAddr returns an error if a broker advertises a loopback address although --join
+// lists another machine and no loopback address.
 func (h *Host) CheckAdvertisedAddr(t config.Cluster, clusterAddr string) error {
 	if !IsLoopback(hostOf(clusterAddr)) {
 		return nil
@@ -269,8 +269,9 @@ func runShell(command string) (string, error) {
 	return out, err
 }
 
-// AdvertisedClusterAddr is the cluster port's address for other brokers: the given one, with the bound port for port 0. For a
-// wildcard without a given address it is this host's first global address.
+// AdvertisedClusterAddr is the cluster port's address for other brokers: the given one, with the
+// bound port for port 0. For a wildcard without a given address it is this host's first global
+// address.
 func (h *Host) AdvertisedClusterAddr(t config.Cluster, bound *net.TCPAddr) (string, error) {
 	port := strconv.Itoa(bound.Port)
 	if name, given, err := net.SplitHostPort(t.ClusterAdvertise); err == nil && given == "0" {

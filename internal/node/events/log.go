@@ -92,8 +92,8 @@ func (l *Log) Append(e kctlmsg.Event) {
 	timeutil.Wake(l.wake)
 }
 
-// IsMissingIncarnation reports whether the log has startup or shutdown events of the broker, but none of
-// the incarnation id. The IDs of such events begin with their incarnation.
+// IsMissingIncarnation reports whether the log has startup or shutdown events of the broker, but
+// none of the incarnation id. The IDs of such events begin with their incarnation.
 func (l *Log) IsMissingIncarnation(id string) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -39,8 +39,9 @@ type Options struct {
 	Cluster      func() expiry.ClusterMembers
 	// Link must not send a call to a broker that does not support it.
 	Link wire.Caller
-	// Changed is called from Run after the settings in PeerDefaults have changed. Reported is called after
-	// any change of PeerDefaults, which includes a broker's restart with the same settings.
+	// Changed is called from Run after the settings in PeerDefaults have changed. Reported is
+	// called after any change of PeerDefaults, which includes a broker's restart with the same
+	// settings.
 	Changed, Reported func()
 	Failures          *taskhealth.Tracker
 	Logger            *slog.Logger
@@ -87,8 +88,8 @@ func (s *Service) read() expiry.ClockReading {
 // Now returns the time on which time-based deletion is based; see expiry.State.TrustedNow.
 func (s *Service) Now() time.Time { return s.readClock((*expiry.State).TrustedNow) }
 
-// ExpiryCutoff returns the time before which a timestamp is older than term, not counting the cluster's
-// downtime; see expiry.State.Cutoff.
+// ExpiryCutoff returns the time before which a timestamp is older than term, not counting the
+// cluster's downtime; see expiry.State.Cutoff.
 func (s *Service) ExpiryCutoff(term time.Duration) time.Time {
 	return s.readClock(func(state *expiry.State, now expiry.ClockReading) time.Time { return state.Cutoff(term, now) })
 }

@@ -138,16 +138,16 @@ func (e *Checker) state() (r Result, due bool, refreshed <-chan struct{}) {
 	return r, !time.Now().Before(e.due), e.refreshed
 }
 
-// LastResult returns the last result immediately, and triggers the next health check if it is due. It
-// returns the zero Result if there is no result, or if it is too old.
+// LastResult returns the last result immediately, and triggers the next health check if it is due.
+// It returns the zero Result if there is no result, or if it is too old.
 func (e *Checker) LastResult() Result {
 	r, _, _ := e.state()
 	timeutil.Wake(e.wake)
 	return r
 }
 
-// AwaitResult is like LastResult, for a caller that will not ask again soon. If a health check is due, it waits
-// for that check or until ctx ends.
+// AwaitResult is like LastResult, for a caller that will not ask again soon. If a health check is
+// due, it waits for that check or until ctx ends.
 func (e *Checker) AwaitResult(ctx context.Context) Result {
 	if _, due, refreshed := e.state(); due {
 		timeutil.Wake(e.wake)

@@ -120,7 +120,8 @@ func (p *Plan) planDirs() error {
 // copyingFile marks a log directory into which `kctl storage import` has not finished copying.
 const copyingFile = "karst.copying"
 
-// MarkCopyInProgress marks a log directory as incomplete, so that no broker imports half a copy. done removes the mark.
+// MarkCopyInProgress marks a log directory as incomplete, so that no broker imports half a copy.
+// done removes the mark.
 func MarkCopyInProgress(fsys vfs.FS, dir string) (done func() error, err error) {
 	path := filepath.Join(dir, copyingFile)
 	return func() error {

@@ -29,10 +29,11 @@ type LastRun struct {
 	NextProducerID int64
 }
 
-// FinishImport advances the producer id counter far above every id in the local logs. A new producer with
-// such an id would have its batches mistaken for retries, which are acknowledged without being
-// written. FinishImport runs at every startup, because an earlier release may have done the import,
-// or the metadata may be older than the logs. The broker must be registered and its logs recovered.
+// FinishImport advances the producer id counter far above every id in the local logs. A new
+// producer with such an id would have its batches mistaken for retries, which are acknowledged
+// without being written. FinishImport runs at every startup, because an earlier release may have
+// done the import, or the metadata may be older than the logs. The broker must be registered and
+// its logs recovered.
 //
 // The result reports whether RemoveImportedTxnIDs has work to do.
 func (o Options) FinishImport(ctx context.Context, c *cluster.Cluster, dirs *storage.Dirs, last LastRun) (bool, error) {
@@ -129,8 +130,8 @@ func beganAtLaterEpoch(t *metadata.Topic) bool {
 	})
 }
 
-// TopicsWithUnknownRetention lists the topics that were imported without their cleanup and retention settings,
-// and for which nobody has set them since.
+// TopicsWithUnknownRetention lists the topics that were imported without their cleanup and
+// retention settings, and for which nobody has set them since.
 func (o Options) TopicsWithUnknownRetention(v controller.View) (topics []kctlmsg.UnknownCleanupPolicy) {
 	earlier := map[string]bool{}
 	for _, id := range o.loadState().UnknownPolicy {

@@ -17,9 +17,9 @@ import (
 
 const recordsPerCommand = 100
 
-// RunImport imports Kafka's directories into a cluster that has no id yet. No log is opened before the
-// cluster has its id, so no record is deleted while only some of the settings are imported. After a
-// crash, RunImport continues if the plan is still the same.
+// RunImport imports Kafka's directories into a cluster that has no id yet. No log is opened before
+// the cluster has its id, so no record is deleted while only some of the settings are imported.
+// After a crash, RunImport continues if the plan is still the same.
 func (o Options) RunImport(ctx context.Context, q *quorum.Quorum) error {
 	p, err := o.PlanImport()
 	if err != nil {
@@ -99,9 +99,9 @@ func (p *Plan) store(ctx context.Context, q *quorum.Quorum) error {
 	}
 }
 
-// CheckDirsUnusedByKafka fails the startup of a broker whose cluster already exists, if Kafka is using
-// the broker's log directories or has used them since Karst did. Karst would remove Kafka's new
-// topics and apply outdated retention limits.
+// CheckDirsUnusedByKafka fails the startup of a broker whose cluster already exists, if Kafka is
+// using the broker's log directories or has used them since Karst did. Karst would remove Kafka's
+// new topics and apply outdated retention limits.
 func (o Options) CheckDirsUnusedByKafka() error {
 	if err := checkKafkaStopped(o.FS, o.Config.LogDirs); err != nil {
 		return err

@@ -52,8 +52,8 @@ func (o Options) saveState(s importState) error {
 	return vfs.WriteAtomic(o.FS, o.statePath(), b)
 }
 
-// IsImportDone reports whether a broker has completed startup with this data directory, so that no import
-// is pending.
+// IsImportDone reports whether a broker has completed startup with this data directory, so that no
+// import is pending.
 func (o Options) IsImportDone() bool {
 	s := o.loadState()
 	return s.found && s.Unfinished == ""

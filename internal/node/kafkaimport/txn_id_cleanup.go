@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// RemoveImportedTxnIDs removes each imported transactional id from Kafka's __transaction_state, once its
-// imported transaction has ended. It returns when none is left or ctx ends.
+// RemoveImportedTxnIDs removes each imported transactional id from Kafka's __transaction_state,
+// once its imported transaction has ended. It returns when none is left or ctx ends.
 //
 // Karst continues to use Kafka's producer ids and raises their epochs. If Kafka started on the
 // directory again, it would assign the old epochs, which the partitions reject. Without the

@@ -194,8 +194,8 @@ func (s *Service) sendHeartbeats(ctx context.Context) {
 	}
 }
 
-// TestNotificationAPI returns the route of `kctl notify test`. It waits on the caller's own connection, so that a
-// slow webhook holds none of the workers that other requests need.
+// TestNotificationAPI returns the route of `kctl notify test`. It waits on the caller's own
+// connection, so that a slow webhook holds none of the workers that other requests need.
 func (s *Service) TestNotificationAPI() protocol.API {
 	return kctlmsg.SendTestNotification.API(func(c *protocol.Call, _ kctlmsg.EmptyRequest) {
 		ctx, cancel := context.WithTimeout(c.Ctx(), kctlmsg.SendTestNotificationTimeout)

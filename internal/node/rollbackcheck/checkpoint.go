@@ -69,8 +69,8 @@ func readNewest(fsys vfs.FS, data string, logDirs []string) (newest Checkpoint) 
 	return newest
 }
 
-// IsLastIncarnation reports whether, according to one of the log directories, run is the last incarnation
-// that registered or one that started after it.
+// IsLastIncarnation reports whether, according to one of the log directories, run is the last
+// incarnation that registered or one that started after it.
 func IsLastIncarnation(fsys vfs.FS, logDirs []string, run uuid.UUID) bool {
 	return slices.ContainsFunc(logDirs, func(dir string) bool {
 		r, _ := dirstate.ReadStartupRecord(fsys, dir) // opening the directory reports an error

@@ -52,9 +52,9 @@ type Quorum interface {
 	CheckForRollback() error
 }
 
-// Detector checks one startup of a broker for a metadata rollback. The broker calls AttachToQuorum before it
-// opens the metadata log, and then CheckMetadata, QuarantineRecreatedPartitions, CheckLogs, FinishRecovery and
-// CheckpointWriters, in that order.
+// Detector checks one startup of a broker for a metadata rollback. The broker calls AttachToQuorum
+// before it opens the metadata log, and then CheckMetadata, QuarantineRecreatedPartitions,
+// CheckLogs, FinishRecovery and CheckpointWriters, in that order.
 type Detector struct {
 	o          Options
 	last       Checkpoint               // the last run's checkpoint; zero if unknown
@@ -68,8 +68,8 @@ func New(o Options) *Detector {
 	return &Detector{o: o, changed: map[string]chan struct{}{}, rejectedBy: make(chan metadata.BrokerID, 1)}
 }
 
-// AttachToQuorum reads the last run's checkpoint, and connects the Detector to the metadata log that will be
-// opened with the given options.
+// AttachToQuorum reads the last run's checkpoint, and connects the Detector to the metadata log
+// that will be opened with the given options.
 func (d *Detector) AttachToQuorum(o *quorum.Options) {
 	d.last = readNewest(d.o.FS, d.o.DataDir, d.o.LogDirs)
 	for _, dir := range append([]string{d.o.DataDir}, d.o.LogDirs...) {
@@ -120,8 +120,8 @@ func errUnknownEpoch(log string) error {
 	return &quorum.RollbackError{Evidence: log + " on this broker has a leader epoch that the cluster metadata never assigned"}
 }
 
-// QuarantineRecreatedPartitions quarantines the logs of partitions that were lost in a recovery and have been
-// created again since. Call it before the logs are opened.
+// QuarantineRecreatedPartitions quarantines the logs of partitions that were lost in a recovery and
+// have been created again since. Call it before the logs are opened.
 func (d *Detector) QuarantineRecreatedPartitions(q Quorum, im *metadata.Image, dirs *storage.Dirs) error {
 	if d.last.Generation == 0 || !d.mayBeRecoveredSince(q) {
 		return nil

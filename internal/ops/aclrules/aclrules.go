@@ -33,12 +33,14 @@ type ResourcePattern struct {
 	Pattern acl.PatternType
 }
 
-// MatchesBinding reports whether the resource pattern r, used as an ACL filter, matches the binding b.
+// MatchesBinding reports whether the resource pattern r, used as an ACL filter, matches the binding
+// b.
 func (r ResourcePattern) MatchesBinding(b acl.Binding) bool {
 	return acl.Filter{Type: r.Type, Name: &r.Name, Pattern: r.Pattern, Operation: acl.AnyOperation, Permission: acl.AnyPermission}.Matches(b)
 }
 
-// AddBindings adds a binding on r for each combination of principal, host and operation. No hosts means every host.
+// AddBindings adds a binding on r for each combination of principal, host and operation. No hosts
+// means every host.
 func (r ResourcePattern) AddBindings(to ops.ACLs, permission acl.Permission, principals, hosts []string, operations []acl.Operation) {
 	if len(hosts) == 0 {
 		hosts = []string{acl.Wildcard}

@@ -83,8 +83,8 @@ func IsBackupGone(err error) bool {
 	return ok && f.Kind == operr.KindNotFound
 }
 
-// CreateBackup makes a backup, and returns once the backup is in the object store. The backup may be
-// partial.
+// CreateBackup makes a backup, and returns once the backup is in the object store. The backup may
+// be partial.
 func (c *Client) CreateBackup(ctx context.Context, keep bool, progress func(Progress)) (kctlmsg.CreatedBackup, error) {
 	q := kctlmsg.CreateBackupRequest{Ticket: rand.Text(), Keep: keep}
 	var most int64 // the most bytes that were ever left to upload

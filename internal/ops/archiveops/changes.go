@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// BackupChange returns CreateBackup as a change, which stores the response in made. A partial backup is
-// an error.
+// BackupChange returns CreateBackup as a change, which stores the response in made. A partial
+// backup is an error.
 func (c *Client) BackupChange(keep bool, made *kctlmsg.CreatedBackup, progress func(Progress)) ops.Change {
 	return ops.Change{NoTimeout: true, Apply: func(ctx context.Context) (err error) {
 		if *made, err = c.CreateBackup(ctx, keep, progress); err != nil || !made.Backup.Partial {

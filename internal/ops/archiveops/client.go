@@ -1,9 +1,9 @@
 // Package archiveops implements the client side of the operations on the object store, backups,
 // restores and deleted topics.
 //
-// The brokers do the work and hold all state. No request takes longer than kctlmsg.WorkerTimeout, so
-// long-running work is polled or done in steps, and an interrupted operation can be run again. The
-// client's Timeout bounds how long the brokers may fail to respond, not the whole operation.
+// The brokers do the work and hold all state. No request takes longer than kctlmsg.WorkerTimeout,
+// so long-running work is polled or done in steps, and an interrupted operation can be run again.
+// The client's Timeout bounds how long the brokers may fail to respond, not the whole operation.
 //
 // The client assembles the status from the responses of all brokers. That needs no calls between
 // brokers, and the part of an unresponsive broker is shown as unknown.
@@ -30,8 +30,8 @@ var ErrUnsupported error = &operr.Error{
 	Advice: "these features require Karst brokers; check that -b does not specify an Apache Kafka cluster",
 }
 
-// responseTimeout is longer than kctlmsg.WorkerTimeout, so that a broker that reaches its own timeout can
-// still report what it was waiting for.
+// responseTimeout is longer than kctlmsg.WorkerTimeout, so that a broker that reaches its own
+// timeout can still report what it was waiting for.
 const responseTimeout = kctlmsg.WorkerTimeout + ops.ResponseTimeout
 
 // Client sends the operations to a cluster. It is not safe for concurrent use.

@@ -30,15 +30,16 @@ func askAnyBroker[Q any, A response](ctx context.Context, c *Client, m kctlmsg.M
 	return a, cmp.Or(err, rejectionError(a.AsFailure()))
 }
 
-// ListDeletedTopics returns the deleted topics that have one of the given names or ids, or all of them.
+// ListDeletedTopics returns the deleted topics that have one of the given names or ids, or all of
+// them.
 func (c *Client) ListDeletedTopics(ctx context.Context, wanted ...string) (kctlmsg.DeletedTopics, error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	return askAnyBroker(ctx, c, kctlmsg.ListDeletedTopics, kctlmsg.ListDeletedTopicsRequest{Topics: wanted})
 }
 
-// DeletedTopicRetention returns how long the brokers retain a deleted topic. It returns 0 after an error, and
-// for brokers that retain nothing.
+// DeletedTopicRetention returns how long the brokers retain a deleted topic. It returns 0 after an
+// error, and for brokers that retain nothing.
 func DeletedTopicRetention(ctx context.Context, c ops.Client) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
@@ -55,8 +56,8 @@ func MatchDeletedTopics(list kctlmsg.DeletedTopics, nameOrID string) []kctlmsg.D
 	return slices.DeleteFunc(slices.Clone(list.Topics), func(t kctlmsg.DeletedTopic) bool { return t.ID != nameOrID })
 }
 
-// FindDeletedTopic returns the one deleted topic with a name or id. It does not guess among several: the
-// newest is often one that a producer created after the deletion by mistake.
+// FindDeletedTopic returns the one deleted topic with a name or id. It does not guess among
+// several: the newest is often one that a producer created after the deletion by mistake.
 func (c *Client) FindDeletedTopic(ctx context.Context, nameOrID string) (kctlmsg.DeletedTopic, error) {
 	list, err := c.ListDeletedTopics(ctx, nameOrID)
 	found := MatchDeletedTopics(list, nameOrID)

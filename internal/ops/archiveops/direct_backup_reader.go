@@ -16,12 +16,12 @@ import (
 
 const checkFrom = "check --from, and the karst.store.* settings in --config and --set"
 
-// DirectBackupReader reads an object store without a cluster, using the same code as the brokers. It
-// cannot write.
+// DirectBackupReader reads an object store without a cluster, using the same code as the brokers.
+// It cannot write.
 type DirectBackupReader struct{ store *objstore.Client }
 
-// OpenDirectBackupReader returns a reader of an object store. It sends no request. The caller closes the
-// result.
+// OpenDirectBackupReader returns a reader of an object store. It sends no request. The caller
+// closes the result.
 func OpenDirectBackupReader(c config.ObjectStore, warn func(string)) (*DirectBackupReader, error) {
 	store, err := provider.Open(c, objstore.Options{ReadOnly: true, Warn: warn})
 	if err != nil {

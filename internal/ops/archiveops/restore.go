@@ -34,8 +34,8 @@ func (c *Client) CancelRestore(ctx context.Context, id string, dryRun bool) ([]s
 	return a.Topics, err
 }
 
-// WaitForRestore waits until a restore has ended, and returns its last status. The error is nil only
-// if the controller has reported the restore with this id as done.
+// WaitForRestore waits until a restore has ended, and returns its last status. The error is nil
+// only if the controller has reported the restore with this id as done.
 func (c *Client) WaitForRestore(ctx context.Context, id string, progress func(Progress),
 ) (kctlmsg.RestoreStatus, error) {
 	return c.follow(ctx, id, func(ctx context.Context) (*kctlmsg.RestoreStatus, error) {
@@ -117,9 +117,9 @@ func RestoreDescription(r kctlmsg.RestoreStatus) string {
 	return "topic " + r.Topic
 }
 
-// RestoreLimitationsNote returns a note on what the plan of a restore does not check. A restore starts
-// immediately, without reading the records first. from is the URL of another object store, or
-// empty.
+// RestoreLimitationsNote returns a note on what the plan of a restore does not check. A restore
+// starts immediately, without reading the records first. from is the URL of another object store,
+// or empty.
 func RestoreLimitationsNote(backup, from string) kctlmsg.Note {
 	verify := "kctl backup verify " + humanize.ShellQuote(backup) + " --deep"
 	if from != "" {
@@ -129,7 +129,8 @@ func RestoreLimitationsNote(backup, from string) kctlmsg.Note {
 		"check for them."}
 }
 
-// WaitForRestoredTopics waits until clients can use the topics of a finished restore on every broker.
+// WaitForRestoredTopics waits until clients can use the topics of a finished restore on every
+// broker.
 func (c *Client) WaitForRestoredTopics(ctx context.Context, plan kctlmsg.RestorePlan) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()

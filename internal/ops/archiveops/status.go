@@ -84,8 +84,8 @@ func TieredBytes(ctx context.Context, c ops.Client) map[string]int64 {
 	return bytes
 }
 
-// RemainingArchiveNotes returns a note for each of the topics whose records would remain in the object
-// store if it were deleted now.
+// RemainingArchiveNotes returns a note for each of the topics whose records would remain in the
+// object store if it were deleted now.
 func RemainingArchiveNotes(ctx context.Context, c ops.Client, topics ...string) (notes []string) {
 	for _, t := range archivedTopics(ctx, c) {
 		if t.ArchivedBytes > 0 && slices.Contains(topics, t.Name) {

@@ -157,8 +157,8 @@ func (e *Decommission) advance(ctx context.Context, before kctlmsg.DecommissionP
 	return p, err
 }
 
-// DecommissionCancelledError returns the error for a cancelled decommission. With onlyReassignments, only
-// reassignments were cancelled, and the broker may still be draining.
+// DecommissionCancelledError returns the error for a cancelled decommission. With
+// onlyReassignments, only reassignments were cancelled, and the broker may still be draining.
 func DecommissionCancelledError(id int32, onlyReassignments bool) error {
 	err := &operr.Error{
 		Kind: operr.KindConflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d remains in the cluster", id),
@@ -194,9 +194,9 @@ func strandedError(id int32, prefix string, p kctlmsg.DecommissionProgress) erro
 	}
 }
 
-// WarnOfStrayLogsAndDataLoss warns of the items on a live broker that await an operator's decision, and
-// that would leave the cluster with the broker: stray logs that it retains indefinitely, and data
-// loss reports that nobody has dismissed.
+// WarnOfStrayLogsAndDataLoss warns of the items on a live broker that await an operator's decision,
+// and that would leave the cluster with the broker: stray logs that it retains indefinitely, and
+// data loss reports that nobody has dismissed.
 func WarnOfStrayLogsAndDataLoss(ctx context.Context, c ops.Client, cluster health.Cluster, id int32) {
 	if _, live := cluster.Nodes[id]; !live {
 		return

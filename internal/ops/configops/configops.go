@@ -26,8 +26,9 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// AlterConfigsChange returns the change that alters settings. The callback accepted receives the alterations
-// that the brokers have not rejected. created are the topics that the same command creates.
+// AlterConfigsChange returns the change that alters settings. The callback accepted receives the
+// alterations that the brokers have not rejected. created are the topics that the same command
+// creates.
 func AlterConfigsChange(c ops.Client, changes []ops.ConfigAlteration, accepted func([]ops.ConfigAlteration),
 	created ...kmsg.CreateTopicsRequestTopic,
 ) ops.Change {
@@ -95,8 +96,8 @@ func isOfBrokers(a ops.ConfigAlteration) bool {
 	return a.Resource.Kind == kmsg.ConfigResourceTypeBroker
 }
 
-// WarnOfIneffectiveSettings warns of values that brokers store without effect: they do not know the setting, or
-// accept it only for compatibility with Kafka's tools.
+// WarnOfIneffectiveSettings warns of values that brokers store without effect: they do not know the
+// setting, or accept it only for compatibility with Kafka's tools.
 func WarnOfIneffectiveSettings(c ops.Client, changes []ops.ConfigAlteration) {
 	for _, a := range changes {
 		switch o, known := config.Lookup(a.Resource.Scope(), a.Key); {

@@ -82,8 +82,9 @@ func (p *lossPlanner) lines(losses ...*loss) func(context.Context) ([]string, er
 	}
 }
 
-// WarnOfUnconsumedRecords is for Kafka's tools, which delete without a plan. It warns if groups have not read
-// the records of some topics: those before the given offsets, or all if before is nil.
+// WarnOfUnconsumedRecords is for Kafka's tools, which delete without a plan. It warns if groups
+// have not read the records of some topics: those before the given offsets, or all if before is
+// nil.
 func WarnOfUnconsumedRecords(ctx context.Context, c ops.Client, topics []string, before map[ops.TopicPartition]int64) {
 	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
 	defer cancel()

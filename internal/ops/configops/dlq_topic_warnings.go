@@ -27,9 +27,9 @@ func deadLetterTopicOf(a ops.ConfigAlteration) (topic string, ok bool) {
 	return strings.TrimSpace(*cmp.Or(a.To, new(""))), ok
 }
 
-// WarnOfUnusableDLQTopic warns if the changes set a dead-letter topic that cannot be used. That is no
-// reason to reject them, because the user may create or fix the topic next. created are the topics
-// that the same command creates.
+// WarnOfUnusableDLQTopic warns if the changes set a dead-letter topic that cannot be used. That is
+// no reason to reject them, because the user may create or fix the topic next. created are the
+// topics that the same command creates.
 func WarnOfUnusableDLQTopic(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration,
 	created ...kmsg.CreateTopicsRequestTopic,
 ) {

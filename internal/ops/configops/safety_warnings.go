@@ -15,9 +15,9 @@ import (
 // anyBroker stands for the broker that happened to describe a topic.
 const anyBroker = -1
 
-// ConfigsKeptOnReplace is the client side of controller.ConfigsKeptOnReplace: it returns the settings that a topic
-// keeps when a full replacement omits them. It warns where such a value is less safe than the
-// topic's current one.
+// ConfigsKeptOnReplace is the client side of controller.ConfigsKeptOnReplace: it returns the
+// settings that a topic keeps when a full replacement omits them. It warns where such a value is
+// less safe than the topic's current one.
 func ConfigsKeptOnReplace(ctx context.Context, c ops.Client, topic string, named []string) (map[string]string, error) {
 	described, err := describe(ctx, c, ops.TopicResource(topic))
 	l := layersOf(described, nil, "", anyBroker)
@@ -30,8 +30,8 @@ func ConfigsKeptOnReplace(ctx context.Context, c ops.Client, topic string, named
 	return chosen, operr.Wrap("topic "+topic, err)
 }
 
-// WarnOfReducedSafety warns if unsetting a setting reduces data safety or security. Call it before the
-// change.
+// WarnOfReducedSafety warns if unsetting a setting reduces data safety or security. Call it before
+// the change.
 func WarnOfReducedSafety(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) {
 	// A broker that hangs must not use up the time of the change.
 	brief, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
@@ -73,8 +73,8 @@ func weakeningOfBrokers(ctx context.Context, c ops.Client, a ops.ConfigAlteratio
 	return "", failure
 }
 
-// weakening is config.DescribeRemovalRisk for the alteration a, which unsets a setting and is applied
-// together with all other changes.
+// weakening is config.DescribeRemovalRisk for the alteration a, which unsets a setting and is
+// applied together with all other changes.
 func weakening(ctx context.Context, c ops.Client, a ops.ConfigAlteration, all []ops.ConfigAlteration, broker int32) (string, error) {
 	described, err := describe(ctx, c, a.Resource)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// DeleteTopicsChange returns the change that deletes one or more topics. onOutcome receives the outcome of
-// each, as in ops.Client.TopicCreation.
+// DeleteTopicsChange returns the change that deletes one or more topics. onOutcome receives the
+// outcome of each, as in ops.Client.TopicCreation.
 func DeleteTopicsChange(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
 	onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// PurgeTopicsChange deletes topics as DeleteTopicsChange does, and erases their logs and those of some topics that are
-// already deleted.
+// PurgeTopicsChange deletes topics as DeleteTopicsChange does, and erases their logs and those of
+// some topics that are already deleted.
 func PurgeTopicsChange(ctx context.Context, c *archiveops.Client, topics []kmsg.MetadataResponseTopic,
 	deleted []kctlmsg.DeletedTopic, onOutcome func(ops.TopicOutcome) error,
 ) ops.Change {

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// TopicUsageAndProducers returns the usage of topics with the names of their groups, and their producers.
+// TopicUsageAndProducers returns the usage of topics with the names of their groups, and their
+// producers.
 func TopicUsageAndProducers(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
 ) (map[string]*ops.TopicUsage, ops.TopicProducers) {
 	var brokers []int32

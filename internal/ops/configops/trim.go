@@ -22,9 +22,9 @@ type TrimmedPartition struct {
 	Status   string
 }
 
-// PlanTrim returns the change that deletes the records of a topic before a position. The change keeps
-// the rows up to date. It has no Confirm, because a leader responds only when its followers have
-// advanced their log start offsets.
+// PlanTrim returns the change that deletes the records of a topic before a position. The change
+// keeps the rows up to date. It has no Confirm, because a leader responds only when its followers
+// have advanced their log start offsets.
 func PlanTrim(ctx context.Context, c ops.Client, topic string, where ops.Position) ([]TrimmedPartition, ops.Change, error) {
 	topics, err := c.Topics(ctx, []string{topic}, true)
 	if err == nil {

@@ -64,8 +64,8 @@ func compactedTopics(ctx context.Context, c ops.Client, topics []string) map[str
 	return compacted
 }
 
-// PartitionsCountedInLag returns the partitions that count towards the group's lag: all except those of its
-// Changelogs and FormerTopics.
+// PartitionsCountedInLag returns the partitions that count towards the group's lag: all except
+// those of its Changelogs and FormerTopics.
 func (g *ConsumerGroup) PartitionsCountedInLag() []GroupPartition {
 	if len(g.Changelogs)+len(g.FormerTopics) == 0 {
 		return g.Partitions

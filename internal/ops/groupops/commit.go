@@ -92,9 +92,9 @@ func commitGroup(ctx context.Context, c ops.Client, group string, changes []*Off
 	return operr.Wrap("group "+group, err)
 }
 
-// CommitOffsetsChange returns the change that commits new offsets for groups, and sets the status of each
-// OffsetChange. A dry run only warns of active members, since users plan a reset before they stop
-// their consumers.
+// CommitOffsetsChange returns the change that commits new offsets for groups, and sets the status
+// of each OffsetChange. A dry run only warns of active members, since users plan a reset before
+// they stop their consumers.
 func CommitOffsetsChange(c ops.Client, changes []OffsetChange) ops.Change {
 	groups := slices.Sorted(maps.Keys(ChangesByGroup(changes)))
 	return ops.Change{

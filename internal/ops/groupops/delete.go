@@ -24,8 +24,8 @@ func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error
 	return out
 }
 
-// DeleteGroupsChange returns the change that deletes groups. The callback accepted receives each group whose
-// deletion is not rejected, and with ifExists also the groups that do not exist.
+// DeleteGroupsChange returns the change that deletes groups. The callback accepted receives each
+// group whose deletion is not rejected, and with ifExists also the groups that do not exist.
 func DeleteGroupsChange(c ops.Client, names []string, ifExists bool, accepted func(name string, exists bool)) ops.Change {
 	var listed kadm.ListedGroups // once, because each DescribeGroups lists all groups
 	predict := func(ctx context.Context, name string) error {

@@ -12,9 +12,9 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// FillDiagnoses fills in the Diagnosis of groups whose lag has been measured: sentences on how each group
-// is progressing. It uses the coordinators' observations, which only Karst has. Without them it
-// uses only the lag and the members, sets DiagnosisMissing, and warns.
+// FillDiagnoses fills in the Diagnosis of groups whose lag has been measured: sentences on how each
+// group is progressing. It uses the coordinators' observations, which only Karst has. Without them
+// it uses only the lag and the members, sets DiagnosisMissing, and warns.
 func FillDiagnoses(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	var names []string
 	for _, g := range groups {
@@ -87,8 +87,8 @@ func (g *ConsumerGroup) progress(now time.Time) kctlmsg.GroupProgress {
 	return out
 }
 
-// DescribeLostRecords returns the part of the diagnosis that concerns records which the group has lost,
-// discarded or cannot dead-letter, or "". A lag of 0 does not reveal them.
+// DescribeLostRecords returns the part of the diagnosis that concerns records which the group has
+// lost, discarded or cannot dead-letter, or "". A lag of 0 does not reveal them.
 func (g *ConsumerGroup) DescribeLostRecords() string {
 	var texts []string
 	for _, s := range g.Diagnosis {

@@ -2,8 +2,8 @@
 // changes their offsets.
 //
 // DescribeGroups returns the state and the members of groups. LagMeter adds their offsets and lag,
-// and FillDiagnoses a diagnosis. Karst's coordinators supply most measurements; where they do not, as
-// with Apache Kafka, the client measures through Kafka's protocol.
+// and FillDiagnoses a diagnosis. Karst's coordinators supply most measurements; where they do not,
+// as with Apache Kafka, the client measures through Kafka's protocol.
 //
 // A reset or an import is first planned as a list of OffsetChange values. CommitOffsetsChange
 // applies them to a group without members, and LiveResetChange to a group whose consumers are

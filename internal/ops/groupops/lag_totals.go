@@ -92,7 +92,8 @@ func (g *ConsumerGroup) total(value func(GroupPartition) int64) (t lag.Aggregate
 	return t
 }
 
-// Lag returns the sum of the partitions' lags in offsets, or nil if it is unknown; see lag.Aggregate.
+// Lag returns the sum of the partitions' lags in offsets, or nil if it is unknown; see
+// lag.Aggregate.
 func (g *ConsumerGroup) Lag() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.OffsetLag() }).Sum())
 }
@@ -103,19 +104,20 @@ func (g *ConsumerGroup) EffectiveLag() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.UnreadOrMissedCount() }).Sum())
 }
 
-// LagExcludingDelayed is EffectiveLag without the records that a share group's settings delay on purpose. Alerts
-// are based on this value.
+// LagExcludingDelayed is EffectiveLag without the records that a share group's settings delay on
+// purpose. Alerts are based on this value.
 func (g *ConsumerGroup) LagExcludingDelayed() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.UnreadOrMissedCount() - p.at.DelayedCount() }).Sum())
 }
 
-// DelayedRecordCount counts a share group's records that are unfinished and not due, or is nil like Lag.
+// DelayedRecordCount counts a share group's records that are unfinished and not due, or is nil like
+// Lag.
 func (g *ConsumerGroup) DelayedRecordCount() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Waiting) }).Sum())
 }
 
-// DiscardedRecordCount counts the records that a share group has discarded without processing them, or is nil
-// like Lag.
+// DiscardedRecordCount counts the records that a share group has discarded without processing them,
+// or is nil like Lag.
 func (g *ConsumerGroup) DiscardedRecordCount() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Discarded) }).Sum())
 }
@@ -173,7 +175,8 @@ func (g *ConsumerGroup) countOffsets() (inTopic map[string]int, inGroup int) {
 	return inTopic, inGroup
 }
 
-// CountUnknownLagPartitions counts the partitions whose lag is unknown, and so is missing from the total.
+// CountUnknownLagPartitions counts the partitions whose lag is unknown, and so is missing from the
+// total.
 func (g *ConsumerGroup) CountUnknownLagPartitions() int {
 	unresponsive, beyond := g.unmeasured()
 	return unresponsive + beyond
@@ -203,8 +206,9 @@ func (g *ConsumerGroup) DescribeUnknownLag() string {
 	return strings.Join(where, " and ")
 }
 
-// DescribeLagUncertainty explains why the group's lag may be larger than measured, as a phrase that follows
-// the group's name. It is empty if EffectiveLag is fully known and, with inTime, TimeLag is too.
+// DescribeLagUncertainty explains why the group's lag may be larger than measured, as a phrase that
+// follows the group's name. It is empty if EffectiveLag is fully known and, with inTime, TimeLag is
+// too.
 func (g *ConsumerGroup) DescribeLagUncertainty(inTime bool) string {
 	switch {
 	case g.CountUnknownLagPartitions() > 0:

@@ -235,9 +235,9 @@ func partitionsByName(set kadm.TopicsSet) PartitionsByTopic {
 	return out
 }
 
-// DescribeAuthorizedGroups is DescribeGroups for all groups that the user may describe. It also returns
-// the names of the other listed groups, since Describe on the cluster lists all groups. It is meant
-// for display; a check of all groups must fail if it cannot see one.
+// DescribeAuthorizedGroups is DescribeGroups for all groups that the user may describe. It also
+// returns the names of the other listed groups, since Describe on the cluster lists all groups. It
+// is meant for display; a check of all groups must fail if it cannot see one.
 func DescribeAuthorizedGroups(ctx context.Context, c ops.Client) (groups []ConsumerGroup, denied []string, err error) {
 	groups, err = describeChosen(ctx, c, func(listed kadm.ListedGroups) error {
 		denied = c.DropHiddenGroups(ctx, listed)

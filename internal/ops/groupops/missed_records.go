@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// MissedRecords describes the records of one topic that were deleted before a group consumed them, and that
-// the group has since passed.
+// MissedRecords describes the records of one topic that were deleted before a group consumed them,
+// and that the group has since passed.
 type MissedRecords struct {
 	Group, Topic string
 	kctlmsg.MissedRecords
@@ -66,8 +66,8 @@ func ListMissedRecords(ctx context.Context, c ops.Client, group string) (losses 
 	return losses, nil
 }
 
-// DismissMissedRecordsChange returns the change that stops the reporting of a group's losses. A loss that was
-// detected after the given ones is still reported.
+// DismissMissedRecordsChange returns the change that stops the reporting of a group's losses. A
+// loss that was detected after the given ones is still reported.
 func DismissMissedRecordsChange(c ops.Client, group string, losses []MissedRecords) ops.Change {
 	var all kctlmsg.MissedRecords
 	for _, l := range losses {

@@ -71,7 +71,8 @@ func (f OffsetsFile) WarnOfOtherGroups(c ops.Client, groups []string) {
 	}
 }
 
-// PlanOffsetImport checks the groups' rows against the logs. It returns all rows, and an error for each that cannot be imported.
+// PlanOffsetImport checks the groups' rows against the logs. It returns all rows, and an error for
+// each that cannot be imported.
 func PlanOffsetImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []string) ([]OffsetChange, error) {
 	topics := map[string]bool{}
 	for _, rows := range file {

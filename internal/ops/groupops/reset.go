@@ -70,8 +70,8 @@ func (m *OffsetChange) MarkSucceeded(status string) {
 	}
 }
 
-// MarkAsShareGroup marks the changes as those of share groups, which matters for groups that do not exist
-// yet.
+// MarkAsShareGroup marks the changes as those of share groups, which matters for groups that do not
+// exist yet.
 func MarkAsShareGroup(changes []OffsetChange) {
 	for i := range changes {
 		changes[i].share = true
@@ -251,7 +251,7 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 // ErrInvalidResetTarget means that a target does not follow ResetTargetSyntax.
 var ErrInvalidResetTarget = operr.Invalidf("expected %s", ResetTargetSyntax)
 
-// ResetTargetSyntax lists the forms of ResetRequest.Target. For the last two forms, the caller reads the
-// offsets itself and puts them into ResetRequest.Copied.
+// ResetTargetSyntax lists the forms of ResetRequest.Target. For the last two forms, the caller
+// reads the offsets itself and puts them into ResetRequest.Copied.
 const ResetTargetSyntax = "start, end, OFFSET, a time (-1h, 2026-01-31T14:00Z or @MILLISECONDS), " +
 	"+N or -N (relative to the current offset), current, P:OFFSET,P:OFFSET, group:OTHER, file:FILE"

@@ -25,8 +25,9 @@ const LiveResetWarning = "The members are removed from the group, rejoin automat
 	"offsets. An application that does not handle commit failures will exit instead of rejoining. In-flight records " +
 	"may be processed again in any of the group's partitions."
 
-// LiveResetChange is CommitOffsetsChange for one group whose consumers are running: its coordinator removes the
-// members and stores the offsets in one step. All offset changes succeed or fail together.
+// LiveResetChange is CommitOffsetsChange for one group whose consumers are running: its coordinator
+// removes the members and stores the offsets in one step. All offset changes succeed or fail
+// together.
 func LiveResetChange(c ops.Client, group string, changes []OffsetChange) ops.Change {
 	return ops.ChangeWithDryRun(func(ctx context.Context, dry bool) error {
 		q := kctlmsg.ResetGroupRequest{Group: group, DryRun: dry}

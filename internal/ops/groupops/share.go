@@ -110,8 +110,8 @@ func alterShareOffsets(ctx context.Context, c ops.Client, group string,
 	return resp, err
 }
 
-// CheckShareOffsetDeletion rejects the deletion of a share group's offsets in single partitions, which the
-// protocol cannot express.
+// CheckShareOffsetDeletion rejects the deletion of a share group's offsets in single partitions,
+// which the protocol cannot express.
 func CheckShareOffsetDeletion(ctx context.Context, c ops.Client, group string, only map[string][]int32) error {
 	for topic, partitions := range only {
 		if len(partitions) == 0 {
@@ -126,7 +126,8 @@ func CheckShareOffsetDeletion(ctx context.Context, c ops.Client, group string, o
 	return nil
 }
 
-// DeleteOffsets deletes offsets of any type of group. A share group loses whole topics: see CheckShareOffsetDeletion.
+// DeleteOffsets deletes offsets of any type of group. A share group loses whole topics: see
+// CheckShareOffsetDeletion.
 func DeleteOffsets(ctx context.Context, c ops.Client, group string,
 	set kadm.TopicsSet,
 ) (kadm.DeleteOffsetsResponses, error) {

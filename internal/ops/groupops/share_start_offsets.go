@@ -20,8 +20,8 @@ import (
 // startSetting determines where a share group begins in a topic that it has not consumed yet.
 const startSetting = "share.auto.offset.reset"
 
-// ShareGroupStartNotice describes the records that a share group skips if a member subscribes to topics
-// now, and how to get them. It is empty if there are none.
+// ShareGroupStartNotice describes the records that a share group skips if a member subscribes to
+// topics now, and how to get them. It is empty if there are none.
 func ShareGroupStartNotice(ctx context.Context, c ops.Client, group string, topics []string) string {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
@@ -119,8 +119,8 @@ func logsWithoutStart(ctx context.Context, c ops.Client, group string, topics []
 	return logs, unknown, err
 }
 
-// WarnOfIgnoredAutoOffsetReset warns if share.auto.offset.reset is set for a share group that already has start
-// offsets.
+// WarnOfIgnoredAutoOffsetReset warns if share.auto.offset.reset is set for a share group that
+// already has start offsets.
 func WarnOfIgnoredAutoOffsetReset(ctx context.Context, c ops.Client, changes []ops.ConfigAlteration) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()

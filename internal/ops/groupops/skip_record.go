@@ -13,8 +13,8 @@ import (
 // marker or an aborted record, or compaction may have emptied it. The consumers would then get the
 // same record again.
 
-// IsolationLevel is the isolation.level of a group's consumers, which no broker knows. It is empty if
-// the user has not specified it.
+// IsolationLevel is the isolation.level of a group's consumers, which no broker knows. It is empty
+// if the user has not specified it.
 type IsolationLevel string
 
 // The isolation levels.
@@ -23,9 +23,9 @@ const (
 	ReadUncommitted IsolationLevel = "read_uncommitted"
 )
 
-// NextRecordFinder returns the offset of the first record, from an offset on, that a consumer with this
-// isolation level gets now, or -1 if it gets none. The caller of PlanRecordSkip reads the partition,
-// since it decides how much memory that may take.
+// NextRecordFinder returns the offset of the first record, from an offset on, that a consumer with
+// this isolation level gets now, or -1 if it gets none. The caller of PlanRecordSkip reads the
+// partition, since it decides how much memory that may take.
 type NextRecordFinder func(from int64, level IsolationLevel) (int64, error)
 
 // RecordSkip is the plan to skip one record.
@@ -39,8 +39,8 @@ type RecordSkip struct {
 // TargetOffset is the offset that the skip commits.
 func (s RecordSkip) TargetOffset() int64 { return s.Record + 1 }
 
-// PlanRecordSkip finds the record that a group reads next in a partition. It needs the isolation level
-// only if the two levels get different records.
+// PlanRecordSkip finds the record that a group reads next in a partition. It needs the isolation
+// level only if the two levels get different records.
 func PlanRecordSkip(ctx context.Context, c ops.Client, group string, tp ops.TopicPartition, level IsolationLevel,
 	next NextRecordFinder,
 ) (s RecordSkip, err error) {

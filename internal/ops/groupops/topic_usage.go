@@ -13,8 +13,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// TopicUsage returns the usage of each topic. named is ops.TopicUsageQuery.GroupNames. If the brokers do
-// not report the groups of a topic, it describes all groups through Kafka's protocol.
+// TopicUsage returns the usage of each topic. named is ops.TopicUsageQuery.GroupNames. If the
+// brokers do not report the groups of a topic, it describes all groups through Kafka's protocol.
 func TopicUsage(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic, named bool,
 ) map[string]*ops.TopicUsage {
 	if len(topics) == 0 {

@@ -25,7 +25,8 @@ func sanitizeSubject(subject string) string {
 // AcceptedFindingEntry returns the entry that accepts the findings with an id and a subject.
 func AcceptedFindingEntry(id, subject string) string { return id + ":" + sanitizeSubject(subject) }
 
-// AcceptFindingsCommand returns the command that accepts the findings with an id and any of the subjects.
+// AcceptFindingsCommand returns the command that accepts the findings with an id and any of the
+// subjects.
 func AcceptFindingsCommand(id string, subjects []string) string {
 	var words []string
 	for _, subject := range subjects {
@@ -37,8 +38,8 @@ func AcceptFindingsCommand(id string, subjects []string) string {
 	return "`kctl notify accept " + id + " " + strings.Join(slices.Compact(words), " ") + "`"
 }
 
-// AcceptedEntryDigests returns the digests of the entries, as in kctlmsg.Node.Accepted. The result is
-// never nil.
+// AcceptedEntryDigests returns the digests of the entries, as in kctlmsg.Node.Accepted. The result
+// is never nil.
 func AcceptedEntryDigests(entries []string) []string {
 	out := make([]string, len(entries))
 	for i, entry := range entries {
@@ -51,9 +52,9 @@ func AcceptedEntryDigests(entries []string) []string {
 	return out
 }
 
-// SubjectWithKind returns the subject followed by Kind, which for rejected requests is the error and
-// the user. An operator who accepts this subject is still notified when another application fails
-// in the same topic.
+// SubjectWithKind returns the subject followed by Kind, which for rejected requests is the error
+// and the user. An operator who accepts this subject is still notified when another application
+// fails in the same topic.
 func (f Finding) SubjectWithKind() string { return strings.TrimSpace(f.baseSubject() + " " + f.Kind) }
 
 // idsAcceptedTogether returns the ids that share their entries with id, including id itself.
@@ -83,8 +84,9 @@ func (f Finding) AcceptingEntries() []string {
 	return entries
 }
 
-// MarkAcceptedFindings sets Accepted in the findings of one run of the checks. A critical finding cannot be
-// accepted. Neither can the cause of one, because notifications report an effect through its cause.
+// MarkAcceptedFindings sets Accepted in the findings of one run of the checks. A critical finding
+// cannot be accepted. Neither can the cause of one, because notifications report an effect through
+// its cause.
 func (c Cluster) MarkAcceptedFindings(found []Finding) {
 	listed := map[string]bool{}
 	for _, n := range c.Nodes {

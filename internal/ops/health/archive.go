@@ -353,8 +353,8 @@ func gcFailing(b *kctlmsg.BackupStatus, _ time.Time) Finding {
 	}
 }
 
-// RestoreClientImpact describes how a running or failed restore affects clients. A leader that is still
-// missing records of an adopted archive does not serve consumers.
+// RestoreClientImpact describes how a running or failed restore affects clients. A leader that is
+// still missing records of an adopted archive does not serve consumers.
 const RestoreClientImpact = "topics that are not fully restored reject writes and may reject reads"
 
 // restoreUnfinished reports a running or failed restore. It makes the cluster unhealthy only if a

@@ -45,7 +45,8 @@ func (a ArchiveReports) Encryption() *kctlmsg.EncryptionStatus {
 	return nil
 }
 
-// DescribeEncryptionKeys describes which keys the existing objects need, and how much data is unencrypted.
+// DescribeEncryptionKeys describes which keys the existing objects need, and how much data is
+// unencrypted.
 func (a ArchiveReports) DescribeEncryptionKeys() []string {
 	failure := ""
 	if b := a.Backups(); b != nil && b.Encryption != nil && b.Encryption.Error != "" {

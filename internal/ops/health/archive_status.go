@@ -136,8 +136,8 @@ func (a ArchiveReports) Summary(now time.Time) string {
 		a.StoreURL(), FormatUploadStatus(archived, u), LastBackupText(a.Backups(), now))
 }
 
-// FormatUploadStatus summarizes how many bytes of some partitions are local, archived and waiting for
-// upload.
+// FormatUploadStatus summarizes how many bytes of some partitions are local, archived and waiting
+// for upload.
 func FormatUploadStatus(archivedBytes int64, u kctlmsg.UploadStatus) string {
 	size := func(n int64) string {
 		if n < 0 {

@@ -18,8 +18,9 @@ import (
 
 const requestsDeniedID = "requests-denied"
 
-// IsAuthorizationFailure reports whether the finding is about a recent authorization failure. Any user can cause
-// one with a single request, so alerts, the event history and support bundles omit these findings.
+// IsAuthorizationFailure reports whether the finding is about a recent authorization failure. Any
+// user can cause one with a single request, so alerts, the event history and support bundles omit
+// these findings.
 func (f Finding) IsAuthorizationFailure() bool { return f.ID == requestsDeniedID }
 
 // requestsDenied returns a finding for each user and missing permission, over all brokers.

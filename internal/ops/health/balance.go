@@ -10,8 +10,8 @@ import (
 
 const rebalanceFix = "run `kctl partition rebalance` to preview a rebalance"
 
-// DescribeBalanceStatus describes what automatic balancing (karst.balance=auto) is doing, or that a rebalance
-// would help. It returns "" if neither applies.
+// DescribeBalanceStatus describes what automatic balancing (karst.balance=auto) is doing, or that a
+// rebalance would help. It returns "" if neither applies.
 func DescribeBalanceStatus(b kctlmsg.BalanceStatus) string {
 	switch {
 	case b.Paused != "":

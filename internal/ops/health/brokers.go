@@ -167,7 +167,8 @@ func kafkaBrokersDown(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// FindingIDBrokerSilent is the id of the findings about live brokers that did not report their logs.
+// FindingIDBrokerSilent is the id of the findings about live brokers that did not report their
+// logs.
 const FindingIDBrokerSilent = "broker-silent"
 
 func brokersSilent(s *Snapshot) (out []Finding) {

@@ -194,8 +194,8 @@ func (k mergedStreak) evidenceText(of Finding) string {
 	return text
 }
 
-// RedactClientDetails removes the error details and the clients from a finding about rejected requests or
-// connections.
+// RedactClientDetails removes the error details and the clients from a finding about rejected
+// requests or connections.
 func RedactClientDetails(f Finding) Finding {
 	if f.ID == requestsFailingID || f.ID == clientsRejectedID || f.ID == connectionsRejectedID {
 		f.Evidence, _, _ = strings.Cut(f.Evidence, " (")

@@ -91,8 +91,8 @@ func (c Cluster) LiveVoters() (n int) {
 	return n
 }
 
-// BrokerWithNewestRelease returns the broker that supports the highest cluster level, and therefore runs the
-// newest release.
+// BrokerWithNewestRelease returns the broker that supports the highest cluster level, and therefore
+// runs the newest release.
 func (c Cluster) BrokerWithNewestRelease() (best kctlmsg.Node) {
 	for _, n := range c.Nodes {
 		if n.SupportedLevel > best.SupportedLevel {
@@ -115,8 +115,8 @@ func (c Cluster) Level() int32 {
 	return slices.Min(levels)
 }
 
-// DescribeUpgradeBlockers names the brokers that do not support the cluster level that other brokers support.
-// It is empty if none is known.
+// DescribeUpgradeBlockers names the brokers that do not support the cluster level that other
+// brokers support. It is empty if none is known.
 func (c Cluster) DescribeUpgradeBlockers() string {
 	highest := c.BrokerWithNewestRelease().SupportedLevel
 	var names []string

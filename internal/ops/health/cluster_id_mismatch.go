@@ -22,11 +22,12 @@ const separateClustersAdvice = "separate clusters cannot be merged. To end up wi
 // ContactedBroker is an address, and the cluster id of the broker that responded there.
 type ContactedBroker struct{ Addr, ClusterID string }
 
-// ClusterIDMismatch lists contacted brokers that belong to more than one cluster. The cluster of the
-// first entry is the one that is used and described.
+// ClusterIDMismatch lists contacted brokers that belong to more than one cluster. The cluster of
+// the first entry is the one that is used and described.
 type ClusterIDMismatch []ContactedBroker
 
-// DetectClusterIDMismatch returns the contacts as a ClusterIDMismatch, or nil if they all belong to one cluster.
+// DetectClusterIDMismatch returns the contacts as a ClusterIDMismatch, or nil if they all belong to
+// one cluster.
 func DetectClusterIDMismatch(contacts []ContactedBroker) ClusterIDMismatch {
 	if !slices.ContainsFunc(contacts, func(c ContactedBroker) bool { return c.ClusterID != contacts[0].ClusterID }) {
 		return nil

@@ -96,8 +96,8 @@ func (s *Snapshot) lossFinding(broker int32, losses []kctlmsg.LostRecords) Findi
 	return f
 }
 
-// DescribeLostRecords describes in one clause what was lost, why and when, and where the records were
-// saved.
+// DescribeLostRecords describes in one clause what was lost, why and when, and where the records
+// were saved.
 func DescribeLostRecords(l kctlmsg.LostRecords) string {
 	if l.Topic == metadataLog {
 		return fmt.Sprintf("the cluster may have lost records (detected %s): %s",

@@ -19,8 +19,8 @@ const (
 	diskCritical        = 0.95
 )
 
-// WriteFailureFindings returns the findings about log directories, replicas and metadata logs that reject
-// writes. The evidence of each finding names its broker.
+// WriteFailureFindings returns the findings about log directories, replicas and metadata logs that
+// reject writes. The evidence of each finding names its broker.
 func WriteFailureFindings(c Cluster) []Finding {
 	s := &Snapshot{Cluster: c}
 	return slices.Concat(dirProblemCheck(kctlmsg.DirProblemOffline)(s), dirProblemCheck(kctlmsg.DirProblemStalled)(s),

@@ -34,8 +34,8 @@ func findingFromEvent(e kctlmsg.Event) Finding {
 	return f
 }
 
-// RedactEvents is like RedactFinding, for the event history. It hides the kinds of events that only a
-// later release knows, because it cannot determine which resources they name.
+// RedactEvents is like RedactFinding, for the event history. It hides the kinds of events that only
+// a later release knows, because it cannot determine which resources they name.
 func RedactEvents(events []kctlmsg.Event, viewer AuthorizeFunc) (visible []kctlmsg.Event) {
 	for _, e := range events {
 		f, shown := findingFromEvent(e), false

@@ -567,8 +567,8 @@ func groupArgument(name string) string {
 	return name
 }
 
-// RedactGroupProgress returns the part of p that a user may see, given which topics and transactional
-// ids the user may describe.
+// RedactGroupProgress returns the part of p that a user may see, given which topics and
+// transactional ids the user may describe.
 func RedactGroupProgress(p kctlmsg.GroupProgress, seesTopic, seesTxn func(string) bool) kctlmsg.GroupProgress {
 	whole := p.Topics
 	p.Topics = slices.DeleteFunc(slices.Clone(p.Topics), func(t kctlmsg.TopicProgress) bool { return !seesTopic(t.Topic) })

@@ -8,10 +8,10 @@
 //
 // A [Check] is the rule for the findings with one id, and declares the [SnapshotParts] that it
 // needs. A check that must rule out a transient problem asks for a second snapshot; see
-// [Snapshot.RecheckDelay]. [RunChecks] runs the checks, reports missing input as a [MissingInput], sorts
-// the findings and groups effects under their root causes. [QuickCheck] does the same with only the
-// brokers' own descriptions, and [UnhealthyFindings] selects the findings that make the cluster
-// unhealthy.
+// [Snapshot.RecheckDelay]. [RunChecks] runs the checks, reports missing input as a [MissingInput],
+// sorts the findings and groups effects under their root causes. [QuickCheck] does the same with
+// only the brokers' own descriptions, and [UnhealthyFindings] selects the findings that make the
+// cluster unhealthy.
 //
 // Before findings are displayed, [RedactFinding] hides what the user is not authorized to see, and
 // [MergeFindings] merges similar ones. [DiagnoseGroup] explains the lag of a consumer group, both
@@ -382,5 +382,6 @@ func UnhealthyFindings(c Cluster) []Finding {
 
 const theCluster = "the cluster"
 
-// FindingSubjectForBroker returns "broker N", with which the subject of a finding about a broker begins.
+// FindingSubjectForBroker returns "broker N", with which the subject of a finding about a broker
+// begins.
 func FindingSubjectForBroker(id int32) string { return fmt.Sprint("broker ", id) }

@@ -7,15 +7,16 @@ import (
 	"strings"
 )
 
-// FindingIDNotChecked is the id of the findings about data that could not be gathered (see MissingInput). These
-// findings are reported regardless of which checks are selected.
+// FindingIDNotChecked is the id of the findings about data that could not be gathered (see
+// MissingInput). These findings are reported regardless of which checks are selected.
 const FindingIDNotChecked = "not-checked"
 
-// InputHangingTxns is the value of MissingInput.What when the search for hanging transactions has failed.
+// InputHangingTxns is the value of MissingInput.What when the search for hanging transactions has
+// failed.
 const InputHangingTxns = "hanging transactions"
 
-// MissingInput describes input of the checks that could not be gathered. The absence of a finding about
-// that input therefore does not mean that it is healthy.
+// MissingInput describes input of the checks that could not be gathered. The absence of a finding
+// about that input therefore does not mean that it is healthy.
 type MissingInput struct {
 	What, Why string
 	// Excused indicates that nothing has failed: the user does not have a permission, or the broker
@@ -41,7 +42,8 @@ func (g MissingInput) Finding() Finding {
 	return f
 }
 
-// IsAboutMissingInput reports whether the finding is about a failure to gather any of the given parts.
+// IsAboutMissingInput reports whether the finding is about a failure to gather any of the given
+// parts.
 func (f Finding) IsAboutMissingInput(parts SnapshotParts) bool {
 	return f.Severity != Info && f.missingParts&parts != 0
 }
@@ -94,8 +96,8 @@ func (s *Snapshot) gapFindings(gaps []MissingInput) (out []Finding) {
 	return out
 }
 
-// MissingInputsFor returns the gaps that arise when only some checks are selected. An absent broker or
-// controller deprives other checks of their input. If the check that reports the absence is not
+// MissingInputsFor returns the gaps that arise when only some checks are selected. An absent broker
+// or controller deprives other checks of their input. If the check that reports the absence is not
 // selected, those checks would wrongly pass.
 func (s *Snapshot) MissingInputsFor(checks []Check) (gaps []MissingInput) {
 	chosen := func(id string) bool { return slices.ContainsFunc(checks, func(c Check) bool { return c.ID == id }) }

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// FindingIDNotifyDiffers is the id of the finding that a notification URL is set on only some brokers.
+// FindingIDNotifyDiffers is the id of the finding that a notification URL is set on only some
+// brokers.
 const FindingIDNotifyDiffers = "notify-differs"
 
 // brokersByAddress splits the brokers by whether the given URL setting is set on them. Brokers that

@@ -18,9 +18,9 @@ func FormatBrokerIDs(ids []int32) string {
 	return "brokers " + strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
 
-// SummarizeOutages summarizes in one sentence which brokers are down, impaired or draining, and how that
-// affects the partitions. It returns "" if there is nothing to report. offline names a leaderless
-// partition, if the user is authorized to see one.
+// SummarizeOutages summarizes in one sentence which brokers are down, impaired or draining, and how
+// that affects the partitions. It returns "" if there is nothing to report. offline names a
+// leaderless partition, if the user is authorized to see one.
 func SummarizeOutages(c Cluster, offline string, now time.Time) string {
 	parts := append(absentBrokerClauses(c, now), impairedClauses(c)...)
 	for _, m := range c.RegisteredBrokers() {

@@ -82,8 +82,8 @@ func partitionList(ids []int32) string {
 	return "partitions " + firstTenIDs(ids)
 }
 
-// PickExampleForMessage returns the item that a message should mention, out of one or more. It prefers an
-// application's topic, which means more to the user than an internal one.
+// PickExampleForMessage returns the item that a message should mention, out of one or more. It
+// prefers an application's topic, which means more to the user than an internal one.
 func PickExampleForMessage[T any](items []T, topic func(T) string) T {
 	return items[max(0, slices.IndexFunc(items, func(item T) bool { return !metadata.IsInternal(topic(item)) }))]
 }
@@ -434,8 +434,8 @@ func (s *Snapshot) hiddenPartitions() []Finding {
 	return []Finding{MissingInput{What: humanize.Count(hidden, "partition"), Why: why, Excused: true}.Finding()}
 }
 
-// UnauthorizedPartitionsFinding returns the finding that n partitions were not checked because of missing
-// permissions.
+// UnauthorizedPartitionsFinding returns the finding that n partitions were not checked because of
+// missing permissions.
 func UnauthorizedPartitionsFinding(n int) Finding {
 	return MissingInput{What: humanize.Count(n, "partition"), Why: mayNotDescribe, Excused: true}.Finding()
 }

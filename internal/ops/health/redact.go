@@ -52,11 +52,11 @@ var checksByID = sync.OnceValue(func() map[string]Check {
 
 const askAuthorizedUser = "ask a user with the required permissions to run `kctl doctor`"
 
-// RedactFinding takes a finding that was created with more permissions than the viewer has, and returns
-// what `kctl doctor` would show to the viewer, or false if it would show nothing. A problem that
-// harms the cluster stays visible without its names, so that a cluster does not look healthy only
-// because the viewer has few permissions. RedactFinding needs only the exported fields, so it also
-// works on stored findings.
+// RedactFinding takes a finding that was created with more permissions than the viewer has, and
+// returns what `kctl doctor` would show to the viewer, or false if it would show nothing. A problem
+// that harms the cluster stays visible without its names, so that a cluster does not look healthy
+// only because the viewer has few permissions. RedactFinding needs only the exported fields, so it
+// also works on stored findings.
 func RedactFinding(f Finding, viewer AuthorizeFunc) (_ Finding, shown bool) {
 	if viewer.cannotDescribe(clusterResource(RequiredAccess(f.ID) == AccessDescribeConfigs && f.ID != "security-unknown")) {
 		return Finding{}, false

@@ -108,9 +108,9 @@ func (r Result) MergeQuickCheckFindings(quick []Finding) []Finding {
 	return found
 }
 
-// WithoutRecoveredBrokers returns the findings, except for those about a broker that was down or draining
-// and that a later description of the cluster shows back in service. The effects of that broker's
-// absence are omitted too, because QuickCheck reports those that remain.
+// WithoutRecoveredBrokers returns the findings, except for those about a broker that was down or
+// draining and that a later description of the cluster shows back in service. The effects of that
+// broker's absence are omitted too, because QuickCheck reports those that remain.
 func (r Result) WithoutRecoveredBrokers(later Cluster) []Finding {
 	var back []int32
 	for _, f := range r.Findings {

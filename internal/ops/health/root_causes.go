@@ -217,9 +217,9 @@ func groupUnderFullDisks(found []Finding) []Finding {
 	return slices.Insert(rest, at, effects...)
 }
 
-// IsListedUnderCause reports whether the finding is listed under the findings about its Cause. The finding
-// about a missing controller is listed first instead, because without a controller all other
-// findings may be out of date.
+// IsListedUnderCause reports whether the finding is listed under the findings about its Cause. The
+// finding about a missing controller is listed first instead, because without a controller all
+// other findings may be out of date.
 func (f Finding) IsListedUnderCause() bool { return f.Cause != "" && f.ID != noControllerID }
 
 // IsCausedBy reports whether the finding is an effect of another finding from the same run of the
@@ -262,8 +262,8 @@ func OutageFindings(c Cluster) []Finding {
 	})
 }
 
-// StaleDataWarning explains why the cluster's description may be out of date. It returns "" if there is
-// a controller.
+// StaleDataWarning explains why the cluster's description may be out of date. It returns "" if
+// there is a controller.
 func (c Cluster) StaleDataWarning() string {
 	if c.Controller >= 0 {
 		return ""

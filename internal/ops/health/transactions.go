@@ -16,9 +16,9 @@ import (
 // acknowledged to the producer, so aborting is not always correct: the advice depends on what the
 // coordinator knows.
 
-// IsHangingTxn reports whether no coordinator will end an open transaction. The caller must read the
-// partition, then the coordinator, then the partition again, to rule out that t has just begun or
-// ended.
+// IsHangingTxn reports whether no coordinator will end an open transaction. The caller must read
+// the partition, then the coordinator, then the partition again, to rule out that t has just begun
+// or ended.
 func IsHangingTxn(t kctlmsg.OpenTxn) bool {
 	c := t.Coordinator
 	if c == nil || !c.Includes {
@@ -102,8 +102,8 @@ func TxnOutcomeOf(t kctlmsg.OpenTxn) TxnOutcome {
 	return TxnOutcomeUnknown
 }
 
-// ExplainHangingTxn describes what the coordinator knows about a hanging transaction, and how to end
-// it.
+// ExplainHangingTxn describes what the coordinator knows about a hanging transaction, and how to
+// end it.
 func ExplainHangingTxn(t kctlmsg.OpenTxn) (knows, fix string) {
 	where := fmt.Sprintf("--topic %s --partition %d --start-offset %d --yes",
 		humanize.ShellQuote(t.Topic), t.Partition, t.Start)

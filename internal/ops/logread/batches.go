@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// AbortedTxnFilter returns the filter for the batches of f. Only the response to a read_committed fetch
-// lists aborted transactions.
+// AbortedTxnFilter returns the filter for the batches of f. Only the response to a read_committed
+// fetch lists aborted transactions.
 func AbortedTxnFilter(f *FetchResult) (filter batch.AbortFilter) {
 	for _, t := range f.AbortedTransactions {
 		filter.Add(t.ProducerID, t.FirstOffset)

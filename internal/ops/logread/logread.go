@@ -26,8 +26,9 @@ import (
 	"github.com/karstlog/karst/internal/ops/operr"
 )
 
-// PartitionLeaders asks the cluster for the partitions of a topic, and returns them as PartitionsFromMetadata does.
-// A topic that is still being created has none, which is the error LEADER_NOT_AVAILABLE.
+// PartitionLeaders asks the cluster for the partitions of a topic, and returns them as
+// PartitionsFromMetadata does. A topic that is still being created has none, which is the error
+// LEADER_NOT_AVAILABLE.
 func PartitionLeaders(ctx context.Context, c ops.Client, topic string) ([]ops.LogRange, error) {
 	topics, err := c.Topics(ctx, []string{topic}, true)
 	if err != nil || len(topics) != 1 || len(topics[0].Partitions) == 0 {
@@ -36,7 +37,8 @@ func PartitionLeaders(ctx context.Context, c ops.Client, topic string) ([]ops.Lo
 	return PartitionsFromMetadata(topics[0]), nil
 }
 
-// PartitionsFromMetadata returns the partitions of a topic with their leaders, and without Start and End.
+// PartitionsFromMetadata returns the partitions of a topic with their leaders, and without Start
+// and End.
 func PartitionsFromMetadata(t kmsg.MetadataResponseTopic) (logs []ops.LogRange) {
 	for _, p := range t.Partitions {
 		tp := ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}
@@ -45,8 +47,8 @@ func PartitionsFromMetadata(t kmsg.MetadataResponseTopic) (logs []ops.LogRange) 
 	return logs
 }
 
-// PartitionFromImage returns a partition with its leader, and without Start and End. It is for a caller
-// inside a broker, which has the topic from the metadata image.
+// PartitionFromImage returns a partition with its leader, and without Start and End. It is for a
+// caller inside a broker, which has the topic from the metadata image.
 func PartitionFromImage(t *metadata.Topic, partition int32) ops.LogRange {
 	tp, p := ops.TopicPartition{Topic: t.Name, Partition: partition}, &t.Partitions[partition]
 	return ops.LogRange{TopicPartition: tp, ID: t.ID, Leader: int32(p.Leader), Epoch: int32(p.LeaderEpoch)}
@@ -55,14 +57,16 @@ func PartitionFromImage(t *metadata.Topic, partition int32) ops.LogRange {
 // Transport sends a request to a broker and returns the response.
 type Transport func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error)
 
-// TransportWithoutRetries returns a Transport that sends each request through a client, without retries.
+// TransportWithoutRetries returns a Transport that sends each request through a client, without
+// retries.
 func TransportWithoutRetries(cl *kgo.Client) Transport {
 	return func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 		return cl.Broker(int(broker)).Request(ctx, req)
 	}
 }
 
-// TransportWithRetries is like TransportWithoutRetries, but lets the client repeat a request whose connection fails.
+// TransportWithRetries is like TransportWithoutRetries, but lets the client repeat a request whose
+// connection fails.
 func TransportWithRetries(cl *kgo.Client) Transport {
 	return func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 		return cl.Broker(int(broker)).RetriableRequest(ctx, req)
@@ -127,9 +131,9 @@ func (e *PartitionError) Error() string { return fmt.Sprintf("partition %d: %v",
 
 func (e *PartitionError) Unwrap() error { return e.Err }
 
-// ListOffsets returns, by partition, the first offset at or after a timestamp, or -1 if no record is
-// that new. The logs are of one topic, and each leader gets one request. Partitions that fail are
-// left out, and the error is the *PartitionError of one of them.
+// ListOffsets returns, by partition, the first offset at or after a timestamp, or -1 if no record
+// is that new. The logs are of one topic, and each leader gets one request. Partitions that fail
+// are left out, and the error is the *PartitionError of one of them.
 func (r Reader) ListOffsets(ctx context.Context, logs []ops.LogRange, timestamp int64,
 ) (offsets map[int32]int64, failure error) {
 	byLeader := map[int32][]kmsg.ListOffsetsRequestTopicPartition{}

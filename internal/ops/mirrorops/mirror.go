@@ -114,7 +114,8 @@ func (c Client) WarnOfPendingDeletions(ctx context.Context, name string) kctlmsg
 	return m
 }
 
-// ApplyAction sends one action. Every action is idempotent, so it is sent again if a broker is lost.
+// ApplyAction sends one action. Every action is idempotent, so it is sent again if a broker is
+// lost.
 func (c Client) ApplyAction(ctx context.Context, q kctlmsg.ChangeMirrorRequest) (kctlmsg.ChangeMirrorResponse, error) {
 	changed, err := ops.RetryIfBrokerUnreachable(ctx, c.Client, func() (kctlmsg.ChangeMirrorResponse, error) {
 		return callWithFullTimeout(ctx, c, kctlmsg.ChangeMirror, kctlmsg.ChangeMirrorKey, q)

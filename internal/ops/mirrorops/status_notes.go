@@ -122,8 +122,8 @@ func pendingNotes(t kctlmsg.MirrorTopic, now time.Time) (notes []StatusNote) {
 	return notes
 }
 
-// NotMirroredNotes returns notes about what an existing or planned mirror does not copy, and what the
-// operator must therefore set up manually.
+// NotMirroredNotes returns notes about what an existing or planned mirror does not copy, and what
+// the operator must therefore set up manually.
 func NotMirroredNotes(x kctlmsg.MirrorMetadata) []StatusNote {
 	warnings := slices.DeleteFunc(slices.Clone(x.Skipped), func(n kctlmsg.MirrorNote) bool {
 		return n.Kind == "" || n.Kind == kctlmsg.MirrorNoteTopicNotMirrored

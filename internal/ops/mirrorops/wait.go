@@ -25,8 +25,8 @@ const (
 	maxStaleness = 2 * time.Second
 )
 
-// PollStatusUntil polls a mirror's status until done returns true or an error. It keeps polling after the
-// loss of a broker. It returns the last status that it has seen.
+// PollStatusUntil polls a mirror's status until done returns true or an error. It keeps polling
+// after the loss of a broker. It returns the last status that it has seen.
 func (c Client) PollStatusUntil(ctx context.Context, name string, done func(kctlmsg.Mirror) (bool, error),
 ) (kctlmsg.Mirror, error) {
 	return c.follow(ctx, func() kctlmsg.DescribeMirrorsRequest { return kctlmsg.DescribeMirrorsRequest{Name: name} }, done)

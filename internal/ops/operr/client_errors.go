@@ -19,8 +19,8 @@ const (
 	fieldTooLongText = "request has a field too long to encode"
 )
 
-// ReplaceLibraryPhrases replaces the error phrases of Go and franz-go in a text with wording that users
-// understand.
+// ReplaceLibraryPhrases replaces the error phrases of Go and franz-go in a text with wording that
+// users understand.
 func ReplaceLibraryPhrases(text string) string {
 	return strings.NewReplacer(
 		noControllerText, "the cluster has no controller",
@@ -54,8 +54,8 @@ func IsStringTooLong(err error) bool {
 
 var errorCode = lazyregexp.New(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
 
-// TextWithoutErrorCodes is ReplaceLibraryPhrases for the console. It also removes the names of Kafka's error codes, and
-// keeps the descriptions that follow them.
+// TextWithoutErrorCodes is ReplaceLibraryPhrases for the console. It also removes the names of
+// Kafka's error codes, and keeps the descriptions that follow them.
 func TextWithoutErrorCodes(text string) string {
 	return errorCode().ReplaceAllStringFunc(ReplaceLibraryPhrases(text), func(match string) string {
 		name := match[:strings.IndexAny(match, " :")]

@@ -176,8 +176,8 @@ func (s *MultiError) First() error { return (*s)[0] }
 // Join combines the errors that are not nil.
 func Join(errs ...error) error { return ForEachJoinErrors(errs, func(err error) error { return err }) }
 
-// ForEachJoinErrors calls do for every element and combines the errors, so that one failure, such as a
-// missing topic, does not hide the others. The failure of a whole request (see ItemError) is
+// ForEachJoinErrors calls do for every element and combines the errors, so that one failure, such
+// as a missing topic, does not hide the others. The failure of a whole request (see ItemError) is
 // reported once.
 func ForEachJoinErrors[T any](things []T, do func(T) error) error {
 	var errs MultiError

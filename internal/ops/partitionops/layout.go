@@ -121,9 +121,9 @@ func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[Part
 	return sizes
 }
 
-// ReassignmentBytesLeft returns how many bytes the new replicas of running reassignments still have to fetch. A
-// replica that cannot be measured counts as empty. known is false if no source replica can be
-// measured.
+// ReassignmentBytesLeft returns how many bytes the new replicas of running reassignments still have
+// to fetch. A replica that cannot be measured counts as empty. known is false if no source replica
+// can be measured.
 func ReassignmentBytesLeft(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) (left int64, known bool) {
 	running := kadm.TopicsSet{}
 	for _, m := range reassignments {

@@ -18,9 +18,9 @@ import (
 // waiting is the status of a reassignment that cannot proceed, because its partition has no leader.
 const waiting = "waiting"
 
-// MarkLeaderlessReassignments warns of the reassignments that have no leader to replicate from, and changes
-// their status unless they are only planned. The controller accepts such a reassignment, as Kafka's
-// does.
+// MarkLeaderlessReassignments warns of the reassignments that have no leader to replicate from, and
+// changes their status unless they are only planned. The controller accepts such a reassignment, as
+// Kafka's does.
 func MarkLeaderlessReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment) {
 	topics, err := c.Topics(ctx, nil, true)
 	if err != nil {
@@ -57,8 +57,8 @@ func withoutLeader(stalled []PartitionReassignment) string {
 
 var errCatchingUp = errors.New("replicas are not in sync yet")
 
-// UnhealthyPartitions returns the partitions that have an out-of-sync replica or whose leader does not
-// respond to a client, and the reason for one of them. Deleted partitions are not included.
+// UnhealthyPartitions returns the partitions that have an out-of-sync replica or whose leader does
+// not respond to a client, and the reason for one of them. Deleted partitions are not included.
 func UnhealthyPartitions(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
 	for _, some := range ops.SplitIntoChunks(of, func(tp ops.TopicPartition) int { return len(tp.Topic) }) {
 		more, err := notServing(ctx, c, some)

@@ -38,8 +38,8 @@ func (p PartitionRow) UnderReplicated() bool { return len(p.ISR) < len(p.Origina
 
 func (p PartitionRow) Reassigning() bool { return len(p.Adding)+len(p.Removing) > 0 }
 
-// OriginalReplicas and TargetReplicas return the replicas before and after a running reassignment. Replicas holds
-// both.
+// OriginalReplicas and TargetReplicas return the replicas before and after a running reassignment.
+// Replicas holds both.
 func (p PartitionRow) OriginalReplicas() []int32 { return ExcludeBrokers(p.Replicas, p.Adding) }
 
 func (p PartitionRow) TargetReplicas() []int32 { return ExcludeBrokers(p.Replicas, p.Removing) }

@@ -104,9 +104,9 @@ func lostReplicas(reassignments []PartitionReassignment) (lines []string, first 
 	return lines, first
 }
 
-// PlanCancelReassignments returns the running reassignments of some partitions, and the change that cancels
-// them. The partitions must exist, because a mistyped name would otherwise look like a partition
-// without a reassignment.
+// PlanCancelReassignments returns the running reassignments of some partitions, and the change that
+// cancels them. The partitions must exist, because a mistyped name would otherwise look like a
+// partition without a reassignment.
 func PlanCancelReassignments(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionReassignment, ops.Change, error) {
 	if _, err := SelectPartitions(ctx, c, only); err != nil {
 		return nil, ops.Change{}, err

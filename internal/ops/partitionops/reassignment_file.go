@@ -26,7 +26,8 @@ type ReassignmentFileEntry struct {
 type ReassignmentSpec struct {
 	Replicas map[ops.TopicPartition][]int32
 	Dirs     map[PartitionReplica]string
-	// Errors are the errors in the file itself. ValidateReassignmentSpec reports them together with its own.
+	// Errors are the errors in the file itself. ValidateReassignmentSpec reports them together with
+	// its own.
 	Errors []error
 }
 
@@ -65,9 +66,9 @@ func (f ReassignmentFile) ToSpec() ReassignmentSpec {
 	return out
 }
 
-// ValidateReassignmentSpec returns the current state of the plan's partitions, or every error in the plan, so that
-// an invalid plan reassigns nothing. A broker that is down still counts as known if it has a
-// replica.
+// ValidateReassignmentSpec returns the current state of the plan's partitions, or every error in
+// the plan, so that an invalid plan reassigns nothing. A broker that is down still counts as known
+// if it has a replica.
 func ValidateReassignmentSpec(ctx context.Context, c ops.Client, plan ReassignmentSpec) ([]PartitionRow, error) {
 	all, err := PartitionRows(ctx, c, nil, true)
 	if err != nil {

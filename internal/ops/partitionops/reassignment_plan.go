@@ -25,8 +25,9 @@ type PartitionReassignment struct {
 // AddedBrokers returns the brokers that get a new replica of the partition.
 func (m PartitionReassignment) AddedBrokers() []int32 { return ExcludeBrokers(m.To, m.From) }
 
-// ReassignmentPlan holds planned reassignments. They include those that are already running, so that a repeated
-// command waits for those too. The plan's totals assume that the running reassignments have ended.
+// ReassignmentPlan holds planned reassignments. They include those that are already running, so
+// that a repeated command waits for those too. The plan's totals assume that the running
+// reassignments have ended.
 type ReassignmentPlan struct {
 	Reassignments []PartitionReassignment
 	Running       int // how many of the reassignments are already running

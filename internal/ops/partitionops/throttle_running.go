@@ -20,7 +20,8 @@ import (
 // current one.
 const unlimited = math.MaxInt64
 
-// FormatThrottle describes a throttle in bytes per second. 0 is none, and a negative one is unknown.
+// FormatThrottle describes a throttle in bytes per second. 0 is none, and a negative one is
+// unknown.
 func FormatThrottle(throttle int64) string {
 	switch {
 	case throttle < 0:

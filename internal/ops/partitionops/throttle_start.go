@@ -90,8 +90,9 @@ func effectiveThrottle(
 	return rate
 }
 
-// StartThrottledReassignments is StartReassignments with a limit on the bytes per second that each broker sends
-// and fetches; 0 means no limit. The controller removes the throttle when the reassignments end.
+// StartThrottledReassignments is StartReassignments with a limit on the bytes per second that each
+// broker sends and fetches; 0 means no limit. The controller removes the throttle when the
+// reassignments end.
 func StartThrottledReassignments(ctx context.Context, c ops.Client, reassignments []PartitionReassignment, throttle int64) error {
 	if throttle == 0 {
 		return StartReassignments(ctx, c, reassignments)

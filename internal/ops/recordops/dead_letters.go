@@ -61,7 +61,8 @@ func IsDeadLetterHeader(h kgo.RecordHeader) bool {
 	return strings.HasPrefix(h.Key, share.DeadLetterHeaderPrefix)
 }
 
-// HasOriginalRecord reports whether the dead-letter record contains a copy of the record that failed.
+// HasOriginalRecord reports whether the dead-letter record contains a copy of the record that
+// failed.
 func (l DeadLetter) HasOriginalRecord() bool {
 	return l.record.Value != nil || !l.omitted && !isBare(l.record)
 }
@@ -82,8 +83,8 @@ type OriginalRecordReader struct {
 	last []*kgo.Record // the rest of the last fetched batch, which the next calls often need
 }
 
-// FillFromOriginal copies the key, value and headers of the original record into a dead-letter record that
-// does not contain them.
+// FillFromOriginal copies the key, value and headers of the original record into a dead-letter
+// record that does not contain them.
 func (o *OriginalRecordReader) FillFromOriginal(ctx context.Context, l DeadLetter) error {
 	var found *kgo.Record
 	retriable := func(err error) bool { return !errors.As(err, new(*kerr.Error)) || kerr.IsRetriable(err) }

@@ -169,7 +169,8 @@ type LazyRecord struct {
 	hasKey, hasValue bool
 }
 
-// DecodeLazily wraps a record for decoding on demand. ctx bounds the view's requests to the registry.
+// DecodeLazily wraps a record for decoding on demand. ctx bounds the view's requests to the
+// registry.
 func (c *Codec) DecodeLazily(ctx context.Context, r *kgo.Record) *LazyRecord {
 	return &LazyRecord{ctx: ctx, codec: c, record: r}
 }

@@ -237,8 +237,8 @@ func ParseJSON(line []byte) (*kgo.Record, error) {
 
 // ParseJSON reads a line of AppendJSON or AppendDecodedJSON. A key or value is encoded by the
 // chosen schema, else by the one that the line names. Partition is -1 if the line names none, and
-// Timestamp is zero likewise. Unless the registry fails, the error is operr.KindInvalid. The record may
-// share the line's memory.
+// Timestamp is zero likewise. Unless the registry fails, the error is operr.KindInvalid. The record
+// may share the line's memory.
 func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, error) {
 	e.namedKeySchema = false
 	r, key, value, err := e.parseLine(line)

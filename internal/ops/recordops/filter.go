@@ -82,8 +82,8 @@ func (f *Filter) MissedMatchesWarning() string {
 	return effect + ", because " + strings.Join(reasons, "; and because ")
 }
 
-// DescribeMissingFields returns a clause that names the fields of Where which no record has had, or "". A
-// misspelt field would otherwise look like a value that does not occur.
+// DescribeMissingFields returns a clause that names the fields of Where which no record has had, or
+// "". A misspelt field would otherwise look like a value that does not occur.
 func (f *Filter) DescribeMissingFields() string {
 	var names []string
 	hint := ""

@@ -2,8 +2,8 @@
 //   - AppendJSON and ParseJSON convert records to and from JSON lines.
 //   - Codec and Encoder decode and encode keys and values with their schemas.
 //   - Filter searches records by key, text or conditions on fields.
-//   - KeyQuery.InferPartitions, KeyEraser and ProduceChecker find the partitions that hold a key, whichever
-//     partitioner its producers use.
+//   - KeyQuery.InferPartitions, KeyEraser and ProduceChecker find the partitions that hold a key,
+//     whichever partitioner its producers use.
 package recordops
 
 import (
@@ -84,8 +84,8 @@ func AppendTimestamp(b []byte, t time.Time) []byte {
 	return append(t.UTC().AppendFormat(append(b, '"'), "2006-01-02T15:04:05.000Z07:00"), '"')
 }
 
-// AppendJSONKeyOrValue appends a key or value: null, the bytes themselves if they are embeddable JSON, or
-// else text.
+// AppendJSONKeyOrValue appends a key or value: null, the bytes themselves if they are embeddable
+// JSON, or else text.
 func AppendJSONKeyOrValue(b, v []byte) []byte {
 	switch {
 	case v == nil:

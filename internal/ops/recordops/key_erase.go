@@ -117,9 +117,9 @@ func (e *KeyEraser) RecordAck(r *kgo.Record, from RecordOrigin) {
 	e.copied[r.Partition]++
 }
 
-// FindExtraTombstones scans the topic for the keys of the pending tombstones, and returns the additional
-// tombstones, each with its partition. The caller must write them even if there is an error, which
-// means that some records may remain. Each warning is a clause.
+// FindExtraTombstones scans the topic for the keys of the pending tombstones, and returns the
+// additional tombstones, each with its partition. The caller must write them even if there is an
+// error, which means that some records may remain. Each warning is a clause.
 func (e *KeyEraser) FindExtraTombstones(ctx context.Context) (more []*kgo.Record, warnings []string, err error) {
 	if len(e.pending) == 0 {
 		return nil, nil, nil

@@ -32,8 +32,9 @@ const (
 	sampleBytes       = 16 << 10
 )
 
-// InferPartitions compares the oldest and newest keys of some partitions with the common partitioners. Kafka
-// does not record which one a producer uses, nor when partitions were added. logs are of one topic.
+// InferPartitions compares the oldest and newest keys of some partitions with the common
+// partitioners. Kafka does not record which one a producer uses, nor when partitions were added.
+// logs are of one topic.
 func (k *KeyQuery) InferPartitions(ctx context.Context, c ops.Client, codec *Codec, logs []ops.LogRange) KeyPartitions {
 	if len(logs) < 2 {
 		return KeyPartitions{}

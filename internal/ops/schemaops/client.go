@@ -3,8 +3,8 @@
 // one user.
 //
 // A Transport sends each call either over HTTP, or to the brokers inside one of kctl's own Kafka
-// requests, so one Client serves both kinds of registry. Client.PlanRegistryCopy migrates the contents of
-// another registry into the built-in one.
+// requests, so one Client serves both kinds of registry. Client.PlanRegistryCopy migrates the
+// contents of another registry into the built-in one.
 package schemaops
 
 import (
@@ -37,8 +37,8 @@ type Client struct {
 	allPatterns atomic.Bool
 }
 
-// EnforcesAllRegexPatterns reports whether the last response came from a broker that also enforces the JSON
-// Schema patterns which need backtracking.
+// EnforcesAllRegexPatterns reports whether the last response came from a broker that also enforces
+// the JSON Schema patterns which need backtracking.
 func (c *Client) EnforcesAllRegexPatterns() bool { return c.allPatterns.Load() }
 
 // NewWithTransport returns a client that reaches the registry through the given transport.
@@ -177,8 +177,8 @@ func (c *Client) rejectOtherContext(ctx context.Context, subject string, v state
 	return withDefaultType(v, nil)
 }
 
-// SchemaByID returns the schema with an id. hint is the subject under which the schema is expected, or
-// "". Other registries may leave out the subject and the version.
+// SchemaByID returns the schema with an id. hint is the subject under which the schema is expected,
+// or "". Other registries may leave out the subject and the version.
 func (c *Client) SchemaByID(ctx context.Context, id int32, hint string) (state.Version, error) {
 	uri := "/schemas/ids/" + strconv.Itoa(int(id))
 	if hint != "" {
@@ -222,8 +222,8 @@ func normalizeQuery(on bool) string {
 	return ""
 }
 
-// TestCompatibility tests a schema's compatibility with one version of a subject. For version 0, it makes the
-// same tests as a registration would.
+// TestCompatibility tests a schema's compatibility with one version of a subject. For version 0, it
+// makes the same tests as a registration would.
 func (c *Client) TestCompatibility(ctx context.Context, subject string, n int32, s state.Schema) (routes.CompatibilityResponse, error) {
 	path := subjectPath(subject) + "/versions"
 	if n != 0 {
@@ -289,7 +289,8 @@ func (c *Client) DescribeRegistryTopic(ctx context.Context) (kctlmsg.RegistryTop
 	return call[kctlmsg.RegistryTopic](ctx, c, http.MethodGet, kctlmsg.RegistryTopicPath, nil)
 }
 
-// SetTopicOwned makes the built-in registry the owner of its topic, or releases the topic if owned is false.
+// SetTopicOwned makes the built-in registry the owner of its topic, or releases the topic if owned
+// is false.
 func (c *Client) SetTopicOwned(ctx context.Context, owned, dryRun bool) (kctlmsg.RegistryTopic, error) {
 	method := http.MethodDelete
 	if owned {

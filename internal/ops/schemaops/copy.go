@@ -24,8 +24,8 @@ type CopyStats struct {
 	Settings           int // subjects and contexts whose settings change
 }
 
-// PlanRegistryCopy plans to copy the versions and settings of another registry into Karst's. The timeout
-// applies to each call.
+// PlanRegistryCopy plans to copy the versions and settings of another registry into Karst's. The
+// timeout applies to each call.
 //
 // A copy keeps no state: it writes the difference between the two registries, and is confirmed when
 // none is left. So it can be repeated at any time. It marks each registration as an import instead

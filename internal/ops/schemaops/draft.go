@@ -132,8 +132,8 @@ func (v CompatibilityResult) Err() error {
 	return &operr.Error{Kind: operr.KindPrecondition, Text: v.Text}
 }
 
-// CheckCompatibility tests a schema's compatibility with one version of a subject. For version 0, it makes the
-// same tests as a registration would.
+// CheckCompatibility tests a schema's compatibility with one version of a subject. For version 0,
+// it makes the same tests as a registration would.
 func (c *Client) CheckCompatibility(ctx context.Context, subject string, version int32, s state.Schema) (CompatibilityResult, error) {
 	resp, err := c.TestCompatibility(ctx, subject, version, s)
 	if err != nil {
@@ -164,8 +164,8 @@ func (c *Client) CheckCompatibility(ctx context.Context, subject string, version
 	return CompatibilityResult{Text: "the schema is compatible with " + under, Warnings: resp.Warnings}, nil
 }
 
-// FindExistingVersion returns the version under which a subject has the given schema, if there is one that is
-// not deleted.
+// FindExistingVersion returns the version under which a subject has the given schema, if there is
+// one that is not deleted.
 func (c *Client) FindExistingVersion(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
 	found, err := c.Lookup(ctx, v.Subject, v.Schema, normalize)
 	if code := ErrorCode(err); code == state.CodeNoSubject || code == state.CodeNoSchema {
@@ -174,8 +174,8 @@ func (c *Client) FindExistingVersion(ctx context.Context, v state.Version, norma
 	return found, err == nil, err
 }
 
-// RegisterIfAbsent registers a schema as Register does. It also reports whether the version is new, and always
-// returns the version's number.
+// RegisterIfAbsent registers a schema as Register does. It also reports whether the version is new,
+// and always returns the version's number.
 func (c *Client) RegisterIfAbsent(ctx context.Context, v state.Version, normalize bool) (_ state.Version, isNew bool, _ error) {
 	before, existed, err := c.FindExistingVersion(ctx, v, normalize)
 	if err != nil {

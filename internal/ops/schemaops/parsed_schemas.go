@@ -27,15 +27,15 @@ type cacheKey struct {
 	hint string // the subject, because each context has its own ids
 }
 
-// WithCacheLimit bounds the memory of the parsed schemas that the client keeps. The newest schema is
-// always kept.
+// WithCacheLimit bounds the memory of the parsed schemas that the client keeps. The newest schema
+// is always kept.
 func (c *Client) WithCacheLimit(bytes int) *Client {
 	c.parsed.SetLimit(bytes)
 	return c
 }
 
-// ParsedSchemaForFrame returns the schema that a record's frame names, from the cache if it can. hint is as
-// for SchemaByID. Failures are not cached.
+// ParsedSchemaForFrame returns the schema that a record's frame names, from the cache if it can.
+// hint is as for SchemaByID. Failures are not cached.
 func (c *Client) ParsedSchemaForFrame(ctx context.Context, f schema.Frame, hint string) (*ParsedSchema, error) {
 	key := cacheKey{id: f.ID, hint: hint}
 	if f.ByGUID {
@@ -70,8 +70,8 @@ func (c *Client) ParsedVersion(ctx context.Context, subject string, version int3
 	return c.Parse(ctx, v)
 }
 
-// CheckIDResolvesToSchema returns an error unless readers that expect the subject hint get the schema of v
-// for its id. A record has only the id, and each context has its own ids.
+// CheckIDResolvesToSchema returns an error unless readers that expect the subject hint get the
+// schema of v for its id. A record has only the id, and each context has its own ids.
 func (c *Client) CheckIDResolvesToSchema(ctx context.Context, v state.Version, hint string) error {
 	read, err := c.SchemaByID(ctx, v.ID, hint)
 	if err != nil || ContextOf(read.Subject) == ContextOf(v.Subject) {

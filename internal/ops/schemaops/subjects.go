@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/internal/schema/registry/state"
 )
 
-// AllAndLiveVersions returns the numbers of all versions of a subject, and of those that are not deleted.
+// AllAndLiveVersions returns the numbers of all versions of a subject, and of those that are not
+// deleted.
 func (c *Client) AllAndLiveVersions(ctx context.Context, subject string) (all, live []int32, err error) {
 	if all, err = c.Versions(ctx, subject, true); err != nil {
 		return nil, nil, err
@@ -65,8 +66,8 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 	return d, c.checkUnreferenced(ctx, d)
 }
 
-// CheckTopicOwned returns the error that any change would get while the registry does not own its topic,
-// so that a dry run fails too. It returns nil if the topic cannot be inspected: in another
+// CheckTopicOwned returns the error that any change would get while the registry does not own its
+// topic, so that a dry run fails too. It returns nil if the topic cannot be inspected: in another
 // registry, or without Describe on the cluster.
 func (c *Client) CheckTopicOwned(ctx context.Context) error {
 	if t, err := c.DescribeRegistryTopic(ctx); err == nil && t.Exists && !t.Owned {

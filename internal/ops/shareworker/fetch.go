@@ -58,8 +58,8 @@ func (s *session) advance(err error) error {
 	return err
 }
 
-// AcquireNext acquires a record. It returns nil if none has arrived within about maxWait. It fetches from
-// one broker at a time, and no fetch is in flight when it has returned.
+// AcquireNext acquires a record. It returns nil if none has arrived within about maxWait. It
+// fetches from one broker at a time, and no fetch is in flight when it has returned.
 func (m *Member) AcquireNext(ctx context.Context, maxWait time.Duration) (*Delivery, error) {
 	for began := time.Now(); ctx.Err() == nil; {
 		if job := m.takeAcquired(ctx); job != nil {

@@ -88,7 +88,8 @@ func NewTransaction(d kadm.DescribedTransaction) Transaction {
 	return t
 }
 
-// FenceProducer fences the current producer of a transactional id, which aborts its open transaction.
+// FenceProducer fences the current producer of a transactional id, which aborts its open
+// transaction.
 func FenceProducer(ctx context.Context, c ops.Client, t Transaction) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(t.Timeout.Milliseconds())

@@ -18,8 +18,8 @@ import (
 // default.
 func (s *parsed) Encode(json []byte, _ string) (schema.Payload, error) { return s.encode(json, false) }
 
-// EncodeStandard implements schema.StandardJSONEncoder. A string for a decimal holds its raw bytes, so
-// "12" is 0x3132.
+// EncodeStandard implements schema.StandardJSONEncoder. A string for a decimal holds its raw bytes,
+// so "12" is 0x3132.
 func (s *parsed) EncodeStandard(json []byte) (schema.Payload, error) { return s.encode(json, true) }
 
 func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/util/javanum"
 )
 
-// EncodeRESTProxyKey returns the bytes that Confluent's REST Proxy writes for a JSON key without a schema.
-// These bytes determine the key's partition.
+// EncodeRESTProxyKey returns the bytes that Confluent's REST Proxy writes for a JSON key without a
+// schema. These bytes determine the key's partition.
 func EncodeRESTProxyKey(text []byte) ([]byte, error) {
 	v, err := jsontree.ParseAsJackson(text)
 	if err != nil {

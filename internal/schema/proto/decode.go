@@ -187,7 +187,8 @@ func (v *decodeNotes) note(format string, args ...any) {
 	}
 }
 
-// annotate adds schema.UnknownFieldsKey to a record's JSON if the JSON leaves out parts of the record.
+// annotate adds schema.UnknownFieldsKey to a record's JSON if the JSON leaves out parts of the
+// record.
 func (v *decodeNotes) annotate(object []byte) ([]byte, error) {
 	if len(v.unknown) == 0 {
 		return object, nil

@@ -188,8 +188,8 @@ func formatAvailableMessages(names []string) string {
 	return "available messages: " + strings.Join(names[:min(len(names), 20)], ", ")
 }
 
-// Message implements schema.MultiMessageSchema. It does not default to the first of several messages, because
-// bytes often decode as the wrong message without an error.
+// Message implements schema.MultiMessageSchema. It does not default to the first of several
+// messages, because bytes often decode as the wrong message without an error.
 func (s *parsed) Message(name string) (schema.Schema, []int, error) {
 	if all := s.Messages(); name == "" && len(s.root.MessageType) != 1 && len(all) > 0 {
 		return nil, nil, fmt.Errorf("the schema has several messages, so you must specify one; %s", formatAvailableMessages(all))

@@ -53,7 +53,8 @@ func (u *userCall) encode(a routes.Response) kctlmsg.SchemaRegistryResponse {
 	return kctlmsg.SchemaRegistryResponse{Status: a.Status, Body: a.Body, AllPatterns: u.EnforcesAllRegexPatterns()}
 }
 
-// EnforcesAllRegexPatterns reports whether JSON Schema patterns that need backtracking are enforced.
+// EnforcesAllRegexPatterns reports whether JSON Schema patterns that need backtracking are
+// enforced.
 func (s *Service) EnforcesAllRegexPatterns() bool {
 	layers := s.o.Layers()
 	return layers.BrokerBool(config.ConfluentJSONKey)

@@ -92,7 +92,8 @@ func (p *Policy) Decide(s *Set, q Request) Decision {
 	return Decision{Reason: ReasonDefaultDeny}
 }
 
-// AllowsAnyResource reports whether the operation is allowed on at least one name of the resource type. It ignores q.Name.
+// AllowsAnyResource reports whether the operation is allowed on at least one name of the resource
+// type. It ignores q.Name.
 func (p *Policy) AllowsAnyResource(s *Set, q Request) bool {
 	q.Name = unusedNameSuffix
 	allowed := p.Decide(s, q).Allowed

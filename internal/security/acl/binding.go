@@ -19,8 +19,8 @@ const (
 	Wildcard = "*"
 	// WildcardPrincipal is the principal that matches every user.
 	WildcardPrincipal = "User:*"
-	// GroupPrincipalPrefix begins the principal of a group of users. It is unrelated to the resource type
-	// Group, which is a group of consumers.
+	// GroupPrincipalPrefix begins the principal of a group of users. It is unrelated to the
+	// resource type Group, which is a group of consumers.
 	GroupPrincipalPrefix = "Group:"
 	// AnyGroupPrincipal is the principal that matches every user who is in a group.
 	AnyGroupPrincipal = GroupPrincipalPrefix + Wildcard
@@ -113,8 +113,8 @@ func compareEntries(a, b *Binding) int {
 }
 
 // Filter selects bindings. A nil string matches any value. Values are compared exactly: Read does
-// not find All, and a user's name does not find WildcardPrincipal. Only the pattern type Match considers
-// which names a binding covers.
+// not find All, and a user's name does not find WildcardPrincipal. Only the pattern type Match
+// considers which names a binding covers.
 type Filter struct {
 	Type       ResourceType
 	Name       *string

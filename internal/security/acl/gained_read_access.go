@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// PrincipalsGainingRead returns the sorted principals that, from at least one address, may read the topic to
-// but not the topic from. WildcardPrincipal stands for the users whom no ACL names.
+// PrincipalsGainingRead returns the sorted principals that, from at least one address, may read the
+// topic to but not the topic from. WildcardPrincipal stands for the users whom no ACL names.
 //
 // Group membership is known only when a user authenticates. So a user or group with a Deny is also
 // included if some membership could supply the missing Allow.

@@ -40,9 +40,9 @@ type MissingError struct{ Reason string }
 
 func (e *MissingError) Error() string { return "no credentials: " + e.Reason }
 
-// ProviderChain tries the given keys, the AWS_* environment variables, the shared AWS files, and then the
-// role of the pod, container or instance. Unlike minio-go's own chain, it reports why it found no
-// credentials, and never falls back to anonymous access. It is safe for concurrent use.
+// ProviderChain tries the given keys, the AWS_* environment variables, the shared AWS files, and
+// then the role of the pod, container or instance. Unlike minio-go's own chain, it reports why it
+// found no credentials, and never falls back to anonymous access. It is safe for concurrent use.
 //
 // Temporary credentials are refreshed in the last fifth of their lifetime. If that fails, they stay
 // in use until they expire. The refresh is retried only after a delay, because every caller waits

@@ -13,9 +13,9 @@ import (
 
 type warnKey struct{}
 
-// WithWarningHandler returns a context with which ProviderChain.Get calls warn when it skips a profile that has
-// failed. It uses the context because a parameter could not be passed through the Kafka client
-// library to the SASL mechanism.
+// WithWarningHandler returns a context with which ProviderChain.Get calls warn when it skips a
+// profile that has failed. It uses the context because a parameter could not be passed through the
+// Kafka client library to the SASL mechanism.
 func WithWarningHandler(ctx context.Context, warn func(string)) context.Context {
 	return context.WithValue(ctx, warnKey{}, warn)
 }

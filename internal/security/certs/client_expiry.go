@@ -23,8 +23,8 @@ const (
 	stillOpen  = 10 * time.Second // an open connection is checked many times within this period
 )
 
-// ClientCertStatus describes a client certificate that is in use, and that expires soon or whose CA is
-// no longer trusted.
+// ClientCertStatus describes a client certificate that is in use, and that expires soon or whose CA
+// is no longer trusted.
 type ClientCertStatus struct {
 	Listener, Subject string
 	Expires           time.Time // the expiry of the certificate's chain
@@ -42,8 +42,8 @@ type clientAtRisk struct {
 	seen, until time.Time
 }
 
-// CheckHandshake is CheckRevocation for a client's handshake. It also records a certificate that expires
-// soon.
+// CheckHandshake is CheckRevocation for a client's handshake. It also records a certificate that
+// expires soon.
 func (s *Source) CheckHandshake(state tls.ConnectionState) error {
 	err := s.CheckRevocation(state)
 	if err == nil && len(state.VerifiedChains) > 0 {

@@ -51,9 +51,9 @@ func (l revocationList) isIssuedBy(issuer, keyID []byte) bool {
 	return bytes.Equal(l.issuer, issuer) && (len(l.keyID) == 0 || len(keyID) == 0 || bytes.Equal(l.keyID, keyID))
 }
 
-// CheckRevocation returns an error that wraps ErrRevoked if the peer's certificate or one of its CAs is
-// revoked. It serves as tls.Config.VerifyConnection, and also checks established connections. A CA
-// for which no list has ever been loaded has revoked nothing.
+// CheckRevocation returns an error that wraps ErrRevoked if the peer's certificate or one of its
+// CAs is revoked. It serves as tls.Config.VerifyConnection, and also checks established
+// connections. A CA for which no list has ever been loaded has revoked nothing.
 func (m *Material) CheckRevocation(state tls.ConnectionState) error {
 	if m.revoked == nil {
 		return nil

@@ -75,7 +75,8 @@ var (
 	replacementPart = lazyregexp.New(`\\.|\$\{\w+\}|\$\d*`)
 )
 
-// ParsePrincipalMappingRules reads a list of DEFAULT and RULE:pattern/replacement/[L|U]. The empty list means DEFAULT.
+// ParsePrincipalMappingRules reads a list of DEFAULT and RULE:pattern/replacement/[L|U]. The empty
+// list means DEFAULT.
 func ParsePrincipalMappingRules(text string) (PrincipalMappingRules, error) {
 	var rules PrincipalMappingRules
 	for text = cmp.Or(strings.TrimSpace(text), "DEFAULT"); text != ""; {

@@ -22,7 +22,8 @@ const (
 	// accepts chains that Go rejects. So the certificate counts as invalid only because of its
 	// dates, its usage or the constraints of its CAs.
 	RoleListener Role = iota
-	// RoleClusterPort is both ends of a connection between brokers, which all have the same CA file.
+	// RoleClusterPort is both ends of a connection between brokers, which all have the same CA
+	// file.
 	RoleClusterPort
 	// RoleClient authenticates a client to a listener.
 	RoleClient
@@ -136,8 +137,8 @@ func checkBothEnds(leaf *x509.Certificate, o x509.VerifyOptions) error {
 	return nil
 }
 
-// CheckKeyUsage returns an error if a certificate was not issued for a role. On the cluster port, that
-// rejects most client certificates if one CA signs both kinds.
+// CheckKeyUsage returns an error if a certificate was not issued for a role. On the cluster port,
+// that rejects most client certificates if one CA signs both kinds.
 func CheckKeyUsage(leaf *x509.Certificate, role Role) error {
 	isMissing := func(usage x509.ExtKeyUsage) bool {
 		return len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, usage) &&

@@ -31,9 +31,9 @@ const (
 	makeKey      = "generate a key with `openssl rand -base64 32`, set it as karst.mirror.key on all brokers and restart them"
 )
 
-// EncryptSecrets returns the stored settings with the changes applied and their secrets encrypted. stored is
-// nil for a new mirror, and an empty value removes a setting. It rejects settings from which no
-// client can be built.
+// EncryptSecrets returns the stored settings with the changes applied and their secrets encrypted.
+// stored is nil for a new mirror, and an empty value removes a setting. It rejects settings from
+// which no client can be built.
 func EncryptSecrets(key string, stored, changes Settings) (Settings, error) {
 	next := Settings{}
 	maps.Copy(next, stored)
@@ -71,7 +71,8 @@ func EncryptSecrets(key string, stored, changes Settings) (Settings, error) {
 	return next, nil
 }
 
-// DecryptSecrets returns stored settings with their secrets decrypted. Without secrets it needs no key.
+// DecryptSecrets returns stored settings with their secrets decrypted. Without secrets it needs no
+// key.
 func DecryptSecrets(key string, stored Settings) (Settings, error) {
 	plain := maps.Clone(stored)
 	for _, name := range stored.secrets() {

@@ -15,10 +15,10 @@ import (
 	"github.com/karstlog/karst/internal/security/awskeys"
 )
 
-// MechanismAWSIAM is the SASL mechanism of Amazon MSK. The client authenticates with a signature for one
-// broker's host name. SettingUsername and SettingPassword are the id and the secret of an access
-// key. Without them, the client uses the AWS credentials of its own process, such as a broker's IAM
-// role.
+// MechanismAWSIAM is the SASL mechanism of Amazon MSK. The client authenticates with a signature
+// for one broker's host name. SettingUsername and SettingPassword are the id and the secret of an
+// access key. Without them, the client uses the AWS credentials of its own process, such as a
+// broker's IAM role.
 const MechanismAWSIAM = "AWS_MSK_IAM"
 
 // ErrNoRegion means that neither a broker's host name nor the environment gives an AWS region.
@@ -28,8 +28,8 @@ var ErrNoRegion = errors.New("set the AWS_REGION environment variable (for a mir
 // that the credentials are the cause.
 const keysTimeout = 4 * time.Second
 
-// UsesProcessAWSCredentials reports whether the client authenticates with the AWS credentials of its own
-// process.
+// UsesProcessAWSCredentials reports whether the client authenticates with the AWS credentials of
+// its own process.
 func (s Settings) UsesProcessAWSCredentials() bool { return s.usesIAM() && s[SettingUsername] == "" }
 
 func (s Settings) usesIAM() bool {
@@ -37,8 +37,8 @@ func (s Settings) usesIAM() bool {
 	return withSASL && strings.ToUpper(s[SettingSASLMechanism]) == MechanismAWSIAM
 }
 
-// WithAWSProfileWarnings returns the option with which a client calls warn when it skips an AWS profile that has
-// failed.
+// WithAWSProfileWarnings returns the option with which a client calls warn when it skips an AWS
+// profile that has failed.
 func WithAWSProfileWarnings(warn func(string)) kgo.Opt {
 	return kgo.WithContext(awskeys.WithWarningHandler(context.Background(), warn))
 }

@@ -75,8 +75,8 @@ func (s Settings) mechanism(redirects redirectPolicy) (sasl.Mechanism, error) {
 // TokenSource returns a current OAuth token. It is safe for concurrent use.
 type TokenSource func(context.Context) (string, error)
 
-// OAuthBearerMechanism returns the OAUTHBEARER mechanism. It gets a token for each authentication, so that a
-// client keeps working after its first token expires.
+// OAuthBearerMechanism returns the OAUTHBEARER mechanism. It gets a token for each authentication,
+// so that a client keeps working after its first token expires.
 func (s Settings) OAuthBearerMechanism(tokens TokenSource) sasl.Mechanism {
 	extensions := s.withPrefixStripped(OAuthExtensionPrefix)
 	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {

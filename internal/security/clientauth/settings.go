@@ -60,7 +60,8 @@ const (
 
 const dialTimeout = 10 * time.Second
 
-// IsConnectionSetting reports whether a name is about the connection, even if it is not a valid one.
+// IsConnectionSetting reports whether a name is about the connection, even if it is not a valid
+// one.
 func IsConnectionSetting(name string) bool {
 	return name == SettingBootstrapServers || name == SettingSecurityProtocol || name == SettingCertVerification ||
 		strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.")
@@ -101,7 +102,8 @@ func (s Settings) UsesTLSAndSASL() (withTLS, withSASL bool, err error) {
 	return strings.HasSuffix(p, "SSL"), strings.HasPrefix(p, "SASL_"), nil
 }
 
-// SplitBootstrapServers splits a list of addresses. It accepts PLAINTEXT://host:port, as a broker prints it.
+// SplitBootstrapServers splits a list of addresses. It accepts PLAINTEXT://host:port, as a broker
+// prints it.
 func SplitBootstrapServers(list string) []string {
 	var seeds []string
 	for seed := range strings.SplitSeq(list, ",") {
@@ -120,8 +122,8 @@ func (s Settings) Options() ([]kgo.Opt, error) {
 	return s.options(s.SASL, &net.Dialer{Timeout: dialTimeout})
 }
 
-// OptionsInsideBroker is Options for a client inside a broker. Such a client follows no redirect of a
-// token endpoint. A redirect could lead to a service that only the broker can reach, whose token
+// OptionsInsideBroker is Options for a client inside a broker. Such a client follows no redirect of
+// a token endpoint. A redirect could lead to a service that only the broker can reach, whose token
 // the client would then pass to the server in bootstrap.servers. The client also detects a dead
 // peer within seconds, whereas the timeouts of its requests would add up to a minute. It uses the
 // broker's own AWS credentials only for awsHosts.

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/security/certs"
 )
 
-// TLS builds the client's TLS settings. Pass them through TLSConfigForBroker to connect to a broker.
+// TLS builds the client's TLS settings. Pass them through TLSConfigForBroker to connect to a
+// broker.
 func (s Settings) TLS() (*tls.Config, error) {
 	certs.AcceptNegativeSerials()
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: s[SettingTLSServerName]}
@@ -58,10 +59,10 @@ func VerifyChains(roots *x509.CertPool, presented []*x509.Certificate) ([][]*x50
 	return presented[0].Verify(o)
 }
 
-// TLSConfigForBroker returns the TLS configuration for one connection to addr. It verifies the broker's host
-// name as Kafka's clients do, which crypto/tls cannot, because it ignores the common name. Each
-// address needs its own configuration, because the verification callback does not receive the host
-// if that is an IP address.
+// TLSConfigForBroker returns the TLS configuration for one connection to addr. It verifies the
+// broker's host name as Kafka's clients do, which crypto/tls cannot, because it ignores the common
+// name. Each address needs its own configuration, because the verification callback does not
+// receive the host if that is an IP address.
 func TLSConfigForBroker(c *tls.Config, addr string) *tls.Config {
 	if c.InsecureSkipVerify { // the user has turned the check off
 		return c

@@ -80,8 +80,8 @@ func atMost(asked, limit int64) int64 {
 	return min(asked, limit)
 }
 
-// FindByHMAC returns the token with this HMAC if the principal may change it. With ErrNotRenewer, the
-// token is returned too.
+// FindByHMAC returns the token with this HMAC if the principal may change it. With ErrNotRenewer,
+// the token is returned too.
 func (i Issuer) FindByHMAC(all iter.Seq[Token], mac []byte, principal string) (Token, error) {
 	for t := range all {
 		if !hmac.Equal(mac, i.HMAC(t.ID)) {

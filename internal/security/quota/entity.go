@@ -161,7 +161,8 @@ type FilterComponent struct {
 	AnyName bool // matches every name and the default
 }
 
-// NewEntityFilter returns a predicate for the entities that meet all components. With strict they must have no other parts.
+// NewEntityFilter returns a predicate for the entities that meet all components. With strict they
+// must have no other parts.
 func NewEntityFilter(components []FilterComponent, strict bool) (func(Entity) bool, error) {
 	var parts []Part
 	for _, c := range components {

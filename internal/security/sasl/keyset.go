@@ -149,8 +149,8 @@ func (k *KeySet) read(ctx context.Context) ([]jose.JSONWebKey, error) {
 	return keys, nil
 }
 
-// AddTrustStoreHint adds a hint about the trust store setting to an error of a KeySet.HTTPClient that
-// does not trust the issuer's certificate. It returns other errors unchanged.
+// AddTrustStoreHint adds a hint about the trust store setting to an error of a KeySet.HTTPClient
+// that does not trust the issuer's certificate. It returns other errors unchanged.
 func AddTrustStoreHint(err error) error {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return fmt.Errorf("%w; add the issuer's CA certificate to karst.sasl.oauthbearer.truststore.location", err)

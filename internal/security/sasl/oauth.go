@@ -123,7 +123,8 @@ func (b *BearerValidator) validate(ctx context.Context, token string) (claims, e
 	return c, cmp.Or(checkTokenType(token, c), b.checkLifetime(c))
 }
 
-// UnsecuredTokenPayload returns the payload of a token without a signature. Anybody can make such a token.
+// UnsecuredTokenPayload returns the payload of a token without a signature. Anybody can make such a
+// token.
 func UnsecuredTokenPayload(_ context.Context, token string) ([]byte, error) {
 	var header claims
 	parts := strings.SplitN(token, ".", 3)

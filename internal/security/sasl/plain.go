@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// StartPlain starts a PLAIN exchange (RFC 4616). static holds the passwords of a JAAS configuration by
-// user. The error messages are Kafka's.
+// StartPlain starts a PLAIN exchange (RFC 4616). static holds the passwords of a JAAS configuration
+// by user. The error messages are Kafka's.
 func (a *Accounts) StartPlain(static map[string]string) protocol.SASLExchange {
 	return func(ctx context.Context, message []byte) protocol.SASLStep {
 		fields := bytes.SplitN(message, []byte{0}, 4)

@@ -19,8 +19,8 @@ import (
 // maxSCRAMBytes bounds a message, which stays in memory until the exchange ends.
 const maxSCRAMBytes = 8 << 10
 
-// StartSCRAM starts a SCRAM exchange (RFC 5802) for a user or, with the extension tokenauth=true, for a
-// delegation token. An unknown user goes through the same steps as a wrong password.
+// StartSCRAM starts a SCRAM exchange (RFC 5802) for a user or, with the extension tokenauth=true,
+// for a delegation token. An unknown user goes through the same steps as a wrong password.
 func (a *Accounts) StartSCRAM(m scram.Mechanism) protocol.SASLExchange {
 	return (&scramExchange{accounts: a, mechanism: m, nonce: rand.Text()}).step
 }

@@ -38,12 +38,12 @@ func NewDecoyCredentials(credentials iter.Seq2[string, Credential]) *DecoyCreden
 	return d
 }
 
-// StrongestMechanism makes DecoyCredentials.ForUser use the strongest mechanism of the real user, so that checking a
-// password against the decoy takes as long.
+// StrongestMechanism makes DecoyCredentials.ForUser use the strongest mechanism of the real user,
+// so that checking a password against the decoy takes as long.
 const StrongestMechanism Mechanism = 0
 
-// ForUser returns a credential that no password matches. seed determines the salt while there are no
-// users.
+// ForUser returns a credential that no password matches. seed determines the salt while there are
+// no users.
 func (d *DecoyCredentials) ForUser(name string, m Mechanism, seed []byte) Credential {
 	like := Credential{Mechanism: SHA512, Iterations: MinIterations, Salt: make([]byte, saltBytes), ServerKey: seed}
 	if len(d.ring) > 0 {

@@ -90,8 +90,8 @@ func (p *Provider) LoginURL(ctx context.Context, a LoginAttempt) (string, error)
 // Tokens is what the provider gives for a code. The access token serves only for UserInfo.
 type Tokens struct{ ID, Access string }
 
-// ExchangeCode exchanges the authorization code from the browser for tokens. The caller verifies the ID
-// token.
+// ExchangeCode exchanges the authorization code from the browser for tokens. The caller verifies
+// the ID token.
 func (p *Provider) ExchangeCode(ctx context.Context, a LoginAttempt, code string) (Tokens, error) {
 	c, err := p.config(ctx, a)
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// SegmentsPastGracePeriod makes the segments of all logs below dir look as if they had been written more than
-// a day ago, so that retention depends only on their timestamps. A running broker undoes this once
-// after each write, so call it repeatedly while you wait for retention.
+// SegmentsPastGracePeriod makes the segments of all logs below dir look as if they had been written
+// more than a day ago, so that retention depends only on their timestamps. A running broker undoes
+// this once after each write, so call it repeatedly while you wait for retention.
 func SegmentsPastGracePeriod(fsys vfs.FS, dir string) error {
 	entries, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

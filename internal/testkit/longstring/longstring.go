@@ -10,7 +10,8 @@ import (
 // Placeholder marks the string that ReplacePlaceholder replaces.
 const Placeholder = "<placeholder>"
 
-// ReplacePlaceholder returns the frame of a request of a flexible version, with text in place of Placeholder.
+// ReplacePlaceholder returns the frame of a request of a flexible version, with text in place of
+// Placeholder.
 func ReplacePlaceholder(frame []byte, text string) []byte {
 	before, after, found := bytes.Cut(frame, compact(Placeholder))
 	if !found {

@@ -22,9 +22,9 @@ type Service struct {
 	escapedACLs                               bool
 }
 
-// HiddenBatchContent is content that marks a batch which Redpanda omits from its fetch responses, like the
-// fence batch that begins each of its transactions. Produce it in a batch of its own, without
-// compression.
+// HiddenBatchContent is content that marks a batch which Redpanda omits from its fetch responses,
+// like the fence batch that begins each of its transactions. Produce it in a batch of its own,
+// without compression.
 const HiddenBatchContent = "(fence)"
 
 const commonConfigs = "cleanup.policy retention.ms retention.bytes max.message.bytes delete.retention.ms " +

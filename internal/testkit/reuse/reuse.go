@@ -17,8 +17,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// CheckDecoder verifies that decoding an input after any other inputs gives the same result as decoding it
-// with a new decoder. If decoding fails, only the errors are compared.
+// CheckDecoder verifies that decoding an input after any other inputs gives the same result as
+// decoding it with a new decoder. If decoding fails, only the errors are compared.
 func CheckDecoder[In, Out any](
 	t *testing.T, draw func(*rapid.T) In, newDecoder func() func(In) (Out, error), options ...cmp.Option,
 ) {

@@ -23,8 +23,8 @@ import (
 	"github.com/karstlog/karst/internal/util/textfile"
 )
 
-// ProvidersSetting is the name of the setting that lists the providers. Each provider's own settings begin
-// with ProvidersSetting, a dot and the provider's name.
+// ProvidersSetting is the name of the setting that lists the providers. Each provider's own
+// settings begin with ProvidersSetting, a dot and the provider's name.
 const ProvidersSetting = "config.providers"
 
 const kafkaPackage = "org.apache.kafka.common.config.provider."

@@ -78,22 +78,23 @@ func (p *Pool) TryReserve(n int) (Reservation, bool) {
 	return c, true
 }
 
-// ForceReserve reserves n bytes even if they are not free. It is for a buffer that replaces another.
+// ForceReserve reserves n bytes even if they are not free. It is for a buffer that replaces
+// another.
 func (p *Pool) ForceReserve(n int) Reservation {
 	c := p.reservation(n)
 	p.add(c.bytes)
 	return c
 }
 
-// Reserve reserves n bytes as soon as they are free. The caller must hold no other reservation in this
-// pool.
+// Reserve reserves n bytes as soon as they are free. The caller must hold no other reservation in
+// this pool.
 func (p *Pool) Reserve(ctx context.Context, n int) (Reservation, error) {
 	return p.ReserveWeighted(ctx, n, n)
 }
 
-// ReserveWeighted is like Reserve, but the rank in the queue depends on work, the number of bytes to be
-// processed, instead of n. The two differ because a decompressor needs the same window for a small
-// batch as for a large one.
+// ReserveWeighted is like Reserve, but the rank in the queue depends on work, the number of bytes
+// to be processed, instead of n. The two differ because a decompressor needs the same window for a
+// small batch as for a large one.
 func (p *Pool) ReserveWeighted(ctx context.Context, n, work int) (Reservation, error) {
 	if c, ok := p.TryReserve(n); ok {
 		return c, nil
@@ -131,8 +132,8 @@ func (p *Pool) add(n int64) {
 	}
 }
 
-// PendingReservation is a reservation that waits in a pool's queue. Its holder must either take the Reservation
-// or call Cancel.
+// PendingReservation is a reservation that waits in a pool's queue. Its holder must either take the
+// Reservation or call Cancel.
 type PendingReservation struct {
 	reservation Reservation
 	work        int64
@@ -140,7 +141,8 @@ type PendingReservation struct {
 	granted     chan struct{}
 }
 
-// QueueReservation is a non-blocking form of Reserve, for a caller that also waits for other events.
+// QueueReservation is a non-blocking form of Reserve, for a caller that also waits for other
+// events.
 func (p *Pool) QueueReservation(n int) *PendingReservation { return p.queue(n, n) }
 
 func (p *Pool) queue(n, work int) *PendingReservation {

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// SystemTotal is the memory of the machine, or ContainerLimit if that is less. It is 0 outside Linux.
+// SystemTotal is the memory of the machine, or ContainerLimit if that is less. It is 0 outside
+// Linux.
 func SystemTotal(root fs.FS) int64 {
 	info, _ := fs.ReadFile(root, "proc/meminfo") // a missing file gives 0
 	_, rest, _ := strings.Cut(string(info), "MemTotal:")

@@ -77,9 +77,9 @@ func (l *Limiter) ConfigureHTTP(server *http.Server, tcp net.Listener, secure bo
 	return &listener{tcp, cancel, func(nc net.Conn) (*Slot, error) { return l.Acquire(ctx, httpPort, nc, cost) }}
 }
 
-// AdmitRequest marks the HTTP request of ctx as authenticated, or as a long-running request that needs no
-// authentication. Its connection is then protected from eviction, unless admitted requests alone
-// would exceed the Limiter's limits.
+// AdmitRequest marks the HTTP request of ctx as authenticated, or as a long-running request that
+// needs no authentication. Its connection is then protected from eviction, unless admitted requests
+// alone would exceed the Limiter's limits.
 func AdmitRequest(ctx context.Context) {
 	s := FromContext(ctx)
 	s.update(func() {
@@ -91,9 +91,9 @@ func AdmitRequest(ctx context.Context) {
 	})
 }
 
-// ExemptRequest is called after AdmitRequest for a request, such as a stream, that the caller counts against a
-// limit of its own. Unless its header is large, the request then no longer counts toward the
-// Limiter's limits.
+// ExemptRequest is called after AdmitRequest for a request, such as a stream, that the caller
+// counts against a limit of its own. Unless its header is large, the request then no longer counts
+// toward the Limiter's limits.
 func ExemptRequest(ctx context.Context) {
 	s := FromContext(ctx)
 	if s == nil {
@@ -118,8 +118,8 @@ func (s *Slot) releaseAdmittedLocked() {
 	s.admitted, all.slots, all.bytes = false, all.slots-1, all.bytes-s.bytes
 }
 
-// ChargeRequestMemory charges the memory that is needed to respond to the HTTP request of ctx, unless the
-// request is authenticated. It may wait for memory to become available.
+// ChargeRequestMemory charges the memory that is needed to respond to the HTTP request of ctx,
+// unless the request is authenticated. It may wait for memory to become available.
 func ChargeRequestMemory(ctx context.Context, bytes int) error {
 	return FromContext(ctx).ChargeReceived(bytes / costHTTP.PerByte)
 }

@@ -15,8 +15,8 @@ var ErrEvicted = errors.New("the connection was closed before it authenticated, 
 // authentication needs more round trips.
 const maxResponses = 8
 
-// MemoryCost estimates the memory of an unauthenticated connection. Every byte that the peer sends before
-// it has authenticated is charged, whether or not the connection retains it.
+// MemoryCost estimates the memory of an unauthenticated connection. Every byte that the peer sends
+// before it has authenticated is charged, whether or not the connection retains it.
 type MemoryCost struct {
 	Base    int // the goroutine, the buffers, and the cost of the first Free bytes received
 	Free    int
@@ -68,8 +68,8 @@ func (s *Slot) update(change func()) {
 // SetCloseFunc sets the function that closes the connection when it is evicted.
 func (s *Slot) SetCloseFunc(f func()) { s.update(func() { s.close = f }) }
 
-// MarkWaitingForPeer records that the connection is waiting for its peer, or because of its peer. That
-// time counts toward its eviction.
+// MarkWaitingForPeer records that the connection is waiting for its peer, or because of its peer.
+// That time counts toward its eviction.
 func (s *Slot) MarkWaitingForPeer() { s.update(s.markWaitingLocked) }
 
 func (s *Slot) markWaitingLocked() {
@@ -205,8 +205,8 @@ func (s *Slot) chargeLocked(bytes int) {
 	s.bytes = bytes
 }
 
-// releaseLocked releases the slot. It keeps s.bytes, which AdmitRequest needs for an authenticated HTTP
-// request.
+// releaseLocked releases the slot. It keeps s.bytes, which AdmitRequest needs for an authenticated
+// HTTP request.
 func (s *Slot) releaseLocked() {
 	m := &s.limiter.mu
 	s.acquired.Store(false)

@@ -32,9 +32,9 @@ func Parse(text string) ([]Property, error) {
 	return ParseJavaOrLibrdkafka(text, func(string) bool { return false })
 }
 
-// ParseJavaOrLibrdkafka is like Parse, but for a file that may be in librdkafka's format, which has no
-// escapes. If plain returns true for a name, and its value contains a backslash that Java would not
-// need, the value is taken literally. Such a value also does not continue on the next line.
+// ParseJavaOrLibrdkafka is like Parse, but for a file that may be in librdkafka's format, which has
+// no escapes. If plain returns true for a name, and its value contains a backslash that Java would
+// not need, the value is taken literally. Such a value also does not continue on the next line.
 func ParseJavaOrLibrdkafka(text string, plain func(name string) bool) ([]Property, error) {
 	var out []Property
 	r := reader{rest: text, plain: plain}

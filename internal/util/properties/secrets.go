@@ -27,8 +27,9 @@ var (
 const MaskedPropertyHint = "not a setting; the text is not shown because it may be part of a secret. Write each setting " +
 	"as NAME=VALUE, and to continue a value on the next line, end the line with \\"
 
-// MaskPossibleSecrets hides each property whose name is unknown and may be part of a secret: it renames the
-// property to "line N" and drops its value. Consecutive masked properties are merged into one.
+// MaskPossibleSecrets hides each property whose name is unknown and may be part of a secret: it
+// renames the property to "line N" and drops its value. Consecutive masked properties are merged
+// into one.
 func MaskPossibleSecrets(lines []Property, known func(name string) bool) (out []Property) {
 	afterSecret := false
 	for _, p := range lines {

@@ -24,8 +24,9 @@ var (
 	ErrNoMemory = errors.New("the broker does not currently have enough free memory for this request")
 )
 
-// BodyReader reads the whole body of one request. It reserves the memory before it reads, and reads under
-// a Watchdog. The caller checks the user's permission before Read, and calls Release at the end.
+// BodyReader reads the whole body of one request. It reserves the memory before it reads, and reads
+// under a Watchdog. The caller checks the user's permission before Read, and calls Release at the
+// end.
 type BodyReader struct {
 	Pool     *memory.Pool
 	MaxBytes int

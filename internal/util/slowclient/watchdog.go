@@ -33,8 +33,8 @@ type Watchdog struct {
 	timer *time.Timer // nil: stopped
 }
 
-// StartWatchdog starts a Watchdog for a transfer. pools are the memory pools in which the transfer holds a
-// reservation.
+// StartWatchdog starts a Watchdog for a transfer. pools are the memory pools in which the transfer
+// holds a reservation.
 func StartWatchdog(ctx context.Context, setDeadline func(time.Time) error, pools ...*memory.Pool) *Watchdog {
 	d, begun := &Watchdog{}, time.Now()
 	seen, progress := int64(0), begun

@@ -24,10 +24,10 @@ const timeout = 10 * time.Second
 // Offsets are positions by topic and partition.
 type Offsets = map[string]map[int32]kgo.EpochOffset
 
-// ResolveOnAssignment returns client options that resolve the positions "start" and "end" to offsets after each
-// assignment. The member consumes from those offsets, and they are passed to resolved before
-// fetching begins. err lists the partitions that could not be resolved; the client looks those up
-// later automatically.
+// ResolveOnAssignment returns client options that resolve the positions "start" and "end" to
+// offsets after each assignment. The member consumes from those offsets, and they are passed to
+// resolved before fetching begins. err lists the partitions that could not be resolved; the client
+// looks those up later automatically.
 func ResolveOnAssignment(resolved func(ctx context.Context, cl *kgo.Client, starts Offsets, err error)) []kgo.Opt {
 	var cl *kgo.Client // the two callbacks run one after the other on one goroutine
 	return []kgo.Opt{

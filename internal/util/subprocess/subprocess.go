@@ -107,8 +107,8 @@ func (l *Runner) startSupervisor() error {
 	return err
 }
 
-// SupervisorSignalled reports whether the supervisor has received a signal since the last call, or has been
-// killed.
+// SupervisorSignalled reports whether the supervisor has received a signal since the last call, or
+// has been killed.
 func (l *Runner) SupervisorSignalled() bool {
 	signalled, err := l.querySignalled()
 	return signalled || err != nil

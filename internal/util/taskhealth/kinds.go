@@ -64,7 +64,8 @@ type TopicDetailError interface {
 	TextFor(sees func(topic string) bool) string
 }
 
-// FailureSummary describes the failures of one Kind: the oldest failure, and the number of failures.
+// FailureSummary describes the failures of one Kind: the oldest failure, and the number of
+// failures.
 type FailureSummary struct {
 	Failure
 	Count int

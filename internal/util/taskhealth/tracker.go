@@ -65,12 +65,13 @@ func (w Task) Subject() string {
 // Owner is the object whose lifetime bounds a Task, such as a log or a term of leadership. Its
 // values must be comparable.
 type Owner interface {
-	// MirroringEnded reports whether the task is no longer needed. It is called without any lock held.
+	// MirroringEnded reports whether the task is no longer needed. It is called without any lock
+	// held.
 	MirroringEnded() bool
 }
 
-// OwnerWhile returns an Owner that lasts as long as wanted returns true. Each call returns a distinct
-// Owner.
+// OwnerWhile returns an Owner that lasts as long as wanted returns true. Each call returns a
+// distinct Owner.
 func OwnerWhile(wanted func() bool) Owner { return &conditionOwner{wanted} }
 
 type conditionOwner struct{ wanted func() bool }

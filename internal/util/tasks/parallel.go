@@ -12,8 +12,8 @@ func RunParallel(workers, n int, do func(i int)) {
 	_ = RunParallelUntilError(workers, n, func(i int) error { do(i); return nil })
 }
 
-// RunParallelUntilError is like RunParallel, but starts no further call once one has failed, and returns the first
-// error.
+// RunParallelUntilError is like RunParallel, but starts no further call once one has failed, and
+// returns the first error.
 func RunParallelUntilError(workers, n int, do func(i int) error) error {
 	g, failed := errgroup.WithContext(context.Background())
 	g.SetLimit(workers)

@@ -8,8 +8,8 @@ import (
 
 var negativeNumber = lazyregexp.New(`^-\d+(\.\d+)?$`)
 
-// EscapeCSVFormula prepares text for a CSV cell. It inserts an apostrophe wherever a spreadsheet could
-// interpret the text as a formula. That includes the positions after a semicolon, tab or line
+// EscapeCSVFormula prepares text for a CSV cell. It inserts an apostrophe wherever a spreadsheet
+// could interpret the text as a formula. That includes the positions after a semicolon, tab or line
 // break, where a spreadsheet that expects another separator starts a new cell. A number is left
 // unchanged.
 func EscapeCSVFormula(text string) string {

@@ -13,8 +13,8 @@ import (
 	"go.yaml.in/yaml/v4/plugin/aliasdata"
 )
 
-// DecodeYAMLDocuments decodes every non-empty document of a file. Field names match in any letter case, and
-// unknown fields are errors. An anchor remains valid in the file's later documents.
+// DecodeYAMLDocuments decodes every non-empty document of a file. Field names match in any letter
+// case, and unknown fields are errors. An anchor remains valid in the file's later documents.
 func DecodeYAMLDocuments[T any](text []byte) ([]T, error) {
 	if !utf8.Valid(text) {
 		return nil, ErrNotUTF8
@@ -68,8 +68,9 @@ func yamlError(err error, text []byte) error {
 	return errors.New("not valid YAML: " + cause)
 }
 
-// DecodeJSONDocument decodes one document that begins on the given line. A field tagged `required:"true"` must be present. An unknown
-// field is only a warning, because Kafka's tools ignore it and other programs add their own.
+// DecodeJSONDocument decodes one document that begins on the given line. A field tagged
+// `required:"true"` must be present. An unknown field is only a warning, because Kafka's tools
+// ignore it and other programs add their own.
 func DecodeJSONDocument[T any](text []byte, line int, v *T, warn WarnFunc) error {
 	if !utf8.Valid(text) {
 		return ErrNotUTF8

@@ -10,7 +10,8 @@ import (
 	"slices"
 )
 
-// JSONObjectReader reads a stream of JSON objects: one on each line, indented over several lines, or inside arrays.
+// JSONObjectReader reads a stream of JSON objects: one on each line, indented over several lines,
+// or inside arrays.
 type JSONObjectReader struct {
 	in      *countingReader
 	decoder *jsontext.Decoder
@@ -95,9 +96,9 @@ func jsonError(err error) error {
 	return fmt.Errorf("not valid JSON: %w", err)
 }
 
-// VisitJSONFields calls visit for each field of one JSON object, with its name in lower case, until visit
-// fails. The values share the object's memory. A repeated name is an error, and a syntax error
-// takes precedence over the error of visit. It is meant for objects with few fields.
+// VisitJSONFields calls visit for each field of one JSON object, with its name in lower case, until
+// visit fails. The values share the object's memory. A repeated name is an error, and a syntax
+// error takes precedence over the error of visit. It is meant for objects with few fields.
 func VisitJSONFields(object []byte, visit func(name string, value json.RawMessage) error) (err error) {
 	p := NewJSONParser(object)
 	defer p.Close()

@@ -21,11 +21,11 @@ var (
 // NewJSONDecoder returns a decoder for a stream of JSON values. It accepts what encoding/json does.
 func NewJSONDecoder(r io.Reader) *jsontext.Decoder { return jsontext.NewDecoder(r, lenient...) }
 
-// JSONParser validates a JSON text and splits it into values in one pass. The values share the text's
-// memory.
+// JSONParser validates a JSON text and splits it into values in one pass. The values share the
+// text's memory.
 //
-// After an error, every value reads as null and every object or array ends. Check ExpectEnd or Failed
-// before you act on the values.
+// After an error, every value reads as null and every object or array ends. Check ExpectEnd or
+// Failed before you act on the values.
 type JSONParser struct {
 	decoder jsontext.Decoder
 	in      bytes.Buffer // jsontext reads a bytes.Buffer in place
@@ -46,7 +46,8 @@ func NewJSONParser(text []byte) *JSONParser {
 	return newParser(text, strict, false)
 }
 
-// NewLenientJSONParser is NewJSONParser, but accepts invalid UTF-8 in strings, as encoding/json does.
+// NewLenientJSONParser is NewJSONParser, but accepts invalid UTF-8 in strings, as encoding/json
+// does.
 func NewLenientJSONParser(text []byte) *JSONParser { return newParser(text, lenient, false) }
 
 func newParser(text []byte, options []jsontext.Options, checkUTF8 bool) *JSONParser {
@@ -69,8 +70,8 @@ func (p *JSONParser) Failed() bool { return p.failed }
 // ConsumedText returns the text up to the end of the last value or token that was read.
 func (p *JSONParser) ConsumedText() []byte { return p.text[:p.decoder.InputOffset()] }
 
-// ExpectEnd returns an error unless the text is exactly one JSON value. The error is ErrNotUTF8 or a
-// *json.SyntaxError.
+// ExpectEnd returns an error unless the text is exactly one JSON value. The error is ErrNotUTF8 or
+// a *json.SyntaxError.
 func (p *JSONParser) ExpectEnd() error {
 	if p.decoder.InputOffset() == 0 {
 		p.ReadValue()
@@ -139,7 +140,8 @@ func (p *JSONParser) Items() iter.Seq[[]byte] {
 	}
 }
 
-// ReadCompactValue reads the next value. It also returns the value without whitespace between its tokens.
+// ReadCompactValue reads the next value. It also returns the value without whitespace between its
+// tokens.
 func (p *JSONParser) ReadCompactValue() (value, compact []byte) {
 	outside := p.decoder.StackDepth()
 	if !p.open() {
@@ -177,8 +179,8 @@ func UnquoteJSON(quoted []byte) []byte {
 // LowerJSONFieldName returns a quoted name from Items in lower case.
 func LowerJSONFieldName(quoted []byte) string { return strings.ToLower(string(UnquoteJSON(quoted))) }
 
-// ExceedsJSONDepth reports whether a JSON text nests more than limit objects and arrays before its first
-// syntax error, if it has one.
+// ExceedsJSONDepth reports whether a JSON text nests more than limit objects and arrays before its
+// first syntax error, if it has one.
 func ExceedsJSONDepth(text []byte, limit int) bool {
 	if bytes.Count(text, []byte("{"))+bytes.Count(text, []byte("[")) <= limit {
 		return false

@@ -29,7 +29,8 @@ type TableLayout struct {
 	HeaderlessMinCells int
 }
 
-// TableReader reads rows separated by commas, semicolons, tabs or bars. It skips a title above the headings, and empty rows.
+// TableReader reads rows separated by commas, semicolons, tabs or bars. It skips a title above the
+// headings, and empty rows.
 type TableReader struct {
 	Headings []string // as written, trimmed; nil if the table has none
 	Columns  []string // the canonical name of each heading, or ""
@@ -47,8 +48,8 @@ type Row struct {
 	Cells []string
 }
 
-// NewTableReader reads the input up to and including the header row. It returns io.EOF if the input is
-// empty.
+// NewTableReader reads the input up to and including the header row. It returns io.EOF if the input
+// is empty.
 func NewTableReader(r io.Reader, layout TableLayout, warn WarnFunc) (*TableReader, error) {
 	in := bufio.NewReader(r)
 	t := &TableReader{warn: warn}

@@ -44,9 +44,10 @@ func TimeIn(s string, now time.Time, local *time.Location) (time.Time, error) {
 	return dateIn(s, local)
 }
 
-// RejectDateLikeNumber returns an error for a number that could also be a date, such as 20240101000000.
-// Such a number is not parsed as a date either, because scripts write it in their local zone, which
-// it does not specify. The check affects no timestamp in milliseconds between 1977 and 2286.
+// RejectDateLikeNumber returns an error for a number that could also be a date, such
+// as 20240101000000. Such a number is not parsed as a date either, because scripts write it in
+// their local zone, which it does not specify. The check affects no timestamp in milliseconds
+// between 1977 and 2286.
 func RejectDateLikeNumber(digits string) error {
 	const layout = "20060102150405"
 	n := len(digits)

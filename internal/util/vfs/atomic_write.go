@@ -23,8 +23,8 @@ func WriteAtomic(fsys FS, path string, b []byte) error {
 	return fsys.SyncDir(filepath.Dir(path))
 }
 
-// ReplaceWithoutDirSync is like WriteAtomic, for a caller that syncs the directory itself. Until that sync, a
-// crash may restore the old content.
+// ReplaceWithoutDirSync is like WriteAtomic, for a caller that syncs the directory itself. Until
+// that sync, a crash may restore the old content.
 func ReplaceWithoutDirSync(fsys FS, path string, b []byte) error {
 	return replace(fsys, path+".tmp", path, b, 0o644)
 }

@@ -44,8 +44,8 @@ const (
 	OpPreallocate OpKind = "reserve"
 )
 
-// MutatingOpKinds returns the kinds of operations that change the disk. These are the points at which
-// a crash makes a difference.
+// MutatingOpKinds returns the kinds of operations that change the disk. These are the points at
+// which a crash makes a difference.
 func MutatingOpKinds() []OpKind {
 	return []OpKind{OpCreate, OpWrite, OpSync, OpTruncate, OpRename, OpRemove, OpMkdir, OpSyncDir, OpSyncDisk}
 }
@@ -172,7 +172,8 @@ func (f *Faulty) OpCount(kinds ...OpKind) int {
 	return n
 }
 
-// RecordOps sets the kinds that RecordedOps lists, and discards the operations that were recorded so far.
+// RecordOps sets the kinds that RecordedOps lists, and discards the operations that were recorded
+// so far.
 func (f *Faulty) RecordOps(kinds ...OpKind) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

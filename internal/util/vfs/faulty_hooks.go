@@ -22,8 +22,8 @@ func FailSyncs(err error) func(Op) *Fault {
 // errIgnored makes a sync of the whole disk succeed without writing anything.
 var errIgnored = errors.New("simulated fault: the sync is ignored")
 
-// FailAsReadOnly is a hook that simulates a file system which became read-only after an error: every
-// change fails, but syncfs succeeds.
+// FailAsReadOnly is a hook that simulates a file system which became read-only after an error:
+// every change fails, but syncfs succeeds.
 func FailAsReadOnly(op Op) *Fault {
 	switch {
 	case op.Kind == OpSyncDisk:

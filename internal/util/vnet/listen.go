@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// ListenOnHosts listens for TCP connections on addr, and on the same port of each of the extra hosts.
-// The listener's Addr is that of addr. If n is nil, it uses the real network.
+// ListenOnHosts listens for TCP connections on addr, and on the same port of each of the extra
+// hosts. The listener's Addr is that of addr. If n is nil, it uses the real network.
 func ListenOnHosts(n Net, addr string, extraHosts []string) (net.Listener, error) {
 	first, err := OrRealNetwork(n).Listen("tcp", addr)
 	if err != nil || len(extraHosts) == 0 {

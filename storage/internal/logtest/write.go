@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-// WriteSampleBatches gives a log with 4 KiB segments every kind of file: three segments, three epochs and
-// aborted transactions. write appends a batch, which may be a marker.
+// WriteSampleBatches gives a log with 4 KiB segments every kind of file: three segments, three
+// epochs and aborted transactions. write appends a batch, which may be a marker.
 func WriteSampleBatches(t testing.TB, write func(b batch.Batch, epoch int32) error) {
 	t.Helper()
 	for i := range 24 {

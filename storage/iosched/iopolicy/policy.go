@@ -123,8 +123,9 @@ func (d *Disk) SyncsSaturateDisk(now time.Time) bool {
 // Contended reports whether a read could delay more urgent I/O. If not, the read needs no grant.
 func (d *Disk) Contended(now time.Time) bool { return !d.quiet(now) || d.SyncsSaturateDisk(now) }
 
-// TryGrant tries to grant r, which must be the oldest request of its class. If ok is false, the caller
-// must try again after ReleaseGrant or EndClientIO, and also after the delay retry unless that is 0.
+// TryGrant tries to grant r, which must be the oldest request of its class. If ok is false, the
+// caller must try again after ReleaseGrant or EndClientIO, and also after the delay retry unless
+// that is 0.
 func (d *Disk) TryGrant(r Request, now time.Time) (t Grant, retry time.Duration, ok bool) {
 	t, ok = d.fit(r, now)
 	if !ok {

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// MinStepBytes and MaxStepBytes bound the bytes of one step. Steps are multiples of MinStepBytes.
+	// MinStepBytes and MaxStepBytes bound the bytes of one step. Steps are multiples of
+	// MinStepBytes.
 	MinStepBytes = 128 << 10
 	MaxStepBytes = 8 << 20
 
@@ -28,7 +29,8 @@ const (
 //
 // A fixed target would starve syncs on a high-latency disk, or on one that another program keeps
 // busy, because every step is slow there, however small. The target therefore includes twice the
-// disk's latency. That latency is measured by a probe: a step of MinStepBytes bytes that runs alone.
+// disk's latency. That latency is measured by a probe: a step of MinStepBytes bytes that runs
+// alone.
 type window struct {
 	bytes, maxBytes int64
 	probes          [4]time.Duration // the newest first

@@ -106,8 +106,8 @@ type SectorLossOptions struct {
 	Tear []Extent
 }
 
-// TornSectors counts the volatile sectors with data in SectorLossOptions.Tear that survived and that were
-// lost.
+// TornSectors counts the volatile sectors with data in SectorLossOptions.Tear that survived and
+// that were lost.
 type TornSectors struct{ Kept, Lost int }
 
 // restore ends a power failure. It undoes all volatile writes, and repeats those that survive.

@@ -49,8 +49,8 @@ func serve(dir string) error {
 	return unix.Unmount(dir, unix.MNT_DETACH)
 }
 
-// SpeedLimits are the limits of a cloud volume. It serves requests in their order of arrival, and has no
-// burst credits. The zero value has no limits.
+// SpeedLimits are the limits of a cloud volume. It serves requests in their order of arrival, and
+// has no burst credits. The zero value has no limits.
 type SpeedLimits struct {
 	Bytes, Requests float64 // per second
 	Latency         time.Duration

@@ -2,8 +2,8 @@ package check
 
 import "time"
 
-// ConsumerSpec describes a consumer application that keeps up with a topic. All its instances appear as
-// one process in the history.
+// ConsumerSpec describes a consumer application that keeps up with a topic. All its instances
+// appear as one process in the history.
 type ConsumerSpec struct {
 	Name    string
 	Process int

@@ -20,7 +20,8 @@ import (
 // Outcome is what a client knows about an operation.
 type Outcome string
 
-// The outcomes. Time-outs, lost connections, NOT_ENOUGH_REPLICAS_AFTER_APPEND and REQUEST_TIMED_OUT are OutcomeUnknown.
+// The outcomes. Time-outs, lost connections, NOT_ENOUGH_REPLICAS_AFTER_APPEND and REQUEST_TIMED_OUT
+// are OutcomeUnknown.
 const (
 	OutcomeOK      Outcome = "ok"
 	OutcomeFailed  Outcome = "fail" // nothing happened, and nothing will

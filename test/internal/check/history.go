@@ -64,7 +64,8 @@ type BoundObservation struct {
 	Complete  time.Duration `json:"complete"`
 }
 
-// LogEntry is one record of a log: what the checkers compare between replicas, and what the final reader found.
+// LogEntry is one record of a log: what the checkers compare between replicas, and what the final
+// reader found.
 type LogEntry struct {
 	Offset int64
 	Value  int64

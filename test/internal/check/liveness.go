@@ -45,9 +45,9 @@ type AvailabilityGap struct {
 // Len returns the duration of the gap.
 func (g AvailabilityGap) Len() time.Duration { return g.To - g.From }
 
-// AvailabilityGaps lists the periods between successful writes, ordered by partition and time. A gap begins
-// with a successful write or with the first attempt after it, whichever is later. The last gap ends
-// with the history.
+// AvailabilityGaps lists the periods between successful writes, ordered by partition and time. A
+// gap begins with a successful write or with the first attempt after it, whichever is later. The
+// last gap ends with the history.
 func AvailabilityGaps(h History) []AvailabilityGap {
 	byPartition := map[Partition][]Write{}
 	for _, w := range h.Writes {

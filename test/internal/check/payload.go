@@ -6,8 +6,8 @@ import (
 	"hash/crc32"
 )
 
-// EncodePayload returns the bytes of a record with that value: the number, padding whose content and
-// length derive from the number, and a checksum. The checksum reveals a mixture of two records.
+// EncodePayload returns the bytes of a record with that value: the number, padding whose content
+// and length derive from the number, and a checksum. The checksum reveals a mixture of two records.
 func EncodePayload(value int64) []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 128), uint64(value))
 	for i := range uint64(value) * 2654435761 >> 7 % 97 {

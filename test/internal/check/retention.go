@@ -55,9 +55,9 @@ func (t *RetentionModel) AddTrim(below int64) {
 	}
 }
 
-// AddReplicaRebuild records that a new replica has fetched the partition. That replica's active segment is
-// as new as the replica, so the records that still wait for compaction get their slack again. The
-// replica also has its own grace period.
+// AddReplicaRebuild records that a new replica has fetched the partition. That replica's active
+// segment is as new as the replica, so the records that still wait for compaction get their slack
+// again. The replica also has its own grace period.
 func (t *RetentionModel) AddReplicaRebuild(now time.Time) {
 	for _, x := range t.records {
 		if t.Compacted && x.deleteBy.After(now) {

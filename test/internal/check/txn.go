@@ -10,9 +10,9 @@ import (
 // offsets of a partition are its version order, so no order has to be inferred. It requires
 // History.Final, read with read_committed.
 //
-// AnomalyWriteCycle and AnomalyMixedCycle are legal in Kafka's model, in which the transactions of several
-// producers interleave in a partition, so IllegalAnomalies omits them. AnomalyRealTimeViolation, a write cycle that
-// includes a real-time edge, is never legal.
+// AnomalyWriteCycle and AnomalyMixedCycle are legal in Kafka's model, in which the transactions of
+// several producers interleave in a partition, so IllegalAnomalies omits them.
+// AnomalyRealTimeViolation, a write cycle that includes a real-time edge, is never legal.
 func Transactions(h History) []Anomaly {
 	g := newTxnGraph(h)
 	var r report

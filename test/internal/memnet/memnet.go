@@ -54,8 +54,8 @@ func (n *Network) SetExtraDelay(from, to string, d time.Duration) {
 	n.extraDelay[[2]netip.Addr{netip.MustParseAddr(from), netip.MustParseAddr(to)}] = d
 }
 
-// SetLinkDown cuts or restores the link between two machines. While it is cut, stream data is held back
-// and datagrams are lost.
+// SetLinkDown cuts or restores the link between two machines. While it is cut, stream data is held
+// back and datagrams are lost.
 func (n *Network) SetLinkDown(a, b string, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -15,8 +15,8 @@ type Fault string
 const (
 	FaultDropAll  Fault = "drop"
 	FaultWrongMTU Fault = "ip length > 1400 drop"
-	// FaultDropOutgoing drops the TCP connections that the sender has opened, which it recognizes by
-	// their ephemeral ports.
+	// FaultDropOutgoing drops the TCP connections that the sender has opened, which it recognizes
+	// by their ephemeral ports.
 	FaultDropOutgoing Fault = "tcp sport >= 32768 drop"
 )
 
@@ -93,8 +93,8 @@ func IsolateFromClients(t testing.TB, hosts ...int) {
 	runInHub(t, "nft", rules)
 }
 
-// Heal removes the faults on the packets that these hosts send, and undoes IsolateFromClients for them.
-// Without hosts, it removes all faults.
+// Heal removes the faults on the packets that these hosts send, and undoes IsolateFromClients for
+// them. Without hosts, it removes all faults.
 func Heal(t testing.TB, hosts ...int) {
 	t.Helper()
 	rules := ""

@@ -49,9 +49,9 @@ func Main(m *testing.M, hosts int) int {
 	return 0
 }
 
-// CreateHubNamespace creates a hub until the test ends, for a test binary whose other tests need the machine's
-// own network and mounts. The test stays outside the hub, and its clients connect with Dial from
-// host 0.
+// CreateHubNamespace creates a hub until the test ends, for a test binary whose other tests need
+// the machine's own network and mounts. The test stays outside the hub, and its clients connect
+// with Dial from host 0.
 func CreateHubNamespace(t testing.TB) {
 	t.Helper()
 	if hub != "" {

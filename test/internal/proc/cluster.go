@@ -62,8 +62,8 @@ func (c *Cluster) BootstrapServers() []string {
 	return addrs
 }
 
-// AddBroker creates one more broker, which joins the existing ones when it is started. With id 0, the
-// cluster assigns the id.
+// AddBroker creates one more broker, which joins the existing ones when it is started. With id 0,
+// the cluster assigns the id.
 func (c *Cluster) AddBroker(id int, settings ...string) *Broker {
 	c.t.Helper()
 	b := New(c.t, Options{Clustered: true, Settings: settings})

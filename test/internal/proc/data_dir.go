@@ -18,8 +18,8 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// SnapshotDataDir copies the data directory as it is at one moment, and returns the path of the copy. A
-// running broker is paused meanwhile.
+// SnapshotDataDir copies the data directory as it is at one moment, and returns the path of the
+// copy. A running broker is paused meanwhile.
 func (b *Broker) SnapshotDataDir() string {
 	b.t.Helper()
 	if b.Running() {
@@ -35,7 +35,8 @@ func (b *Broker) SnapshotDataDir() string {
 	return snapshot
 }
 
-// RestoreDataDir replaces one directory of a stopped broker's data with that of a snapshot; "." is all.
+// RestoreDataDir replaces one directory of a stopped broker's data with that of a snapshot; "." is
+// all.
 func (b *Broker) RestoreDataDir(snapshot, dir string) {
 	b.t.Helper()
 	b.replace(filepath.Join(b.Data, dir), filepath.Join(snapshot, dir))
@@ -89,9 +90,9 @@ func (b *Broker) DetectedMetadataRollback() bool {
 
 var lastEntry = regexp.MustCompile(`entry\s+(\d+)`)
 
-// RecoverMetadata follows the manual's recovery procedure for a stopped cluster. It recovers the candidate
-// with the highest entry number, and returns it. Every other broker loses its metadata and keeps
-// its logs.
+// RecoverMetadata follows the manual's recovery procedure for a stopped cluster. It recovers the
+// candidate with the highest entry number, and returns it. Every other broker loses its metadata
+// and keeps its logs.
 func (c *Cluster) RecoverMetadata(candidates ...*Broker) (survivor *Broker) {
 	c.t.Helper()
 	highest := -1
@@ -118,7 +119,8 @@ func (c *Cluster) RecoverMetadata(candidates ...*Broker) (survivor *Broker) {
 	return survivor
 }
 
-// EndRetentionGracePeriod applies backdate.SegmentsPastGracePeriod to the broker's data directory, or to its log.dirs.
+// EndRetentionGracePeriod applies backdate.SegmentsPastGracePeriod to the broker's data directory,
+// or to its log.dirs.
 func (b *Broker) EndRetentionGracePeriod() (err error) {
 	dirs := b.Data
 	for _, s := range b.o.Settings {
@@ -142,8 +144,8 @@ func (c *Cluster) EndRetentionGracePeriod() {
 	}
 }
 
-// AwaitJournalInUse calls write, which produces a record to this broker, until the journal of its log
-// directory is in use. A broker prepares the journal only after the first record.
+// AwaitJournalInUse calls write, which produces a record to this broker, until the journal of its
+// log directory is in use. A broker prepares the journal only after the first record.
 func (b *Broker) AwaitJournalInUse(write func()) {
 	b.Await("use its journal", func() bool {
 		write()

@@ -65,8 +65,8 @@ func newRelease(version, commit string, level int) release {
 	})}
 }
 
-// ReleaseBinary returns the path of the kctl of a released version, such as "0.6.0". scripts/released.sh
-// builds the binary, which takes minutes, so the test is a slow one.
+// ReleaseBinary returns the path of the kctl of a released version, such as "0.6.0".
+// scripts/released.sh builds the binary, which takes minutes, so the test is a slow one.
 //
 // With NEWEST_RELEASE_ONLY=1, a test that asks for any release but the previous one is skipped. It
 // runs in `make test-releases`, which selects tests by name.

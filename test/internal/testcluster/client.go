@@ -16,7 +16,8 @@ import (
 // RequestTimeout bounds each request. It is generous, for overloaded machines.
 const RequestTimeout = time.Minute
 
-// ReconnectClients replaces Client and Admin with new clients. The old ones stay open until the test ends.
+// ReconnectClients replaces Client and Admin with new clients. The old ones stay open until the
+// test ends.
 func (c *Cluster) ReconnectClients() {
 	c.T.Helper()
 	c.Client = c.NewClient()
@@ -113,9 +114,9 @@ func (c *Cluster) Metric(broker int, name, label string) (sum float64) {
 	return sum
 }
 
-// AwaitLatestMetadata waits until every running broker has applied the newest metadata image that any of
-// them has. A broker acknowledges a change of a topic or a setting only after it has applied the
-// change itself, so a single broker needs no wait.
+// AwaitLatestMetadata waits until every running broker has applied the newest metadata image that
+// any of them has. A broker acknowledges a change of a topic or a setting only after it has applied
+// the change itself, so a single broker needs no wait.
 func (c *Cluster) AwaitLatestMetadata() {
 	c.T.Helper()
 	if len(c.Brokers) == 1 {

@@ -41,8 +41,8 @@ func ParseSettings(pairs ...string) map[string]string {
 	return values
 }
 
-// WithLoopbackPort serves clients on a real port, which kctl, a mirror and external programs need. A real
-// socket stops the virtual clock.
+// WithLoopbackPort serves clients on a real port, which kctl, a mirror and external programs need.
+// A real socket stops the virtual clock.
 func WithLoopbackPort(b *Broker) { b.Addr = testkit.ReserveAddr(b.world.t, "127.0.0.1") }
 
 // Lightweight is for tests of features rather than of faults. It keeps the metadata log in memory

@@ -21,9 +21,9 @@ import (
 	"github.com/karstlog/karst/internal/util/timeutil"
 )
 
-// RunOnVirtualClock runs a test on the virtual clock of testing/synctest, which advances whenever all
-// goroutines wait. So waiting costs nothing, and a busy machine makes no timeout expire. The test
-// must open no real socket, and no other test of the process may run at the same time.
+// RunOnVirtualClock runs a test on the virtual clock of testing/synctest, which advances whenever
+// all goroutines wait. So waiting costs nothing, and a busy machine makes no timeout expire. The
+// test must open no real socket, and no other test of the process may run at the same time.
 func RunOnVirtualClock(t *testing.T, test func(*testing.T)) {
 	if err := letClockPassMutexes(); err != nil {
 		t.Fatal(err)

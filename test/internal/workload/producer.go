@@ -82,8 +82,9 @@ func (p *Producer) recordTxn() {
 	}
 }
 
-// StartProducer starts a producer that writes to the partitions of a topic in turn, until the load stops.
-// interval is the time between two records. With 0, only the client's buffer limits the rate.
+// StartProducer starts a producer that writes to the partitions of a topic in turn, until the load
+// stops. interval is the time between two records. With 0, only the client's buffer limits the
+// rate.
 func (l *Load) StartProducer(topic string, partitions int32, interval time.Duration, options ...kgo.Opt) {
 	test := l.T.Context()
 	p := l.NewProducer(test, l.NewProcessID(), options...)

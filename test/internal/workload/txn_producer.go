@@ -33,8 +33,8 @@ type TxnProducer struct {
 	committed []int
 }
 
-// RunOneTxn runs one transaction, and reports whether it is committed. The records in more are treated
-// like those from ExtraRecords.
+// RunOneTxn runs one transaction, and reports whether it is committed. The records in more are
+// treated like those from ExtraRecords.
 func (x *TxnProducer) RunOneTxn(more ...*kgo.Record) (committed bool, err error) {
 	x.turn.Lock()
 	defer x.turn.Unlock()

@@ -32,7 +32,8 @@ func (logs PartitionLogs) Add(t testing.TB, records ...*kgo.Record) {
 	}
 }
 
-// ReadTopics reads topics to their ends with a new client, which waits until no transaction is open.
+// ReadTopics reads topics to their ends with a new client, which waits until no transaction is
+// open.
 func (l *Load) ReadTopics(topics ...string) PartitionLogs {
 	l.T.Helper()
 	cl := l.Client(kgo.ConsumeTopics(topics...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),

@@ -1,8 +1,8 @@
 // Package workload produces records to the brokers of a test, records the outcome of each write,
 // and passes that history to package check. Every record has a unique number as its value.
 //
-// Load.StartProducer writes without waiting for responses, a TxnProducer writes whole transactions, and a
-// Producer performs single operations. Load.Verify reads the topics back and checks them.
+// Load.StartProducer writes without waiting for responses, a TxnProducer writes whole transactions,
+// and a Producer performs single operations. Load.Verify reads the topics back and checks them.
 package workload
 
 import (

@@ -1,8 +1,8 @@
 // Package admin connects kctl's commands to a cluster.
 //
 // [LoadProperties] merges the client properties from the profile, the client file, the environment
-// and the command line. [ChooseTargetCluster] selects the bootstrap addresses. [Connect] and [Open] then
-// set up TLS and SASL and return a [Client], which embeds the ops.Client that implements the
+// and the command line. [ChooseTargetCluster] selects the bootstrap addresses. [Connect] and [Open]
+// then set up TLS and SASL and return a [Client], which embeds the ops.Client that implements the
 // operations. A project's .kctl.yaml may use only the secrets in its own directory; see
 // [UntrustedProfileFile].
 //
@@ -103,8 +103,8 @@ func WithoutBrokers(o *connectOptions) { o.noPing, o.noBrokers = true, true }
 // the cluster has no controller. It is for commands that report these problems in their own result.
 func WithoutClusterWarnings(o *connectOptions) { o.noClusterWarnings = true }
 
-// WithProfileNotice is the Option for commands that write records or offsets. At a terminal they first
-// print which profile they use, as all mutating commands do.
+// WithProfileNotice is the Option for commands that write records or offsets. At a terminal they
+// first print which profile they use, as all mutating commands do.
 func WithProfileNotice(o *connectOptions) { o.writes = true }
 
 // Connect opens a client from the command's connection flags and checks that a broker responds.

@@ -42,7 +42,8 @@ var propertyAliases = map[string]string{
 	"sasl.oauthbearer.client.credentials.client.secret": "sasl.oauthbearer.client.secret",
 }
 
-// CanonicalPropertyName returns the name under which kctl reads a property. kcat allows the prefix "topic.".
+// CanonicalPropertyName returns the name under which kctl reads a property. kcat allows the prefix
+// "topic.".
 func CanonicalPropertyName(written string) string {
 	if rest, ok := strings.CutPrefix(written, "topic."); ok && isKnownProperty(CanonicalPropertyName(rest)) {
 		return CanonicalPropertyName(rest)
@@ -77,9 +78,9 @@ func clientFileName(s *ui.Session, c *cli.Context) string {
 	return cmp.Or(c.String("command-config"), s.Getenv("KCTL_COMMAND_CONFIG"))
 }
 
-// ReadClientConfigFile returns the properties in a client's configuration file, with aliases replaced by
-// the names that CanonicalPropertyName gives. An empty file name gives no properties. The file is read only
-// once, since it may be a pipe.
+// ReadClientConfigFile returns the properties in a client's configuration file, with aliases
+// replaced by the names that CanonicalPropertyName gives. An empty file name gives no properties.
+// The file is read only once, since it may be a pipe.
 func ReadClientConfigFile(s *ui.Session, file string) (map[string]string, error) {
 	if file != "" && s.ClientFile == nil {
 		text, err := s.ReadText(file)
@@ -117,8 +118,8 @@ func ParseClientConfig(text string) ([]properties.Property, error) {
 	return lines, nil
 }
 
-// ResolveClientConfig returns the properties in a file's lines, keyed by CanonicalPropertyName, with
-// references to config providers resolved. It warns of unknown properties.
+// ResolveClientConfig returns the properties in a file's lines, keyed by CanonicalPropertyName,
+// with references to config providers resolved. It warns of unknown properties.
 func ResolveClientConfig(s *ui.Session, file string, lines []properties.Property) (map[string]string, error) {
 	values, ownName := map[string]string{}, map[string]bool{}
 	for _, l := range properties.MaskPossibleSecrets(lines, func(name string) bool {

@@ -69,8 +69,8 @@ func (p *Properties) iam(auth clientauth.Settings) (sasl.Mechanism, error) {
 	return keys, nil
 }
 
-// CheckAWSKeysAllowed is CheckSecretAllowed for IAM authentication, for which kctl may have to use this machine's
-// AWS credentials.
+// CheckAWSKeysAllowed is CheckSecretAllowed for IAM authentication, for which kctl may have to use
+// this machine's AWS credentials.
 func (f UntrustedProfileFile) CheckAWSKeysAllowed(auth clientauth.Settings) error {
 	if !auth.UsesProcessAWSCredentials() {
 		return nil

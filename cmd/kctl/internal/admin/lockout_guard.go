@@ -34,9 +34,9 @@ func (l *Client) RunAccessChange(c *cli.Context, ch ops.Change, change ops.Acces
 	return l.Run(c, ch)
 }
 
-// ConfiguredSASLUser returns the SASL user of the client's own settings. It is for brokers without an
-// authorizer, which do not report who the caller is. It returns nil for a delegation token, whose
-// owner is unknown.
+// ConfiguredSASLUser returns the SASL user of the client's own settings. It is for brokers without
+// an authorizer, which do not report who the caller is. It returns nil for a delegation token,
+// whose owner is unknown.
 func (l *Client) ConfiguredSASLUser() *kctlmsg.Caller {
 	settings, err := l.Props.ResolveSecuritySettings()
 	if err != nil || strings.EqualFold(settings[clientauth.SettingDelegationTokenAuth], "true") {

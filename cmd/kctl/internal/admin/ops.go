@@ -38,8 +38,8 @@ func (l *Client) MatchingTopics(ctx context.Context, names []string, regex strin
 	return slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return !re.MatchString(*t.Topic) }), err
 }
 
-// CollectClusterStatus collects the cluster's status from its brokers. On failure, the error includes an
-// exit status and advice.
+// CollectClusterStatus collects the cluster's status from its brokers. On failure, the error
+// includes an exit status and advice.
 func CollectClusterStatus(ctx context.Context, l *Client) (health.Cluster, error) {
 	sn, err := l.OpsClient().SurveyCluster(ctx)
 	noResponse, ok := errors.AsType[*ops.NoResponseError](err)
@@ -58,7 +58,8 @@ func CollectClusterStatus(ctx context.Context, l *Client) (health.Cluster, error
 	}
 }
 
-// PrintObjectStoreStatus prints a one-line status of tiering and backups, if the cluster has an object store.
+// PrintObjectStoreStatus prints a one-line status of tiering and backups, if the cluster has an
+// object store.
 func (l *Client) PrintObjectStoreStatus(s *health.Snapshot) {
 	if line := s.Archive.Summary(s.Taken); line != "" {
 		l.Session.Info("%s", line)

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/internal/ops"
 )
 
-// ParseConfigResource parses a leading "topic orders", "broker 1" or "broker default", and returns the
-// remaining arguments.
+// ParseConfigResource parses a leading "topic orders", "broker 1" or "broker default", and returns
+// the remaining arguments.
 func ParseConfigResource(args []string) (ops.ConfigResource, []string, error) {
 	if len(args) < 2 {
 		return ops.ConfigResource{}, nil, exit.Usagef("missing resource; expected %s", ConfigResourceUsage)

@@ -153,8 +153,8 @@ func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) 
 	return Profile{}, nil
 }
 
-// WarnIfProfileShadowed warns if an untrusted project file overrides one of the user's own profiles with
-// the given names. An empty name means the current profile.
+// WarnIfProfileShadowed warns if an untrusted project file overrides one of the user's own profiles
+// with the given names. An empty name means the current profile.
 func WarnIfProfileShadowed(s *ui.Session, project string, names ...string) {
 	file, _ := UserProfilesPath(s) // an empty path yields no profiles
 	own, err := ReadProfiles(file)

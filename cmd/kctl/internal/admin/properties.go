@@ -127,9 +127,9 @@ func NewProperties(s *ui.Session, values map[string]string, origins map[string][
 	}
 }
 
-// ResolveSecuritySettings returns the security protocol and the TLS and SASL settings as literal values
-// that a broker can use. It reads the key stores, JAAS text, files and environment variables that
-// the properties refer to. The result has no bootstrap address.
+// ResolveSecuritySettings returns the security protocol and the TLS and SASL settings as literal
+// values that a broker can use. It reads the key stores, JAAS text, files and environment variables
+// that the properties refer to. The result has no bootstrap address.
 func (p *Properties) ResolveSecuritySettings() (clientauth.Settings, error) {
 	plain := clientauth.Settings{clientauth.SettingSecurityProtocol: p.protocol()}
 	withTLS, withSASL, err := plain.UsesTLSAndSASL()

@@ -22,8 +22,8 @@ func ThrottleFlag() cli.Flag {
 	}
 }
 
-// PrintReassignmentPlan writes each broker's load before and after a reassignment plan, and the amount of data
-// to copy, to stderr.
+// PrintReassignmentPlan writes each broker's load before and after a reassignment plan, and the
+// amount of data to copy, to stderr.
 func PrintReassignmentPlan(s *ui.Session, p kctlmsg.RebalancePlan, rate partitionops.EffectiveThrottle) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)

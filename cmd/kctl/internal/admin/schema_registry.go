@@ -19,7 +19,8 @@ func SchemaRegistryFlag() cli.Flag {
 	}
 }
 
-// SchemaRegistryClient returns a client of the schema registry that the command names. It sends no request.
+// SchemaRegistryClient returns a client of the schema registry that the command names. It sends no
+// request.
 func (l *Client) SchemaRegistryClient(c *cli.Context) (*schemaops.Client, error) {
 	address := c.String("registry")
 	if !c.IsSet("registry") {

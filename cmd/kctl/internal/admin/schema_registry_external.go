@@ -47,9 +47,9 @@ func registryProperty(written string) (name string, known bool) {
 		slices.Contains([]string{registryURL, basicUserInfo, basicSource, bearerToken, bearerSource}, name)
 }
 
-// ExternalSchemaRegistry returns the address and credentials of an external schema registry. In order of
-// increasing precedence, they come from a client file, from KEY=VALUE pairs and from a URL.
-// Profiles are not used, so the credentials for the brokers never reach that registry.
+// ExternalSchemaRegistry returns the address and credentials of an external schema registry. In
+// order of increasing precedence, they come from a client file, from KEY=VALUE pairs and from a
+// URL. Profiles are not used, so the credentials for the brokers never reach that registry.
 func ExternalSchemaRegistry(s *ui.Session, file string, pairs []string, address string) (from schemaops.SourceRegistry, _ error) {
 	values, err := readRegistryFile(s, file)
 	if err != nil {

@@ -27,9 +27,9 @@ func (t TargetCluster) String() string {
 	return fmt.Sprintf("the cluster at %s (%s)", strings.Join(t.Seeds, ","), t.Source)
 }
 
-// ChooseTargetCluster selects the cluster from the flags, environment variables, client properties and
-// profile. It warns if the environment overrides the selected profile, because that is not visible
-// on the command line.
+// ChooseTargetCluster selects the cluster from the flags, environment variables, client properties
+// and profile. It warns if the environment overrides the selected profile, because that is not
+// visible on the command line.
 func ChooseTargetCluster(s *ui.Session, c *cli.Context, p *Properties) (TargetCluster, error) {
 	type source struct {
 		name, seeds string

@@ -15,18 +15,19 @@ import (
 	"github.com/karstlog/karst/internal/util/humanize"
 )
 
-// UntrustedProfileFile is the path of a .kctl.yaml that kctl has discovered, and that the user has not
-// declared trusted. It is empty if no such file affects the connection.
+// UntrustedProfileFile is the path of a .kctl.yaml that kctl has discovered, and that the user has
+// not declared trusted. It is empty if no such file affects the connection.
 //
 // The file may have come with a cloned repository. It can choose the address, turn TLS off, and
 // specify any file or variable as the password. A connection that it configures may therefore use
-// only the secrets in the file's own directory. Every authentication method calls CheckSecretAllowed when
-// it reads a secret, so a secret that is set but not used causes no error. Trust stores and the
-// passwords of key and trust stores need no check, because they are never sent to a peer.
+// only the secrets in the file's own directory. Every authentication method calls
+// CheckSecretAllowed when it reads a secret, so a secret that is set but not used causes no error.
+// Trust stores and the passwords of key and trust stores need no check, because they are never sent
+// to a peer.
 type UntrustedProfileFile string
 
-// CheckSecretAllowed returns an error unless a connection that f configures may use a secret with these
-// origins.
+// CheckSecretAllowed returns an error unless a connection that f configures may use a secret with
+// these origins.
 func (f UntrustedProfileFile) CheckSecretAllowed(secret string, origins ...ui.ValueOrigin) error {
 	for _, o := range origins {
 		if f != "" && (!o.IsFile || !f.contains(o.Name)) {
@@ -72,8 +73,8 @@ func isTrusted(s *ui.Session, file string) bool {
 		})
 }
 
-// UntrustedProfileFileInUse returns the untrusted file that configures a command's connection, if any. It
-// does not connect.
+// UntrustedProfileFileInUse returns the untrusted file that configures a command's connection, if
+// any. It does not connect.
 func UntrustedProfileFileInUse(s *ui.Session, c *cli.Context) (UntrustedProfileFile, error) {
 	p, err := LoadProperties(s, c)
 	if err != nil {
@@ -106,8 +107,8 @@ func (p *Properties) literal(name string) (string, error) {
 	return p.Values[name], nil
 }
 
-// checkSecret is CheckSecretAllowed for a property. It allows the properties that only serve to verify the
-// broker or to open a key store.
+// checkSecret is CheckSecretAllowed for a property. It allows the properties that only serve to
+// verify the broker or to open a key store.
 func (p *Properties) checkSecret(name string, origins ...ui.ValueOrigin) error {
 	if slices.Contains(trustProperties, name) || strings.HasPrefix(name, "ssl.") && strings.HasSuffix(name, ".password") {
 		return nil

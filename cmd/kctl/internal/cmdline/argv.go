@@ -3,9 +3,9 @@
 //
 // Commands and flags are declared with package cli, but this package does the parsing. [Parse]
 // turns the arguments into an [Invocation], [Invocation.Validate] rejects input that would be
-// ignored or misread, and [Run] calls the command's action. Each command declares a [CommandKind], which
-// determines whether it has --dry-run and --yes; [RunChange] implements those flags. Errors for
-// unknown commands and flags suggest kctl's equivalent of the syntax of rpk, kcat and Kafka's
+// ignored or misread, and [Run] calls the command's action. Each command declares a [CommandKind],
+// which determines whether it has --dry-run and --yes; [RunChange] implements those flags. Errors
+// for unknown commands and flags suggest kctl's equivalent of the syntax of rpk, kcat and Kafka's
 // tools.
 package cmdline
 

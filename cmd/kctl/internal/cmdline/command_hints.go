@@ -9,9 +9,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// CommandSuggestions maps words that people wrongly try as commands to the commands that they probably mean. A
-// word that is a subcommand elsewhere in the tree needs an entry only if another command should be
-// suggested first. A key of two words takes precedence over its first word.
+// CommandSuggestions maps words that people wrongly try as commands to the commands that they
+// probably mean. A word that is a subcommand elsewhere in the tree needs an entry only if another
+// command should be suggested first. A key of two words takes precedence over its first word.
 var CommandSuggestions = map[string][]string{
 	"status": {"cluster status"}, "health": {"cluster health", "doctor"}, "members": {"cluster members", "group members"},
 	"lag": {"group list --sort lag", "group describe GROUP"}, "consumer": {"group list", "consume TOPIC"},

@@ -22,8 +22,8 @@ const (
 	KindReadOnly CommandKind = "reports"
 	// KindMutating is the kind of a command that makes its change without asking for confirmation.
 	KindMutating CommandKind = "changes"
-	// KindDestructive is the kind of a command that asks for confirmation before it destroys something,
-	// unless --yes is given.
+	// KindDestructive is the kind of a command that asks for confirmation before it destroys
+	// something, unless --yes is given.
 	KindDestructive CommandKind = "asks"
 	// KindDryRunByDefault is the kind of a command that is a dry run unless --yes is given.
 	KindDryRunByDefault CommandKind = "plans"

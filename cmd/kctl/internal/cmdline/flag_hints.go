@@ -12,17 +12,18 @@ import (
 	"github.com/karstlog/karst/internal/util/spelling"
 )
 
-// RedundantFlagHintPrefix begins the hint for a flag that requests what the command does by default.
+// RedundantFlagHintPrefix begins the hint for a flag that requests what the command does by
+// default.
 const RedundantFlagHintPrefix = "omit it, because "
 
 const shownByDefault = RedundantFlagHintPrefix + "the output includes this by default"
 
-// ForeignFlagHints lists flags of rpk, kcat and Kafka's tools, and what to use instead in kctl. The first
-// row that applies is used.
+// ForeignFlagHints lists flags of rpk, kcat and Kafka's tools, and what to use instead in kctl. The
+// first row that applies is used.
 //
 // Foreign is a space-separated list of the other tools' flag names. Suggestion is a flag, another
-// command, or RedundantFlagHintPrefix followed by the reason. A row applies to the command in Command or, if
-// that is empty, to every command that has the suggested flag.
+// command, or RedundantFlagHintPrefix followed by the reason. A row applies to the command in
+// Command or, if that is empty, to every command that has the suggested flag.
 var ForeignFlagHints = []struct{ Command, Foreign, Suggestion string }{
 	{"topic list", "i", "--internal"},
 	{"topic list", "d detailed", "partition list"},
@@ -113,9 +114,9 @@ var ForeignFlagHints = []struct{ Command, Foreign, Suggestion string }{
 	{"", "producer.config consumer.config F", "--command-config"},
 }
 
-// ForeignFlagValueHints lists values that rpk and kcat accept for a flag whose name kctl also has, and what to
-// use instead. Command and Suggestion are as in ForeignFlagHints. The errors never repeat the value, which
-// may be a password.
+// ForeignFlagValueHints lists values that rpk and kcat accept for a flag whose name kctl also has,
+// and what to use instead. Command and Suggestion are as in ForeignFlagHints. The errors never
+// repeat the value, which may be a password.
 var ForeignFlagValueHints = []struct {
 	Command, Flag       string
 	Foreign             func() *regexp.Regexp

@@ -18,9 +18,9 @@ const (
 	DetailsHeading  = "Details:"
 )
 
-// BuildDescription builds a command's Description from a text and examples, each of which is one command
-// line. Tests parse the examples. The help prints the first paragraph of text before the flags, and
-// the other paragraphs after the examples.
+// BuildDescription builds a command's Description from a text and examples, each of which is one
+// command line. Tests parse the examples. The help prints the first paragraph of text before the
+// flags, and the other paragraphs after the examples.
 func BuildDescription(text string, examples ...string) string {
 	var b strings.Builder
 	if text != "" {
@@ -33,8 +33,8 @@ func BuildDescription(text string, examples ...string) string {
 	return b.String()
 }
 
-// PrintHelpIfNeeded prints the help if it was requested or the subcommand is missing. done means that no command
-// remains to run.
+// PrintHelpIfNeeded prints the help if it was requested or the subcommand is missing. done means
+// that no command remains to run.
 func PrintHelpIfNeeded(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err error) {
 	leaf := inv.LeafCommand()
 	switch {
@@ -51,7 +51,8 @@ func PrintHelpIfNeeded(s *ui.Session, tree []*cli.Command, inv Invocation) (done
 	return false, nil
 }
 
-// WithHelpCategory lists commands under a heading in the help. The help omits commands without a heading.
+// WithHelpCategory lists commands under a heading in the help. The help omits commands without a
+// heading.
 func WithHelpCategory(heading string, commands ...*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		c.Category = heading

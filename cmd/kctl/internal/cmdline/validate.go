@@ -29,7 +29,8 @@ func findCommand(level []*cli.Command, word string) *cli.Command {
 	return nil
 }
 
-// ExpandCommandShorthands rewrites `--version`, `explain 19` and `explain retention.ms` to the commands they stand for.
+// ExpandCommandShorthands rewrites `--version`, `explain 19` and `explain retention.ms` to the
+// commands they stand for.
 func ExpandCommandShorthands(argv []string) []string {
 	if len(argv) == 1 && slices.Contains([]string{"--version", "-version", "-v", "-V"}, argv[0]) {
 		return []string{"version"}

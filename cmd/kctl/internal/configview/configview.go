@@ -79,7 +79,8 @@ func AlterationColumns() []output.Column[ops.ConfigAlteration] {
 	}
 }
 
-// AlterConfigs changes settings of one or more resources, and waits until the brokers show the new values.
+// AlterConfigs changes settings of one or more resources, and waits until the brokers show the new
+// values.
 func AlterConfigs(s *ui.Session, c *cli.Context, changes []ops.ConfigAlteration) ([]ops.ConfigAlteration, error) {
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {

@@ -3,7 +3,8 @@ package doctor
 import "github.com/karstlog/karst/internal/ops/health"
 
 // uncheckableItems lists the production checklist items that doctor cannot verify. Unlike
-// health.FindingIDNotChecked findings, they appear in every run, so they do not affect the exit status.
+// health.FindingIDNotChecked findings, they appear in every run, so they do not affect the exit
+// status.
 func uncheckableItems(x *localEnv) (out []health.Finding) {
 	add := func(item, unseen, fix string) {
 		out = append(out, health.Finding{

@@ -236,7 +236,8 @@ func ChangeStatus(err error, success string) string {
 // make.
 const ChangesPending = 11
 
-// LookupKafkaErrors finds Kafka's errors by name or number. If no words are given, it returns all errors.
+// LookupKafkaErrors finds Kafka's errors by name or number. If no words are given, it returns all
+// errors.
 func LookupKafkaErrors(words []string) []*kerr.Error {
 	var found []*kerr.Error
 	for code := int16(-1); code < MaxKafkaErrorCode; code++ {
@@ -247,8 +248,8 @@ func LookupKafkaErrors(words []string) []*kerr.Error {
 	return found
 }
 
-// MaxKafkaErrorCode is the upper bound for loops over all of Kafka's error codes, which are consecutive
-// numbers.
+// MaxKafkaErrorCode is the upper bound for loops over all of Kafka's error codes, which are
+// consecutive numbers.
 const MaxKafkaErrorCode = 200
 
 func matchesError(words []string, e *kerr.Error) bool {

@@ -39,8 +39,8 @@ type Tracker struct {
 	before map[fileID]bool
 }
 
-// TrackDirs starts tracking dirs, which need not exist yet. It must be called before the command writes
-// to them. It does nothing unless the process runs as root.
+// TrackDirs starts tracking dirs, which need not exist yet. It must be called before the command
+// writes to them. It does nothing unless the process runs as root.
 func (w *Tracker) TrackDirs(dirs ...string) {
 	if os.Geteuid() != 0 {
 		return
@@ -62,8 +62,8 @@ func (w *Tracker) TrackDirs(dirs ...string) {
 	}
 }
 
-// RestoreOwner changes the owner of each file that root has created since TrackDirs to the owner of its
-// directory.
+// RestoreOwner changes the owner of each file that root has created since TrackDirs to the owner of
+// its directory.
 func (w *Tracker) RestoreOwner() error {
 	var errs []error
 	for dir := range w.dirs {

@@ -123,7 +123,8 @@ func CompletionCommand(s *ui.Session) *cli.Command {
 // candidate is one possible completion.
 type candidate struct{ word, meaning string }
 
-// PrintCompletions prints the completions for a shell. A failed lookup yields no candidates and no error.
+// PrintCompletions prints the completions for a shell. A failed lookup yields no candidates and no
+// error.
 func PrintCompletions(ctx context.Context, s *ui.Session, tree []*cli.Command, words []string) error {
 	current := ""
 	if len(words) > 0 {

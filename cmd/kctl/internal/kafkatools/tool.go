@@ -1,10 +1,10 @@
 // Package kafkatools implements Apache Kafka's command-line tools with their flags, output and exit
 // statuses.
 //
-// [FindTool] looks up a [Tool] by name. [Tool.Execute] parses the arguments in the syntax of Kafka's
-// tools, checks the options against the tool's grammar (option_grammars.go), and runs the tool with
-// the same client and operations as kctl's own commands. A differential test compares the results
-// with recordings of the original tools.
+// [FindTool] looks up a [Tool] by name. [Tool.Execute] parses the arguments in the syntax of
+// Kafka's tools, checks the options against the tool's grammar (option_grammars.go), and runs the
+// tool with the same client and operations as kctl's own commands. A differential test compares the
+// results with recordings of the original tools.
 package kafkatools
 
 import (

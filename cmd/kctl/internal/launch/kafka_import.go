@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// PlanKafkaImport plans an import of Kafka's data with these settings, and prints the warnings and a
-// summary. If the import would be rejected, it returns the plan along with the error.
+// PlanKafkaImport plans an import of Kafka's data with these settings, and prints the warnings and
+// a summary. If the import would be rejected, it returns the plan along with the error.
 func PlanKafkaImport(s *ui.Session, loaded *configload.LoadedConfig) (*kafkaimport.Plan, error) {
 	plan, err := importOptions(loaded).PlanImport()
 	if err != nil {

@@ -1,6 +1,6 @@
 // Package launch loads a broker's settings and runs it in this process, for `kctl serve` and for
-// the Kafka-compatible tools. [LoadBrokerConfig] reads the settings. [RunBroker] handles everything that
-// concerns the process: logging, signals, memory limits, dropping root privileges, the startup
+// the Kafka-compatible tools. [LoadBrokerConfig] reads the settings. [RunBroker] handles everything
+// that concerns the process: logging, signals, memory limits, dropping root privileges, the startup
 // banner and systemd notifications.
 package launch
 
@@ -25,8 +25,8 @@ import (
 	"github.com/karstlog/karst/internal/util/vfs"
 )
 
-// LoadBrokerConfig reads a broker's settings. If they have errors, it prints the warnings too, so that
-// the user can correct everything in one pass.
+// LoadBrokerConfig reads a broker's settings. If they have errors, it prints the warnings too, so
+// that the user can correct everything in one pass.
 func LoadBrokerConfig(s *ui.Session, o configload.Options) (*configload.LoadedConfig, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = func(name string) ([]byte, error) { return ui.ReadFile(s.Interrupt, name) }

@@ -97,8 +97,8 @@ func (g UserSettings) SettingsForCreate(s *ui.Session) (map[string]string, error
 	return settings, err
 }
 
-// SettingsForUpdate returns the settings to send in order to update the stored ones. An empty value removes a
-// connection setting.
+// SettingsForUpdate returns the settings to send in order to update the stored ones. An empty value
+// removes a connection setting.
 func (g UserSettings) SettingsForUpdate(s *ui.Session, stored map[string]string) (map[string]string, error) {
 	_, err := mirror.ParseSettings(g.Filters)
 	if err := cmp.Or(mirror.CheckFilterChanges(stored, g.Filters), err); err != nil {

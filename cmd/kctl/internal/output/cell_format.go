@@ -68,8 +68,8 @@ func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 // FormatStaleCount formats a count whose current value is unknown. n is the last known value.
 func FormatStaleCount(n int64) string { return "unknown (was " + humanize.Number(n) + ")" }
 
-// StaleCountColumn returns a column of counts that may be out of date. A table shows such a count as
-// "unknown", with the last known value. Machine-readable output keeps a stale count above 0,
+// StaleCountColumn returns a column of counts that may be out of date. A table shows such a count
+// as "unknown", with the last known value. Machine-readable output keeps a stale count above 0,
 // because scripts look for exactly those, but has null instead of a stale 0, which would wrongly
 // suggest that all is well.
 func StaleCountColumn[T any](key, head, doc string, count func(T) (n int, stale bool)) Column[T] {

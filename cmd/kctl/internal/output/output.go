@@ -1,9 +1,9 @@
 // Package output prints a command's results as a table, JSON, YAML, CSV or through a template.
 //
 // A command describes its rows with a list of [Column] values, and builds its action with
-// [PrintListAction], [PrintObjectAction], [PrintReportAction] or [PrintMessagesAction]. These create a [Printer] for the
-// format that -o selects. The printer sorts the rows, fits tables to the terminal and escapes
-// control characters.
+// [PrintListAction], [PrintObjectAction], [PrintReportAction] or [PrintMessagesAction]. These
+// create a [Printer] for the format that -o selects. The printer sorts the rows, fits tables to the
+// terminal and escapes control characters.
 package output
 
 import (
@@ -105,8 +105,8 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		p.Format, strings.Join(Formats, ", "), exit.DidYouMean(p.Format, Formats))
 }
 
-// PrintListAction returns a command action that prints the rows which find returns. If find also returns
-// an error, the rows are printed first.
+// PrintListAction returns a command action that prints the rows which find returns. If find also
+// returns an error, the rows are printed first.
 func PrintListAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
@@ -129,8 +129,8 @@ func PrintListAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Sessi
 	}
 }
 
-// PrintObjectAction is like PrintListAction for exactly one row, which it prints as a JSON object, or as a
-// table of keys and values.
+// PrintObjectAction is like PrintListAction for exactly one row, which it prints as a JSON object,
+// or as a table of keys and values.
 func PrintObjectAction[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) (T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
@@ -260,8 +260,8 @@ func (o OrderedObject) MarshalJSON() ([]byte, error) {
 	return append(b, '}'), nil
 }
 
-// MarshalJSONUnescaped is json.Marshal without the escapes meant for HTML. It escapes all characters that a
-// terminal acts on or that YAML forbids, where json.Marshal leaves some.
+// MarshalJSONUnescaped is json.Marshal without the escapes meant for HTML. It escapes all
+// characters that a terminal acts on or that YAML forbids, where json.Marshal leaves some.
 func MarshalJSONUnescaped(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)

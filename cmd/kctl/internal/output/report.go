@@ -9,8 +9,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// PrintReportAction returns the action of a command whose result is one object, and which prints custom
-// text instead of a table. If find returns both a result and an error, the result is printed first.
+// PrintReportAction returns the action of a command whose result is one object, and which prints
+// custom text instead of a table. If find returns both a result and an error, the result is printed
+// first.
 func PrintReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *cli.Context) (*T, error),
 	text func(*ui.Session, *Printer, T) error,
 ) cli.ActionFunc {
@@ -41,9 +42,9 @@ func PrintReportAction[T any](s *ui.Session, columns []Column[T], find func(*ui.
 // IsTable reports whether the format is one of the human-readable ones, table or wide.
 func (p *Printer) IsTable() bool { return p.Format == "table" || p.Format == "wide" }
 
-// PrintMessagesAction returns the action of a command that prints plain-text messages about what it does,
-// and has one object as its result. With a format other than table or wide, the messages go to
-// stderr and the object to stdout. KCTL_OUTPUT does not apply, because scripts that set it parse
+// PrintMessagesAction returns the action of a command that prints plain-text messages about what it
+// does, and has one object as its result. With a format other than table or wide, the messages go
+// to stderr and the object to stdout. KCTL_OUTPUT does not apply, because scripts that set it parse
 // the messages of these commands.
 func PrintMessagesAction[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *cli.Context) (*T, error),
 ) cli.ActionFunc {
@@ -62,6 +63,6 @@ func PrintMessagesAction[T any](s *ui.Session, columns []Column[T], do func(*ui.
 	}
 }
 
-// IsTextFormat reports whether a PrintMessagesAction prints its messages to stdout with the given value of
-// --output.
+// IsTextFormat reports whether a PrintMessagesAction prints its messages to stdout with the given
+// value of --output.
 func IsTextFormat(format string) bool { return format == "" || format == "table" || format == "wide" }

@@ -31,8 +31,9 @@ func IsolationLevel(c *cli.Context, p *admin.Properties, byDefault kgo.Isolation
 	}
 }
 
-// FatalPollError returns the first error of a poll that should end the consumer, and prints a warning
-// for temporary errors. It ignores the end of the poll's context, which the caller must check.
+// FatalPollError returns the first error of a poll that should end the consumer, and prints a
+// warning for temporary errors. It ignores the end of the poll's context, which the caller must
+// check.
 func FatalPollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 	for _, e := range fetches.Errors() {
 		switch {

@@ -65,8 +65,8 @@ func NewProducer(s *ui.Session, c *cli.Context, topic string, opts ...kgo.Opt) (
 // MaxBatchBytes returns the size limit of a batch, for kgo.ProducerBatchMaxBytesFn.
 func (p *Producer) MaxBatchBytes(string) int32 { return p.batchBytes.Load() }
 
-// PrepareTopic returns the topic's partition count, and sets the batch size limit to the topic's limit.
-// If create is set, it tries to auto-create a missing topic. A missing topic thus fails
+// PrepareTopic returns the topic's partition count, and sets the batch size limit to the topic's
+// limit. If create is set, it tries to auto-create a missing topic. A missing topic thus fails
 // immediately, and not only after the client's retries.
 func (p *Producer) PrepareTopic(create bool) (partitions int, err error) {
 	ctx, cancel := context.WithTimeout(p.commandCtx, p.Timeout)
@@ -136,7 +136,8 @@ func (p *Producer) Send(r *kgo.Record, done func(*kgo.Record, error)) {
 	p.Kafka.Produce(sendCtx, r, complete)
 }
 
-// FitsSizeLimit reports whether a record is sure to be within the topic's limit, as far as that is known.
+// FitsSizeLimit reports whether a record is sure to be within the topic's limit, as far as that is
+// known.
 func (p *Producer) FitsSizeLimit(r *kgo.Record) bool {
 	return batchSizeBound(r) <= int(p.batchBytes.Load())
 }
@@ -172,8 +173,8 @@ func (p *Producer) sendOversized(r *kgo.Record) (err error) {
 // wait.
 func (p *Producer) Flush() error { return p.Kafka.Flush(context.WithoutCancel(p.commandCtx)) }
 
-// ResumeAfterTimeout lets a producer send again after it has timed out. Until ResumeAfterTimeout is called, every record
-// fails.
+// ResumeAfterTimeout lets a producer send again after it has timed out. Until ResumeAfterTimeout is
+// called, every record fails.
 func (p *Producer) ResumeAfterTimeout() {
 	if p.sendCtx != nil && p.sendCtx.Err() == nil {
 		return

@@ -67,8 +67,8 @@ func CompressionCodec(name string) (kgo.CompressionCodec, error) {
 // maxBatchBytes is the largest batch, because the client sends no request above 100 MiB.
 const maxBatchBytes = 64 << 20
 
-// TopicMaxBatchBytes returns the topic's max.message.bytes, capped at maxBatchBytes. If that setting cannot
-// be read, it returns the default value in otherwise.
+// TopicMaxBatchBytes returns the topic's max.message.bytes, capped at maxBatchBytes. If that
+// setting cannot be read, it returns the default value in otherwise.
 func TopicMaxBatchBytes(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
 	rows, err := l.BestEffort().ConfigRows(ctx, ops.ConfigResource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic},
 		[]string{"max.message.bytes"})

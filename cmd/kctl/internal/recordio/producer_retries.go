@@ -9,8 +9,9 @@ import (
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 )
 
-// RetryLogger remembers why the producer last retried. franz-go reports that only to its logger, in a debug line for each
-// response; TestProduceReportsCauseOfRetries fails if an upgrade changes the line.
+// RetryLogger remembers why the producer last retried. franz-go reports that only to its logger, in
+// a debug line for each response; TestProduceReportsCauseOfRetries fails if an upgrade changes the
+// line.
 type RetryLogger struct{ last atomic.Pointer[error] }
 
 var retriedBatch = lazyregexp.New(`retrying@[^(]*\(([A-Z_]+):`)
@@ -42,8 +43,8 @@ func (r *RetryLogger) noteRejection(summary string) {
 	}
 }
 
-// TimeoutError returns the error for a producer that has timed out. It includes the reason for the last
-// retry, if there was one.
+// TimeoutError returns the error for a producer that has timed out. It includes the reason for the
+// last retry, if there was one.
 func (r *RetryLogger) TimeoutError(text string) error {
 	f := &exit.Error{Status: exit.Timeout, Text: text}
 	if last := r.last.Load(); last != nil {

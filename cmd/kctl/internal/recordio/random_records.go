@@ -15,8 +15,8 @@ import (
 // MaxInputRecordBytes limits the size of an input record, so that a wrong --input cannot exhaust memory.
 const MaxInputRecordBytes = 1 << 30
 
-// RandomRecordGenerator generates random records from a specification such as "size=1KiB keys=1000 seed=1".
-// With keys=0, the records have no key.
+// RandomRecordGenerator generates random records from a specification such as "size=1KiB keys=1000
+// seed=1". With keys=0, the records have no key.
 type RandomRecordGenerator struct {
 	size, keys int64
 	rng        *rand.Rand

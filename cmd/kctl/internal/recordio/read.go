@@ -1,8 +1,8 @@
 // Package recordio has the producer and the consumers that kctl's commands share, built on
 // franz-go. [Producer] writes to one topic, and times out when acknowledgements stop. [Read] reads
 // fixed offset ranges, and [Subscription] reads whole topics, optionally as a member of a consumer
-// group. Both consumers report partitions whose fetches keep failing. [RandomRecordGenerator] and [RateLimiter]
-// produce test load.
+// group. Both consumers report partitions whose fetches keep failing. [RandomRecordGenerator] and
+// [RateLimiter] produce test load.
 package recordio
 
 import (
@@ -27,8 +27,8 @@ const MaxDecompressedBatchBytes = 1 << 30
 
 const NoEndOffset = math.MaxInt64
 
-// OffsetRange is a half-open range of offsets in a partition. If End is NoEndOffset, it includes future
-// records.
+// OffsetRange is a half-open range of offsets in a partition. If End is NoEndOffset, it includes
+// future records.
 type OffsetRange struct {
 	Log       ops.LogRange
 	From, End int64

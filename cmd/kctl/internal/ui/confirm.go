@@ -41,5 +41,6 @@ func (s *Session) Confirm(c *cli.Context, losses []string, ch ops.Change) error 
 	return nil
 }
 
-// QueueDryRunNotice arranges for a note that nothing has changed to be printed below the command's result.
+// QueueDryRunNotice arranges for a note that nothing has changed to be printed below the command's
+// result.
 func (s *Session) QueueDryRunNotice() { s.FinalNote = "dry run: nothing changed" }

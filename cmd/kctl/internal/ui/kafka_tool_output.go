@@ -62,8 +62,8 @@ var kafkaOutputs = []struct {
 	},
 }
 
-// ExplainIfKafkaToolOutput replaces a file's parse error by an explanation, if the file is the saved
-// output of one of Kafka's tools.
+// ExplainIfKafkaToolOutput replaces a file's parse error by an explanation, if the file is the
+// saved output of one of Kafka's tools.
 func ExplainIfKafkaToolOutput(text []byte, err error) error {
 	if err == nil || json.Valid(text) {
 		return err

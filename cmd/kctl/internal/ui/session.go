@@ -54,8 +54,8 @@ type Session struct {
 	// NoController indicates that the cluster was found to have no controller. That is then the
 	// likely cause of a timeout, and a longer --timeout or another address would not help.
 	NoController atomic.Bool
-	// Owners tracks the owners of a broker's directories, so that ReportError can restore the ownership of
-	// the files in them. A command must add each directory before it writes there.
+	// Owners tracks the owners of a broker's directories, so that ReportError can restore the
+	// ownership of the files in them. A command must add each directory before it writes there.
 	Owners fileowner.Tracker
 }
 
@@ -103,8 +103,8 @@ func (s *Session) Info(format string, args ...any) {
 	fmt.Fprintln(s.Stderr, text)
 }
 
-// ProgressPrinter returns a function that prints a progress line at intervals: first after 3 s, then every
-// 2 s on a terminal and every 10 s elsewhere.
+// ProgressPrinter returns a function that prints a progress line at intervals: first after 3 s,
+// then every 2 s on a terminal and every 10 s elsewhere.
 func (s *Session) ProgressPrinter() func(line string) {
 	interval, next := 10*time.Second, s.Now().Add(3*time.Second)
 	if s.ErrTTY {

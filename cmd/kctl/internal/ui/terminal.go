@@ -31,8 +31,8 @@ func terminalColumns(f *os.File) int {
 	return columns
 }
 
-// TerminalWidth returns the number of columns to wrap text at: $COLUMNS, else the terminal's width, else
-// 80.
+// TerminalWidth returns the number of columns to wrap text at: $COLUMNS, else the terminal's width,
+// else 80.
 func (s *Session) TerminalWidth() int {
 	if n, err := strconv.Atoi(s.Getenv("COLUMNS")); err == nil && n > 0 {
 		return max(n, minWidth)
@@ -43,9 +43,9 @@ func (s *Session) TerminalWidth() int {
 	return defaultWidth
 }
 
-// WrapText breaks text at spaces into lines of at most width columns. The first line starts with prefix; the others are
-// indented to match. Line breaks in text are kept, and a word that does not fit is never split. There is no final newline.
-// Control characters are escaped.
+// WrapText breaks text at spaces into lines of at most width columns. The first line starts with
+// prefix; the others are indented to match. Line breaks in text are kept, and a word that does not
+// fit is never split. There is no final newline. Control characters are escaped.
 func WrapText(prefix, text string, width int) string {
 	return wrap(prefix, EscapeControlChars(text), width)
 }
@@ -94,20 +94,21 @@ func fill(words []string, width int) (lines []string) {
 // isControl reports whether a terminal would act on a character instead of showing it. Newlines and tabs are harmless.
 func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }
 
-// EscapeControlChars escapes control characters, so that text chosen by a client cannot recolour or clear the terminal.
+// EscapeControlChars escapes control characters, so that text chosen by a client cannot recolour or
+// clear the terminal.
 func EscapeControlChars(text string) string { return EscapeRunes(text, isControl) }
 
-// EscapeToOneLine is EscapeControlChars for a name or a table cell. It also escapes line breaks and tabs, which
-// could inject a row or a column, and bidirectional control characters, which could reorder the
-// rest of the line.
+// EscapeToOneLine is EscapeControlChars for a name or a table cell. It also escapes line breaks and
+// tabs, which could inject a row or a column, and bidirectional control characters, which could
+// reorder the rest of the line.
 func EscapeToOneLine(text string) string {
 	return EscapeRunes(strings.ToValidUTF8(text, "\ufffd"), func(r rune) bool {
 		return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
 	})
 }
 
-// EscapeRunes replaces the characters for which unsafe is true with \uXXXX escapes, which are also valid
-// in a JSON string. Those characters must be below U+10000.
+// EscapeRunes replaces the characters for which unsafe is true with \uXXXX escapes, which are also
+// valid in a JSON string. Those characters must be below U+10000.
 func EscapeRunes(text string, unsafe func(rune) bool) string {
 	if !strings.ContainsFunc(text, unsafe) {
 		return text
@@ -192,9 +193,9 @@ var (
 	shellWord = lazyregexp.New(`(\\.|'[^']*'|[^ ])+`)
 )
 
-// WrapAdvice is WrapText for advice that contains commands for the user to paste. Half a command may
-// have a different effect than the whole, so a command is broken only if it is longer than a line,
-// and then with a backslash.
+// WrapAdvice is WrapText for advice that contains commands for the user to paste. Half a command
+// may have a different effect than the whole, so a command is broken only if it is longer than a
+// line, and then with a backslash.
 func WrapAdvice(prefix, fix string, width int) string {
 	fix = EscapeControlChars(fix)
 	words := adviceWord().FindAllString(fix, -1)

@@ -107,8 +107,8 @@ func (h *History) BackupNamesBefore(ctx context.Context, name metadata.ObjectNam
 	return run.names[max(0, at-n):at], nil
 }
 
-// ListFromNewestComplete returns a listing that has the newest complete backup in the owner's lineage, and
-// all later backups in that lineage.
+// ListFromNewestComplete returns a listing that has the newest complete backup in the owner's
+// lineage, and all later backups in that lineage.
 func ListFromNewestComplete(ctx context.Context, store objstore.Store) (Listing, error) {
 	h := NewHistory(store)
 	lineage, err := h.OwnerLineage(ctx)

@@ -49,7 +49,8 @@ var errOwnerless = archive.Rejectedf(
 	"the object store has no recorded owner, but contains data that may belong to another cluster; configure an " +
 		"empty prefix for this cluster")
 
-// OwnershipClaimPlan describes what a cluster must do to become the owner of its object store again.
+// OwnershipClaimPlan describes what a cluster must do to become the owner of its object store
+// again.
 type OwnershipClaimPlan struct {
 	Held           bool // the cluster owns the store already, so nothing is to be done
 	Previous, Next archive.StoreOwner
@@ -62,9 +63,10 @@ type OwnershipClaimPlan struct {
 //
 // A cluster releases the ownership when its metadata is recovered from an older copy. Its archive
 // pointers may then be out of date: the catalogs that they reference may be deleted, and newer ones
-// may list the only copy of tiered records. So the pointers in im cannot simply be kept. PlanOwnershipClaim
-// lists the whole store, and finds each partition's newest catalog whose data objects all exist. It
-// changes nothing. It rejects a store from which the records of a tiered topic are missing.
+// may list the only copy of tiered records. So the pointers in im cannot simply be kept.
+// PlanOwnershipClaim lists the whole store, and finds each partition's newest catalog whose data
+// objects all exist. It changes nothing. It rejects a store from which the records of a tiered
+// topic are missing.
 //
 // It also rejects a store that belongs to another cluster, unless this cluster has owned it before
 // and takeBack is set. The other cluster's uploads are never adopted, because they have different

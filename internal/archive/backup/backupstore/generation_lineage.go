@@ -11,13 +11,14 @@ import (
 	"github.com/karstlog/karst/internal/archive/storereader"
 )
 
-// WriteGenerationOrigin records which state a generation continues. Only that generation's owner may call it.
+// WriteGenerationOrigin records which state a generation continues. Only that generation's owner
+// may call it.
 func WriteGenerationOrigin(ctx context.Context, store objstore.Store, o archive.GenerationOrigin) error {
 	return store.Put(ctx, archive.OriginKey(o.Generation), objstore.BytesBody(o.Encode()))
 }
 
-// GenerationOriginOfTakeover returns the origin of the generation that the restore r has begun, given the
-// metadata at its end.
+// GenerationOriginOfTakeover returns the origin of the generation that the restore r has begun,
+// given the metadata at its end.
 func GenerationOriginOfTakeover(ctx context.Context, store objstore.Store, r *metadata.Restore, im *metadata.Image,
 ) (archive.GenerationOrigin, error) {
 	o, err := originOfRestore(ctx, store, r)
@@ -42,7 +43,8 @@ func GenerationOriginOfTakeover(ctx context.Context, store objstore.Store, r *me
 }
 
 // inheritedPart returns a pointer for those data objects of a catalog that earlier generations have
-// written. Like archive.PartitionUploadsAfterBackup.ExtendedPointer, it has the name of the newest data object.
+// written. Like archive.PartitionUploadsAfterBackup.ExtendedPointer, it has the name of the newest
+// data object.
 func inheritedPart(ctx context.Context, at storereader.PartitionReader, name metadata.ObjectName) (metadata.ArchivePointer, error) {
 	c, err := at.ReadCatalog(ctx, name)
 	if err != nil {

@@ -39,9 +39,9 @@ type UnreadableBackup struct {
 	Err  error
 }
 
-// ScanHeaders reads the header of every backup in the store. It also tries the names in known, because
-// recently written objects may be missing from a store's listing. It is too slow for interactive
-// requests; see History.
+// ScanHeaders reads the header of every backup in the store. It also tries the names in known,
+// because recently written objects may be missing from a store's listing. It is too slow for
+// interactive requests; see History.
 func ScanHeaders(ctx context.Context, store objstore.Store, known ...metadata.ObjectName) (Listing, error) {
 	names := slices.Clone(known)
 	if err := WalkObjects(ctx, store, archive.BackupsPrefix, func(k archive.ObjectKey, _ int64) error {
@@ -95,8 +95,8 @@ func listingOf(names []metadata.ObjectName, result func(i int) headerResult) (l 
 	return l
 }
 
-// WalkObjects calls the function each with the key and size of every data object, catalog and backup below
-// dir, in any order.
+// WalkObjects calls the function each with the key and size of every data object, catalog and
+// backup below dir, in any order.
 func WalkObjects(ctx context.Context, store objstore.Store, dir string, each func(archive.ObjectKey, int64) error) error {
 	return store.List(ctx, dir, func(o objstore.Object) error {
 		if k, ok := archive.ParseObjectKey(o.Name); ok {
@@ -124,8 +124,8 @@ func Read(ctx context.Context, store objstore.Store, name metadata.ObjectName) (
 	return archive.DecodeBackup(name, object)
 }
 
-// IsPermanentlyUnreadable reports whether an error means that an object is missing, corrupt, in cold storage or
-// cannot be decrypted, so that retrying does not help.
+// IsPermanentlyUnreadable reports whether an error means that an object is missing, corrupt, in
+// cold storage or cannot be decrypted, so that retrying does not help.
 func IsPermanentlyUnreadable(err error) bool {
 	return errors.As(err, new(*archive.CorruptionError)) || errors.Is(err, objstore.ErrNotFound) ||
 		errors.Is(err, objstore.ErrCorrupt) || errors.Is(err, objstore.ErrColdStorage) ||

@@ -50,9 +50,9 @@ func (s *StaleHeartbeat) VerifyWritable(ctx context.Context, store objstore.Stor
 // ErrOwnerAlive means that the store's owner has written a heartbeat.
 var ErrOwnerAlive = errors.New("the cluster that owns the object store is still running")
 
-// WatchOwnerHeartbeat returns ErrOwnerAlive as soon as the store's heartbeat object changes. It returns
-// immediately if the store has no heartbeat object, or still has the one in earlier, which may be
-// nil.
+// WatchOwnerHeartbeat returns ErrOwnerAlive as soon as the store's heartbeat object changes. It
+// returns immediately if the store has no heartbeat object, or still has the one in earlier, which
+// may be nil.
 func WatchOwnerHeartbeat(ctx context.Context, store objstore.Store, earlier *StaleHeartbeat) (*StaleHeartbeat, error) {
 	until := time.Now().Add(HeartbeatTimeout)
 	first, err := readHeartbeat(ctx, store)

@@ -22,8 +22,9 @@ import (
 // pointer continues that pointer (see archive.PlanGC). An upload that was never committed does no
 // harm: it contains only records that were committed in the log.
 
-// FindUploadsAfterBackup returns what a backup's cluster has uploaded after the backup. Its listing skips
-// the older objects of each partition, so the work does not grow with the size of the archive.
+// FindUploadsAfterBackup returns what a backup's cluster has uploaded after the backup. Its listing
+// skips the older objects of each partition, so the work does not grow with the size of the
+// archive.
 func FindUploadsAfterBackup(ctx context.Context, store objstore.Store, p *archive.Backup) (archive.UploadsAfterBackup, error) {
 	later := archive.UploadsAfterBackup{Partitions: map[metadata.PartitionID]archive.PartitionUploadsAfterBackup{}}
 	found := map[metadata.PartitionID][]sizedKey{}

@@ -104,8 +104,8 @@ func findBackup(ctx context.Context, store objstore.Store, text string) (*archiv
 	return backup, err
 }
 
-// describeWithLagging is like HeaderToMessage, and also lists the first partitions that are missing their
-// newest records.
+// describeWithLagging is like HeaderToMessage, and also lists the first partitions that are missing
+// their newest records.
 func describeWithLagging(p *archive.Backup) kctlmsg.Backup {
 	d := HeaderToMessage(p.BackupHeader)
 	for _, c := range p.Ranges {

@@ -21,7 +21,8 @@ import (
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
-// ErrRestoreInProgress stops garbage collection during a restore, because the restore may read any backup.
+// ErrRestoreInProgress stops garbage collection during a restore, because the restore may read any
+// backup.
 var ErrRestoreInProgress error = &archive.RejectedError{
 	Reason: "nothing is deleted from the object store while a restore is in progress",
 }
@@ -92,8 +93,8 @@ func (s *Collector) RecordBackup(name metadata.ObjectName) {
 	s.mu.known[name] = true
 }
 
-// RecordUnconfirmedBackup records a backup whose PUT has failed. The PUT may still take effect, so the
-// objects that the backup needs are kept for Options.Interval.
+// RecordUnconfirmedBackup records a backup whose PUT has failed. The PUT may still take effect, so
+// the objects that the backup needs are kept for Options.Interval.
 func (s *Collector) RecordUnconfirmedBackup(p *archive.Backup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -174,8 +175,8 @@ func (s *Collector) checkMayDelete(ctx context.Context, generation uint32) (*met
 }
 
 // renewInterim writes an interim backup, a partial backup of what is uploaded so far, if
-// archive.NeedsInterimBackup reports that garbage collection needs one. In a store without any data it
-// writes nothing, and returns false.
+// archive.NeedsInterimBackup reports that garbage collection needs one. In a store without any data
+// it writes nothing, and returns false.
 func (s *Collector) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
 	l, err := s.ScanBackups(ctx)
 	if err != nil {

@@ -65,8 +65,8 @@ type CheckDepth int
 const (
 	// CheckDepthSuspectPartitions covers only the partitions with a known or reported loss.
 	CheckDepthSuspectPartitions CheckDepth = iota
-	// CheckDepthListAndSample lists the store, and reads a sample. It skips the catalogs of a partition whose
-	// objects were intact in the last pass and have not changed.
+	// CheckDepthListAndSample lists the store, and reads a sample. It skips the catalogs of a
+	// partition whose objects were intact in the last pass and have not changed.
 	CheckDepthListAndSample
 	// CheckDepthFull reads those catalogs too.
 	CheckDepthFull
@@ -137,8 +137,8 @@ func (a *Checker) Run(ctx context.Context) {
 	}
 }
 
-// RequestCheck requests a pass that begins after the call. The returned channel is closed when that pass
-// has ended.
+// RequestCheck requests a pass that begins after the call. The returned channel is closed when that
+// pass has ended.
 func (a *Checker) RequestCheck(depth CheckDepth) <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -148,8 +148,8 @@ func (a *Checker) RequestCheck(depth CheckDepth) <-chan struct{} {
 	return q.done
 }
 
-// RequireFullCheck requests a pass over the whole store. No backup counts as good until that pass has
-// run.
+// RequireFullCheck requests a pass over the whole store. No backup counts as good until that pass
+// has run.
 func (a *Checker) RequireFullCheck() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -158,9 +158,9 @@ func (a *Checker) RequireFullCheck() {
 	timeutil.Wake(a.wake)
 }
 
-// ReportLostObjects reports objects that were found to be missing or corrupt, either in a backup or, if
-// backup is the zero name, in the cluster's archive. Without keys, it only triggers a check of the
-// store's owner.
+// ReportLostObjects reports objects that were found to be missing or corrupt, either in a backup
+// or, if backup is the zero name, in the cluster's archive. Without keys, it only triggers a check
+// of the store's owner.
 func (a *Checker) ReportLostObjects(backup metadata.ObjectName, keys []archive.ObjectKey) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -59,8 +59,8 @@ func (a *Checker) RecordBackup(h archive.BackupHeader) {
 	a.mu.good, a.mu.written = h, h
 }
 
-// IsArchiveVerifiedIntact reports whether the store was checked under the claim in im, no report awaits
-// confirmation, and the cluster's archive has no loss.
+// IsArchiveVerifiedIntact reports whether the store was checked under the claim in im, no report
+// awaits confirmation, and the cluster's archive has no loss.
 func (a *Checker) IsArchiveVerifiedIntact(im *metadata.Image) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -92,8 +92,8 @@ func (a *Checker) ProtectedBackups(im *metadata.Image, heads []archive.BackupHea
 	return spared
 }
 
-// IncompleteBackupReasons returns why a new backup must not be reported as complete: it needs an object
-// that is lost, or the store could not be checked.
+// IncompleteBackupReasons returns why a new backup must not be reported as complete: it needs an
+// object that is lost, or the store could not be checked.
 func (a *Checker) IncompleteBackupReasons(p *archive.Backup) (notes []kctlmsg.Note) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -250,8 +250,8 @@ func (c *chooser) findEarlierTopic(ctx context.Context) (found *archive.BackupHe
 	return found
 }
 
-// A restore uses an abandoned backup (see archive.GenerationLineage) only if it is requested by name. The
-// following functions notify the user of abandoned backups that a restore uses or skips.
+// A restore uses an abandoned backup (see archive.GenerationLineage) only if it is requested by
+// name. The following functions notify the user of abandoned backups that a restore uses or skips.
 
 // warnAboutAbandoned warns if the chosen backup is abandoned, or was chosen instead of an abandoned
 // one.

@@ -17,8 +17,8 @@ import (
 )
 
 // This file implements the controller's part of a restore. In each round the controller asks all
-// brokers for the progress of their partitions, lets plan.NextStep choose a step, and executes it. It
-// polls, and keeps the reports out of the metadata log, so a new controller simply asks again.
+// brokers for the progress of their partitions, lets plan.NextStep choose a step, and executes it.
+// It polls, and keeps the reports out of the metadata log, so a new controller simply asks again.
 //
 // A report counts only if it comes from the partition's current leader in the current leader epoch,
 // because a new leader may be missing records that the previous one had. For the same reason, the

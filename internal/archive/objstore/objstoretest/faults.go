@@ -14,8 +14,8 @@ import (
 // ErrUnavailable is a temporary error, as from a store that cannot be reached.
 var ErrUnavailable = errors.New("the store is away")
 
-// Request describes a request to the rule of SetFaultFunc. Name is the object's name as stored. For a
-// Delete it is the first of the names.
+// Request describes a request to the rule of SetFaultFunc. Name is the object's name as stored. For
+// a Delete it is the first of the names.
 type Request struct {
 	Op   objstore.Op
 	Name string
@@ -39,8 +39,8 @@ type FaultInjector struct {
 	bytes    map[objstore.Op]int64
 }
 
-// SetFaultFunc makes rule decide the fault of each request from now on; nil ends all faults. The rule
-// is called concurrently, in the request's goroutine, and may block.
+// SetFaultFunc makes rule decide the fault of each request from now on; nil ends all faults. The
+// rule is called concurrently, in the request's goroutine, and may block.
 func (f *FaultInjector) SetFaultFunc(rule func(Request) Fault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -34,8 +34,8 @@ func NewMemoryStore() *MemoryStore {
 // for example with encryption keys or retries.
 func (m *MemoryStore) Backend() objstore.Backend { return backend{m} }
 
-// ObjectNames returns the names of all objects as they are stored, sorted. Like RawObject and SetRawObject, it is not
-// counted as a request and meets no fault.
+// ObjectNames returns the names of all objects as they are stored, sorted. Like RawObject and
+// SetRawObject, it is not counted as a request and meets no fault.
 func (m *MemoryStore) ObjectNames() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -22,7 +22,8 @@ import (
 
 var errNotS3 = errors.New("the server reported success, but its response is not a valid S3 response")
 
-// maxResponseBytes is far larger than the response to a deletion of objstore.MaxDeleteBatchSize names.
+// maxResponseBytes is far larger than the response to a deletion of objstore.MaxDeleteBatchSize
+// names.
 const maxResponseBytes = 8 << 20
 
 // checkedTransport sends the requests of one call with that call's context, and validates the

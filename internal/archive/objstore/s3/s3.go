@@ -216,7 +216,8 @@ func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []obj
 	return page, next, nil
 }
 
-// DeletesSingly implements objstore.PerObjectDeleter: minio-go sends Google Cloud Storage no batches.
+// DeletesSingly implements objstore.PerObjectDeleter: minio-go sends Google Cloud Storage no
+// batches.
 func (b *Bucket) DeletesSingly() bool { return s3utils.IsGoogleEndpoint(*b.endpoint) }
 
 // Delete implements objstore.Backend.

@@ -107,8 +107,8 @@ func (r *Reader) Run(ctx context.Context) error {
 	return err
 }
 
-// SetFetchRateLimit applies remote.log.manager.fetch.max.bytes.per.second, which limits how fast batches are
-// loaded for readers.
+// SetFetchRateLimit applies remote.log.manager.fetch.max.bytes.per.second, which limits how fast
+// batches are loaded for readers.
 func (r *Reader) SetFetchRateLimit(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPerSecond)) }
 
 // Read implements replica.RemoteStorage.
@@ -256,8 +256,8 @@ func (r *Reader) HasNewerCatalog(ctx context.Context, id metadata.PartitionID, t
 	return found, err
 }
 
-// Batches implements replica.RemoteStorage. It bypasses the cache and the rate limit, because the new
-// leader that calls it serves no clients until it returns.
+// Batches implements replica.RemoteStorage. It bypasses the cache and the rate limit, because the
+// new leader that calls it serves no clients until it returns.
 func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metadata.ArchivePointer, from int64,
 	f func([]byte) error,
 ) error {

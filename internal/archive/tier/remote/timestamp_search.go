@@ -16,8 +16,8 @@ func (r *Reader) Queue(search func()) bool {
 	return r.searches.add(func(context.Context) { search() })
 }
 
-// OffsetForTime implements replica.RemoteStorage. If ts is later than all archived records, it makes no
-// request to the object store.
+// OffsetForTime implements replica.RemoteStorage. If ts is later than all archived records, it
+// makes no request to the object store.
 func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts int64,
 ) (at commitlog.TimestampOffset, found bool, err error) {
 	err = r.searchCatalog(ctx, q, ts, func(c *archive.Catalog) error {
@@ -61,8 +61,8 @@ func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block a
 	return at, found, err
 }
 
-// MaxTimestamp implements replica.RemoteStorage. The catalog has each data object's largest timestamp, so
-// an object is read only if the log start offset lies inside it.
+// MaxTimestamp implements replica.RemoteStorage. The catalog has each data object's largest
+// timestamp, so an object is read only if the log start offset lies inside it.
 func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor int64) (int64, error) {
 	err := r.searchCatalog(ctx, q, floor+1, func(c *archive.Catalog) error {
 		dataObjects := c.DataObjects[c.FindByOffset(q.Start):]

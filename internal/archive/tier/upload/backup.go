@@ -8,17 +8,18 @@ import (
 	"github.com/karstlog/karst/internal/archive"
 )
 
-// PauseBackupUploads keeps periodic uploads of backed-up partitions from starting until resume is called.
-// Uploads that are already running end at or below a high watermark that was read before the pause.
-// So no archive grows beyond an offset that a backup chooses during the pause.
+// PauseBackupUploads keeps periodic uploads of backed-up partitions from starting until resume is
+// called. Uploads that are already running end at or below a high watermark that was read before
+// the pause. So no archive grows beyond an offset that a backup chooses during the pause.
 func (u *Uploader) PauseBackupUploads() (resume func()) {
 	u.pauses.Add(1)
 	return sync.OnceFunc(func() { u.pauses.Add(-1) })
 }
 
-// UploadToOffsets uploads each partition exactly up to its target offset, and returns an error or nil for
-// each target. Call it while PauseBackupUploads is in effect. If a log starts above its target, its
-// archive is left empty. A partition that was never archived and has no records gets no archive.
+// UploadToOffsets uploads each partition exactly up to its target offset, and returns an error or
+// nil for each target. Call it while PauseBackupUploads is in effect. If a log starts above its
+// target, its archive is left empty. A partition that was never archived and has no records gets no
+// archive.
 func (u *Uploader) UploadToOffsets(ctx context.Context, targets []archive.UploadTarget) []error {
 	errs := make([]error, len(targets))
 	var g sync.WaitGroup
@@ -64,8 +65,8 @@ func (u *Uploader) runJobs(ctx context.Context, first job) error {
 	return ctx.Err()
 }
 
-// BacklogBytes estimates how many bytes wait for upload in the backed-up partitions that this broker
-// leads: in total, and in the partition that has most.
+// BacklogBytes estimates how many bytes wait for upload in the backed-up partitions that this
+// broker leads: in total, and in the partition that has most.
 func (u *Uploader) BacklogBytes() (total, largest int64) {
 	for v := range u.ledPartitions(u.o.Replicas.Image()) {
 		if v.Backup {

@@ -21,8 +21,8 @@ import (
 
 var errBehind = errors.New("the leader's high watermark is still below the end offset in the object store")
 
-// ReuploadLostObjects uploads lost data objects again from this broker's replica, as far as the replica has
-// their records. It returns the objects that it has stored under their original names.
+// ReuploadLostObjects uploads lost data objects again from this broker's replica, as far as the
+// replica has their records. It returns the objects that it has stored under their original names.
 func (u *Uploader) ReuploadLostObjects(ctx context.Context, m archive.RepairRequest) (repaired []metadata.ObjectName, err error) {
 	id := m.Catalog.Partition
 	p, err := u.o.Replicas.ByID(id.Topic, id.Partition)

@@ -39,8 +39,9 @@ func New(groups *coordinator.Coordinator, states *store.Store, logger *slog.Logg
 // Run lets the Admin's background work run until ctx ends.
 func (a *Admin) Run(ctx context.Context) error { return a.tasks.Run(ctx) }
 
-// SyncStatesInBackground carries out a group's outstanding operations on the share states in the background. It
-// does nothing while another change of the group runs; a later heartbeat then calls it again.
+// SyncStatesInBackground carries out a group's outstanding operations on the share states in the
+// background. It does nothing while another change of the group runs; a later heartbeat then calls
+// it again.
 func (a *Admin) SyncStatesInBackground(id string) {
 	if a.tryLock(id) != nil {
 		return

@@ -303,8 +303,8 @@ func (s *Service) appendDeadLetters(ctx context.Context, topic uuid.UUID, partit
 	return part.WaitDurable(ctx, a.Epoch, a.Last+1)
 }
 
-// DeadLetterAPI returns the route that accepts dead-letter records from other brokers on the cluster port.
-// The handler blocks its connection until they are committed.
+// DeadLetterAPI returns the route that accepts dead-letter records from other brokers on the
+// cluster port. The handler blocks its connection until they are committed.
 func (s *Service) DeadLetterAPI() protocol.API {
 	api := wire.WriteDeadLettersRPC.Handler(func(c *protocol.Call, req *wire.PbDeadLetters) {
 		var topic uuid.UUID

@@ -45,7 +45,8 @@ func (s *Store) callPeer(ctx context.Context, to metadata.BrokerID, ops []share.
 	return results, nil
 }
 
-// PeerAPI serves the operations of other brokers on the cluster port. It blocks its connection until they are committed.
+// PeerAPI serves the operations of other brokers on the cluster port. It blocks its connection
+// until they are committed.
 func (s *Store) PeerAPI() protocol.API {
 	return wire.ShareGroupOpsRPC.Handler(func(c *protocol.Call, req *wire.PbShareOps) {
 		var ops []share.Op

@@ -97,8 +97,8 @@ func (s *Store) FindCoordinator(key string) (int32, metadata.BrokerID, error) {
 	return i, t.Partitions[i].Leader, nil
 }
 
-// ApplyOps applies operations wherever their state is, and returns their committed results in order. It retries for
-// share.coordinator.write.timeout.ms.
+// ApplyOps applies operations wherever their state is, and returns their committed results in
+// order. It retries for share.coordinator.write.timeout.ms.
 func (s *Store) ApplyOps(ctx context.Context, ops ...share.Op) []Result {
 	for deadline := time.Now().Add(s.o.Config.WriteTimeout); len(ops) > 0; {
 		_, _, err := s.FindCoordinator("")
@@ -112,7 +112,8 @@ func (s *Store) ApplyOps(ctx context.Context, ops ...share.Op) []Result {
 	return s.runPerPartition(ops, func(partition int32, ops []share.Op) []Result { return s.queueFor(partition).do(ops) })
 }
 
-// ApplyLocalOps applies operations on this broker only. Unlike ApplyOps, it neither forwards nor retries them.
+// ApplyLocalOps applies operations on this broker only. Unlike ApplyOps, it neither forwards nor
+// retries them.
 func (s *Store) ApplyLocalOps(ops []share.Op) []Result { return s.runPerPartition(ops, s.apply) }
 
 // runPerPartition runs f concurrently for the operations of each partition of ShareStateTopic.

@@ -213,7 +213,8 @@ func (d *Destination) AwaitFailed(topic string, index int32) metadata.MirrorPart
 	return d.StoredPartition(topic, index)
 }
 
-// CommittedOffset returns the offset that a group has committed here in partition 0 of a topic, or -1.
+// CommittedOffset returns the offset that a group has committed here in partition 0 of a topic, or
+// -1.
 func (d *Destination) CommittedOffset(id, topic string) int64 {
 	d.t.Helper()
 	offset := int64(-1)

@@ -102,8 +102,8 @@ func (s *Source) SetDown(down bool) {
 	}
 }
 
-// InterceptResponses lets edit change every response of type R before it is sent, until undo is called. It
-// replaces an earlier interceptor for that type.
+// InterceptResponses lets edit change every response of type R before it is sent, until undo is
+// called. It replaces an earlier interceptor for that type.
 func InterceptResponses[R kmsg.Response](s *Source, edit func(broker int32, resp R)) (undo func()) {
 	var none R
 	key := kmsg.Key(none.Key())

@@ -219,8 +219,8 @@ func (l *Tracker) updateTable(now time.Time) {
 // more.
 func (l *Tracker) HasUnsharedChanges() bool { return l.unshared }
 
-// FinishPeerExchange takes the responses of the brokers that were reached. If it returns a Delivery,
-// the caller makes that attempt, and reports the outcome to FinishDelivery.
+// FinishPeerExchange takes the responses of the brokers that were reached. If it returns a
+// Delivery, the caller makes that attempt, and reports the outcome to FinishDelivery.
 func (l *Tracker) FinishPeerExchange(now time.Time, responses []PeerStatus) *Delivery {
 	shared, agree := l.state.Outage, []int32{l.o.Broker}
 	for _, a := range responses {

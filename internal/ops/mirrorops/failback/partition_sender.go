@@ -328,13 +328,13 @@ func (p *PartitionSender) storeMarkAndAppend(ctx context.Context, m kctlmsg.Fail
 // SentRecords returns how many records the source has received from all runs.
 func (p *PartitionSender) SentRecords() int64 { return p.at.source - p.CutoverOffset }
 
-// OffsetDelta returns the last record's local offset minus its offset at the source. If that is 0, every
-// record has the same offset in both clusters.
+// OffsetDelta returns the last record's local offset minus its offset at the source. If that is 0,
+// every record has the same offset in both clusters.
 func (p *PartitionSender) OffsetDelta() int64 { return p.at.local - p.at.source }
 
-// TranslateOffsets maps the local offsets of groups to the source's offsets, once Send is done. The result
-// is not exact if this replica has other records than the replica from which they were sent. Groups
-// then read some records again, and skip none.
+// TranslateOffsets maps the local offsets of groups to the source's offsets, once Send is done. The
+// result is not exact if this replica has other records than the replica from which they were sent.
+// Groups then read some records again, and skip none.
 func (p *PartitionSender) TranslateOffsets(ctx context.Context, offsets []int64) (to map[int64]int64, exact bool, err error) {
 	to = map[int64]int64{}
 	var within []int64

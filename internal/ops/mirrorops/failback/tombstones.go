@@ -26,9 +26,9 @@ const maxKeyBytes = 32 << 20
 // keyOverhead is about what a map needs for an entry besides the key.
 const keyOverhead = 64
 
-// KeysWithRemovedTombstones returns the sorted keys that have a value at the source, but were deleted
-// locally by a tombstone that is not among the records still to be sent below end. RecoverProgress
-// must be called first.
+// KeysWithRemovedTombstones returns the sorted keys that have a value at the source, but were
+// deleted locally by a tombstone that is not among the records still to be sent below end.
+// RecoverProgress must be called first.
 func (p *PartitionSender) KeysWithRemovedTombstones(ctx context.Context, end int64) (keys []string, _ error) {
 	if !p.Compacted {
 		return nil, nil

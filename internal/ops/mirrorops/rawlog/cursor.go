@@ -1,6 +1,6 @@
 // Package rawlog reads and writes single partitions of any Kafka-compatible cluster by offset.
-// Partition is a Log in a cluster, Cursor iterates over the records of a Log, and ClusterPair opens a
-// topic on both sides of a mirror.
+// Partition is a Log in a cluster, Cursor iterates over the records of a Log, and ClusterPair opens
+// a topic on both sides of a mirror.
 //
 // A consumer hides what a comparison of two logs must know: whether offsets were really absent,
 // whether the log was trimmed during the read, and which records were aborted. A Cursor shows all

@@ -2,8 +2,8 @@ package rawlog
 
 import "hash/maphash"
 
-// MultiPassKeyTable stores a value for each key of a log, in bounded memory. When it is full, it defers half
-// of the keys to a later pass over the log, trading time for memory.
+// MultiPassKeyTable stores a value for each key of a log, in bounded memory. When it is full, it
+// defers half of the keys to a later pass over the log, trading time for memory.
 type MultiPassKeyTable[K comparable, V any] struct {
 	Entries map[K]V // the entries of this pass; modify directly only after the last Put
 

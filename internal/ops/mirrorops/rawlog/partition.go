@@ -52,7 +52,8 @@ func open(ctx context.Context, c ops.Client, topic string) (out []*Partition, _ 
 	})
 }
 
-// leaders is logread.PartitionLeaders, with an error for a missing topic that Retry does not repeat.
+// leaders is logread.PartitionLeaders, with an error for a missing topic that Retry does not
+// repeat.
 func leaders(ctx context.Context, c ops.Client, topic string) ([]ops.LogRange, error) {
 	logs, err := logread.PartitionLeaders(ctx, c, topic)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
@@ -84,7 +85,8 @@ func isRetriable(err error) bool {
 	return (!ok || f.Kind == 0) && !operr.IsDenied(err)
 }
 
-// RequireLeaderEpoch makes later calls wait for a leader whose leader epoch is at least the given one.
+// RequireLeaderEpoch makes later calls wait for a leader whose leader epoch is at least the given
+// one.
 func (p *Partition) RequireLeaderEpoch(epoch int32) {
 	p.minEpoch = epoch
 	if p.Epoch < epoch {

@@ -40,7 +40,8 @@ type Topic struct {
 	LocalSettings, SourceSettings map[string]ops.ConfigRow
 }
 
-// CheckSourceClusterID returns an error unless Source is the cluster that the mirror was created for.
+// CheckSourceClusterID returns an error unless Source is the cluster that the mirror was created
+// for.
 func (s ClusterPair) CheckSourceClusterID(ctx context.Context, m kctlmsg.Mirror) error {
 	return Retry(ctx, s.Source, func(ctx context.Context) error {
 		found, err := s.Source.Admin.BrokerMetadata(ctx)
@@ -101,8 +102,8 @@ func (t Topic) Compacted() bool {
 // OffsetStillMirroring is the result of MirrorEndOffset while the mirror is running.
 const OffsetStillMirroring = math.MaxInt64
 
-// MirrorEndOffset returns the offset at which the mirroring of a partition ended. A failover does not
-// record that offset, but it can be found because records that were written locally have leader
+// MirrorEndOffset returns the offset at which the mirroring of a partition ended. A failover does
+// not record that offset, but it can be found because records that were written locally have leader
 // epochs far above all of the source's.
 func (t Topic) MirrorEndOffset(ctx context.Context, partition int) (int64, error) {
 	switch {

@@ -99,9 +99,10 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]ReportRow, error) {
 	return append(rows, j.missingRows(ctx)...), ctx.Err()
 }
 
-// ChangesSinceMirrorEnded describes the settings, offsets, ACLs and quotas that one side has changed or removed
-// since mirroring ended, and the processed records that the source would deliver to share groups
-// again. unknown lists what cannot be compared. It reads no records and does not wait.
+// ChangesSinceMirrorEnded describes the settings, offsets, ACLs and quotas that one side has
+// changed or removed since mirroring ended, and the processed records that the source would deliver
+// to share groups again. unknown lists what cannot be compared. It reads no records and does not
+// wait.
 func (j Job) ChangesSinceMirrorEnded(ctx context.Context) (changes, unknown []string) {
 	over := make(chan struct{})
 	close(over)

@@ -19,8 +19,8 @@ import (
 // workers is how many partitions are compared concurrently.
 const workers = 4
 
-// ReportRow is the result for a partition's records, or for another subject. Partition is -1 for a topic
-// that could not be opened, and for the other subjects. Topic is "" if the row is not about a
+// ReportRow is the result for a partition's records, or for another subject. Partition is -1 for a
+// topic that could not be opened, and for the other subjects. Topic is "" if the row is not about a
 // single topic.
 type ReportRow struct {
 	ops.TopicPartition

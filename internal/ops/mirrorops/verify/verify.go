@@ -34,7 +34,8 @@ const (
 	OutcomeMissing    Outcome = "missing" // not mirrored, although clients need it
 )
 
-// PartitionPair is a partition in the source cluster together with its mirror partition in the destination.
+// PartitionPair is a partition in the source cluster together with its mirror partition in the
+// destination.
 type PartitionPair struct {
 	Source, Destination rawlog.Log
 	Compacted           bool // on either side
@@ -75,8 +76,8 @@ type PartitionCheck struct {
 	result    Result
 }
 
-// PlanPartitionCheck prepares the comparison of a partition. The range to compare is all that the source holds
-// now.
+// PlanPartitionCheck prepares the comparison of a partition. The range to compare is all that the
+// source holds now.
 func PlanPartitionCheck(ctx context.Context, p PartitionPair) (*PartitionCheck, error) {
 	// The destination's offsets are read before the source's. In the other order, the destination
 	// could seem to be ahead of a healthy source.

@@ -58,8 +58,8 @@ func (r *State[N]) CheckPair(reader, writer N, check func() Incompatibilities) I
 	return r.results[pair]
 }
 
-// ConsumeStepBudget counts steps against the limit of the comparison, and reports whether the comparison may
-// continue.
+// ConsumeStepBudget counts steps against the limit of the comparison, and reports whether the
+// comparison may continue.
 func (r *State[N]) ConsumeStepBudget(steps int) bool {
 	r.steps += steps
 	return r.steps <= schema.MaxCompatibilityCheckSteps
@@ -71,8 +71,8 @@ func (r *State[N]) NewIncompatibility(rule, format string, args ...any) Incompat
 	return Incompatibilities{{Rule: rule, Message: fmt.Sprintf(format, args...)}}
 }
 
-// AppendWithPathPrefix appends the incompatibilities that were found in a part of the schema, and prefixes their
-// paths with step.
+// AppendWithPathPrefix appends the incompatibilities that were found in a part of the schema, and
+// prefixes their paths with step.
 func (r *State[N]) AppendWithPathPrefix(to Incompatibilities, step string, found Incompatibilities) Incompatibilities {
 	for _, inc := range found {
 		if len(to) == schema.MaxIncompatibilities {
@@ -93,7 +93,8 @@ func (r *State[N]) Result(root string, found Incompatibilities) (Incompatibiliti
 	return r.AppendWithPathPrefix(nil, root, found), nil
 }
 
-// Warnings converts the result of a comparison into the list that a schema.CompatibilityWarner returns.
+// Warnings converts the result of a comparison into the list that a schema.CompatibilityWarner
+// returns.
 func Warnings(found Incompatibilities, err error) (warnings []string) {
 	if err != nil {
 		return []string{"the check for warnings did not finish: " + err.Error()}

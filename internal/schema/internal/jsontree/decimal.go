@@ -49,7 +49,8 @@ func (d Decimal) magnitude() int64 { return int64(len(d.Digits)) + d.Exponent }
 // IsInteger reports whether d has no fraction.
 func (d Decimal) IsInteger() bool { return d.Exponent >= 0 }
 
-// ScaleToBigInt returns d times ten to the power of scale, if that is an integer of at most maxDigits.
+// ScaleToBigInt returns d times ten to the power of scale, if that is an integer of at most
+// maxDigits.
 func (d Decimal) ScaleToBigInt(scale, maxDigits int) (*big.Int, bool) {
 	if d.Sign == 0 {
 		return new(big.Int), true

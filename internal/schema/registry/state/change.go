@@ -33,8 +33,8 @@ type Change struct {
 	Config    Config `json:"config,omitzero"`     // the fields to set
 	Mode      Mode   `json:"mode,omitempty"`
 
-	// Force lets ChangeSetMode enter IMPORT mode although there are live versions, and lets ChangeRegister
-	// import one version in READWRITE mode. Both need the same permission.
+	// Force lets ChangeSetMode enter IMPORT mode although there are live versions, and lets
+	// ChangeRegister import one version in READWRITE mode. Both need the same permission.
 	Force bool `json:"force,omitempty"`
 
 	// SourceMaxID is the highest id in the registry from which a version with an ID is imported.
@@ -121,8 +121,8 @@ func (c Change) neededPermission() Permission {
 	return permissionFor(OperationAlterConfigs, c.Subject)
 }
 
-// PlanChange returns the records for a change that Authorize returned. It does not change the state.
-// The caller must append them directly after the last record that the state has applied.
+// PlanChange returns the records for a change that Authorize returned. It does not change the
+// state. The caller must append them directly after the last record that the state has applied.
 func (s *State) PlanChange(c Change) (ChangePlan, error) {
 	d, err := s.decide(c)
 	if err == nil {

@@ -86,7 +86,8 @@ func invalidSchemaError(err error) error {
 	return Errorf(CodeInvalidSchema, "Invalid schema: %v", err)
 }
 
-// NewTopicNotOwnedError returns the error for a change while Karst does not own the registry's topic.
+// NewTopicNotOwnedError returns the error for a change while Karst does not own the registry's
+// topic.
 func NewTopicNotOwnedError(topic string) error {
 	return Errorf(CodeNotPermitted, "Topic %s belongs to another registry or to a mirror, so it is read-only for "+
 		"Karst. After that registry or mirror has stopped, run `kctl schema adopt` to enable writes.", topic)

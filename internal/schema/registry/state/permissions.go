@@ -141,7 +141,8 @@ func TopicOfSubject(subject string) string { return permissionFor(OperationDescr
 // The following methods reject a call before its body is read, so that a user without any
 // permission consumes no memory. Each rejects the call only if no body could succeed.
 
-// AuthorizeCompatibilityCheck returns an error unless the user may check a schema against a subject.
+// AuthorizeCompatibilityCheck returns an error unless the user may check a schema against a
+// subject.
 func (v UserView) AuthorizeCompatibilityCheck(subject string) error {
 	v, subject = v.followAlias(subject)
 	return v.require(permissionFor(OperationDescribe, subject))

@@ -215,8 +215,8 @@ func (v UserView) ReferencedBy(subject string, version int32, deleted bool) ([]i
 	return slices.Compact(ids), nil
 }
 
-// SchemaByID returns a live or soft-deleted version with the given id. hint is a subject, a context or
-// "". It selects the context, and the subject among those that have the id.
+// SchemaByID returns a live or soft-deleted version with the given id. hint is a subject, a context
+// or "". It selects the context, and the subject among those that have the id.
 func (v UserView) SchemaByID(id int32, hint string) (Version, error) {
 	holders, hinted := v.State.locateID(id, hint)
 	if len(holders) == 0 {

@@ -2,9 +2,9 @@ package state
 
 import "math"
 
-// SchemaIDGap is the number of schema ids that are skipped above the ids that come from another registry
-// through an import, a mirror or a restore. That registry may assign those ids, or may already
-// have, and a record identifies its schema only by the id.
+// SchemaIDGap is the number of schema ids that are skipped above the ids that come from another
+// registry through an import, a mirror or a restore. That registry may assign those ids, or may
+// already have, and a record identifies its schema only by the id.
 const SchemaIDGap = 10_000
 
 // LastSkippedSchemaID returns the last id that is skipped above another registry's highest id.

@@ -20,8 +20,8 @@ type Config struct {
 	ConfluentOnlyConfig
 }
 
-// ConfluentOnlyConfig holds the settings that only Confluent's registry can set. Karst preserves and
-// returns them.
+// ConfluentOnlyConfig holds the settings that only Confluent's registry can set. Karst preserves
+// and returns them.
 type ConfluentOnlyConfig struct {
 	AliasForDEKs     *json.RawMessage `json:"aliasForDeks,omitempty"`
 	ValidateFields   *json.RawMessage `json:"validateFields,omitempty"`

@@ -100,8 +100,8 @@ func New(r Registry, topic string, rules *config.TopicSchemas, now func() time.T
 	return c
 }
 
-// RefreshRegistry updates the local copy of the registry after batch.ErrValidationUnavailable. It reports whether
-// another attempt may have a different result.
+// RefreshRegistry updates the local copy of the registry after batch.ErrValidationUnavailable. It
+// reports whether another attempt may have a different result.
 func (c *BatchValidator) RefreshRegistry(ctx context.Context) bool {
 	// Release the parsed schemas, so that they take no memory while the caller waits.
 	c.parsedSchemas, c.parsedBytes, c.extraSchemaBytes, c.key.hasLast, c.value.hasLast = nil, 0, 0, false, false

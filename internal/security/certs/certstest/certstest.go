@@ -105,7 +105,8 @@ func WriteTempFile(t testing.TB, content string) string {
 	return path
 }
 
-// ReplaceViaSymlink replaces path with a symbolic link to a new file in one step, as Kubernetes does.
+// ReplaceViaSymlink replaces path with a symbolic link to a new file in one step, as Kubernetes
+// does.
 func ReplaceViaSymlink(t testing.TB, path, content string) {
 	err := os.Symlink(WriteTempFile(t, content), path+".new")
 	if err == nil {

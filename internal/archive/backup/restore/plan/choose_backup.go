@@ -39,9 +39,9 @@ func ValidateRequest(q kctlmsg.RestoreRequest) error {
 // name means no backup.
 type BackupChoice struct{ Base, Next metadata.ObjectName }
 
-// HasEnoughHeadersToChoose reports whether the headers of some consecutive backups yield the same first choice as
-// the headers of all backups would. hasOldest and hasNewest indicate that the store has no earlier
-// and no later backup, respectively.
+// HasEnoughHeadersToChoose reports whether the headers of some consecutive backups yield the same
+// first choice as the headers of all backups would. hasOldest and hasNewest indicate that the store
+// has no earlier and no later backup, respectively.
 func HasEnoughHeadersToChoose(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, hasOldest, hasNewest bool) bool {
 	earlier, later := false, hasNewest
 	for _, h := range heads {
@@ -61,9 +61,10 @@ func isLastResort(h archive.BackupHeader, q kctlmsg.RestoreRequest) bool {
 	return h.Deletion && q.Topic == ""
 }
 
-// BackupChoices lists the backups that match a request, the best first. The restore of a single topic
-// takes the first choice that has the topic. heads are the headers of consecutive backups, oldest
-// first, for which HasEnoughHeadersToChoose is true. lineage is the lineage of the store's owner.
+// BackupChoices lists the backups that match a request, the best first. The restore of a single
+// topic takes the first choice that has the topic. heads are the headers of consecutive backups,
+// oldest first, for which HasEnoughHeadersToChoose is true. lineage is the lineage of the store's
+// owner.
 func BackupChoices(heads []archive.BackupHeader, q kctlmsg.RestoreRequest, lineage archive.GenerationLineage) ([]BackupChoice, error) {
 	if q.Backup != "" && !q.Exact {
 		return choicesByName(heads, q)
@@ -152,8 +153,8 @@ func skippedPartial(heads []archive.BackupHeader, chosen metadata.ObjectName, q 
 	return newest, false
 }
 
-// TopicNotFoundError returns the error for a topic that none of the backups from BackupChoices has. The
-// message mentions which backups were not searched.
+// TopicNotFoundError returns the error for a topic that none of the backups from BackupChoices has.
+// The message mentions which backups were not searched.
 func TopicNotFoundError(heads []archive.BackupHeader, q kctlmsg.RestoreRequest) error {
 	if q.Backup != "" && !q.Exact {
 		return archive.NotFoundf("backup %s does not contain topic %s", q.Backup, q.Topic)

@@ -34,8 +34,8 @@ func GapFromLostObject(p archive.DataObject, from int64, cause error) OffsetGap 
 	return OffsetGap{archive.OffsetRange{Start: max(from, p.Start), End: p.End}, p.AbortedFrom, cause}
 }
 
-// TxnStateAfterGap is what the rest of a partition reveals about the transactions that are open before a
-// gap. The zero value means that nothing is known.
+// TxnStateAfterGap is what the rest of a partition reveals about the transactions that are open
+// before a gap. The zero value means that nothing is known.
 type TxnStateAfterGap struct {
 	Aborted   []files.AbortedTxn // aborted transactions whose marker follows the gap
 	Producers []producer.Info    // at the end of the catalog
@@ -108,8 +108,8 @@ func (c GapWithTxnMarkers) FillerBatches(epoch metadata.LeaderEpoch) []byte {
 	return c.EncodeMarkers(epoch)
 }
 
-// RecordLostOffsets records a gap in r, which must be a copy. It joins ranges that touch or overlap, so a gap
-// may be recorded again.
+// RecordLostOffsets records a gap in r, which must be a copy. It joins ranges that touch or
+// overlap, so a gap may be recorded again.
 func RecordLostOffsets(r *metadata.Restore, topic string, partition int32, c GapWithTxnMarkers) {
 	for _, first := range c.Unknown {
 		AddNote(r, topic, fmt.Sprintf("Partition %s-%d may have lost the commit or abort marker of the transaction "+

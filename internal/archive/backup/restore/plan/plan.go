@@ -139,8 +139,8 @@ func (p *planner) warnAboutFewerReplicas() {
 	}
 }
 
-// ToRestoreSource returns the names of the backups and the URL of their store, as the metadata records them
-// for a restore.
+// ToRestoreSource returns the names of the backups and the URL of their store, as the metadata
+// records them for a restore.
 func (s SourceBackups) ToRestoreSource(from string) metadata.RestoreSource {
 	names := metadata.RestoreSource{From: from}
 	if s.Base != nil {
@@ -373,8 +373,8 @@ func (p *planner) topic(t BackupTopic, name string) error {
 	return p.addCommands(create)
 }
 
-// MaxBytesAwaitingUpload returns how many bytes of a partition a restore lets accumulate on a disk before it
-// waits for their upload. It is 0 for a topic that stays on the disks.
+// MaxBytesAwaitingUpload returns how many bytes of a partition a restore lets accumulate on a disk
+// before it waits for their upload. It is 0 for a topic that stays on the disks.
 func MaxBytesAwaitingUpload(c *config.TopicConfig, dataObjectBytes int64) int64 {
 	if policy := (archive.UploadPolicy{TopicArchive: c.Archive}); !policy.Tiered || !policy.UploadsEnabled() {
 		return 0

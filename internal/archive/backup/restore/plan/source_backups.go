@@ -133,8 +133,8 @@ type IngestSpan struct {
 	UntilMillis int64
 }
 
-// BatchesWithinTimeLimit returns the batches before the first one whose timestamp is after UntilMillis. stopped
-// reports whether there is such a batch.
+// BatchesWithinTimeLimit returns the batches before the first one whose timestamp is after
+// UntilMillis. stopped reports whether there is such a batch.
 func (s IngestSpan) BatchesWithinTimeLimit(batches []byte) (taken []byte, stopped bool) {
 	for b, rest, err := batch.SplitFirst(batches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		if b.MaxTimestamp() > s.UntilMillis {
@@ -144,8 +144,9 @@ func (s IngestSpan) BatchesWithinTimeLimit(batches []byte) (taken []byte, stoppe
 	return batches, false
 }
 
-// CheckContiguousOffsets reports whether the batches that BatchesWithinTimeLimit returns have a record at every offset, from the
-// offset next up to the batch at which it stops. end is the offset after those batches.
+// CheckContiguousOffsets reports whether the batches that BatchesWithinTimeLimit returns have a
+// record at every offset, from the offset next up to the batch at which it stops. end is the offset
+// after those batches.
 func (s IngestSpan) CheckContiguousOffsets(batches []byte, next int64) (end int64, whole, stopped bool) {
 	for b, rest, err := batch.SplitFirst(batches); err == nil; b, rest, err = batch.SplitFirst(rest) {
 		switch {

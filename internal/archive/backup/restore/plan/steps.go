@@ -52,8 +52,8 @@ const (
 	StepFinish
 )
 
-// PendingPartitionCounts counts the partitions that are still being restored. A partition whose leader has not
-// reported counts in both fields.
+// PendingPartitionCounts counts the partitions that are still being restored. A partition whose
+// leader has not reported counts in both fields.
 type PendingPartitionCounts struct {
 	Ingesting int // partitions whose log is not complete
 	Unsynced  int // partitions that are not complete on the disks of all in-sync replicas
@@ -61,9 +61,9 @@ type PendingPartitionCounts struct {
 
 // NextStep returns the controller's next step, and the topics that the step applies to.
 //
-// Nothing is ingested once a topic is open, so StepOpenTopics waits until all records are synced and
-// cannot be lost in a power loss. The internal topics are opened last, so that coordinators load
-// their groups only after all other topics are open.
+// Nothing is ingested once a topic is open, so StepOpenTopics waits until all records are synced
+// and cannot be lost in a power loss. The internal topics are opened last, so that coordinators
+// load their groups only after all other topics are open.
 func NextStep(r *metadata.Restore, im *metadata.Image, c PendingPartitionCounts) (RestoreStep, []metadata.RestoredTopic) {
 	var users, internal []metadata.RestoredTopic
 	var running, usersEnd, anyEnds bool

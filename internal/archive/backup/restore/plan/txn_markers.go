@@ -32,9 +32,9 @@ func commitMarker(p producer.Info, nowMillis int64) batch.Batch {
 	})
 }
 
-// AssignMarkerOffsets gives the markers consecutive offsets, starting at end, and a leader epoch, and
-// concatenates them. The backed-up cluster must never have used that epoch, because it later wrote
-// different records at these offsets.
+// AssignMarkerOffsets gives the markers consecutive offsets, starting at end, and a leader epoch,
+// and concatenates them. The backed-up cluster must never have used that epoch, because it later
+// wrote different records at these offsets.
 func AssignMarkerOffsets(markers []batch.Batch, end int64, epoch metadata.LeaderEpoch) (batches []byte) {
 	for i, b := range markers {
 		b.SetBaseOffset(end + int64(i))

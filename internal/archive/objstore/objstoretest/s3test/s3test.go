@@ -77,8 +77,8 @@ func settings(endpoint string) map[string]string {
 	}
 }
 
-// DirectClient returns a client for the test's own use: its requests meet no fault and are not counted.
-// The settings in the parameter more, such as karst.store.key, override the defaults.
+// DirectClient returns a client for the test's own use: its requests meet no fault and are not
+// counted. The settings in the parameter more, such as karst.store.key, override the defaults.
 func (s *Server) DirectClient(more map[string]string) objstore.Store {
 	s.t.Helper()
 	all := settings(listen(s.t, s.s3))

@@ -22,8 +22,9 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// StartSeaweedFSOrFake is like Start, but uses SeaweedFS as the server if the environment variable WEED names
-// its program, as it does under `make interop`. SeaweedFS checks signatures and checksums.
+// StartSeaweedFSOrFake is like Start, but uses SeaweedFS as the server if the environment variable
+// WEED names its program, as it does under `make interop`. SeaweedFS checks signatures and
+// checksums.
 func StartSeaweedFSOrFake(t testing.TB) *Server {
 	t.Helper()
 	program := os.Getenv("WEED")

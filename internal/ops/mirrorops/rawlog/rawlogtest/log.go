@@ -26,9 +26,9 @@ const txnProducer = 7
 // New creates a log from the words of a script. See AppendScript.
 func New(script string) *Log { return new(Log).AppendScript(script) }
 
-// AppendScript appends an offset for each word: "k=v" is a record, "k" a tombstone, "+k=v" a record of a
-// transaction, "commit" and "abort" are markers, "." is a record that compaction has removed, and
-// "gap" is an offset that a mirror could not copy.
+// AppendScript appends an offset for each word: "k=v" is a record, "k" a tombstone, "+k=v" a record
+// of a transaction, "commit" and "abort" are markers, "." is a record that compaction has removed,
+// and "gap" is an offset that a mirror could not copy.
 func (l *Log) AppendScript(script string) *Log {
 	for word := range strings.FieldsSeq(script) {
 		switch word {
