@@ -35,7 +35,7 @@ var exemptForms = map[string]string{
 
 // computedTitles lists the form titles that are not string literals in the console's source.
 var computedTitles = map[string][]string{
-	"actions.go: f.Title":                nil, // the confirmation prompt of another form
+	"form_actions.go: f.Title":           nil, // the confirmation prompt of another form
 	"request.go: title":                  nil, // it chooses what a page shows
 	"login.go: loginTitle":               {"Log in"},
 	"group_reset.go: title":              {"Reset while running", "Skip while running"},

@@ -197,7 +197,7 @@ var readElsewhere = map[string]string{
 	"producer.id.expiration.ms":               "cluster/replica, from the layers",
 	"karst.delete.grace":                      "node, from the layers",
 	"karst.json.confluent":                    "internal/console/rest and internal/schema/registry, from the layers",
-	"remote.log.delete.on.disable":            "CheckTieringOff",
+	"remote.log.delete.on.disable":            "CheckDisablingTiering",
 	"remote.log.storage.system.enable":        "internal/node/configload",
 
 	MinReplicationFactorKey: "cluster/controller", MaxTopicPartitionsKey: "cluster/controller",

@@ -113,7 +113,7 @@ func TestPermissionsTableIsComplete(t *testing.T) {
 		for _, path := range certstest.Must(filepath.Glob("../../" + dir + "/*.go")) {
 			source := string(certstest.Must(os.ReadFile(path)))
 			if !strings.HasSuffix(path, "_test.go") {
-				served = append(served, submatches(`Method\[.*\]\{\s*(?:Key: )?(\d+)`, source)...)
+				served = append(served, submatches(`(?:Method|RPC)\[.*\]\{\s*(?:Key: )?(\d+)`, source)...)
 				served = append(served, submatches(`Key += (1\d{4})\b`, source)...)
 				registrations += strings.Count(source, "NewServeMux(")
 			}
