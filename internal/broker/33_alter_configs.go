@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -165,8 +166,13 @@ func (a *adminAPI) applyConfigChanges(
 	for i, err := range a.admin.AlterConfigs(ctx, once, validateOnly) {
 		errs[rows[i]] = err
 	}
-	if !validateOnly {
-		a.awaitApplied(ctx)
+	if validateOnly {
+		return errs
+	}
+	a.awaitApplied(ctx)
+	isOfBrokers := func(c controller.ConfigChange) bool { return c.Resource.Type == metadata.ResourceBroker }
+	if a.applySettings != nil && slices.ContainsFunc(once, isOfBrokers) {
+		a.applySettings()
 	}
 	return errs
 }

@@ -52,6 +52,7 @@ type adminAPI struct {
 
 	events        *EventRecorder
 	checkSettings func(*metadata.Image, metadata.SetConfigs) error
+	applySettings func()
 
 	autoCreate    bool  // auto.create.topics.enable
 	deleteEnabled bool  // delete.topic.enable
@@ -65,7 +66,7 @@ func newAdminAPI(o Options) *adminAPI {
 		log: o.Logger,
 		id:  o.ID, set: o.Set, admin: o.Admin, autoCreate: o.Topics.AutoCreate, deleteEnabled: o.Topics.DeleteEnable,
 		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig, authz: o.Authorizer, quotas: o.Quotas,
-		checkSettings: o.CheckSettings, events: o.Events,
+		checkSettings: o.CheckSettings, applySettings: o.ApplySettings, events: o.Events,
 	}
 }
 

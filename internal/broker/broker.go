@@ -66,6 +66,9 @@ type Options struct {
 	// It may be nil.
 	CheckSettings func(*metadata.Image, metadata.SetConfigs) error
 
+	// ApplySettings puts the broker settings of the newest metadata image into effect. It may be nil.
+	ApplySettings func()
+
 	// AfterBackup runs a deletion of records as soon as no running backup needs those records. It
 	// may be nil.
 	AfterBackup func(*replica.Partition, func())

@@ -119,6 +119,18 @@ func TestDynamicSettingsApplyAfterRestart(t *testing.T) {
 	testkit.Eventually(t, "seven threads", func() bool { return n.startupSettings().Storage.RecoveryThreads == 7 })
 }
 
+// A client may rely on a setting in its next request, for example on the throttle of a replica move.
+func TestDynamicSettingIsInEffectWhenItsChangeIsAcknowledged(t *testing.T) {
+	n := startNode(t, nil)
+	adm := n.admin(t)
+	n.applying.Lock() // delays watchSettings, as a busy machine does
+	time.AfterFunc(100*time.Millisecond, n.applying.Unlock)
+	set(t, adm, "karst.disk.reserve", "1234", n.ID())
+	if got := n.dirs.DescribeSpace()[0].Reserve; got != 1234 {
+		t.Errorf("the reserve is still %d bytes", got)
+	}
+}
+
 func TestConflictingDynamicSettingDoesNotBlockOthers(t *testing.T) {
 	n := startNode(t, nil, "log.cleaner.max.compaction.lag.ms=10")
 	adm := n.admin(t)

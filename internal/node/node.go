@@ -343,7 +343,7 @@ func (n *Node) listen(_ context.Context, parts *components) error {
 	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
 	changes := &broker.EventRecorder{Record: n.events.Append}
 	n.handlers = broker.New(broker.Options{
-		CheckSettings: n.checkAuthChange, Events: changes,
+		CheckSettings: n.checkAuthChange, ApplySettings: n.applySettings, Events: changes,
 		Share: n.share, Txns: n.txns, Transactions: c.Transactions, Authorizer: n.authorizer, Quotas: n.quotas, Tokens: c.DelegationTokens,
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs,
 		Wall: n.expiry.Timestamp, Logger: n.log, Level: n.o.Level, Registry: n.registry,
