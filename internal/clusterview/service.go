@@ -141,6 +141,15 @@ func (m *Service) FreshView(ctx context.Context) (*View, error) {
 	return m.view.computedAfter(ctx, time.Now())
 }
 
+// ViewAfterChange is like FreshView, but first waits until this broker's replicas have applied the
+// metadata that the broker has received. Views are built from the replicas' image, which lags.
+func (m *Service) ViewAfterChange(ctx context.Context) (*View, error) {
+	if err := m.o.Set.WaitApplied(ctx, m.o.Quorum.Image().Index()); err != nil {
+		return nil, err
+	}
+	return m.FreshView(ctx)
+}
+
 // buildView builds a view from reports that all brokers began after the given time.
 func (m *Service) buildView(ctx context.Context, since time.Time) (*View, time.Time) {
 	at, im := time.Now(), m.o.Set.Image()

@@ -39,7 +39,7 @@ func (v *request) addAction(f page.Form, plan planFunc) {
 				v.setNeutralMessage("%s Note: %s.", v.resultMessage, n.Text)
 			}
 			v.redirect = v.withSuccessMessage(cmp.Or(v.redirect, v.With()), time.Now())
-			_, _ = v.Model.FreshView(v.ctx) // so that the next page shows the change
+			_, _ = v.Model.ViewAfterChange(v.ctx) // so that the next page shows the change
 			return
 		}
 		if len(f.Losses) > 0 { // format the warnings as they will appear in the result

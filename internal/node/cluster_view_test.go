@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/group"
 	"github.com/karstlog/karst/internal/node/configload"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/util/vfs"
 )
 
 // viewFixture is a broker with a frozen clock and a topic t of two partitions. Each has records
@@ -171,5 +172,33 @@ func TestClusterViewHistoryStaysWithinLimit(t *testing.T) {
 			h := r.model.History(t.Context(), time.Hour, clusterview.Series{Of: clusterview.SeriesBytesIn, Name: "t"})
 			return len(h.Points[0]) == 60 && slices.ContainsFunc(h.Points[0], clusterview.Count.Known) == kept
 		})
+	}
+}
+
+func TestViewAfterChangeWaitsForSlowReplicas(t *testing.T) {
+	disk, opened := vfs.NewFaulty(vfs.NewMem(1)), make(chan struct{})
+	n := startNode(t, disk)
+	disk.SetHook(func(op vfs.Op) *vfs.Fault {
+		if strings.Contains(op.Path, "/slow-0") {
+			<-opened
+		}
+		return nil
+	})
+	adm, created := n.admin(t), make(chan error, 1)
+	go func() {
+		_, err := adm.CreateTopic(t.Context(), 1, 1, nil, "slow")
+		created <- err
+	}()
+	testkit.Eventually(t, "the topic is committed", func() bool {
+		_, ok := n.quorum.Image().Topic("slow")
+		return ok
+	})
+	time.AfterFunc(100*time.Millisecond, func() { close(opened) })
+	view, err := n.model.ViewAfterChange(t.Context())
+	if err := errors.Join(err, <-created); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok := view.Topic("slow"); !ok {
+		t.Error("the view lacks a committed topic")
 	}
 }
