@@ -74,7 +74,7 @@ SLOW = $(filter-out $(BROKERS) ./test/soak,$(call with-tests-that,testkit.Slow|t
 
 test: build ## run the quick tests of every package; requires only Go and make
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
-	@GOGC=800 $(TALLY) -short ./...
+	@GOGC=800 $(TALLY) -short $(FLAGS) ./...
 
 test-all: test test-slow test-brokers ## also run the slow tests and those that need broker processes, earlier releases or root
 

@@ -7,7 +7,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
+	"slices"
 )
+
+// extraPackages is how many more packages than cores are tested at once with -short. The quick tests
+// wait for half of their time, and measure none. A -p among the arguments takes precedence.
+const extraPackages int = 3
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
@@ -17,6 +23,9 @@ func main() {
 }
 
 func run(args []string) error {
+	if slices.Contains(args, "-short") {
+		args = slices.Insert(args, 0, fmt.Sprint("-p=", runtime.GOMAXPROCS(0)+extraPackages))
+	}
 	cmd := exec.Command("go", append([]string{"test", "-json"}, args...)...)
 	cmd.Stderr = os.Stderr
 	events, err := cmd.StdoutPipe()
