@@ -251,6 +251,7 @@ network-chaos: build ## inject network partitions for the duration CHAOS; requir
 
 test-cluster: build ## test multi-process clusters with many rounds of kill -9, SIGSTOP, restarts and reassignments
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run 'TestOneCluster|TestKillOfEveryRole|TestStoppedBroker|TestRolling|TestClusterScript' ./test/e2e/process -args -rounds=20
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run TestRolling ./test/e2e/upgrade
 
 test-os: ## test full disks, failing syncs, file descriptor limits and system calls; requires root and strace
 	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/e2e/process

@@ -25,7 +25,7 @@ import (
 
 // balanceCluster is a cluster whose balance is checked only through Kafka's APIs.
 type balanceCluster struct {
-	testCluster
+	e2ekit.ClusterDriver
 	cl       *kgo.Client
 	settings []string
 }
@@ -34,10 +34,10 @@ func newBalanceCluster(t *testing.T, brokers int, settings ...string) *balanceCl
 	t.Helper()
 	settings = append(settings, "offsets.topic.num.partitions=7", "group.initial.rebalance.delay.ms=0",
 		"leader.imbalance.check.interval.seconds=1")
-	g := &balanceCluster{t: t, Cluster: proc.NewCluster(t, brokers, settings...), settings: settings}
+	g := &balanceCluster{T: t, Cluster: proc.NewCluster(t, brokers, settings...), settings: settings}
 	g.Start()
 	g.AwaitHealth()
-	g.cl = g.client()
+	g.cl = g.Client()
 	return g
 }
 
@@ -56,7 +56,7 @@ func (g *balanceCluster) status() string {
 }
 
 func (g *balanceCluster) awaitStatus(text string) {
-	g.t.Helper()
+	g.T.Helper()
 	g.await("cluster status says "+text, func() string {
 		if out := g.status(); !strings.Contains(out, text) {
 			return "it says\n" + out
@@ -68,28 +68,28 @@ func (g *balanceCluster) awaitStatus(text string) {
 // await waits until wrong returns no problem. It polls rarely, because polling costs the brokers
 // CPU time.
 func (g *balanceCluster) await(what string, wrong func() string) {
-	g.t.Helper()
+	g.T.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
 		why := wrong()
 		if why == "" {
 			return
 		}
 		if time.Now().After(deadline) {
-			g.t.Fatalf("not within two minutes: %s: %s\n%s", what, why, g.status())
+			g.T.Fatalf("not within two minutes: %s: %s\n%s", what, why, g.status())
 		}
 	}
 }
 
 func (g *balanceCluster) set(settings ...string) {
-	g.t.Helper()
+	g.T.Helper()
 	g.MustKctl(append([]string{"config", "set", "broker", "default"}, settings...)...)
 }
 
 // fill creates a topic whose partitions each hold between two thirds and four thirds of the given
 // KiB.
 func (g *balanceCluster) fill(topic string, partitions, kib int, settings ...string) {
-	g.t.Helper()
-	g.topic(topic, partitions, settings...)
+	g.T.Helper()
+	g.CreateTopic(topic, partitions, settings...)
 	random, value := rand.New(rand.NewPCG(uint64(partitions), uint64(kib))), make([]byte, 1024)
 	var records []*kgo.Record
 	for p := range int32(partitions) {
@@ -97,10 +97,10 @@ func (g *balanceCluster) fill(topic string, partitions, kib int, settings ...str
 			records = append(records, &kgo.Record{Topic: topic, Partition: p, Value: value})
 		}
 	}
-	cl := g.client(kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(64<<10))
+	cl := g.Client(kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(64<<10))
 	defer cl.Close()
-	if err := cl.ProduceSync(e2ekit.Within(g.t), records...).FirstErr(); err != nil {
-		g.t.Fatal(err)
+	if err := cl.ProduceSync(e2ekit.Within(g.T), records...).FirstErr(); err != nil {
+		g.T.Fatal(err)
 	}
 }
 
@@ -147,7 +147,7 @@ func (p placement) replicas() map[replica]bool {
 // imbalance describes why each topic's three replicas and its actual leaders are not spread evenly
 // over n live brokers.
 func (g *balanceCluster) imbalance(n int) string {
-	p := g.placement(g.t.Context())
+	p := g.placement(g.T.Context())
 	if len(p.brokers) != n {
 		return fmt.Sprint("the brokers are ", p.brokers)
 	}
@@ -175,10 +175,10 @@ func (g *balanceCluster) imbalance(n int) string {
 
 // sizes returns the sizes that DescribeLogDirs reports.
 func (g *balanceCluster) sizes() (replicas map[replica]int64, brokers map[int32]int64) {
-	g.t.Helper()
-	dirs, err := kadm.NewClient(g.client()).DescribeAllLogDirs(e2ekit.Within(g.t), nil)
+	g.T.Helper()
+	dirs, err := kadm.NewClient(g.Client()).DescribeAllLogDirs(e2ekit.Within(g.T), nil)
 	if err != nil {
-		g.t.Fatal(err)
+		g.T.Fatal(err)
 	}
 	replicas, brokers = map[replica]int64{}, map[int32]int64{}
 	dirs.Each(func(d kadm.DescribedLogDir) {
@@ -190,7 +190,7 @@ func (g *balanceCluster) sizes() (replicas map[replica]int64, brokers map[int32]
 
 // reassignmentTargets lists the brokers that the running reassignments add.
 func (g *balanceCluster) reassignmentTargets() (targets []int32) {
-	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(g.t.Context(), g.cl)
+	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(g.T.Context(), g.cl)
 	if err != nil {
 		return nil
 	}
@@ -205,7 +205,7 @@ func (g *balanceCluster) reassignmentTargets() (targets []int32) {
 // watch collects every replica that Metadata shows until stop is called, including those that are
 // removed again.
 func (g *balanceCluster) watch() (stop func() map[replica]bool) {
-	ctx, cancel := context.WithCancel(g.t.Context())
+	ctx, cancel := context.WithCancel(g.T.Context())
 	seen := map[replica]bool{}
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -213,11 +213,11 @@ func (g *balanceCluster) watch() (stop func() map[replica]bool) {
 			maps.Copy(seen, g.placement(ctx).replicas())
 		}
 	})
-	g.t.Cleanup(running.Wait)
+	g.T.Cleanup(running.Wait)
 	return func() map[replica]bool {
 		cancel()
 		running.Wait()
-		maps.Copy(seen, g.placement(g.t.Context()).replicas())
+		maps.Copy(seen, g.placement(g.T.Context()).replicas())
 		return seen
 	}
 }
@@ -226,12 +226,12 @@ func (g *balanceCluster) watch() (stop func() map[replica]bool) {
 // that commits. stop checks that each committed one was read once and, with strict, that no client
 // saw an error.
 func (g *balanceCluster) startTxnLoad(topic string, partitions int32, strict bool) (stop func()) {
-	t := g.t
-	g.topic(topic, int(partitions))
-	load := g.transactor(partitions, 10, topic)
+	t := g.T
+	g.CreateTopic(topic, int(partitions))
+	load := newTransactor(g.ClusterDriver, partitions, 10, topic)
 	load.Start()
 	ctx, cancel := context.WithCancel(t.Context())
-	reader := g.client(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
+	reader := g.Client(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(200*time.Millisecond))
 	var mu sync.Mutex
 	read, commits := make([][]*kgo.Record, partitions), 0

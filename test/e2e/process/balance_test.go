@@ -29,7 +29,7 @@ func growToFive(t *testing.T, g *balanceCluster, balance func()) {
 	g.fill("orders", 7, 200)
 	g.fill("users", 3, 60)
 	g.fill("audit", 1, 500)
-	g.topic("idle", 20)
+	g.CreateTopic("idle", 20)
 	stopLoad := g.startTxnLoad("payments", 6, true)
 	g.await("three brokers are even", func() string { return g.imbalance(3) })
 	before, stopWatching := g.placement(e2ekit.Within(t)).replicas(), g.watch()
@@ -163,7 +163,7 @@ func TestBalancingSurvivesKillsAndReplacesADeadBroker(t *testing.T) {
 	g := newBalanceCluster(t, 3)
 	g.fill("clicks", 10, 400)
 	stopLoad := g.startTxnLoad("payments", 4, false)
-	g.topic("own", 1, "follower.replication.throttled.replicas=0:9")
+	g.CreateTopic("own", 1, "follower.replication.throttled.replicas=0:9")
 	g.set("follower.replication.throttled.rate=1234", "karst.balance.interval.ms=1000",
 		"karst.balance.throttle.bytes=1024", "karst.balance=auto")
 	g.grow(4, 5)
@@ -183,7 +183,7 @@ func TestBalancingSurvivesKillsAndReplacesADeadBroker(t *testing.T) {
 
 	var controller int32
 	testkit.Eventually(t, "a controller", func() bool {
-		c, ok := g.view()
+		c, ok := g.Describe()
 		controller = c.Controller
 		return ok && controller > 0
 	})
@@ -233,21 +233,21 @@ func TestBalancingSurvivesKillsAndReplacesADeadBroker(t *testing.T) {
 func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := newBalanceCluster(t, 1)
-	source.topic("copied", 4)
-	source.write("copied", "a", "b")
+	source.CreateTopic("copied", 4)
+	source.Write("copied", "a", "b")
 	g := newBalanceCluster(t, 3, "karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
 		"log.retention.check.interval.ms=100", "karst.store.upload.interval.ms=100", "karst.store.piece.bytes=65536")
-	g.mirror(0, "create", "old", "--from", source.address())
+	g.Mirror(0, "create", "old", "--from", source.BootstrapList())
 	g.fill("tiered", 4, 1500, "remote.storage.enable=true", "local.retention.ms=1",
 		"segment.bytes=1048576", "segment.ms=200")
-	want := g.committed("tiered", 0)
+	want := g.CommittedRecords("tiered", 0)
 	g.await("the records are only in the store", func() string {
 		if _, brokers := g.sizes(); slices.Max(slices.Collect(maps.Values(brokers))) > 100<<10 {
 			return fmt.Sprint(brokers)
 		}
 		return ""
 	})
-	g.awaitEqual("old")
+	g.AwaitMirrorEqual("old")
 	g.grow(4)
 	g.awaitStatus("brokers 4/4 alive")
 	_, printedText, _ := g.Kctl("partition", "rebalance")
@@ -256,11 +256,11 @@ func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 	}
 	g.set("karst.balance.interval.ms=500", "karst.balance=auto")
 	g.await("four brokers are even", func() string { return g.imbalance(4) })
-	source.write("copied", "c")
-	g.awaitEqual("old")
-	g.requireValues("copied", "a b c")
+	source.Write("copied", "c")
+	g.AwaitMirrorEqual("old")
+	g.RequireValues("copied", "a b c")
 	for p := range int32(4) { // broker 4 leads one of them
-		if got := g.committed("tiered", p); len(got) < 1000 || got[0].Offset != 0 || p == 0 && len(got) != len(want) {
+		if got := g.CommittedRecords("tiered", p); len(got) < 1000 || got[0].Offset != 0 || p == 0 && len(got) != len(want) {
 			t.Errorf("partition %d has %d records", p, len(got))
 		}
 	}
@@ -275,7 +275,7 @@ func TestThrottledReassignmentsNeedAlterAndAreAudited(t *testing.T) {
 	addFirstUser(t, b.Data, "ann", "ann-secret")
 	b.Start()
 	as := func(user string) *kgo.Client {
-		cl := e2ekit.Client(t, b.Addr, account(user), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
+		cl := e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials(user), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1"))
 		testkit.Eventually(t, user+" logs in", func() bool { return cl.Ping(e2ekit.Within(t)) == nil })
 		return cl
 	}

@@ -136,7 +136,7 @@ func (h *compactionHistory) fillUntil(what string, done func() bool) {
 }
 
 func row(key int32, value string) []*kgo.Record {
-	return []*kgo.Record{{Topic: "t", Key: []byte(strconv.Itoa(int(key))), Value: []byte(value)}, foreignSchema(key)}
+	return []*kgo.Record{{Topic: "t", Key: []byte(strconv.Itoa(int(key))), Value: []byte(value)}, e2ekit.ConfluentSchemaRecord(key)}
 }
 
 func (h *compactionHistory) must(err error) {
@@ -168,7 +168,7 @@ func (h *compactionHistory) configure(topic, name, value string) {
 func (h *compactionHistory) commit(group string, at int64) {
 	h.t.Helper()
 	testkit.Eventually(h.t, group+" commits", func() bool {
-		return commitOnce(e2ekit.Within(h.t), kadm.NewClient(h.cl), group, at) == nil
+		return e2ekit.TryCommitOffset(e2ekit.Within(h.t), kadm.NewClient(h.cl), group, at) == nil
 	})
 }
 

@@ -408,12 +408,12 @@ func findLargestTimestamp(t *testing.T, b *proc.Broker) {
 }
 
 func readAsMirror(t *testing.T, b *proc.Broker) {
-	local := testCluster{t: t, Cluster: proc.NewCluster(t, 1, "offsets.topic.num.partitions=1",
+	local := e2ekit.ClusterDriver{T: t, Cluster: proc.NewCluster(t, 1, "offsets.topic.num.partitions=1",
 		"log.cleaner.enable=false", "mirror.metadata.refresh.interval.ms=2000")}
-	local.awaitAllUp()
-	local.mirror(0, "create", "m", "--from", b.Addr, "--topics", "t,tail", "--groups", "g,in-txn,bystander")
-	local.awaitEqual("m")
-	local.mirror(0, "cutover", "m", "--timeout", "60s")
+	local.AwaitAllUp()
+	local.Mirror(0, "create", "m", "--from", b.Addr, "--topics", "t,tail", "--groups", "g,in-txn,bystander")
+	local.AwaitMirrorEqual("m")
+	local.Mirror(0, "cutover", "m", "--timeout", "60s")
 	requireEqualBatches(t, batchesOf(t, local.Broker(1).Addr, "t"), batchesOf(t, b.Addr, "t"))
 	readAsConsumer(t, local.Broker(1))
 	requireOffsets(t, local.Broker(1).Addr, "t", survivorOffsets)

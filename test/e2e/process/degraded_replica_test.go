@@ -16,12 +16,12 @@ import (
 
 // degradedReplica is a cluster whose broker 3 gets a disk with lost or corrupt data. The topic t
 // has the records a and b.
-type degradedReplica struct{ testCluster }
+type degradedReplica struct{ e2ekit.ClusterDriver }
 
 func newDegradedReplica(t *testing.T, replicas string) degradedReplica {
 	s := degradedReplica{startForBrokerLoss(t, 3, "auto.leader.rebalance.enable=false",
 		"replica.high.watermark.checkpoint.interval.ms=100")}
-	s.createOnBrokers("t", replicas, "min.insync.replicas=1")
+	s.CreateOnBrokers("t", replicas, "min.insync.replicas=1")
 	return s
 }
 
@@ -32,7 +32,7 @@ func (s degradedReplica) partitionDir() string { return filepath.Join(s.logDir()
 // leaveAlone stops brokers after they have learned of the high watermark, so that they leave the
 // ISR.
 func (s degradedReplica) leaveAlone(ids ...int) {
-	s.t.Helper()
+	s.T.Helper()
 	s.AwaitHealth()
 	s.awaitCheckpoint(ids...)
 	for _, id := range ids {
@@ -41,10 +41,10 @@ func (s degradedReplica) leaveAlone(ids ...int) {
 }
 
 func (s degradedReplica) awaitCheckpoint(ids ...int) {
-	s.t.Helper()
-	want := fmt.Sprintf("\nt 0 %d\n", len(s.committed("t", 0)))
+	s.T.Helper()
+	want := fmt.Sprintf("\nt 0 %d\n", len(s.CommittedRecords("t", 0)))
 	for _, id := range ids {
-		testkit.Eventually(s.t, "the replica has the high watermark", func() bool {
+		testkit.Eventually(s.T, "the replica has the high watermark", func() bool {
 			text, _ := os.ReadFile(filepath.Join(s.Broker(id).Data, "log", "replication-offset-checkpoint"))
 			return strings.Contains(string(text), want)
 		})
@@ -68,7 +68,7 @@ func (s degradedReplica) startOlderOneLast() {
 
 // snapshot copies broker 3's data directory, and returns a function that restores the copy.
 func (s degradedReplica) snapshot() (restore func()) {
-	data, saved := s.Broker(3).Data, filepath.Join(s.t.TempDir(), "saved")
+	data, saved := s.Broker(3).Data, filepath.Join(s.T.TempDir(), "saved")
 	s.MustShell(fmt.Sprintf("cp -a '%s' '%s'", data, saved))
 	return func() { s.MustShell(fmt.Sprintf("rm -rf '%s' && cp -a '%s' '%[1]s'", data, saved)) }
 }
@@ -82,7 +82,7 @@ func (s degradedReplica) liveSnapshot() (restore func()) {
 
 func (s degradedReplica) remove(dir string) {
 	if err := os.RemoveAll(dir); err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 }
 
@@ -99,7 +99,7 @@ func (s degradedReplica) corruptValue(path, value string) {
 		err = os.WriteFile(path, bytes.Replace(content, []byte(value), bytes.ToUpper([]byte(value)), 1), 0o644)
 	}
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 }
 
@@ -110,26 +110,26 @@ func (s degradedReplica) emptyWithoutATrace() {
 	s.Broker(3).ReplayJournal()
 	s.MustShell(fmt.Sprintf("cd '%s' && rm *-checkpoint && : >t-0/00000000000000000000.log", s.logDir()))
 	s.Broker(3).Start()
-	s.write("t", "x")
+	s.Write("t", "x")
 }
 
 // requireValuesOnBroker3 lets broker 3 lead, and reads the topic there.
 func (s degradedReplica) requireValuesOnBroker3(values string) {
-	s.t.Helper()
+	s.T.Helper()
 	s.AwaitHealth()
-	testkit.Eventually(s.t, "a replica in sync has no mark, even if its partition is idle", func() bool {
+	testkit.Eventually(s.T, "a replica in sync has no mark, even if its partition is idle", func() bool {
 		marks, _ := filepath.Glob(filepath.Join(s.partitionDir(), "karst.incomplete-[a-z]*"))
 		return len(marks) == 0
 	})
 	s.MustKctl("partition", "elect", "t")
-	s.requireValues("t", values)
+	s.RequireValues("t", values)
 }
 
 func (s degradedReplica) dismiss(evidence ...string) {
-	s.t.Helper()
+	s.T.Helper()
 	s.AwaitFinding("records-lost")
-	s.requireOutput("cluster health --wait", 0, "HEALTHY", "records-lost")
-	s.requireOutput("partition dismiss-loss --all --dry-run", 0, evidence...)
+	s.RequireOutput("cluster health --wait", 0, "HEALTHY", "records-lost")
+	s.RequireOutput("partition dismiss-loss --all --dry-run", 0, evidence...)
 	s.ApplyDoctorFix("records-lost", "--yes")
 }
 
@@ -137,7 +137,7 @@ func TestLastInSyncReplicaReturnsWithLessData(t *testing.T) {
 	testkit.SlowParallel(t)
 	t.Run("without the partition, and repaired", func(t *testing.T) {
 		s := newDegradedReplica(t, "3,1,2")
-		s.write("t", "rotten", "d")
+		s.Write("t", "rotten", "d")
 		for _, harm := range []func(){
 			func() { s.remove(s.partitionDir()) },
 			func() { s.remove(s.partitionDir()); s.MustKctl("storage", "repair", s.logDir(), "--yes") },
@@ -155,7 +155,7 @@ func TestLastInSyncReplicaReturnsWithLessData(t *testing.T) {
 		s.Broker(3).Stop()
 		restore := s.snapshot()
 		s.Broker(3).Start()
-		s.write("t", "c")
+		s.Write("t", "c")
 		s.stopAll()
 		restore()
 		s.startOlderOneLast()
@@ -165,7 +165,7 @@ func TestLastInSyncReplicaReturnsWithLessData(t *testing.T) {
 	t.Run("older, without a trace", func(t *testing.T) {
 		s := newDegradedReplica(t, "3,1,2")
 		restore := s.liveSnapshot()
-		s.write("t", "c")
+		s.Write("t", "c")
 		s.stopAll()
 		restore()
 		s.startOlderOneLast()
@@ -187,7 +187,7 @@ func TestLastInSyncReplicaReturnsWithLessData(t *testing.T) {
 
 func TestRepairedFollowerIsRebuilt(t *testing.T) {
 	s := newDegradedReplica(t, "3,1,2")
-	s.write("t", "rotten", "d")
+	s.Write("t", "rotten", "d")
 	s.AwaitHealth()
 	s.Broker(3).Kill()
 	s.corruptAndRepair("rotten")
@@ -199,7 +199,7 @@ func TestRepairedFollowerIsRebuilt(t *testing.T) {
 func TestLateReplicaQuarantinesItsRecordsAlsoUnderThePreviousRelease(t *testing.T) {
 	released := proc.PreviousReleaseBinary(t)
 	s := newDegradedReplica(t, "3,1")
-	s.write("t", "precious")
+	s.Write("t", "precious")
 	s.leaveAlone(1)
 	s.emptyWithoutATrace()
 	s.Broker(3).Kill()
@@ -212,14 +212,14 @@ func TestLateReplicaQuarantinesItsRecordsAlsoUnderThePreviousRelease(t *testing.
 			"precious")
 	}
 	requireStrayLog()
-	s.requireOutput("cluster decommission 1 --dry-run", 0, "may be the last copy", "this data loss report will be removed along with broker 1")
+	s.RequireOutput("cluster decommission 1 --dry-run", 0, "may be the last copy", "this data loss report will be removed along with broker 1")
 
 	for _, binary := range []string{released, proc.Binary(t)} {
 		s.Broker(1).Stop()
 		s.Broker(1).SetBinary(binary)
 		s.Broker(1).Start()
 		s.AwaitHealth()
-		s.requireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
+		s.RequireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
 	}
 	s.dismiss("t-0 has lost records within offsets 0 to 2", "-stray")
 	requireStrayLog()
@@ -234,20 +234,20 @@ func TestUncleanElectionReplacesALeaderThatCannotServe(t *testing.T) {
 	s.Broker(3).StartWithoutWaiting()
 	s.Broker(1).Start()
 	s.AwaitFinding("replicas-offline")
-	s.requireOutput("partition elect --unclean --all --yes", 0, "done")
-	s.requireValues("t", "a b")
+	s.RequireOutput("partition elect --unclean --all --yes", 0, "done")
+	s.RequireValues("t", "a b")
 	s.AwaitFinding("records-lost")
 }
 
 func TestLossOfTheOnlyReplicaIsReportedUntilItIsDismissed(t *testing.T) {
 	s := newDegradedReplica(t, "3")
-	s.commitAt("t", 2)
+	s.CommitOffset("t", 2)
 	s.AwaitHealth()
 	s.Broker(3).Stop()
 	s.remove(s.Broker(3).Data)
 	s.Broker(3).Start()
-	s.write("t", "x")
-	s.requireOutput("group wait t --lag 0 --timeout 2s", 6)
+	s.Write("t", "x")
+	s.RequireOutput("group wait t --lag 0 --timeout 2s", 6)
 	s.MustKctl("partition", "reassign", "t", "--to", "1", "--yes", "--wait")
 	s.Broker(3).Kill()
 	s.Broker(3).Start()
@@ -263,14 +263,14 @@ func TestLossIsReportedWhenBothDisksOfABrokerAcceptedWrites(t *testing.T) {
 	mountRealDisk := s.snapshot()
 	s.remove(s.Broker(3).Data)
 	s.Broker(3).Start()
-	s.write("t", "x")
+	s.Write("t", "x")
 	s.MustKctl("partition", "reassign", "t", "--to", "3,1", "-r", "2", "--yes", "--wait")
 	s.AwaitHealth()
 	s.Broker(3).Stop()
 	mountRealDisk()
 	s.Broker(3).Start()
 	s.AwaitHealth()
-	s.requireValues("t", "x")
+	s.RequireValues("t", "x")
 	s.dismiss("t-0 has lost records within offsets 0 to 1", "-stray")
 	kept := s.MustShell(fmt.Sprintf("kctl log dump '%s'.*-stray --committed", s.partitionDir()))
 	e2ekit.RequireText(t, kept, `"a"`, `"b"`)
@@ -283,18 +283,18 @@ func TestFormerReplicaKeepsRecordsThatTheLeaderSilentlyLost(t *testing.T) {
 	s.MustKctl("partition", "reassign", "t", "--to", "3,2", "--yes", "--wait")
 	s.Broker(1).Start()
 	s.dismiss("t-0 may have lost records up to offset 1", "-stray")
-	s.requireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
+	s.RequireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
 }
 
 func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 	s := degradedReplica{startForBrokerLoss(t, 3)}
-	s.createOnBrokers("first", "3,1,2")
-	s.createOnBrokers("t", "3,1,2", "min.insync.replicas=2")
+	s.CreateOnBrokers("first", "3,1,2")
+	s.CreateOnBrokers("t", "3,1,2", "min.insync.replicas=2")
 	values := "a b"
 	for _, repairs := range []int{0, 2} {
 		rotten := fmt.Sprint("rotten", repairs)
-		s.Broker(3).AwaitJournalInUse(func() { s.write("first", "c") })
-		s.write("t", rotten, "d")
+		s.Broker(3).AwaitJournalInUse(func() { s.Write("first", "c") })
+		s.Write("t", rotten, "d")
 		values += " " + rotten + " d"
 		s.Broker(3).Kill()
 		// As after a power loss, the segment is missing records that the journal has, and the page
@@ -318,7 +318,7 @@ func TestCorruptJournalOfAReplicaLosesNothing(t *testing.T) {
 // leadingWithAHole makes broker 3 lead with a repaired log, while the intact broker 1 is down.
 func leadingWithAHole(t *testing.T) degradedReplica {
 	s := newDegradedReplica(t, "3,1")
-	s.write("t", "rotten", "d")
+	s.Write("t", "rotten", "d")
 	s.leaveAlone(1)
 	s.Broker(3).Stop()
 	s.corruptAndRepair("rotten")
@@ -337,7 +337,7 @@ func TestLateReplicaReportsAHoleOnce(t *testing.T) {
 	s.dismiss("within offsets 2 to 2", "-stray")
 	s.Broker(1).Stop()
 	s.Broker(1).Start()
-	s.write("t", "e")
+	s.Write("t", "e")
 	s.AwaitHealth()
 	s.AwaitNoFinding("records-lost")
 }
@@ -347,6 +347,6 @@ func TestFormerReplicaKeepsRecordsThatARepairDiscarded(t *testing.T) {
 	s.MustKctl("partition", "reassign", "t", "--to", "3,2", "--yes", "--wait")
 	s.Broker(1).Start()
 	proc.AwaitKctl(t, s.Cluster, "records that a former replica had", "doctor", "--only", "records-lost", "-o", "json")
-	s.requireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
+	s.RequireOutput("broker prune 1 --yes", 0, "; use --kept to delete protected logs")
 	s.dismiss("t-0 has lost records within offsets 2 to 2")
 }

@@ -105,7 +105,7 @@ func startBank(t *testing.T, s3 *s3test.Server, n int, owns bool) bank {
 
 func (b bank) options(user string, opts ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
-		kgo.SeedBrokers(b.BootstrapServers()...), account(user), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
+		kgo.SeedBrokers(b.BootstrapServers()...), e2ekit.SCRAMCredentials(user), kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
 		kgo.RetryTimeout(time.Minute), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 		kgo.MetadataMinAge(50 * time.Millisecond), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
 		kgo.FetchMaxWait(50 * time.Millisecond), kgo.FetchIsolationLevel(kgo.ReadCommitted()),

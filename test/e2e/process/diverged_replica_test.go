@@ -18,8 +18,8 @@ import (
 // cluster whose metadata was rolled back. No client writes after the recovery.
 func TestFollowerWithDifferentRecordsInTheSameEpochIsRebuilt(t *testing.T) {
 	s := newDegradedReplica(t, "3,1")
-	s.createOnBrokers("same", "3,1", "min.insync.replicas=1")
-	s.write("t", "precious")
+	s.CreateOnBrokers("same", "3,1", "min.insync.replicas=1")
+	s.Write("t", "precious")
 	s.leaveAlone(1)
 	s.Broker(2).Kill()
 	s.Broker(3).Kill()
@@ -33,7 +33,7 @@ func TestFollowerWithDifferentRecordsInTheSameEpochIsRebuilt(t *testing.T) {
 	s.Start()
 	s.AwaitHealth()
 	s.Broker(3).Stop()
-	s.requireValues("t", "a b replaced")
+	s.RequireValues("t", "a b replaced")
 	logs := filepath.Join(s.Broker(1).Data, "log")
 	e2ekit.RequireText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/t-0.*-stray --records", logs)), "precious")
 	e2ekit.RequireText(t, s.MustShell(fmt.Sprintf("ls '%s'/t-0.*-stray && cat '%[1]s'/karst.losses", logs)),

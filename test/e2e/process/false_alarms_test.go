@@ -14,7 +14,7 @@ import (
 func TestLossReportClearsWhenTheOldLeaderLeadsAgain(t *testing.T) {
 	s := newDegradedReplica(t, "3,1")
 	s.leaveAlone(1)
-	s.write("t", "c")
+	s.Write("t", "c")
 	s.awaitCheckpoint(3)
 	s.Broker(3).Kill()
 	s.Broker(1).Start()
@@ -22,22 +22,22 @@ func TestLossReportClearsWhenTheOldLeaderLeadsAgain(t *testing.T) {
 	s.AwaitFinding("records-lost")
 	s.Broker(3).Start()
 	s.AwaitHealth()
-	s.requireValues("t", "a b c")
+	s.RequireValues("t", "a b c")
 	s.AwaitNoFinding("records-lost")
 }
 
 func TestLossReportClearsOnlyIfTheLateReplicaHasNoMoreRecords(t *testing.T) {
 	s := degradedReplica{startForBrokerLoss(t, 3, "unclean.leader.election.enable=true")}
-	s.createOnBrokers("whole", "3,1", "min.insync.replicas=1")
-	s.createOnBrokers("short", "3,1", "min.insync.replicas=1")
+	s.CreateOnBrokers("whole", "3,1", "min.insync.replicas=1")
+	s.CreateOnBrokers("short", "3,1", "min.insync.replicas=1")
 	s.AwaitHealth()
 	s.Broker(1).Stop()
-	s.write("short", "lost")
+	s.Write("short", "lost")
 	s.Broker(3).Stop()
 	s.Broker(1).Start()
-	s.write("whole", "x")
-	s.write("short", "x")
-	s.requireOutput("partition dismiss-loss --all --dry-run", 0, "whole-0", "short-0")
+	s.Write("whole", "x")
+	s.Write("short", "x")
+	s.RequireOutput("partition dismiss-loss --all --dry-run", 0, "whole-0", "short-0")
 	s.Broker(3).Start()
 	s.AwaitHealth()
 	testkit.Eventually(t, "only the two reports of the real loss stay", func() bool {
@@ -53,18 +53,18 @@ func TestLossReportClearsWhenTheLogDirectoryIsBack(t *testing.T) {
 		b.AddSettings("log.dirs=" + dirs)
 		b.Start()
 	}
-	s.createOnBrokers("idle", "1")
-	s.createOnBrokers("written", "1")
+	s.CreateOnBrokers("idle", "1")
+	s.CreateOnBrokers("written", "1")
 	b.Stop()
 	both := filepath.Join(b.Data, "log") + "," + other
 	startWith(both)
 	b.Stop()
 	startWith(other)
-	s.write("written", "x")
-	s.requireOutput("partition dismiss-loss --all --dry-run", 0, "idle-0")
+	s.Write("written", "x")
+	s.RequireOutput("partition dismiss-loss --all --dry-run", 0, "idle-0")
 	b.Kill()
 	startWith(both)
-	s.requireValues("idle", "a b")
+	s.RequireValues("idle", "a b")
 	s.AwaitFinding("records-lost")
 	s.MustKctl("partition", "dismiss-loss", "written", "--yes")
 	s.AwaitNoFinding("records-lost")
@@ -72,8 +72,8 @@ func TestLossReportClearsWhenTheLogDirectoryIsBack(t *testing.T) {
 
 func TestCrashOfAllBrokersLeavesNoStrayLog(t *testing.T) {
 	s := startForBrokerLoss(t, 3, "auto.leader.rebalance.enable=false")
-	s.createOnBrokers("t", "3,1,2", "min.insync.replicas=2")
-	cl := s.client(kgo.DefaultProduceTopic("t"), kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
+	s.CreateOnBrokers("t", "3,1,2", "min.insync.replicas=2")
+	cl := s.Client(kgo.DefaultProduceTopic("t"), kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
 	e2ekit.NoError(t, cl.ProduceSync(e2ekit.Within(t), kgo.StringRecord("c")).FirstErr())
 	s.AwaitHealth()
 	s.Broker(1).Signal(syscall.SIGSTOP)
@@ -84,7 +84,7 @@ func TestCrashOfAllBrokersLeavesNoStrayLog(t *testing.T) {
 	}
 	s.Broker(1).StartWithoutWaiting()
 	s.Broker(2).Start()
-	s.write("t", "d")
+	s.Write("t", "d")
 	s.Broker(3).Start()
 	s.AwaitHealth()
 	if strays, _ := filepath.Glob(filepath.Join(s.Broker(3).Data, "log", "*-stray")); len(strays) > 0 {

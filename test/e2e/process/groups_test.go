@@ -6,13 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/util/groupoffsets"
 	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -33,7 +31,7 @@ func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 		wg.Go(func() {
 			for n := int64(1); ctx.Err() == nil; n++ {
 				tried[g].Store(n)
-				if commitOnce(ctx, adm, fmt.Sprint("g", g), n) == nil {
+				if e2ekit.TryCommitOffset(ctx, adm, fmt.Sprint("g", g), n) == nil {
 					responded[g].Store(n)
 				}
 			}
@@ -56,38 +54,13 @@ func TestKilledCoordinatorLosesNoCommit(t *testing.T) {
 		b.Start()
 		for g := range groups {
 			least[g] = responded[g].Load()
-			if got := committed(t, b.Addr, fmt.Sprint("g", g)); got < least[g] || got > tried[g].Load() {
+			if got := e2ekit.CommittedOffset(t, b.Addr, fmt.Sprint("g", g)); got < least[g] || got > tried[g].Load() {
 				t.Errorf("group %d: offset %d after a kill, %d was answered, %d tried", g, got, least[g], tried[g].Load())
 			}
 		}
 	}
 	stop()
 	wg.Wait()
-}
-
-func commitOnce(ctx context.Context, adm *kadm.Client, group string, at int64) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	var os kadm.Offsets
-	os.Add(kadm.Offset{Topic: "t", At: at, LeaderEpoch: -1})
-	res, err := adm.CommitOffsets(ctx, group, os)
-	if err != nil {
-		return err
-	}
-	return res.Error()
-}
-
-func committed(t *testing.T, addr, group string) int64 {
-	t.Helper()
-	res, err := groupoffsets.Fetch(e2ekit.Within(t), kadm.NewClient(e2ekit.Client(t, addr)), group)
-	if err != nil {
-		t.Fatal(err)
-	}
-	o, ok := res.Lookup("t", 0)
-	if !ok || o.Err != nil {
-		t.Fatalf("group %s: %+v", group, o)
-	}
-	return o.At
 }
 
 // A member keeps its place, its generation and its assignment when the coordinator is killed.
@@ -144,7 +117,7 @@ func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
 	commit := func(addr string, at int64) {
 		t.Helper()
 		adm := kadm.NewClient(e2ekit.Client(t, addr))
-		testkit.Eventually(t, fmt.Sprint("the commit of ", at), func() bool { return commitOnce(t.Context(), adm, "g", at) == nil })
+		testkit.Eventually(t, fmt.Sprint("the commit of ", at), func() bool { return e2ekit.TryCommitOffset(t.Context(), adm, "g", at) == nil })
 	}
 	commit(first.Addr, 7)
 	replicas := func(addr string) (least, inSync int) {
@@ -172,7 +145,7 @@ func TestOffsetsTopicGetsReplicasAsBrokersJoin(t *testing.T) {
 	testkit.Eventually(t, "three voters", func() bool { return voters(t, c) == 3 }) // the others can do without the first one
 	first.Kill()
 	commit(c.Broker(2).Addr, 9) // waits until another coordinator is there
-	if got := committed(t, c.Broker(2).Addr, "g"); got != 9 {
+	if got := e2ekit.CommittedOffset(t, c.Broker(2).Addr, "g"); got != 9 {
 		t.Errorf("without the first broker the group is at %d, it committed 9", got)
 	}
 }

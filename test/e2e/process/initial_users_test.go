@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/karstlog/karst/internal/security/firstusers"
 	"github.com/karstlog/karst/internal/testkit"
@@ -26,11 +25,6 @@ import (
 var scramAndACLs = []string{
 	"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=SCRAM-SHA-512",
 	"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-}
-
-// account returns the option that authenticates as a user, with the password NAME-secret.
-func account(user string) kgo.Opt {
-	return kgo.SASL(scram.Auth{User: user, Pass: user + "-secret"}.AsSha512Mechanism())
 }
 
 func addFirstUser(t *testing.T, data, name, password string) {
@@ -62,7 +56,7 @@ func TestInitialUsersAreCreatedOnceAtBootstrap(t *testing.T) {
 		t.Helper()
 		testkit.Eventually(t, "the file is taken over", func() bool { return firstUsersTaken(b) })
 		for _, user := range []string{"root", "ann"} {
-			cl := e2ekit.Client(t, b.Addr, account(user))
+			cl := e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials(user))
 			testkit.Eventually(t, user+" logs in", func() bool { return cl.Ping(e2ekit.Within(t)) == nil })
 		}
 		if strings.Contains(b.Log(), "-secret") {
@@ -73,8 +67,8 @@ func TestInitialUsersAreCreatedOnceAtBootstrap(t *testing.T) {
 		admits(b)
 	}
 	b := c.Broker(2)
-	e2ekit.Create(t, e2ekit.Client(t, b.Addr, account("root")), "t", 1)
-	_, err := kadm.NewClient(e2ekit.Client(t, b.Addr, account("ann"))).CreateTopic(e2ekit.Within(t), 1, 1, nil, "u")
+	e2ekit.Create(t, e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials("root")), "t", 1)
+	_, err := kadm.NewClient(e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials("ann"))).CreateTopic(e2ekit.Within(t), 1, 1, nil, "u")
 	if !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("a user of the file creates a topic: %v", err)
 	}
@@ -124,7 +118,7 @@ func TestImportAdoptsKafkaMetadata(t *testing.T) {
 			requireKafkaMetadata(t, b.Addr)
 
 			// The import happens once: a restart with the flag does not bring back a deleted user.
-			admin := kadm.NewClient(e2ekit.Client(t, b.Addr, account("admin")))
+			admin := kadm.NewClient(e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials("admin")))
 			r, err := admin.AlterUserSCRAMs(e2ekit.Within(t), []kadm.DeleteSCRAM{{User: "bob", Mechanism: kadm.ScramSha512}}, nil)
 			if err != nil || r.Error() != nil {
 				t.Fatal(r, err)
@@ -132,7 +126,7 @@ func TestImportAdoptsKafkaMetadata(t *testing.T) {
 			b.Kill()
 			b.Start()
 			requireKafkaMetadata(t, b.Addr)
-			if err := e2ekit.Client(t, b.Addr, account("bob")).Ping(e2ekit.Within(t)); !errors.Is(err, kerr.SaslAuthenticationFailed) {
+			if err := e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials("bob")).Ping(e2ekit.Within(t)); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 				t.Errorf("the deleted user logs in: %v", err)
 			}
 		})
@@ -141,7 +135,7 @@ func TestImportAdoptsKafkaMetadata(t *testing.T) {
 
 func requireKafkaMetadata(t *testing.T, addr string) {
 	t.Helper()
-	alice, admin := e2ekit.Client(t, addr, account("alice")), e2ekit.Client(t, addr, account("admin"))
+	alice, admin := e2ekit.Client(t, addr, e2ekit.SCRAMCredentials("alice")), e2ekit.Client(t, addr, e2ekit.SCRAMCredentials("admin"))
 	e2ekit.Produce(t, alice, "orders", 0, 1, 20)
 	if err := alice.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: "_schemas"}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("alice writes outside her prefix: %v", err)
@@ -206,11 +200,11 @@ func TestACLsForAnExternalSchemaRegistry(t *testing.T) {
 		kadm.NewACLs().Groups("schema-registry").Operations(kadm.OpRead),
 	} {
 		builder.Allow("User:registry").ResourcePatternType(kadm.ACLPatternLiteral)
-		if _, err := kadm.NewClient(e2ekit.Client(t, b.Addr, account("root"))).CreateACLs(e2ekit.Within(t), builder); err != nil {
+		if _, err := kadm.NewClient(e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials("root"))).CreateACLs(e2ekit.Within(t), builder); err != nil {
 			t.Fatal(err)
 		}
 	}
-	registry := e2ekit.Client(t, b.Addr, account("registry"))
+	registry := e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials("registry"))
 	e2ekit.Create(t, registry, "_schemas", 1, "cleanup.policy", "compact")
 	if r, err := kadm.NewClient(registry).DescribeTopicConfigs(e2ekit.Within(t), "_schemas"); err != nil || r[0].Err != nil {
 		t.Fatal(r, err)
@@ -218,7 +212,7 @@ func TestACLsForAnExternalSchemaRegistry(t *testing.T) {
 	if err := registry.ProduceSync(e2ekit.Within(t), &kgo.Record{Topic: "_schemas", Key: []byte("orders-value")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	member := e2ekit.Client(t, b.Addr, account("registry"), kgo.ConsumerGroup("schema-registry"), kgo.ConsumeTopics("_schemas"))
+	member := e2ekit.Client(t, b.Addr, e2ekit.SCRAMCredentials("registry"), kgo.ConsumerGroup("schema-registry"), kgo.ConsumeTopics("_schemas"))
 	if fetches := member.PollFetches(e2ekit.Within(t)); fetches.NumRecords() != 1 {
 		t.Errorf("read %d records: %v", fetches.NumRecords(), fetches.Err())
 	}

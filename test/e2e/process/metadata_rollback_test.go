@@ -21,7 +21,7 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 	for name, noted := range map[string]bool{"with notes": true, "as a release leaves it": false} {
 		t.Run(name, func(t *testing.T) {
 			s := startForBrokerLoss(t, 1)
-			s.createOnBrokers("t", "1")
+			s.CreateOnBrokers("t", "1")
 			b := s.Broker(1)
 			b.Stop()
 			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), rollbackcheck.ReadCheckpoint(vfs.OS(), b.Data)
@@ -31,8 +31,8 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 				s.MustKctl("cluster", "recover", "--yes", "--data", b.Data)
 			}
 			b.Start()
-			s.write("t", "x")
-			s.write("t", "y")
+			s.Write("t", "x")
+			s.Write("t", "y")
 			b.Stop()
 			restore()
 			if noted {
@@ -42,7 +42,7 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 			for range 2 {
 				if !noted {
 					b.Start()
-					s.requireOutput("doctor", 10, "kctl cluster recover")
+					s.RequireOutput("doctor", 10, "kctl cluster recover")
 					b.Stop()
 				} else if printedText := b.ExpectStartFailure(); !strings.Contains(printedText,
 					"leader epoch that the cluster metadata never assigned") {
@@ -60,23 +60,23 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 				b.Start()
 				s.ApplyDoctorFixWith("log-unopened", steps)
 			}
-			s.requireWorking(map[string]string{"t": "a b x y c"})
+			requireWorking(s, map[string]string{"t": "a b x y c"})
 		})
 	}
 }
 
 func TestLogsLostInAMetadataRollbackAreKeptWhenTheirNamesAreReused(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
-	s.createOnBrokers("t", "1,2,3")
+	s.CreateOnBrokers("t", "1,2,3")
 	survivor, late := s.Broker(1), s.Broker(3)
 	survivor.Stop()
 	grow := func(value string) {
 		s.MustKctl("topic", "add-partitions", "t", "--to", "2", "--yes", "--no-wait")
-		s.createOnBrokers("later", "2,3")
+		s.CreateOnBrokers("later", "2,3")
 		s.MustShell("echo " + value + " | kctl produce t -p 1")
 	}
 	grow("forgotten")
-	s.recoverFromFirst()
+	recoverFromFirst(s)
 	s.Broker(2).Start()
 	grow("new")
 	late.Start()
@@ -100,32 +100,32 @@ func TestLogsLostInAMetadataRollbackAreKeptWhenTheirNamesAreReused(t *testing.T)
 // last records.
 func TestLongerLogWinsAlthoughItsBrokerStartsLater(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
-	s.createOnBrokers("t", "1,2")
-	p := s.client(kgo.TransactionalID("x"))
+	s.CreateOnBrokers("t", "1,2")
+	p := s.Client(kgo.TransactionalID("x"))
 	e2ekit.NoError(t, p.BeginTransaction(), p.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr())
-	s.killAndAwait(1)
+	killAndAwait(s, 1)
 	e2ekit.NoError(t, p.EndTransaction(t.Context(), kgo.TryCommit))
-	s.write("t", "y")
-	testkit.Eventually(t, "the marker is written", func() bool { return len(s.committed("t", 0)) == 4 })
-	s.recoverFromFirst()
+	s.Write("t", "y")
+	testkit.Eventually(t, "the marker is written", func() bool { return len(s.CommittedRecords("t", 0)) == 4 })
+	recoverFromFirst(s)
 	s.Broker(2).Start()
 	s.Broker(3).Start()
 	s.AwaitHealth()
-	s.requireWorking(map[string]string{"t": "a b x y c"})
+	requireWorking(s, map[string]string{"t": "a b x y c"})
 	if found, _, _ := s.Findings("records-lost"); len(found) != 1 {
 		t.Errorf("the losses are %+v", found)
 	}
 }
 
 // recoverFromFirst leaves broker 1 running alone, and the others ready to join it.
-func (s testCluster) recoverFromFirst() {
+func recoverFromFirst(s e2ekit.ClusterDriver) {
 	for _, b := range s.Brokers[1:] {
 		b.Kill()
-		e2ekit.NoError(s.t, os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json")))
+		e2ekit.NoError(s.T, os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json")))
 	}
 	s.MustKctl("cluster", "recover", "--yes", "--data", s.Broker(1).Data)
 	s.Broker(1).Start()
-	testkit.Eventually(s.t, "the others are fenced", func() bool {
+	testkit.Eventually(s.T, "the others are fenced", func() bool {
 		out, _, status := s.Kctl("cluster", "members")
 		return status == 0 && !strings.Contains(out, "no answer")
 	})

@@ -17,18 +17,18 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func (s testCluster) requireReadOnly(topic string) {
-	s.t.Helper()
-	if err := produceOnce(s.t, s.Broker(1).Addr, topic, []byte("refused")); !errors.Is(err, kerr.PolicyViolation) {
-		s.t.Fatalf("a write to %s: %v", topic, err)
+func requireReadOnly(s e2ekit.ClusterDriver, topic string) {
+	s.T.Helper()
+	if err := produceOnce(s.T, s.Broker(1).Addr, topic, []byte("refused")); !errors.Is(err, kerr.PolicyViolation) {
+		s.T.Fatalf("a write to %s: %v", topic, err)
 	}
 }
 
 // awaitWritable writes one record. A leader applies a change a moment after it is stored.
-func (s testCluster) awaitWritable(topic, value string) {
-	s.t.Helper()
-	testkit.Eventually(s.t, topic+" takes writes", func() bool {
-		return produceOnce(s.t, s.Broker(1).Addr, topic, []byte(value)) == nil
+func awaitWritable(s e2ekit.ClusterDriver, topic, value string) {
+	s.T.Helper()
+	testkit.Eventually(s.T, topic+" takes writes", func() bool {
+		return produceOnce(s.T, s.Broker(1).Addr, topic, []byte(value)) == nil
 	})
 }
 
@@ -36,29 +36,29 @@ func (s testCluster) awaitWritable(topic, value string) {
 // a topic for each.
 func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startMirrorClusters(t, 1, 1, proc.Options{})
+	source, local := e2ekit.StartMirrorClusters(t, 1, 1, proc.Options{})
 	for _, topic := range []string{"plain", "idle", "late", "read", "open", "trimmed", "failed"} {
-		source.topic(topic, 1)
+		source.CreateTopic(topic, 1)
 		for _, v := range []string{"a", "b"} {
 			if err := produceOnce(t, source.Broker(1).Addr, topic, []byte(v)); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	local.mirror(0, "create", "old", "--from", source.address())
-	local.awaitEqual("old")
-	e2ekit.RequireText(t, local.mirror(7, "back", "old"), "no cutover to undo")
-	e2ekit.RequireText(t, local.mirror(4, "verify", "old", "--from", local.address()), "but the mirror's source cluster is")
-	frozen := local.launch("cutover", "old", "--freeze", "--topics", "plain,idle,read,open,trimmed")
-	local.mirror(0, "cutover", "old", "--topics", "late")
+	local.Mirror(0, "create", "old", "--from", source.BootstrapList())
+	local.AwaitMirrorEqual("old")
+	e2ekit.RequireText(t, local.Mirror(7, "back", "old"), "no cutover to undo")
+	e2ekit.RequireText(t, local.Mirror(4, "verify", "old", "--from", local.BootstrapList()), "but the mirror's source cluster is")
+	frozen := launchMirror(local, "cutover", "old", "--freeze", "--topics", "plain,idle,read,open,trimmed")
+	local.Mirror(0, "cutover", "old", "--topics", "late")
 	frozen.mustSucceed(t)
-	local.mirror(0, "failover", "old", "--yes")
+	local.Mirror(0, "failover", "old", "--yes")
 	for _, topic := range []string{"plain", "late", "read", "trimmed", "failed"} {
-		local.write(topic, "c", "d")
+		local.Write(topic, "c", "d")
 	}
 	back := func(status int, topic string, flags ...string) string {
 		t.Helper()
-		return local.mirror(status, append([]string{"back", "old", "--topics", topic}, flags...)...)
+		return local.Mirror(status, append([]string{"back", "old", "--topics", topic}, flags...)...)
 	}
 	// timesOut waits for an error that is returned at the timeout. A busy machine needs a longer
 	// one.
@@ -76,101 +76,101 @@ func TestMirrorBackIsRejectedOrFinishes(t *testing.T) {
 	}
 
 	e2ekit.RequireText(t, back(0, "plain", "--dry-run"), "planned")
-	local.write("plain", "e")
-	e2ekit.RequireText(t, back(0, "plain"), "equal", "sent 3 records", source.address())
-	requireSameRecords(t, source.committed("plain", 0), local.committed("plain", 0), true)
-	local.requireReadOnly("plain")
-	source.awaitWritable("plain", strings.Repeat("large", 100))
+	local.Write("plain", "e")
+	e2ekit.RequireText(t, back(0, "plain"), "equal", "sent 3 records", source.BootstrapList())
+	requireSameRecords(t, source.CommittedRecords("plain", 0), local.CommittedRecords("plain", 0), true)
+	requireReadOnly(local, "plain")
+	awaitWritable(source, "plain", strings.Repeat("large", 100))
 	e2ekit.RequireText(t, back(0, "plain"), "already been moved back to the source")
 
 	local.MustKctl("topic", "alter", "idle", "-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0")
 	e2ekit.RequireText(t, back(0, "idle"), "sent 0 records", "cleanup.policy is delete on the source and compact in this cluster")
-	source.awaitWritable("idle", strings.Repeat("large", 100))
+	awaitWritable(source, "idle", strings.Repeat("large", 100))
 
-	source.write("late", "x")
-	e2ekit.RequireText(t, local.mirror(10, "verify", "old", "--topics", "late"), "never copied")
-	local.topic("later", 1)
+	source.Write("late", "x")
+	e2ekit.RequireText(t, local.Mirror(10, "verify", "old", "--topics", "late"), "never copied")
+	local.CreateTopic("later", 1)
 	e2ekit.RequireText(t, back(4, "late.*"), "nothing was changed", "another producer has written to the source",
 		"not part of this mirror: later")
-	source.requireValues("late", "a b x")
-	local.write("late", "e")
+	source.RequireValues("late", "a b x")
+	local.Write("late", "e")
 
-	member := local.client(kgo.ConsumerGroup("read"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
+	member := local.Client(kgo.ConsumerGroup("read"), kgo.ConsumeTopics("read"), kgo.DisableAutoCommit())
 	if err := member.CommitRecords(e2ekit.Within(t), member.PollRecords(e2ekit.Within(t), 1).Records()...); err != nil {
 		t.Fatal(err)
 	}
 	timesOut("read", "group read still has active members")
 	member.Close()
 	back(0, "read")
-	if got := source.groupOffset("read"); got != 1 {
+	if got := source.CommittedOffset("read"); got != 1 {
 		t.Errorf("the group is at %d at the source, want 1", got)
 	}
 
-	producer := local.client(kgo.TransactionalID("open"), kgo.DefaultProduceTopic("open"))
+	producer := local.Client(kgo.TransactionalID("open"), kgo.DefaultProduceTopic("open"))
 	if err := errors.Join(producer.BeginTransaction(),
 		producer.ProduceSync(e2ekit.Within(t), kgo.StringRecord("c")).FirstErr()); err != nil {
 		t.Fatal(err)
 	}
 	timesOut("open", "a transaction is still open")
-	local.requireReadOnly("open")
+	requireReadOnly(local, "open")
 	if err := producer.EndTransaction(e2ekit.Within(t), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
-	local.requireValues("open", "a b c")
+	local.RequireValues("open", "a b c")
 	back(0, "open", "--cancel")
-	local.awaitWritable("open", "d")
+	awaitWritable(local, "open", "d")
 	e2ekit.RequireText(t, back(0, "open"), "up to 1 lower")
-	source.requireValues("open", "a b c d")
+	source.RequireValues("open", "a b c d")
 
 	local.MustKctl("topic", "trim", "trimmed", "--before-offset", "3", "--yes")
 	e2ekit.RequireText(t, back(0, "trimmed"), "1 offset written since the cutover cannot be sent")
-	source.requireValues("trimmed", "a b d")
+	source.RequireValues("trimmed", "a b d")
 
 	back(0, "failed")
-	source.requireValues("failed", "a b c d")
+	source.RequireValues("failed", "a b c d")
 }
 
 // TestMirrorFailbackToKarst fails back with a mirror in the other direction. In one topic the old
 // source has a record that was never mirrored, and in the other it has none.
 func TestMirrorFailbackToKarst(t *testing.T) {
 	testkit.SlowParallel(t)
-	home, away := startMirrorClusters(t, 1, 1, proc.Options{})
-	home.topic("moved", 1)
-	home.topic("split", 1)
-	load := home.transactor(1, 100, "moved")
+	home, away := e2ekit.StartMirrorClusters(t, 1, 1, proc.Options{})
+	home.CreateTopic("moved", 1)
+	home.CreateTopic("split", 1)
+	load := newTransactor(home, 1, 100, "moved")
 	load.Run(4)
-	home.write("split", "a", "b")
-	away.mirror(0, "create", "home", "--from", home.address())
-	away.awaitEqual("home")
-	away.mirror(0, "cutover", "home", "--topics", "moved", "--freeze")
-	away.mirror(0, "failover", "home", "--yes")
-	home.write("split", "stray")
-	away.write("split", "c", "d")
+	home.Write("split", "a", "b")
+	away.Mirror(0, "create", "home", "--from", home.BootstrapList())
+	away.AwaitMirrorEqual("home")
+	away.Mirror(0, "cutover", "home", "--topics", "moved", "--freeze")
+	away.Mirror(0, "failover", "home", "--yes")
+	home.Write("split", "stray")
+	away.Write("split", "c", "d")
 	load.SwitchCluster(away.BootstrapServers())
 	load.Run(4)
-	away.commitAt("moved", 9)
+	away.CommitOffset("moved", 9)
 
-	home.mirror(0, "create", "away", "--from", away.address())
+	home.Mirror(0, "create", "away", "--from", away.BootstrapList())
 	testkit.Eventually(t, "the stray record is found", func() bool {
-		return strings.Contains(home.mirror(0, "list"), "FAILED")
+		return strings.Contains(home.Mirror(0, "list"), "FAILED")
 	})
-	home.requireReadOnly("split")
-	home.requireValues("split", "a b stray")
-	e2ekit.RequireText(t, home.mirror(10, "verify", "away", "--topics", "split", "--wait", "0s"), "offset 2 ")
-	home.mirror(0, "recover", "away", "--yes")
+	requireReadOnly(home, "split")
+	home.RequireValues("split", "a b stray")
+	e2ekit.RequireText(t, home.Mirror(10, "verify", "away", "--topics", "split", "--wait", "0s"), "offset 2 ")
+	home.Mirror(0, "recover", "away", "--yes")
 	testkit.Eventually(t, "the copy goes on", func() bool {
 		_, _, status := home.Kctl("mirror", "verify", "away")
 		return status == 0
 	})
-	home.mirror(0, "cutover", "away")
+	home.Mirror(0, "cutover", "away")
 
-	requireSameRecords(t, home.committed("moved", 0), away.committed("moved", 0), true)
+	requireSameRecords(t, home.CommittedRecords("moved", 0), away.CommittedRecords("moved", 0), true)
 	load.SwitchCluster(home.BootstrapServers())
 	load.Run(4) // the records are larger than the freeze allowed
-	home.checkTransactions(load, "moved", true)
-	home.write("split", "e")
-	home.requireValues("split", "a b c d e")
-	if got := home.groupOffset("moved"); got != 9 {
+	checkTransactions(home, load, "moved", true)
+	home.Write("split", "e")
+	home.RequireValues("split", "a b c d e")
+	if got := home.CommittedOffset("moved"); got != 9 {
 		t.Errorf("the group is at %d, want 9", got)
 	}
 }
@@ -180,29 +180,29 @@ func TestMirrorFailbackToKarst(t *testing.T) {
 // use.
 func TestMirrorFailoverDrill(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startMirrorClusters(t, 1, 3, proc.Options{})
-	source.topic("t", 1)
-	source.write("t", "a", "b")
-	local.mirror(0, "create", "old", "--from", source.address())
-	local.awaitEqual("old")
-	local.awaitAllUp()
-	local.mirror(0, "failover", "old", "--yes")
-	local.write("t", "rehearsal", "rehearsal")
+	source, local := e2ekit.StartMirrorClusters(t, 1, 3, proc.Options{})
+	source.CreateTopic("t", 1)
+	source.Write("t", "a", "b")
+	local.Mirror(0, "create", "old", "--from", source.BootstrapList())
+	local.AwaitMirrorEqual("old")
+	local.AwaitAllUp()
+	local.Mirror(0, "failover", "old", "--yes")
+	local.Write("t", "rehearsal", "rehearsal")
 	away := local.Broker(1 + controller(t, local.Cluster)%3)
 	awaitBatches(t, away, "the rehearsal's records", func(got []byte) bool {
 		return bytes.Count(got, []byte("rehearsal")) == 2
 	})
 	away.Kill()
 
-	source.write("t", "c", "d", "e")
+	source.Write("t", "c", "d", "e")
 	local.MustKctl("topic", "delete", "t", "--yes")
-	local.mirror(0, "resume", "old")
+	local.Mirror(0, "resume", "old")
 	testkit.Eventually(t, "the topic is copied again", func() bool {
 		out, _, status := local.Kctl("mirror", "verify", "old")
 		return status == 0 && strings.Contains(out, "equal")
 	})
-	local.requireValues("t", "a b c d e")
-	local.awaitAllUp()
+	local.RequireValues("t", "a b c d e")
+	local.AwaitAllUp()
 	local.MustKctl("partition", "reassign", "t", "-r", "3", "--yes", "--wait")
 	want := storedBatches(t, source.Broker(1))
 	for _, b := range local.Brokers {

@@ -22,16 +22,16 @@ import (
 // under transactional load. It kills more at random moments of the cutover and of the rollback.
 func TestMirrorKilledAtRandom(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startMirrorClusters(t, 3, 3, proc.Options{})
-	source.topic("orders", 3)
-	source.topic("table", 3, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
-	load := source.transactor(3, 100, "orders", "table")
+	source, local := e2ekit.StartMirrorClusters(t, 3, 3, proc.Options{})
+	source.CreateTopic("orders", 3)
+	source.CreateTopic("table", 3, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
+	load := newTransactor(source, 3, 100, "orders", "table")
 	load.Start()
-	local.mirror(0, "create", "old", "--from", source.address())
+	local.Mirror(0, "create", "old", "--from", source.BootstrapList())
 
 	victims := []struct {
 		name string
-		site testCluster
+		site e2ekit.ClusterDriver
 		id   func() int
 	}{
 		{"the source's leader", source, func() int { return leaderOf(t, source.Cluster, "orders") }},
@@ -45,33 +45,33 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 			id := v.id()
 			t.Logf("kill %s, broker %d", v.name, id)
 			v.site.Broker(id).Kill()
-			verifying := local.launch("verify", "old", "--wait", "60s")
+			verifying := launchMirror(local, "verify", "old", "--wait", "60s")
 			load.AwaitCommits(3)
 			e2ekit.RequireText(t, verifying.mustSucceed(t), "identical in both clusters")
-			v.site.awaitAllUp()
+			v.site.AwaitAllUp()
 		}
 	}
 	load.Stop()
 	load.Run(1)
-	source.commitAt("orders", 5)
+	source.CommitOffset("orders", 5)
 
 	// interrupted kills a command and a victim at some moment, and runs the command again.
 	interrupted := func(within time.Duration, args ...string) {
 		v, after := victims[rand.N(len(victims))], rand.N(within)
 		t.Logf("kill kctl and %s %s into %s", v.name, after, args[0])
-		id, job := v.id(), local.launch(args...)
+		id, job := v.id(), launchMirror(local, args...)
 		time.Sleep(after)
 		job.kill()
 		v.site.Broker(id).Kill()
-		local.launch(args...).mustSucceed(t)
-		v.site.awaitAllUp()
+		launchMirror(local, args...).mustSucceed(t)
+		v.site.AwaitAllUp()
 	}
 	compare := func(withOffsets bool) {
-		local.checkTransactions(load, "orders", withOffsets)
+		checkTransactions(local, load, "orders", withOffsets)
 		for p := range load.Partitions {
-			here := local.committed("orders", p)
-			requireSameRecords(t, source.committed("orders", p), here, withOffsets)
-			there, here := tableOf(source.committed("table", p)), local.committed("table", p)
+			here := local.CommittedRecords("orders", p)
+			requireSameRecords(t, source.CommittedRecords("orders", p), here, withOffsets)
+			there, here := tableOf(source.CommittedRecords("table", p)), local.CommittedRecords("table", p)
 			if !maps.Equal(there, tableOf(here)) || len(there) == 0 {
 				t.Fatalf("table-%d is %v at the source and %v here", p, there, tableOf(here))
 			}
@@ -79,17 +79,17 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 	}
 	interrupted(3*time.Second, "cutover", "old", "--freeze")
 	compare(true)
-	if got := local.groupOffset("orders"); got != 5 {
+	if got := local.CommittedOffset("orders"); got != 5 {
 		t.Errorf("the group is at %d, want 5", got)
 	}
 	load.SwitchCluster(local.BootstrapServers())
 	load.Run(12)
 	interrupted(300*time.Millisecond, "back", "old")
 	compare(false)
-	local.awaitEqual("old")
+	local.AwaitMirrorEqual("old")
 	load.SwitchCluster(source.BootstrapServers())
 	load.Run(2)
-	source.checkTransactions(load, "orders", false)
+	checkTransactions(source, load, "orders", false)
 }
 
 // tableOf returns the number of the last transaction for each key.
@@ -107,7 +107,7 @@ func tableOf(records []*kgo.Record) map[string]string {
 func TestMirrorKilledAtEachStep(t *testing.T) {
 	testkit.SlowParallel(t)
 	holds := t.TempDir()
-	source, local := startMirrorClusters(t, 1, 3, proc.Options{
+	source, local := e2ekit.StartMirrorClusters(t, 1, 3, proc.Options{
 		Binary: proc.BinaryWithTag(t, "failpoint"), Env: []string{"KARST_TEST_FAILPOINTS=" + holds},
 	})
 	for _, victim := range []string{"controller", "all"} {
@@ -124,7 +124,7 @@ func TestMirrorKilledAtEachStep(t *testing.T) {
 // mirrorSteps is five mirrors. Each has one topic and one group of its own name.
 type mirrorSteps struct {
 	t             *testing.T
-	source, local testCluster
+	source, local e2ekit.ClusterDriver
 	holds, victim string
 	load          *workload.TxnProducer
 }
@@ -133,17 +133,17 @@ type mirrorSteps struct {
 const stepsLimit = "4000"
 
 func (s *mirrorSteps) create() {
-	s.load = s.source.transactor(1, 500)
+	s.load = newTransactor(s.source, 1, 500)
 	for i := range 5 {
 		name := fmt.Sprint(s.victim, i)
-		s.source.topic(name, 1, "max.message.bytes="+stepsLimit)
-		s.source.commitAt(name, 1)
-		s.local.mirror(0, "create", name, "--from", s.source.address(), "--topics", name)
+		s.source.CreateTopic(name, 1, "max.message.bytes="+stepsLimit)
+		s.source.CommitOffset(name, 1)
+		s.local.Mirror(0, "create", name, "--from", s.source.BootstrapList(), "--topics", name)
 		s.load.Topics = append(s.load.Topics, name)
 	}
 	s.load.Run(6)
 	for _, name := range s.load.Topics {
-		s.source.commitAt(name, 4)
+		s.source.CommitOffset(name, 4)
 	}
 }
 
@@ -151,7 +151,7 @@ func (s *mirrorSteps) create() {
 func (s *mirrorSteps) killAt(steps []string, command ...string) {
 	launch := func() (jobs []*mirrorJob) {
 		for _, name := range s.load.Topics {
-			jobs = append(jobs, s.local.launch(append([]string{command[0], name}, command[1:]...)...))
+			jobs = append(jobs, launchMirror(s.local, append([]string{command[0], name}, command[1:]...)...))
 		}
 		return jobs
 	}
@@ -187,7 +187,7 @@ func (s *mirrorSteps) killAt(steps []string, command ...string) {
 	for _, job := range launch() {
 		job.mustSucceed(s.t)
 	}
-	s.local.awaitAllUp()
+	s.local.AwaitAllUp()
 }
 
 func (s *mirrorSteps) requireSourceLimit(topic, want string) {
@@ -200,29 +200,29 @@ func (s *mirrorSteps) requireSourceLimit(topic, want string) {
 
 func (s *mirrorSteps) checkCutover() {
 	for _, name := range s.load.Topics {
-		here := s.local.committed(name, 0)
-		s.local.checkTransactions(s.load, name, true)
-		requireSameRecords(s.t, here, s.source.committed(name, 0), true)
+		here := s.local.CommittedRecords(name, 0)
+		checkTransactions(s.local, s.load, name, true)
+		requireSameRecords(s.t, here, s.source.CommittedRecords(name, 0), true)
 		s.requireSourceLimit(name, "78")
-		if got := s.local.groupOffset(name); got != 4 {
+		if got := s.local.CommittedOffset(name); got != 4 {
 			s.t.Errorf("group %s is at %d, want 4", name, got)
 		}
 	}
 	s.load.SwitchCluster(s.local.BootstrapServers())
 	s.load.Run(12)
 	for _, name := range s.load.Topics {
-		here := s.local.committed(name, 0)
-		s.local.commitAt(name, here[len(here)-3].Offset)
+		here := s.local.CommittedRecords(name, 0)
+		s.local.CommitOffset(name, here[len(here)-3].Offset)
 	}
 }
 
 func (s *mirrorSteps) checkRollback() {
 	for _, name := range s.load.Topics {
-		there := s.source.committed(name, 0)
-		s.source.checkTransactions(s.load, name, false)
-		requireSameRecords(s.t, there, s.local.committed(name, 0), false)
+		there := s.source.CommittedRecords(name, 0)
+		checkTransactions(s.source, s.load, name, false)
+		requireSameRecords(s.t, there, s.local.CommittedRecords(name, 0), false)
 		s.requireSourceLimit(name, stepsLimit)
-		if got, want := s.source.groupOffset(name), there[len(there)-3].Offset; got != want {
+		if got, want := s.source.CommittedOffset(name), there[len(there)-3].Offset; got != want {
 			s.t.Errorf("group %s is at %d at the source, want %d", name, got, want)
 		}
 	}

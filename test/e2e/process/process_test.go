@@ -1,6 +1,11 @@
 // Package process tests behaviour that needs a whole broker: a process with its signals, file
 // descriptors, memory and data directory, or a clock that is changed while it runs. Tests that need
 // root or strace have the build tag ostest (make test-os).
+//
+// Tests of upgrades, rollbacks and the data of earlier releases belong in test/e2e/upgrade. The
+// exception is a test that is built on the private fixture of one mechanism, such as compaction. It
+// stays here, beside that mechanism's other tests. General fixtures that both packages need are in
+// test/internal/e2ekit.
 package process
 
 import (

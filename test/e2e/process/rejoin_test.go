@@ -28,16 +28,16 @@ func copyDisk(t *testing.T, dir string) (restore func()) {
 	return func() { e2ekit.NoError(t, os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(saved))) }
 }
 
-func (s testCluster) awaitVoters() {
-	s.t.Helper()
+func awaitVoters(s e2ekit.ClusterDriver) {
+	s.T.Helper()
 	s.AwaitHealth()
-	testkit.Eventually(s.t, "all three brokers vote", func() bool { return voters(s.t, s.Cluster) == 3 })
+	testkit.Eventually(s.T, "all three brokers vote", func() bool { return voters(s.T, s.Cluster) == 3 })
 }
 
 func TestBrokerRejoinsWithItsOriginalDisk(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
-	s.createOnBrokers("only", "3")
-	s.createOnBrokers("all", "3,1,2")
+	s.CreateOnBrokers("only", "3")
+	s.CreateOnBrokers("all", "3,1,2")
 	b := s.Broker(3)
 	for _, end := range []func(){func() { b.Stop() }, b.Kill} {
 		b.Stop()
@@ -49,10 +49,10 @@ func TestBrokerRejoinsWithItsOriginalDisk(t *testing.T) {
 		restore()
 		b.SetFlags()
 		b.Start()
-		s.awaitVoters()
-		s.requireValues("only", "a b")
+		awaitVoters(s)
+		s.RequireValues("only", "a b")
 	}
-	s.requireWorking(map[string]string{"only": "a b c", "all": "a b c"})
+	requireWorking(s, map[string]string{"only": "a b c", "all": "a b c"})
 }
 
 // The broker that starts without the disk gets the original broker's id, and fails before it
@@ -66,7 +66,7 @@ func TestOriginalDiskRejoinsAfterAFailedStartup(t *testing.T) {
 	e2ekit.RequireText(t, b.ExpectStartFailure("--set", "log.dirs="+os.DevNull), "no usable log directory")
 	restore()
 	b.Start()
-	s.awaitVoters()
+	awaitVoters(s)
 }
 
 func TestOriginalDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
@@ -93,7 +93,7 @@ func TestOriginalDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
 
 func TestBrokerWithOlderMetadataRejoins(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
-	s.createOnBrokers("all", "3,1,2", "min.insync.replicas=2")
+	s.CreateOnBrokers("all", "3,1,2", "min.insync.replicas=2")
 	b := s.Broker(3)
 	b.Stop()
 	first, restore := raftServerOf(t, b), copyDisk(t, b.Data)
@@ -104,7 +104,7 @@ func TestBrokerWithOlderMetadataRejoins(t *testing.T) {
 		t.Fatal("an ordinary restart has changed the Raft server")
 	}
 	s.AwaitHealth()
-	s.write("all", "c")
+	s.Write("all", "c")
 	for _, each := range s.Brokers {
 		each.Stop()
 	}
@@ -113,8 +113,8 @@ func TestBrokerWithOlderMetadataRejoins(t *testing.T) {
 	if raftServerOf(t, b) == first {
 		t.Fatal("the older copy has kept its Raft server")
 	}
-	s.awaitVoters()
-	s.requireValues("all", "a b c")
+	awaitVoters(s)
+	s.RequireValues("all", "a b c")
 }
 
 // Only the leader knows that raft/ is older, if the log directories record the last run.
@@ -128,14 +128,14 @@ func TestRaftLeaderRevealsOlderMetadata(t *testing.T) {
 		first, restore := raftServerOf(t, b), copyDisk(t, filepath.Join(b.Data, "raft"))
 		b.Start()
 		round++
-		s.createOnBrokers(fmt.Sprint("topic", round), "3,1,2")
+		s.CreateOnBrokers(fmt.Sprint("topic", round), "3,1,2")
 		s.AwaitHealth()
 		b.Stop()
 		restore()
 		b.Start()
 		return raftServerOf(t, b) != first
 	})
-	s.awaitVoters()
+	awaitVoters(s)
 }
 
 // A broker that is killed while it registers may be missing that entry, which the others have
@@ -146,7 +146,7 @@ func TestMissedRegistrationIsNotAMetadataRollback(t *testing.T) {
 	b.Stop()
 	first, restore := raftServerOf(t, b), copyDisk(t, filepath.Join(b.Data, "raft"))
 	b.Start()
-	s.createOnBrokers("later", "1,2")
+	s.CreateOnBrokers("later", "1,2")
 	for _, each := range s.Brokers { // the leader forgets the heartbeats, which would not have begun
 		each.Kill()
 	}
@@ -164,17 +164,17 @@ func TestBrokerWithOlderMetadataStaysAVoterIfTheQuorumNeedsIt(t *testing.T) {
 	restore := copyDisk(t, b.Data)
 	b.Start()
 	s.Broker(2).Stop()
-	s.createOnBrokers("before", "1")
+	s.CreateOnBrokers("before", "1")
 	b.Stop()
 	restore()
 	b.Start()
 	e2ekit.RequireText(t, b.Log(), "remains a voter")
-	s.createOnBrokers("after", "3,1")
+	s.CreateOnBrokers("after", "3,1")
 }
 
 func TestFilesAreDeletedUnderARunningBroker(t *testing.T) {
 	s := startForBrokerLoss(t, 3)
-	s.createOnBrokers("all", "3,1,2", "min.insync.replicas=2")
+	s.CreateOnBrokers("all", "3,1,2", "min.insync.replicas=2")
 	b := s.Broker(3)
 	dir := filepath.Join(b.Data, "log", "all-0")
 	e2ekit.NoError(t, os.Rename(dir, filepath.Join(t.TempDir(), "taken")))
@@ -186,18 +186,18 @@ func TestFilesAreDeletedUnderARunningBroker(t *testing.T) {
 	b.Await("stop", func() bool { return !b.Running() })
 	e2ekit.RequireText(t, b.Log(), "is corrupt: it was removed")
 	b.Start()
-	s.awaitVoters()
-	s.requireWorking(map[string]string{"all": "a b c"})
+	awaitVoters(s)
+	requireWorking(s, map[string]string{"all": "a b c"})
 }
 
 func TestOnlyReplicaIsDeletedUnderARunningBroker(t *testing.T) {
 	s := startForBrokerLoss(t, 1)
-	s.createOnBrokers("only", "1", "karst.durability=fsync")
+	s.CreateOnBrokers("only", "1", "karst.durability=fsync")
 	b := s.Broker(1)
 	e2ekit.NoError(t, os.Rename(filepath.Join(b.Data, "log", "only-0"), filepath.Join(t.TempDir(), "taken")))
 	for range 2 { // it is still reported after a restart
 		s.AwaitFinding("replicas-offline")
-		s.requireOutput("cluster health", 10, "log-damaged only-0")
+		s.RequireOutput("cluster health", 10, "log-damaged only-0")
 		b.Stop()
 		b.Start()
 	}

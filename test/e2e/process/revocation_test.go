@@ -73,7 +73,7 @@ func (c securedCluster) awaitOutput(text string, status int, args ...string) {
 // served.
 func (c securedCluster) session(b *proc.Broker, user string) (served func() bool) {
 	var dialed atomic.Bool
-	cl := e2ekit.Client(c.t, b.Addr, account(user), kgo.ConnIdleTimeout(15*time.Minute), kgo.RequestTimeoutOverhead(time.Minute),
+	cl := e2ekit.Client(c.t, b.Addr, e2ekit.SCRAMCredentials(user), kgo.ConnIdleTimeout(15*time.Minute), kgo.RequestTimeoutOverhead(time.Minute),
 		kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr != b.Addr || dialed.Swap(true) {
 				return nil, errors.New("no second connection")

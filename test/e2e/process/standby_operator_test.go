@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -29,7 +30,7 @@ type seededRun struct {
 }
 
 type namedSite struct {
-	testCluster
+	e2ekit.ClusterDriver
 	name string
 }
 
@@ -42,7 +43,7 @@ func forEachSeed(t *testing.T, first, second string, test func(*seededRun)) {
 			if seed%3 == 0 {
 				brokers = 3
 			}
-			a, b := startMirrorClusters(t, brokers, brokers, proc.Options{Settings: []string{
+			a, b := e2ekit.StartMirrorClusters(t, brokers, brokers, proc.Options{Settings: []string{
 				"mirror.metadata.refresh.interval.ms=500", "log.cleaner.backoff.ms=100",
 				"transaction.state.log.num.partitions=1", "authorizer.class.name=karst", "super.users=User:ANONYMOUS",
 			}})
@@ -81,7 +82,7 @@ func (r *seededRun) restartBroker(site namedSite) {
 	id := 1 + r.random.IntN(len(site.Brokers))
 	r.stepAt(site, "kill broker %d, and start it again", id)
 	site.Broker(id).Kill()
-	site.awaitAllUp()
+	site.AwaitAllUp()
 }
 
 func (r *seededRun) killSite(site namedSite) {
@@ -93,14 +94,14 @@ func (r *seededRun) killSite(site namedSite) {
 
 func (r *seededRun) startSite(site namedSite) {
 	r.stepAt(site, "start all brokers")
-	site.awaitAllUp()
+	site.AwaitAllUp()
 }
 
 // operate runs a `kctl mirror` that must succeed.
 func (r *seededRun) operate(site namedSite, args ...string) {
 	r.t.Helper()
 	r.stepAt(site, "kctl mirror %s", strings.Join(args, " "))
-	site.launch(args...).mustSucceed(r.t)
+	launchMirror(site.ClusterDriver, args...).mustSucceed(r.t)
 }
 
 // mirrorJSON runs `kctl mirror` and decodes what it prints.
@@ -159,7 +160,7 @@ func (s *service) mirrorName() string {
 
 // compare returns an error that lists every difference between a site and a model.
 func (s *service) compare(role string, site namedSite, want siteModel) error {
-	found, err := site.content(s.prefix)
+	found, err := readSiteContent(site.ClusterDriver, s.prefix)
 	if err != nil {
 		return fmt.Errorf("after step %d, a client cannot read %s, %s: %w", s.steps, role, site.name, err)
 	}
@@ -276,7 +277,7 @@ func (s *service) recoverIfAdvised(status string) error {
 
 // createMirror makes the other site a mirror of the live one.
 func (s *service) createMirror() {
-	args := append([]string{"create", s.mirrorName(), "--from", s.liveSite.address()}, s.filters...)
+	args := append([]string{"create", s.mirrorName(), "--from", s.liveSite.BootstrapList()}, s.filters...)
 	s.ownRetention = s.smallStandby && s.atHome()
 	if s.ownRetention {
 		args = append(args, "-c", "topic.properties.exclude=retention.*")

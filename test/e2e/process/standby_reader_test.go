@@ -43,11 +43,11 @@ type contentReader struct {
 	siteContent
 }
 
-func (s testCluster) content(prefix string) (siteContent, error) {
-	cl := s.client()
+func readSiteContent(s e2ekit.ClusterDriver, prefix string) (siteContent, error) {
+	cl := s.Client()
 	defer cl.Close()
 	r := contentReader{cl, kadm.NewClient(cl), prefix, siteContent{map[string]topicContent{}, map[fact]string{}}}
-	ctx := e2ekit.Within(s.t)
+	ctx := e2ekit.Within(s.T)
 	return r.siteContent, errors.Join(r.readTopics(ctx), r.readOffsets(ctx), r.readPermissions(ctx), r.readQuotas(ctx))
 }
 

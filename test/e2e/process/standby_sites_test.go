@@ -49,7 +49,7 @@ func (s *service) drawTraits() {
 			b.Kill()
 			b.AddSettings(settings...)
 		}
-		site.awaitAllUp()
+		site.AwaitAllUp()
 	}
 }
 
@@ -126,7 +126,7 @@ func (s *service) restoreHome() {
 func (s *service) checkOwnSettings() {
 	var found siteContent
 	testkit.AwaitCostly(s.t, func() (err error) {
-		found, err = s.liveSite.content(s.prefix)
+		found, err = readSiteContent(s.liveSite.ClusterDriver, s.prefix)
 		return err
 	})
 	for _, name := range s.live.topicNames() {

@@ -49,7 +49,7 @@ func (s *service) play(steps ...func()) {
 func (s *service) administer(do func(context.Context, *kadm.Client) error) {
 	s.t.Helper()
 	testkit.Await(s.t, func() error {
-		admin := kadm.NewClient(s.liveSite.client())
+		admin := kadm.NewClient(s.liveSite.Client())
 		defer admin.Close()
 		return do(e2ekit.Within(s.t), admin)
 	})
@@ -173,7 +173,7 @@ func (s *service) writeOrders() { s.writeTo(s.prefix + "orders") }
 func (s *service) updateTable() { s.writeTo(s.prefix + "table") }
 
 func (s *service) writeTo(topic string) {
-	cl := s.liveSite.client()
+	cl := s.liveSite.Client()
 	defer cl.Close()
 	s.send(cl, recordCommitted, s.newRecords(topic, s.step("write to %s", topic))...)
 }
@@ -185,13 +185,13 @@ func (s *service) eraseKey() {
 	if len(keys) == 0 {
 		return
 	}
-	cl := s.liveSite.client()
+	cl := s.liveSite.Client()
 	defer cl.Close()
 	step := s.step("delete %s in %s-0, and wait until its tombstone is gone", keys[0], topic)
 	s.send(cl, recordCommitted, &kgo.Record{Topic: topic, Key: []byte(keys[0])})
 	testkit.AwaitCostly(s.t, func() error {
 		s.send(cl, recordCommitted, &kgo.Record{Topic: topic, Key: []byte("pad"), Value: fmt.Append(nil, "step", step)})
-		found, err := s.liveSite.content(topic)
+		found, err := readSiteContent(s.liveSite.ClusterDriver, topic)
 		left := slices.ContainsFunc(found.topics[topic].logs[0].records,
 			func(r modelRecord) bool { return r.key == keys[0] })
 		return errors.Join(err, testkit.ErrorUnless(!left, "compaction has not removed %s from %s-0", keys[0], topic))
@@ -206,7 +206,7 @@ func (s *service) transact() {
 func (s *service) beginTransaction() {
 	topic := pickOne(s.random, s.plainTopics())
 	step := s.step("begin a transaction in %s and %stable", topic, s.prefix)
-	s.producer = s.liveSite.client(kgo.TransactionalID(s.prefix+"producer"), kgo.TransactionTimeout(10*time.Minute))
+	s.producer = s.liveSite.Client(kgo.TransactionalID(s.prefix+"producer"), kgo.TransactionTimeout(10*time.Minute))
 	if err := s.producer.BeginTransaction(); err != nil {
 		s.t.Fatalf("%s does not begin the transaction: %v", s.liveSite.name, err)
 	}

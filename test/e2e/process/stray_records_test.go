@@ -57,7 +57,7 @@ func TestRecordsAreRecoveredFromAStrayLog(t *testing.T) {
 	printedText := s.MustShell(strings.ReplaceAll(string(block), "/var/lib/karst/log", filepath.Dir(dir)))
 	e2ekit.RequireText(t, printedText, "15 committed records, 1 aborted, 1 undecided", "offsets 514 to 514")
 	var got []*kgo.Record
-	for _, r := range s.committed("orders-rescued", 0) {
+	for _, r := range s.CommittedRecords("orders-rescued", 0) {
 		at := time.UnixMilli(r.Timestamp.UnixMilli())
 		got = append(got, &kgo.Record{Timestamp: at, Key: r.Key, Value: r.Value, Headers: r.Headers})
 	}
@@ -66,5 +66,5 @@ func TestRecordsAreRecoveredFromAStrayLog(t *testing.T) {
 			t.Fatalf("record %d of %d is not %+v", i, len(got), want[i])
 		}
 	}
-	s.requireOutput("log dump --undecided "+dir, 10, `"value":"open"`)
+	s.RequireOutput("log dump --undecided "+dir, 10, `"value":"open"`)
 }

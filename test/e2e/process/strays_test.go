@@ -31,20 +31,20 @@ func awaitStrays(t *testing.T, b *proc.Broker, want ...string) {
 func TestReturningBrokerDeletesOnlyLogsKnownToBeRedundant(t *testing.T) {
 	s := startForBrokerLoss(t, 4)
 	for _, topic := range []string{"moved", "deleted", "again", "kept"} {
-		s.createOnBrokers(topic, "4,1,2")
+		s.CreateOnBrokers(topic, "4,1,2")
 	}
-	s.createOnBrokers("lost", "4")
-	s.commitAt("moved", 1)
+	s.CreateOnBrokers("lost", "4")
+	s.CommitOffset("moved", 1)
 	s.MustKctl("partition", "reassign", "__consumer_offsets", "--to", "4,1,2", "--yes", "--wait") // a compacted log
 	b := s.Broker(4)
-	s.killAndAwait(4)
+	killAndAwait(s, 4)
 
 	s.MustKctl("topic", "delete", "deleted", "again", "kept", "--yes")
 	s.MustKctl("topic", "create", "again", "--assignments", "0:1,2,4")
 	s.MustKctl("partition", "reassign", "moved", "__consumer_offsets", "--away-from", "4", "--yes", "--wait")
 	s.MustKctl("partition", "reassign", "lost", "--to", "1", "--yes")
 	s.MustKctl("partition", "elect", "lost", "--unclean", "--yes")
-	s.write("lost", "x", "y", "z") // the new log is longer, and has other records
+	s.Write("lost", "x", "y", "z") // the new log is longer, and has other records
 	logs := filepath.Join(b.Data, "log")
 	for _, err := range []error{ // the second is a topic that no metadata knows, as after a recovery
 		os.WriteFile(filepath.Join(logs, "kept-0", "karst.keep"), nil, 0o600),
@@ -60,16 +60,16 @@ func TestReturningBrokerDeletesOnlyLogsKnownToBeRedundant(t *testing.T) {
 	awaitStrays(t, b, "kept-0", "lost-0", "unknown-0")
 	proc.AwaitKctl(t, s.Cluster, "lost-0 may have lost records up to offset 1", "doctor", "-o", "json")
 
-	s.requireOutput("broker prune 4 --dry-run", 0, "planned", "topic is not in the cluster metadata", "skipped 2 protected logs")
-	s.requireOutput("broker prune 4", 2, "needs a confirmation")
+	s.RequireOutput("broker prune 4 --dry-run", 0, "planned", "topic is not in the cluster metadata", "skipped 2 protected logs")
+	s.RequireOutput("broker prune 4", 2, "needs a confirmation")
 	awaitStrays(t, b, "kept-0", "lost-0", "unknown-0")
-	s.requireOutput("broker prune 4 lost --kept --yes", 0, "deleted")
+	s.RequireOutput("broker prune 4 lost --kept --yes", 0, "deleted")
 	awaitStrays(t, b, "kept-0", "unknown-0")
-	s.requireOutput("broker prune 4 --yes", 0)
+	s.RequireOutput("broker prune 4 --yes", 0)
 	awaitStrays(t, b, "kept-0")
 	e2ekit.RequireText(t, s.ApplyDoctorFix("stray-logs").Evidence, "B in 1 stray log", "karst.keep")
 	awaitStrays(t, b)
-	s.requireValues("moved", "a b")
+	s.RequireValues("moved", "a b")
 }
 
 func TestLogDirectoriesOnOneDiskCountItOnce(t *testing.T) {

@@ -508,5 +508,5 @@ func readCommitted(t *testing.T, c *proc.Cluster, partition int32) []string {
 		end = e.Offset
 		return err == nil && err2 == nil && s.Err == nil && e.Err == nil && s.Offset == e.Offset
 	})
-	return valuesUpTo(t, cl, end)
+	return e2ekit.ValuesUpTo(t, cl, end)
 }

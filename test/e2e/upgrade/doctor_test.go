@@ -93,7 +93,7 @@ func (f beforeEndTxn) OnBrokerRead(_ kgo.BrokerMetadata, key int16, _ int, _, _ 
 
 func TestDoctorReportsWhatAReleaseImportedAndStored(t *testing.T) {
 	testkit.SlowParallel(t)
-	logs := e2ekit.Unpack(t, "../../../storage/testdata/kafka-4.4-logdir.tgz")
+	logs := e2ekit.Unpack(t, e2ekit.KafkaLogsArchive)
 	e2ekit.NoError(t, os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0"))) // as with ZooKeeper
 	c, b := releasedBroker(t, "log.dirs="+logs, "log.retention.ms=-1", "log.retention.bytes=1073741824",
 		"log.cleaner.backoff.ms=6M")

@@ -1,5 +1,5 @@
-// Package e2ekit contains the clients, numbered records and assertions that the packages under
-// test/e2e share. Package proc starts their brokers.
+// Package e2ekit contains the clients, fixtures and assertions that the packages under test/e2e
+// share. Package proc starts their brokers.
 package e2ekit
 
 import (

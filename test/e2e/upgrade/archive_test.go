@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"strings"
@@ -23,7 +23,7 @@ func continueAndRestoreStore(t *testing.T, version string) {
 		"karst.store=file://" + t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"remote.log.manager.task.interval.ms=50", "log.retention.check.interval.ms=100",
 	}
-	succeeds := func(s testCluster, command string) (printedText string) { // it retries during elections
+	succeeds := func(s e2ekit.ClusterDriver, command string) (printedText string) { // it retries during elections
 		testkit.Eventually(t, "kctl "+command+" succeeds", func() (ok bool) {
 			var status int
 			_, printedText, status = s.Kctl(strings.Fields(command)...)
@@ -32,31 +32,31 @@ func continueAndRestoreStore(t *testing.T, version string) {
 		return printedText
 	}
 	aged := newAgedCluster(t, released, settings...)
-	s := testCluster{t: t, Cluster: aged.c}
+	s := e2ekit.ClusterDriver{T: t, Cluster: aged.Cluster}
 	succeeds(s, "topic create t -r 3 -c remote.storage.enable=true -c local.retention.ms=1")
-	s.write("t", "a")
+	s.Write("t", "a")
 	succeeds(s, "backup create")
 
-	next := testCluster{t: t, Cluster: proc.NewCluster(t, 1, settings...)}
-	next.awaitAllUp()
+	next := e2ekit.ClusterDriver{T: t, Cluster: proc.NewCluster(t, 1, settings...)}
+	next.AwaitAllUp()
 	if version == "0.3.0" { // the plan warns that it may still run
 		e2ekit.RequireText(t, succeeds(next, "backup restore --take-over --dry-run"), "writes no heartbeats")
 	}
 
 	const values = "a b"
 	s.Upgrade()
-	s.awaitAllUp()
-	s.write("t", "b")
+	s.AwaitAllUp()
+	s.Write("t", "b")
 	succeeds(s, "backup create")
 	succeeds(s, "backup restore --topic t --as restored")
-	s.requireValues("restored", values)
+	s.RequireValues("restored", values)
 	succeeds(s, "backup create")
-	s.requireValues("t", values)
+	s.RequireValues("t", values)
 	aged.end()
 	s.MustKctl("backup", "verify", "--all", "--deep")
 	s.Kill()
 
 	next.MustKctl("backup", "restore", "--take-over", "--owner-is-gone")
-	next.requireValues("t", values)
-	next.requireValues("restored", values)
+	next.RequireValues("t", values)
+	next.RequireValues("restored", values)
 }

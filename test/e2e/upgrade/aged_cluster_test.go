@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"cmp"
@@ -36,7 +36,7 @@ var eachLeads = [][]int32{{2, 3, 1}, {3, 1, 2}, {1, 2, 3}}
 // because in new logs every start offset and epoch is 0, so that a lost or mixed-up value would do
 // no harm. Its topics stay idle, since new records could repair what an upgrade has broken.
 type agedCluster struct {
-	*absentReplica
+	*e2ekit.ReplicatedTopics
 	admin *kadm.Client
 	load  *workload.Load
 	open  *workload.Producer // has the open transaction
@@ -57,21 +57,21 @@ func newAgedCluster(t *testing.T, released string, settings ...string) *agedClus
 		"-c", "cleanup.policy=compact", "-c", "segment.ms=100", "-c", "min.cleanable.dirty.ratio=0.001")
 	cl := e2ekit.Client(t, c.Broker(1).Addr, kgo.ManualFlushing(), kgo.UnknownTopicRetries(-1))
 	a := &agedCluster{
-		absentReplica: &absentReplica{T: t, c: c, cl: cl, topics: []string{agedWhole, agedTrimmed, agedTable, agedTxns}},
-		admin:         kadm.NewClient(cl), load: e2ekit.NewLoad(t, c.BootstrapServers(), 0, kgo.UnknownTopicRetries(-1)),
+		ReplicatedTopics: &e2ekit.ReplicatedTopics{T: t, Cluster: c, Client: cl, Topics: []string{agedWhole, agedTrimmed, agedTable, agedTxns}},
+		admin:            kadm.NewClient(cl), load: e2ekit.NewLoad(t, c.BootstrapServers(), 0, kgo.UnknownTopicRetries(-1)),
 	}
 	a.open = a.load.NewProducer(t.Context(), a.load.NewProcessID(),
 		kgo.TransactionalID("aged"), kgo.TransactionTimeout(15*time.Minute))
 	for round, replicas := range eachLeads {
-		a.lead(replicas...)
+		a.Lead(replicas...)
 		a.writeBatches(round)
-		a.must(a.open.Write(e2ekit.Within(t), &kgo.Record{Topic: agedTxns}))
+		a.Must(a.open.Write(e2ekit.Within(t), &kgo.Record{Topic: agedTxns}))
 		if round < 2 {
-			a.must(a.open.EndTransaction(e2ekit.Within(t), round == 0))
+			a.Must(a.open.EndTransaction(e2ekit.Within(t), round == 0))
 		}
 	}
 	testkit.Await(t, func() error {
-		ends, err := a.admin.ListEndOffsets(e2ekit.Within(t), a.topics...)
+		ends, err := a.admin.ListEndOffsets(e2ekit.Within(t), a.Topics...)
 		a.ends = ends
 		return cmp.Or(err, ends.Error())
 	})
@@ -96,11 +96,11 @@ func (a *agedCluster) writeBatches(round int) {
 			if i == agedBatchRecords-1 {
 				r.Key, r.Value = fmt.Append(nil, round-1, 1), nil
 			}
-			a.cl.Produce(a.Context(), r, acks.Promise())
+			a.Client.Produce(a.Context(), r, acks.Promise())
 		}
 	}
-	a.must(a.cl.Flush(e2ekit.Within(a.T)))
-	a.must(acks.Err())
+	a.Must(a.Client.Flush(e2ekit.Within(a.T)))
+	a.Must(acks.Err())
 }
 
 // commitOffsets makes a group that has had a member, and one that has only an offset.
@@ -108,11 +108,11 @@ func (a *agedCluster) commitOffsets() {
 	member := a.load.Client(kgo.ConsumerGroup("aged-readers"), kgo.ConsumeTopics(agedWhole), kgo.DisableAutoCommit())
 	defer member.Close()
 	fetches := member.PollRecords(e2ekit.Within(a.T), agedBatchRecords+3)
-	a.must(fetches.Err())
-	a.must(member.CommitRecords(e2ekit.Within(a.T), fetches.Records()...))
+	a.Must(fetches.Err())
+	a.Must(member.CommitRecords(e2ekit.Within(a.T), fetches.Records()...))
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: agedWhole, At: 7, LeaderEpoch: -1, Metadata: "by hand"})
-	a.must(a.admin.CommitAllOffsets(e2ekit.Within(a.T), "aged-sink", offsets))
+	a.Must(a.admin.CommitAllOffsets(e2ekit.Within(a.T), "aged-sink", offsets))
 }
 
 // records reads a topic to its end, with aborted records and markers.
@@ -172,7 +172,7 @@ func (a *agedCluster) look() map[string]string {
 func (a *agedCluster) check() {
 	a.Helper()
 	for _, replicas := range eachLeads {
-		a.lead(replicas...)
+		a.Lead(replicas...)
 		if diff := gocmp.Diff(a.want, a.look()); diff != "" {
 			a.Fatalf("the aged data has changed under the leader %d (-before +now):\n%s", replicas[0], diff)
 		}
@@ -183,7 +183,7 @@ func (a *agedCluster) check() {
 func (a *agedCluster) end() {
 	a.Helper()
 	a.check()
-	a.must(a.open.Write(e2ekit.Within(a.T), &kgo.Record{Topic: agedTxns}))
-	a.must(a.open.EndTransaction(e2ekit.Within(a.T), true))
-	a.load.Verify(a.c.BootstrapServers()...)
+	a.Must(a.open.Write(e2ekit.Within(a.T), &kgo.Record{Topic: agedTxns}))
+	a.Must(a.open.EndTransaction(e2ekit.Within(a.T), true))
+	a.load.Verify(a.Cluster.BootstrapServers()...)
 }

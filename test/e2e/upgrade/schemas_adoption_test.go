@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"fmt"
@@ -6,23 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 	"github.com/karstlog/karst/test/internal/e2ekit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
-
-// foreignSchema is a record of Confluent's registry.
-func foreignSchema(id int32) *kgo.Record {
-	return &kgo.Record{
-		Topic: "_schemas", Key: fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":"s%d","version":1,"magic":1}`, id),
-		Value: fmt.Appendf(nil, `{"subject":"s%[1]d","version":1,"id":%[1]d,"schemaType":"JSON",`+
-			`"schema":"{\"const\":%[1]d}","deleted":false}`, id),
-	}
-}
 
 func TestTopicOfAnotherRegistryIsAdoptedAfterAnUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
@@ -30,7 +18,7 @@ func TestTopicOfAnotherRegistryIsAdoptedAfterAnUpgrade(t *testing.T) {
 }
 
 func adoptRegistryTopic(t *testing.T, released string, level int) {
-	s := testCluster{t: t, Cluster: proc.NewCluster(t, 3)}
+	s := e2ekit.ClusterDriver{T: t, Cluster: proc.NewCluster(t, 3)}
 	s.SetBinary(released)
 	first := s.Broker(1)
 	hasProxy, proxy := level >= 3, proc.FreeAddrs(t)[0]
@@ -44,14 +32,14 @@ func adoptRegistryTopic(t *testing.T, released string, level int) {
 		key = spelledKey
 	}
 	if hasProxy {
-		s.topic("own", 1)
+		s.CreateTopic("own", 1)
 		requireProxyKey(s, proxy, key)
 	}
-	s.topic("_schemas", 1, "cleanup.policy=compact")
+	s.CreateTopic("_schemas", 1, "cleanup.policy=compact")
 	var last int32
 	writeForeign := func() {
 		last++
-		e2ekit.NoError(t, s.client().ProduceSync(e2ekit.Within(t), foreignSchema(last)).FirstErr())
+		e2ekit.NoError(t, s.Client().ProduceSync(e2ekit.Within(t), e2ekit.ConfluentSchemaRecord(last)).FirstErr())
 	}
 	writeForeign()
 
@@ -85,22 +73,22 @@ func adoptRegistryTopic(t *testing.T, released string, level int) {
 
 const spelledKey, normalKey = `"a\/b"`, `"a/b"`
 
-func requireProxyKey(s testCluster, proxy, want string) {
-	s.t.Helper()
+func requireProxyKey(s e2ekit.ClusterDriver, proxy, want string) {
+	s.T.Helper()
 	resp, err := http.Post("http://"+proxy+"/topics/own", "application/vnd.kafka.json.v2+json",
 		strings.NewReader(`{"records":[{"key":`+spelledKey+`}]}`))
 	if err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
-		s.t.Fatal(resp, err)
+		s.T.Fatal(resp, err)
 	}
-	if records := e2ekit.Read(s.t, s.Broker(1).Addr, "own"); string(records[len(records)-1].Key) != want {
-		s.t.Errorf("the key is %s, want %s", records[len(records)-1].Key, want)
+	if records := e2ekit.Read(s.T, s.Broker(1).Addr, "own"); string(records[len(records)-1].Key) != want {
+		s.T.Errorf("the key is %s, want %s", records[len(records)-1].Key, want)
 	}
 }
 
 // requireJSONWaitsForTheSetting takes the id of a schema whose pattern uses a lookahead to reject
 // "no".
-func requireJSONWaitsForTheSetting(s testCluster, proxy string, id int32) {
-	e2ekit.RequireText(s.t, s.AwaitFinding("setting-outdated").Subject, "karst.json.confluent")
+func requireJSONWaitsForTheSetting(s e2ekit.ClusterDriver, proxy string, id int32) {
+	e2ekit.RequireText(s.T, s.AwaitFinding("setting-outdated").Subject, "karst.json.confluent")
 	produce := fmt.Sprintf(`echo '"no"' | kctl produce own --value-schema id:%d`, id)
 	s.MustShell(produce)
 	requireProxyKey(s, proxy, spelledKey)
@@ -109,19 +97,4 @@ func requireJSONWaitsForTheSetting(s testCluster, proxy string, id int32) {
 	s.MustShell("{ " + produce + " 2>&1 || true; } | grep 'does not match the pattern'")
 	requireProxyKey(s, proxy, normalKey)
 	s.MustKctl("config", "unset", "broker", "default", "karst.json.confluent")
-}
-
-func TestRegistryTopicGainsReplicasAsBrokersJoin(t *testing.T) {
-	testkit.SlowParallel(t)
-	c := proc.NewCluster(t, 1)
-	c.Start()
-	e2ekit.AwaitRegistry(t, c.Broker(1), http.StatusOK, "POST", "/subjects/s/versions", `{"schema":"\"int\""}`)
-	c.AddBroker(2).Start()
-	c.AddBroker(3).Start()
-	admin := kadm.NewClient(e2ekit.Client(t, c.Broker(1).Addr))
-	testkit.Eventually(t, "three replicas are in sync, and two must be", func() bool {
-		topics, err := admin.ListTopics(e2ekit.Within(t), "_schemas")
-		out, _, _ := c.Kctl("config", "get", "topic", "_schemas", "-o", "csv")
-		return err == nil && len(topics["_schemas"].Partitions[0].ISR) == 3 && strings.Contains(out, "min.insync.replicas,2")
-	})
 }

@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"os"
@@ -15,7 +15,7 @@ import (
 // withoutMetadataLog returns a Kafka log directory whose cleanup policies are unknown, as under
 // ZooKeeper.
 func withoutMetadataLog(t *testing.T) string {
-	logs := e2ekit.Unpack(t, kafkaLogs)
+	logs := e2ekit.Unpack(t, e2ekit.KafkaLogsArchive)
 	if err := os.RemoveAll(filepath.Join(logs, "__cluster_metadata-0")); err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestUpgradeRepairsTheImportOfARelease(t *testing.T) {
 		b.Stop()
 		b.SetBinary(proc.Binary(t))
 		b.Start()
-		requireNewProducerID(t, b.Addr)
+		e2ekit.RequireNewProducerID(t, b.Addr)
 		if !doctorReports(t, b, "plain") || doctorReports(t, b, "own") {
 			t.Error("doctor does not name exactly the imported topics")
 		}
@@ -54,6 +54,6 @@ func TestUpgradeRepairsTheImportOfARelease(t *testing.T) {
 		if doctorReports(t, b, "plain") {
 			t.Error("doctor names a topic whose policy was set")
 		}
-		requireImported(t, b.Addr)
+		e2ekit.RequireImportedRecords(t, b.Addr)
 	})
 }

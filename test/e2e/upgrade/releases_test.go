@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"cmp"
@@ -55,11 +55,11 @@ var releasedFeatures = []releasedFeature{
 
 // releasedCluster is a cluster whose data a release has written.
 type releasedCluster struct {
-	testCluster
-	released string      // the release's binary
-	saslAddr string      // the address of a SASL listener, once this build runs
-	source   testCluster // of the mirror
-	schemas  string      // the release's list of all schemas
+	e2ekit.ClusterDriver
+	released string               // the release's binary
+	saslAddr string               // the address of a SASL listener, once this build runs
+	source   e2ekit.ClusterDriver // of the mirror
+	schemas  string               // the release's list of all schemas
 }
 
 func TestDataOfEachReleaseOpensIntact(t *testing.T) {
@@ -83,7 +83,7 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 		settings = append(settings, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")
 	}
 	aged := newAgedCluster(t, released, settings...)
-	r := &releasedCluster{t: t, Cluster: aged.c, released: released}
+	r := &releasedCluster{T: t, Cluster: aged.Cluster, released: released}
 	for _, f := range features {
 		f.use(r)
 	}
@@ -112,9 +112,9 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 	r.Kill()
 	r.Cluster = proc.NewCluster(t, 1, settings...)
 	r.addSASLListener()
-	r.awaitAllUp()
+	r.AwaitAllUp()
 	r.MustKctl("backup", "restore", "--take-over", "--owner-is-gone", "--point", backup)
-	aged.checkRestored(r.testCluster)
+	aged.checkRestored(r.ClusterDriver)
 	for _, f := range features {
 		if f.inBackup {
 			f.check(r)
@@ -124,10 +124,10 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 
 // checkRestored compares a restored cluster with what the release served. The restore aborts the
 // open transaction, so only the committed records of that topic are compared.
-func (a *agedCluster) checkRestored(s testCluster) {
+func (a *agedCluster) checkRestored(s e2ekit.ClusterDriver) {
 	a.Helper()
 	restored := &agedCluster{
-		absentReplica: a.absentReplica, admin: kadm.NewClient(s.client()), load: e2ekit.NewLoad(a.T, s.BootstrapServers(), 0),
+		ReplicatedTopics: a.ReplicatedTopics, admin: kadm.NewClient(s.Client()), load: e2ekit.NewLoad(a.T, s.BootstrapServers(), 0),
 	}
 	want, got := maps.Clone(a.want), restored.look()
 	for _, found := range []map[string]string{want, got} {
@@ -138,7 +138,7 @@ func (a *agedCluster) checkRestored(s testCluster) {
 	if diff := gocmp.Diff(want, got); diff != "" {
 		a.Errorf("the restored data differs (-release +restored):\n%s", diff)
 	}
-	if records := s.committed(agedTxns, 0); len(records) != 1 || records[0].Offset != 0 {
+	if records := s.CommittedRecords(agedTxns, 0); len(records) != 1 || records[0].Offset != 0 {
 		a.Errorf("want only the first transaction's record, got %v", records)
 	}
 }
@@ -147,7 +147,7 @@ func (a *agedCluster) checkRestored(s testCluster) {
 // log start offset only in memory until their next checkpoint.
 func (r *releasedCluster) awaitStoredTrim() {
 	for _, b := range r.Brokers {
-		testkit.Await(r.t, func() error {
+		testkit.Await(r.T, func() error {
 			starts, err := os.ReadFile(filepath.Join(b.Data, "log", "log-start-offset-checkpoint"))
 			stored := strings.Contains(string(starts), fmt.Sprintln(agedTrimmed, 0, agedStart))
 			return cmp.Or(err, testkit.ErrorUnless(stored, "the checkpoint is %q", starts))
@@ -157,54 +157,54 @@ func (r *releasedCluster) awaitStoredTrim() {
 
 func (r *releasedCluster) addSASLListener() {
 	b := r.Broker(1)
-	r.saslAddr = proc.FreeAddrs(r.t)[0]
+	r.saslAddr = proc.FreeAddrs(r.T)[0]
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",LOGIN://" + r.saslAddr
 	b.AddSettings("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LOGIN:SASL_PLAINTEXT",
 		"sasl.enabled.mechanisms=SCRAM-SHA-512")
 }
 
 func (r *releasedCluster) createUser() {
-	r.MustKctl("user", "create", "ann", "--password-file", certstest.WriteTempFile(r.t, "ann-secret"))
+	r.MustKctl("user", "create", "ann", "--password-file", certstest.WriteTempFile(r.T, "ann-secret"))
 	r.MustKctl("acl", "create", "--allow", "ann", "--op", "read", "--topic", agedWhole)
 	r.MustKctl("quota", "set", "--user", "ann", "producer_byte_rate=1234567")
 }
 
 func (r *releasedCluster) checkUser() {
-	topics, err := kadm.NewClient(e2ekit.Client(r.t, r.saslAddr, account("ann"))).ListTopics(e2ekit.Within(r.t))
+	topics, err := kadm.NewClient(e2ekit.Client(r.T, r.saslAddr, e2ekit.SCRAMCredentials("ann"))).ListTopics(e2ekit.Within(r.T))
 	if got := fmt.Sprint(topics.Names()); err != nil || got != "["+agedWhole+"]" {
-		r.t.Errorf("ann's ACL allows only %s, but she sees %s: %v", agedWhole, got, err)
+		r.T.Errorf("ann's ACL allows only %s, but she sees %s: %v", agedWhole, got, err)
 	}
-	e2ekit.RequireText(r.t, r.MustKctl("quota", "list", "-o", "json"), "ann", "1234567")
+	e2ekit.RequireText(r.T, r.MustKctl("quota", "list", "-o", "json"), "ann", "1234567")
 }
 
 // takeJob accepts the next record of the share group, and returns its value.
 func (r *releasedCluster) takeJob() string {
-	cl := r.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+	cl := r.Client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	defer cl.Close()
-	fetches := cl.PollFetches(e2ekit.Within(r.t))
-	e2ekit.NoError(r.t, fetches.Err())
+	fetches := cl.PollFetches(e2ekit.Within(r.T))
+	e2ekit.NoError(r.T, fetches.Err())
 	job := fetches.Records()[0]
 	job.Ack(kgo.AckAccept)
-	e2ekit.NoError(r.t, cl.FlushAcks(e2ekit.Within(r.t)))
+	e2ekit.NoError(r.T, cl.FlushAcks(e2ekit.Within(r.T)))
 	return string(job.Value)
 }
 
 func (r *releasedCluster) finishJobs() {
-	r.topic("jobs", 1)
+	r.CreateTopic("jobs", 1)
 	r.MustKctl("config", "set", "group", "workers", "share.auto.offset.reset=earliest")
-	r.write("jobs", "done")
+	r.Write("jobs", "done")
 	r.takeJob()
-	r.write("jobs", "pending")
+	r.Write("jobs", "pending")
 }
 
 func (r *releasedCluster) checkJobs() {
 	if job := r.takeJob(); job != "pending" {
-		r.t.Errorf("the share group resumes at the job %q", job)
+		r.T.Errorf("the share group resumes at the job %q", job)
 	}
 }
 
 func (r *releasedCluster) callRegistry(method, uri, body string) string {
-	return e2ekit.AwaitRegistry(r.t, r.Broker(1), http.StatusOK, method, uri, body)
+	return e2ekit.AwaitRegistry(r.T, r.Broker(1), http.StatusOK, method, uri, body)
 }
 
 func (r *releasedCluster) registerSchemas() {
@@ -215,52 +215,52 @@ func (r *releasedCluster) registerSchemas() {
 
 func (r *releasedCluster) checkSchemas() {
 	if got := r.callRegistry("GET", "/schemas", ""); got != r.schemas {
-		r.t.Errorf("the schemas are\n%s\nbut the release had\n%s", got, r.schemas)
+		r.T.Errorf("the schemas are\n%s\nbut the release had\n%s", got, r.schemas)
 	}
-	e2ekit.RequireText(r.t, r.callRegistry("POST", "/subjects/new/versions", `{"schema":"\"string\""}`), `"id":1,`)
+	e2ekit.RequireText(r.T, r.callRegistry("POST", "/subjects/new/versions", `{"schema":"\"string\""}`), `"id":1,`)
 }
 
 func (r *releasedCluster) tierRecords() {
-	r.topic("tiered", 1, "remote.storage.enable=true", "local.retention.ms=1")
-	r.write("tiered", "a", "b")
-	admin := kadm.NewClient(r.client())
-	testkit.Await(r.t, func() error {
-		starts, err := admin.ListLocalLogStartOffsets(e2ekit.Within(r.t), "tiered")
+	r.CreateTopic("tiered", 1, "remote.storage.enable=true", "local.retention.ms=1")
+	r.Write("tiered", "a", "b")
+	admin := kadm.NewClient(r.Client())
+	testkit.Await(r.T, func() error {
+		starts, err := admin.ListLocalLogStartOffsets(e2ekit.Within(r.T), "tiered")
 		start := starts["tiered"][0].Offset
 		return cmp.Or(err, testkit.ErrorUnless(start == 2, "the local log starts at %d", start))
 	})
 }
 
 func (r *releasedCluster) checkTieredRecords() {
-	r.write("tiered", "c")
-	r.requireValues("tiered", "a b c")
+	r.Write("tiered", "c")
+	r.RequireValues("tiered", "a b c")
 }
 
 func (r *releasedCluster) createMirror() {
-	r.source = testCluster{t: r.t, Cluster: proc.NewCluster(r.t, 1)}
+	r.source = e2ekit.ClusterDriver{T: r.T, Cluster: proc.NewCluster(r.T, 1)}
 	r.source.SetBinary(r.released)
-	r.source.awaitAllUp()
-	r.source.topic("mirrored", 1)
-	r.source.write("mirrored", "a", "b")
-	r.mirror(0, "create", "source", "--from", r.source.address())
-	r.mirror(0, "status", "source", "--wait")
+	r.source.AwaitAllUp()
+	r.source.CreateTopic("mirrored", 1)
+	r.source.Write("mirrored", "a", "b")
+	r.Mirror(0, "create", "source", "--from", r.source.BootstrapList())
+	r.Mirror(0, "status", "source", "--wait")
 	r.source.Stop() // so that only the release can have mirrored these records
 }
 
 func (r *releasedCluster) checkMirror() {
-	r.requireValues("mirrored", "a b")
+	r.RequireValues("mirrored", "a b")
 	r.source.Upgrade()
-	r.source.write("mirrored", "c")
-	r.awaitEqual("source")
-	r.requireValues("mirrored", "a b c")
+	r.source.Write("mirrored", "c")
+	r.AwaitMirrorEqual("source")
+	r.RequireValues("mirrored", "a b c")
 }
 
 func (r *releasedCluster) fillJournal() {
-	r.topic("synced", 1, "karst.durability=fsync")
-	r.write("synced", "a", "b", "c")
-	testkit.Eventually(r.t, "the journal is in use", func() bool {
+	r.CreateTopic("synced", 1, "karst.durability=fsync")
+	r.Write("synced", "a", "b", "c")
+	testkit.Eventually(r.T, "the journal is in use", func() bool {
 		return r.Broker(1).Metric("karst_storage_journal_bytes") > 0
 	})
 }
 
-func (r *releasedCluster) checkJournaledRecords() { r.requireValues("synced", "a b c") }
+func (r *releasedCluster) checkJournaledRecords() { r.RequireValues("synced", "a b c") }

@@ -1,4 +1,4 @@
-package process
+package upgrade
 
 import (
 	"cmp"
@@ -28,7 +28,7 @@ type upgrade struct {
 func beginUpgrade(t *testing.T, released string) *upgrade {
 	t.Helper()
 	aged := newAgedCluster(t, released)
-	c := aged.c
+	c := aged.Cluster
 	c.MustKctl("topic", "create", "t", "trimmed", "-p", "3", "-r", "3")
 	u := &upgrade{t: t, c: c, aged: aged, plain: e2ekit.Drive(t, c, "t", 3, 300), txns: newTxnWorkload(t, c.BootstrapServers())}
 	u.trimmed = e2ekit.Drive(t, c, "trimmed", 3, 50)
@@ -130,13 +130,13 @@ func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 			e2ekit.Create(t, cl, "t", 1, "segment.bytes", "1048576")
 			e2ekit.Create(t, cl, "txn", 1)
 			l = newTxnWorkload(t, []string{b.Addr})
-		} else if at := committed(t, b.Addr, "g"); at != int64(written) {
+		} else if at := e2ekit.CommittedOffset(t, b.Addr, "g"); at != int64(written) {
 			t.Errorf("start %d: the group is at %d, want %d", i, at, written)
 		}
 		e2ekit.Produce(t, cl, "t", written, written+each, 2000)
 		e2ekit.RequireNumbers(t, e2ekit.Read(t, b.Addr, "t"), written+each)
 		testkit.Eventually(t, "the offset is committed", func() bool {
-			return commitOnce(e2ekit.Within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil
+			return e2ekit.TryCommitOffset(e2ekit.Within(t), kadm.NewClient(cl), "g", int64(written+each)) == nil
 		})
 		cl.Close()
 		l.awaitRemoval()
