@@ -94,12 +94,12 @@ func commands(s *ui.Session) []*cli.Command {
 // run executes one command line (without the program's name).
 func run(ctx context.Context, s *ui.Session, argv []string) error {
 	s.Interrupt = ctx.Done()
+	if a := kafkatools.FindTool(s, argv); a != nil {
+		return a.Execute(ctx, s, argv[1:])
+	}
 	tree := commands(s)
 	if len(argv) > 0 && argv[0] == helpcmd.CompleteCommandName {
 		return helpcmd.PrintCompletions(ctx, s, tree, argv[1:])
-	}
-	if a := kafkatools.FindTool(s, argv); a != nil {
-		return a.Execute(ctx, s, argv[1:])
 	}
 	inv, err := cmdline.Parse(tree, cmdline.ExpandCommandShorthands(argv))
 	if err == nil {

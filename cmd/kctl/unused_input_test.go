@@ -82,6 +82,15 @@ func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
 		}
 	}
 	walk("", tree)
+	for _, p := range leafPaths(tree, nil) {
+		for _, f := range p.leaf.Flags {
+			for _, name := range f.Names() { // cut at a comma or a space, which FindFlag does not do
+				if cmdline.FindFlag([]cli.Flag{f}, name) != f {
+					t.Errorf("%s: --%s is not found", p.names, name)
+				}
+			}
+		}
+	}
 }
 
 func TestKafkaToolsReportWhatTheyLeaveUnchanged(t *testing.T) {

@@ -224,11 +224,30 @@ func (n *Parser) LookupFlag(name string) cli.Flag {
 
 func FindFlag(flags []cli.Flag, name string) cli.Flag {
 	for _, f := range flags {
-		if slices.Contains(f.Names(), name) {
+		if primary, aliases := declaredNames(f); primary == name || slices.Contains(aliases, name) {
 			return f
 		}
 	}
 	return nil
+}
+
+// declaredNames returns the same names as f.Names, which is too slow for building the command tree
+// at every startup: it applies a regular expression to each name, to cut it at a comma or a space.
+func declaredNames(f cli.Flag) (primary string, aliases []string) {
+	switch f := f.(type) {
+	case *cli.BoolFlag:
+		return f.Name, f.Aliases
+	case *cli.StringFlag:
+		return f.Name, f.Aliases
+	case *cli.StringSliceFlag:
+		return f.Name, f.Aliases
+	case *cli.IntFlag:
+		return f.Name, f.Aliases
+	case *cli.Int64Flag:
+		return f.Name, f.Aliases
+	}
+	names := f.Names()
+	return names[0], names[1:]
 }
 
 func FlagTakesValue(f cli.Flag) bool {

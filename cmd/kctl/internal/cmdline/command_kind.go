@@ -44,7 +44,7 @@ func (k CommandKind) IsChange() bool {
 func (k CommandKind) Command(c *cli.Command) *cli.Command {
 	c.UsageText = string(k)
 	for _, f := range slices.Concat(k.changeFlags(), oppositeWaitFlag(c)) {
-		if FindFlag(c.Flags, f.Names()[0]) == nil {
+		if name, _ := declaredNames(f); FindFlag(c.Flags, name) == nil {
 			c.Flags = append(slices.Clip(c.Flags), f)
 		}
 	}
@@ -52,12 +52,12 @@ func (k CommandKind) Command(c *cli.Command) *cli.Command {
 }
 
 func (k CommandKind) changeFlags() []cli.Flag {
+	if k == KindReadOnly || k == KindSpecial {
+		return nil
+	}
 	dryRun := &cli.BoolFlag{Name: "dry-run", Usage: "show the planned changes without applying them"}
 	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}
-	switch k {
-	case KindReadOnly, KindSpecial:
-		return nil
-	case KindDryRunByDefault:
+	if k == KindDryRunByDefault {
 		dryRun.Usage, yes.Usage = dryRun.Usage+" (the default)", "apply the change"
 	}
 	return []cli.Flag{dryRun, yes}

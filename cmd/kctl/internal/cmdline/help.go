@@ -22,15 +22,15 @@ const (
 // command line. Tests parse the examples. The help prints the first paragraph of text before the
 // flags, and the other paragraphs after the examples.
 func BuildDescription(text string, examples ...string) string {
-	var b strings.Builder
+	parts := make([]string, 0, 16) // joined with one allocation, because every startup builds all descriptions
 	if text != "" {
-		b.WriteString(strings.TrimSpace(text) + "\n\n")
+		parts = append(parts, strings.TrimSpace(text), "\n\n")
 	}
-	b.WriteString(ExamplesHeading + "\n")
+	parts = append(parts, ExamplesHeading+"\n")
 	for _, e := range examples {
-		b.WriteString("  " + e + "\n")
+		parts = append(parts, "  ", e, "\n")
 	}
-	return b.String()
+	return strings.Join(parts, "")
 }
 
 // PrintHelpIfNeeded prints the help if it was requested or the subcommand is missing. done means

@@ -110,7 +110,7 @@ func Commands(s *ui.Session) []*cli.Command {
 			"through a link named "+a.name+" or "+a.name+".sh.")
 		c := &cli.Command{
 			Name: a.name, Usage: a.usage, Description: cmdline.BuildDescription(about, a.examples...),
-			Action: func(*cli.Context) error { return nil },
+			Flags: make([]cli.Flag, 0, len(a.options)), Action: func(*cli.Context) error { return nil },
 		}
 		for _, o := range a.options {
 			if o.kind == switchOption {
