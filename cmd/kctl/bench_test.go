@@ -70,6 +70,7 @@ func TestBenchOfTransactions(t *testing.T) {
 }
 
 func TestBenchExcludesWarmUp(t *testing.T) {
+	t.Parallel()
 	w, cpu := startSingleBroker(t, karsttest.Topic("t", 2)), ""
 	if runtime.GOOS == "linux" {
 		cpu = fmt.Sprint(" --broker-cpu ", os.Getpid())

@@ -14,15 +14,16 @@ import (
 )
 
 func TestGroupConsumerReportsRecordsDeletedBeforeItStarted(t *testing.T) {
+	t.Parallel()
 	w := startSingleBroker(t, karsttest.Topic("t", 2))
 	w.fill("t", "v", 6, 4)
 	w.commit("behind", "t", 1, 2)
 	w.commit("follows", "t", 1, 4)
 	w.commit("level", "t", 4, 4)
 	w.expect("topic trim t --before-offset 4 --yes", 0)
-	w.expect("consume t -g behind", 0, "t-0: offsets 1 to 3 were deleted", "t-1: offsets 2 to 3 were deleted")
+	w.expect("consume t -g behind"+shortFetchWait, 0, "t-0: offsets 1 to 3 were deleted", "t-1: offsets 2 to 3 were deleted")
 	w.assertOffsets("behind", "6 4")
-	w.expect("consume t -g follows --follow -n 2", 0, "t-0: offsets 1 to 3 were deleted", "!t-1")
+	w.expect("consume t -g follows --follow -n 2"+shortFetchWait, 0, "t-0: offsets 1 to 3 were deleted", "!t-1")
 	w.expect("consume t -g level", 0, "!deleted")
 	w.expect("consume t -g new -s start", 0, "!deleted")
 }
@@ -36,6 +37,7 @@ func (f onWrite) Write(p []byte) (int, error) {
 }
 
 func TestGroupConsumerFailsIfUnreadRecordsAreTrimmed(t *testing.T) {
+	t.Parallel()
 	const records = 6
 	value := make([]byte, 900<<10) // a fetch has room for one
 	_, _ = rand.Read(value)

@@ -9,6 +9,7 @@ import (
 )
 
 func TestConsumersRejoinAfterRemovalFromTheirGroup(t *testing.T) {
+	t.Parallel()
 	for _, line := range []string{
 		"consume t -g g -s start --follow -n 3",
 		"kafka-console-consumer --topic t --group g --from-beginning --max-messages 3",

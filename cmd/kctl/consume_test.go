@@ -131,7 +131,7 @@ func TestConsumeWithACommittedOffsetOutsideTheLog(t *testing.T) {
 	w := startSingleBroker(t, karsttest.Topic("t", 3))
 	w.fill("t", "v", 3, 1, 0)
 	w.commit("beyond", "t", 500, 1, 7)
-	errText := w.expectStdout("consume t -g beyond --exit", "v v v")
+	errText := w.expectStdout("consume t -g beyond --exit"+shortFetchWait, "v v v")
 	for _, want := range []string{"t-0: the committed offset 500 is beyond the end", "t-2: the committed offset 7"} {
 		if !strings.Contains(errText, want) {
 			t.Errorf("%q is not in %q", want, errText)
@@ -144,11 +144,11 @@ func TestConsumeWithACommittedOffsetOutsideTheLog(t *testing.T) {
 	offsets.AddOffset("t", 0, 500, 0)
 	w.commit("truncated", "t", 0, 1, 0)
 	w.check(w.adm.CommitAllOffsets(t.Context(), "truncated", offsets))
-	w.expectStdout("consume t -g truncated --exit", "")
+	w.expectStdout("consume t -g truncated --exit"+shortFetchWait, "")
 
 	w.commit("below", "t", 1, 0, 0)
 	w.expect("topic trim t --before-offset 0:2,1:1 --yes", 0)
-	errText = w.expectStdout("consume t -g below --exit", "v")
+	errText = w.expectStdout("consume t -g below --exit"+shortFetchWait, "v")
 	for _, want := range []string{"t-0: offsets 1 to 1 were deleted", "t-1: offsets 0 to 0 were deleted"} {
 		if !strings.Contains(errText, want) {
 			t.Errorf("%q is not in %q", want, errText)

@@ -87,6 +87,7 @@ func TestOffsetChangesReportTheirOutcome(t *testing.T) {
 }
 
 func TestOffsetResetWarnsWhereItWillNotTakeEffect(t *testing.T) {
+	t.Parallel()
 	w := startSingleBroker(t, karsttest.Topic("t", 3))
 	w.fill("t", "v", 5, 0, 5)
 	w.commit("g", "t", 1)
@@ -169,7 +170,8 @@ func TestLagCountsPartitionsWithoutAnOffset(t *testing.T) {
 }
 
 func TestUnknownLagIsNotZero(t *testing.T) {
-	c := karsttest.StartCluster(t, 3, withFastGroups()...)
+	t.Parallel()
+	c := startCluster(t, 3, withFastGroups()...)
 	w := newHarness(t, c.Bootstrap()[0])
 	w.expect("topic create t --assignments 0:1;1:3", 0)
 	w.fill("t", "v", 0, 5)
@@ -183,6 +185,7 @@ func TestUnknownLagIsNotZero(t *testing.T) {
 }
 
 func TestInterruptedConsumerSkipsNothing(t *testing.T) {
+	t.Parallel()
 	w := startSingleBroker(t, karsttest.Topic("t", 2))
 	w.fill("t", "old", 2, 1)
 	w.expect("consume t -g once -s end", 0, "!old")

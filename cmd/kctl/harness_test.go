@@ -43,6 +43,11 @@ func withFastGroups(opts ...karsttest.Option) []karsttest.Option {
 	return append(opts, karsttest.Setting("group.initial.rebalance.delay.ms", "0"), karsttest.Setting("offsets.topic.num.partitions", "1"))
 }
 
+// shortFetchWait is for a consumer with an offset that is out of range. After resetting that offset,
+// the client first waits for the pending fetch of the other partitions, by default for 5 s. Half a
+// second is still long enough for kctl to see an empty poll.
+const shortFetchWait string = " -X fetch.max.wait.ms=500"
+
 func newHarness(t *testing.T, addr string) harness {
 	w := harness{T: t, addr: addr}
 	w.cl = w.client()
@@ -52,6 +57,14 @@ func newHarness(t *testing.T, addr string) harness {
 
 func startSingleBroker(t *testing.T, opts ...karsttest.Option) harness {
 	return newHarness(t, karsttest.Start(t, withFastGroups(opts...)...).Bootstrap()[0])
+}
+
+// startCluster starts brokers that stop concurrently when the test ends. One after another, the last
+// ones would each wait for a quorum that no longer exists.
+func startCluster(t *testing.T, brokers int, opts ...karsttest.Option) *karsttest.Cluster {
+	c := karsttest.StartCluster(t, brokers, opts...)
+	t.Cleanup(c.Stop)
+	return c
 }
 
 func (w harness) client(opts ...kgo.Opt) *kgo.Client {

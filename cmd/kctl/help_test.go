@@ -26,6 +26,7 @@ func TestHelpFitsEightyColumns(t *testing.T) {
 		}
 	}
 	fits([]string{"explain", "error", "20", "87"})
+	checkedParents := map[string]bool{}
 	for _, p := range leafPaths(testTree(), nil) {
 		text, examples := cmdline.SplitDescription(p.leaf)
 		summary, details := cmdline.SplitSummary(text)
@@ -36,7 +37,10 @@ func TestHelpFitsEightyColumns(t *testing.T) {
 			}
 		}
 		fits(append(p.names, "--help"), texts...)
-		fits(append([]string{"help"}, p.names[:len(p.names)-1]...))
+		if parent := strings.Join(p.names[:len(p.names)-1], " "); !checkedParents[parent] {
+			checkedParents[parent] = true
+			fits(strings.Fields("help " + parent))
+		}
 	}
 }
 

@@ -44,11 +44,12 @@ func kafkaLogDir(t *testing.T) string {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		b, err := io.ReadAll(r)
+		file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, b, 0o644); err != nil {
+		_, err = io.Copy(file, r)
+		if err := errors.Join(err, file.Close()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -127,6 +128,7 @@ func TestDataOfARunningBrokerIsNotVerified(t *testing.T) {
 
 // If the broker stops while records are being produced, the command fails in bounded time.
 func TestProduceTimesOutWhenBrokerIsGone(t *testing.T) {
+	t.Parallel()
 	// On a busy machine even the first record may miss a short timeout. Such a run is inconclusive,
 	// so the test retries with a longer timeout.
 	for timeout := 500 * time.Millisecond; timeout < time.Minute; timeout *= 2 {

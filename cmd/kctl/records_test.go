@@ -37,6 +37,7 @@ func TestProduceAcceptsCommonFileEncodingsAndLayouts(t *testing.T) {
 }
 
 func TestProduceReportsCauseOfRetries(t *testing.T) {
+	t.Parallel()
 	w := startSingleBroker(t, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.disk.reserve", "1000000GiB"), karsttest.Topic("t", 1))
 	w.waitUntil("produce names the disk error", func() bool { // on a busy machine the timeout may precede the first response
 		_, stderr, status := execute(t, "v\n", w.argv("produce t --timeout 1s")...)

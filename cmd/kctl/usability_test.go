@@ -49,11 +49,12 @@ func TestCommandHintsNameExistingCommands(t *testing.T) {
 }
 
 func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
+	tree := testTree()
 	// commandOf returns a command that a row applies to, after checking that it accepts the hint.
 	commandOf := func(in, own string) *cli.Command {
 		var last error
 		flag, _, _ := strings.Cut(strings.TrimPrefix(own, "--"), " ")
-		for _, p := range leafPaths(testTree(), nil) {
+		for _, p := range leafPaths(tree, nil) {
 			line := strings.Join(p.names, " ")
 			if in != line && (in != "" || strings.HasPrefix(line, "kafka-") || cmdline.FindFlag(p.leaf.Flags, flag) == nil) {
 				continue
@@ -64,7 +65,7 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 				line = own
 			}
 			// The last word is the value of a flag that the hint names without one.
-			if _, last = cmdline.Parse(testTree(), append(strings.Fields(line), "1")); last == nil {
+			if _, last = cmdline.Parse(tree, append(strings.Fields(line), "1")); last == nil {
 				return p.leaf
 			}
 		}
@@ -94,7 +95,7 @@ func TestEveryHintNamesARealCommandOrFlag(t *testing.T) {
 	}
 	for guess, commands := range cmdline.CommandSuggestions {
 		for _, command := range commands {
-			if _, err := cmdline.Parse(testTree(), strings.Fields(command)); err != nil {
+			if _, err := cmdline.Parse(tree, strings.Fields(command)); err != nil {
 				t.Errorf("%s leads to %q: %v", guess, command, err)
 			}
 		}
