@@ -18,13 +18,14 @@ without_comments() {
 }
 
 copy() {
-  local link
+  local link links
   [ -f "$1" ] && [ ! -e "$out/$1" ] || return 0
   install -D -m 644 "$1" "$out/$1"
   [[ $1 == *.md ]] || return 0
   without_comments "$1" >"$out/$1"
-  for link in $(grep -oE '\]\([^):# ]+[#)]' "$out/$1" | sed -E 's/^..|.$//g' | sort -u); do
-    copy "$(realpath -s --relative-to=. "$(dirname "$1")/$link")"
+  links=$(grep -oE '\]\([^):# ]+[#)]' "$out/$1" | sed -E 's/^..|.$//g' | sort -u) || return 0
+  for link in $(cd "$(dirname "$1")" && realpath -sm --relative-to="$OLDPWD" -- $links); do
+    copy "$link"
   done
 }
 copy README.md
