@@ -39,9 +39,9 @@ func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 			b.config.DataDir = fmt.Sprintf("%s/%d", b.config.DataDir, i+1)
 		}
 		b.cluster, b.config.Settings["node.id"] = c, strconv.Itoa(i+1)
-		t.Cleanup(b.stopOnce)
 		c.brokers = append(c.brokers, b)
 	}
+	t.Cleanup(c.Stop) // stopped one at a time, the last brokers would wait for a quorum
 	if n == 0 {
 		return c
 	}

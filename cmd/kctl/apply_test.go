@@ -46,7 +46,7 @@ func TestApplyReadsAllOfItsInput(t *testing.T) {
 
 func TestDefaultMinISRCausesNoDrift(t *testing.T) {
 	t.Parallel()
-	w := newHarness(t, startCluster(t, 3).Bootstrap()[0])
+	w := newHarness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
 	prune := "apply --prune -f " + w.file("topics: [{name: t}, {name: explicit, replication_factor: 3}]")
 	w.expect(prune, 0, "!warning")
 	w.expect(prune+" --dry-run --detailed-exitcode", 0, "nothing to change")
@@ -62,7 +62,7 @@ func TestDefaultMinISRCausesNoDrift(t *testing.T) {
 // Terraform waits until a topic's own settings are those that it has sent.
 func TestAlterConfigsRestoresTheDefaultMinISR(t *testing.T) {
 	t.Parallel()
-	w := newHarness(t, startCluster(t, 3).Bootstrap()[0])
+	w := newHarness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
 	w.expect("topic create plain", 0)
 	w.expect("topic create lowered -r 3 -c min.insync.replicas=1", 0)
 	w.commit("g", "plain", 0)

@@ -171,7 +171,7 @@ func TestLagCountsPartitionsWithoutAnOffset(t *testing.T) {
 
 func TestUnknownLagIsNotZero(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3, withFastGroups()...)
+	c := karsttest.StartCluster(t, 3, withFastGroups()...)
 	w := newHarness(t, c.Bootstrap()[0])
 	w.expect("topic create t --assignments 0:1;1:3", 0)
 	w.fill("t", "v", 0, 5)

@@ -59,14 +59,6 @@ func startSingleBroker(t *testing.T, opts ...karsttest.Option) harness {
 	return newHarness(t, karsttest.Start(t, withFastGroups(opts...)...).Bootstrap()[0])
 }
 
-// startCluster starts brokers that stop concurrently when the test ends. One after another, the last
-// ones would each wait for a quorum that no longer exists.
-func startCluster(t *testing.T, brokers int, opts ...karsttest.Option) *karsttest.Cluster {
-	c := karsttest.StartCluster(t, brokers, opts...)
-	t.Cleanup(c.Stop)
-	return c
-}
-
 func (w harness) client(opts ...kgo.Opt) *kgo.Client {
 	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(w.addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(10*time.Millisecond))...)

@@ -63,7 +63,7 @@ func TestHealthCheckNeedsOnlyTheBootstrapAddress(t *testing.T) {
 
 func TestMetadataQuorumToolShowsEveryBroker(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, 3)
+	c := karsttest.StartCluster(t, 3)
 	quorum := toolAt(t, "kafka-metadata-quorum", c.Bootstrap())
 	quorum("describe --status", 0, `^ClusterId: {14}\S{22}\nLeaderId: +[123]\n(.*\n){4}CurrentVoters: +\[\{"id": \d, "directoryId": "\S{22}", "endpoints": \["`)
 	quorum("describe --replication", 0, `^NodeId\tDirectoryId.*\n.*Leader *\t\n(.*(Follower|Observer)\t\n){2}$`)
