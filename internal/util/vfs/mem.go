@@ -112,9 +112,16 @@ func (m *Mem) SetExternalUsage(n int64) { m.externalUsage.Store(n) }
 
 func pathError(op, path string, err error) error { return &fs.PathError{Op: op, Path: path, Err: err} }
 
+// cleanPath returns name relative to the root. It does not allocate for a clean, absolute name.
+func cleanPath(name string) string {
+	if !strings.HasPrefix(name, "/") {
+		name = "/" + name
+	}
+	return strings.Trim(filepath.Clean(name), "/")
+}
+
 func splitPath(name string) []string {
-	name = strings.Trim(filepath.Clean("/"+name), "/")
-	if name == "" {
+	if name = cleanPath(name); name == "" {
 		return nil
 	}
 	return strings.Split(name, "/")
@@ -140,7 +147,10 @@ func (m *Mem) storedNameLocked(d *memDir, name string) string {
 
 func (m *Mem) lookupLocked(name string) (memNode, error) {
 	var n memNode = m.mu.root
-	for _, p := range splitPath(name) {
+	if name = cleanPath(name); name == "" {
+		return n, nil
+	}
+	for p := range strings.SplitSeq(name, "/") {
 		d, ok := n.(*memDir)
 		if !ok {
 			return nil, syscall.ENOTDIR

@@ -71,7 +71,7 @@ func (m *Mem) losePowerLocked(k survivalChooser) {
 	m.mu.root = m.mu.root.survivingTree(k, inodes)
 	used := int64(0)
 	for _, i := range inodes {
-		used += int64(len(i.data))
+		used += i.size
 	}
 	m.used.Store(used)
 }

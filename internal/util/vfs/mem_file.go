@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"io/fs"
@@ -23,11 +24,13 @@ const (
 	sectorSize = 512 // a disk writes a sector whole or not at all
 )
 
-// inode is a file in memory. data is the content that a reader sees. The simulated disk has the
-// same content, except that its size is synced and that the pages in dirty and lost differ.
+// inode is a file in memory. A reader sees data, followed by zeros up to size, so a preallocated
+// file needs no memory. The simulated disk has the same content, except that its size is synced and
+// that the pages in dirty and lost differ. Those pages are also followed by implicit zeros.
 type inode struct {
 	mu      sync.RWMutex
 	data    []byte
+	size    int64
 	synced  int64            // size on disk
 	dirty   map[int64][]byte // by page number: the content on disk, until the next sync
 	lost    map[int64][]byte // pages that a failed sync marked clean without writing them
@@ -40,7 +43,7 @@ type inode struct {
 func (i *inode) info(name string) memInfo {
 	i.mu.RLock()
 	defer i.mu.RUnlock()
-	return memInfo{name: name, size: int64(len(i.data)), mode: i.perm, modTime: i.modTime}
+	return memInfo{name: name, size: i.size, mode: i.perm, modTime: i.modTime}
 }
 
 // markDirtyLocked records the content on disk of the pages that hold [from, to) before they are
@@ -70,36 +73,45 @@ func (i *inode) markDirtyLocked(from, to int64) {
 func (i *inode) truncate(size int64) int64 {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	old := int64(len(i.data))
-	if size < old {
-		i.markDirtyLocked(size, old)
+	old := i.size
+	i.markDirtyLocked(size, old)
+	if size < int64(len(i.data)) {
 		i.data = slices.Clone(i.data[:size]) // what was truncated must not show when the file grows again
-	} else {
-		i.growLocked(size)
 	}
+	i.size = size
 	return size - old
 }
 
-func (i *inode) growLocked(size int64) {
-	if n := size - int64(len(i.data)); n > 0 {
-		i.data = slices.Grow(i.data, int(n))[:size]
+// allocateLocked extends data with zeros to at least n bytes. It doubles the capacity, because
+// append's smaller steps would copy a large file many times.
+func (i *inode) allocateLocked(n int64) {
+	if n > int64(cap(i.data)) {
+		grown := make([]byte, n, max(n, 2*int64(cap(i.data))))
+		copy(grown, i.data)
+		i.data = grown
+	} else if n > int64(len(i.data)) {
+		i.data = i.data[:n]
 	}
 }
+
+func allZeros(b []byte) bool { return len(b) == 0 || b[0] == 0 && bytes.Equal(b[1:], b[:len(b)-1]) }
 
 func (i *inode) write(b []byte, off int64, now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	end := off + int64(len(b))
 	i.markDirtyLocked(off, end)
-	i.growLocked(end)
-	copy(i.data[off:], b)
-	i.modTime = now
+	if off < int64(len(i.data)) || !allZeros(b) {
+		i.allocateLocked(end)
+		copy(i.data[off:], b)
+	}
+	i.size, i.modTime = max(i.size, end), now
 }
 
 func (i *inode) sync() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.synced = int64(len(i.data))
+	i.synced = i.size
 	i.dirty = nil
 }
 
@@ -107,9 +119,8 @@ func (i *inode) sync() {
 func (i *inode) syncPrefix(n int64) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	size := int64(len(i.data))
-	i.synced = min(size, max(i.synced, n))
-	maps.DeleteFunc(i.dirty, func(page int64, _ []byte) bool { return page*pageSize < n || page*pageSize >= size })
+	i.synced = min(i.size, max(i.synced, n))
+	maps.DeleteFunc(i.dirty, func(page int64, _ []byte) bool { return page*pageSize < n || page*pageSize >= i.size })
 }
 
 // loseDirtyPages marks the dirty pages as clean without writing them, as Linux may do after a write
@@ -143,7 +154,7 @@ func (i *inode) freedLocked() int64 {
 	if i.links > 0 || i.opens > 0 {
 		return 0
 	}
-	return int64(len(i.data))
+	return i.size
 }
 
 // afterPowerLoss returns the state of the file after a power loss.
@@ -152,15 +163,24 @@ func (i *inode) afterPowerLoss(k survivalChooser) *inode {
 	defer i.mu.Unlock()
 	size := i.synced
 	if k.keeps() {
-		size = int64(len(i.data))
+		size = i.size
 		if size > i.synced && k.rng.IntN(2) == 0 {
 			size = i.synced + k.rng.Int64N(size-i.synced)
 		}
 	}
-	out := make([]byte, size)
+	stored := int64(len(i.data)) // only zeros follow, in the cache and on the disk
+	for _, pages := range []map[int64][]byte{i.dirty, i.lost} {
+		for p, onDisk := range pages {
+			if len(onDisk) > 0 {
+				stored = max(stored, p*pageSize+int64(len(onDisk)))
+			}
+		}
+	}
+	stored = min(stored, size)
+	out := make([]byte, stored)
 	copy(out, i.data)
 	restore := func(p int64, onDisk []byte, from int64) {
-		page := out[min(p*pageSize, size):min((p+1)*pageSize, size)]
+		page := out[min(p*pageSize, stored):min((p+1)*pageSize, stored)]
 		from = min(from, int64(len(page)))
 		clear(page[from:])
 		if from < int64(len(onDisk)) {
@@ -176,12 +196,12 @@ func (i *inode) afterPowerLoss(k survivalChooser) *inode {
 			}
 		}
 		// Bytes beyond the file's current end were never written, so they cannot reach the disk.
-		restore(p, i.dirty[p], min(kept, max(0, int64(len(i.data))-p*pageSize)))
+		restore(p, i.dirty[p], min(kept, max(0, i.size-p*pageSize)))
 	}
 	for p, onDisk := range i.lost {
 		restore(p, onDisk, 0)
 	}
-	return &inode{data: out, synced: size, perm: i.perm, modTime: i.modTime, links: 1}
+	return &inode{data: out, size: size, synced: size, perm: i.perm, modTime: i.modTime, links: 1}
 }
 
 // memFile is an open file of Mem.
@@ -215,10 +235,12 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 	}
 	f.node.mu.RLock()
 	defer f.node.mu.RUnlock()
-	if off > int64(len(f.node.data)) || len(p) == 0 {
+	if off > f.node.size || len(p) == 0 {
 		return 0, eofIf(len(p) > 0)
 	}
-	n := copy(p, f.node.data[off:])
+	n := int(min(int64(len(p)), f.node.size-off))
+	stored := copy(p, f.node.data[min(off, int64(len(f.node.data))):])
+	clear(p[stored:n])
 	return n, eofIf(n < len(p))
 }
 
@@ -300,10 +322,11 @@ func (f *memFile) Evict(off, n int64) {
 	i := f.node
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	size := int64(len(i.data))
 	for p, onDisk := range i.lost {
 		if p >= off/pageSize && p*pageSize < off+n {
-			page := i.data[min(p*pageSize, size):min((p+1)*pageSize, size)]
+			end := min((p+1)*pageSize, i.size)
+			i.allocateLocked(end)
+			page := i.data[min(p*pageSize, end):end]
 			clear(page[copy(page, onDisk):])
 			delete(i.lost, p)
 		}
@@ -327,7 +350,7 @@ func (f *memFile) Size() (int64, error) {
 	}
 	f.node.mu.RLock()
 	defer f.node.mu.RUnlock()
-	return int64(len(f.node.data)), nil
+	return f.node.size, nil
 }
 
 func (f *memFile) Name() string { return f.name }
@@ -345,11 +368,12 @@ func (f *memFile) Map(n int64) (Mapping, error) {
 	if err := f.check("mmap", os.O_RDONLY); err != nil {
 		return nil, err
 	}
-	f.node.mu.RLock()
-	defer f.node.mu.RUnlock()
-	if n > int64(len(f.node.data)) {
+	f.node.mu.Lock()
+	defer f.node.mu.Unlock()
+	if n > f.node.size {
 		return nil, pathError("mmap", f.name, io.ErrUnexpectedEOF) // the real one would fault when it is read
 	}
+	f.node.allocateLocked(f.node.size) // so that a write within the file does not move the mapped bytes
 	return memMapping(f.node.data[:n:n]), nil
 }
 

@@ -257,6 +257,44 @@ func TestFailedSyncLosesDirtyPages(t *testing.T) {
 	}
 }
 
+func TestTrailingZerosBehaveLikeOtherContent(t *testing.T) {
+	const size = 3 * pageSize
+	content := func(at int, s string) string {
+		return strings.Repeat("\x00", at) + s + strings.Repeat("\x00", size-at-len(s))
+	}
+	for name, extend := range map[string]func(File) error{
+		"truncate": func(f File) error { return f.Truncate(size) },
+		"write":    func(f File) error { _, err := f.WriteAt(make([]byte, size), 0); return err },
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := NewMem(1)
+			f, err := m.OpenFile("/f", os.O_CREATE|os.O_RDWR, 0o644)
+			must(t, err)
+			must(t, errors.Join(extend(f), f.Sync(), m.SyncDir("/")))
+			b := []byte("stale")
+			if n, err := f.ReadAt(b, size-3); n != 3 || err != io.EOF || string(b) != "\x00\x00\x00le" {
+				t.Errorf("read at the end: %d bytes, %v, %q", n, err, b)
+			}
+			mapping, err := f.Map(size)
+			must(t, err)
+			_, err = f.WriteAt([]byte("synced"), 2*pageSize)
+			must(t, errors.Join(err, f.Sync()))
+			want := content(2*pageSize, "synced")
+			if string(mapping.Bytes()) != want {
+				t.Error("the mapping does not show the write")
+			}
+			must(t, errors.Join(f.Truncate(0), extend(f)))
+			if get(t, m, "/f") != content(0, "") {
+				t.Error("truncated bytes are visible again")
+			}
+			m.LoseUnsyncedData()
+			if get(t, m, "/f") != want {
+				t.Error("the synced content is not restored by a power loss")
+			}
+		})
+	}
+}
+
 func TestWriteToFullMemDiskIsPartial(t *testing.T) {
 	m := NewMem(1)
 	m.SetCapacity(10)
