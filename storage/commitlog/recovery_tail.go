@@ -246,7 +246,7 @@ const (
 // nextValidBatch searches byte by byte, from pos on, for a batch with a correct checksum and a base
 // offset of at least next. It returns the position of that batch, or end.
 func nextValidBatch(f vfs.File, path string, pos, end, next int64) (int64, error) {
-	buf := make([]byte, 1<<20)
+	buf := make([]byte, min(1<<20, max(0, end-pos)))
 	for pos+batch.MinSize <= end {
 		p := buf[:min(int64(len(buf)), end-pos)]
 		if n, err := f.ReadAt(p, pos); n < len(p) {
