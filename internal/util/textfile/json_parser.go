@@ -104,9 +104,12 @@ func (p *JSONParser) ReadValue() []byte {
 
 // token reads the next token, and reports whether the text is still valid.
 func (p *JSONParser) token() bool {
+	if p.failed { // the decoder would build its error again, in time proportional to the nesting depth
+		return false
+	}
 	start := p.decoder.InputOffset()
 	_, err := p.decoder.ReadToken()
-	p.failed = p.failed || err != nil || p.checkUTF8 && !utf8.Valid(p.ConsumedText()[start:])
+	p.failed = err != nil || p.checkUTF8 && !utf8.Valid(p.ConsumedText()[start:])
 	return !p.failed
 }
 

@@ -31,6 +31,28 @@ func TestParserAgreesWithEncodingJSON(t *testing.T) {
 	}
 }
 
+func TestSyntaxErrorIsNotRebuiltAtEveryNestingLevel(t *testing.T) {
+	const depth = 1000
+	text := []byte(strings.Repeat("[", depth) + "?")
+	var read func(p *JSONParser)
+	read = func(p *JSONParser) {
+		for range p.Items() {
+			read(p)
+		}
+	}
+	allocations := func(text []byte) float64 {
+		return testing.AllocsPerRun(1, func() {
+			p := NewJSONParser(text)
+			defer p.Close()
+			read(p)
+		})
+	}
+	valid := allocations([]byte(strings.Repeat("[", depth) + strings.Repeat("]", depth)))
+	if invalid := allocations(text); invalid > valid+depth/2 {
+		t.Errorf("%.0f allocations for an invalid text, and %.0f for a valid one", invalid, valid)
+	}
+}
+
 func FuzzSplit(f *testing.F) {
 	for _, seed := range splitSeeds {
 		f.Add([]byte(seed))
