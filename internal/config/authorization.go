@@ -59,7 +59,7 @@ const groupsClaimOption = "karst.sasl.oauthbearer.groups.claim.name"
 // limited to a listener, because a user could then bypass a Deny ACL for their group by using
 // another listener.
 func (p *brokerParser) readsGroups() bool {
-	for _, o := range p.layers.BrokerOptions() {
+	for _, o := range p.layers.listenerOptions() {
 		if _, option, ok := CutListenerPrefix(o.Name); ok && option == groupsClaimOption {
 			p.conflict(o.Name+": the groups claim cannot be set per listener; set "+groupsClaimOption+" instead", o.Name)
 		}

@@ -98,7 +98,7 @@ func (p *brokerParser) http(b *Broker) {
 // because the port validates tokens with the settings of the client listeners.
 func (p *brokerParser) warnOfUnusedTokenSettings() {
 	prefix := ListenerPrefix(HTTPListener)
-	for _, o := range p.layers.BrokerOptions() {
+	for _, o := range p.layers.listenerOptions() {
 		if strings.HasPrefix(o.Name, prefix) && strings.Contains(o.Name, "sasl.oauthbearer.") {
 			p.warn("has no effect because "+prefix+"sasl.oauthbearer.jwks.endpoint.url is not set; the "+
 				"HTTP port validates tokens with the same settings as the Kafka listeners", o.Name)

@@ -101,7 +101,16 @@ func ThrottleRateOptionNames() []string {
 
 // BrokerOptions returns the broker's options, and those that are set for single listeners, by name.
 func (l *Layers) BrokerOptions() []Option {
-	options := Options(ScopeBroker)
+	options := append(Options(ScopeBroker), l.listenerOptions()...)
+	slices.SortFunc(options, compareOptionNames)
+	return options
+}
+
+func compareOptionNames(a, b Option) int { return strings.Compare(a.Name, b.Name) }
+
+// listenerOptions returns the options that are set for single listeners, by name.
+func (l *Layers) listenerOptions() []Option {
+	var options []Option
 	for _, layer := range l.brokerLayers() {
 		for name := range layer.values {
 			if o, ok := Lookup(ScopeBroker, name); ok && strings.HasPrefix(name, listenerPrefix) {
@@ -109,7 +118,7 @@ func (l *Layers) BrokerOptions() []Option {
 			}
 		}
 	}
-	slices.SortFunc(options, func(a, b Option) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(options, compareOptionNames)
 	return slices.CompactFunc(options, func(a, b Option) bool { return a.Name == b.Name })
 }
 

@@ -34,8 +34,9 @@ func Scopes() []Scope { return []Scope{ScopeTopic, ScopeBroker, ScopeGroup, Scop
 // Options returns the options of a scope, sorted by name and without the hidden ones. The caller
 // may modify the slice.
 func Options(s Scope) []Option {
-	var out []Option
-	for _, o := range table().all {
+	t := table()
+	out := make([]Option, 0, len(t.byName[s]))
+	for _, o := range t.all {
 		if o.Scope == s && o.Treatment != SupportHidden {
 			out = append(out, o)
 		}

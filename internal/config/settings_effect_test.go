@@ -419,7 +419,7 @@ func TestEveryTypedSettingIsRead(t *testing.T) {
 		if d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return nil
 		}
-		f, err := goparser.ParseFile(token.NewFileSet(), path, nil, 0)
+		f, err := goparser.ParseFile(token.NewFileSet(), path, nil, goparser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
