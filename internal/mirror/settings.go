@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/karstlog/karst/internal/util/lazyregexp"
 	"github.com/karstlog/karst/internal/util/spelling"
@@ -27,6 +28,15 @@ var filterDefaults = map[string]string{
 	ACLsInclude: ".*", ACLsExclude: "", PropertiesExclude: "",
 }
 
+// compiledDefaults holds filterDefaults in compiled form, because every poll parses the settings.
+var compiledDefaults = sync.OnceValue(func() map[string]*regexp.Regexp {
+	compiled := map[string]*regexp.Regexp{}
+	for name, list := range filterDefaults {
+		compiled[name], _ = compile(SplitPatterns(list)) // the defaults are valid
+	}
+	return compiled
+})
+
 // Settings are the filters of a mirror. Package internal/security/clientauth reads its other settings.
 type Settings struct {
 	Topics, Groups Filter
@@ -45,6 +55,10 @@ func ParseSettings(values map[string]string) (Settings, error) {
 			if err := checkNonFilterSetting(name); err != nil {
 				return Settings{}, err
 			}
+			continue
+		}
+		if all[name] == filterDefaults[name] {
+			compiled[name] = compiledDefaults()[name]
 			continue
 		}
 		var err error
