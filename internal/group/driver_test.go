@@ -1,6 +1,7 @@
 package group
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -97,6 +98,9 @@ func roundTrip(t *testing.T, r Record) Record {
 		stored, offset := *o, *o.Offset
 		offset.TopicID = uuid.UUID{}
 		stored.Offset, r = &offset, &stored
+	}
+	if reflect.DeepEqual(r, back) { // much faster than cmp.Diff
+		return back
 	}
 	if d := cmp.Diff(r, back, cmp.Comparer(func(a, b []byte) bool { return string(a) == string(b) })); d != "" {
 		t.Fatalf("a record changes when it is stored (-want +got):\n%s", d)

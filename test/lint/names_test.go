@@ -27,6 +27,17 @@ func TestCommentsReferOnlyToExistingNames(t *testing.T) {
 		violation{"storage/x.go", "", "foreign-names.txt: the entry"})
 }
 
+// camelCaseNames returns the matches of camelCase. It skips the slow search unless an uppercase
+// letter follows a lowercase letter or a digit.
+func camelCaseNames(text string) []string {
+	for i := 1; i < len(text); i++ {
+		if a, b := text[i-1], text[i]; 'A' <= b && b <= 'Z' && ('a' <= a && a <= 'z' || '0' <= a && a <= '9') {
+			return camelCase.FindAllString(text, -1)
+		}
+	}
+	return nil
+}
+
 func checkNames(r *report, files []source, foreignNames []string) {
 	foreign, known := newExceptions(foreignNames...), map[string]bool{}
 	for key := range int16(kmsg.MaxKey) {
@@ -40,7 +51,7 @@ func checkNames(r *report, files []source, foreignNames []string) {
 			case *ast.Ident:
 				known[n.Name], known[pkg+n.Name] = true, true
 			case *ast.BasicLit:
-				for _, name := range camelCase.FindAllString(n.Value, -1) {
+				for _, name := range camelCaseNames(n.Value) {
 					known[name] = true
 				}
 			}
@@ -52,7 +63,10 @@ func checkNames(r *report, files []source, foreignNames []string) {
 		}
 		for _, comment := range s.file.Comments {
 			text := comment.Text()
-			names := append(camelCase.FindAllString(text, -1), goFile.FindAllString(text, -1)...)
+			names := camelCaseNames(text)
+			if strings.Contains(text, ".go") {
+				names = append(names, goFile.FindAllString(text, -1)...)
+			}
 			for _, m := range qualified.FindAllStringSubmatch(text, -1) {
 				if known[m[1]+"."] {
 					names = append(names, m[0])
