@@ -144,6 +144,10 @@ func TestHostNameThatResolvesToLoopbackAlsoBindsReachableAddress(t *testing.T) {
 			advertised: "debian", warned: unreachable,
 		},
 		{
+			name: "clients authenticate on one machine", binds: narrow, warned: "or list another machine in --join",
+			file: debian + "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
+		},
+		{
 			name: "a proxy has the port", file: debian + "karst.join=k2:7946", busy: ":9644",
 			binds: "192.0.2.1:9092 debian:9644 192.0.2.1:9093", extra: loopback, advertised: "debian",
 			warned: "port 9644 is in use",
