@@ -458,3 +458,20 @@ func TestStoredTermBelowLastEntryIsCorruption(t *testing.T) {
 	}
 	wantCorruption(t, dir, "entries from the later term")
 }
+
+func TestTruncatedTermIsCorruption(t *testing.T) {
+	for _, key := range [][]byte{termKey, voteTermKey} {
+		dir, _ := populatedDir(t, 0)
+		store, err := openBoltStore(filepath.Join(dir, boltName), false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := store.GetUint64(key); err != nil {
+			t.Fatalf("Raft has not stored %s: %v", key, err)
+		}
+		if err := errors.Join(store.Set(key, nil), store.Close()); err != nil {
+			t.Fatal(err)
+		}
+		wantCorruption(t, dir, string(key)+" has 0 bytes")
+	}
+}

@@ -32,8 +32,8 @@ const (
 	compactBytes = 64 << 20
 )
 
-// termKey is the key under which Raft keeps its term.
-var termKey = []byte("CurrentTerm")
+// Raft keeps its term, and the term of its last vote, under these keys.
+var termKey, voteTermKey = []byte("CurrentTerm"), []byte("LastVoteTerm")
 
 // open opens the stores, restores the newest snapshot and builds the state machine.
 func (q *Quorum) open() error {
@@ -247,6 +247,11 @@ func (q *Quorum) useBolt(store *raftboltdb.BoltStore) error {
 	q.log.closer = func() error {
 		q.journal.close(q.writable && q.replacedFile() == "")
 		return store.Close()
+	}
+	for _, key := range [][]byte{termKey, voteTermKey} { // the store panics if it reads a shorter number
+		if value, err := store.Get(key); err == nil && len(value) != 8 {
+			return &CorruptionError{Path: q.log.path, Err: fmt.Errorf("the stored Raft value %s has %d bytes instead of 8", key, len(value))}
+		}
 	}
 	var err error
 	if panicked := catchPanic(func() error { err = q.journal.load(q.o.readOnly); return nil }); panicked != nil {
