@@ -8,6 +8,7 @@ package clustercmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -23,6 +24,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/ops/health"
 	"github.com/karstlog/karst/internal/util/humanize"
+	"github.com/karstlog/karst/internal/util/timeutil"
 	"github.com/karstlog/karst/protocol/kctlmsg"
 )
 
@@ -258,6 +260,21 @@ func dialBroker(l *admin.Client, sn health.Cluster, id int32) (*kgo.Broker, func
 		return cl.SeedBrokers()[0], cl.Close, nil
 	}
 	return nil, nil, admin.UnknownBrokerError(id)
+}
+
+// awaitController calls collect until the cluster has a controller. It waits for an election, but
+// fails immediately if too few voters respond to hold one.
+func awaitController(ctx context.Context, l *admin.Client, collect func(context.Context, *admin.Client) (health.Cluster, error),
+) (health.Cluster, error) {
+	for {
+		sn, err := collect(ctx, l)
+		if err != nil || sn.Controller >= 0 {
+			return sn, err
+		}
+		if 2*sn.LiveVoters() <= len(sn.Voters()) || !timeutil.Sleep(ctx.Done(), 100*time.Millisecond) {
+			return sn, noController()
+		}
+	}
 }
 
 func noController() error {

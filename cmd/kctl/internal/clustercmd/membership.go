@@ -50,24 +50,17 @@ func withAnyBroker(change func(context.Context, *admin.Client, *cli.Context, *kg
 			return nil, err
 		}
 		defer closeClient()
-		sn, err := admin.CollectClusterStatus(ctx, l)
+		sn, err := awaitController(ctx, l, admin.CollectClusterStatus)
 		if err != nil {
 			return nil, err
 		}
-		b, closeIt, err := anyBrokerOf(l, sn)
+		b, closeIt, err := dialBroker(l, sn, sn.RespondingBroker)
 		if err != nil {
 			return nil, err
 		}
 		defer closeIt()
 		return change(ctx, l, c, b, id)
 	}
-}
-
-func anyBrokerOf(l *admin.Client, sn health.Cluster) (*kgo.Broker, func(), error) {
-	if sn.Controller < 0 {
-		return nil, nil, noController()
-	}
-	return dialBroker(l, sn, sn.RespondingBroker)
 }
 
 func clusterDecommissionCommand(s *ui.Session) *cli.Command {
@@ -116,11 +109,11 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		return nil, err
 	}
 	defer closeClient()
-	sn, err := admin.CollectClusterStatus(ctx, l)
+	sn, err := awaitController(ctx, l, admin.CollectClusterStatus)
 	if err != nil {
 		return nil, err
 	}
-	b, closeIt, err := anyBrokerOf(l, sn)
+	b, closeIt, err := dialBroker(l, sn, sn.RespondingBroker)
 	if err != nil {
 		return nil, err
 	}

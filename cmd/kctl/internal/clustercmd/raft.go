@@ -105,12 +105,9 @@ func raftTransfer(s *ui.Session, c *cli.Context) (*transfer, error) {
 		return nil, err
 	}
 	defer closeClient()
-	sn, err := admin.CollectClusterStatus(ctx, l)
+	sn, err := awaitController(ctx, l, admin.CollectClusterStatus)
 	if err != nil {
 		return nil, err
-	}
-	if sn.Controller < 0 {
-		return nil, noController()
 	}
 	if len(sn.Voters()) < 2 {
 		return nil, &exit.Error{Status: exit.PreconditionFailed, Text: "no other voter can become the controller"}
