@@ -475,3 +475,19 @@ func TestTruncatedTermIsCorruption(t *testing.T) {
 		wantCorruption(t, dir, string(key)+" has 0 bytes")
 	}
 }
+
+// The store creates a missing bucket unless it is opened read-only.
+func TestMissingBucketOfAReadOnlyLogIsCorruption(t *testing.T) {
+	dir, _ := populatedDir(t, 0)
+	db, err := bbolt.Open(filepath.Join(dir, boltName), 0o600, boltOptions())
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte("conf")) })
+	if err := errors.Join(err, db.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Open(Options{Dir: dir, LocalID: 1, readOnly: true}); !errors.As(err, new(*CorruptionError)) {
+		t.Errorf("%T: %v, want a *CorruptionError", err, err)
+	}
+}

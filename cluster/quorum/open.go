@@ -248,16 +248,24 @@ func (q *Quorum) useBolt(store *raftboltdb.BoltStore) error {
 		q.journal.close(q.writable && q.replacedFile() == "")
 		return store.Close()
 	}
-	for _, key := range [][]byte{termKey, voteTermKey} { // the store panics if it reads a shorter number
-		if value, err := store.Get(key); err == nil && len(value) != 8 {
-			return &CorruptionError{Path: q.log.path, Err: fmt.Errorf("the stored Raft value %s has %d bytes instead of 8", key, len(value))}
-		}
+	if err := catchPanic(func() error { return checkTermSizes(store) }); err != nil {
+		return &CorruptionError{Path: q.log.path, Err: err}
 	}
 	var err error
 	if panicked := catchPanic(func() error { err = q.journal.load(q.o.readOnly); return nil }); panicked != nil {
 		return &CorruptionError{Path: q.log.path, Err: panicked}
 	}
 	return err
+}
+
+// checkTermSizes rejects a stored term that is not 8 bytes long. The store panics on a shorter one.
+func checkTermSizes(store *raftboltdb.BoltStore) error {
+	for _, key := range [][]byte{termKey, voteTermKey} {
+		if value, err := store.Get(key); err == nil && len(value) != 8 {
+			return fmt.Errorf("the stored Raft value %s has %d bytes instead of 8", key, len(value))
+		}
+	}
+	return nil
 }
 
 // removeUnfinished deletes what an interrupted snapshot or compaction left behind. The caller holds the log's lock.
