@@ -11,8 +11,8 @@ import (
 	"slices"
 )
 
-// extraPackages is how many more packages than cores are tested at once with -short. The quick tests
-// wait for half of their time, and measure none. A -p among the arguments takes precedence.
+// extraPackages is how many more packages than cores are tested concurrently with -short. The quick
+// tests wait for half of their time, and measure none. A -p among the arguments takes precedence.
 const extraPackages int = 3
 
 func main() {
